@@ -1,13 +1,12 @@
-//! How many instructions and allocations the core's hot paths take, against what they took when somebody last looked:
-//! `cargo run --release -p ticketing-counts`. Both are the same on a busy machine, as times are not.
+//! Compares the instructions and allocations of the core's hot paths with a baseline: `cargo run --release -p
+//! ticketing-counts`. Unlike times, these counts do not depend on the machine's load.
 //!
-//! It fails if one has risen. Whoever means that, or has made something cheaper, renews the [baseline](BASELINE) with
-//! `cargo run --release -p ticketing-counts -- --renew` and commits it. Other compilers make other instructions, so a
-//! baseline is judged only by the one that made it; a new one renews it.
+//! The program fails if a count has risen, or if the [baseline](BASELINE) is from another compiler. After an
+//! intended change, update it with `cargo run --release -p ticketing-counts -- --renew` and commit it.
 
 mod baseline;
 #[path = "../../tests/support/counting.rs"]
-#[expect(dead_code, reason = "it is the tests', which ask for more")]
+#[expect(dead_code, reason = "shared with the tests, which use all of it")]
 mod counting;
 #[path = "../../benches/support/in_memory.rs"]
 mod in_memory;
@@ -20,23 +19,23 @@ use std::process::ExitCode;
 use baseline::{Baseline, Change};
 use meter::{Cost, Meter};
 
-/// Where the baseline is.
+/// The path of the baseline.
 const BASELINE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/baseline.txt");
-/// The compiler that has made this program, and its target.
+/// The compiler and target of this build.
 const TOOLCHAIN: &str = env!("TOOLCHAIN");
-/// The argument of the process that is counted.
+/// The argument that runs the paths, in the child process under callgrind.
 const WALK: &str = "--walk";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let done = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        [] => meter::measure(WALK).and_then(judge),
+        [] => meter::measure(WALK).and_then(compare),
         ["--renew"] => meter::measure(WALK).and_then(renew),
         [WALK] => {
             paths::walk(&mut Meter::default());
             Ok(())
         }
-        _ => Err(format!("{arguments:?}: there is --renew, and nothing else")),
+        _ => Err(format!("unexpected arguments {arguments:?}; the only option is --renew")),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -53,11 +52,11 @@ fn renew(costs: Vec<Cost>) -> Result<(), String> {
     fs::write(BASELINE, baseline.to_string()).map_err(|error| format!("{BASELINE}: {error}"))
 }
 
-/// Says how all costs stand to the baseline, and which of them have risen.
-fn judge(costs: Vec<Cost>) -> Result<(), String> {
+/// Prints each cost beside its baseline, and fails if one has risen.
+fn compare(costs: Vec<Cost>) -> Result<(), String> {
     let text = fs::read_to_string(BASELINE).map_err(|error| format!("{BASELINE}: {error}"))?;
     let baseline: Baseline = text.parse()?;
-    let is_judged = baseline.toolchain == TOOLCHAIN;
+    let is_comparable = baseline.toolchain == TOOLCHAIN;
     let mut risen = Vec::new();
     println!("instructions     before   allocations     before");
     for Cost { path, instructions, allocations } in costs {
@@ -81,7 +80,7 @@ fn judge(costs: Vec<Cost>) -> Result<(), String> {
             risen.push(path);
         }
     }
-    if !is_judged {
+    if !is_comparable {
         return Err(format!(
             "the baseline was measured with {}, but this is {TOOLCHAIN}; use that compiler, or pass --renew",
             baseline.toolchain

@@ -1,4 +1,4 @@
-//! The paths that are counted. Each is walked before it counts, so that nothing on it is new.
+//! The measured paths. Each has a warm-up round, so that first-use allocations are not counted.
 
 use std::hint::black_box;
 use std::time::Duration;
@@ -17,9 +17,9 @@ use crate::in_memory::{self, InMemoryServer};
 use crate::meter::Meter;
 
 const NOW: Instant = Instant::ORIGIN;
-/// How often each path is walked.
+/// The number of operations per path.
 const ROUNDS: usize = 256;
-/// How many locks others hold meanwhile.
+/// The number of unrelated locks that are held during a measurement.
 const HELD: usize = 1000;
 
 pub(crate) fn walk(meter: &mut Meter) {
@@ -27,15 +27,15 @@ pub(crate) fn walk(meter: &mut Meter) {
     connection("a request over a connection, one of 64", 64, meter);
     codec(meter);
     table(meter);
-    hand_over(meter);
+    promotion(meter);
     sets(meter);
     commands(meter);
     extended_table(meter);
-    extended_hand_over(meter);
+    extended_promotion(meter);
     renewals(meter);
 }
 
-/// Acquires and releases, in batches of so many.
+/// Acquires and releases keys in batches of `depth`.
 fn connection(name: &'static str, depth: usize, meter: &mut Meter) {
     let mut server = InMemoryServer::new();
     server.serve(&in_memory::acquires(1 << 20, HELD));
@@ -75,7 +75,7 @@ fn table(meter: &mut Meter) {
         meter.count_if(is_counted, || {
             for key in &keys {
                 let grant = take(&mut table, key.as_key_ref());
-                give_back(&mut table, grant, key.as_key_ref());
+                release_grant(&mut table, grant, key.as_key_ref());
                 table.answered(1);
             }
         });
@@ -83,7 +83,7 @@ fn table(meter: &mut Meter) {
     meter.end("a free key acquired and released, by the table", ROUNDS);
 }
 
-fn hand_over(meter: &mut Meter) {
+fn promotion(meter: &mut Meter) {
     let mut table = new_table();
     let key = keys("hot", 1).remove(0);
     let key = key.as_key_ref();
@@ -95,12 +95,12 @@ fn hand_over(meter: &mut Meter) {
     for is_counted in [false, true] {
         meter.count_if(is_counted, || {
             for _ in 0..ROUNDS {
-                give_back(&mut table, grant, key);
+                release_grant(&mut table, grant, key);
                 grant = granted(table.poll_answer().map(|answer| answer.outcome));
             }
         });
     }
-    meter.end("a key released and granted to the next who waits", ROUNDS);
+    meter.end("a key released and granted to the next waiter", ROUNDS);
 }
 
 fn sets(meter: &mut Meter) {
@@ -120,7 +120,7 @@ fn sets(meter: &mut Meter) {
     meter.end("four keys acquired and released together, by the table", ROUNDS);
 }
 
-/// What each node of a cluster does with what is committed.
+/// Applies committed commands, as each node of a cluster does.
 fn commands(meter: &mut Meter) {
     let mut holds = Holds::new(Token::new(1).expect("not 0"), [1, 2]);
     let (held, keys) = (keys("old", HELD), keys("new", ROUNDS));
@@ -165,7 +165,7 @@ fn extended_table(meter: &mut Meter) {
     meter.end("extended: a free key acquired and released, by the table", ROUNDS);
 }
 
-fn extended_hand_over(meter: &mut Meter) {
+fn extended_promotion(meter: &mut Meter) {
     let mut table = new_extended_table();
     let key = keys("hot", 1).remove(0);
     let key = key.as_key_ref();
@@ -234,7 +234,7 @@ fn empty_table() -> Table {
     Table::new(NOW, TableConfig { limits, tokens, hash_seed: [1, 2] })
 }
 
-/// A table with some keys that are held.
+/// Returns a table with `HELD` held keys.
 fn new_table() -> Table {
     let mut table = empty_table();
     for key in keys("old", HELD) {
@@ -244,7 +244,7 @@ fn new_table() -> Table {
     table
 }
 
-/// Keys of 16 bytes, in ascending order.
+/// Returns 16-byte keys in ascending order.
 fn keys(prefix: &str, count: usize) -> Vec<Key> {
     (0..count).map(|number| Key::new(format!("{prefix}-{number:012}").as_bytes()).expect("a key")).collect()
 }
@@ -268,7 +268,7 @@ const fn release(grant: Grant) -> Release {
 fn granted(outcome: Option<Outcome>) -> Grant {
     match outcome {
         Some(Outcome::Granted(grant)) => grant,
-        other => panic!("it is to be granted: {other:?}"),
+        other => panic!("expected a grant: {other:?}"),
     }
 }
 
@@ -276,6 +276,6 @@ fn take(table: &mut Table, key: KeyRef<'_>) -> Grant {
     granted(table.acquire(NOW, acquire(1), key))
 }
 
-fn give_back(table: &mut Table, grant: Grant, key: KeyRef<'_>) {
+fn release_grant(table: &mut Table, grant: Grant, key: KeyRef<'_>) {
     assert_eq!(table.release(NOW, release(grant), key), Some(Outcome::Released));
 }

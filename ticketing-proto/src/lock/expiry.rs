@@ -1,5 +1,5 @@
-//! Deadlines: set and cancelled in O(1) but for the first one of its duration, the earliest one always at hand
-//! (`OP-6`, `EX-1`).
+//! Timers for leases and waits (`OP-6`, `EX-1`). Setting or cancelling one takes constant time, unless it is
+//! the first of its duration.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -11,46 +11,46 @@ use super::list::{Links, List};
 use super::slab::Slab;
 use crate::time::{Instant, saturating_nanos};
 
-/// The whole seconds below this have lists of their own from the beginning: they are what nearly all ask for.
-const COMMON: u16 = 256;
-/// So many lists are kept for other durations that nothing has any more: they come back.
-const KEPT: usize = 64;
-/// The span of a list that is not in use. No timer has it: 584 years are cut short by a nanosecond.
+/// Durations of whole seconds below this have preallocated lists, because nearly all requests use them.
+const PREALLOCATED: u16 = 256;
+/// The number of lists for other durations that are kept for reuse when they become empty.
+const MAX_SPARE_LISTS: usize = 64;
+/// The span of an unused list. Real spans are capped one nanosecond below it.
 const VACANT: u64 = u64::MAX;
 
 /// A value with a deadline.
 pub(super) trait Timed {
     fn deadline(&self) -> Instant;
+    fn set_timer(&mut self, list: ListId, deadline: Instant);
     fn links(&mut self) -> &mut Links;
 }
 
-/// The list of one duration, as long as some value is in it.
+/// Identifies the list of one duration. It is valid while the list is not empty.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct ListId(u16);
 
 impl ListId {
-    /// No list: so each lease of whole seconds can have one, up to the longest.
+    /// No list. Using 0 leaves an id for every lease from 1 to 65,535 s.
     pub(super) const NONE: Self = Self(0);
 }
 
 /// The deadlines of a slab's values.
 ///
-/// A list for each duration that some value has: as time never goes back, each list is in the order of its
-/// deadlines, and in the order of arrival. A heap of the lists' heads has the earliest at its root. Of equal
-/// deadlines the longer duration comes first, as it was set earlier. So a value costs no more than its links,
-/// and there are no more lists than durations in use, and never more than 65 535.
+/// Each duration in use has a FIFO list, which is sorted because time is monotonic. A heap orders the heads
+/// of the lists. On a tie, the longer duration comes first, because it was set earlier. There are at most
+/// 65,535 lists.
 #[derive(Debug)]
 pub(super) struct Deadlines {
     lists: Vec<List>,
-    /// The duration of each list, and where the heap has its head.
+    /// Each list's duration and position in the heap.
     infos: Vec<ListInfo>,
-    /// The head of each list that is not empty: a binary heap.
+    /// A binary heap of the heads of the non-empty lists.
     heads: Vec<Head>,
-    /// The lists of durations that are not common.
+    /// The lists that are not preallocated, by duration.
     by_span: HashTable<u16>,
-    /// The lists that are not in use.
+    /// The ids of the unused lists.
     vacant: Vec<u16>,
-    /// An odd secret: peers choose durations.
+    /// The odd, secret multiplier for hashing durations, which clients choose.
     mixer: u64,
 }
 
@@ -58,7 +58,7 @@ pub(super) struct Deadlines {
 struct ListInfo {
     /// The duration in nanoseconds, or `VACANT`.
     span: u64,
-    /// Where the heap has the list's head, unless it is empty.
+    /// The index of the list's head in the heap. It is valid only while the list is not empty.
     head_at: u16,
 }
 
@@ -70,25 +70,25 @@ struct Head {
 }
 
 impl Head {
-    /// By time; of equal times the longer duration is the earlier arrival.
+    /// Orders by deadline, then by arrival.
     #[inline]
     fn is_before(&self, other: &Self) -> bool {
         self.deadline < other.deadline || self.deadline == other.deadline && self.span > other.span
     }
 }
 
-/// The time since a deadline was set that lies so long behind that, in nanoseconds.
-pub(super) const fn run(span: u64, deadline: Instant, now: Instant) -> u64 {
+/// Returns the nanoseconds since a timer was started, given its duration `span` and its deadline.
+pub(super) const fn elapsed(span: u64, deadline: Instant, now: Instant) -> u64 {
     span.saturating_sub(deadline.nanos_since(now)) + now.nanos_since(deadline)
 }
 
 impl Deadlines {
-    /// None. `seed` is for the hashes of durations.
+    /// Creates an empty set of timers. `seed` is for hashing durations.
     pub(super) fn new(seed: u64) -> Self {
         Self {
-            lists: vec![List::EMPTY; usize::from(COMMON)],
-            // Number 0 is none, and no second's.
-            infos: (0..COMMON).map(|secs| ListInfo { span: nanos_of(secs), head_at: 0 }).collect(),
+            lists: vec![List::EMPTY; usize::from(PREALLOCATED)],
+            // List 0 is `ListId::NONE` and stays empty.
+            infos: (0..PREALLOCATED).map(|secs| ListInfo { span: nanos_of(secs), head_at: 0 }).collect(),
             heads: Vec::new(),
             by_span: HashTable::new(),
             vacant: Vec::new(),
@@ -96,26 +96,25 @@ impl Deadlines {
         }
     }
 
-    /// The earliest deadline.
     #[inline]
     pub(super) fn earliest(&self) -> Option<Instant> {
         self.heads.first().map(|head| head.deadline)
     }
 
-    /// The latest deadline. Looks at the end of each list.
+    /// Returns the latest deadline. Visits the tail of each list.
     pub(super) fn latest<T: Timed>(&self, slab: &Slab<T>) -> Option<Instant> {
         let last = |head: &Head| self.lists[usize::from(head.list)].last();
         self.heads.iter().filter_map(last).map(|index| slab[index].deadline()).max()
     }
 
-    /// The value with the earliest deadline, if that has come.
+    /// Returns the value with the earliest deadline, if that is due.
     #[inline]
     pub(super) fn first_due(&self, now: Instant) -> Option<u32> {
         let head = self.heads.first().filter(|head| head.deadline <= now)?;
         self.lists[usize::from(head.list)].first()
     }
 
-    /// Whether no deadline there is earlier than the earliest one here.
+    /// Returns whether `self` has a deadline, and `other` has none that is earlier.
     #[inline]
     pub(super) fn is_first(&self, other: &Self) -> bool {
         match (self.earliest(), other.earliest()) {
@@ -124,46 +123,47 @@ impl Deadlines {
         }
     }
 
-    /// The longest time since any of the deadlines was set, in nanoseconds. Looks at one for each duration.
-    pub(super) fn longest_run(&self, now: Instant) -> Option<u64> {
-        self.heads.iter().map(|head| run(head.span, head.deadline, now)).max()
+    /// Returns the nanoseconds since the oldest timer was started. Visits the head of each list.
+    pub(super) fn longest_elapsed(&self, now: Instant) -> Option<u64> {
+        self.heads.iter().map(|head| elapsed(head.span, head.deadline, now)).max()
     }
 
-    /// The value with the earliest deadline.
+    /// Returns the value with the earliest deadline.
     pub(super) fn first(&self) -> Option<u32> {
         self.lists[usize::from(self.heads.first()?.list)].first()
     }
 
-    /// The list for deadlines that are set to this duration from now on, to be used at once. `None`: there are
-    /// as many others as there can be.
+    /// Returns the list for a timer that is about to be set, or `None` if all lists are taken by other
+    /// durations.
     ///
-    /// This, `set` and `cancel` are always inlined, and what they seldom do never is: a request costs 5 % more else.
+    /// This method, `set` and `cancel` are on the request path, so they are inlined and their rare cases are
+    /// not.
     #[inline(always)]
     pub(super) fn list_for(&mut self, span: Duration) -> Option<ListId> {
-        if span.subsec_nanos() == 0 && (1..u64::from(COMMON)).contains(&span.as_secs()) {
+        if span.subsec_nanos() == 0 && (1..u64::from(PREALLOCATED)).contains(&span.as_secs()) {
             return Some(ListId(span.as_secs() as u16));
         }
         self.find_or_make(saturating_nanos(span).min(VACANT - 1))
     }
 
-    /// The duration of a list that is in use, in nanoseconds.
+    /// Returns the duration of a list in nanoseconds.
     pub(super) fn span(&self, list: ListId) -> u64 {
         self.infos[usize::from(list.0)].span
     }
 
-    /// Sets the deadline of a value, which is in no list.
+    /// Starts the timer of a value that is in no list.
     #[inline(always)]
-    pub(super) fn set<T: Timed>(&mut self, slab: &mut Slab<T>, index: u32, list: ListId) {
+    pub(super) fn set<T: Timed>(&mut self, slab: &mut Slab<T>, index: u32, list: ListId, deadline: Instant) {
         let values = &mut self.lists[usize::from(list.0)];
         let was_empty = values.is_empty();
-        debug_assert!(values.last().is_none_or(|last| slab[last].deadline() <= slab[index].deadline()));
-        values.push(slab, index, T::links);
+        debug_assert!(values.last().is_none_or(|last| slab[last].deadline() <= deadline));
+        values.push_with(slab, index, T::links, |value| value.set_timer(list, deadline));
         if was_empty {
-            self.add_head(list, slab[index].deadline());
+            self.add_head(list, deadline);
         }
     }
 
-    /// Cancels the deadline that was set in this list on the value with these links.
+    /// Cancels the timer of the value that has `links` in `list`.
     #[inline(always)]
     pub(super) fn cancel<T: Timed>(&mut self, slab: &mut Slab<T>, list: ListId, links: Links) {
         let values = &mut self.lists[usize::from(list.0)];
@@ -197,7 +197,7 @@ impl Deadlines {
         Some(number)
     }
 
-    /// A list is no longer empty.
+    /// Adds a list that has received its first value to the heap.
     #[inline(never)]
     fn add_head(&mut self, list: ListId, deadline: Instant) {
         let at = self.heads.len();
@@ -206,7 +206,7 @@ impl Deadlines {
         self.sift_up(at, head);
     }
 
-    /// The first value of a list has left.
+    /// Updates the heap after the first value of a list was removed.
     #[inline(never)]
     fn change_head(&mut self, list: ListId, next: Option<Instant>) {
         let at = usize::from(self.infos[usize::from(list.0)].head_at);
@@ -234,13 +234,13 @@ impl Deadlines {
         }
     }
 
-    /// A list has become empty. It is kept for the next one of its duration, unless many are.
+    /// Frees an empty list if too many exist.
     fn retire(&mut self, list: ListId) {
-        if self.heads.is_empty() && self.lists.len() > usize::from(COMMON) + KEPT {
+        if self.heads.is_empty() && self.lists.len() > usize::from(PREALLOCATED) + MAX_SPARE_LISTS {
             *self = Self::new(self.mixer);
             return;
         }
-        if list.0 < COMMON || self.by_span.len() <= KEPT {
+        if list.0 < PREALLOCATED || self.by_span.len() <= MAX_SPARE_LISTS {
             return;
         }
         let hash = hash(self.mixer, self.infos[usize::from(list.0)].span);
@@ -251,7 +251,6 @@ impl Deadlines {
         self.vacant.push(list.0);
     }
 
-    /// Finds the place of a head that goes to this one or further up.
     fn sift_up(&mut self, mut at: usize, head: Head) {
         while at > 0 && head.is_before(&self.heads[(at - 1) / 2]) {
             self.put(at, self.heads[(at - 1) / 2]);
@@ -260,7 +259,6 @@ impl Deadlines {
         self.put(at, head);
     }
 
-    /// Finds the place of a head that goes to this one or further down.
     fn sift_down(&mut self, mut at: usize, head: Head) {
         loop {
             let [left, right] = [2 * at + 1, 2 * at + 2];
@@ -276,7 +274,7 @@ impl Deadlines {
         self.put(at, head);
     }
 
-    /// Puts a head into a place, and tells its list.
+    /// Stores a head in the heap and records its position.
     #[inline]
     fn put(&mut self, at: usize, head: Head) {
         self.heads[at] = head;
@@ -288,7 +286,7 @@ const fn nanos_of(secs: u16) -> u64 {
     secs as u64 * 1_000_000_000
 }
 
-/// Multiplied by an odd secret, which spreads upwards; the table looks at both ends.
+/// Hashes a duration. The rotation moves well-mixed bits to the low end, which selects the bucket.
 #[inline]
 const fn hash(mixer: u64, span: u64) -> u64 {
     span.wrapping_mul(mixer).rotate_left(26)
@@ -311,6 +309,10 @@ mod tests {
             self.deadline
         }
 
+        fn set_timer(&mut self, list: ListId, deadline: Instant) {
+            (self.list, self.deadline) = (list, deadline);
+        }
+
         fn links(&mut self) -> &mut Links {
             &mut self.links
         }
@@ -325,13 +327,13 @@ mod tests {
     }
 
     #[derive(Default)]
-    struct Bench {
+    struct Model {
         now: u64,
         random: u64,
         order: Vec<(u64, u64, u32)>,
     }
 
-    impl Bench {
+    impl Model {
         fn random(&mut self, below: u64) -> u64 {
             self.random = self.random.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
             (self.random >> 33) % below
@@ -342,7 +344,7 @@ mod tests {
         let list = deadlines.list_for(Duration::from_nanos(span))?;
         let deadline = at(now.saturating_add(span));
         let index = slab.insert(Value { deadline, list, links: Links::NONE });
-        deadlines.set(slab, index, list);
+        deadlines.set(slab, index, list, deadline);
         Some(index)
     }
 
@@ -353,24 +355,24 @@ mod tests {
     }
 
     #[test]
-    fn the_earliest_comes_first_whatever_is_set_and_cancelled() {
-        // Few durations, all of the bytes' seconds, and any number of milliseconds.
+    fn the_earliest_deadline_is_first_after_random_operations() {
+        // Covers few durations, all preallocated ones, and many in milliseconds.
         for (durations, unit) in [(3, SECOND), (256, SECOND), (100_000, SECOND / 1000)] {
-            let (mut deadlines, mut slab, mut bench) =
-                (Deadlines::new(durations), Slab::new(), Bench::default());
+            let (mut deadlines, mut slab, mut model) =
+                (Deadlines::new(durations), Slab::new(), Model::default());
             for arrival in 0..3000 {
                 // Coarse steps, so that many deadlines are equal.
-                bench.now += bench.random(3) / 2 * unit;
-                let span = bench.random(durations) * unit;
-                let index = set(&mut deadlines, &mut slab, bench.now, span).unwrap();
-                bench.order.push((bench.now + span, arrival, index));
-                for _ in 0..bench.random(3) {
-                    if bench.random(2) == 0 && !bench.order.is_empty() {
-                        let at = bench.random(bench.order.len() as u64) as usize;
-                        let (_, _, index) = bench.order.swap_remove(at);
+                model.now += model.random(3) / 2 * unit;
+                let span = model.random(durations) * unit;
+                let index = set(&mut deadlines, &mut slab, model.now, span).unwrap();
+                model.order.push((model.now + span, arrival, index));
+                for _ in 0..model.random(3) {
+                    if model.random(2) == 0 && !model.order.is_empty() {
+                        let at = model.random(model.order.len() as u64) as usize;
+                        let (_, _, index) = model.order.swap_remove(at);
                         cancel(&mut deadlines, &mut slab, index);
                     }
-                    let first = bench.order.iter().min().copied();
+                    let first = model.order.iter().min().copied();
                     assert_eq!(deadlines.first(), first.map(|(_, _, index)| index));
                     assert_eq!(deadlines.earliest().map(nanos), first.map(|(deadline, ..)| deadline));
                 }
@@ -379,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_one_leaves_and_the_next_one_is_seen() {
+    fn a_timer_set_after_all_were_cancelled_is_found() {
         let (mut deadlines, mut slab) = (Deadlines::new(1), Slab::new());
         let far = set(&mut deadlines, &mut slab, 0, 65_535 * SECOND).unwrap();
         assert_eq!(deadlines.first(), Some(far));
@@ -396,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_behind_the_end_of_time_is_one_all_the_same() {
+    fn a_saturated_deadline_is_still_due() {
         let (mut deadlines, mut slab) = (Deadlines::new(1), Slab::new());
         let end = at(u64::MAX);
         let index = set(&mut deadlines, &mut slab, u64::MAX, u64::MAX);
@@ -405,13 +407,13 @@ mod tests {
     }
 
     #[test]
-    fn there_are_as_many_lists_as_durations_in_use_and_no_more_than_65_535() {
+    fn lists_are_limited_to_65_535_and_freed_when_unused() {
         let (mut deadlines, mut slab) = (Deadlines::new(0x1234_5678_9abc_def1), Slab::new());
         let indices: Vec<u32> = (1..=65_535)
             .map(|span| set(&mut deadlines, &mut slab, 0, span * SECOND).expect("there is room"))
             .collect();
         assert_eq!(set(&mut deadlines, &mut slab, 0, 1), None);
-        assert!(set(&mut deadlines, &mut slab, 0, SECOND).is_some(), "one that is in use");
+        assert!(set(&mut deadlines, &mut slab, 0, SECOND).is_some(), "a duration in use needs no new list");
         for (span, &index) in indices.iter().enumerate() {
             assert_eq!(deadlines.earliest().map(nanos), Some((span as u64 + 1) * SECOND));
             cancel(&mut deadlines, &mut slab, index);
@@ -419,15 +421,15 @@ mod tests {
                 let last = deadlines.first().unwrap();
                 cancel(&mut deadlines, &mut slab, last);
             }
-            assert!(deadlines.by_span.len() <= 65_535 - span + KEPT);
+            assert!(deadlines.by_span.len() <= 65_535 - span + MAX_SPARE_LISTS);
         }
-        assert!(deadlines.lists.capacity() <= 256, "nothing is kept of so many");
+        assert!(deadlines.lists.capacity() <= 256, "the lists are freed");
         for round in 0..10_000 {
             let far = set(&mut deadlines, &mut slab, 0, u64::MAX).unwrap();
             let near = set(&mut deadlines, &mut slab, 0, round % 1000 * SECOND).unwrap();
             assert_eq!(deadlines.first(), Some(near));
             cancel(&mut deadlines, &mut slab, near);
-            assert!(deadlines.by_span.len() <= KEPT + 1);
+            assert!(deadlines.by_span.len() <= MAX_SPARE_LISTS + 1);
             cancel(&mut deadlines, &mut slab, far);
         }
     }

@@ -1,28 +1,27 @@
-//! Storage with stable indices that grows without moving anything, and gives memory back.
+//! Storage with stable indices. Growing moves no values, and empty chunks are freed.
 
 use alloc::vec::Vec;
 
-/// No index: the end of a list.
+/// The null index.
 pub(super) const NONE: u32 = u32::MAX;
 
-/// Entries in a chunk.
+/// The number of entries in a chunk.
 pub(super) const CHUNK: usize = 1024;
-/// Bits in a word of the map of chunks with room.
+/// The number of bits in a word of the `room` bitmap.
 const WORD: usize = 64;
 
 /// Values by index, in chunks of 1024.
 ///
-/// Growing adds a chunk; an empty chunk is given back, but for one that stays against flapping. New values
-/// go to the lowest chunk with room, so that the upper ones run empty. All is O(1), but for the search for
-/// that chunk, which reads a bit for each chunk between.
+/// One empty chunk is kept to avoid repeated allocation. New values go to the lowest chunk with room, so that
+/// the upper ones drain. Operations take constant time, apart from the bitmap search for that chunk.
 #[derive(Debug)]
 pub(super) struct Slab<T> {
     chunks: Vec<Chunk<T>>,
     /// A bit for each chunk that has room, allocated or not.
     room: Vec<u64>,
-    /// No word of `room` below this one has a bit.
+    /// All words of `room` below this index are 0.
     first_room: usize,
-    /// The chunk that is allocated and empty.
+    /// The empty chunk that stays allocated.
     spare: Option<usize>,
     len: usize,
 }
@@ -30,7 +29,7 @@ pub(super) struct Slab<T> {
 #[derive(Debug)]
 struct Chunk<T> {
     entries: Vec<Entry<T>>,
-    /// The first entry to use again; the others follow from there.
+    /// The head of the free list.
     vacant: u32,
     used: u32,
 }
@@ -42,7 +41,7 @@ enum Entry<T> {
 }
 
 impl<T> Slab<T> {
-    /// What a value takes, in bytes.
+    /// The size of an entry in bytes.
     #[cfg(test)]
     pub(super) const ENTRY_LEN: usize = size_of::<Entry<T>>();
 
@@ -54,10 +53,10 @@ impl<T> Slab<T> {
         self.len == 0
     }
 
-    /// Stores a value. The index is free again once it is removed.
+    /// Stores a value and returns its index, which can be reused after the value is removed.
     ///
     /// # Panics
-    /// When more than 2^32 - 2 values are stored.
+    /// If more than 2^32 - 2 values are stored.
     #[inline(always)]
     pub(super) fn insert(&mut self, value: T) -> u32 {
         let at = self.chunk_with_room();
@@ -77,44 +76,40 @@ impl<T> Slab<T> {
         index_of(at, entry)
     }
 
-    /// Removes a value.
+    /// Removes and returns a value.
     ///
     /// # Panics
-    /// If there is none: an index outlived its value.
-    #[inline]
-    pub(super) fn remove(&mut self, index: u32) {
-        let (at, entry) = place_of(index);
+    /// If `index` is vacant.
+    #[inline(always)]
+    pub(super) fn remove(&mut self, index: u32) -> T {
+        let (at, entry) = locate(index);
         let chunk = &mut self.chunks[at];
-        let was_full = chunk.used as usize == CHUNK;
-        chunk.remove(entry);
-        let is_empty = chunk.used == 0;
+        let value = chunk.remove(entry);
         self.len -= 1;
-        if was_full {
-            self.room[at / WORD] |= 1 << (at % WORD);
-            self.first_room = self.first_room.min(at / WORD);
+        match chunk.used as usize {
+            0 => self.retire(at),
+            used if used == CHUNK - 1 => self.mark_room(at),
+            _ => {}
         }
-        if is_empty {
-            self.retire(at);
-        }
+        value
     }
 
-    /// The value at an index, if there is one.
     pub(super) fn get(&self, index: u32) -> Option<&T> {
-        let (at, entry) = place_of(index);
+        let (at, entry) = locate(index);
         match self.chunks.get(at)?.entries.get(entry)? {
             Entry::Used(value) => Some(value),
             Entry::Vacant { .. } => None,
         }
     }
 
-    /// All values with their indices.
+    /// Returns all values with their indices.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u32, &T)> {
         (0..self.chunks.len()).flat_map(|at| self.iter_chunk(index_of(at, 0)))
     }
 
-    /// The values of one chunk with their indices, from this index on.
+    /// Returns the values from index `from` to the end of its chunk, with their indices.
     pub(super) fn iter_chunk(&self, from: u32) -> impl Iterator<Item = (u32, &T)> {
-        let (at, first) = place_of(from);
+        let (at, first) = locate(from);
         let entries = self.chunks.get(at).map_or(&[][..], |chunk| &chunk.entries);
         entries.iter().enumerate().skip(first).filter_map(move |(entry, value)| match value {
             Entry::Used(value) => Some((index_of(at, entry), value)),
@@ -122,19 +117,19 @@ impl<T> Slab<T> {
         })
     }
 
-    /// Where the first chunk with values begins behind that of this index.
+    /// Returns the first index of the next non-empty chunk after that of `index`.
     pub(super) fn next_chunk(&self, index: u32) -> Option<u32> {
-        let (at, _) = place_of(index);
-        let mut behind = self.chunks.iter().enumerate().skip(at + 1);
-        behind.find(|(_, chunk)| chunk.used > 0).map(|(at, _)| index_of(at, 0))
+        let (at, _) = locate(index);
+        let mut later = self.chunks.iter().enumerate().skip(at + 1);
+        later.find(|(_, chunk)| chunk.used > 0).map(|(at, _)| index_of(at, 0))
     }
 
-    /// So many chunks have indices.
+    /// Returns the number of chunks, including unallocated ones below the last.
     pub(super) const fn chunks(&self) -> usize {
         self.chunks.len()
     }
 
-    /// The lowest chunk with room; a new one behind the others if need be.
+    /// Returns the lowest chunk with room, and appends one if necessary.
     #[inline(always)]
     fn chunk_with_room(&mut self) -> usize {
         match self.room.get(self.first_room) {
@@ -161,7 +156,14 @@ impl<T> Slab<T> {
         at
     }
 
-    /// Gives an empty chunk back, or the spare one if this one lies lower.
+    #[inline(never)]
+    fn mark_room(&mut self, at: usize) {
+        self.room[at / WORD] |= 1 << (at % WORD);
+        self.first_room = self.first_room.min(at / WORD);
+    }
+
+    /// Handles a chunk that has become empty. Of it and the spare chunk, the lower one stays allocated.
+    #[inline(never)]
     fn retire(&mut self, at: usize) {
         self.chunks[at].clear();
         let dropped = match self.spare {
@@ -193,7 +195,7 @@ impl<T> core::ops::Index<u32> for Slab<T> {
 
     #[inline(always)]
     fn index(&self, index: u32) -> &T {
-        let (at, entry) = place_of(index);
+        let (at, entry) = locate(index);
         match &self.chunks[at].entries[entry] {
             Entry::Used(value) => value,
             Entry::Vacant { .. } => panic!("an index does not outlive its value"),
@@ -204,7 +206,7 @@ impl<T> core::ops::Index<u32> for Slab<T> {
 impl<T> core::ops::IndexMut<u32> for Slab<T> {
     #[inline(always)]
     fn index_mut(&mut self, index: u32) -> &mut T {
-        let (at, entry) = place_of(index);
+        let (at, entry) = locate(index);
         match &mut self.chunks[at].entries[entry] {
             Entry::Used(value) => value,
             Entry::Vacant { .. } => panic!("an index does not outlive its value"),
@@ -217,7 +219,7 @@ impl<T> Chunk<T> {
         Self { entries: Vec::new(), vacant: NONE, used: 0 }
     }
 
-    /// Forgets the order in which an empty chunk's entries would be used again.
+    /// Resets the free list of an empty chunk.
     fn clear(&mut self) {
         self.entries.clear();
         self.vacant = NONE;
@@ -240,18 +242,21 @@ impl<T> Chunk<T> {
         at
     }
 
-    #[inline]
-    fn remove(&mut self, at: usize) {
-        let entry = &mut self.entries[at];
-        assert!(matches!(entry, Entry::Used(_)), "an index does not outlive its value");
-        *entry = Entry::Vacant { next: self.vacant };
+    #[inline(always)]
+    fn remove(&mut self, at: usize) -> T {
+        let Entry::Used(value) =
+            core::mem::replace(&mut self.entries[at], Entry::Vacant { next: self.vacant })
+        else {
+            panic!("an index does not outlive its value")
+        };
         self.vacant = at as u32;
         self.used -= 1;
+        value
     }
 }
 
 #[inline]
-pub(super) const fn place_of(index: u32) -> (usize, usize) {
+pub(super) const fn locate(index: u32) -> (usize, usize) {
     (index as usize / CHUNK, index as usize % CHUNK)
 }
 
@@ -272,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn values_stay_at_their_index_and_places_are_used_again() {
+    fn indices_are_stable_and_reused() {
         let mut slab = Slab::new();
         let indices: Vec<u32> = (0..3000).map(|value| slab.insert(value)).collect();
         assert_eq!(slab.len, 3000);
@@ -289,7 +294,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "outlive")]
-    fn an_index_is_dead_with_its_value() {
+    fn indexing_a_removed_value_panics() {
         let mut slab = Slab::new();
         let index = slab.insert(1);
         slab.insert(2);
@@ -298,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_chunks_are_given_back_but_for_one() {
+    fn all_empty_chunks_but_one_are_freed() {
         let mut slab = Slab::new();
         let indices: Vec<u32> = (0..200 * CHUNK).map(|value| slab.insert(value)).collect();
         assert_eq!(allocated(&slab), 200);

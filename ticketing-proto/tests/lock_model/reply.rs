@@ -1,15 +1,15 @@
-//! How requests end, as far as a table and the naive one can agree: where a table keeps its holds is its own affair.
+//! Results in a form that the real and the naive table share. It omits the index in a grant.
 
 use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::Key;
 use ticketing_proto::lock::{self, Acquire, Asked, Outcome};
 
-/// How keys are asked for.
+/// The `Locks` method that an acquire uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Way {
-    Alone,
+pub(crate) enum Method {
+    Single,
     Set,
-    /// Whoever asks again with the same id has what that one had.
+    /// `acquire_once`: a retry takes over the hold or queue position of the same id.
     Once,
 }
 
@@ -19,7 +19,7 @@ pub(crate) enum Reply {
     TimedOut,
     Busy,
     TakenOver,
-    /// An [`Answer`] will come.
+    /// An [`Answer`] follows.
     Queued,
 }
 
@@ -31,7 +31,7 @@ impl Reply {
             Some(Outcome::TimedOut) => Self::TimedOut,
             Some(Outcome::Busy) => Self::Busy,
             Some(Outcome::TakenOver) => Self::TakenOver,
-            Some(other) => panic!("no acquire ends so: {other:?}"),
+            Some(other) => panic!("not a result of an acquire: {other:?}"),
         }
     }
 }
@@ -41,16 +41,16 @@ impl Reply {
 pub(crate) struct Answer {
     pub(crate) connection: ConnectionId,
     pub(crate) id: u64,
-    /// The first one.
+    /// The first key.
     pub(crate) key: Key,
     pub(crate) is_set: bool,
     pub(crate) reply: Reply,
 }
 
 impl Answer {
-    pub(crate) fn new(request: Acquire, way: Way, keys: &[Key], reply: Reply) -> Self {
+    pub(crate) fn new(request: Acquire, method: Method, keys: &[Key], reply: Reply) -> Self {
         let Acquire { connection, id, .. } = request;
-        Self { connection, id, key: keys[0].clone(), is_set: way == Way::Set, reply }
+        Self { connection, id, key: keys[0].clone(), is_set: method == Method::Set, reply }
     }
 
     pub(crate) fn of(answer: lock::Answer) -> Self {

@@ -1,4 +1,4 @@
-//! One run of the table beside the naive one.
+//! Runs the same steps on the real and the naive table.
 
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ use ticketing_proto::limits::{LeaseSecs, Limits};
 use ticketing_proto::lock::{Acquire, Keys, Locks as _, Release, Table, TableConfig, TokenRange};
 use ticketing_proto::time::Instant;
 
-use super::judge::Judge;
+use super::checker::Checker;
 use super::naive::{Naive, millis};
-use super::reply::{Answer, Reply, Way};
+use super::reply::{Answer, Method, Reply};
 
 pub(crate) const KEYS: [&str; 4] = ["a", "b", "a-key-of-more-than-22-bytes", "\u{e9}"];
 
@@ -18,28 +18,29 @@ pub(crate) const KEYS: [&str; 4] = ["a", "b", "a-key-of-more-than-22-bytes", "\u
 pub(crate) enum Step {
     Acquire {
         connection: u64,
-        /// `None` waits for ever.
+        /// `None` waits indefinitely.
         wait: Option<Duration>,
         lease: u16,
-        asked: Asked,
+        target: Target,
     },
     Refuse,
-    /// Of the token that holds the key, with all its keys.
+    /// Releases the hold on `key`, naming all its keys.
     Release {
         key: usize,
     },
-    /// Of the token that holds the key, with these.
+    /// Releases the hold on `key`, naming `keys`.
     ReleaseSome {
         key: usize,
         keys: u8,
     },
-    /// Of some token that was given (this one, as they go round), which need not be the key's nor a current one.
+    /// Releases `key` with an issued token, which may have ended or belong to another key.
     ReleaseAny {
         token: usize,
         key: usize,
     },
-    /// Of none that is ever given: a guess could be the one that is given just before.
-    ReleaseNonsense {
+    /// Releases `key` with a token that is never issued. A random one could match a grant made by the same
+    /// call.
+    ReleaseUnissued {
         token: u64,
         key: usize,
     },
@@ -51,7 +52,7 @@ pub(crate) enum Step {
     Pass {
         millis: u64,
     },
-    /// To the next deadline, and so many nanoseconds before or after it.
+    /// Advances to the next deadline plus `nanos`.
     PassToDeadline {
         nanos: i64,
     },
@@ -61,14 +62,14 @@ pub(crate) enum Step {
     },
 }
 
-/// What is asked for.
+/// The keys and method of an acquire.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Asked {
+pub(crate) enum Target {
     Key(usize),
-    /// The keys whose bits are set, or the first one.
+    /// The keys whose bits are set, or the first key if none is.
     Keys(u8),
-    /// By one of few who may ask again.
-    Again {
+    /// An `acquire_once` with one of a few ids, so that ids repeat.
+    Once {
         key: usize,
         owner: u64,
     },
@@ -78,7 +79,7 @@ fn key(index: usize) -> Key {
     Key::new(KEYS[index].as_bytes()).unwrap()
 }
 
-/// In their order, which is that of their bytes.
+/// Returns the keys whose bits are set, in ascending order.
 fn keys(bits: u8) -> Vec<Key> {
     let mut keys: Vec<Key> = (0..KEYS.len()).filter(|at| bits & 1 << at != 0).map(key).collect();
     if keys.is_empty() {
@@ -88,16 +89,16 @@ fn keys(bits: u8) -> Vec<Key> {
     keys
 }
 
-/// When the due deadlines are processed.
+/// The times at which due deadlines are processed.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Habit {
+pub(crate) enum Schedule {
     /// Before each input, as servers do.
     Punctual,
-    /// Only when a timeout is handled, which is whenever it comes.
-    Careless,
+    /// Only in `HandleTimeout` steps.
+    Lazy,
 }
 
-/// Those below may ask again.
+/// Ids up to this are reserved for `acquire_once`.
 const OWNERS: u64 = 100;
 
 fn set(keys: &[Key]) -> Keys<'_> {
@@ -109,7 +110,7 @@ struct Run {
     now: Instant,
     real: Table,
     naive: Naive,
-    judge: Judge,
+    checker: Checker,
     owners: u64,
     given: Vec<Token>,
     unanswered: usize,
@@ -117,30 +118,30 @@ struct Run {
 
 impl Run {
     fn new(limits: Limits, tokens: TokenRange) -> Self {
-        // Not at the origin, so that there is a time to go back to.
+        // Start after the origin, so that time can go backwards.
         let now = Instant::ORIGIN + millis(10_000);
         Self {
             now,
             real: Table::new(now, TableConfig { limits, tokens, hash_seed: [3, 4] }),
             naive: Naive::new(now, limits, tokens),
-            judge: Judge::default(),
+            checker: Checker::default(),
             owners: OWNERS,
             given: Vec::new(),
             unanswered: 0,
         }
     }
 
-    fn take(&mut self, step: &Step, habit: Habit) {
+    fn take(&mut self, step: &Step, schedule: Schedule) {
         let now = self.now;
-        if let Habit::Punctual = habit {
+        if let Schedule::Punctual = schedule {
             self.real.handle_deadlines(now);
             self.naive.handle_deadlines(now);
             self.compare_answers();
         }
         match step {
-            &Step::Acquire { connection, wait, lease, asked } => {
+            &Step::Acquire { connection, wait, lease, target } => {
                 let lease = LeaseSecs::new(lease).unwrap();
-                self.acquire(ConnectionId::new(connection), wait, lease, asked);
+                self.acquire(ConnectionId::new(connection), wait, lease, target);
             }
             Step::Refuse => {
                 self.real.refuse();
@@ -164,13 +165,13 @@ impl Run {
                 self.release(self.given[token % self.given.len()].value(), &[key(*index)]);
             }
             Step::ReleaseAny { .. } => {}
-            Step::ReleaseNonsense { token, key: index } => self.release(*token, &[key(*index)]),
+            Step::ReleaseUnissued { token, key: index } => self.release(*token, &[key(*index)]),
             Step::Disconnect { connection } => {
                 let connection = ConnectionId::new(*connection);
                 let mut left = 0;
                 self.real.disconnect(now, connection, |_| left += 1);
                 assert_eq!(left, self.naive.disconnect(now, connection));
-                assert_eq!(left, self.judge.left(connection));
+                assert_eq!(left, self.checker.disconnected(connection));
             }
             Step::Answered => {
                 self.real.answered(self.unanswered);
@@ -191,7 +192,7 @@ impl Run {
                 self.naive.handle_deadlines(past);
             }
             Step::ExtendTokens { by } => {
-                let last = Token::new(self.judge.last_token().saturating_add(*by)).unwrap();
+                let last = Token::new(self.checker.last_token().saturating_add(*by)).unwrap();
                 self.real.extend_tokens(last);
                 self.naive.extend_tokens(last);
             }
@@ -204,37 +205,43 @@ impl Run {
         }
     }
 
-    fn acquire(&mut self, connection: ConnectionId, wait: Option<Duration>, lease: LeaseSecs, asked: Asked) {
+    fn acquire(
+        &mut self,
+        connection: ConnectionId,
+        wait: Option<Duration>,
+        lease: LeaseSecs,
+        target: Target,
+    ) {
         self.owners += 1;
         let now = self.now;
         let mut request = Acquire { connection, id: self.owners, wait, lease };
-        let (keys, way, outcome) = match asked {
-            Asked::Key(index) => {
+        let (keys, method, outcome) = match target {
+            Target::Key(index) => {
                 let key = key(index);
                 let outcome = self.real.acquire(now, request, key.as_key_ref());
-                (vec![key], Way::Alone, outcome)
+                (vec![key], Method::Single, outcome)
             }
-            Asked::Keys(bits) => {
+            Target::Keys(bits) => {
                 let keys = keys(bits);
                 let outcome = self.real.acquire_set(now, request, &set(&keys));
-                (keys, Way::Set, outcome)
+                (keys, Method::Set, outcome)
             }
-            Asked::Again { key: index, owner } => {
+            Target::Once { key: index, owner } => {
                 request.id = owner;
                 let key = key(index);
                 let outcome = self.real.acquire_once(now, request, key.as_key_ref());
-                (vec![key], Way::Once, outcome)
+                (vec![key], Method::Once, outcome)
             }
         };
         let reply = Reply::of(outcome);
-        assert_eq!(reply, self.naive.acquire(now, request, &keys, way));
-        // What was due came out first, and who is taken over last.
+        assert_eq!(reply, self.naive.acquire(now, request, &keys, method));
+        // Due deadlines were answered before this acquire, and a replaced waiter after it.
         let answers = self.poll_answers();
         let is_later = |answer: &Answer| answer.reply == Reply::TakenOver;
         let (later, earlier): (Vec<_>, Vec<_>) = answers.into_iter().partition(is_later);
-        earlier.iter().for_each(|answer| self.judge(answer));
-        self.judge.asked(now, request, &keys, way, reply);
-        later.iter().for_each(|answer| self.judge(answer));
+        earlier.iter().for_each(|answer| self.check(answer));
+        self.checker.acquired(now, request, &keys, method, reply);
+        later.iter().for_each(|answer| self.check(answer));
         if let Reply::Granted(token) = reply {
             self.given.push(token);
         }
@@ -251,7 +258,7 @@ impl Run {
         };
         let outcome = outcome.expect("a table answers at once");
         assert_eq!(outcome, self.naive.release(self.now, token, keys));
-        self.judge.released(self.now, token, keys, outcome);
+        self.checker.released(self.now, token, keys, outcome);
     }
 
     fn handle_timeout(&mut self) {
@@ -263,13 +270,13 @@ impl Run {
             if self.real.poll_timeout().is_none_or(|timeout| timeout > self.now) {
                 break;
             }
-            assert!(calls < 200, "it never comes to rest");
+            assert!(calls < 200, "a timer is always due");
         }
     }
 
     fn compare_answers(&mut self) {
         for answer in self.poll_answers() {
-            self.judge(&answer);
+            self.check(&answer);
         }
     }
 
@@ -284,11 +291,11 @@ impl Run {
         }
     }
 
-    fn judge(&mut self, answer: &Answer) {
-        self.given.extend(self.judge.answered(self.naive.now(), answer));
+    fn check(&mut self, answer: &Answer) {
+        self.given.extend(self.checker.answered(self.naive.now(), answer));
     }
 
-    /// Lets every lease end and every wait be over: nothing may be left.
+    /// Lets all leases and waits expire, and checks that nothing remains.
     fn finish(mut self) {
         self.now = self.now + millis(3_000_000);
         while self.naive.next_deadline().is_some() {
@@ -296,25 +303,25 @@ impl Run {
             self.compare_answers();
             self.now = self.now + millis(1_000_000);
         }
-        // Those who wait for ever and get no token have no deadline.
+        // Waiters without a deadline are rejected only by a timer call once the tokens are exhausted.
         self.handle_timeout();
         self.compare_answers();
         self.real.answered(self.unanswered);
         let usage = self.real.usage();
         assert_eq!((usage.acquires.used, usage.keys.used, usage.waiters.used), (0, 0, 0));
         assert!(!usage.acquires.is_closed && !usage.keys.is_closed && !usage.waiters.is_closed);
-        self.judge.finish();
+        self.checker.finish();
         for _ in 0..1000 {
             let Some(timeout) = self.real.poll_timeout() else { return };
             self.real.handle_timeout(timeout);
         }
-        panic!("a timer without a reason");
+        panic!("a timer remains on an empty table");
     }
 }
 
-/// Takes all steps, and then lets everything end.
-pub(crate) fn run(limits: Limits, tokens: TokenRange, steps: &[Step], habit: Habit) {
+/// Runs all steps, and then lets everything expire.
+pub(crate) fn run(limits: Limits, tokens: TokenRange, steps: &[Step], schedule: Schedule) {
     let mut run = Run::new(limits, tokens);
-    steps.iter().for_each(|step| run.take(step, habit));
+    steps.iter().for_each(|step| run.take(step, schedule));
     run.finish();
 }

@@ -1,4 +1,4 @@
-//! What a leader answers, and when.
+//! When a leader sends its replies.
 
 use super::*;
 use crate::limits::{LeaseSecs, Limits};
@@ -6,7 +6,7 @@ use crate::lock::{Command, Holds, TokenRange};
 
 const NOW: Instant = Instant::ORIGIN;
 
-/// A leader, and the holds that its committed entries lead to.
+/// A leader, and a replica of its committed holds.
 struct Node {
     leader: Leader,
     holds: Holds,
@@ -31,7 +31,7 @@ impl Node {
         Self { leader, holds, entries: VecDeque::new() }
     }
 
-    /// Leads again, with what is committed.
+    /// Starts a new epoch with the committed holds.
     fn lead(&mut self, now: Instant, age: Duration) {
         self.leader.lead(now, &mut Inheritance::new(now, &self.holds, |_| age, [7, 8]));
     }
@@ -46,14 +46,14 @@ impl Node {
         assert_eq!(self.leader.release(NOW, release, key()), None);
     }
 
-    /// The key is held, with the first token, and that is committed.
+    /// Commits a grant of the key with the first token.
     fn hold(&mut self) {
         self.acquire(1, 0);
         self.propose();
         self.commit();
     }
 
-    /// Proposes what there is.
+    /// Proposes the pending entry, and returns whether there was one.
     fn propose(&mut self) -> bool {
         let entry = self.leader.take_entry();
         let is_one = entry.is_some();
@@ -74,7 +74,7 @@ impl Node {
         core::iter::from_fn(|| self.leader.poll_answer()).map(|answer| (answer.id, answer.outcome)).collect()
     }
 
-    /// The ids and tokens of grants, which must be all that is answered.
+    /// Returns the id and token of each answer. All must be grants.
     fn granted(&mut self) -> Vec<(u64, u64)> {
         let token = |outcome| match outcome {
             Outcome::Granted(grant) => grant.token.value(),
@@ -85,7 +85,7 @@ impl Node {
 }
 
 #[test]
-fn a_grant_is_told_when_its_entry_is_committed_and_counts_before() {
+fn a_grant_takes_effect_immediately_and_is_reported_after_commit() {
     let mut node = Node::new();
     assert_eq!(node.acquire(1, 0), None);
     assert_eq!(node.acquire(2, 0), Some(Outcome::TimedOut), "the proposed grant counts");
@@ -98,9 +98,9 @@ fn a_grant_is_told_when_its_entry_is_committed_and_counts_before() {
     assert_eq!(node.holds.hold(key()).unwrap().token.value(), 5);
 }
 
-/// Some clients take a lock for held whenever they hear of it.
+/// Some clients trust a grant however late it arrives.
 #[test]
-fn a_grant_whose_lease_is_over_when_its_entry_is_committed_is_not_told() {
+fn a_grant_that_expires_before_its_commit_is_reported_as_busy() {
     let mut node = Node::new();
     node.acquire(1, 0);
     node.propose();
@@ -109,7 +109,7 @@ fn a_grant_whose_lease_is_over_when_its_entry_is_committed_is_not_told() {
 }
 
 #[test]
-fn a_release_and_the_grant_to_the_next_waiter_travel_in_one_entry() {
+fn a_release_and_the_next_grant_share_one_entry() {
     let mut node = Node::new();
     node.acquire(1, 0);
     node.acquire(2, 9);
@@ -139,7 +139,7 @@ fn all_holds_outlive_their_leader() {
     node.leader.step_down();
     node.lead(NOW, Duration::ZERO);
 
-    // Whoever asks by the same id may be a process that was forked from the one that has it.
+    // A request with the same id may come from a forked process.
     let again = Acquire { connection: ConnectionId::new(9), wait: Some(Duration::ZERO), ..ask(2) };
     assert_eq!(node.leader.acquire_once(NOW, again, key()), Some(Outcome::TimedOut));
     let release = Release { connection: ConnectionId::new(0), id: 5, token: 5 };
@@ -152,7 +152,7 @@ fn all_holds_outlive_their_leader() {
 }
 
 #[test]
-fn what_an_operator_breaks_travels_in_an_entry() {
+fn breaking_a_hold_is_replicated() {
     let mut node = Node::new();
     node.hold();
     assert!(node.leader.break_hold(NOW, key(), Token::new(5).unwrap()));
@@ -163,9 +163,9 @@ fn what_an_operator_breaks_travels_in_an_entry() {
     assert!(!node.leader.break_hold(NOW, key(), Token::new(5).unwrap()));
 }
 
-/// Who adds up what the nodes of a cluster say would count the locks of an earlier leader again.
+/// Otherwise a sum over all nodes would count the locks of a former leader again.
 #[test]
-fn who_does_not_lead_holds_nothing_and_its_gate_is_open() {
+fn a_follower_reports_no_key_usage() {
     let mut node = Node::with(Limits { keys: 1, ..Limits::default() });
     node.acquire(1, 0);
     let keys = node.leader.usage().keys;
@@ -176,7 +176,7 @@ fn who_does_not_lead_holds_nothing_and_its_gate_is_open() {
 }
 
 #[test]
-fn that_nothing_was_held_needs_a_confirmed_lead() {
+fn not_held_waits_for_confirmed_leadership() {
     let mut node = Node::new();
     node.release(77);
     assert!(node.propose());
@@ -187,7 +187,7 @@ fn that_nothing_was_held_needs_a_confirmed_lead() {
 }
 
 #[test]
-fn whoever_waits_for_an_entry_when_the_lead_is_lost_learns_that_nobody_knows() {
+fn uncommitted_results_become_unknown_on_step_down() {
     let mut node = Node::new();
     node.hold();
     node.release(5);
@@ -202,14 +202,14 @@ fn whoever_waits_for_an_entry_when_the_lead_is_lost_learns_that_nobody_knows() {
 
 /// `OP-7`
 #[test]
-fn a_grant_that_did_not_arrive_is_taken_back_by_who_leads_again() {
+fn an_undelivered_grant_is_revoked_in_the_next_epoch() {
     let grant_of = |node: &mut Node| match node.answers()[..] {
         [(_, Outcome::Granted(grant))] => grant,
         ref other => panic!("{other:?}"),
     };
     for comes_before in [true, false] {
         let mut node = Node::new();
-        // Its slot is another one later, as the first one's is free then.
+        // Releasing the first hold moves the second to another entry in the next epoch.
         node.hold();
         let first = grant_of(&mut node);
         let lost = Acquire {
@@ -235,14 +235,14 @@ fn a_grant_that_did_not_arrive_is_taken_back_by_who_leads_again() {
         if !comes_before {
             node.leader.take_back(NOW, lost);
         }
-        assert!(node.propose(), "a release, where it comes before: {comes_before}");
+        assert!(node.propose(), "a release is proposed; reported before the epoch: {comes_before}");
         node.commit();
         assert!(node.holds.is_empty());
     }
 }
 
 #[test]
-fn who_leads_again_has_what_was_committed_and_times_it_from_when_it_was_applied() {
+fn a_new_epoch_times_committed_holds_from_when_they_were_applied() {
     let mut node = Node::new();
     node.hold();
     node.release(5);
@@ -263,9 +263,9 @@ fn who_leads_again_has_what_was_committed_and_times_it_from_when_it_was_applied(
     assert_eq!(node.holds.last_given(), 6, "nobody else was granted anything");
 }
 
-/// Else a lock that nobody asks for would last for as long as leaders change faster than they sweep.
+/// Otherwise an uncontended lock would never expire while leaders change faster than they sweep.
 #[test]
-fn whoever_begins_to_lead_ends_at_once_what_is_over() {
+fn a_new_leader_expires_overdue_holds_immediately() {
     let mut node = Node::new();
     node.hold();
     let later = NOW + Duration::from_secs(31);

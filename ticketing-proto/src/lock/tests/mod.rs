@@ -1,15 +1,15 @@
-//! What the table must do, scene by scene, in virtual time.
+//! Scenarios for the base protocols, in simulated time.
 
+mod admin;
+mod admission;
+mod budget;
+mod events;
 mod extended;
-mod gates;
-mod notices;
-mod oversight;
-mod record;
+mod persistence;
+mod queue;
 mod sets;
 mod time;
 mod tokens;
-mod turns;
-mod work;
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -22,7 +22,7 @@ use crate::key::KeyRef;
 use crate::limits::{LeaseSecs, Limits};
 use crate::time::Instant;
 
-/// What the entries of the journal lead to elsewhere.
+/// A replica that applies the journal.
 #[derive(Debug)]
 struct Replica(Holds);
 
@@ -30,18 +30,18 @@ impl Journal for Replica {
     fn append(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         let mut entry = Vec::new();
         write(&mut entry);
-        self.0.apply(&Command::read(&mut &entry[..]).expect("it was written so"));
+        self.0.apply(&Command::read(&mut &entry[..]).expect("the journal contains valid commands"));
     }
 }
 
-/// A table, its clock, and who asks it.
-struct Scene {
+/// A table, its clock, and the last owner id used.
+struct Fixture {
     table: Table<Replica>,
     now: Instant,
     owners: u64,
 }
 
-/// What becomes of an acquire.
+/// The result of an acquire.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Reply {
     Granted(Token),
@@ -58,7 +58,7 @@ impl Reply {
             Outcome::TimedOut => Self::TimedOut,
             Outcome::Busy => Self::Busy,
             Outcome::TakenOver => Self::TakenOver,
-            other => panic!("no acquire ends so: {other:?}"),
+            other => panic!("not a result of an acquire: {other:?}"),
         }
     }
 }
@@ -79,7 +79,7 @@ const fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
         Self::with_limits(Limits { acquires: u32::MAX, ..Limits::default() })
     }
@@ -97,74 +97,74 @@ impl Scene {
         Self { table, now, owners: 0 }
     }
 
-    /// Some acquire by a connection of its own. Owners count from 1.
-    fn ask(&mut self, wait: u8, lease: u16, name: &str) -> Reply {
-        self.ask_from(self.owners + 1, wait, lease, name)
+    /// Sends an acquire on a new connection, whose id equals the owner. Owners count from 1.
+    fn acquire(&mut self, wait: u8, lease: u16, name: &str) -> Reply {
+        self.acquire_from(self.owners + 1, wait, lease, name)
     }
 
-    fn ask_from(&mut self, connection: u64, wait: u8, lease: u16, name: &str) -> Reply {
-        self.ask_for(connection, Some(Duration::from_secs(wait.into())), lease, name)
+    fn acquire_from(&mut self, connection: u64, wait: u8, lease: u16, name: &str) -> Reply {
+        self.acquire_with(connection, Some(Duration::from_secs(wait.into())), lease, name)
     }
 
-    /// The same with any wait, or without an end.
-    fn ask_for(&mut self, connection: u64, wait: Option<Duration>, lease: u16, name: &str) -> Reply {
+    /// Sends an acquire with any wait. `None` waits indefinitely.
+    fn acquire_with(&mut self, connection: u64, wait: Option<Duration>, lease: u16, name: &str) -> Reply {
         self.owners += 1;
         let lease = LeaseSecs::new(lease).expect("a legal lease");
         let acquire = Acquire { connection: ConnectionId::new(connection), id: self.owners, wait, lease };
         let outcome = self.table.acquire(self.now, acquire, key(name));
-        self.compare();
+        self.check_replica();
         if let Some(Outcome::Granted(grant)) = outcome {
             assert_eq!(grant.token.value(), self.table.journal().0.last_given());
         }
         outcome.map_or(Reply::Queued, Reply::of)
     }
 
-    /// The same for several keys, which are in order.
-    fn ask_set(&mut self, connection: u64, wait: u8, lease: u16, names: &[&str]) -> Reply {
+    /// Sends an acquire for keys in ascending order.
+    fn acquire_set(&mut self, connection: u64, wait: u8, lease: u16, names: &[&str]) -> Reply {
         self.owners += 1;
         let (wait, lease) = (Some(Duration::from_secs(wait.into())), LeaseSecs::new(lease).expect("not 0"));
         let acquire = Acquire { connection: ConnectionId::new(connection), id: self.owners, wait, lease };
         let outcome = self.table.acquire_set(self.now, acquire, &keys(names));
-        self.compare();
+        self.check_replica();
         outcome.map_or(Reply::Queued, Reply::of)
     }
 
-    /// An acquire that is granted at once.
+    /// Acquires a free key and returns the token.
     fn take(&mut self, lease: u16, name: &str) -> u64 {
-        match self.ask(0, lease, name) {
+        match self.acquire(0, lease, name) {
             Reply::Granted(token) => token.value(),
             other => panic!("{name} is free: {other:?}"),
         }
     }
 
-    /// An acquire that queues. Its owner.
+    /// Queues an acquire and returns its owner.
     fn queue(&mut self, wait: u8, lease: u16, name: &str) -> u64 {
-        assert_eq!(self.ask(wait, lease, name), Reply::Queued);
+        assert_eq!(self.acquire(wait, lease, name), Reply::Queued);
         self.owners
     }
 
-    /// The same without an end of the wait.
-    fn queue_for_ever(&mut self, lease: u16, name: &str) -> u64 {
-        assert_eq!(self.ask_for(self.owners + 1, None, lease, name), Reply::Queued);
+    /// Queues an acquire without a deadline and returns its owner.
+    fn queue_indefinitely(&mut self, lease: u16, name: &str) -> u64 {
+        assert_eq!(self.acquire_with(self.owners + 1, None, lease, name), Reply::Queued);
         self.owners
     }
 
     fn release(&mut self, token: u64, name: &str) -> bool {
         let release = Release { connection: ConnectionId::new(0), id: token, token };
         let outcome = self.table.release(self.now, release, key(name));
-        self.compare();
+        self.check_replica();
         outcome == Some(Outcome::Released)
     }
 
     fn release_set(&mut self, token: u64, names: &[&str]) -> Outcome {
         let release = Release { connection: ConnectionId::new(0), id: token, token };
         let outcome = self.table.release_set(self.now, release, &keys(names));
-        self.compare();
+        self.check_replica();
         outcome.expect("a table answers at once")
     }
 
-    /// Whoever applies the journal sees the same, but for keys that are only waited for.
-    fn compare(&self) {
+    /// Checks that the replica has the same keys, apart from those that are only waited for.
+    fn check_replica(&self) {
         let held = self.table.journal().0.len() as u64;
         assert!(held == self.keys() || held < self.keys() && self.waiters() > 0, "{held} of {}", self.keys());
     }
@@ -175,38 +175,38 @@ impl Scene {
         left
     }
 
-    /// Time passes, and no timer rings.
+    /// Advances the clock without firing timers.
     fn sleep(&mut self, span: Duration) {
         self.now = self.now + span;
     }
 
-    /// Time passes, and each timer rings on time.
+    /// Advances the clock and fires each timer on time.
     fn pass(&mut self, span: Duration) {
         let end = self.now + span;
         let mut calls = 0;
         while let Some(timeout) = self.table.poll_timeout().filter(|&timeout| timeout <= end) {
             calls = if timeout <= self.now { calls + 1 } else { 0 };
-            assert!(calls < 1000, "it does not come to rest");
+            assert!(calls < 1000, "a timer is always due");
             self.now = self.now.max(timeout);
             self.table.handle_timeout(self.now);
         }
         self.now = end;
     }
 
-    /// All that is due now.
+    /// Fires all due timers.
     fn handle_timeouts(&mut self) {
         self.table.handle_timeout(self.now);
         self.pass(Duration::ZERO);
     }
 
-    /// The answers since the last call, by owner.
+    /// Takes the answers, each with its owner.
     fn answers(&mut self) -> Vec<(u64, Reply)> {
         core::iter::from_fn(|| self.table.poll_answer())
             .map(|answer| (answer.id, Reply::of(answer.outcome)))
             .collect()
     }
 
-    /// The one answer since the last call, which must be a grant to this owner. Its token.
+    /// Takes the only answer, which must be a grant to `owner`, and returns its token.
     fn granted(&mut self, owner: u64) -> u64 {
         match self.answers()[..] {
             [(asked, Reply::Granted(token))] if asked == owner => token.value(),
@@ -223,15 +223,14 @@ impl Scene {
     }
 }
 
-/// So many seconds later.
 fn later(now: Instant, secs: u8) -> Instant {
     now + Duration::from_secs(secs.into())
 }
 
-/// A sequence of numbers that looks random.
-struct Random(u64);
+/// A deterministic pseudo-random generator.
+struct Rng(u64);
 
-impl Random {
+impl Rng {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
         (self.0 >> 33) % bound

@@ -1,16 +1,16 @@
-//! Holds in their written form.
+//! The encoding of [`Holds`].
 //!
-//! The form's version (u8), the last token given (u64), how many tokens hold something (u64); then the holds in the
-//! order of their tokens, each with its token (u64), lease in seconds (u16) and keys; then the SHA-256 of all that.
-//! No deadlines: whoever reads it times each hold anew.
+//! It starts with the format version (u8), the last token issued (u64) and the number of holds (u64). The
+//! holds follow in token order, each with its token (u64), lease in seconds (u16) and keys. The SHA-256 of
+//! all preceding bytes comes last. Deadlines are not stored; the reader computes its own.
 //!
-//! Version 2 is used only while an extended hold exists, so that older releases can read every other state. It
-//! appends a kind (u8) to each hold. Kind 0 is a base hold. Kind 1 is followed by the request id (16 bytes), the number
-//! of the latest renewal or 0 (u64), the milliseconds from the grant to the end of the lease (u48), and the label's
-//! length (u8) and bytes.
+//! Version 2 is used only while an extended hold exists, so that older releases can read every other state.
+//! It appends a kind (u8) to each hold. Kind 0 is a base hold. Kind 1 is followed by the request id (16
+//! bytes), the number of the latest renewal or 0 (u64), the milliseconds from the grant to the end of the
+//! lease (u48), and the label's length (u8) and bytes.
 //!
-//! Version 3 is used only while a finished request id exists. It follows the holds of version 2 with the number of those
-//! ids (u64) and the ids, oldest first.
+//! Version 3 is used only while a finished request id exists. It follows the holds of version 2 with the
+//! number of those ids (u64) and the ids, oldest first.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -18,33 +18,33 @@ use core::time::Duration;
 use sha2::{Digest, Sha256};
 
 use super::encoding::{Format, Input, Malformed, Millis, rounded_up, write_keys, write_label};
-use super::holds::{Holder, Holds, Slot};
+use super::holds::Holds;
+use super::record::{Extension, HoldId, KeyId, Owner, Record, Terms};
 use crate::id::Token;
+use crate::key::KeyRef;
 use crate::limits::LeaseSecs;
 
 const CHECKSUM_LEN: usize = 32;
 
 impl<X: Default> Holds<X> {
-    /// Appends the [encoding](Holds::write), with each lease set to the time `left`, rounded up. Omits holds that
-    /// have no time left.
-    pub(super) fn write_with(&self, left: impl Fn(&Slot<X>) -> Duration, out: &mut Vec<u8>) {
+    /// Appends the [encoding](Holds::write), with each lease set to the time `left`, rounded up. Omits holds
+    /// that have no time left.
+    pub(super) fn write_with(&self, left: impl Fn(Record) -> Duration, out: &mut Vec<u8>) {
         let start = out.len();
-        let held = self.in_order().into_iter();
-        let held =
-            held.filter_map(|(token, slot)| Some((token, slot, rounded_up(left(&self.slots()[slot]))?)));
-        let held: Vec<(Token, u32, LeaseSecs)> = held.collect();
-        let is_extended = held.iter().any(|&(_, slot, _)| self.extension(slot).is_some());
-        let format = self.format(is_extended);
+        let live = self.in_order().filter_map(|hold| Some((hold, rounded_up(left(hold))?)));
+        let live: Vec<_> = live.map(|(hold, lease)| (hold.id, lease)).collect();
+        let is_extended = |&(id, _): &(HoldId, _)| self.extension(self.record(id)).is_some();
+        let format = self.format(self.has_extended() && live.iter().any(is_extended));
         out.push(format as u8);
         out.extend_from_slice(&self.last_given().to_be_bytes());
-        out.extend_from_slice(&(held.len() as u64).to_be_bytes());
-        for &(token, slot, lease) in &held {
-            out.extend_from_slice(&token.value().to_be_bytes());
+        out.extend_from_slice(&(live.len() as u64).to_be_bytes());
+        for (id, lease) in live {
+            let hold = self.record(id);
+            out.extend_from_slice(&hold.token.value().to_be_bytes());
             out.extend_from_slice(&lease.secs().to_be_bytes());
-            let slots = self.slots_of(token, &slot);
-            write_keys(slots.iter().map(|&slot| self.slots()[slot].key.as_bytes()), out);
+            write_keys(self.keys(&hold).iter().map(|&key| self.key(key).as_bytes()), out);
             if format >= Format::Extended {
-                self.write_extension(slot, lease.duration().saturating_sub(left(&self.slots()[slot])), out);
+                self.write_extension(hold, lease.duration().saturating_sub(left(hold)), out);
             }
         }
         if format >= Format::FinishedIds {
@@ -65,22 +65,20 @@ impl<X: Default> Holds<X> {
     }
 
     /// Appends the version 2 fields of a hold whose lease was rounded up by `rounding`.
-    fn write_extension(&self, slot: u32, rounding: Duration, out: &mut Vec<u8>) {
-        let Some((holder, extension)) = self.holder(slot).zip(self.extension(slot)) else {
-            return out.push(0);
-        };
+    fn write_extension(&self, hold: Record, rounding: Duration, out: &mut Vec<u8>) {
+        let Some(extension) = self.extension(hold) else { return out.push(0) };
         out.push(1);
-        out.extend_from_slice(&holder.request.expose());
+        out.extend_from_slice(&extension.request.expose());
         out.extend_from_slice(&extension.renewal.map_or(0, Token::value).to_be_bytes());
         out.extend_from_slice(&Millis::new(extension.total.duration() + rounding).0);
-        write_label(holder.label, out);
+        write_label(self.label(hold), out);
     }
 }
 
 impl Holds {
     /// Appends the canonical encoding of all holds and the token counter. Equal states produce equal bytes.
     pub fn write(&self, out: &mut Vec<u8>) {
-        self.write_with(|slot| slot.lease.duration(), out);
+        self.write_with(|hold| hold.lease.duration(), out);
     }
 
     /// Decodes holds from the whole of `bytes`. See [`new`](Self::new) for `hash_seed`.
@@ -97,26 +95,21 @@ impl Holds {
         }
         let mut input = Input(content);
         let format = input.format()?;
-        let (given, count) = (input.number()?, input.number()?);
-        let mut holds = Self::counting_from(given, hash_seed);
-        let (mut after, mut slots) = (0, Vec::new());
+        let (last_token, count) = (input.number()?, input.number()?);
+        let mut holds = Self::counting_from(last_token, hash_seed);
+        let (mut previous, mut ids) = (0, Vec::new());
         for _ in 0..count {
-            let token = input.token()?;
-            if token.value() <= after || token.value() > given {
-                return Err(Malformed::Token { token: token.value() });
+            let token = input.token_after(previous, last_token)?;
+            let (lease, keys) = (input.lease()?, input.keys()?);
+            ids.clear();
+            for &key in keys.as_slice() {
+                ids.push(holds.add_free_key(key, token)?);
             }
-            let lease: LeaseSecs = input.lease()?;
-            let keys = input.keys()?;
-            if let Some(hold) = keys.as_slice().iter().find_map(|&key| holds.hold(key)) {
-                return Err(Malformed::Twice { first: hold.token, second: token });
-            }
-            slots.clear();
-            slots.extend(keys.as_slice().iter().map(|&key| holds.slot_for(holds.site(key))));
-            holds.hold_all(&slots, token, lease, |()| ());
-            if format >= Format::Extended {
-                holds.read_extension(&mut input, token, slots[0])?;
-            }
-            after = token.value();
+            let terms = match format {
+                Format::Base => Terms::new(lease, Owner::Anonymous),
+                _ => holds.read_terms(&mut input, token, lease)?,
+            };
+            previous = holds.insert(&ids, token, terms).token.value();
         }
         if format >= Format::FinishedIds {
             for _ in 0..input.number()? {
@@ -132,30 +125,35 @@ impl Holds {
         Ok(holds)
     }
 
-    fn read_extension(&mut self, input: &mut Input<'_>, token: Token, slot: u32) -> Result<(), Malformed> {
+    /// Adds a key of the decoded hold `token`, and fails if another hold has it.
+    pub(super) fn add_free_key(&mut self, key: KeyRef<'_>, token: Token) -> Result<KeyId, Malformed> {
+        let key = self.add_key(self.look_up(key));
+        self.holder(key).map_or(Ok(key), |hold| Err(Malformed::Twice { first: hold.token, second: token }))
+    }
+
+    /// Reads the version 2 fields of a hold.
+    fn read_terms(&self, input: &mut Input<'_>, token: Token, lease: LeaseSecs) -> Result<Terms, Malformed> {
         match input.array()? {
-            [0] => return Ok(()),
+            [0] => return Ok(Terms::new(lease, Owner::Anonymous)),
             [1] => {}
             _ => return Err(Malformed::HoldKind),
         }
         let (request, renewal) = (input.request()?, input.number()?);
-        if self.slot_of_request(request).is_some() {
+        if self.find_request(request).is_some() {
             return Err(Malformed::RequestId);
         }
         if renewal != 0 && (renewal <= token.value() || renewal > self.last_given()) {
             return Err(Malformed::Token { token: renewal });
         }
-        let (total, label) = (Millis(input.array()?), input.label()?);
-        let holder = Holder { request, label: label.as_ref(), is_resumed: false };
-        self.extend(token, slot, holder, Token::new(renewal), total);
-        Ok(())
+        let (renewal, total) = (Token::new(renewal), Millis(input.array()?));
+        let owner = Owner::Extended(Extension { request, renewal, total, is_resumed: false });
+        Ok(Terms { lease, owner, label: input.label()? })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::key::KeyRef;
     use crate::lock::{Command, Effect, InvalidKeys, Keys};
     use alloc::string::ToString;
 
@@ -179,7 +177,7 @@ mod tests {
         holds.apply(&Command::Release { keys: keys(names), token: self::token(token) })
     }
 
-    fn written(holds: &Holds) -> Vec<u8> {
+    fn encoded(holds: &Holds) -> Vec<u8> {
         let mut out = Vec::new();
         holds.write(&mut out);
         out
@@ -189,12 +187,13 @@ mod tests {
         Holds::read(bytes, [3, 4])
     }
 
-    /// The content with its checksum.
+    /// Appends the checksum to `content`.
     fn sealed(content: &[u8]) -> Vec<u8> {
         [content, &Sha256::digest(content)].concat()
     }
 
-    /// Two holds, by tokens 0x102 and 0x104; the last one given is 0x105. Without the checksum.
+    /// Returns a state and its encoding without the checksum. It has holds 0x102 and 0x104, and its last
+    /// token is 0x105.
     fn golden() -> (Holds, Vec<u8>) {
         let mut holds = Holds::new(token(0x101), [1, 2]);
         grant(&mut holds, &["gone"], 1);
@@ -217,31 +216,31 @@ mod tests {
     }
 
     #[test]
-    fn the_written_form_is_this_to_the_byte() {
+    fn the_encoding_is_fixed() {
         let (holds, content) = golden();
-        assert_eq!(written(&holds), sealed(&content));
-        let none = written(&Holds::new(token(1), [1, 2]));
+        assert_eq!(encoded(&holds), sealed(&content));
+        let none = encoded(&Holds::new(token(1), [1, 2]));
         assert_eq!(none[..17], [&[1][..], &[0; 16]].concat());
-        // By sha256sum.
+        // Computed with `sha256sum`.
         assert_eq!(none[17..25], [0xf0, 0xd2, 0x78, 0xea, 0xcb, 0xee, 0x4e, 0xea]);
     }
 
     #[test]
-    fn what_was_written_is_read_back() {
+    fn holds_survive_a_round_trip() {
         let (before, content) = golden();
         let mut after = read(&sealed(&content)).unwrap();
         assert_eq!((after.len(), after.last_given()), (3, before.last_given()));
         let hold = after.hold(key("d")).unwrap();
         assert_eq!((hold.token, hold.lease.secs()), (token(0x104), 65_535));
         assert_eq!(after.hold(key("gone")), None);
-        assert_eq!(written(&after), sealed(&content));
-        assert_eq!(release(&mut after, 0x104, &["d"]), Effect::NotCurrent, "it holds two");
+        assert_eq!(encoded(&after), sealed(&content));
+        assert_eq!(release(&mut after, 0x104, &["d"]), Effect::NotCurrent, "the token holds two keys");
         assert_eq!(release(&mut after, 0x104, &["d", "\u{e9}"]), Effect::Ended);
         assert_eq!(grant(&mut after, &["c"], 5), Effect::Granted(token(0x106)));
     }
 
     #[test]
-    fn the_written_form_does_not_tell_what_led_there() {
+    fn the_encoding_is_independent_of_history() {
         let (_, content) = golden();
         let mut other = Holds::new(token(0x102), [7, 8]);
         for (names, secs) in [(&["b"][..], 30), (&["x"], 1), (&["d", "\u{e9}"], 65_535), (&["y"], 1)] {
@@ -249,11 +248,11 @@ mod tests {
         }
         release(&mut other, 0x105, &["y"]);
         release(&mut other, 0x103, &["x"]);
-        assert_eq!(written(&other), sealed(&content));
+        assert_eq!(encoded(&other), sealed(&content));
     }
 
     #[test]
-    fn holds_are_read_back_whatever_their_number() {
+    fn many_holds_survive_a_round_trip() {
         let mut holds = Holds::new(token(1), [1, 2]);
         for number in 0..5000_u32 {
             grant(&mut holds, &[&number.to_string()], (number * 13 % 65_535 + 1) as u16);
@@ -261,15 +260,15 @@ mod tests {
         for number in (0..5000_u32).filter(|number| number % 3 == 0) {
             release(&mut holds, u64::from(number) + 1, &[&number.to_string()]);
         }
-        let bytes = written(&holds);
-        assert_eq!(written(&read(&bytes).unwrap()), bytes);
+        let bytes = encoded(&holds);
+        assert_eq!(encoded(&read(&bytes).unwrap()), bytes);
     }
 
     #[test]
-    fn a_counter_at_its_end_stays_there() {
+    fn an_exhausted_counter_survives_a_round_trip() {
         let mut holds = Holds::new(token(u64::MAX), [1, 2]);
         grant(&mut holds, &["k"], 1);
-        let mut after = read(&written(&holds)).unwrap();
+        let mut after = read(&encoded(&holds)).unwrap();
         assert_eq!(grant(&mut after, &["other"], 1), Effect::OutOfTokens);
         assert_eq!(grant(&mut after, &["other", "others"], 1), Effect::OutOfTokens);
         assert_eq!(grant(&mut after, &["k"], 1), Effect::Held(token(u64::MAX)));
@@ -277,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn each_truncation_each_byte_more_and_each_bit_that_is_not_as_written_is_refused() {
+    fn truncation_trailing_bytes_and_bit_flips_are_rejected() {
         let (_, content) = golden();
         let whole = sealed(&content);
         for len in 0..whole.len() {
@@ -296,27 +295,30 @@ mod tests {
     }
 
     #[test]
-    fn each_fault_has_its_name() {
-        let fault = |change: &dyn Fn(&mut Vec<u8>)| {
+    fn each_decoding_error_has_a_message() {
+        let error_after = |change: &dyn Fn(&mut Vec<u8>)| {
             let (_, mut content) = golden();
             change(&mut content);
             read(&sealed(&content)).err().unwrap()
         };
-        // The first hold's token ends at 24, its lease and keys follow; the second one's token ends at 37.
+        // The first hold's token ends at byte 24, and the second one's at byte 37.
         let cases = [
-            (fault(&|bytes| bytes[0] = 9), "unsupported format version 9; this build reads versions 1 to 3"),
-            (fault(&|bytes| bytes[16] = 3), "unexpected end of data"),
-            (fault(&|bytes| bytes[23..25].fill(0)), "token 0 is out of order"),
-            (fault(&|bytes| bytes[37] = 2), "token 258 is out of order"),
-            (fault(&|bytes| bytes[37] = 6), "token 262 is out of order"),
-            (fault(&|bytes| bytes[26] = 0), "lease out of range"),
-            (fault(&|bytes| bytes[42] = b'b'), "tokens 258 and 260 have the same key"),
-            (fault(&|bytes| bytes[29] = b' '), "the key has a space at byte 0; remove or replace it"),
+            (
+                error_after(&|bytes| bytes[0] = 9),
+                "unsupported format version 9; this build reads versions 1 to 3",
+            ),
+            (error_after(&|bytes| bytes[16] = 3), "unexpected end of data"),
+            (error_after(&|bytes| bytes[23..25].fill(0)), "token 0 is out of order"),
+            (error_after(&|bytes| bytes[37] = 2), "token 258 is out of order"),
+            (error_after(&|bytes| bytes[37] = 6), "token 262 is out of order"),
+            (error_after(&|bytes| bytes[26] = 0), "lease out of range"),
+            (error_after(&|bytes| bytes[42] = b'b'), "tokens 258 and 260 have the same key"),
+            (error_after(&|bytes| bytes[29] = b' '), "the key has a space at byte 0; remove or replace it"),
         ];
         for (error, message) in cases {
             assert_eq!(error.to_string(), message);
         }
-        let unordered = fault(&|bytes| bytes[42] = 0xff);
+        let unordered = error_after(&|bytes| bytes[42] = 0xff);
         assert!(matches!(unordered, Malformed::Keys(InvalidKeys::Key(_))), "{unordered:?}");
         assert!(read(b"").is_err());
     }

@@ -1,11 +1,10 @@
-//! The tokens that may be given, and where their counter starts when no earlier life of the server says where
-//! (`FI-8`).
+//! The token range, and its start on a server without persisted state (`FI-8`).
 
 use core::time::Duration;
 
 use crate::id::Token;
 
-/// What a second of the clock is worth in tokens: more than a server is likely to give in it.
+/// The tokens allotted to each second of wall-clock time. A server is unlikely to issue more.
 const TOKENS_PER_SECOND: u64 = 1 << 20;
 
 /// The inclusive range of tokens that may be issued (`FI-6`, `FI-8`). It is empty if `next > last`.
@@ -42,7 +41,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fresh_counter_starts_at_its_second_and_somewhere_in_it() {
+    fn a_fresh_counter_starts_within_the_range_of_its_second() {
         assert_eq!(start(1_700_000_000, 5), 1_700_000_000 * 1_048_576 + 5);
         assert_eq!(start(1_700_000_000, u64::MAX), 1_700_000_001 * 1_048_576 - 1);
         assert!(start(8_500_000_000, u64::MAX) < 1 << 53);
@@ -50,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn no_clock_makes_it_panic_or_start_at_0() {
+    fn extreme_clocks_give_a_valid_start() {
         assert_eq!(start(0, 0), 1);
         assert_eq!(start(u64::MAX, u64::MAX), u64::MAX);
     }
