@@ -90,8 +90,8 @@ Exit codes:
   76     indeterminate: the lock may stay held until its lease expires
   77     wrong or missing secret, or every server's certificate was rejected
          (reported without waiting), or the secret does not cover a key
-  78     --renewable, --key or --label needs the extended protocol, which the
-         server does not offer
+  78     the server does not support --renewable, --key, --label, --limit or
+         --shared
   128+n  signal n interrupted the wait";
 
 /// Acquires the lock and returns the exit code.
@@ -128,7 +128,7 @@ fn acquired(args: &AcquireArgs) -> Result<u8, Failure> {
 /// Prints the lock, or releases it if the output cannot be written.
 async fn print_or_release(args: &AcquireArgs, key: &str, held: Held) -> Result<u8, Failure> {
     let receipt = Receipt { token: held.token(), request_id: held.request_id().filter(|_| args.renewable) };
-    match receipt.print(&args.format, key, held.valid_until()) {
+    match receipt.print(&args.format, key, held.valid_until(), Some(held.slot())) {
         Ok(()) => {
             held.keep();
             Ok(0)

@@ -12,6 +12,7 @@ use crate::release::ReleaseArgs;
 use crate::reload::ReloadArgs;
 use crate::renew::RenewArgs;
 use crate::run::args::RunArgs;
+use crate::who::WhoArgs;
 
 /// Ticketing, a lock service: named locks with leases and fencing tokens.
 #[derive(Parser, Debug)]
@@ -34,6 +35,7 @@ pub(crate) enum Command {
     Acquire(AcquireArgs),
     Renew(RenewArgs),
     Release(ReleaseArgs),
+    Who(WhoArgs),
     Ping(PingArgs),
     Locks(LocksArgs),
     Status(StatusArgs),

@@ -7,6 +7,8 @@ use ticketing_program::input::secret_hint;
 pub(crate) use ticketing_program::{Failure, INTERNAL, SYSTEM, USAGE, by_signal};
 use ticketing_tokio::Secret;
 
+/// `who` found no holder.
+pub(crate) const FREE: u8 = 1;
 /// No server could be reached.
 pub(crate) const NO_SERVER: u8 = 69;
 /// The server cannot write its state.
@@ -17,7 +19,7 @@ pub(crate) const NOT_ACQUIRED: u8 = 75;
 pub(crate) const UNKNOWN: u8 = 76;
 /// The server rejected the secret, or the client rejected the server's certificate.
 pub(crate) const AUTH: u8 = 77;
-/// The request needs the extended protocol, and the server does not offer it.
+/// The request needs a protocol feature that the server does not offer.
 pub(crate) const UNSUPPORTED: u8 = 78;
 /// The command was stopped because the lease expired or the lock was lost.
 pub(crate) const LEASE_OVER: u8 = 79;

@@ -26,6 +26,7 @@ mod run;
 mod serve;
 mod tls;
 mod values;
+mod who;
 
 use std::env;
 use std::io::{self, Write as _};
@@ -84,6 +85,7 @@ fn main() -> ExitCode {
         Command::Acquire(args) => acquire::acquire(args),
         Command::Renew(args) => renew::renew(args),
         Command::Release(args) => release::release(args),
+        Command::Who(args) => who::who(args),
         Command::Bench(args) => bench::bench(args),
         Command::Completions(args) => packaging::completions(args, cli::command()),
         Command::Man(args) => packaging::man(args, cli::command()),

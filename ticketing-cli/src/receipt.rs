@@ -21,14 +21,14 @@ pub(crate) struct FormatArgs {
     /// Print the lock as one line of JSON
     ///
     /// The fields are `key`, `token`, `lease_left` (seconds) and `valid_until` (lease expiry in Unix seconds,
-    /// by this host's wall clock).
+    /// by this host's wall clock). `ticketing acquire` adds `slot`.
     #[arg(long, help_heading = "Output")]
     json: bool,
 
     /// Print shell variables for `eval`
     ///
     /// Exports TICKETING_KEY, TICKETING_FENCE and TICKETING_VALID_UNTIL, as described in `ticketing run
-    /// --help`.
+    /// --help`. `ticketing acquire` adds TICKETING_SLOT.
     #[arg(long, conflicts_with = "json", help_heading = "Output")]
     shell: bool,
 }
@@ -105,24 +105,35 @@ pub(crate) struct Receipt {
 }
 
 impl Receipt {
-    pub(crate) fn print(self, format: &FormatArgs, key: &str, valid_until: Instant) -> io::Result<()> {
-        try_report(format_args!("{}\n", self.line(format, key, valid_until)))
+    /// Prints the lock. The plain format omits the slot, because scripts read its words by position.
+    pub(crate) fn print(
+        self,
+        format: &FormatArgs,
+        key: &str,
+        valid_until: Instant,
+        slot: Option<u16>,
+    ) -> io::Result<()> {
+        try_report(format_args!("{}\n", self.line(format, key, valid_until, slot)))
     }
 
-    fn line(self, format: &FormatArgs, key: &str, valid_until: Instant) -> String {
+    fn line(self, format: &FormatArgs, key: &str, valid_until: Instant, slot: Option<u16>) -> String {
         let token = self.token.value();
         let (left, until) = (valid_until.saturating_since(now()).as_secs_f64(), wall_clock(valid_until));
         let id = |before, after| {
             self.request_id.map(|id| format!("{before}{}{after}", id.expose_uuid())).unwrap_or_default()
         };
+        let slot = |before| slot.map(|slot| format!("{before}{slot}")).unwrap_or_default();
         if format.json {
-            let (key, id) = (Json(key), id(",\"request_id\":\"", "\""));
+            let (key, id, slot) = (Json(key), id(",\"request_id\":\"", "\""), slot(",\"slot\":"));
             format!(
-                "{{\"key\":{key},\"token\":{token},\"lease_left\":{left:.3},\"valid_until\":{until}{id}}}"
+                "{{\"key\":{key},\"token\":{token},\"lease_left\":{left:.3},\"valid_until\":{until}{id}{slot}}}"
             )
         } else if format.shell {
             let (key, id) = (key.replace('\'', "'\\''"), id("; TICKETING_REQUEST_ID=", ""));
-            format!("export TICKETING_KEY='{key}' TICKETING_FENCE={token} TICKETING_VALID_UNTIL={until}{id}")
+            let slot = slot(" TICKETING_SLOT=");
+            format!(
+                "export TICKETING_KEY='{key}' TICKETING_FENCE={token} TICKETING_VALID_UNTIL={until}{slot}{id}"
+            )
         } else {
             format!("{token} {left:.3}{}", id(" ", ""))
         }
@@ -171,7 +182,8 @@ mod tests {
         for (json, shell) in [(false, false), (true, false), (false, true)] {
             for request_id in [None, RequestId::from_bytes([7; 16])] {
                 let receipt = Receipt { token: Token::new(u64::MAX).expect("not 0"), request_id };
-                let line = receipt.line(&FormatArgs { json, shell }, "'\"\tTICKETING_FENCE=1\t", now());
+                let line =
+                    receipt.line(&FormatArgs { json, shell }, "'\"\tTICKETING_FENCE=1\t", now(), Some(3));
                 assert_eq!(Receipt::parse(&line), Some(receipt), "{line}");
             }
         }

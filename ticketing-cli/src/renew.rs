@@ -79,6 +79,7 @@ async fn renew_and_print(args: &RenewArgs) -> Result<u8, Failure> {
     let client = Client::new(args.client.addresses(), secret, args.client.secret_path(), tls, false)?;
     let renewed = client.renew(&args.held.key, token, request_id, args.lease).await?;
     let valid_until = renewed.ok_or_else(|| args.held.not_held())?;
-    unless_closed(Receipt { token, request_id: None }.print(&args.format, &args.held.key, valid_until))?;
+    let receipt = Receipt { token, request_id: None };
+    unless_closed(receipt.print(&args.format, &args.held.key, valid_until, None))?;
     Ok(0)
 }

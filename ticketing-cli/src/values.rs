@@ -1,4 +1,4 @@
-//! Values of flags and environment variables.
+//! Parses and formats the values of flags and environment variables.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,6 +8,7 @@ use ticketing_program::input::check_address;
 pub(crate) use ticketing_program::input::parse_duration as seconds;
 use ticketing_program::words;
 use ticketing_proto::limits::DEFAULT_PORT;
+use ticketing_proto::sharing::Limit;
 use ticketing_proto::wire::is_address;
 
 /// One or more values, separated by commas or whitespace.
@@ -68,6 +69,22 @@ pub(crate) fn step_timeout(text: &str) -> Result<Duration, String> {
         ));
     }
     Ok(timeout)
+}
+
+/// Parses `--limit`.
+pub(crate) fn limit(text: &str) -> Result<Limit, String> {
+    let limit = text.parse().ok().and_then(Limit::new);
+    limit.ok_or_else(|| format!("expected a whole number from 1 to {}", Limit::SHARED))
+}
+
+/// Formats a limit as it would be requested.
+pub(crate) fn limit_name(limit: u16) -> String {
+    if limit == Limit::SHARED.get() { "shared".to_owned() } else { limit.to_string() }
+}
+
+/// Formats a duration in seconds.
+pub(crate) fn span(seconds: f64) -> String {
+    if seconds < 1000.0 { format!("{seconds:.1}s") } else { format!("{seconds:.0}s") }
 }
 
 #[cfg(test)]

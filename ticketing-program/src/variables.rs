@@ -11,8 +11,14 @@ const PREFIX: &str = "TICKETING_";
 const FOR_CLIENTS: [&str; 5] =
     ["TICKETING_SERVERS", "TICKETING_TLS", "TICKETING_TLS_CA", "TICKETING_TLS_NAME", "TICKETING_URL"];
 /// The variables that `ticketing run` and `ticketing acquire --shell` set for a lock's holder.
-const FOR_HOLDERS: [&str; 5] =
-    ["TICKETING_KEY", "TICKETING_KEYS", "TICKETING_FENCE", "TICKETING_VALID_UNTIL", "TICKETING_REQUEST_ID"];
+const FOR_HOLDERS: [&str; 6] = [
+    "TICKETING_KEY",
+    "TICKETING_KEYS",
+    "TICKETING_FENCE",
+    "TICKETING_SLOT",
+    "TICKETING_VALID_UNTIL",
+    "TICKETING_REQUEST_ID",
+];
 
 /// The environment variables that a program reads. Its warnings name variables but never show their values.
 #[derive(Clone, Debug)]

@@ -11,8 +11,9 @@ use super::args::{BreakArgs, ListArgs, LocksArgs, LocksCommand, ShowArgs};
 use super::confirm::{is_confirmed, operator};
 use super::endpoint::{AdminClient, encoded};
 use super::keys::{find, resolve_key, resolve_prefix};
-use super::table::{self, peer, span};
+use super::table::{self, peer};
 use crate::exit::{Failure, NOT_ACQUIRED, say};
+use crate::values::span;
 
 /// The admin API's maximum page size.
 const PAGE: u16 = 1000;

@@ -6,7 +6,8 @@ use ticketing_program::admin::{Labeled, Lock, Status, Totals};
 
 use super::args::Order;
 use super::status::readiness;
-use super::table::{self, span};
+use super::table;
+use crate::values::span;
 
 /// The number of header and footer rows.
 pub(super) const RESERVED_ROWS: u16 = 8;

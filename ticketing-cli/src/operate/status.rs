@@ -6,8 +6,8 @@ use ticketing_program::output;
 use super::args::StatusArgs;
 use super::diagnostics;
 use super::endpoint::AdminClient;
-use super::table::span;
 use crate::exit::{Failure, NOT_ACQUIRED};
+use crate::values::span;
 
 /// Prints the server's status and returns the exit code.
 pub(crate) fn status(args: &StatusArgs) -> Result<u8, Failure> {

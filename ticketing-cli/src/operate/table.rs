@@ -3,6 +3,8 @@
 use ticketing_program::admin::{Labeled, Lock};
 use ticketing_program::{Escaped, EscapedKey};
 
+use crate::values::span;
+
 pub(super) fn head(has_labels: bool) -> String {
     let label = label_cell("LABEL", has_labels);
     format!("    HELD     LEFT  WAITING   OLDEST  TOKEN             FROM                   {label}KEY")
@@ -43,11 +45,6 @@ pub(super) fn peer(peer: Option<&str>, via: Option<&str>, connection: Option<u64
         (None, None, Some(_)) => "(disconnected)".to_owned(),
         (None, None, None) => "(unknown)".to_owned(),
     }
-}
-
-/// Formats a duration in seconds.
-pub(super) fn span(seconds: f64) -> String {
-    if seconds < 1000.0 { format!("{seconds:.1}s") } else { format!("{seconds:.0}s") }
 }
 
 #[cfg(test)]

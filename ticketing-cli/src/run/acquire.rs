@@ -4,9 +4,10 @@ use std::fmt;
 use std::time::Duration;
 
 use ticketing_program::Escaped;
-use ticketing_tokio::{AcquireError, now};
+use ticketing_tokio::now;
 use tokio::time::timeout;
 
+use super::blocker;
 use super::lock::{Client, Held, NotAcquired};
 use super::plan::{Plan, seconds};
 use super::progress::{Progress, ProgressMode};
@@ -89,10 +90,11 @@ impl Acquisition<'_> {
         };
         let progress = Progress::new(self.request.key(), self.plan.wait, wanted);
         let warn = |text: &str| progress.interrupt(text);
+        let cause = async || Some(blocker::summary(&client.blocker(self.request).await?, self.request));
         let outcome = tokio::select! {
             outcome = client.acquire(self.request, &warn) => Ok(outcome),
             signal = signals.next_terminating() => Err(signal),
-            () = progress.show(|| client.is_ready()) => unreachable!("`show` never returns"),
+            () = progress.show(|| client.is_ready(), cause) => unreachable!("`show` never returns"),
         };
         drop(progress);
         let waited = now().saturating_since(begun);
@@ -103,11 +105,13 @@ impl Acquisition<'_> {
                 let left = held.valid_until().saturating_since(now());
                 let token = held.token().value();
                 fields.acquired = Some(true);
-                (fields.token, fields.lease_left) = (Some(token), Some(left));
+                (fields.token, fields.slot, fields.lease_left) = (Some(token), Some(held.slot()), Some(left));
+                let slot = self.request.sharing_option.map(|_| format!(", slot {}", held.slot()));
+                let slot = slot.unwrap_or_default();
                 let (key, waited, left) =
                     (Escaped(self.request.key()), waited.as_secs_f64(), left.as_secs_f64());
                 self.verbosity.detail(format_args!(
-                    "{key} acquired after {waited:.3} s, token {token}, {left:.3} s of the lease left"
+                    "{key} acquired after {waited:.3} s, token {token}{slot}, {left:.3} s of the lease left"
                 ));
                 Ok(held)
             }
@@ -128,15 +132,17 @@ impl Acquisition<'_> {
     }
 
     fn describe_failure(&self, missed: NotAcquired, waited: Duration, is_extended: bool) -> u8 {
-        // The server does not say which key of a set was held or forbidden.
         let keys = self.request.keys.join(", ");
         let key = Escaped(&keys);
         let waited = seconds(waited);
         match missed {
             NotAcquired::Definite(why) => {
-                let text = format!("{key} not acquired after {waited}: {why}");
+                let own = why.blocker().and_then(|blocker| blocker::own_holder(blocker, self.request));
+                let own = own.map(|holder| format!("; the holder is {holder}, and locks are not reentrant"));
+                let (why_text, own) = (why.to_string(), own.unwrap_or_default());
+                let text = format!("{key} not acquired after {waited}: {}{own}", Escaped(&why_text));
                 // With `--no-wait`, a held lock is expected, and the exit code is enough to report it.
-                if self.plan.wait.is_zero() && matches!(why, AcquireError::Timeout { .. }) {
+                if self.plan.wait.is_zero() && why.is_timeout() {
                     self.verbosity.detail(format_args!("{text}"));
                 } else {
                     self.verbosity.warn(format_args!("{text}"));

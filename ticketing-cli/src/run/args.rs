@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use clap::Args;
 use ticketing_program::Escaped;
+use ticketing_tokio::Limit;
 
 use super::mistakes::{self, FORM};
 use super::search::find;
 use crate::arguments::ClientArgs;
 use crate::exit::Failure;
-use crate::values::seconds;
+use crate::values::{limit, seconds};
 
 /// Options that every acquire takes.
 #[derive(Args, Debug)]
@@ -23,6 +24,19 @@ pub(crate) struct LockArgs {
     /// The keys are granted all together or not at all, with one fencing token.
     #[arg(short = 'k', long = "key", value_name = "KEY", help_heading = "Lock")]
     pub(crate) keys: Vec<String>,
+
+    /// Let up to N clients hold the key together (semaphore)
+    ///
+    /// N is 1 to 65535, and defaults to 1. Each holder gets a slot from 0 to N - 1. If clients disagree on the
+    /// limit, the lowest one among the holders applies.
+    #[arg(long, value_name = "N", value_parser = limit, allow_negative_numbers = true, help_heading = "Lock")]
+    limit: Option<Limit>,
+
+    /// Share the key with other readers (read lock)
+    ///
+    /// A writer uses an ordinary lock. Readers that arrive after a waiting writer queue behind it.
+    #[arg(long, conflicts_with = "limit", help_heading = "Lock")]
+    shared: bool,
 
     /// Maximum time to wait for the lock
     ///
@@ -54,12 +68,17 @@ pub(crate) struct LockArgs {
 
     /// Do not use the extended protocol
     ///
-    /// Renewal, labels and multiple keys are then unavailable, and a failover can fail the acquire.
+    /// Renewal, labels, sharing and multiple keys are then unavailable, and a failover can fail the acquire.
     #[arg(long, help_heading = "Lock")]
     pub(crate) base_protocol: bool,
 }
 
 impl LockArgs {
+    /// Returns the requested limit, and the option that set it.
+    pub(crate) fn limit(&self) -> Option<(Limit, &'static str)> {
+        if self.shared { Some((Limit::SHARED, "--shared")) } else { Some((self.limit?, "--limit")) }
+    }
+
     pub(crate) const fn wait(&self) -> Duration {
         if self.no_wait { Duration::ZERO } else { self.wait }
     }
@@ -151,11 +170,12 @@ pub(crate) struct RunArgs {
 
     /// Write the outcome as JSON to FILE (- for stdout)
     ///
-    /// The report is one line with the fields `key`, `acquired`, `waited`, `token`, `lease_left` (at the
-    /// grant), `lost` (while the command ran), `lease_over`, `min_hold_kept` (only with --hold-at-least),
-    /// `command_code` (126 or 127 if the command could not be executed), `command_signal` and `code` (the
-    /// exit code). Times are in seconds. Unknown or inapplicable values are null. The file is truncated
-    /// before the lock is requested and filled with a single write on exit.
+    /// The report is one line with the fields `key`, `acquired`, `waited`, `token`, `slot` (only with
+    /// --limit or --shared), `lease_left` (at the grant), `lost` (while the command ran), `lease_over`,
+    /// `min_hold_kept` (only with --hold-at-least), `command_code` (126 or 127 if the command could not be
+    /// executed), `command_signal` and `code` (the exit code). Times are in seconds. Unknown or inapplicable
+    /// values are null. The file is truncated before the lock is requested and filled with a single write on
+    /// exit.
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     pub(crate) report: Option<PathBuf>,
 
@@ -177,6 +197,9 @@ Environment of the command:
                          Pass it to the protected resource. To be safe from
                          delayed writes, the resource must reject any token
                          lower than the highest it has seen
+  TICKETING_SLOT         a number below --limit that no other holder of the
+                         key has, and 0 for an exclusive lock. With --limit,
+                         the resource must compare tokens per slot
   TICKETING_VALID_UNTIL  lease expiry in Unix seconds, rounded down. Use it
                          only for planning: it is computed once from the wall
                          clock and is invalid after a clock change or suspend.
@@ -198,8 +221,7 @@ Exit codes:
        its lease expires
   77   wrong or missing secret, or every server's certificate was rejected
        (reported without waiting), or the secret does not cover a key
-  78   --renew, --key or --label needs the extended protocol, which the server
-       does not offer
+  78   the server does not support --renew, --key, --label, --limit or --shared
   79   the command was stopped because the lease expired, --max-hold was
        reached or the lock was lost. Also used if it left processes of another
        user running. A command that exited on its own keeps its code, even if

@@ -12,10 +12,12 @@ use ticketing_program::input::reread_secret;
 use ticketing_proto::client::Unreached;
 use ticketing_proto::tls::ClientTls;
 use ticketing_tokio::{
-    AcquireError, CallError, Instant, Loss, ReleaseError, Released, RequestId, Secret, Ticket, Token, now,
+    AcquireError, Blocker, CallError, Instant, KeyState, Loss, ReleaseError, Released, RequestId, Secret,
+    Ticket, Token, now,
 };
 use tokio::time::sleep;
 
+use super::blocker;
 use super::lease::kill_ahead;
 use super::plan::{Plan, seconds};
 use super::request::Request;
@@ -44,6 +46,8 @@ pub(crate) struct Client {
     has_secret: bool,
     secret_advice: String,
     was_extended: Cell<bool>,
+    /// Cleared when the server turns out not to support queries, each of which then costs a reconnect.
+    has_queries: Cell<bool>,
 }
 
 /// A held lock.
@@ -113,7 +117,14 @@ impl Client {
             None => builder,
         };
         let inner = builder.build().map_err(Failure::usage)?;
-        Ok(Self { inner, is_plain, has_secret, secret_advice, was_extended: Cell::new(false) })
+        Ok(Self {
+            inner,
+            is_plain,
+            has_secret,
+            secret_advice,
+            was_extended: Cell::new(false),
+            has_queries: Cell::new(true),
+        })
     }
 
     /// Acquires the lock. Calls `warn` about outages and persistent connection errors while it waits.
@@ -129,6 +140,79 @@ impl Client {
         }
     }
 
+    /// Returns what keeps `request` waiting, if the server can tell.
+    pub(super) async fn blocker(&self, request: &Request) -> Option<Blocker> {
+        if !self.inner.is_extended() || !self.has_queries.get() {
+            return None;
+        }
+        let queries: Vec<_> = request.keys.iter().map(|key| (key, self.inner.holders(key))).collect();
+        let mut states = Vec::new();
+        for (key, query) in queries {
+            let state = query.await;
+            self.has_queries.set(!matches!(state, Err(CallError::Unsupported)));
+            states.push((key.as_str(), state.ok()?));
+        }
+        blocker::among(&states)
+    }
+
+    /// Returns the current holders of `key`.
+    pub(crate) async fn holders(&self, key: &str) -> Result<KeyState, Failure> {
+        tokio::select! {
+            biased;
+            state = self.inner.holders(key) => state.map_err(|error| self.failed_query(error)),
+            why = self.all_certificates_rejected(&|_| ()) => Err(Failure::new(exit::AUTH, why)),
+        }
+    }
+
+    /// Passes each new state of `key` to `show`, until that returns `false`. Calls `warn` about outages.
+    pub(crate) async fn watch(
+        &self,
+        key: &str,
+        show: impl Fn(KeyState) -> Result<bool, Failure>,
+        warn: &impl Fn(&str),
+    ) -> Result<(), Failure> {
+        let watching = async {
+            let mut watch = self.inner.watch(key);
+            while let Some(state) = watch.next().await
+                && show(state.map_err(|error| self.failed_query(error))?)?
+            {}
+            Ok(())
+        };
+        tokio::select! {
+            biased;
+            watched = watching => watched,
+            never = self.report_outages(warn) => match never {},
+            why = self.all_certificates_rejected(warn) => Err(Failure::new(exit::AUTH, why)),
+        }
+    }
+
+    fn failed_query(&self, error: CallError) -> Failure {
+        match error {
+            CallError::Unsupported => unsupported_sharing("`ticketing who`"),
+            CallError::Busy => {
+                Failure::new(exit::NOT_ACQUIRED, "the server has too many watchers; retry later")
+            }
+            CallError::Forbidden => Failure::new(exit::AUTH, "the secret does not cover the key"),
+            CallError::Auth if !self.has_secret => Failure::new(exit::AUTH, exit::NO_SECRET),
+            CallError::Auth => Failure::new(exit::AUTH, format_args!("{error}{}", self.secret_advice)),
+            CallError::Unconfirmed => match self.inner.unknown_leader() {
+                Some(leader) => unlisted(&leader),
+                None => Failure::new(exit::NO_SERVER, self.outage()),
+            },
+            _ => Failure::internal(error),
+        }
+    }
+
+    /// Explains why no server is answering requests.
+    fn outage(&self) -> String {
+        let is_unserved = self.inner.last_failure() == Some(ticketing_tokio::Failure::Redirected);
+        if is_unserved || self.is_ready() {
+            NOT_SERVING.to_owned()
+        } else {
+            self.unreached(self.inner.connect_error())
+        }
+    }
+
     /// Warns while no server is available, so that the user does not mistake an outage for a held lock.
     async fn report_outages(&self, warn: &impl Fn(&str)) -> Infallible {
         let mut due = now() + OUTAGE_DELAY;
@@ -138,13 +222,7 @@ impl Client {
             if self.is_ready() || !Unusable::among(&self.inner.failures(), self.has_secret).is_empty() {
                 due = due.max(now() + OUTAGE_DELAY);
             } else if now() >= due {
-                let is_unserved = self.inner.last_failure() == Some(ticketing_tokio::Failure::Redirected);
-                let why = if is_unserved {
-                    NOT_SERVING.to_owned()
-                } else {
-                    self.unreached(self.inner.connect_error())
-                };
-                warn(&format!("{why}; retrying"));
+                warn(&format!("{}; retrying", self.outage()));
                 due = now() + OUTAGE_REPEAT;
             }
         }
@@ -272,7 +350,9 @@ impl Client {
                 let why = self.unreached(unreached.connect_error);
                 return NotAcquired::Other(Failure::new(exit::NO_SERVER, why));
             }
-            AcquireError::Timeout { .. } | AcquireError::Busy => return NotAcquired::Definite(error),
+            AcquireError::Timeout { .. } | AcquireError::Blocked { .. } | AcquireError::Busy => {
+                return NotAcquired::Definite(error);
+            }
             AcquireError::InsufficientLease { left, needed, .. } => {
                 return NotAcquired::TooLate { left, needed };
             }
@@ -289,7 +369,10 @@ impl Client {
             AcquireError::StorageFailed => exit::STORAGE_FAILED,
             AcquireError::Forbidden => exit::AUTH,
             AcquireError::Unsupported => {
-                return NotAcquired::Other(unsupported(request.extended_feature.unwrap_or("the request")));
+                return NotAcquired::Other(match request.sharing_option {
+                    Some(option) => unsupported_sharing(option),
+                    None => unsupported(request.extended_feature.unwrap_or("the request")),
+                });
             }
             AcquireError::Protocol(_) => exit::NO_SERVER,
             AcquireError::Indeterminate => {
@@ -331,6 +414,14 @@ fn unsupported(feature: &str) -> Failure {
     Failure::new(exit::UNSUPPORTED, why)
 }
 
+fn unsupported_sharing(feature: &str) -> Failure {
+    let why = format!(
+        "{feature} needs the sharing feature, which the server does not offer; upgrade every node, and \
+         check that none is limited to the base protocol"
+    );
+    Failure::new(exit::UNSUPPORTED, why)
+}
+
 /// Repeats an unconfirmed release while the servers may be electing a leader. Returns whether it was
 /// confirmed.
 async fn retry_release(
@@ -355,6 +446,10 @@ async fn retry_release(
 impl Held {
     pub(crate) fn token(&self) -> Token {
         self.ticket.token()
+    }
+
+    pub(crate) const fn slot(&self) -> u16 {
+        self.ticket.slot()
     }
 
     pub(crate) fn request_id(&self) -> Option<RequestId> {

@@ -45,6 +45,7 @@
 
 pub(crate) mod acquire;
 pub(crate) mod args;
+mod blocker;
 mod conclusion;
 mod dispositions;
 pub(crate) mod guard;
@@ -107,7 +108,11 @@ pub(crate) fn run(args: &RunArgs) -> Result<u8, Failure> {
     let secret = args.client.secret(|warning| verbosity.detail(warning))?;
     let tls = tls::client(&args.client.tls)?;
     let run = Run { args, request, command, plan, verbosity, secret: &secret };
-    let mut fields = ReportFields { has_min_hold: !plan.hold_at_least.is_zero(), ..ReportFields::default() };
+    let mut fields = ReportFields {
+        has_min_hold: !plan.hold_at_least.is_zero(),
+        has_limit: args.lock.limit().is_some(),
+        ..ReportFields::default()
+    };
     let end = block_on(async {
         let mut signals = Signals::install()
             .map_err(|error| Failure::internal(format_args!("cannot install signal handlers: {error}")))?;
@@ -249,6 +254,7 @@ impl Run<'_> {
             key: self.request.key(),
             keys: &self.request.keys,
             fence: held.token().value(),
+            slot: held.slot(),
             valid_until: wall_clock(held.valid_until()),
         };
         // Handle stop signals before the command starts, so that it cannot keep running while `run` is

@@ -7,7 +7,7 @@ use std::time::Duration;
 use nix::unistd::{getpgrp, tcgetpgrp};
 use ticketing_program::Escaped;
 use ticketing_tokio::{Instant, now};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::exit::say;
 
@@ -17,6 +17,10 @@ const INITIAL_DELAY: Duration = Duration::from_secs(1);
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between lines if stderr is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a refresh waits for the cause of the wait.
+const CAUSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// The prefix of every message.
+const PREFIX: &str = "ticketing: ";
 /// Moves the cursor to the start of the line and clears the line.
 const CLEAR: &str = "\r\x1b[K";
 
@@ -44,17 +48,25 @@ impl<'a> Progress<'a> {
     }
 
     /// Prints progress until cancelled. The status line is drawn only while the process is in the foreground.
-    pub(super) async fn show(&self, is_reached: impl Fn() -> bool) {
+    /// `cause` is called only for output that is shown, because it queries the server.
+    pub(super) async fn show(&self, is_reached: impl Fn() -> bool, cause: impl AsyncFn() -> Option<String>) {
         sleep(INITIAL_DELAY).await;
         let mut next_line = now();
         loop {
+            let tick = sleep(STATUS_INTERVAL);
+            let is_line_due = self.mode == ProgressMode::Lines && now() >= next_line;
+            let is_asked = !self.wait.is_zero() && (is_line_due || self.shows_status_line());
+            let cause = if is_asked { timeout(CAUSE_TIMEOUT, cause()).await.ok().flatten() } else { None };
             if self.shows_status_line() {
-                write(&format!("{CLEAR}ticketing: {}", self.text(is_reached())));
-            } else if self.mode == ProgressMode::Lines && now() >= next_line {
+                // `CLEAR` cannot erase a line that has wrapped.
+                let used = PREFIX.len() + width(&self.text(is_reached(), Some("")));
+                let cause = cause.and_then(|cause| shortened(cause, columns().saturating_sub(used + 1)));
+                write(&format!("{CLEAR}{PREFIX}{}", self.text(is_reached(), cause.as_deref())));
+            } else if is_line_due {
                 next_line = next_line + LINE_INTERVAL;
-                say(format_args!("{}", self.text(is_reached())));
+                say(format_args!("{}", self.text(is_reached(), cause.as_deref())));
             }
-            sleep(STATUS_INTERVAL).await;
+            tick.await;
         }
     }
 
@@ -68,7 +80,7 @@ impl<'a> Progress<'a> {
         }
     }
 
-    fn text(&self, is_reached: bool) -> String {
+    fn text(&self, is_reached: bool, cause: Option<&str>) -> String {
         if self.wait.is_zero() {
             let why = if is_reached { "no response yet" } else { "no server available" };
             return format!("trying to acquire {}: {why}", Escaped(self.key));
@@ -77,7 +89,8 @@ impl<'a> Progress<'a> {
         let (key, wait) = (Escaped(self.key), self.wait.as_secs());
         let (waited, left) = (waited.min(wait), wait.saturating_sub(waited));
         let server = if is_reached { "" } else { "; no server available" };
-        format!("waiting for {key}: {waited} of {wait} s, {left} s left{server}")
+        let cause = cause.map(|cause| format!("{cause}; ")).unwrap_or_default();
+        format!("waiting for {key}: {cause}{waited} of {wait} s, {left} s left{server}")
     }
 
     fn shows_status_line(&self) -> bool {
@@ -93,6 +106,30 @@ impl Drop for Progress<'_> {
             write(CLEAR);
         }
     }
+}
+
+/// Returns the terminal's width, or 80 if it is unknown.
+fn columns() -> usize {
+    crossterm::terminal::window_size()
+        .ok()
+        .filter(|size| size.columns > 0)
+        .map_or(80, |size| size.columns.into())
+}
+
+/// Returns an upper bound on the number of columns that `text` takes.
+fn width(text: &str) -> usize {
+    text.chars().map(|character| if character.is_ascii() { 1 } else { 2 }).sum()
+}
+
+/// Cuts `text` to `columns`. Returns `None` if nothing of it fits.
+fn shortened(mut text: String, columns: usize) -> Option<String> {
+    if width(&text) > columns {
+        while width(&text) + "...".len() > columns {
+            text.pop()?;
+        }
+        text += "...";
+    }
+    Some(text)
 }
 
 fn write(text: &str) {

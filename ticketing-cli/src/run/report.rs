@@ -20,6 +20,9 @@ pub(crate) struct ReportFields {
     pub(crate) acquired: Option<bool>,
     pub(crate) waited: Option<Duration>,
     pub(crate) token: Option<u64>,
+    /// `--limit` or `--shared` was given.
+    pub(crate) has_limit: bool,
+    pub(crate) slot: Option<u16>,
     /// The remaining lease at the time of the grant.
     pub(crate) lease_left: Option<Duration>,
     /// `--hold-at-least` was given.
@@ -64,13 +67,15 @@ fn line(key: &str, fields: &ReportFields, code: u8) -> String {
     let seconds = |span: Option<Duration>| span.map(|span| format!("{:.3}", span.as_secs_f64()));
     let min_hold =
         fields.has_min_hold.then(|| format!("\"min_hold_kept\":{},", OrNull(fields.min_hold_kept)));
+    let slot = fields.has_limit.then(|| format!("\"slot\":{},", OrNull(fields.slot)));
     format!(
-        "{{\"key\":{},\"acquired\":{},\"waited\":{},\"token\":{},\"lease_left\":{},\"lost\":{},\"lease_over\":{},\
+        "{{\"key\":{},\"acquired\":{},\"waited\":{},\"token\":{},{}\"lease_left\":{},\"lost\":{},\"lease_over\":{},\
          {}\"command_code\":{},\"command_signal\":{},\"code\":{code}}}\n",
         Json(key),
         OrNull(fields.acquired),
         OrNull(seconds(fields.waited)),
         OrNull(fields.token),
+        slot.unwrap_or_default(),
         OrNull(seconds(fields.lease_left)),
         OrNull(fields.lost),
         OrNull(fields.lease_over),

@@ -22,6 +22,10 @@ pub(crate) struct Request {
     pub(super) options: LockOptions,
     /// A requested feature that the base protocol lacks.
     pub(super) extended_feature: Option<&'static str>,
+    /// The option that lets others hold the key too.
+    pub(super) sharing_option: Option<&'static str>,
+    /// The label, unless the user chose one.
+    pub(super) default_label: Option<String>,
 }
 
 impl Request {
@@ -39,17 +43,25 @@ impl Request {
                 )));
             }
         }
+        let sharing = args.limit().filter(|(limit, _)| !limit.is_exclusive());
+        let sharing_option = sharing.map(|(_, option)| option);
+        if let Some(option) = sharing_option.filter(|_| keys.len() > 1) {
+            return Err(Failure::usage(format_args!(
+                "{option} cannot be used with several keys, which can only be locked exclusively"
+            )));
+        }
         let has_label = args.label.as_ref().is_some_and(|label| !label.is_empty());
         let features = [(plan.renews, "renewal"), (keys.len() > 1, "--key"), (has_label, "--label")];
         let extended_feature = features.into_iter().find_map(|(is_used, name)| is_used.then_some(name));
-        if let Some(feature) = extended_feature.filter(|_| args.base_protocol) {
+        if let Some(feature) = sharing_option.or(extended_feature).filter(|_| args.base_protocol) {
             return Err(Failure::usage(format_args!("{feature} cannot be used with --base-protocol")));
         }
         // An immediate attempt already has 5 s for its reply (`CA-6`).
         let grace = if plan.wait.is_zero() { Duration::ZERO } else { RESPONSE_GRACE };
         let options = LockOptions::new(plan.budget).wait(plan.wait).lease(plan.lease).response_grace(grace);
+        let default_label = args.label.is_none().then(|| default_label(holder));
         let mut options = match args.label.as_deref() {
-            None => options.label_if_supported(default_label(holder)),
+            None => options.label_if_supported(default_label.as_deref().unwrap_or_default()),
             Some("") => options,
             Some(label) if label.len() <= MAX_LABEL_LEN => options.label(label),
             Some(label) => {
@@ -65,7 +77,10 @@ impl Request {
         if let Some(max_hold) = plan.max_hold {
             options = options.max_hold(max_hold);
         }
-        Ok(Self { keys, options, extended_feature })
+        if let Some((limit, _)) = sharing {
+            options = options.limit(limit.get().into());
+        }
+        Ok(Self { keys, options: options.explain_timeout(), extended_feature, sharing_option, default_label })
     }
 
     pub(super) const fn may_wait(&self) -> bool {

@@ -33,7 +33,8 @@ pub(crate) const START: &str = "__start";
 const LONGEST_FIRST_LINE: u64 = 256;
 
 /// The variables that describe the lock, in the order in which [`launch`] sends their values.
-const VARIABLES: [&str; 4] = ["TICKETING_KEY", "TICKETING_KEYS", "TICKETING_FENCE", "TICKETING_VALID_UNTIL"];
+const VARIABLES: [&str; 5] =
+    ["TICKETING_KEY", "TICKETING_KEYS", "TICKETING_FENCE", "TICKETING_SLOT", "TICKETING_VALID_UNTIL"];
 
 /// The lock details passed to the command in its environment.
 #[derive(Debug)]
@@ -41,6 +42,7 @@ pub(crate) struct LockInfo<'a> {
     pub(crate) key: &'a str,
     pub(crate) keys: &'a [String],
     pub(crate) fence: u64,
+    pub(crate) slot: u16,
     pub(crate) valid_until: u64,
 }
 
@@ -64,7 +66,9 @@ pub(super) fn launch(
     let mut fields = Vec::new();
     put(&mut fields, to_argument(deadlines.term_at).as_bytes());
     put(&mut fields, &[foreground, was_ignored(Signal::SIGPIPE as i32)].map(u8::from));
-    for value in [info.key, &info.keys.join(" "), &info.fence.to_string(), &info.valid_until.to_string()] {
+    let [fence, slot, until] =
+        [info.fence, info.slot.into(), info.valid_until].map(|number| number.to_string());
+    for value in [info.key, &info.keys.join(" "), &fence, &slot, &until] {
         put(&mut fields, value.as_bytes());
     }
     for word in command {

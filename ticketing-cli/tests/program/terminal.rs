@@ -384,6 +384,19 @@ fn the_wait_shows_a_status_line_that_is_then_cleared() {
 }
 
 #[test]
+fn the_status_line_names_the_holder_and_fits_the_terminal() {
+    let server = Server::start();
+    let label = format!("ada\x1b[2J{}", "語".repeat(30));
+    crate::sharing::acquire(&server, &["--label", &label, "k"]);
+    let session = Session::script("run -w 60 k -- true", &server);
+    session.wait_for(r"waiting for k: held by ada\u{1b}[2J語");
+    session.wait_for("...; ");
+    for line in session.screen().split("\r\x1b[K") {
+        assert!(line.chars().count() + line.matches('語').count() < 80 && !line.contains('\x1b'), "{line:?}");
+    }
+}
+
+#[test]
 #[ignore = "needs bash, and waits for a 20 s lease to expire"]
 fn an_interactive_shell_ends_with_the_lease() {
     let server = Server::start();

@@ -3,7 +3,7 @@
 use ticketing_program::admin::{Cluster, Member};
 
 use super::advice::Advice;
-use crate::operate::table::span;
+use crate::values::span;
 
 /// Formats the leader, one row per node, and the advice.
 pub(super) fn render(cluster: &Cluster, advice: &[Advice]) -> String {

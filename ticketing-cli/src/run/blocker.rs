@@ -1,0 +1,54 @@
+//! Finds and describes what keeps an acquire waiting.
+
+use std::env;
+
+use ticketing_program::{Escaped, EscapedKey};
+use ticketing_tokio::{Blocker, Key, KeyState};
+
+use super::request::Request;
+
+/// Derives the blocker of a queued acquire from the states of its keys, by the rules of `SH-13`.
+pub(super) fn among(states: &[(&str, KeyState)]) -> Option<Blocker> {
+    let held = states.iter().find(|(_, state)| !state.is_free());
+    // The acquire itself is one of the waiters.
+    let (key, state) =
+        held.or_else(|| states.iter().find(|(_, state)| state.waiting > 1 && !state.needs.is_empty()))?;
+    let strictest = state.holders.iter().find(|holder| holder.limit.get() == state.holder_count);
+    let mut blocker = Blocker::new(Key::new(key.as_bytes()).ok()?);
+    blocker.holder_count = state.holder_count;
+    blocker.waiting = state.waiting.saturating_sub(1);
+    blocker.reserved = state.is_free();
+    blocker.holder = strictest.or(state.holders.first()).cloned();
+    Some(blocker)
+}
+
+/// Describes a blocker for the status line, with the most important facts first.
+pub(super) fn summary(blocker: &Blocker, request: &Request) -> String {
+    let key = match request.keys.len() {
+        1 => String::new(),
+        _ => format!("{} is ", EscapedKey(blocker.key.as_str())),
+    };
+    let waiters = match blocker.waiting {
+        0 => String::new(),
+        count => format!(", {count} more waiting"),
+    };
+    let Some(holder) = &blocker.holder else { return format!("{key}reserved for a key set{waiters}") };
+    let name = match (own_holder(blocker, request), holder.label.as_str()) {
+        (Some(own), _) => own.to_owned(),
+        (None, "") => "another client".to_owned(),
+        (None, label) => Escaped(label).to_string(),
+    };
+    let others = match blocker.holder_count {
+        0 | 1 => String::new(),
+        count => format!(" and by {} more", count - 1),
+    };
+    format!("{key}held by {name} for {} s{others}{waiters}", holder.age.as_secs())
+}
+
+/// Names the blocking holder if it is the caller, which would wait for itself.
+pub(super) fn own_holder(blocker: &Blocker, request: &Request) -> Option<&'static str> {
+    let holder = blocker.holder.as_ref()?;
+    let is_inherited = env::var("TICKETING_FENCE").is_ok_and(|fence| fence == holder.token.to_string());
+    let has_own_label = request.default_label.as_deref() == Some(holder.label.as_str());
+    (is_inherited || has_own_label).then_some("this job itself")
+}

@@ -1,0 +1,145 @@
+//! `ticketing who`: shows or watches the holders of a key, through the client port.
+
+use std::io;
+use std::os::fd::AsFd as _;
+use std::time::Duration;
+
+use clap::Args;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use ticketing_program::{Escaped, EscapedKey, Json, output, try_report, unless_closed};
+use ticketing_proto::key::KeyRef;
+use ticketing_tokio::{Holder, KeyState};
+use tokio::time::sleep;
+
+use crate::arguments::ClientArgs;
+use crate::exit::{self, Failure, say};
+use crate::run::lock::{Client, block_on};
+use crate::tls;
+use crate::values::{limit_name, span};
+
+/// How often a watch checks whether its output still has a reader.
+const READER_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Show who holds a key.
+///
+/// Prints the holders of KEY, oldest first, and the number of waiters. It uses the client port, and needs a
+/// secret that covers the key. A read-only credential is enough.
+#[derive(Args, Debug)]
+#[command(after_long_help = NOTES)]
+pub(crate) struct WhoArgs {
+    /// Lock name
+    #[arg(value_name = "KEY")]
+    key: String,
+
+    /// Print again whenever a hold begins or ends
+    ///
+    /// Runs until it is interrupted or its output is closed. It may skip a state, but never goes back to an
+    /// older one. During an outage it keeps retrying, and prints the cause to stderr.
+    #[arg(long)]
+    watch: bool,
+
+    /// Print each state as one line of JSON
+    ///
+    /// The fields are `key`, `holders`, `holder_count`, `truncated` (some holders are not listed), `waiting`,
+    /// `needs` (other keys that the first waiter needs) and `version`. Each holder has `token`, `slot`,
+    /// `limit`, `label`, `age` (seconds) and `renews`.
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+const NOTES: &str = "\
+Example:
+  ticketing who --json scheduler | jq -r '.holders[0].label'
+
+Exit codes:
+  0   the key is held, or the output of --watch was closed
+  1   the key is free
+  64  invalid arguments or environment
+  69  no server was reachable or granting locks
+  71  cannot write the output
+  75  the server has too many watchers
+  77  wrong or missing secret, the secret does not cover the key, or the
+      server's certificate was rejected
+  78  the server does not support watching";
+
+/// Prints the key's holders and returns the exit code.
+pub(crate) fn who(args: &WhoArgs) -> Result<u8, Failure> {
+    KeyRef::for_client(&args.key).map_err(Failure::usage)?;
+    let secret = args.client.secret(say)?;
+    let tls = tls::client(&args.client.tls)?;
+    let render = |state: &KeyState| if args.json { json(&args.key, state) } else { text(&args.key, state) };
+    block_on(async {
+        let client = Client::new(args.client.addresses(), secret, args.client.secret_path(), tls, false)?;
+        if !args.watch {
+            let state = client.holders(&args.key).await?;
+            output(format_args!("{}", render(&state)))?;
+            return Ok(if state.is_free() { exit::FREE } else { 0 });
+        }
+        let print = |state: KeyState| unless_closed(try_report(format_args!("{}", render(&state))));
+        let warn = |text: &str| say(format_args!("{text}"));
+        tokio::select! {
+            watched = client.watch(&args.key, print, &warn) => watched.map(|()| 0),
+            () = output_closed() => Ok(0),
+        }
+    })
+}
+
+/// Resolves when the reader of stdout has gone, so that `who --watch | head -1` ends without another change.
+async fn output_closed() {
+    while poll(&mut [PollFd::new(io::stdout().as_fd(), PollFlags::empty())], PollTimeout::ZERO) != Ok(1) {
+        sleep(READER_INTERVAL).await;
+    }
+}
+
+fn text(key: &str, state: &KeyState) -> String {
+    let held = match state.holder_count {
+        0 => "free".to_owned(),
+        1 => "1 holder".to_owned(),
+        count => format!("{count} holders"),
+    };
+    let needs: Vec<_> = state.needs.iter().map(|key| EscapedKey(key.as_str()).to_string()).collect();
+    let needs =
+        if needs.is_empty() { String::new() } else { format!("; the first also needs {}", needs.join(", ")) };
+    let mut lines = vec![format!("{}: {held}, {} waiting{needs}", EscapedKey(key), state.waiting)];
+    if !state.holders.is_empty() {
+        lines.push(" SLOT   LIMIT      HELD  RENEWS  TOKEN             LABEL".to_owned());
+    }
+    lines.extend(state.holders.iter().map(|Holder { token, slot, limit, age, renews, label, .. }| {
+        let (limit, age) = (limit_name(limit.get()), span(age.as_secs_f64()));
+        let (renews, token) = (if *renews { "yes" } else { "no" }, token.value());
+        let line =
+            format!("{slot:>5} {limit:>7} {age:>9}  {renews:<6}  {token:<17} {}", Escaped(label.as_str()));
+        line.trim_end().to_owned()
+    }));
+    if state.is_truncated() {
+        let more = usize::from(state.holder_count) - state.holders.len();
+        lines.push(format!("and {more} more; `ticketing locks list` shows all"));
+    }
+    lines.join("\n") + "\n"
+}
+
+fn json(key: &str, state: &KeyState) -> String {
+    let holders = state.holders.iter().map(|Holder { token, slot, limit, age, renews, label, .. }| {
+        format!(
+            "{{\"token\":{},\"slot\":{slot},\"limit\":{limit},\"label\":{},\"age\":{:.3},\"renews\":{renews}}}",
+            token.value(),
+            Json(label.as_str()),
+            age.as_secs_f64()
+        )
+    });
+    let needs = state.needs.iter().map(|key| Json(key.as_str()).to_string());
+    format!(
+        "{{\"key\":{},\"holders\":[{}],\"holder_count\":{},\"truncated\":{},\"waiting\":{},\"needs\":[{}],\
+         \"version\":\"{}\"}}\n",
+        Json(key),
+        holders.collect::<Vec<_>>().join(","),
+        state.holder_count,
+        state.is_truncated(),
+        state.waiting,
+        needs.collect::<Vec<_>>().join(","),
+        state.version,
+    )
+}
