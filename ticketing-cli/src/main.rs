@@ -14,6 +14,7 @@ mod config;
 mod connection;
 mod environment;
 mod exit;
+mod habits;
 mod operate;
 mod options;
 mod packaging;
@@ -56,6 +57,7 @@ fn main() -> ExitCode {
             // Clap also returns `--help` and `--version` as errors.
             let variable =
                 if error.use_stderr() { environment::variable_at_fault(&error, &given) } else { None };
+            habits::advise(&mut error, &given);
             environment::show_plain_usage(&mut error, given.into_iter());
             // Help goes to stdout and errors to stderr. If stderr is closed, the exit code still reports the
             // error.

@@ -43,14 +43,14 @@ pub(crate) struct LockArgs {
     /// At most 255 s, or 65535 s with renewal. Fractions are rounded up to whole seconds. If the server stops
     /// responding, the client takes up to 10 s longer to get a definite result and cancel its request.
     ///
-    /// All durations are in seconds or have a unit: 0.5, 30s, 2m, 1h30m.
-    #[arg(short, long, value_name = "SECS", default_value = "10", value_parser = seconds, help_heading = "Lock")]
+    /// All durations are in seconds or have a unit: 0.5, 30s, 2m, 1h30m. --timeout is an alias, as in flock.
+    #[arg(short, long, alias = "timeout", value_name = "SECS", default_value = "10", value_parser = seconds, help_heading = "Lock")]
     wait: Duration,
 
     /// Try once and fail if the lock is held
     ///
-    /// Allows 5 s in total to connect and receive a response.
-    #[arg(short, long, conflicts_with = "wait", help_heading = "Lock")]
+    /// Allows 5 s in total to connect and receive a response. --nonblock and --nb are aliases, as in flock.
+    #[arg(short, long, aliases = ["nonblock", "nb"], conflicts_with = "wait", help_heading = "Lock")]
     no_wait: bool,
 
     /// Lease duration, 1 to 250 [default: 250, or 30 with renewal]

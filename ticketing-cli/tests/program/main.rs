@@ -9,6 +9,7 @@ mod conformance;
 mod credentials;
 mod descendants;
 mod frames;
+mod habits;
 mod help;
 mod http;
 mod input;
