@@ -28,6 +28,7 @@ mod serve;
 mod tls;
 mod values;
 mod who;
+mod wrong_port;
 
 use std::env;
 use std::io::{self, Write as _};

@@ -18,10 +18,10 @@ use ticketing_proto::wire::extended::Features;
 
 use self::response::Response;
 use crate::arguments::PingArgs;
-use crate::connection::transport::StepTimeout;
+use crate::connection::transport::{CLOSED, NO_RESPONSE, StepTimeout};
 use crate::connection::{Connection, Failed, NOT_FORWARDED, Step, current_secret, first_responsive, resolve};
 use crate::exit::{Failure, WRONG_SECRET, say};
-use crate::tls;
+use crate::{tls, wrong_port};
 
 /// The result of a successful ping.
 struct Pong {
@@ -98,6 +98,10 @@ fn ping_one(
         wire.negotiate(secret, wanted, timeout).map_err(|why| match why.as_str() {
             WRONG_SECRET => Response::WrongSecret.explain(secret, key),
             NOT_FORWARDED => Failed(Step::Acquire, why),
+            _ if why.starts_with(NO_RESPONSE) || why == CLOSED => {
+                let mistake = wrong_port::explain(&[address.to_owned()], tls);
+                Failed(Step::Authenticate, mistake.unwrap_or(why))
+            }
             _ => Failed(Step::Authenticate, why),
         })?;
         steps.push((Step::Authenticate, Instant::now()));

@@ -23,6 +23,7 @@ use super::plan::{Plan, seconds};
 use super::request::Request;
 use super::unusable::{Unusable, are_all_certificates_rejected};
 use crate::exit::{self, Failure};
+use crate::wrong_port;
 
 /// How long to retry a release while nodes respond but none is the leader.
 const ELECTION_LIMIT: Duration = Duration::from_secs(30);
@@ -42,7 +43,8 @@ const NOT_SERVING: &str = "no server is granting locks: a restarted server may b
 #[derive(Debug)]
 pub(crate) struct Client {
     inner: ticketing_tokio::Client,
-    is_plain: bool,
+    addresses: Vec<String>,
+    tls: Option<ClientTls>,
     has_secret: bool,
     secret_advice: String,
     was_extended: Cell<bool>,
@@ -102,13 +104,13 @@ impl Client {
         tls: Option<ClientTls>,
         base_protocol: bool,
     ) -> Result<Self, Failure> {
-        let (is_plain, has_secret) = (tls.is_none(), !secret.is_empty());
+        let has_secret = !secret.is_empty();
         let secret_advice = exit::secret_advice(&secret);
         let builder = ticketing_tokio::ClientBuilder::new()
-            .addresses(addresses)
+            .addresses(addresses.clone())
             .secret(secret)
             .base_protocol(base_protocol);
-        let builder = match tls {
+        let builder = match tls.clone() {
             Some(tls) => builder.tls(tls),
             None => builder,
         };
@@ -119,7 +121,8 @@ impl Client {
         let inner = builder.build().map_err(Failure::usage)?;
         Ok(Self {
             inner,
-            is_plain,
+            addresses,
+            tls,
             has_secret,
             secret_advice,
             was_extended: Cell::new(false),
@@ -325,9 +328,14 @@ impl Client {
 
     /// Explains why no server was reached, using the last connect error if there is one.
     fn unreached(&self, why: Option<Arc<str>>) -> String {
+        if self.inner.stats().sessions == 0
+            && let Some(mistake) = wrong_port::explain(&self.addresses, self.tls.as_ref())
+        {
+            return mistake;
+        }
         match why {
             Some(why) => format!("no server could be reached: {why}"),
-            None if self.is_plain => {
+            None if self.tls.is_none() => {
                 "no server responded; check the network, DNS, and whether the server requires --tls or has \
                  reached --max-connections"
                     .to_owned()

@@ -7,6 +7,7 @@ use ticketing_testkit::port::Port;
 
 use crate::credentials::{OLD, scoped};
 use crate::input::assert_exit;
+use crate::operate::AdminServer;
 use crate::support::{Evidence, Running, eventually, ticketing};
 
 #[test]
@@ -42,4 +43,25 @@ fn a_long_wait_says_why_no_server_is_available_unless_quiet() {
     let _tls = start("tls", "acquire", silent.to_string(), &["k"]);
     eventually("the advice", || files.read("tls").contains("requires --tls"));
     assert_eq!((files.read("down").lines().count(), files.read("quiet")), (1, String::new()));
+}
+
+#[test]
+fn a_client_aimed_at_an_http_port_says_so() {
+    let http = Port::reserve();
+    let fixture = AdminServer::start(&["--listen-http", &http.address().to_string()]);
+    let mut clients = Vec::new();
+    for address in [fixture.admin.clone(), http.address().to_string()] {
+        for (line, code) in
+            [("run -w 1 k true", 69), ("acquire k", 69), ("who k", 69), ("ping --timeout 1", 77)]
+        {
+            let (subcommand, rest) = line.split_once(' ').expect("two words");
+            let client =
+                Running::spawn_piped(ticketing(subcommand).args(["-s", &address]).args(rest.split(' ')));
+            clients.push((client, code, format!("{address} is an HTTP port")));
+        }
+    }
+    for (mut client, code, expected) in clients {
+        let text = client.stderr();
+        assert!(client.code() == Some(code) && text.contains(&expected), "{text}");
+    }
 }
