@@ -90,7 +90,11 @@ fn waits(before: &Histogram, now: &Histogram) -> Option<Waits> {
     let counts: Vec<_> = counts.map(|((_, old), (end, new))| (end, new.saturating_sub(old))).collect();
     let total: u64 = counts.iter().map(|(_, count)| count).sum();
     let percentile = |share: f64| {
-        let (mut start, mut left) = (0.0, share * total as f64);
+        if total == 1 {
+            return now.sum() - before.sum();
+        }
+        // The nearest rank, so that percentiles that fall on the same grant are equal.
+        let (mut start, mut left) = (0.0, (share * total as f64).ceil() - 0.5);
         for &(end, count) in &counts {
             let (Some(end), count) = (end, count as f64) else { break };
             if left <= count {
@@ -112,6 +116,16 @@ fn waits(before: &Histogram, now: &Histogram) -> Option<Waits> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_grant_has_one_wait_time() {
+        let (before, mut histogram) = (Histogram::default(), Histogram::default());
+        histogram.record(750_000_000);
+        assert_eq!(waits(&before, &histogram), Some(Waits { count: 1, p50: 0.75, p90: 0.75, p99: 0.75 }));
+        histogram.record(3_000_000_000);
+        let found = waits(&before, &histogram).expect("waits were recorded");
+        assert!(found.p50 < 1.0 && found.p90 > 2.0 && found.p90.total_cmp(&found.p99).is_eq(), "{found:?}");
+    }
 
     #[test]
     fn percentiles_cover_only_waits_between_the_samples() {
