@@ -17,6 +17,11 @@
 //! token, `Host` must be an IP address or `localhost`, which prevents DNS rebinding. The read-only token
 //! allows only `GET` and `HEAD`.
 //!
+//! # Clusters
+//!
+//! Only the leader has the lock table. A follower checks the operator's token, and forwards lock requests to the
+//! leader's [`LockService`]. Metrics, counters and connections describe the node itself.
+//!
 //! # Web UI
 //!
 //! The UI is plain HTML, CSS and JavaScript, embedded in the binary without a build step. It subscribes to
@@ -26,11 +31,14 @@
 
 mod cluster;
 mod diagnostics;
+mod error;
 mod exchange;
+mod forward;
 pub mod gate;
 mod history;
 mod labeled;
 mod live;
+mod locks;
 mod metrics;
 mod page;
 mod process;
@@ -55,11 +63,13 @@ use crate::credentials::{Access, Loaded};
 use crate::failure::{Failure, SYSTEM};
 use crate::thread::start_thread;
 
+use self::forward::LockTable;
 use self::live::Live;
 
 pub use cluster::{Asked, Change, Cluster, Clustered, Member, NodeStatus, NodeView, NotDone, Order};
 pub use diagnostics::{Diagnosed, Diagnostics};
 pub use labeled::{Labeled, LabeledDetails, LabeledLocks};
+pub use locks::LockService;
 pub use page::Page as MetricsPage;
 pub(crate) use process::record_start_time;
 pub use schema::{
@@ -77,6 +87,7 @@ pub struct Admin {
 struct State {
     server: Arc<dyn Overseen>,
     node: Option<Arc<dyn Clustered>>,
+    locks: LockTable,
     credentials: RwLock<Arc<Credentials>>,
     live: Live,
     more_metrics: Mutex<Vec<MetricsSource>>,
@@ -184,7 +195,8 @@ impl Credentials {
 impl State {
     fn new(server: Arc<dyn Overseen>, node: Option<Arc<dyn Clustered>>, credentials: Credentials) -> Self {
         let credentials = RwLock::new(Arc::new(credentials));
-        Self { server, node, credentials, live: Live::default(), more_metrics: Mutex::default() }
+        let locks = LockTable { local: LockService::new(Arc::clone(&server)), node: node.clone() };
+        Self { server, node, locks, credentials, live: Live::default(), more_metrics: Mutex::default() }
     }
 
     fn metrics(&self) -> String {

@@ -192,7 +192,7 @@ const EXIT_CODES: &str = "\
 Exit codes:
   0   success
   64  invalid arguments or environment
-  69  the admin API is unreachable, or the node is not the leader
+  69  the admin API is unreachable, or the node cannot reach the leader
   70  unexpected response
   71  cannot write the output
   75  the lock is not held, its token has changed, or you declined the prompt

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ticketing_program::admin::{Labeled, Lock, Status, Totals};
 
 use super::args::Order;
-use super::status::readiness;
+use super::status::{node_local, readiness};
 use super::table;
 use crate::values::span;
 
@@ -33,12 +33,13 @@ pub(super) fn lines(view: &View<'_>, columns: u16, rows: u16) -> Vec<String> {
             Some(error) => format!("OUT OF DATE: {error}"),
         },
         format!(
-            "locks {}   waiting {}   oldest wait {}   connections {}   in flight {}",
+            "locks {}   waiting {}   oldest wait {}   in flight {}   connections {}{}",
             status.keys.used,
             status.waiters.used,
             status.oldest_wait_seconds.map_or_else(|| "-".to_owned(), span),
+            status.acquires.used,
             status.connections,
-            status.acquires.used
+            node_local(status),
         ),
     ];
     lines.extend(rates(view));
@@ -71,14 +72,14 @@ pub(super) fn lines(view: &View<'_>, columns: u16, rows: u16) -> Vec<String> {
 /// Formats the per-second rates since the previous sample.
 fn rates(view: &View<'_>) -> [String; 2] {
     let Some((span, before)) = view.before else { return [String::new(), String::new()] };
-    let now = &view.status.totals;
+    let (now, here) = (&view.status.totals, node_local(view.status));
     let rate =
         |now: u64, before: u64| format!("{:.0}", now.saturating_sub(before) as f64 / span.as_secs_f64());
     let waited = now.granted_after_wait.saturating_sub(before.granted_after_wait);
     let mean = (waited > 0).then(|| (now.wait_seconds - before.wait_seconds).max(0.0) / waited as f64);
     [
         format!(
-            "acquires/s: {} immediate   {} waited (mean {})   {} timed out   {} busy",
+            "acquires/s{here}: {} immediate   {} waited (mean {})   {} timed out   {} busy",
             rate(now.granted_at_once, before.granted_at_once),
             rate(now.granted_after_wait, before.granted_after_wait),
             mean.map_or_else(|| "-".to_owned(), |mean| format!("{mean:.3}s")),
@@ -86,7 +87,7 @@ fn rates(view: &View<'_>) -> [String; 2] {
             rate(now.busy, before.busy),
         ),
         format!(
-            "holds/s: {} released   {} expired   {} broken",
+            "holds/s{here}: {} released   {} expired   {} broken",
             rate(now.released, before.released),
             rate(now.expired, before.expired),
             rate(now.broken, before.broken),

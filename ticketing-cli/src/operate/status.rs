@@ -1,5 +1,6 @@
 //! `ticketing status`.
 
+use serde::Deserialize;
 use ticketing_program::admin::{Diagnosed, Gate, Status, Totals};
 use ticketing_program::output;
 
@@ -9,6 +10,12 @@ use super::endpoint::AdminClient;
 use crate::exit::{Failure, NOT_ACQUIRED};
 use crate::values::span;
 
+/// The field of `/api/status` that tells whether a cluster node has the leader's lock figures.
+#[derive(Deserialize)]
+struct Scope {
+    knows_locks: Option<bool>,
+}
+
 /// Prints the server's status and returns the exit code.
 pub(crate) fn status(args: &StatusArgs) -> Result<u8, Failure> {
     let endpoint = AdminClient::new(&args.endpoint)?;
@@ -17,7 +24,10 @@ pub(crate) fn status(args: &StatusArgs) -> Result<u8, Failure> {
     if args.json {
         output(format_args!("{}\n", body.trim_end()))?;
     } else {
-        output(format_args!("{}{}", render(&status), diagnostics::lines(&diagnostics)))?;
+        let Scope { knows_locks } = endpoint.parse(&body)?;
+        let knows_locks =
+            knows_locks.unwrap_or_else(|| status.node.as_ref().is_none_or(|node| node.is_leading));
+        output(format_args!("{}{}", render(&status, knows_locks), diagnostics::lines(&diagnostics)))?;
     }
     Ok(if status.is_ready { 0 } else { NOT_ACQUIRED })
 }
@@ -28,8 +38,17 @@ pub(super) fn readiness(status: &Status) -> String {
     status.reason.as_ref().map_or_else(|| word.to_owned(), |why| format!("{word}: {why}"))
 }
 
-fn render(status: &Status) -> String {
+/// Returns the suffix for figures that cover only the queried node of a cluster.
+pub(super) const fn node_local(status: &Status) -> &'static str {
+    if status.node.is_some() { " (this node)" } else { "" }
+}
+
+fn render(status: &Status, knows_locks: bool) -> String {
+    let here = node_local(status);
     let gate = |gate: &Gate| {
+        if !knows_locks {
+            return "unknown without the leader".to_owned();
+        }
         let closed = if gate.is_closed { ": at capacity, rejecting new ones" } else { "" };
         format!("{} of {}{closed}", gate.used, gate.limit)
     };
@@ -50,10 +69,10 @@ fn render(status: &Status) -> String {
     let end = status.certificate_end.as_ref().map(|end| format!("certificate  valid until {end}\n"));
     format!(
         "ticketing    {}, {}\n{}locks        {}\nwaiting      {}{}\nin flight    {}\n\
-         connections  {}, {} unauthenticated\nlast token   {}\n{}\
+         connections  {}, {} unauthenticated{here}\nlast token   {}\n{}\
          acquires     {granted_at_once} granted immediately, {granted_after_wait} after waiting, \
-         {timed_out} timed out, {busy} rejected as busy\n\
-         holds        {released} released, {expired} expired, {broken} broken\n",
+         {timed_out} timed out, {busy} rejected as busy{here}\n\
+         holds        {released} released, {expired} expired, {broken} broken{here}\n",
         status.version,
         readiness(status),
         node.unwrap_or_default(),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ticketing_cluster::{Node, Role, Security, drive};
+use ticketing_program::admin::LockService;
 use ticketing_program::{HttpSettings, LogHandle, Settings, ready_line};
 use ticketing_tokio::{ClusterServer, Wire};
 use tokio::runtime::Handle;
@@ -80,6 +81,7 @@ pub(super) async fn serve(
     let ready = ready_line("ticketing", server.local_addrs(), server.other_addrs());
     let view = AdminView::new(node.handle(), runtime.clone(), v3_fingerprint, certificate_end);
     hooks.node = Some(Arc::new(view));
+    admin::accept_lock_requests(&node.handle(), LockService::new(handle.overseen()));
     tunnels::attach(node.handle(), &handle, &lead);
     http::start(http, settings, LocalBackend::for_node(handle.clone(), node.handle()), &mut hooks)?;
     let (leave, leaves) = oneshot::channel::<()>();

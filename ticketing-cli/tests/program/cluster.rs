@@ -7,6 +7,7 @@ use std::thread;
 
 use nix::sys::signal::Signal;
 
+use crate::input::assert_exit;
 use crate::support::{Evidence, Server, eventually, quiet_serve, stderr, stdout, ticketing};
 
 /// The maximum number of nodes.
@@ -203,7 +204,7 @@ fn fail_over(signal: Signal) {
 
 /// `CL-13`
 #[test]
-fn a_follower_is_ready_and_refers_lock_queries_to_the_leader() {
+fn a_follower_is_ready_and_forwards_or_redirects_clients() {
     let cluster = Cluster::start();
     cluster.acquire("held");
     let leader = cluster.leader() + 1;
@@ -235,15 +236,34 @@ fn a_follower_is_ready_and_refers_lock_queries_to_the_leader() {
     let remedy = format!("leader {}; add that address to --server", cluster.address(leader));
     assert!(stderr(&redirected).contains(&remedy), "{redirected:?}");
     assert!(stdout(&ask(follower, "status", &[])).contains("\nfeature level "));
-    for arguments in [&["list"][..], &["show", "held"], &["break", "held"]] {
-        let refused = ask(follower, "locks", arguments);
-        assert_eq!(refused.status.code(), Some(69), "{arguments:?}: {}", stderr(&refused));
-        assert!(
-            stderr(&refused).contains("another node is the leader"),
-            "{arguments:?}: {}",
-            stderr(&refused)
-        );
+}
+
+#[test]
+fn a_follower_shows_and_breaks_the_locks_of_the_leader() {
+    let mut cluster = Cluster::start();
+    let token = cluster.acquire("held").to_string();
+    let follower = (cluster.leader() + 1) % 3;
+    let endpoint = cluster.endpoint(follower + 1);
+    let ask = |line: &str| {
+        let (subcommand, rest) = line.split_once(' ').unwrap_or((line, ""));
+        let mut command = ticketing(subcommand);
+        command.args(rest.split_whitespace()).args(["--admin", &endpoint]).output().expect("it starts")
+    };
+    eventually("the leader's figures", || stdout(&ask("status")).contains("\nlocks        1 of "));
+    assert!(stdout(&ask("status")).contains(" 0 released, 0 expired, 0 broken (this node)\n"));
+    for line in ["locks list", "locks list --order age", "locks show held"] {
+        assert!(stdout(&ask(line)).contains(&token), "{line}: {:?}", ask(line));
     }
+    assert_exit(&ask("locks show free"), 75, "free is not held");
+    assert_exit(&ask("locks break held --yes --token 1"), 75, "no longer holds the lock");
+    assert_exit(&ask("locks break held --yes"), 0, "");
+    assert_exit(&cluster.ask("acquire", &["-n", "held"]), 0, "");
+
+    for (at, node) in cluster.nodes.iter_mut().enumerate() {
+        node.take_if(|_| at != follower);
+    }
+    assert_exit(&ask("locks list"), 69, "lock state is unavailable on this node");
+    assert!(stdout(&ask("status")).contains("\nlocks        unknown without the leader\n"));
 }
 
 /// A standalone server would grant locks that the cluster's clients hold.

@@ -1,6 +1,6 @@
 //! Routes operators' surveys and orders to the leader, and executes them there.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -19,10 +19,14 @@ use crate::peer::{AdminHandler, HandshakeError, Request, Response};
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout for an order that is forwarded to the leader.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(12);
+/// The timeout for a request of the embedding program that is forwarded to the leader.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 /// How long an order waits for a leader to be elected.
 const LEADER_WAIT: Duration = Duration::from_secs(5);
 /// The interval between attempts while there is no leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(super) type RequestHandler = Box<dyn Fn(Vec<u8>) -> BoxFuture<'static, Vec<u8>> + Send>;
 
 /// Serves the admin requests of local handles and of peers.
 pub(super) struct NodeAdmin {
@@ -30,6 +34,8 @@ pub(super) struct NodeAdmin {
     /// The peer addresses of the other nodes in the cluster file.
     pub(super) peers: Vec<String>,
     pub(super) transfer_requests: mpsc::Sender<TransferRequest>,
+    /// Answers the requests that peers forward for the embedding program.
+    pub(super) request_handler: Mutex<Option<RequestHandler>>,
 }
 
 impl AdminHandler for NodeAdmin {
@@ -93,6 +99,10 @@ impl AdminHandler for NodeAdmin {
             }
         }
         .boxed()
+    }
+
+    fn relay(&self, request: Vec<u8>) -> Option<BoxFuture<'static, Vec<u8>>> {
+        self.request_handler.lock().expect("not poisoned").as_ref().map(|handler| handler(request))
     }
 }
 
@@ -183,6 +193,33 @@ impl NodeAdmin {
                 }
                 outcome => return outcome,
             }
+        }
+    }
+
+    /// Sends a request of the embedding program to the leader, once.
+    pub(super) async fn ask_leader(&self, request: Vec<u8>) -> Result<Vec<u8>, MembersError> {
+        let mut roles = self.context.role.clone();
+        roles.mark_unchanged();
+        let no_leader = || MembersError::Refused("this node is not in contact with a leader".to_owned());
+        let (id, address) = self.leader().await.ok_or_else(no_leader)?;
+        let called = tokio::select! {
+            biased;
+            called = self.context.connector.call(&address, Request::Application(request), REQUEST_TIMEOUT) => called,
+            // Do not wait for a frozen leader to time out.
+            _ = roles.changed() => {
+                return Err(MembersError::Unknown(format!("node {id} stopped being the leader before it responded")));
+            }
+        };
+        match called {
+            Ok((_, Response::Application(response))) => Ok(response),
+            Ok((_, Response::Refused(why))) => Err(MembersError::Refused(format!("node {id}: {why}"))),
+            Ok(_) => {
+                Err(MembersError::Unknown(format!("the leader (node {id}) sent an unexpected response")))
+            }
+            Err(HandshakeError::Unanswered(error)) => {
+                Err(MembersError::Unknown(format!("the leader (node {id}) did not respond: {error}")))
+            }
+            Err(error) => Err(MembersError::Refused(format!("cannot reach the leader (node {id}): {error}"))),
         }
     }
 

@@ -57,6 +57,31 @@ impl NodeHandle {
         })
     }
 
+    /// Sets the handler for the requests that other nodes send with [`ask_leader`](Self::ask_leader).
+    ///
+    /// `handler` and its future must not block. This node may have lost leadership by the time a request arrives.
+    pub fn accept_requests<F>(&self, handler: impl Fn(Vec<u8>) -> F + Send + 'static)
+    where
+        F: Future<Output = Vec<u8>> + Send + 'static,
+    {
+        if let Some(admin) = self.admin.upgrade() {
+            *admin.request_handler.lock().expect("not poisoned") =
+                Some(Box::new(move |request| Box::pin(handler(request))));
+        }
+    }
+
+    /// Sends `request` from a follower to the leader's [handler](Self::accept_requests), over a new authenticated
+    /// peer connection, and returns the response. Each may have up to 8 MB.
+    ///
+    /// # Errors
+    /// Fails with [`Refused`](MembersError::Refused) if the handler did not get the request, and with
+    /// [`Unknown`](MembersError::Unknown) if it may have.
+    pub async fn ask_leader(&self, request: Vec<u8>) -> Result<Vec<u8>, MembersError> {
+        self.unless_stopped(async |admin| admin.ask_leader(request).await)
+            .await
+            .unwrap_or_else(|why| Err(MembersError::Unknown(why)))
+    }
+
     /// Replaces this node's peer secrets with those of `cluster`, and ignores its other settings.
     ///
     /// The node closes incoming connections whose secret was removed. The call does nothing if the node has

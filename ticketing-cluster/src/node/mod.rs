@@ -185,8 +185,12 @@ impl Node {
             connect_failure: Default::default(),
             membership_lock: tokio::sync::Mutex::new(()),
         });
-        let admin =
-            Arc::new(NodeAdmin { context: Arc::clone(&context), peers, transfer_requests: transfer_sender });
+        let admin = Arc::new(NodeAdmin {
+            context: Arc::clone(&context),
+            peers,
+            transfer_requests: transfer_sender,
+            request_handler: std::sync::Mutex::default(),
+        });
         let candidate = Arc::new(Candidate {
             member: Member {
                 instance,

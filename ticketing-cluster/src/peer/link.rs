@@ -211,6 +211,12 @@ impl PeerConnector {
         within: Duration,
     ) -> Result<(Identity, Response), HandshakeError> {
         let (mut connection, peer) = self.connect(address, None, 2 * within).await?;
+        if connection.protocol < request.protocol() {
+            return Err(HandshakeError::Rejected(format!(
+                "node {} is too old for this request; upgrade it",
+                peer.id
+            )));
+        }
         connection.queue(request);
         let response = timeout(within, connection.receive())
             .await

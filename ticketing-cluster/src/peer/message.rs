@@ -60,12 +60,15 @@ pub(crate) enum Request {
     Trunk,
     /// Requests a reading of the monotonic clock. Since protocol 4.
     Clock,
+    /// Carries a request of the embedding program, such as an admin query. Since protocol 5.
+    Application(Vec<u8>),
 }
 
 impl Request {
     /// Returns the protocol version that introduced the request.
     pub(super) const fn protocol(&self) -> u16 {
         match self {
+            Self::Application(_) => 5,
             Self::Trunk | Self::Clock => 4,
             Self::Tunnel => 3,
             Self::Ages => 2,
@@ -110,6 +113,9 @@ pub(crate) enum Response {
     // Since protocol 4:
     /// The time since the node started.
     Clock(Duration),
+    // Since protocol 5:
+    /// The embedding program's response.
+    Application(Vec<u8>),
 }
 
 impl Response {

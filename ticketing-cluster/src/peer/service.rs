@@ -110,6 +110,9 @@ pub(crate) trait AdminHandler: Send + Sync {
 
     /// Executes an order, if this node is the leader.
     fn execute(&self, order: Order) -> BoxFuture<'_, Result<(), MembersError>>;
+
+    /// Passes a request to the embedding program. Returns `None` if the program accepts none.
+    fn relay(&self, request: Vec<u8>) -> Option<BoxFuture<'static, Vec<u8>>>;
 }
 
 impl Candidate {
@@ -386,6 +389,12 @@ impl Service {
             Request::Report => return Response::Report(self.admin.report()),
             Request::Survey => return Response::Survey(self.admin.survey().await),
             Request::Order(order) => return Response::Order(self.admin.execute(order).await),
+            Request::Application(request) => {
+                let Some(response) = self.admin.relay(request) else {
+                    return refuse("the node does not accept forwarded requests");
+                };
+                return Response::Application(response.await);
+            }
             Request::Clock => return Response::Clock(self.candidate.started.elapsed()),
             Request::Ages => return Response::Ages(self.state.ages().trusted().report()),
             Request::Tunnel | Request::Trunk => return refuse("a tunnel needs an idle connection"),

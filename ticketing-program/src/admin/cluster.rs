@@ -31,6 +31,13 @@ pub trait Clustered: Send + Sync {
         false
     }
 
+    /// Sends a request from this follower to the leader's [`LockService::answer`](super::LockService::answer), and
+    /// returns its response. The default implementation returns `None`, so that only the leader lists locks.
+    fn ask_leader(&self, request: Vec<u8>) -> Option<Asked<Vec<u8>>> {
+        drop(request);
+        None
+    }
+
     /// Like [`survey`](Self::survey), with each member's diagnostics. The default implementation adds none.
     fn survey_with_diagnostics(&self) -> Asked<Diagnosed<Cluster>> {
         let survey = self.survey();

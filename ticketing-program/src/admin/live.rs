@@ -9,16 +9,16 @@ use std::time::Duration;
 use http_body_util::channel::Channel;
 use hyper::body::Bytes;
 use serde::Serialize;
-use ticketing_host::server::Overseen;
 use tokio::sync::{Notify, Semaphore, watch};
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::State;
 use super::exchange::Exchange;
+use super::forward::LockTable;
 use super::history::History;
 use super::labeled::LabeledDetails;
-use super::scan::{self, Order};
+use super::locks::{LockRequest, to_json};
 use super::schema::{Recent, Status};
 use super::view;
 
@@ -26,9 +26,6 @@ use super::view;
 /// CLI.
 pub(super) const MAX_STREAMS: usize = 16;
 const PERIOD: Duration = Duration::from_secs(1);
-/// The number of queues in an event, and the number of waiters shown for each.
-const MAX_QUEUES: usize = 6;
-const MAX_WAITERS: usize = 5;
 /// Limits scans for the longest queues to a tenth of the elapsed time, because each one visits every lock.
 const SCAN_DUTY_DIVISOR: u32 = 10;
 
@@ -37,7 +34,10 @@ const SCAN_DUTY_DIVISOR: u32 = 10;
 struct Event {
     #[serde(flatten)]
     status: Status,
-    /// Activity in the last five minutes, or since the server started.
+    /// On a cluster node, whether the lock figures of `status` are the leader's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    knows_locks: Option<bool>,
+    /// This process's activity in the last five minutes, or since the server started.
     recent: Recent,
     /// The longest queues, each with its first waiters.
     queues: Vec<LabeledDetails>,
@@ -86,7 +86,7 @@ impl Live {
 
     /// Sends `event` to all subscribers.
     pub(super) fn publish(&self, event: &impl Serialize) {
-        let text = serde_json::to_string(event).expect("plain structs serialize to JSON");
+        let text = to_json(event);
         // Compact JSON contains no line feeds, so one `data` field is enough.
         self.events.send_replace(format!("data: {text}\n\n").into());
     }
@@ -108,12 +108,13 @@ pub(super) async fn run(state: Arc<State>) {
             queues.clear();
             continue;
         }
-        match overview.usage.waiters.used {
+        let mut status = view::status(&overview, node, state.credentials().certificate_end);
+        let knows_locks = state.locks.complete(&mut status).await;
+        match status.waiters.used {
             0 => queues.clear(),
-            _ => queues.refresh(&state.server).await,
+            _ => queues.refresh(&state.locks).await,
         }
-        let status = view::status(&overview, node, state.credentials().certificate_end);
-        state.live.publish(&Event { status, recent, queues: queues.longest.clone() });
+        state.live.publish(&Event { status, knows_locks, recent, queues: queues.longest.clone() });
     }
 }
 
@@ -129,12 +130,15 @@ struct Queues {
 impl Queues {
     /// Starts a scan if one is due, and waits up to half a period for it. A slower scan continues in the
     /// background, so that it does not delay events.
-    async fn refresh(&mut self, server: &Arc<dyn Overseen>) {
+    async fn refresh(&mut self, locks: &LockTable) {
         if self.search.is_none() && self.next.is_none_or(|next| next <= Instant::now()) {
-            let server = Arc::clone(server);
-            self.search = Some(spawn_blocking(move || {
+            let locks = locks.clone();
+            self.search = Some(tokio::spawn(async move {
                 let start = Instant::now();
-                (longest(&*server), start.elapsed())
+                let found = locks.ask(LockRequest::Queues).await.ok();
+                let found = found.and_then(|found| serde_json::from_str(&found).ok());
+                // A failure, such as an election, says nothing about the cost of a scan.
+                found.map(|found| (found, start.elapsed())).unwrap_or_default()
             }));
         }
         if let Some(search) = &mut self.search
@@ -153,10 +157,4 @@ impl Queues {
         self.longest.clear();
         self.search.take_if(|search| search.is_finished());
     }
-}
-
-fn longest(server: &dyn Overseen) -> Vec<LabeledDetails> {
-    let found = scan::first(server, "", Order::Queue, None, MAX_QUEUES).holds;
-    let queued = found.iter().map(|(hold, _)| hold).filter(|hold| hold.waiters > 0);
-    queued.filter_map(|hold| view::details(server, hold.key.as_key_ref(), MAX_WAITERS)).collect()
 }

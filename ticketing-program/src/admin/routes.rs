@@ -16,42 +16,30 @@ use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use ticketing_host::server::Overseen;
-use ticketing_proto::id::{ConnectionId, Token};
-use ticketing_proto::key::KeyRef;
-use ticketing_proto::server::NotReady;
-use tokio::task::spawn_blocking;
+use ticketing_proto::id::ConnectionId;
 use tracing::warn;
 
-use super::cluster::{Change, Clustered, NotDone, readiness};
+use super::cluster::{Change, Clustered, readiness};
 use super::diagnostics::Diagnosed;
+use super::error::{ApiError, Result, bad_request};
 use super::exchange::Exchange;
-use super::gate::{Refusal, check_host, check_page, check_token};
-use super::labeled::LabeledLocks;
+use super::gate::{check_host, check_page, check_token};
 use super::live::MAX_STREAMS;
-use super::scan::{self, Order};
-use super::schema::{Break, Broken, Connection, Connections, Fault, FullStatus};
-use super::view::{self, names, peer_of};
+use super::locks::{Listing, LockRequest, to_json, truncated};
+use super::scan::Order;
+use super::schema::{Connection, Connections, Fault, FullStatus};
+use super::view::{self, peer_of};
 use super::{State, web};
-use crate::escape::EscapedKey;
 
 /// The default page size.
 const DEFAULT_PAGE: usize = 100;
 /// The maximum page size.
 const MAX_PAGE: usize = 1000;
-/// The maximum number of waiters in a lock's details.
-const MAX_WAITERS: usize = 100;
 /// The maximum size of a request body, in bytes.
 const MAX_BODY: usize = 4096;
-/// The maximum number of characters logged for an operator's name or reason.
-const MAX_LOGGED_CHARS: usize = 200;
 
 /// A response with either a complete body or an event stream.
 pub(super) type ApiResponse = Response<Either<Full<Bytes>, Channel<Bytes>>>;
-
-/// An error response: the HTTP status and the message.
-struct ApiError(StatusCode, String);
-
-type Result<T> = std::result::Result<T, ApiError>;
 
 pub(super) async fn handle(
     state: &Arc<State>,
@@ -95,15 +83,13 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
         _ => check_token(request.headers(), &credentials.token, &credentials.read_token, is_read)?,
     }
     let query = Query(request.uri().query().unwrap_or_default());
-    if path.starts_with("/api/lock") {
-        check_is_leader(state)?;
-    }
     if request.method() == Method::POST && path == "/api/cluster" {
         return change_cluster(state, exchange, request).await;
     }
     if request.method() == Method::POST {
         let key = named_key(path, "/break", query)?;
-        return break_lock(state, exchange, key, request).await;
+        let what = read_json(request).await?;
+        return ask(state, LockRequest::Break { key, what, operator: exchange.peer }).await;
     }
     if !is_read {
         return Err(ApiError(
@@ -115,10 +101,11 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
         "/metrics" => with_type(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", state.metrics()),
         "/api/status" => {
             let (overview, node) = state.snapshot();
-            let status = view::status(&overview, node, credentials.certificate_end);
+            let mut status = view::status(&overview, node, credentials.certificate_end);
+            let knows_locks = state.locks.complete(&mut status).await;
             let status = Diagnosed::new(status, state.diagnostics().into_iter().collect());
             let is_joint = state.node.as_ref().map(|node| node.is_joint());
-            json(StatusCode::OK, &FullStatus { status, is_joint })
+            json(StatusCode::OK, &FullStatus { status, is_joint, knows_locks })
         }
         "/api/events" => {
             let events = state.live.subscribe(state, exchange.clone()).ok_or_else(|| {
@@ -128,58 +115,25 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
             with_body(StatusCode::OK, "text/event-stream", Either::Right(events))
         }
         "/api/cluster" => json(StatusCode::OK, &node(state)?.survey_with_diagnostics().await?),
-        "/api/locks" => json(StatusCode::OK, &locks(state, query).await?),
+        "/api/locks" => ask(state, LockRequest::List(listing(query)?)).await?,
         "/api/connections" => json(StatusCode::OK, &connections(&*state.server, query)?),
-        _ => {
-            let key = named_key(path, "", query)?;
-            let name = parse_key(&key)?;
-            let found = view::details(&*state.server, name, MAX_WAITERS);
-            json(StatusCode::OK, &found.ok_or_else(|| not_held(&*state.server, name))?)
-        }
+        _ => ask(state, LockRequest::Show { key: named_key(path, "", query)? }).await?,
     })
 }
 
-/// Fails on a cluster node that is not the leader, because only the leader tracks holders and waiters.
-fn check_is_leader(state: &State) -> Result<()> {
-    match state.server.overview().readiness {
-        Err(why @ (NotReady::Moved | NotReady::NoLeader)) => {
-            let leader = state.node.as_ref().and_then(|node| node.look()?.status.leader);
-            let whom = leader.map_or_else(|| "the leader".to_owned(), |id| format!("node {id}"));
-            let why = format!("lock state is unavailable on this node: {why}; query {whom}");
-            Err(ApiError(StatusCode::SERVICE_UNAVAILABLE, why))
-        }
-        _ => Ok(()),
-    }
+async fn ask(state: &State, request: LockRequest) -> Result<ApiResponse> {
+    Ok(with_type(StatusCode::OK, "application/json", state.locks.ask(request).await? + "\n"))
 }
 
-async fn locks(state: &Arc<State>, query: Query<'_>) -> Result<LabeledLocks> {
-    let (prefix, order) = (query.text("prefix").unwrap_or_default(), query.value::<Order>("order")?);
+fn listing(query: Query<'_>) -> Result<Listing> {
+    let (prefix, order) =
+        (query.text("prefix").unwrap_or_default().into_owned(), query.value::<Order>("order")?);
     let (from, limit) = (query.value("from")?.unwrap_or(0), query.limit()?);
     let after = query.text("after").map(Cow::into_owned);
     if after.is_some() && order != Some(Order::Key) {
         return Err(bad_request("`after` requires order=key"));
     }
-    let (prefix, server) = (prefix.into_owned(), Arc::clone(&state.server));
-    let scan = spawn_blocking(move || {
-        let (found, next, rest) = match order {
-            Some(order) => {
-                let found = scan::first(&*server, &prefix, order, after.as_deref(), limit);
-                (found.holds, None, Some((found.before as u64, found.behind as u64)))
-            }
-            None => {
-                let (found, next) = scan::page(&*server, &prefix, from, limit);
-                (found, next, None)
-            }
-        };
-        let (before, behind) = rest.unzip();
-        LabeledLocks {
-            locks: found.iter().map(|hold| view::lock_view(&*server, hold)).collect(),
-            next,
-            before,
-            behind,
-        }
-    });
-    scan.await.map_err(|error| ApiError(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
+    Ok(Listing { prefix, order, after, from, limit })
 }
 
 fn connections(server: &dyn Overseen, query: Query<'_>) -> Result<Connections> {
@@ -226,39 +180,6 @@ async fn read_json<T: DeserializeOwned>(request: Request<Incoming>) -> Result<T>
     serde_json::from_slice(&body.to_bytes()).map_err(|error| bad_request(&error))
 }
 
-fn truncated(text: Option<String>) -> String {
-    text.unwrap_or_default().chars().take(MAX_LOGGED_CHARS).collect()
-}
-
-async fn break_lock(
-    state: &Arc<State>,
-    exchange: &Exchange,
-    key: String,
-    request: Request<Incoming>,
-) -> Result<ApiResponse> {
-    let Break { token, by, reason } = read_json(request).await?;
-    let seen = Token::new(token).ok_or_else(|| bad_request("token must not be 0"))?;
-    let name = parse_key(&key)?;
-    // A token's key set never changes, so it is safe to read it before breaking the hold.
-    let found = state.server.inspect(name, 0).filter(|(hold, _)| hold.token == seen);
-    let others = found.map(|(hold, _)| names(&hold.others)).unwrap_or_default();
-    let is_broken = state.server.break_hold(name, seen);
-    if !is_broken.map_err(|error| ApiError(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))? {
-        return Err(match state.server.inspect(name, 0) {
-            None => not_held(&*state.server, name),
-            Some((hold, _)) => {
-                let why =
-                    format!("token {token} no longer holds the lock; the current token is {}", hold.token);
-                ApiError(StatusCode::CONFLICT, why)
-            }
-        });
-    }
-    let (by, reason) = (truncated(by), truncated(reason));
-    // Keys contain no spaces.
-    warn!(peer = %exchange.peer, by, reason, key, token, others = format!("[{}]", others.join(" ")), "lock broken by an operator");
-    Ok(json(StatusCode::OK, &Broken { key, token, others }))
-}
-
 /// The query string of a URL.
 #[derive(Clone, Copy)]
 struct Query<'a>(&'a str);
@@ -301,49 +222,12 @@ fn named_key(path: &str, action: &str, query: Query<'_>) -> Result<String> {
     Ok(decoded.into_owned())
 }
 
-fn parse_key(key: &str) -> Result<KeyRef<'_>> {
-    KeyRef::new(key.as_bytes()).map_err(|error| bad_request(&error))
-}
-
-fn bad_request(why: &(impl ToString + ?Sized)) -> ApiError {
-    ApiError(StatusCode::BAD_REQUEST, why.to_string())
-}
-
 fn unknown(path: &str) -> ApiError {
     ApiError(StatusCode::NOT_FOUND, format!("unknown path {path}"))
 }
 
-fn not_held(server: &dyn Overseen, name: KeyRef<'_>) -> ApiError {
-    let key = EscapedKey(name.as_str());
-    let why = match server.kept_for(name) {
-        0 => format!("{key} is not held"),
-        waiters => {
-            format!("{key} is not held, but is reserved for a multi-key acquire ({waiters} waiting)")
-        }
-    };
-    ApiError(StatusCode::NOT_FOUND, why)
-}
-
-impl From<Refusal> for ApiError {
-    fn from(refusal: Refusal) -> Self {
-        let status = if refusal == Refusal::Token { StatusCode::UNAUTHORIZED } else { StatusCode::FORBIDDEN };
-        Self(status, refusal.message().to_owned())
-    }
-}
-
-impl From<NotDone> for ApiError {
-    fn from(why: NotDone) -> Self {
-        match why {
-            NotDone::Refused(why) => Self(StatusCode::CONFLICT, why),
-            NotDone::Unknown(why) => Self(StatusCode::GATEWAY_TIMEOUT, why),
-        }
-    }
-}
-
 fn json(status: StatusCode, content: &impl Serialize) -> ApiResponse {
-    let mut text = serde_json::to_vec(content).expect("plain structs serialize to JSON");
-    text.push(b'\n');
-    with_type(status, "application/json", text)
+    with_type(status, "application/json", to_json(content) + "\n")
 }
 
 fn text(status: StatusCode, text: &str) -> ApiResponse {

@@ -5,6 +5,7 @@ use std::str::FromStr;
 use std::thread;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use ticketing_host::server::Overseen;
 use ticketing_proto::label::Label;
 use ticketing_proto::lock::HoldView;
@@ -18,7 +19,8 @@ const BATCH: usize = 1024;
 const PAUSE: Duration = Duration::from_micros(100);
 
 /// The sort order of a listing.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub(super) enum Order {
     /// Ascending by key.
     Key,

@@ -156,6 +156,18 @@ pub(super) struct FullStatus {
     /// On a cluster node, whether a membership change is in joint consensus.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) is_joint: Option<bool>,
+    /// On a cluster node, whether the figures of [`Usage`] are the leader's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) knows_locks: Option<bool>,
+}
+
+/// The fields of [`Status`] that describe the lock table, which a follower gets from the leader.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Usage {
+    pub(super) keys: Gate,
+    pub(super) waiters: Gate,
+    pub(super) acquires: Gate,
+    pub(super) oldest_wait_seconds: Option<f64>,
 }
 
 /// The usage of an admission limit.

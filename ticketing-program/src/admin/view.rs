@@ -12,7 +12,7 @@ use ticketing_proto::lock::{GateUsage, WaiterView};
 use super::cluster::{NodeView, readiness};
 use super::labeled::{Labeled, LabeledDetails};
 use super::scan::Hold;
-use super::schema::{Gate, Lock, Status, Totals, Waiter};
+use super::schema::{Gate, Lock, Status, Totals, Usage, Waiter};
 
 pub(super) fn names(keys: &[Key]) -> Vec<String> {
     keys.iter().map(|key| key.as_str().to_owned()).collect()
@@ -59,21 +59,31 @@ fn waiter_view(server: &dyn Overseen, waiter: &WaiterView) -> Waiter {
     }
 }
 
-pub(super) fn status(overview: &Overview, node: Option<NodeView>, certificate_end: Option<u64>) -> Status {
+pub(super) fn usage(overview: &Overview) -> Usage {
     let gate = |usage: GateUsage| {
         let GateUsage { used, limit, is_closed } = usage;
         Gate { used, limit, is_closed }
     };
+    Usage {
+        keys: gate(overview.usage.keys),
+        waiters: gate(overview.usage.waiters),
+        acquires: gate(overview.usage.acquires),
+        oldest_wait_seconds: overview.oldest_wait.map(seconds),
+    }
+}
+
+pub(super) fn status(overview: &Overview, node: Option<NodeView>, certificate_end: Option<u64>) -> Status {
+    let Usage { keys, waiters, acquires, oldest_wait_seconds } = usage(overview);
     let stats = &overview.statistics;
     let (is_ready, reason) = readiness(overview.readiness, node.as_ref());
     Status {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         is_ready,
         reason,
-        keys: gate(overview.usage.keys),
-        waiters: gate(overview.usage.waiters),
-        acquires: gate(overview.usage.acquires),
-        oldest_wait_seconds: overview.oldest_wait.map(seconds),
+        keys,
+        waiters,
+        acquires,
+        oldest_wait_seconds,
         connections: overview.connections as u64,
         unauthenticated: overview.unauthenticated as u64,
         last_token: overview.last_token,

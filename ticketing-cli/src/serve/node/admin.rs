@@ -4,13 +4,27 @@ use std::sync::Arc;
 
 use ticketing_cluster::{MembersError, NodeHandle, Role, Status, Survey, Surveyed};
 use ticketing_program::admin::{
-    Asked, Cluster, Clustered, Diagnosed, Diagnostics, Member, NodeStatus, NodeView, NotDone, Order,
+    Asked, Cluster, Clustered, Diagnosed, Diagnostics, LockService, Member, NodeStatus, NodeView, NotDone,
+    Order,
 };
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 /// Limit on concurrent `/api/cluster` requests, each of which opens peer connections.
 pub(super) const CLUSTER_REQUESTS: usize = 4;
+/// Limit on concurrent lock requests to the leader, each of which opens a peer connection.
+pub(super) const LOCK_REQUESTS: usize = 4;
+
+/// Answers the lock requests that followers forward. They run on the current runtime, not on the node's.
+pub(super) fn accept_lock_requests(node: &NodeHandle, service: LockService) {
+    let runtime = Handle::current();
+    node.accept_requests(move |request| {
+        let service = service.clone();
+        let answer = runtime.spawn(async move { service.answer(&request).await });
+        // The task fails only when the process exits.
+        async { answer.await.unwrap_or_default() }
+    });
+}
 
 /// Exposes the node to the admin API.
 pub(super) struct AdminView {
@@ -19,6 +33,8 @@ pub(super) struct AdminView {
     runtime: Handle,
     /// Enforces [`CLUSTER_REQUESTS`].
     requests: Arc<Semaphore>,
+    /// Enforces [`LOCK_REQUESTS`].
+    lock_requests: Arc<Semaphore>,
     /// Set if the node listens for V3 clients.
     v3_fingerprint: Option<String>,
     /// The expiry of the peer certificate, in Unix seconds.
@@ -33,14 +49,16 @@ impl AdminView {
         certificate_end: Option<u64>,
     ) -> Self {
         let requests = Arc::new(Semaphore::new(CLUSTER_REQUESTS));
-        Self { node, runtime, requests, v3_fingerprint, certificate_end }
+        let lock_requests = Arc::new(Semaphore::new(LOCK_REQUESTS));
+        Self { node, runtime, requests, lock_requests, v3_fingerprint, certificate_end }
     }
 
     fn ask<T: Send + 'static>(
         &self,
+        limit: &Arc<Semaphore>,
         question: impl Future<Output = Result<T, NotDone>> + Send + 'static,
     ) -> Asked<T> {
-        let (runtime, requests) = (self.runtime.clone(), Arc::clone(&self.requests));
+        let (runtime, requests) = (self.runtime.clone(), Arc::clone(limit));
         Box::pin(async move {
             let permit = requests.acquire_owned().await;
             // The task keeps the permit, because it continues if the HTTP client disconnects.
@@ -78,7 +96,7 @@ impl Clustered for AdminView {
 
     fn survey_with_diagnostics(&self) -> Asked<Diagnosed<Cluster>> {
         let (node, v3_fingerprint) = (self.node.clone(), self.v3_fingerprint.clone());
-        self.ask(async move {
+        self.ask(&self.requests, async move {
             let survey = node.survey().await.map_err(NotDone::Unknown)?;
             let diagnostics = survey.members.iter().filter_map(member_diagnostics).collect();
             Ok(Diagnosed::new(surveyed(survey, v3_fingerprint), diagnostics))
@@ -94,12 +112,19 @@ impl Clustered for AdminView {
             Order::Transfer { to } => ticketing_cluster::Order::Transfer { to },
         };
         let node = self.node.clone();
-        self.ask(async move {
-            node.order(order).await.map_err(|error| match error {
-                MembersError::Refused(why) => NotDone::Refused(why),
-                error => NotDone::Unknown(error.to_string()),
-            })
-        })
+        self.ask(&self.requests, async move { node.order(order).await.map_err(not_done) })
+    }
+
+    fn ask_leader(&self, request: Vec<u8>) -> Option<Asked<Vec<u8>>> {
+        let node = self.node.clone();
+        Some(self.ask(&self.lock_requests, async move { node.ask_leader(request).await.map_err(not_done) }))
+    }
+}
+
+fn not_done(error: MembersError) -> NotDone {
+    match error {
+        MembersError::Refused(why) => NotDone::Refused(why),
+        error => NotDone::Unknown(error.to_string()),
     }
 }
 

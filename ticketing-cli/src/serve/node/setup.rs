@@ -12,7 +12,7 @@ use ticketing_program::{HttpSettings, Loaded, Settings};
 use ticketing_tokio::{Token, Wire};
 use tracing::warn;
 
-use super::admin::CLUSTER_REQUESTS;
+use super::admin::{CLUSTER_REQUESTS, LOCK_REQUESTS};
 use super::secrets;
 use crate::exit::{self, Failure};
 
@@ -94,7 +94,7 @@ impl NodeSetup {
         // Leave room for a replacement node that the file does not list yet.
         let nodes = self.cluster.nodes.len() + 1;
         // Every node forwards its status requests to the leader, which then connects to every member.
-        let requests = CLUSTER_REQUESTS * nodes * nodes;
+        let requests = CLUSTER_REQUESTS * nodes * nodes + LOCK_REQUESTS * nodes;
         let forwarding = if self.cluster.nodes.len() > 1 { FORWARDING_DESCRIPTORS } else { 0 };
         (STORAGE_DESCRIPTORS + HANDSHAKE_DESCRIPTORS + forwarding + PEER_DESCRIPTORS * nodes + requests)
             as u64

@@ -27,15 +27,19 @@ function show(server) {
   write(find("about"), about.join(" · "));
   document.title = `${server.is_ready ? "" : "Not ready: "}Ticketing`;
 
-  write(find("keys"), count(server.keys.used));
+  const knowsLocks = server.knows_locks ?? true;
+  // A follower gets the locks and waiters from the leader. Its counters and history are its own.
+  const here = node ? " on this node" : "";
+  for (const id of ["keys-graph", "waiters-graph"]) find(id).style.visibility = node && !node.is_leading ? "hidden" : "";
+  write(find("keys"), knowsLocks ? count(server.keys.used) : "–");
   write(find("last-token"), `last token ${server.last_token}`);
-  write(find("waiters"), count(server.waiters.used));
+  write(find("waiters"), knowsLocks ? count(server.waiters.used) : "–");
   const oldest = server.oldest_wait_seconds;
-  write(find("oldest-wait"), oldest === null ? "no waiters" : `longest wait ${duration(oldest)}`);
+  write(find("oldest-wait"), oldest !== null ? `longest wait ${duration(oldest)}` : knowsLocks ? "no waiters" : "unknown");
   const rate = recent.granted_per_second;
   write(find("grants"), rate < 10 ? rate : count(rate));
   const step = recent.graphs.step_seconds;
-  const period = `in the last ${duration(Math.ceil(recent.seconds / step) * step)}`;
+  const period = `in the last ${duration(Math.ceil(recent.seconds / step) * step)}${here}`;
   write(find("period"), `graphs: ${period}`);
   write(find("wrong-period"), period);
   draw(find("keys-graph"), recent.graphs.keys);
@@ -45,9 +49,8 @@ function show(server) {
   write(find("waited"), `${plural(recent.waits?.count ?? 0, "queued grant", "queued grants")} ${period}`);
   for (const what of ["expired", "timed_out", "busy", "broken"]) write(find(what.replace("_", "-")), count(recent[what]));
   showGates(server);
-  write(find("connections"), plural(server.connections, "connection", "connections"));
+  write(find("connections"), plural(server.connections, "connection", "connections") + here);
 
-  const knowsLocks = !node || node.is_leading;
   for (const id of ["queues-section", "locks-section", "links"]) find(id).hidden = !knowsLocks;
   showMessage(find("elsewhere"), knowsLocks ? null : elsewhere(node));
   showQueues(server.queues);
@@ -80,7 +83,7 @@ function showGates(server) {
 
 function elsewhere({ leader }) {
   if (leader === null) return "The cluster has no leader. Locks cannot be granted or listed until one is elected.";
-  return `Node ${leader} is the leader. Open its web UI to see locks and waiters.`;
+  return `This node cannot get the locks from the leader, node ${leader}. Try that node's web UI.`;
 }
 
 function showQueues(queues) {

@@ -1,0 +1,57 @@
+//! Sends each lock request to the node that has the lock table.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::StatusCode;
+use tokio::time::timeout;
+
+use super::cluster::{Clustered, NotDone};
+use super::error::{ApiError, Result, internal, unavailable};
+use super::locks::{LockRequest, LockService, Reply, to_json};
+use super::schema::{Status, Usage};
+
+/// How long a follower's status waits for the leader's figures. Status must work during an outage too.
+const USAGE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The lock table of this server, or of its cluster's leader.
+#[derive(Clone)]
+pub(super) struct LockTable {
+    pub(super) local: LockService,
+    pub(super) node: Option<Arc<dyn Clustered>>,
+}
+
+impl LockTable {
+    /// Executes `request` and returns the JSON response.
+    pub(super) async fn ask(&self, request: LockRequest) -> Result<String> {
+        let Some(why) = self.local.why_elsewhere() else { return self.local.execute(request).await };
+        let no_state = |why: &str| unavailable(&format!("lock state is unavailable on this node: {why}"));
+        let asked = self.node.as_ref().and_then(|node| node.ask_leader(to_json(&request).into_bytes()));
+        let reply = match asked.ok_or_else(|| no_state(&format!("{why}; query the leader")))?.await {
+            Ok(reply) => serde_json::from_slice::<Reply>(&reply).map_err(|error| internal(&error))?,
+            Err(unknown @ NotDone::Unknown(_)) if matches!(request, LockRequest::Break { .. }) => {
+                return Err(unknown.into());
+            }
+            Err(NotDone::Refused(why) | NotDone::Unknown(why)) => return Err(no_state(&why)),
+        };
+        reply.map_err(|(status, why)| {
+            ApiError(StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY), why)
+        })
+    }
+
+    /// On a follower, replaces the lock figures of `status` with the leader's. Returns whether `status` then
+    /// describes the lock table, or `None` on a standalone server.
+    pub(super) async fn complete(&self, status: &mut Status) -> Option<bool> {
+        self.node.as_ref()?;
+        if self.local.why_elsewhere().is_none() {
+            return Some(true);
+        }
+        let usage = timeout(USAGE_TIMEOUT, self.ask(LockRequest::Usage)).await.ok().and_then(Result::ok);
+        let Some(usage) = usage.and_then(|usage| serde_json::from_str::<Usage>(&usage).ok()) else {
+            return Some(false);
+        };
+        (status.keys, status.waiters, status.acquires) = (usage.keys, usage.waiters, usage.acquires);
+        status.oldest_wait_seconds = usage.oldest_wait_seconds;
+        Some(true)
+    }
+}

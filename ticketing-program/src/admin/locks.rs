@@ -1,0 +1,195 @@
+//! Executes the admin requests that need the lock table. In a cluster, only the leader can.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
+use ticketing_host::server::Overseen;
+use ticketing_proto::id::Token;
+use ticketing_proto::key::KeyRef;
+use ticketing_proto::server::NotReady;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tracing::warn;
+
+use super::error::{ApiError, Result, bad_request, internal, unavailable};
+use super::labeled::{LabeledDetails, LabeledLocks};
+use super::scan::{self, Order};
+use super::schema::{Break, Broken};
+use super::view::{self, names};
+use crate::escape::EscapedKey;
+
+/// The maximum number of concurrent scans of the whole table.
+const MAX_SCANS: usize = 2;
+/// The maximum number of waiters in a lock's details.
+const MAX_WAITERS: usize = 100;
+/// The number of queues in the web UI's summary, and the number of waiters shown for each.
+const SUMMARY_QUEUES: usize = 6;
+const SUMMARY_WAITERS: usize = 5;
+/// The maximum number of characters logged for an operator's name or reason.
+const MAX_LOGGED_CHARS: usize = 200;
+
+/// A request for the lock table. Followers send it to the leader as JSON, so keep it compatible with releases.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum LockRequest {
+    List(Listing),
+    Show { key: String },
+    Break { key: String, what: Break, operator: SocketAddr },
+    Usage,
+    Queues,
+}
+
+/// The parameters of `GET /api/locks`.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Listing {
+    pub(super) prefix: String,
+    pub(super) order: Option<Order>,
+    pub(super) after: Option<String>,
+    pub(super) from: u32,
+    pub(super) limit: usize,
+}
+
+/// The leader's reply to a follower: a JSON body, or an HTTP status with a message.
+pub(super) type Reply = std::result::Result<String, (u16, String)>;
+
+/// Answers the lock requests of admin APIs, including those that followers forward.
+#[derive(Clone)]
+pub struct LockService {
+    server: Arc<dyn Overseen>,
+    scans: Arc<Semaphore>,
+}
+
+impl LockService {
+    /// Creates the service for `server`, which need not have an admin API of its own.
+    #[must_use]
+    pub fn new(server: Arc<dyn Overseen>) -> Self {
+        Self { server, scans: Arc::new(Semaphore::new(MAX_SCANS)) }
+    }
+
+    /// Answers a request that a follower sent through [`Clustered::ask_leader`](super::Clustered::ask_leader).
+    /// It must run on a tokio runtime. The follower has already checked the operator's token.
+    pub async fn answer(&self, request: &[u8]) -> Vec<u8> {
+        let result = match (serde_json::from_slice(request), self.why_elsewhere()) {
+            (Ok(request), None) => self.execute(request).await,
+            (Ok(_), Some(_)) => Err(unavailable("the leader is changing; retry")),
+            (Err(_), _) => Err(unavailable("the leader does not support this request; upgrade it")),
+        };
+        let reply: Reply = result.map_err(|ApiError(status, why)| (status.as_u16(), why));
+        to_json(&reply).into_bytes()
+    }
+
+    /// Returns the reason if this server is a cluster node without the lock table.
+    pub(super) fn why_elsewhere(&self) -> Option<NotReady> {
+        self.server
+            .overview()
+            .readiness
+            .err()
+            .filter(|why| matches!(why, NotReady::Moved | NotReady::NoLeader))
+    }
+
+    /// Executes `request` on this server, and returns the JSON response.
+    pub(super) async fn execute(&self, request: LockRequest) -> Result<String> {
+        let server = &*self.server;
+        match request {
+            LockRequest::List(listing) => self.scan(move |server| to_json(&list(server, &listing))).await,
+            LockRequest::Queues => self.scan(|server| to_json(&longest_queues(server))).await,
+            LockRequest::Usage => Ok(to_json(&view::usage(&server.overview()))),
+            LockRequest::Show { key } => {
+                let name = parse_key(&key)?;
+                Ok(to_json(&view::details(server, name, MAX_WAITERS).ok_or_else(|| not_held(server, name))?))
+            }
+            LockRequest::Break { key, what, operator } => {
+                Ok(to_json(&break_hold(server, key, what, operator)?))
+            }
+        }
+    }
+
+    async fn scan(&self, scan: impl FnOnce(&dyn Overseen) -> String + Send + 'static) -> Result<String> {
+        let (permit, server) = (Arc::clone(&self.scans).acquire_owned().await, Arc::clone(&self.server));
+        let scanned = spawn_blocking(move || {
+            let _permit = permit;
+            scan(&*server)
+        });
+        scanned.await.map_err(|error| internal(&error))
+    }
+}
+
+impl fmt::Debug for LockService {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LockService").finish_non_exhaustive()
+    }
+}
+
+fn list(server: &dyn Overseen, Listing { prefix, order, after, from, limit }: &Listing) -> LabeledLocks {
+    let (found, next, rest) = match *order {
+        Some(order) => {
+            let found = scan::first(server, prefix, order, after.as_deref(), *limit);
+            (found.holds, None, Some((found.before as u64, found.behind as u64)))
+        }
+        None => {
+            let (found, next) = scan::page(server, prefix, *from, *limit);
+            (found, next, None)
+        }
+    };
+    let (before, behind) = rest.unzip();
+    LabeledLocks {
+        locks: found.iter().map(|hold| view::lock_view(server, hold)).collect(),
+        next,
+        before,
+        behind,
+    }
+}
+
+fn longest_queues(server: &dyn Overseen) -> Vec<LabeledDetails> {
+    let found = scan::first(server, "", Order::Queue, None, SUMMARY_QUEUES).holds;
+    let queued = found.iter().map(|(hold, _)| hold).filter(|hold| hold.waiters > 0);
+    queued.filter_map(|hold| view::details(server, hold.key.as_key_ref(), SUMMARY_WAITERS)).collect()
+}
+
+fn break_hold(server: &dyn Overseen, key: String, what: Break, peer: SocketAddr) -> Result<Broken> {
+    let Break { token, by, reason } = what;
+    let seen = Token::new(token).ok_or_else(|| bad_request("token must not be 0"))?;
+    let name = parse_key(&key)?;
+    // A token's key set never changes, so it is safe to read it before breaking the hold.
+    let found = server.inspect(name, 0).filter(|(hold, _)| hold.token == seen);
+    let others = found.map(|(hold, _)| names(&hold.others)).unwrap_or_default();
+    if !server.break_hold(name, seen).map_err(|error| unavailable(&error))? {
+        return Err(match server.inspect(name, 0) {
+            None => not_held(server, name),
+            Some((hold, _)) => {
+                let why =
+                    format!("token {token} no longer holds the lock; the current token is {}", hold.token);
+                ApiError(StatusCode::CONFLICT, why)
+            }
+        });
+    }
+    let (by, reason) = (truncated(by), truncated(reason));
+    // Keys contain no spaces.
+    warn!(%peer, by, reason, key, token, others = format!("[{}]", others.join(" ")), "lock broken by an operator");
+    Ok(Broken { key, token, others })
+}
+
+/// Shortens an operator's text for the log.
+pub(super) fn truncated(text: Option<String>) -> String {
+    text.unwrap_or_default().chars().take(MAX_LOGGED_CHARS).collect()
+}
+
+fn parse_key(key: &str) -> Result<KeyRef<'_>> {
+    KeyRef::new(key.as_bytes()).map_err(|error| bad_request(&error))
+}
+
+fn not_held(server: &dyn Overseen, name: KeyRef<'_>) -> ApiError {
+    let key = EscapedKey(name.as_str());
+    let why = match server.kept_for(name) {
+        0 => format!("{key} is not held"),
+        waiters => format!("{key} is not held, but is reserved for a multi-key acquire ({waiters} waiting)"),
+    };
+    ApiError(StatusCode::NOT_FOUND, why)
+}
+
+pub(super) fn to_json(content: &impl Serialize) -> String {
+    serde_json::to_string(content).expect("plain structs serialize to JSON")
+}
