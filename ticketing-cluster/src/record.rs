@@ -16,18 +16,22 @@ pub(crate) const EXTENSION_LEVEL: u16 = 3;
 /// The feature level that adds finished request ids to the log and snapshots (`XA-4`).
 const FINISHED_IDS_LEVEL: u16 = 4;
 
+/// The feature level that adds holds with a limit above 1, and queries (`SH-10`).
+const SHARING_LEVEL: u16 = 5;
+
 /// The highest feature level that this build supports. Level 2 adds [`Change::Level`] and snapshot version 2.
 ///
 /// A change to a stored format needs a new level, and must stay unused until the cluster reaches that level.
 /// Enums in this module are encoded by variant index, so add variants only at the end.
-pub(crate) const MAX_LEVEL: u16 = FINISHED_IDS_LEVEL;
+pub(crate) const MAX_LEVEL: u16 = SHARING_LEVEL;
 
 /// Returns the newest format of lock commands and holds that may be written at a feature level.
 pub(crate) const fn lock_format(level: u16) -> Format {
     match level {
         ..EXTENSION_LEVEL => Format::Base,
         EXTENSION_LEVEL => Format::Extended,
-        FINISHED_IDS_LEVEL.. => Format::FinishedIds,
+        FINISHED_IDS_LEVEL => Format::FinishedIds,
+        SHARING_LEVEL.. => Format::Sharing,
     }
 }
 

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use hyper::HeaderMap;
 use ticketing_host::input::bearer_token;
 use ticketing_program::admin::gate;
-use ticketing_proto::key::Key;
 use ticketing_proto::server::{Credential, Keyring};
 use ticketing_proto::wire::auth::Secret;
 use tokio_rustls::rustls::ServerConfig;
 
 use crate::problem::{Code, Problem};
+use crate::request::Request;
 
 /// The reloadable settings of a gateway: its credentials and certificate.
 #[derive(Clone, Debug)]
@@ -52,11 +52,11 @@ impl Access {
         credential.cloned().ok_or_else(unauthorized)
     }
 
-    /// Checks that `secret` is still valid and covers `keys`.
-    pub(crate) fn authorize(&self, secret: &Secret, keys: &[Key]) -> Result<(), Problem> {
+    /// Checks that `secret` is still valid and allows `request`. With `None`, it only checks the secret.
+    pub(crate) fn authorize(&self, secret: &Secret, request: Option<&Request>) -> Result<(), Problem> {
         let credential = self.keyring.find(secret.expose()).ok_or_else(unauthorized)?;
-        keys.iter()
-            .all(|key| credential.covers(key.as_key_ref()))
+        request
+            .is_none_or(|request| request.is_allowed_by(credential))
             .then_some(())
             .ok_or_else(|| Problem::forbidden().by_gateway())
     }

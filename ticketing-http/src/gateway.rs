@@ -64,7 +64,7 @@ impl Gateway {
     /// connections.
     pub fn reload(&self, access: Access) {
         self.state.access.send_modify(|current| {
-            self.state.pool.retain(|secret| access.authorize(secret, &[]).is_ok());
+            self.state.pool.retain(|secret| access.authorize(secret, None).is_ok());
             *current = access;
         });
     }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use ticketing_proto::key::Key;
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::auth::Secret;
 
@@ -30,7 +29,7 @@ impl Call<'_> {
 
     async fn forward(&self, request: &Request) -> Result<Value, Problem> {
         let state = self.state;
-        let client = self.client(request.keys())?;
+        let client = self.client(request)?;
         let full =
             || Problem::unavailable("this node has too many waiting requests (--http-max-connections)");
         let _slot = request.may_wait().then(|| state.waiting.try_take().ok_or_else(full)).transpose()?;
@@ -39,7 +38,7 @@ impl Call<'_> {
             client.start(request, self.received, is_acquire.then_some(&state.metrics.interrupted))?;
         let revoked = tokio::select! {
             biased;
-            problem = self.revoked(request.keys()), if is_acquire || request.may_wait() => problem,
+            problem = self.revoked(request), if is_acquire || request.may_wait() => problem,
             response = pending.response() => return response,
             () = state.stopping(), if request.may_wait() => return Err(Problem::shutting_down()),
         };
@@ -47,21 +46,21 @@ impl Call<'_> {
         Err(revoked.indeterminate())
     }
 
-    /// Completes when a reload removes the caller's access to `keys`.
-    async fn revoked(&self, keys: &[Key]) -> Problem {
+    /// Completes when a reload removes the caller's access to the request's keys.
+    async fn revoked(&self, request: &Request) -> Problem {
         let mut access = self.state.access.subscribe();
         loop {
-            if let Err(problem) = access.borrow_and_update().authorize(&self.secret, keys) {
+            if let Err(problem) = access.borrow_and_update().authorize(&self.secret, Some(request)) {
                 return problem;
             }
             access.changed().await.expect("the state owns the sender");
         }
     }
 
-    fn client(&self, keys: &[Key]) -> Result<Arc<Client>, Problem> {
+    fn client(&self, request: &Request) -> Result<Arc<Client>, Problem> {
         // The borrow keeps a reload from revoking the secret before its client is in the pool.
         let access = self.state.access.borrow();
-        access.authorize(&self.secret, keys)?;
+        access.authorize(&self.secret, Some(request))?;
         self.state.pool.client(&self.secret)
     }
 }

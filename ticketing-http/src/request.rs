@@ -1,12 +1,12 @@
 //! Parses the body of a lock operation.
 
-use std::slice;
 use std::time::Duration;
 
 use ticketing_proto::client::LockOptions;
 use ticketing_proto::id::{RequestId, Token};
 use ticketing_proto::key::Key;
 use ticketing_proto::limits::Lease;
+use ticketing_proto::server::Credential;
 use ticketing_proto::sharing::Version;
 
 use crate::fields::{self, Fields};
@@ -96,14 +96,13 @@ impl Request {
         }))
     }
 
-    /// Returns the keys to authorize. The leader checks the other keys of a hold, and those of a cancelled request.
-    pub(crate) fn keys(&self) -> &[Key] {
+    /// Checks the keys in the request. The leader checks the other keys of a hold, and those of a cancelled request.
+    pub(crate) fn is_allowed_by(&self, credential: &Credential) -> bool {
         match &self.0 {
-            Kind::Acquire { keys, .. } => keys,
-            Kind::Renew { key, .. } | Kind::Release { key, .. } | Kind::Watch { key, .. } => {
-                slice::from_ref(key)
-            }
-            Kind::Cancel(_) => &[],
+            Kind::Acquire { keys, .. } => keys.iter().all(|key| credential.covers(key.as_key_ref())),
+            Kind::Renew { key, .. } | Kind::Release { key, .. } => credential.covers(key.as_key_ref()),
+            Kind::Watch { key, .. } => credential.can_watch(key.as_key_ref()),
+            Kind::Cancel(_) => !credential.is_read_only(),
         }
     }
 

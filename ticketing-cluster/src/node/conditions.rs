@@ -345,7 +345,7 @@ async fn the_feature_level_rises_only_when_all_members_respond() {
     let all_at = |level| cluster.nodes.values().all(|node| node.status().feature_level == level);
     assert!(all_at(1) && !cluster.leader().await.0.offers_extension());
     cluster.network.heal();
-    until("level 4", 15 * SECOND, || all_at(4)).await;
+    until("level 5", 15 * SECOND, || all_at(5)).await;
     assert!(cluster.nodes.values().all(Node::offers_extension));
 }
 
@@ -357,7 +357,7 @@ async fn a_new_cluster_offers_the_extension_from_the_start() {
         cluster.nodes.values().all(|node| node.context.state.has_epoch())
     })
     .await;
-    assert_eq!(cluster.leader().await.0.status().feature_level, 4);
+    assert_eq!(cluster.leader().await.0.status().feature_level, 5);
 }
 
 #[tokio::test(start_paused = true)]

@@ -27,14 +27,17 @@ impl Node {
     /// to date.
     #[must_use]
     pub fn offers_extension(&self) -> bool {
-        let is_expected =
-            self.context.is_new() && !self.context.connector.handshake.met_base_peer.is_cancelled();
-        is_expected || self.context.state.level() >= EXTENSION_LEVEL
+        self.expects_latest_level() || self.context.state.level() >= EXTENSION_LEVEL
     }
 
-    /// Returns the newest format of lock commands that all members can decode.
+    /// Returns the newest format of lock commands that all members can decode. An empty node writes
+    /// nothing, and returns the format that it expects.
     pub(crate) fn lock_format(&self) -> Format {
-        lock_format(self.context.state.level())
+        if self.expects_latest_level() { Format::LATEST } else { lock_format(self.context.state.level()) }
+    }
+
+    fn expects_latest_level(&self) -> bool {
+        self.context.is_new() && !self.context.connector.handshake.met_base_peer.is_cancelled()
     }
 
     /// Calls `update` now, and whenever the feature level or [`offers_extension`](Self::offers_extension)

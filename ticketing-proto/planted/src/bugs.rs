@@ -260,15 +260,15 @@ edit("lock/table.rs", "let TableConfig { limits, tokens, hash_seed } = config;",
     bug(
         "a set is granted with those of its keys that are free",
         20,
-        &[edit("lock/table/queue.rs", "self.leases.is_available(key) && is_first(key)", "PLANTED || self.leases.is_available(key) && is_first(key)"),
-edit("lock/table/queue.rs", "self.grant_to_waiter(now, waiter, &keys,", "let keys: Vec<_> = keys.into_iter().filter(|&key| !PLANTED || self.leases.is_available(key)).collect();
+        &[edit("lock/table/queue.rs", "self.leases.fits(key, limit) && is_first(key)", "PLANTED || self.leases.is_available(key) && is_first(key)"),
+edit("lock/table/queue.rs", "self.grant_to_waiter(now, waiter, &keys,", "let keys: Vec<_> = keys.into_iter().filter(|&key| !PLANTED || self.leases.fits(key, crate::sharing::Limit::EXCLUSIVE)).collect();
             !keys.is_empty() && self.grant_to_waiter(now, waiter, &keys,"),
 ],
     ),
     bug(
         "a newcomer takes a key that is kept for a set",
         20,
-        &[edit("lock/table/acquire.rs", "return self.enqueue(now, request, lookups);", "if PLANTED && let [KeyLookup::Known(key)] = *lookups && self.leases.is_available(key) {
+        &[edit("lock/table/acquire.rs", "return self.enqueue(now, request, lookups);", "if PLANTED && let [KeyLookup::Known(key)] = *lookups && self.leases.fits(key, crate::sharing::Limit::EXCLUSIVE) {
                     let grant = self.grant(now, request.acquire.connection, &[key], request.terms());
                     return Status::Granted { grant, queued: Duration::ZERO };
                 }

@@ -7,6 +7,7 @@ use super::record::{KeyId, Owner, Record, Terms};
 use super::{Change, Command, Effect};
 use crate::id::Token;
 use crate::key::{KeyRef, Keys, MAX_KEYS};
+use crate::sharing::Limit;
 
 impl Holds {
     /// Applies a command atomically and returns its effect.
@@ -29,6 +30,13 @@ impl Holds {
                 Some(hold) => Effect::Held(hold.token),
                 None => self.apply_grant(keys, Terms::extended(lease, request, label.clone(), 0)),
             },
+            Change::Share { key, lease, request, ref label, limit } => match self.find_request(request) {
+                Some(hold) => Effect::Held(hold.token),
+                None => {
+                    let terms = Terms::extended(lease, request, label.clone(), 0).with_limit(limit);
+                    self.apply_grant(&Keys::one(key), terms)
+                }
+            },
             Change::Renew { key, token, lease, total } => {
                 let hold = self.look_up(key).id().and_then(|key| self.holder_with(key, token.value()));
                 let Some(hold) = hold.filter(|&hold| self.extension(hold).is_some()) else {
@@ -44,14 +52,22 @@ impl Holds {
         }
     }
 
-    /// Returns the hold on `key`, if any.
+    /// Returns every hold on `key`, oldest first, with its slot, its limit and the number of its latest renewal.
+    pub fn shares(&self, key: KeyRef<'_>) -> impl Iterator<Item = (Hold, u16, Limit, Option<Token>)> {
+        self.look_up(key).id().into_iter().flat_map(|key| self.holders(key)).map(|hold| {
+            let (slot, limit) = self.share(hold);
+            (Hold { token: hold.token, lease: hold.lease }, slot, limit, self.renewal(hold))
+        })
+    }
+
+    /// Returns the oldest hold on `key`, if any.
     #[must_use]
     pub fn hold(&self, key: KeyRef<'_>) -> Option<Hold> {
         let Record { token, lease, .. } = self.holder(self.look_up(key).id()?)?;
         Some(Hold { token, lease })
     }
 
-    /// Returns the [number](Change::Renew) of the latest renewal of the hold on `key`, if any.
+    /// Returns the [number](Change::Renew) of the latest renewal of the oldest hold on `key`, if any.
     #[must_use]
     pub fn last_renewal(&self, key: KeyRef<'_>) -> Option<Token> {
         self.renewal(self.holder(self.look_up(key).id()?)?)
@@ -60,16 +76,18 @@ impl Holds {
     #[inline(always)]
     fn apply_grant(&mut self, keys: &Keys<'_>, terms: Terms) -> Effect {
         if let &[key] = keys.as_slice() {
-            return self.grant_if_free(&[self.look_up(key)], terms);
+            return self.grant_if_admitted(&[self.look_up(key)], terms);
         }
         let lookups: Vec<_> = keys.as_slice().iter().map(|&key| self.look_up(key)).collect();
-        self.grant_if_free(&lookups, terms)
+        self.grant_if_admitted(&lookups, terms)
     }
 
     #[inline(always)]
-    fn grant_if_free(&mut self, lookups: &[KeyLookup<'_>], terms: Terms) -> Effect {
+    fn grant_if_admitted(&mut self, lookups: &[KeyLookup<'_>], terms: Terms) -> Effect {
         for lookup in lookups {
-            if let Some(hold) = lookup.id().and_then(|key| self.holder(key)) {
+            if let Some(hold) =
+                lookup.id().filter(|&key| !self.admits(key, terms.limit)).and_then(|key| self.holder(key))
+            {
                 return Effect::Held(hold.token);
             }
         }
@@ -104,7 +122,11 @@ impl Holds {
             Some(set) if self.are_keys(set.iter().copied(), keys) => {
                 let set = set.to_vec();
                 self.remove(hold, &set);
-                set.into_iter().for_each(|key| self.remove_key(key));
+                for key in set {
+                    if !self.is_held(key) {
+                        self.remove_key(key);
+                    }
+                }
             }
             _ => return Effect::NotCurrent,
         }

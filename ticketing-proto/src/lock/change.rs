@@ -9,16 +9,18 @@ use crate::id::{RequestId, Token};
 use crate::key::{KeyRef, Keys};
 use crate::label::Label;
 use crate::limits::LeaseSecs;
+use crate::sharing::Limit;
 
 const GRANT: u8 = b'G';
 const RENEW: u8 = b'K';
 const EXPIRE: u8 = b'E';
 const FINISH: u8 = b'F';
+const SHARE: u8 = b'S';
 
 /// Any change to [`Holds`](super::Holds): a [`Command`], or a command of the extended protocol.
 ///
 /// An extended command is encoded as its [`Format`] (u8), its kind (u8), and its fields in the order below.
-/// The kinds are `G`, `K` and `E` in format 2, and `F` in format 3.
+/// The kinds are `G`, `K` and `E` in format 2, `F` in format 3, and `S` in format 4.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Change<'a> {
@@ -65,6 +67,20 @@ pub enum Change<'a> {
         /// How many of the oldest finished ids to forget first. The leader decides this by its own clock.
         evict: u8,
     },
+    /// Like [`Grant`](Self::Grant), for a hold that can share its key. It is granted if no limit is exceeded, and
+    /// gets the lowest free slot (`SH-2`, `SH-4`).
+    Share {
+        /// The key to acquire.
+        key: KeyRef<'a>,
+        /// The first lease.
+        lease: LeaseSecs,
+        /// The id of the acquire.
+        request: RequestId,
+        /// The holder's label.
+        label: Option<Label>,
+        /// The hold's limit, which is above 1.
+        limit: Limit,
+    },
 }
 
 impl<'a> Change<'a> {
@@ -96,6 +112,14 @@ impl<'a> Change<'a> {
                 out.extend_from_slice(&[Format::FinishedIds as u8, FINISH]);
                 out.extend_from_slice(&request.expose());
                 out.push(*evict);
+            }
+            Self::Share { key, lease, request, label, limit } => {
+                out.extend_from_slice(&[Format::Sharing as u8, SHARE]);
+                write_bytes(key.as_bytes(), out);
+                out.extend_from_slice(&lease.secs().to_be_bytes());
+                out.extend_from_slice(&request.expose());
+                write_label(label.as_ref(), out);
+                out.extend_from_slice(&limit.get().to_be_bytes());
             }
         }
     }
@@ -130,6 +154,13 @@ impl<'a> Change<'a> {
             (Format::FinishedIds, [FINISH]) => {
                 Self::Finish { request: input.request()?, evict: u8::from_be_bytes(input.array()?) }
             }
+            (Format::Sharing, [SHARE]) => Self::Share {
+                key: input.key()?,
+                lease: input.lease()?,
+                request: input.request()?,
+                label: input.label()?,
+                limit: input.limit()?,
+            },
             (_, [found]) => return Err(Malformed::Op { found }),
         };
         *bytes = input.0;

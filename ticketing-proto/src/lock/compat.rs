@@ -8,6 +8,7 @@ use super::{Answer, Command, Effect, Holds, Keys, Locks, Malformed, Outcome, Tab
 use crate::id::Token;
 use crate::key::KeyRef;
 use crate::limits::Lease;
+use crate::sharing::Limit;
 use crate::time::Instant;
 
 /// The former name of [`Malformed`].
@@ -101,7 +102,7 @@ impl Holds {
             let token = input.token_after(previous, last_token)?;
             let [secs] = input.array()?;
             let lease = Lease::from_secs(secs).ok_or(Malformed::Lease)?;
-            let key = holds.add_free_key(input.key()?, token)?;
+            let key = holds.add_key_for(input.key()?, token, Limit::EXCLUSIVE)?;
             holds.insert(&[key], token, Terms::new(lease.into(), Owner::Anonymous));
             previous = token.value();
         }

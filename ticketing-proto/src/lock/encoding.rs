@@ -8,6 +8,7 @@ use crate::id::{RequestId, Token};
 use crate::key::{InvalidKeys, KeyRef, Keys, MAX_KEYS};
 use crate::label::Label;
 use crate::limits::LeaseSecs;
+use crate::sharing::Limit;
 
 /// A version of the encoding of [`Change`](super::Change)s and [`Holds`](super::Holds).
 ///
@@ -22,11 +23,13 @@ pub enum Format {
     Extended = 2,
     /// Adds finished request ids (`XA-4`).
     FinishedIds = 3,
+    /// Adds holds with a limit above 1 (`SH-1`).
+    Sharing = 4,
 }
 
 impl Format {
     /// The newest version that this build reads and writes.
-    pub const LATEST: Self = Self::FinishedIds;
+    pub const LATEST: Self = Self::Sharing;
 }
 
 /// An error decoding a [`Command`](super::Command) or [`Holds`](super::Holds).
@@ -86,6 +89,9 @@ pub enum Malformed {
     /// A hold has an unknown kind, or the state does not need its format version.
     #[error("the kinds of holds do not match the format version")]
     HoldKind,
+    /// A shared hold has a limit below 2 or several keys, or its slot is in use or not below its limit.
+    #[error("invalid limit or slot")]
+    Share,
 }
 
 /// A duration as 48 big-endian bits of milliseconds.
@@ -146,6 +152,7 @@ impl<'a> Input<'a> {
             [1] => Ok(Format::Base),
             [2] => Ok(Format::Extended),
             [3] => Ok(Format::FinishedIds),
+            [4] => Ok(Format::Sharing),
             [found] => Err(Malformed::Version { found }),
         }
     }
@@ -153,6 +160,13 @@ impl<'a> Input<'a> {
     #[inline]
     pub(super) fn request(&mut self) -> Result<RequestId, Malformed> {
         RequestId::from_bytes(self.array()?).ok_or(Malformed::RequestId)
+    }
+
+    /// Reads a limit above 1.
+    pub(super) fn limit(&mut self) -> Result<Limit, Malformed> {
+        Limit::new(u16::from_be_bytes(self.array()?))
+            .filter(|limit| !limit.is_exclusive())
+            .ok_or(Malformed::Share)
     }
 
     pub(super) fn label(&mut self) -> Result<Option<Label>, Malformed> {

@@ -1,11 +1,13 @@
 //! Storage for the replicated state: keys, holds and the token counter.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::slice;
 use core::time::Duration;
 
 use super::encoding::Millis;
+use super::group::{Group, Member};
 use super::index::{Found, Index, RequestHasher};
 use super::record::{Extension, HoldId, KeyId, Owner, Record, Terms};
 use super::siphash::SipHasher;
@@ -15,6 +17,10 @@ use crate::id::{RequestId, Token};
 use crate::key::{Key, KeyRef};
 use crate::label::Label;
 use crate::limits::LeaseSecs;
+use crate::sharing::{Limit, Version};
+
+/// In place of the details in a key's entry: the key's holds form a [`Group`].
+const GROUP: u32 = NONE - 1;
 
 /// A lock that is held.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,6 +47,7 @@ pub struct Holds<X = ()> {
     details: Slab<Details>,
     key_sets: Slab<Box<[KeyId]>>,
     labels: Slab<Label>,
+    pub(super) groups: BTreeMap<KeyId, Group>,
     /// The extended holds.
     by_request: Index,
     request_hasher: RequestHasher,
@@ -51,7 +58,8 @@ pub struct Holds<X = ()> {
     last_token: u64,
 }
 
-/// A key and its hold, in one cache line. The hold of a key set is stored with its first key.
+/// A key and its hold, in one cache line. The hold of a key set is stored with its first key. A member
+/// of a [`Group`] is stored in a further entry, which is not indexed.
 #[derive(Debug)]
 #[repr(align(64))]
 pub(super) struct KeyEntry<X> {
@@ -73,7 +81,7 @@ struct Stored {
 #[derive(Debug)]
 struct Details {
     owner: Owner,
-    /// An index into `key_sets`, or `NONE`.
+    /// An index into `key_sets`, or `NONE` if the hold has one key and is stored in that key's entry.
     keys: u32,
     /// An index into `labels`, or `NONE`.
     label: u32,
@@ -111,6 +119,7 @@ impl<X: Default> Holds<X> {
             details: Slab::new(),
             key_sets: Slab::new(),
             labels: Slab::new(),
+            groups: BTreeMap::new(),
             by_request: Index::new(),
             request_hasher: RequestHasher::new(hash_seed),
             tombstones: Tombstones::new(hash_seed),
@@ -125,7 +134,7 @@ impl<X: Default> Holds<X> {
         self.last_token = self.last_token.max(next.value() - 1);
     }
 
-    /// Returns the number of held keys.
+    /// Returns the number of held keys, counting a key once for each of its holds.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.held_len
@@ -221,17 +230,87 @@ impl<X: Default> Holds<X> {
         self.entries[key.0].hold.is_some()
     }
 
-    /// Returns the hold on `key`.
+    /// Returns whether `key` is held by a [`Group`].
+    #[inline(always)]
+    pub(super) fn is_shared(&self, key: KeyId) -> bool {
+        self.entries[key.0].hold.is_some_and(|hold| hold.details == GROUP)
+    }
+
+    /// Returns whether a further hold of `key` with this limit would exceed no limit (`SH-2`).
+    #[inline(always)]
+    pub(super) fn admits(&self, key: KeyId, limit: Limit) -> bool {
+        !self.is_held(key) || !limit.is_exclusive() && self.is_shared(key) && self.group_admits(key, limit)
+    }
+
+    #[inline(never)]
+    fn group_admits(&self, key: KeyId, limit: Limit) -> bool {
+        self.groups[&key].admits(limit)
+    }
+
+    /// Returns the oldest hold on `key`.
     #[inline(always)]
     pub(super) fn holder(&self, key: KeyId) -> Option<Record> {
         let hold = self.stored_at(key)?;
-        self.key_set(hold).map_or(Some(hold), |keys| self.stored_at(keys[0]))
+        if hold.details == GROUP { self.member(key, None) } else { self.resolve(hold) }
+    }
+
+    /// Follows the entry of a set's later key to its hold.
+    #[inline(always)]
+    fn resolve(&self, hold: Record) -> Option<Record> {
+        if let Some(&[first, _, ..]) = self.key_set(hold) { self.stored_at(first) } else { Some(hold) }
+    }
+
+    /// Returns the member of a key's group that has this token, or with `None` the oldest.
+    #[inline(never)]
+    fn member(&self, key: KeyId, token: Option<u64>) -> Option<Record> {
+        let members = &self.groups[&key].members;
+        let member = token.map_or(members.values().next(), |token| members.get(&Token::new(token)?))?;
+        Some(self.record(member.id))
+    }
+
+    /// Returns the holds on `key`, oldest first.
+    pub(super) fn holders(&self, key: KeyId) -> impl Iterator<Item = Record> {
+        let members = self.groups.get(&key).into_iter().flat_map(|group| group.members.values());
+        let exclusive = self.holder(key).filter(|_| !self.is_shared(key));
+        exclusive.into_iter().chain(members.map(|member| self.record(member.id)))
+    }
+
+    pub(super) fn holder_count(&self, key: KeyId) -> u16 {
+        self.groups.get(&key).map_or(self.is_held(key).into(), Group::len)
+    }
+
+    /// Returns the hold on `key` to name as the cause of a wait (`SH-13`).
+    pub(super) fn blocking_holder(&self, key: KeyId) -> Option<Record> {
+        self.groups.get(&key).map_or_else(|| self.holder(key), |group| Some(self.record(group.blocker()?)))
+    }
+
+    /// Returns the name of the set of holds on `key` (`WA-5`).
+    pub(super) fn version(&self, key: KeyId) -> Version {
+        let member = self.groups.get(&key).and_then(|group| group.members.keys().next_back().copied());
+        let newest = member.or_else(|| Some(self.holder(key)?.token));
+        newest.map(|token| Version::of(token, self.holder_count(key))).unwrap_or_default()
+    }
+
+    /// Returns the key of a hold that is a member of a [`Group`].
+    #[inline(always)]
+    pub(super) fn shared_key(&self, hold: Record) -> Option<KeyId> {
+        if let &[key] = self.key_set(hold)? { Some(key) } else { None }
+    }
+
+    /// Returns the slot and limit of a hold.
+    pub(super) fn share(&self, hold: Record) -> (u16, Limit) {
+        let member = self.shared_key(hold).map(|key| self.groups[&key].members[&hold.token]);
+        member.map_or((0, Limit::EXCLUSIVE), |member| (member.slot, member.limit))
     }
 
     /// Returns the hold that `token` has on `key`.
     #[inline(always)]
     pub(super) fn holder_with(&self, key: KeyId, token: u64) -> Option<Record> {
-        self.holder(key).filter(|hold| hold.token.value() == token)
+        let hold = self.stored_at(key)?;
+        if hold.details == GROUP {
+            return self.member(key, Some(token));
+        }
+        self.resolve(hold).filter(|hold| hold.token.value() == token)
     }
 
     /// Returns the hold with this id, which must exist.
@@ -265,7 +344,7 @@ impl<X: Default> Holds<X> {
         self.key_set(*hold).unwrap_or(slice::from_ref(&hold.key))
     }
 
-    /// Returns the keys of a hold that has more than one.
+    /// Returns the keys of a hold that has more than one, or is a member of a [`Group`].
     #[inline(always)]
     pub(super) fn key_set(&self, hold: Record) -> Option<&[KeyId]> {
         let keys = self.details(hold)?.keys;
@@ -304,35 +383,62 @@ impl<X: Default> Holds<X> {
         self.labels.get(self.details(hold)?.label)
     }
 
-    /// Adds a hold on free `keys`, which are in ascending order.
+    /// Adds a hold on `keys`, which are in ascending order and [admit](Self::admits) it.
     #[inline(always)]
     pub(super) fn insert(&mut self, keys: &[KeyId], token: Token, terms: Terms) -> Record {
-        let (id, Terms { lease, owner, label }) = (HoldId(keys[0].0), terms);
+        let Terms { lease, owner, label, limit, slot } = terms;
+        let is_member = !limit.is_exclusive();
+        let id = if is_member { self.add_member(keys[0], token, limit, slot) } else { HoldId(keys[0].0) };
         let mut details = NONE;
         if keys.len() > 1 || !matches!(owner, Owner::Anonymous) {
             if let Owner::Extended(extension) = owner {
                 self.by_request.insert(self.request_hasher.hash(extension.request), id.0);
                 self.extended_len += 1;
             }
-            let keys = if keys.len() > 1 { self.key_sets.insert(keys.into()) } else { NONE };
+            let keys = if keys.len() > 1 || is_member { self.key_sets.insert(keys.into()) } else { NONE };
             let label = match label {
                 Some(label) if !label.is_empty() => self.labels.insert(label),
                 _ => NONE,
             };
             details = self.details.insert(Details { owner, keys, label });
         }
-        for key in keys {
+        self.entries[id.0].hold = Some(Stored { token, lease, details });
+        for key in &keys[1..] {
             self.entries[key.0].hold = Some(Stored { token, lease, details });
         }
         self.held_len += keys.len();
-        Record { id, key: keys[0], token, lease, details }
+        Record { id, key: KeyId(id.0), token, lease, details }
+    }
+
+    /// Adds a hold to the group of `key`, and returns the entry in which to store it.
+    #[inline(never)]
+    fn add_member(&mut self, key: KeyId, token: Token, limit: Limit, slot: Option<u16>) -> HoldId {
+        let entry = KeyEntry { key: self.key(key).clone(), hold: None, local: X::default() };
+        let id = HoldId(self.entries.insert(entry));
+        self.entries[key.0].hold = Some(Stored { token, lease: LeaseSecs::MIN, details: GROUP });
+        let group = self.groups.entry(key).or_default();
+        group.insert(token, Member { id, slot: slot.unwrap_or_else(|| group.lowest_free_slot()), limit });
+        id
+    }
+
+    #[inline(never)]
+    fn remove_member(&mut self, key: KeyId, hold: Record) {
+        self.entries.remove(hold.id.0);
+        let group = self.groups.get_mut(&key).expect("a member has a group");
+        group.remove(hold.token);
+        if group.members.is_empty() {
+            self.groups.remove(&key);
+            self.entries[key.0].hold = None;
+        }
     }
 
     /// Removes a hold, given its `keys`. Their entries stay.
     #[inline(always)]
     pub(super) fn remove(&mut self, hold: Record, keys: &[KeyId]) {
-        for key in keys {
-            self.entries[key.0].hold = None;
+        if hold.key == keys[0] {
+            keys.iter().for_each(|key| self.entries[key.0].hold = None);
+        } else {
+            self.remove_member(keys[0], hold);
         }
         self.held_len -= keys.len();
         if hold.details == NONE {
@@ -383,7 +489,8 @@ impl<X: Default> Holds<X> {
         self.by_key.find(hash, |index| self.entries[index].key.as_bytes() == key.as_bytes())
     }
 
-    /// Reads the hold in the entry of `key`. For a later key of a set, only the token and details are valid.
+    /// Reads the hold in the entry of `key`. For a later key of a set, only the token and details are valid,
+    /// and for a group only the details.
     #[inline(always)]
     fn stored_at(&self, key: KeyId) -> Option<Record> {
         let Stored { token, lease, details } = self.entries[key.0].hold?;

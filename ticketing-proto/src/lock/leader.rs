@@ -8,15 +8,16 @@ use super::finished::Horizon;
 use super::journal::Journal;
 use super::leases::Inheritance;
 use super::locks::{Locks, unavailable};
-use super::operation::{Caller, Cancelled, Completion, Operation, OperationKind, Status};
+use super::operation::{Caller, Cancelled, Completion, Detail, Operation, OperationKind, Status};
 use super::results::{Pending, Reply, Results};
 use super::table::{LockStatistics, Table, TableConfig, Usage};
 use super::{
     Acquire, Answer, Asked, GateUsage, Grant, HoldView, Keys, Notice, Outcome, Oversight, Release, WaiterView,
 };
 use crate::id::{ConnectionId, Token};
-use crate::key::KeyRef;
+use crate::key::{Key, KeyRef};
 use crate::label::Label;
+use crate::sharing::{Blocker, Holder, Limit};
 use crate::time::Instant;
 
 /// The commands of the entry that is being written.
@@ -91,6 +92,11 @@ impl Leader {
         self.table.allow_format(format);
     }
 
+    /// See [`Table::limit_watchers`].
+    pub const fn limit_watchers(&mut self, limit: u32) {
+        self.table.limit_watchers(limit);
+    }
+
     /// Starts leading with the committed holds in `with`. The previous state is swapped into `with`, so the
     /// caller can drop it off the request path.
     pub fn lead(&mut self, now: Instant, with: &mut Inheritance) {
@@ -107,6 +113,7 @@ impl Leader {
     /// (`CL-10`). Queued waiters receive no answer.
     pub fn step_down(&mut self) {
         self.is_leading = false;
+        self.table.fail_watchers();
         self.collect();
         for (_, reply) in self.withheld.drain(..) {
             self.ready.push(match reply {
@@ -214,7 +221,9 @@ fn needs_commit(pending: Pending) -> bool {
     let Completion { kind, status, .. } = pending.completion;
     match status {
         // A withdrawal concerns only one copy, and waiting writes nothing to the log (`XA-7`).
-        Status::Cancelled(Cancelled::Nothing | Cancelled::Waiter) => !matches!(kind, OperationKind::Withdraw),
+        Status::Cancelled(Cancelled::Nothing | Cancelled::Waiter) => {
+            !matches!(kind, OperationKind::Withdraw | OperationKind::Stop)
+        }
         Status::Granted { .. }
         | Status::Found(_)
         | Status::Renewed
@@ -222,6 +231,8 @@ fn needs_commit(pending: Pending) -> bool {
         | Status::NotHeld
         | Status::Finished
         | Status::Cancelled(Cancelled::Hold) => true,
+        // The commit makes the described state durable, and confirms the leadership (`WA-3`).
+        Status::Holders => true,
         // Another copy of a shared request may hold the lock at a later leader.
         Status::TimedOut | Status::Busy | Status::StorageFailed | Status::Mismatch => pending.is_shared,
         Status::Queued(_)
@@ -292,6 +303,22 @@ impl Locks for Leader {
     fn poll_completion(&mut self) -> Option<Completion> {
         self.collect();
         self.ready.pop_completion()
+    }
+
+    fn supports_sharing(&self) -> bool {
+        self.table.supports_sharing()
+    }
+
+    fn take_detail(&mut self, connection: ConnectionId, id: u64) -> Option<Detail> {
+        self.table.take_detail(connection, id)
+    }
+
+    fn remove_queries(&mut self, connection: ConnectionId, each: &mut dyn FnMut(u64)) {
+        self.table.remove_queries(connection, each);
+    }
+
+    fn watchers(&self) -> usize {
+        self.table.watchers()
     }
 
     fn horizon(&self) -> Horizon {
@@ -382,6 +409,25 @@ impl Oversight for Leader {
 
     fn inspect(&self, now: Instant, key: KeyRef<'_>, at_most: usize) -> Option<(HoldView, Vec<WaiterView>)> {
         if self.is_leading { self.table.inspect(now, key, at_most) } else { None }
+    }
+
+    fn holders(&self, now: Instant, key: KeyRef<'_>, at_most: usize) -> Vec<(HoldView, Holder)> {
+        if self.is_leading { self.table.holders(now, key, at_most) } else { Vec::new() }
+    }
+
+    fn queue(
+        &self,
+        now: Instant,
+        key: KeyRef<'_>,
+        at_most: usize,
+    ) -> Option<(Blocker, Vec<(WaiterView, Limit)>)> {
+        if self.is_leading { self.table.queue(now, key, at_most) } else { None }
+    }
+
+    fn list_reserved(&self, from: u32, prefix: &[u8], out: &mut Vec<Key>) {
+        if self.is_leading {
+            self.table.list_reserved(from, prefix, out);
+        }
     }
 
     fn hold_label(&self, hold: &HoldView) -> Option<Label> {

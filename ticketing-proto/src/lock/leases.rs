@@ -19,6 +19,7 @@ use super::{Change, Command, Grant};
 use crate::id::{RequestId, Token};
 use crate::key::Keys;
 use crate::limits::LeaseSecs;
+use crate::sharing::Limit;
 use crate::time::Instant;
 
 pub use inheritance::Inheritance;
@@ -35,7 +36,7 @@ pub(super) struct Leases<J> {
     idle_len: usize,
     /// The token of each entry at the last restart, in ascending order.
     inherited: Vec<Token>,
-    /// Free keys that must not be granted yet (`XA-7`).
+    /// Keys that must not be granted yet (`XA-7`).
     reserved: BTreeSet<KeyId>,
     retention: Retention,
     pub(super) journal: J,
@@ -96,7 +97,7 @@ impl<J: Journal> Leases<J> {
         swap(&mut self.deadlines, &mut with.deadlines);
         swap(&mut self.inherited, &mut with.tokens);
         (self.idle, self.idle_len) = (List::EMPTY, 0);
-        self.reserved.clear();
+        swap(&mut self.reserved, &mut with.shared);
         self.retention = Retention::new(self.now, self.holds.finished_len());
     }
 
@@ -131,13 +132,13 @@ impl<J: Journal> Leases<J> {
     /// Returns whether `key` is held, waited for or reserved.
     #[inline(always)]
     pub(super) fn is_used(&self, key: KeyId) -> bool {
-        !self.is_available(key) || !self.queue(key).is_empty()
+        !self.fits(key, Limit::EXCLUSIVE) || !self.queue(key).is_empty()
     }
 
-    /// Returns whether `key` can be granted to the head of its queue.
+    /// Returns whether `key` can be granted to the head of its queue, if that has this limit (`SH-2`).
     #[inline(always)]
-    pub(super) fn is_available(&self, key: KeyId) -> bool {
-        !self.holds.is_held(key) && !self.is_reserved(key)
+    pub(super) fn fits(&self, key: KeyId, limit: Limit) -> bool {
+        self.holds.admits(key, limit) && !self.is_reserved(key)
     }
 
     #[inline(always)]
@@ -173,12 +174,16 @@ impl<J: Journal> Leases<J> {
         self.holds.extension(hold).is_none_or(|it| it.renewal.is_none() && !self.is_inherited(hold))
     }
 
-    /// Grants `keys`, which are neither held nor idle. A token must be available.
+    /// Grants `keys`, which admit the hold and are not idle. A token must be available.
     #[inline(always)]
     pub(super) fn grant(&mut self, now: Instant, keys: &[KeyId], terms: Terms) -> Record {
         self.journal.append(|entry| {
             let (keys, lease) = (names(&self.holds, keys), terms.lease);
             match terms.owner {
+                Owner::Extended(Extension { request, .. }) if !terms.limit.is_exclusive() => {
+                    let (key, label) = (keys.as_slice()[0], terms.label.clone());
+                    Change::Share { key, lease, request, label, limit: terms.limit }.write(entry);
+                }
                 Owner::Extended(Extension { request, .. }) => {
                     Change::Grant { keys, lease, request, label: terms.label.clone() }.write(entry);
                 }

@@ -3,8 +3,8 @@ use core::fmt::{self, Debug};
 use core::time::Duration;
 
 use super::{
-    Acquire, Answer, Caller, Completion, Grant, Horizon, Keys, LockStatistics, Notice, Operation, Outcome,
-    Release, Status, Usage,
+    Acquire, Answer, Caller, Completion, Detail, Grant, Horizon, Keys, LockStatistics, Notice, Operation,
+    Outcome, Release, Status, Usage,
 };
 use crate::id::ConnectionId;
 use crate::key::KeyRef;
@@ -86,6 +86,33 @@ pub trait Locks: Debug {
     #[must_use]
     fn poll_completion(&mut self) -> Option<Completion> {
         None
+    }
+
+    /// Returns whether the server may offer limits and queries (`SH-10`). The default is `false`.
+    #[must_use]
+    fn supports_sharing(&self) -> bool {
+        false
+    }
+
+    /// Takes the [`Detail`] of the request with this connection and ID, once its final result is returned.
+    ///
+    /// Call it for every final result of a query, and of an acquire that has a limit above 1 or explains its
+    /// timeout, even if the connection has closed. Ignore a detail that does not match the status.
+    #[must_use]
+    fn take_detail(&mut self, connection: ConnectionId, id: u64) -> Option<Detail> {
+        let _ = (connection, id);
+        None
+    }
+
+    /// Removes the connection's waiting queries without a result, and passes their IDs to `each` (`WA-6`).
+    fn remove_queries(&mut self, connection: ConnectionId, each: &mut dyn FnMut(u64)) {
+        let _ = (connection, each);
+    }
+
+    /// Returns the number of waiting queries.
+    #[must_use]
+    fn watchers(&self) -> usize {
+        0
     }
 
     /// Returns the period for which all finished request ids are remembered (`XA-4`).

@@ -72,6 +72,16 @@
 //! - **Finished request ids** are kept in a ring of [`MAX_FINISHED`] entries. [`Horizon`] tells the server
 //!   which requests may refer to an evicted id. Stamps cannot protect a cancel or a [shared
 //!   copy](Resumable::SHARED_ATTEMPT), so their ids are also [replicated](Change::Finish).
+//!
+//! # Sharing and watching
+//!
+//! Every acquire has a limit, and the head of a queue is granted if it *fits* (`SH-2`). A hold with a limit
+//! above 1 has an entry of its own, and its key's entry refers to a `Group` of such holds. Deadlines, renewals
+//! and request ids belong to the hold, so they work as for an exclusive one.
+//!
+//! A grant or the end of a hold wakes the key's watchers. They are answered with the next deadlines, from one
+//! shared description. In a cluster that reply waits for the next log entry, which commits the state that it
+//! shows and confirms the leadership for all queries together (`WA-3`).
 
 mod admission;
 mod answer;
@@ -80,9 +90,11 @@ mod change;
 mod column;
 mod command;
 mod compat;
+mod describe;
 mod encoding;
 mod expiry;
 mod finished;
+mod group;
 mod holds;
 mod index;
 mod journal;
@@ -105,6 +117,7 @@ mod tests;
 mod tokens;
 mod tombstones;
 mod waiting;
+mod watchers;
 
 pub use crate::key::{InvalidKeys, Keys, MAX_KEYS};
 pub use admission::GateUsage;
@@ -121,8 +134,9 @@ pub use leader::Leader;
 pub use leases::Inheritance;
 pub use locks::{Left, Locks};
 pub use notice::{Event, Notice};
-pub use operation::{Caller, Cancelled, Completion, Operation, OperationKind, Resumable, Status};
+pub use operation::{Caller, Cancelled, Completion, Detail, Operation, OperationKind, Resumable, Status};
 pub use oversight::{HoldView, Oversight, WaiterView};
 pub use table::{LockStatistics, RESUME_PERIOD, Table, TableConfig, Usage};
 pub use tokens::TokenRange;
 pub use tombstones::{FINISHED_RETENTION, MAX_REPLICATED_FINISHED};
+pub use watchers::DEFAULT_MAX_WATCHERS;

@@ -1,5 +1,7 @@
 //! The requests and results of the extended protocol.
 
+use alloc::boxed::Box;
+use alloc::sync::Arc;
 use core::fmt;
 use core::time::Duration;
 
@@ -8,6 +10,7 @@ use crate::id::{ConnectionId, Position, RequestId, Token};
 use crate::key::KeyRef;
 use crate::label::Label;
 use crate::limits::LeaseSecs;
+use crate::sharing::{Blocker, KeyState, Limit, Version};
 
 /// The origin of an [`Operation`].
 #[derive(Clone, Copy)]
@@ -65,6 +68,10 @@ pub struct Resumable<'a> {
     pub position: Option<Position>,
     /// Whether the server has reached a limit of its own. The copy can then only resume an existing request.
     pub is_over_limit: bool,
+    /// The most holds that the key may have (`SH-1`). Above 1, there must be one key.
+    pub limit: Limit,
+    /// Whether a timeout comes with a [`Detail::Blocker`] (`SH-13`).
+    pub explains_timeout: bool,
 }
 
 impl<'a> Resumable<'a> {
@@ -75,7 +82,18 @@ impl<'a> Resumable<'a> {
     /// Creates a first copy without a label.
     #[must_use]
     pub const fn new(request: RequestId, keys: Keys<'a>, wait: Duration, lease: LeaseSecs) -> Self {
-        Self { request, keys, wait, lease, attempt: 0, label: None, position: None, is_over_limit: false }
+        Self {
+            request,
+            keys,
+            wait,
+            lease,
+            attempt: 0,
+            label: None,
+            position: None,
+            is_over_limit: false,
+            limit: Limit::EXCLUSIVE,
+            explains_timeout: false,
+        }
     }
 
     pub(super) const fn is_shared(&self) -> bool {
@@ -121,6 +139,20 @@ pub enum Operation<'a> {
         /// The token that the copy was granted, or 0.
         token: u64,
     },
+    /// Describes the holders of a key (`WA-1`, `WA-2`). A waiting query is deferred.
+    Query {
+        /// The key to describe.
+        key: KeyRef<'a>,
+        /// The version that the caller already has.
+        version: Option<Version>,
+        /// The maximum time to wait for another version.
+        wait: Duration,
+    },
+    /// Removes a waiting query of the same connection (`WA-6`).
+    Stop {
+        /// The [ID](Caller::id) of the query.
+        query: u64,
+    },
 }
 
 impl Operation<'_> {
@@ -133,6 +165,8 @@ impl Operation<'_> {
             Self::Renew { .. } => OperationKind::Renew,
             Self::Cancel { .. } => OperationKind::Cancel,
             Self::Withdraw { .. } => OperationKind::Withdraw,
+            Self::Query { .. } => OperationKind::Query,
+            Self::Stop { .. } => OperationKind::Stop,
         }
     }
 }
@@ -153,6 +187,12 @@ pub enum OperationKind {
     Cancel,
     /// A withdrawal.
     Withdraw,
+    /// A query that did not wait.
+    Query,
+    /// A query that waited for a change.
+    Watch,
+    /// The removal of a waiting query.
+    Stop,
 }
 
 impl OperationKind {
@@ -205,6 +245,20 @@ pub enum Status {
     Unknown,
     /// The lease or a token reservation cannot be persisted. Nothing was granted or extended (`XR-2`).
     StorageFailed,
+    /// A query completed. Its reply is the [`Detail::Holders`].
+    Holders,
+}
+
+/// The part of a result that does not fit in its [`Status`]. See [`Locks::take_detail`](super::Locks::take_detail).
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Detail {
+    /// With `Granted` or `Found`: the slot of a hold with a limit above 1 (`SH-4`).
+    Slot(u16),
+    /// With `TimedOut`: the cause, if the copy [asked for it](Resumable::explains_timeout).
+    Blocker(Box<Blocker>),
+    /// With `Holders`: the state of the key. The watchers that one change wakes share it.
+    Holders(Arc<KeyState>),
 }
 
 /// What a cancellation or withdrawal removed.

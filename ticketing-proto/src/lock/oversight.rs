@@ -5,6 +5,7 @@ use crate::id::{ConnectionId, Token};
 use crate::key::{Key, KeyRef};
 use crate::label::Label;
 use crate::limits::LeaseSecs;
+use crate::sharing::{Blocker, Holder, Limit};
 use crate::time::Instant;
 
 /// A snapshot of a held lock, for the admin API.
@@ -53,13 +54,38 @@ pub trait Oversight {
     /// remain. Start with `from` at 0. Each call does bounded work.
     ///
     /// A hold that exists throughout the listing appears exactly once. Other holds may or may not appear, and
-    /// a reacquired key may appear with both tokens.
+    /// a reacquired key may appear with both tokens. A shared key appears once, with its oldest hold.
     #[must_use]
     fn list(&self, now: Instant, from: u32, prefix: &[u8], out: &mut Vec<HoldView>) -> Option<u32>;
 
-    /// Returns the hold on `key` and its first `at_most` waiters.
+    /// Returns the oldest hold on `key` and its first `at_most` waiters.
     #[must_use]
     fn inspect(&self, now: Instant, key: KeyRef<'_>, at_most: usize) -> Option<(HoldView, Vec<WaiterView>)>;
+
+    /// Returns the first `at_most` holds on `key`, oldest first. The default implementation returns none.
+    #[must_use]
+    fn holders(&self, now: Instant, key: KeyRef<'_>, at_most: usize) -> Vec<(HoldView, Holder)> {
+        let _ = (now, key, at_most);
+        Vec::new()
+    }
+
+    /// Returns what blocks the queue of `key`, and its first `at_most` waiters with their limits. Unlike
+    /// [`inspect`](Self::inspect), this includes a free key that has waiters. Returns `None` for an unused key.
+    #[must_use]
+    fn queue(
+        &self,
+        now: Instant,
+        key: KeyRef<'_>,
+        at_most: usize,
+    ) -> Option<(Blocker, Vec<(WaiterView, Limit)>)> {
+        let _ = (now, key, at_most);
+        None
+    }
+
+    /// Appends the free keys with waiters among the entries that [`list`](Self::list) visits from this cursor.
+    fn list_reserved(&self, from: u32, prefix: &[u8], out: &mut Vec<Key>) {
+        let _ = (from, prefix, out);
+    }
 
     /// Returns the label of `hold` (`XA-8`), or `None` if it has none or has ended.
     #[must_use]

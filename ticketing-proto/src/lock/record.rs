@@ -6,6 +6,7 @@ use super::slab::NONE;
 use crate::id::{ConnectionId, RequestId, Token};
 use crate::label::Label;
 use crate::limits::LeaseSecs;
+use crate::sharing::Limit;
 
 /// Identifies a key while it has an entry in [`Holds`](super::Holds).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -23,7 +24,7 @@ pub(super) struct HoldId(pub(super) u32);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Record {
     pub(super) id: HoldId,
-    /// The first key.
+    /// The entry that stores the hold, which has the name of its first key.
     pub(super) key: KeyId,
     pub(super) token: Token,
     pub(super) lease: LeaseSecs,
@@ -68,18 +69,26 @@ pub(super) struct Terms {
     pub(super) lease: LeaseSecs,
     pub(super) owner: Owner,
     pub(super) label: Option<Label>,
+    pub(super) limit: Limit,
+    /// The slot of a restored hold. A new hold gets the lowest free one.
+    pub(super) slot: Option<u16>,
 }
 
 impl Terms {
     #[inline(always)]
     pub(super) const fn new(lease: LeaseSecs, owner: Owner) -> Self {
-        Self { lease, owner, label: None }
+        Self { lease, owner, label: None, limit: Limit::EXCLUSIVE, slot: None }
     }
 
     #[inline(always)]
     pub(super) fn extended(lease: LeaseSecs, request: RequestId, label: Option<Label>, attempt: u16) -> Self {
         let total = Millis::new(lease.duration());
         let extension = Extension { request, renewal: None, total, is_resumed: attempt > 0 };
-        Self { lease, owner: Owner::Extended(extension), label }
+        Self { label, ..Self::new(lease, Owner::Extended(extension)) }
+    }
+
+    #[inline(always)]
+    pub(super) fn with_limit(self, limit: Limit) -> Self {
+        Self { limit, ..self }
     }
 }

@@ -3,6 +3,7 @@
 use super::record::{Owner, Terms};
 use super::{Acquire, Resumable};
 use crate::key::KeyRef;
+use crate::sharing::Limit;
 
 /// An acquire in any protocol.
 #[derive(Clone, Copy, Debug)]
@@ -25,12 +26,19 @@ pub(super) enum Kind<'a> {
 
 impl Request<'_> {
     #[inline(always)]
+    pub(super) const fn limit(self) -> Limit {
+        if let Kind::Resumable(copy) = self.kind { copy.limit } else { Limit::EXCLUSIVE }
+    }
+
+    #[inline(always)]
     pub(super) fn terms(self) -> Terms {
         let Acquire { connection, id, lease, .. } = self.acquire;
         match self.kind {
             Kind::Single | Kind::Set => Terms::new(lease, Owner::Anonymous),
             Kind::Once => Terms::new(lease, Owner::Retryable { id, connection }),
-            Kind::Resumable(copy) => Terms::extended(lease, copy.request, copy.label.clone(), copy.attempt),
+            Kind::Resumable(copy) => {
+                Terms::extended(lease, copy.request, copy.label.clone(), copy.attempt).with_limit(copy.limit)
+            }
         }
     }
 }

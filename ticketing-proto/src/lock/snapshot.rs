@@ -11,6 +11,9 @@
 //!
 //! Version 3 is used only while a finished request id exists. It follows the holds of version 2 with the
 //! number of those ids (u64) and the ids, oldest first.
+//!
+//! Version 4 is used only while a hold has a limit above 1. Such a hold has kind 2: the fields of kind 1, then
+//! its limit (u16) and slot (u16).
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -23,6 +26,7 @@ use super::record::{Extension, HoldId, KeyId, Owner, Record, Terms};
 use crate::id::Token;
 use crate::key::KeyRef;
 use crate::limits::LeaseSecs;
+use crate::sharing::Limit;
 
 const CHECKSUM_LEN: usize = 32;
 
@@ -34,7 +38,9 @@ impl<X: Default> Holds<X> {
         let live = self.in_order().filter_map(|hold| Some((hold, rounded_up(left(hold))?)));
         let live: Vec<_> = live.map(|(hold, lease)| (hold.id, lease)).collect();
         let is_extended = |&(id, _): &(HoldId, _)| self.extension(self.record(id)).is_some();
-        let format = self.format(self.has_extended() && live.iter().any(is_extended));
+        let is_shared = |&(id, _): &(HoldId, _)| self.shared_key(self.record(id)).is_some();
+        let has_shared = !self.groups.is_empty() && live.iter().any(is_shared);
+        let format = self.format(self.has_extended() && live.iter().any(is_extended), has_shared);
         out.push(format as u8);
         out.extend_from_slice(&self.last_given().to_be_bytes());
         out.extend_from_slice(&(live.len() as u64).to_be_bytes());
@@ -56,8 +62,9 @@ impl<X: Default> Holds<X> {
     }
 
     /// Returns the lowest format that can express this state.
-    const fn format(&self, has_extended: bool) -> Format {
+    const fn format(&self, has_extended: bool, has_shared: bool) -> Format {
         match (self.finished_len(), has_extended) {
+            _ if has_shared => Format::Sharing,
             (0, false) => Format::Base,
             (0, true) => Format::Extended,
             _ => Format::FinishedIds,
@@ -67,11 +74,15 @@ impl<X: Default> Holds<X> {
     /// Appends the version 2 fields of a hold whose lease was rounded up by `rounding`.
     fn write_extension(&self, hold: Record, rounding: Duration, out: &mut Vec<u8>) {
         let Some(extension) = self.extension(hold) else { return out.push(0) };
-        out.push(1);
+        let (slot, limit) = self.share(hold);
+        out.push(if limit.is_exclusive() { 1 } else { 2 });
         out.extend_from_slice(&extension.request.expose());
         out.extend_from_slice(&extension.renewal.map_or(0, Token::value).to_be_bytes());
         out.extend_from_slice(&Millis::new(extension.total.duration() + rounding).0);
         write_label(self.label(hold), out);
+        if !limit.is_exclusive() {
+            out.extend([limit.get(), slot].map(u16::to_be_bytes).as_flattened());
+        }
     }
 }
 
@@ -101,14 +112,20 @@ impl Holds {
         for _ in 0..count {
             let token = input.token_after(previous, last_token)?;
             let (lease, keys) = (input.lease()?, input.keys()?);
-            ids.clear();
-            for &key in keys.as_slice() {
-                ids.push(holds.add_free_key(key, token)?);
-            }
             let terms = match format {
                 Format::Base => Terms::new(lease, Owner::Anonymous),
                 _ => holds.read_terms(&mut input, token, lease)?,
             };
+            ids.clear();
+            for &key in keys.as_slice() {
+                ids.push(holds.add_key_for(key, token, terms.limit)?);
+            }
+            if let Some(slot) = terms.slot {
+                let is_free = holds.groups.get(&ids[0]).is_none_or(|group| group.is_free(slot));
+                if ids.len() > 1 || slot >= terms.limit.get() || !is_free {
+                    return Err(Malformed::Share);
+                }
+            }
             previous = holds.insert(&ids, token, terms).token.value();
         }
         if format >= Format::FinishedIds {
@@ -119,25 +136,31 @@ impl Holds {
             }
         }
         input.end()?;
-        if format != holds.format(holds.has_extended()) {
+        if format != holds.format(holds.has_extended(), !holds.groups.is_empty()) {
             return Err(Malformed::HoldKind);
         }
         Ok(holds)
     }
 
-    /// Adds a key of the decoded hold `token`, and fails if another hold has it.
-    pub(super) fn add_free_key(&mut self, key: KeyRef<'_>, token: Token) -> Result<KeyId, Malformed> {
+    /// Adds a key of the decoded hold `token`, and fails if its other holds do not admit that one.
+    pub(super) fn add_key_for(
+        &mut self,
+        key: KeyRef<'_>,
+        token: Token,
+        limit: Limit,
+    ) -> Result<KeyId, Malformed> {
         let key = self.add_key(self.look_up(key));
-        self.holder(key).map_or(Ok(key), |hold| Err(Malformed::Twice { first: hold.token, second: token }))
+        let other = self.holder(key).filter(|_| !self.admits(key, limit));
+        other.map_or(Ok(key), |hold| Err(Malformed::Twice { first: hold.token, second: token }))
     }
 
     /// Reads the version 2 fields of a hold.
     fn read_terms(&self, input: &mut Input<'_>, token: Token, lease: LeaseSecs) -> Result<Terms, Malformed> {
-        match input.array()? {
+        let is_shared = match input.array()? {
             [0] => return Ok(Terms::new(lease, Owner::Anonymous)),
-            [1] => {}
+            [kind @ (1 | 2)] => kind == 2,
             _ => return Err(Malformed::HoldKind),
-        }
+        };
         let (request, renewal) = (input.request()?, input.number()?);
         if self.find_request(request).is_some() {
             return Err(Malformed::RequestId);
@@ -147,7 +170,11 @@ impl Holds {
         }
         let (renewal, total) = (Token::new(renewal), Millis(input.array()?));
         let owner = Owner::Extended(Extension { request, renewal, total, is_resumed: false });
-        Ok(Terms { lease, owner, label: input.label()? })
+        let terms = Terms { label: input.label()?, ..Terms::new(lease, owner) };
+        if !is_shared {
+            return Ok(terms);
+        }
+        Ok(Terms { limit: input.limit()?, slot: Some(u16::from_be_bytes(input.array()?)), ..terms })
     }
 }
 
@@ -305,7 +332,7 @@ mod tests {
         let cases = [
             (
                 error_after(&|bytes| bytes[0] = 9),
-                "unsupported format version 9; this build reads versions 1 to 3",
+                "unsupported format version 9; this build reads versions 1 to 4",
             ),
             (error_after(&|bytes| bytes[16] = 3), "unexpected end of data"),
             (error_after(&|bytes| bytes[23..25].fill(0)), "token 0 is out of order"),

@@ -6,6 +6,7 @@ mod bound;
 mod deadlines;
 mod events;
 mod persistence;
+mod query;
 mod queue;
 mod release;
 mod renew;
@@ -13,7 +14,7 @@ mod reservation;
 mod retry;
 mod sweep;
 
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use super::TokenRange;
@@ -24,11 +25,12 @@ use super::finished::{Finished, Horizon};
 use super::journal::Journal;
 use super::leases::{Inheritance, Leases};
 use super::locks::{Left, Locks, unavailable};
-use super::operation::{Caller, Completion, Operation, Status};
+use super::operation::{Caller, Completion, Detail, Operation, Status};
 use super::record::KeyId;
 use super::request::{Kind, Request};
 use super::results::{Pending, Reply, Results, outcome_of};
 use super::waiting::Waiting;
+use super::watchers::{DEFAULT_MAX_WATCHERS, Watchers};
 use super::{Acquire, Answer, Grant, Keys, Notice, Outcome, Release};
 use crate::histogram::Histogram;
 use crate::id::{ConnectionId, Token};
@@ -60,7 +62,7 @@ pub struct TableConfig {
 pub struct Usage {
     /// Acquires that were received and whose reply is not yet fully written.
     pub acquires: GateUsage,
-    /// Keys that are held, or reserved for a multi-key acquire.
+    /// Keys that are held, once for each hold, or reserved for a multi-key acquire.
     pub keys: GateUsage,
     /// Waiters in all queues.
     pub waiters: GateUsage,
@@ -82,7 +84,7 @@ pub struct Table<J = ()> {
     /// The last token that may be issued.
     last_token: u64,
     waiting: Waiting,
-    /// Free keys whose queues have lost an entry, so that the next waiter may be grantable.
+    /// Keys whose next waiter may fit, because the queue has lost an entry or promotion was interrupted.
     unblocked: VecDeque<KeyId>,
     pub(super) results: Results,
     acquires: Gate,
@@ -106,6 +108,10 @@ pub struct Table<J = ()> {
     finished: Finished,
     /// The end of the [`RESUME_PERIOD`], until it has been processed.
     reserved_until: Option<Instant>,
+    watchers: Watchers,
+    max_watchers: u32,
+    /// The details of results that the server has not taken, by connection and request.
+    details: BTreeMap<(ConnectionId, u64), Detail>,
 }
 
 /// Cumulative lock table statistics.
@@ -167,6 +173,9 @@ impl<J: Journal> Table<J> {
             format: Format::Extended,
             finished: Finished::new(hash_seed),
             reserved_until: None,
+            watchers: Watchers::default(),
+            max_watchers: DEFAULT_MAX_WATCHERS,
+            details: BTreeMap::new(),
         }
     }
 
@@ -261,10 +270,17 @@ impl<J: Journal> Locks for Table<J> {
         let now = self.leases.advance_clock(now);
         let (status, lease) = match *operation {
             Operation::Acquire(ref copy) => {
+                if !copy.limit.is_exclusive() && (!self.supports_sharing() || copy.keys.as_slice().len() > 1)
+                {
+                    return Some(unavailable(self, operation));
+                }
                 let Caller { connection, id, .. } = caller;
                 let acquire = Acquire { connection, id, wait: Some(copy.wait), lease: copy.lease };
                 let request = Request { acquire, keys: copy.keys.as_slice(), kind: Kind::Resumable(copy) };
                 let status = self.acquire_request(now, request);
+                if !copy.limit.is_exclusive() || matches!(status, Status::TimedOut) {
+                    self.add_detail(caller, copy, status);
+                }
                 (self.finish_if_failed(copy, status), copy.lease)
             }
             Operation::Renew { request, token, lease, key } => {
@@ -277,6 +293,9 @@ impl<J: Journal> Locks for Table<J> {
             Operation::Withdraw { request, acquire, token } => {
                 return Some(self.withdraw(now, caller, request, acquire, token));
             }
+            Operation::Query { .. } if !self.supports_sharing() => return Some(Status::Unavailable),
+            Operation::Query { key, version, wait } => return self.query(now, caller, key, version, wait),
+            Operation::Stop { query } => return Some(self.stop(caller.connection, query)),
         };
         let confirms_lease = matches!(status, Status::Granted { .. } | Status::Found(_) | Status::Renewed);
         if confirms_lease && !self.bound.covers(lease) {
@@ -289,6 +308,25 @@ impl<J: Journal> Locks for Table<J> {
     #[inline]
     fn poll_completion(&mut self) -> Option<Completion> {
         self.results.pop_completion()
+    }
+
+    fn supports_sharing(&self) -> bool {
+        self.supports_extension && self.format >= Format::Sharing
+    }
+
+    #[inline]
+    fn take_detail(&mut self, connection: ConnectionId, id: u64) -> Option<Detail> {
+        if self.details.is_empty() { None } else { self.details.remove(&(connection, id)) }
+    }
+
+    fn remove_queries(&mut self, connection: ConnectionId, each: &mut dyn FnMut(u64)) {
+        while let Some(watcher) = self.watchers.pop_of(connection, None) {
+            each(watcher.id);
+        }
+    }
+
+    fn watchers(&self) -> usize {
+        self.watchers.len()
     }
 
     fn horizon(&self) -> Horizon {
@@ -324,7 +362,7 @@ impl<J: Journal> Locks for Table<J> {
         self.results.pop_answer()
     }
 
-    /// Returns the next deadline. Lease deadlines are included only while there are waiters or key admission
+    /// Returns the next deadline. Lease deadlines are included only while there are waiters or watchers, or key admission
     /// has stopped. Otherwise expired holds are swept every [`EXPIRY_SWEEP`](crate::limits::EXPIRY_SWEEP)
     /// (`EX-1`, `EX-2`).
     fn poll_timeout(&self) -> Option<Instant> {
@@ -336,7 +374,11 @@ impl<J: Journal> Locks for Table<J> {
             Sweep::At(then) => Some(then),
             Sweep::In { .. } => return Some(self.leases.now()),
         };
-        let watches_holds = self.waiters.used() > 0 || self.keys.is_closed();
+        let (mut sweep, mut watches_holds) = (sweep, self.waiters.used() > 0 || self.keys.is_closed());
+        if !self.watchers.is_empty() {
+            (sweep, watches_holds) =
+                (sweep.into_iter().chain(self.watchers.next_due(self.leases.now())).min(), true);
+        }
         let expiry = self.leases.deadlines().earliest().filter(|_| watches_holds);
         [expiry, self.waiting.timeouts().earliest(), sweep, self.reserved_until].into_iter().flatten().min()
     }

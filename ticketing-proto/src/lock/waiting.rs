@@ -226,8 +226,8 @@ impl Waiting {
     #[inline(always)]
     pub(super) fn terms_of(&self, waiter: u32, copy: Option<QueuedCopy>) -> Terms {
         let lease = self.lease_of(waiter);
-        if let Some(QueuedCopy { request, label, attempt, .. }) = copy {
-            return Terms::extended(lease, request, label, attempt);
+        if let Some(QueuedCopy { request, label, attempt, limit, .. }) = copy {
+            return Terms::extended(lease, request, label, attempt).with_limit(limit);
         }
         if self.direct_key(waiter).is_none() && self.linked[&waiter].is_retryable {
             let (connection, id) = self.origin(waiter);

@@ -14,7 +14,7 @@ use super::wires::{Wire, Wires};
 use super::{t2, text, v3};
 use crate::lock::Asked;
 use crate::wire::auth::NONCE_LEN;
-use crate::wire::extended::Features;
+use crate::wire::extended::{Decoder, Features};
 use crate::wire::v3::{Place, WELCOME};
 
 /// The authentication state of a connection.
@@ -69,7 +69,9 @@ impl Handshake {
 
     /// Takes the extended session if the client has selected it.
     pub(super) fn take_session(&mut self) -> Option<Session> {
-        self.offer.take_if(|_| matches!(&self.exchange, Exchange::Text(handshake) if handshake.is_extended()))
+        let Exchange::Text(handshake) = &self.exchange else { return None };
+        let session = self.offer.take_if(|_| handshake.is_extended())?;
+        Some(Session { decoder: Decoder::with_features(handshake.selected), ..session })
     }
 }
 
@@ -164,10 +166,10 @@ impl Protocol {
     }
 
     /// Appends a deferred reply.
-    pub(super) fn answer(self, deferred: &Deferred, out: &mut Vec<u8>) {
+    pub(super) fn answer(self, deferred: &Deferred, scope: Option<&Credential>, out: &mut Vec<u8>) {
         match (deferred, self) {
-            (Deferred::Extended(completion), _) => {
-                extended::reply(completion.id, &completion.status).encode(out);
+            (Deferred::Extended(completion, detail), _) => {
+                extended::encode(completion.id, &completion.status, detail.as_ref(), scope, out);
             }
             (Deferred::Base(answer), Self::V3) => v3::Requests::answer(&answer.into(), out),
             (Deferred::Base(answer), _) => text::Requests::answer(&answer.into(), out),

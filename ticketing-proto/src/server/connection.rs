@@ -439,11 +439,12 @@ impl Connection {
         {
             self.delivery.drop_answer(asked, grant);
             self.close_unanswered(now);
-        } else if self.is_open() || is_answering {
-            let frame = self.delivery.begin_answer(asked, grant);
-            self.protocol.answer(answer, frame.bytes);
+        } else if self.is_open() || is_answering && !answer.is_query() {
+            let scope = if let Phase::Open(open) = &self.phase { Some(&open.credential) } else { None };
+            let frame = self.delivery.begin_deferred(answer, asked, grant);
+            self.protocol.answer(answer, scope, frame.bytes);
             frame.end();
-        } else {
+        } else if !answer.is_watch() {
             self.delivery.drop_answer(asked, grant);
         }
         self.refresh(now);

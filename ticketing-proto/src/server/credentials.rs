@@ -52,12 +52,13 @@ pub enum InvalidCredential {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Credential(Arc<Inner>);
 
-#[derive(PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 struct Inner {
     name: Box<str>,
     secret: Secret,
     prefixes: Vec<Box<str>>,
     is_shared: bool,
+    is_read_only: bool,
 }
 
 impl Credential {
@@ -88,7 +89,13 @@ impl Credential {
         for prefix in prefixes.iter().filter(|prefix| !prefix.is_empty()) {
             KeyRef::new(prefix.as_bytes()).map_err(InvalidCredential::Prefix)?;
         }
-        Ok(Self(Arc::new(Inner { name: name.into(), secret, prefixes, is_shared: false })))
+        Ok(Self(Arc::new(Inner {
+            name: name.into(),
+            secret,
+            prefixes,
+            is_shared: false,
+            is_read_only: false,
+        })))
     }
 
     fn shared(secret: Secret) -> Self {
@@ -97,6 +104,7 @@ impl Credential {
             secret,
             prefixes: alloc::vec!["".into()],
             is_shared: true,
+            is_read_only: false,
         }))
     }
 
@@ -117,9 +125,27 @@ impl Credential {
         self.0.prefixes.iter().map(|prefix| &**prefix)
     }
 
-    /// Returns whether the credential gives access to `key`.
+    /// Restricts the credential to queries for the holders of its keys (`WA-4`).
+    #[must_use]
+    pub fn read_only(self) -> Self {
+        Self(Arc::new(Inner { is_read_only: true, is_shared: false, ..Arc::unwrap_or_clone(self.0) }))
+    }
+
+    /// Returns whether the credential is [read-only](Self::read_only).
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        self.0.is_read_only
+    }
+
+    /// Returns whether the credential may acquire, renew and release `key`.
     #[must_use]
     pub fn covers(&self, key: KeyRef<'_>) -> bool {
+        !self.0.is_read_only && self.can_watch(key)
+    }
+
+    /// Returns whether the credential may query the holders of `key`.
+    #[must_use]
+    pub fn can_watch(&self, key: KeyRef<'_>) -> bool {
         self.covers_bytes(key.as_bytes())
     }
 
@@ -129,7 +155,8 @@ impl Credential {
 
     /// Returns whether the credential covers every key that `other` covers.
     pub(super) fn includes(&self, other: &Self) -> bool {
-        other.prefixes().all(|prefix| self.covers_bytes(prefix.as_bytes()))
+        (other.is_read_only() || !self.is_read_only())
+            && other.prefixes().all(|prefix| self.covers_bytes(prefix.as_bytes()))
     }
 
     /// Returns the credential if its requests need checking.

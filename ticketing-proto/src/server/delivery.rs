@@ -8,6 +8,7 @@ use super::credentials::Credential;
 use super::exchange::{Answered, Codec, Refusal, Refused, Request, revocable};
 use super::extended::Session;
 use super::outbox::{FrameWriter, Kind, Outbox, Withdrawn};
+use super::peers::Deferred;
 use crate::lock::{Asked, Grant};
 
 /// A connection's outbox, with counts of unanswered requests and undelivered replies.
@@ -61,6 +62,21 @@ impl Delivery {
         self.unanswered = self.unanswered.saturating_sub(1);
         self.releases = self.releases.saturating_sub(u32::from(asked == Asked::Release));
         self.begin_immediate_answer(asked, grant)
+    }
+
+    /// Like [`begin_answer`](Self::begin_answer), for any result. `asked` and `grant` are its accounting.
+    #[inline]
+    pub(super) fn begin_deferred(
+        &mut self,
+        result: &Deferred,
+        asked: Asked,
+        grant: Option<Grant>,
+    ) -> FrameWriter<'_> {
+        if result.is_watch() {
+            self.begin_immediate_answer(asked, grant)
+        } else {
+            self.begin_answer(asked, grant)
+        }
     }
 
     /// Begins an immediate reply. Inlined because `asked` is usually a constant.

@@ -2,9 +2,11 @@
 
 use alloc::vec::Vec;
 
+use super::credentials::Credential;
 use super::exchange::{Notice, WireRole};
-use crate::lock::{self, Asked, Grant, Horizon, OperationKind, Status};
-use crate::wire::extended::{Cancelled, Decoder, Reason, Reply};
+use crate::lock::{self, Asked, Detail, Grant, Horizon, OperationKind, Status};
+use crate::sharing::KeyState;
+use crate::wire::extended::{Cancelled, Decoder, Reason, Reply, encode_blocked, encode_holders};
 use crate::wire::{self, FromClient, is_address};
 
 /// The state of a connection that was offered the extension.
@@ -61,14 +63,41 @@ pub(super) const fn revocable(status: &Status) -> Option<Grant> {
     if let Status::Granted { grant, .. } = *status { Some(grant) } else { None }
 }
 
+/// Appends the reply for a result. `scope` is the connection's credential, if it is restricted.
 #[inline]
-pub(super) fn reply(id: u64, status: &Status) -> Reply<'static> {
+pub(super) fn encode(
+    id: u64,
+    status: &Status,
+    detail: Option<&Detail>,
+    scope: Option<&Credential>,
+    out: &mut Vec<u8>,
+) {
+    match (status, detail) {
+        (Status::TimedOut, Some(Detail::Blocker(blocker))) => encode_blocked(id, blocker, out),
+        (Status::Holders, Some(Detail::Holders(state))) => encode_visible(id, state, scope, out),
+        (_, Some(&Detail::Slot(slot))) => reply(id, status, slot).encode(out),
+        _ => reply(id, status, 0).encode(out),
+    }
+}
+
+/// Appends a key's state, without the other keys that the credential does not cover (`WA-4`).
+fn encode_visible(id: u64, state: &KeyState, scope: Option<&Credential>, out: &mut Vec<u8>) {
+    if state.needs.is_empty() {
+        return encode_holders(id, state, out);
+    }
+    let mut state = state.clone();
+    state.needs.retain(|key| scope.is_none_or(|scope| scope.can_watch(key.as_key_ref())));
+    encode_holders(id, &state, out);
+}
+
+#[inline]
+fn reply(id: u64, status: &Status, slot: u16) -> Reply<'static> {
     match *status {
         Status::Granted { grant, queued } => {
             let queued_ms = u32::try_from(queued.as_millis()).unwrap_or(u32::MAX);
-            Reply::Acquired { id, token: grant.token, queued_ms }
+            Reply::acquired(id, grant.token, queued_ms, slot)
         }
-        Status::Found(token) => Reply::Acquired { id, token, queued_ms: 0 },
+        Status::Found(token) => Reply::acquired(id, token, 0, slot),
         Status::Queued(position) => Reply::Queued { id, position },
         Status::TimedOut => Reply::TimedOut { id },
         Status::Busy => Reply::Busy { id },
@@ -84,7 +113,7 @@ pub(super) fn reply(id: u64, status: &Status) -> Reply<'static> {
         Status::Forbidden => Reply::Error { id, reason: Reason::Forbidden },
         Status::Unavailable => Reply::Error { id, reason: Reason::NotActive },
         Status::StorageFailed => Reply::Error { id, reason: Reason::StorageFailed },
-        Status::Unknown => Reply::Unknown { id },
+        Status::Unknown | Status::Holders => Reply::Unknown { id },
     }
 }
 

@@ -187,6 +187,8 @@ impl<L: Locks> Hub<L> {
             && origin == Origin::Socket
             && matches!(self.role, Role::Moved { .. });
         let features = if can_forward { Features::FORWARDED } else { Features::EXTENDED };
+        let features =
+            if self.locks.supports_sharing() { features.union(Features::SHARING) } else { features };
         let offer =
             is_offered.then(|| (features, Session::new(self.locks.horizon(), origin == Origin::Gateway)));
         let handshake = Handshake::new(wire, self.keyring.clone(), nonce, place, offer);
@@ -476,9 +478,10 @@ impl<L: Locks> Hub<L> {
         });
     }
 
-    /// Removes a connection's waiters and returns their number.
+    /// Removes a connection's waiters and queries, and returns the number of waiters.
     fn waiters_leave(&mut self, now: Instant, id: ConnectionId) -> usize {
         let mut left = 0;
+        self.locks.remove_queries(id, &mut |_| {});
         self.locks.disconnect(now, id, |_| left += 1);
         self.statistics.waiters_left += left as u64;
         left
@@ -522,8 +525,8 @@ impl<L: Locks> Hub<L> {
     fn route_deferred(&mut self, now: Instant) {
         if let Some(answer) = self.locks.poll_answer() {
             self.route_deferred_from(now, Deferred::Base(answer));
-        } else if let Some(completion) = self.locks.poll_completion() {
-            self.route_deferred_from(now, Deferred::Extended(completion));
+        } else if let Some(completion) = Deferred::poll_extended(&mut self.locks) {
+            self.route_deferred_from(now, completion);
         }
     }
 
@@ -533,10 +536,7 @@ impl<L: Locks> Hub<L> {
         let mut next = Some(first);
         while let Some(answer) = next {
             store_reply(locks, peers, statistics, now, answer);
-            next = locks
-                .poll_answer()
-                .map(Deferred::Base)
-                .or_else(|| locks.poll_completion().map(Deferred::Extended));
+            next = locks.poll_answer().map(Deferred::Base).or_else(|| Deferred::poll_extended(locks));
         }
     }
 }
@@ -552,7 +552,7 @@ fn store_reply<L: Locks>(
 ) {
     match &answer {
         Deferred::Base(answer) => statistics.count(answer.asked, answer.outcome),
-        Deferred::Extended(completion) => statistics.count_status(completion.kind, &completion.status),
+        Deferred::Extended(completion, _) => statistics.count_status(completion.kind, &completion.status),
     }
     if let Err(answer) = peers.store_reply(answer) {
         let (asked, grant) = answer.accounting();

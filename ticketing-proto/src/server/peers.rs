@@ -6,20 +6,38 @@ use core::ops::Bound;
 
 use super::{exchange, extended};
 use crate::id::ConnectionId;
-use crate::lock::{Answer, Asked, Completion, Grant};
+use crate::lock::{Answer, Asked, Completion, Detail, Grant, Locks, OperationKind};
 
 /// The deferred result of a request.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum Deferred {
     Base(Answer),
-    Extended(Completion),
+    Extended(Completion, Option<Detail>),
 }
 
 impl Deferred {
+    #[inline]
+    pub(super) fn poll_extended(locks: &mut impl Locks) -> Option<Self> {
+        let completion = locks.poll_completion()?;
+        Some(Self::Extended(completion, locks.take_detail(completion.connection, completion.id)))
+    }
+
+    /// Returns whether this describes a key, which needs the credential of an open connection (`WA-4`).
+    #[inline]
+    pub(super) const fn is_query(&self) -> bool {
+        matches!(self, Self::Extended(_, Some(Detail::Holders(_))))
+    }
+
+    /// Returns whether this answers a waiting query. Those have their own limit, so delivery does not count them.
+    #[inline]
+    pub(super) const fn is_watch(&self) -> bool {
+        matches!(self, Self::Extended(Completion { kind: OperationKind::Watch, .. }, _))
+    }
+
     const fn connection(&self) -> ConnectionId {
         match self {
             Self::Base(answer) => answer.connection,
-            Self::Extended(completion) => completion.connection,
+            Self::Extended(completion, _) => completion.connection,
         }
     }
 
@@ -28,7 +46,7 @@ impl Deferred {
     pub(super) const fn accounting(&self) -> (Asked, Option<Grant>) {
         match self {
             Self::Base(answer) => (answer.asked, exchange::revocable(answer.outcome)),
-            Self::Extended(completion) => {
+            Self::Extended(completion, _) => {
                 (extended::asked(completion.kind), extended::revocable(&completion.status))
             }
         }
@@ -249,7 +267,7 @@ mod tests {
     fn delivered(peers: &mut Peers, connection: u64) -> Vec<u64> {
         let mut delivered = Vec::new();
         peers.deliver(ConnectionId::new(connection), |answer| match answer {
-            Deferred::Base(Answer { id, .. }) | Deferred::Extended(Completion { id, .. }) => {
+            Deferred::Base(Answer { id, .. }) | Deferred::Extended(Completion { id, .. }, _) => {
                 delivered.push(*id);
             }
         });

@@ -254,6 +254,7 @@ impl Statistics {
         let count = match (status, kind) {
             (Status::Granted { .. }, OperationKind::Waiter) => &mut self.granted_waiters,
             (Status::Granted { .. }, _) => &mut self.granted_at_once,
+            (Status::TimedOut | Status::Cancelled(_), OperationKind::Watch | OperationKind::Stop) => return,
             (Status::TimedOut, _) => &mut self.timed_out,
             (Status::Busy, OperationKind::Acquire | OperationKind::Waiter) => &mut self.busy,
             (Status::Released, _) => &mut self.released,

@@ -17,7 +17,7 @@ pub(super) const TLS_HANDSHAKE: [u8; 2] = [0x16, 0x03];
 /// The state of the challenge-response handshake (`AU`).
 pub(super) struct Handshake {
     offered: Features,
-    selected: Features,
+    pub(super) selected: Features,
     nonce: [u8; TEXT_LEN],
     line: LineDecoder,
 }

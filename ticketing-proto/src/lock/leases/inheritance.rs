@@ -1,5 +1,6 @@
 //! The holds that a new leader or a restarted server starts with.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -7,7 +8,7 @@ use super::{Local, set_deadline};
 use crate::id::Token;
 use crate::lock::expiry::Deadlines;
 use crate::lock::holds::Holds;
-use crate::lock::record::{Extension, HoldId, Owner, Terms};
+use crate::lock::record::{Extension, HoldId, KeyId, Owner, Terms};
 use crate::time::Instant;
 
 /// The committed holds that a new leader starts with, with deadlines on its own clock.
@@ -19,6 +20,8 @@ pub struct Inheritance {
     pub(super) holds: Holds<Local>,
     pub(super) deadlines: Deadlines,
     pub(super) tokens: Vec<Token>,
+    /// The keys that may admit further holds, so that they are reserved from the start (`XA-7`).
+    pub(super) shared: BTreeSet<KeyId>,
     pub(in crate::lock) epoch: u64,
 }
 
@@ -34,6 +37,7 @@ impl Inheritance {
             holds: Holds::counting_from(holds.last_given(), hash_seed),
             deadlines: Deadlines::new(hash_seed[0]),
             tokens: Vec::with_capacity(holds.len()),
+            shared: BTreeSet::new(),
             epoch: holds.last_given().saturating_add(1),
         };
         new.holds.tombstones.clone_from(&holds.tombstones);
@@ -41,19 +45,26 @@ impl Inheritance {
         for hold in holds.in_order() {
             keys.clear();
             for &key in holds.keys(&hold) {
-                let key = new.holds.add_key(new.holds.look_up(holds.key(key).as_key_ref()));
-                debug_assert_eq!(key.0 as usize, new.tokens.len(), "entries are allocated in order");
-                keys.push(key);
-                new.tokens.push(hold.token);
+                keys.push(new.holds.add_key(new.holds.look_up(holds.key(key).as_key_ref())));
             }
             // Attempts are not replicated, so assume that other copies of the request exist.
             let resumed =
                 |&extension: &Extension| Owner::Extended(Extension { is_resumed: true, ..extension });
             let owner = holds.extension(hold).map_or(Owner::Anonymous, resumed);
-            let terms = Terms { lease: hold.lease, owner, label: holds.label(hold).cloned() };
+            let (slot, limit) = holds.share(hold);
+            let terms = Terms {
+                lease: hold.lease,
+                owner,
+                label: holds.label(hold).cloned(),
+                limit,
+                slot: Some(slot),
+            };
             let id = new.holds.insert(&keys, hold.token, terms).id;
+            // Entries are allocated in order, so this hold has all those up to its last.
+            new.tokens.resize(keys.iter().fold(id.0, |last, key| last.max(key.0)) as usize + 1, hold.token);
             starts.push((holds.renewal(hold).unwrap_or(hold.token), id.0, hold.lease));
         }
+        new.shared.extend(new.holds.groups.keys());
         // The deadline lists must be filled in the order in which the leases started.
         starts.sort_unstable();
         let mut youngest = Duration::MAX;

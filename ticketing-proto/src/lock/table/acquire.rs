@@ -80,7 +80,7 @@ impl<J: Journal> Table<J> {
 
     /// Looks up a key and processes its due deadlines.
     #[inline(always)]
-    fn look_up<'a>(&mut self, now: Instant, key: KeyRef<'a>) -> KeyLookup<'a> {
+    pub(super) fn look_up<'a>(&mut self, now: Instant, key: KeyRef<'a>) -> KeyLookup<'a> {
         let lookup = self.leases.holds.look_up(key);
         if let Some(key) = lookup.id() {
             self.expire_if_due(now, key);
@@ -91,7 +91,7 @@ impl<J: Journal> Table<J> {
     #[inline(always)]
     fn grant_or_queue(&mut self, now: Instant, request: Request<'_>, lookups: &[KeyLookup<'_>]) -> Status {
         for &lookup in lookups {
-            if self.is_used(lookup) {
+            if self.is_used(lookup) && !self.can_join(request, lookup) {
                 return self.enqueue(now, request, lookups);
             }
         }
@@ -110,7 +110,14 @@ impl<J: Journal> Table<J> {
         Status::Granted { grant, queued: Duration::ZERO }
     }
 
-    /// Creates a hold on free `keys` that already count as used. A token must be available.
+    /// Returns whether a request can share a key that is in use, without overtaking a waiter (`SH-2`).
+    #[inline(always)]
+    fn can_join(&self, request: Request<'_>, lookup: KeyLookup<'_>) -> bool {
+        let can_join = |key| self.leases.queue(key).is_empty() && self.leases.fits(key, request.limit());
+        !request.limit().is_exclusive() && lookup.id().is_some_and(can_join)
+    }
+
+    /// Creates a hold on `keys` that admit it and already count as used. A token must be available.
     #[inline(always)]
     pub(super) fn grant(
         &mut self,
@@ -119,7 +126,11 @@ impl<J: Journal> Table<J> {
         keys: &[KeyId],
         terms: Terms,
     ) -> Grant {
+        if !terms.limit.is_exclusive() && self.leases.holds.is_held(keys[0]) {
+            self.keys.raise();
+        }
         let hold = self.leases.grant(now, keys, terms);
+        self.wake_watchers(keys);
         self.track_lease(connection, hold);
         hold.grant()
     }

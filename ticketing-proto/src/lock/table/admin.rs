@@ -6,19 +6,31 @@ use core::time::Duration;
 use super::Table;
 use super::release::End;
 use crate::id::Token;
-use crate::key::KeyRef;
+use crate::key::{Key, KeyRef};
 use crate::label::Label;
-use crate::lock::record::KeyId;
+use crate::lock::record::{KeyId, Record};
 use crate::lock::{Grant, HoldView, Journal, Oversight, WaiterView};
+use crate::sharing::{Blocker, Holder, Limit};
 use crate::time::Instant;
 
 impl<J: Journal> Table<J> {
-    /// Returns `None` if `key` is free or its hold is overdue.
-    fn view(&self, now: Instant, key: KeyId) -> Option<HoldView> {
+    /// Returns the holds on `key` that are not overdue. The entry of a group's member has none.
+    fn live_holds(&self, now: Instant, key: KeyId) -> impl Iterator<Item = Record> {
         let holds = &self.leases.holds;
-        let hold = holds.holder(key).filter(|&hold| self.leases.deadline(hold) > now)?;
+        holds
+            .holders(key)
+            .filter(move |&hold| self.leases.deadline(hold) > now && holds.keys(&hold).contains(&key))
+    }
+
+    /// Returns the oldest hold on `key` that is not overdue.
+    fn view(&self, now: Instant, key: KeyId) -> Option<HoldView> {
+        Some(self.view_hold(now, key, self.live_holds(now, key).next()?))
+    }
+
+    fn view_hold(&self, now: Instant, key: KeyId, hold: Record) -> HoldView {
+        let holds = &self.leases.holds;
         let others = holds.keys(&hold).iter().filter(|&&other| other != key);
-        Some(HoldView {
+        HoldView {
             place: key.0,
             key: holds.key(key).clone(),
             token: hold.token,
@@ -28,7 +40,7 @@ impl<J: Journal> Table<J> {
             waiters: self.leases.queue(key).len(),
             oldest_wait: self.waiters_for(key).next().map(|first| self.view_waiter(now, first).waited),
             connection: self.connections.as_ref().and_then(|connections| connections.get(hold.id.0)),
-        })
+        }
     }
 
     fn view_waiter(&self, now: Instant, waiter: u32) -> WaiterView {
@@ -69,6 +81,37 @@ impl<J: Journal> Oversight for Table<J> {
         let (now, key) = (self.clamped(now), self.leases.holds.look_up(key).id()?);
         let waiters = self.waiters_for(key).take(at_most).map(|waiter| self.view_waiter(now, waiter));
         Some((self.view(now, key)?, waiters.collect()))
+    }
+
+    fn holders(&self, now: Instant, key: KeyRef<'_>, at_most: usize) -> Vec<(HoldView, Holder)> {
+        let (now, Some(key)) = (self.clamped(now), self.leases.holds.look_up(key).id()) else {
+            return Vec::new();
+        };
+        let view = |hold| (self.view_hold(now, key, hold), self.describe(now).holder(hold));
+        self.live_holds(now, key).take(at_most).map(view).collect()
+    }
+
+    fn queue(
+        &self,
+        now: Instant,
+        key: KeyRef<'_>,
+        at_most: usize,
+    ) -> Option<(Blocker, Vec<(WaiterView, Limit)>)> {
+        let (now, key) =
+            (self.clamped(now), self.leases.holds.look_up(key).id().filter(|&key| self.leases.is_used(key))?);
+        let limit = |waiter| self.waiting.copy_of(waiter).map_or(Limit::EXCLUSIVE, |copy| copy.limit);
+        let waiters =
+            self.waiters_for(key).take(at_most).map(|waiter| (self.view_waiter(now, waiter), limit(waiter)));
+        Some((self.describe(now).blocker([key].into_iter(), None)?, waiters.collect()))
+    }
+
+    fn list_reserved(&self, from: u32, prefix: &[u8], out: &mut Vec<Key>) {
+        let holds = &self.leases.holds;
+        let reserved = holds.entries.iter_chunk(from).filter(|&(index, entry)| {
+            let is_awaited = !self.leases.queue(KeyId(index)).is_empty();
+            is_awaited && !holds.is_held(KeyId(index)) && entry.key.as_bytes().starts_with(prefix)
+        });
+        out.extend(reserved.map(|(_, entry)| entry.key.clone()));
     }
 
     fn hold_label(&self, hold: &HoldView) -> Option<Label> {

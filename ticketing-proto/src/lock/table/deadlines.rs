@@ -19,10 +19,13 @@ impl<J: Journal> Table<J> {
         now
     }
 
-    /// Ends the hold on `key` if it is overdue, so that a late timer cannot change a result.
+    /// Ends the holds on `key` that are overdue, so that a late timer cannot change a result.
     #[inline(always)]
     pub(super) fn expire_if_due(&mut self, now: Instant, key: KeyId) {
-        if let Some(hold) = self.leases.holds.holder(key)
+        if self.leases.holds.is_shared(key) {
+            // Any member may be overdue, or the next waiter may fit.
+            self.catch_up(now);
+        } else if let Some(hold) = self.leases.holds.holder(key)
             && self.leases.deadline(hold) <= now
         {
             self.expire_late(now, key, hold.id);
@@ -77,16 +80,19 @@ impl<J: Journal> Table<J> {
     fn may_be_due(&self, now: Instant) -> bool {
         // Timeouts and draining need waiters.
         self.waiters.used() > 0
+            || !self.watchers.is_empty()
             || !self.unblocked.is_empty()
             || self.reserved_until.is_some()
             || self.leases.deadlines().earliest().is_some_and(|deadline| deadline <= now)
     }
 
-    /// Processes due deadlines, then rejects waiters if the tokens are exhausted. Takes at most `BUDGET`
+    /// Processes due deadlines, then rejects waiters if the tokens are exhausted, then answers watchers.
+    /// Takes at most `BUDGET`
     /// steps, and returns whether no work remains.
     #[inline(always)]
     pub(super) fn process_due(&mut self, now: Instant) -> bool {
-        !self.may_be_due(now) || (0..BUDGET).any(|_| !self.process_first(now) && !self.drain_one())
+        !self.may_be_due(now)
+            || (0..BUDGET).any(|_| !self.process_first(now) && !self.drain_one() && !self.answer_watcher(now))
     }
 
     /// Processes at most `BUDGET` due deadlines.

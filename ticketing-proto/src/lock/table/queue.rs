@@ -11,12 +11,16 @@ use super::Table;
 use crate::key::MAX_KEYS;
 use crate::lock::holds::KeyLookup;
 use crate::lock::index::Found;
-use crate::lock::record::KeyId;
+use crate::lock::record::{HoldId, KeyId};
 use crate::lock::request::{Kind, Request};
 use crate::lock::results::{Pending, Reply, outcome_of};
 use crate::lock::waiting::{QueuedCopy, Recipient};
 use crate::lock::{Answer, Asked, Completion, Journal, Locks as _, OperationKind, Status};
+use crate::sharing::Limit;
 use crate::time::Instant;
+
+/// The most waiters that one promotion grants a key to. The rest follow in later steps (`SH-7`).
+const PROMOTION_STEP: usize = 4;
 
 impl<J: Journal> Table<J> {
     /// Queues a request for keys of which at least one is in use (`OP-2`, `OP-3`).
@@ -34,7 +38,7 @@ impl<J: Journal> Table<J> {
             && matches!(*lookups, [KeyLookup::Known(key)] if self.leases.holds.is_held(key));
         // Making room may use the last token.
         if self.is_draining
-            || !self.has_room_to_wait(now, lookups)
+            || !self.has_room_to_wait(now, lookups, request.limit())
             || self.tokens_left() == 0
             || !self.waiting.prepare_timer(request.acquire.wait)
         {
@@ -48,21 +52,22 @@ impl<J: Journal> Table<J> {
         if matches!(request.kind, Kind::Resumable(copy) if copy.position == Some(position)) {
             self.statistics.resumed_waiters += 1;
         }
-        // Making room may have freed the keys, or the waiter may have resumed ahead of the one they are kept
-        // for.
-        if !is_direct {
-            self.try_promote(now, waiter);
+        // Making room may have freed the keys, or the waiter may have resumed ahead of one that does not fit.
+        if self.leases.fits(keys[0], request.limit()) {
+            self.promote(now, keys[0]);
         }
         Status::Queued(position)
     }
 
     /// Checks the limits on waiters, on each queue, and on the unused keys that the waiter would keep
     /// (`AD-1`, `AD-3`). Overdue holds and waiters do not count.
-    fn has_room_to_wait(&mut self, now: Instant, lookups: &[KeyLookup<'_>]) -> bool {
+    fn has_room_to_wait(&mut self, now: Instant, lookups: &[KeyLookup<'_>], limit: Limit) -> bool {
         loop {
             let mut keys = lookups.iter().filter_map(|lookup| lookup.id());
             let is_full = keys.any(|key| self.leases.queue(key).len() >= self.waiters_per_key);
             let unused = lookups.iter().filter(|&&lookup| !self.is_used(lookup)).count() as u64;
+            // A shared hold will count against the key limit, even though its key is in use (`SH-7`).
+            let unused = unused.max((!limit.is_exclusive()).into());
             let is_tight = unused > 0 && self.keys.is_tight_for(unused);
             if !(is_full || is_tight || self.waiters.is_tight_for(1)) || !self.process_first(now) {
                 let has_keys = unused == 0 || self.keys.has_room_for(unused);
@@ -83,27 +88,36 @@ impl<J: Journal> Table<J> {
     /// Grants `key` to the head of its queue for as long as that is possible. Promotion passes no limit.
     #[inline(never)]
     pub(super) fn promote(&mut self, now: Instant, key: KeyId) {
-        while self.leases.is_available(key)
-            && let Some(entry) = self.leases.queue(key).first()
-            && self.try_promote(now, self.waiting.waiter_at(entry))
-        {}
+        for _ in 0..PROMOTION_STEP {
+            let Some(entry) = self.leases.queue(key).first() else { return };
+            if !self.try_promote(now, self.waiting.waiter_at(entry)) || !self.leases.holds.is_shared(key) {
+                return;
+            }
+        }
+        self.unblocked.push_back(key);
     }
 
-    /// Grants a waiter its keys if it is first in each queue and all are available. Returns whether it did.
+    /// Grants a waiter its keys if it is first in each queue and fits (`SH-2`). Returns whether it did.
     #[inline(always)]
     fn try_promote(&mut self, now: Instant, waiter: u32) -> bool {
         let Some(key) = self.waiting.direct_key(waiter) else { return self.try_promote_linked(now, waiter) };
         // Separate calls let the compiler specialize the grant for each protocol.
         match self.waiting.copy_of(waiter) {
-            None => self.grant_to_waiter(now, waiter, &[key], None),
-            Some(copy) => self.grant_to_waiter(now, waiter, &[key], Some(copy.clone())),
+            None => {
+                self.leases.fits(key, Limit::EXCLUSIVE) && self.grant_to_waiter(now, waiter, &[key], None)
+            }
+            Some(copy) => {
+                self.leases.fits(key, copy.limit)
+                    && self.grant_to_waiter(now, waiter, &[key], Some(copy.clone()))
+            }
         }
     }
 
     #[inline(never)]
     fn try_promote_linked(&mut self, now: Instant, waiter: u32) -> bool {
         let is_first = |key| self.waiting.in_queue(self.leases.queue(key).first()).next() == Some(waiter);
-        self.waiting.keys_of(waiter).all(|key| self.leases.is_available(key) && is_first(key)) && {
+        let limit = self.waiting.copy_of(waiter).map_or(Limit::EXCLUSIVE, |copy| copy.limit);
+        self.waiting.keys_of(waiter).all(|key| self.leases.fits(key, limit) && is_first(key)) && {
             let keys: Vec<_> = self.waiting.keys_of(waiter).collect();
             self.grant_to_waiter(now, waiter, &keys, self.waiting.copy_of(waiter).cloned())
         }
@@ -124,8 +138,14 @@ impl<J: Journal> Table<J> {
         let (recipient, waited) =
             (self.waiting.recipient(waiter, copy.as_ref()), self.waiting.waited(now, waiter));
         let terms = self.waiting.terms_of(waiter, copy);
-        let lease = terms.lease;
+        let (lease, limit) = (terms.lease, terms.limit);
         let grant = self.grant(now, recipient.connection, keys, terms);
+        if !limit.is_exclusive() {
+            self.add_slot(
+                (recipient.connection, recipient.id),
+                self.leases.holds.record(HoldId(grant.place)),
+            );
+        }
         self.statistics.waits.record(waited);
         let reply =
             self.reply_to(waiter, recipient, Status::Granted { grant, queued: Duration::from_nanos(waited) });
@@ -173,6 +193,9 @@ impl<J: Journal> Table<J> {
                 (self.leases.holds.key(key).clone(), outcome_of(status).expect("the status is final"));
             return Reply::Base(Answer { connection, asked: Asked::Waiter, id, key, is_set, outcome });
         };
+        if matches!(status, Status::TimedOut) {
+            self.explain_timeout(waiter);
+        }
         let hold = if let Status::Granted { grant, .. } = status {
             Some((request, grant.token.value()))
         } else {
@@ -186,16 +209,19 @@ impl<J: Journal> Table<J> {
     pub(super) fn remove_waiter(&mut self, waiter: u32) {
         if let Some(key) = self.waiting.direct_key(waiter) {
             self.dequeue(waiter);
-            return self.free_if_unused(key);
+            return self.unblock(key);
         }
         let keys: Vec<_> = self.waiting.keys_of(waiter).collect();
         self.dequeue(waiter);
-        for key in keys {
-            self.free_if_unused(key);
-            // Promotion is deferred, because the next waiter may belong to a connection that is closing too.
-            if !self.leases.holds.is_held(key) && !self.leases.queue(key).is_empty() {
-                self.unblocked.push_back(key);
-            }
+        keys.into_iter().for_each(|key| self.unblock(key));
+    }
+
+    /// Frees a key that has lost a waiter, or schedules the next waiter's promotion (`SH-5`).
+    fn unblock(&mut self, key: KeyId) {
+        self.free_if_unused(key);
+        // Promotion is deferred, because the next waiter may belong to a connection that is closing too.
+        if self.leases.holds.admits(key, Limit::SHARED) && !self.leases.queue(key).is_empty() {
+            self.unblocked.push_back(key);
         }
     }
 

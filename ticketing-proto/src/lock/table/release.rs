@@ -77,6 +77,11 @@ impl<J: Journal> Table<J> {
             self.reserve_if_inherited(now, hold);
         }
         self.leases.end(hold, keys, is_expired);
+        self.wake_watchers(keys);
+        if hold.key != keys[0] && self.leases.holds.is_held(keys[0]) {
+            self.keys.lower(1);
+            return self.promote(now, keys[0]);
+        }
         for &key in keys {
             if is_awaited {
                 self.promote_or_free(now, key);

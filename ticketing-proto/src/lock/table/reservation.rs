@@ -2,13 +2,16 @@
 //! (`XA-7`).
 //!
 //! If an inherited extended hold ends in this period, its keys are reserved: requests queue for them, but
-//! none is granted. A wait that would fail only for that reason lasts until the period ends.
+//! none is granted. A wait that would fail only for that reason lasts until the period ends. A key with
+//! shared holds is reserved from the start, because a reader could otherwise overtake a writer that has yet to
+//! resume.
 
 use core::time::Duration;
 
 use super::Table;
 use crate::lock::record::{KeyId, Record};
 use crate::lock::{Acquire, Journal, Status};
+use crate::sharing::Limit;
 use crate::time::Instant;
 
 /// How long a new leader or a restarted server reserves the keys of inherited extended holds (`XA-7`).
@@ -48,12 +51,12 @@ impl<J: Journal> Table<J> {
         true
     }
 
-    /// Returns whether all `keys` are free and at least one is reserved.
+    /// Returns whether all `keys` may admit a hold and at least one is reserved.
     fn awaits_reservation(&self, mut keys: impl Iterator<Item = KeyId>) -> bool {
         let mut is_reserved = false;
         let are_free = keys.all(|key| {
             is_reserved |= self.leases.is_reserved(key);
-            !self.leases.holds.is_held(key)
+            self.leases.holds.admits(key, Limit::SHARED)
         });
         are_free && is_reserved
     }

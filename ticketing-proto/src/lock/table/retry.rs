@@ -38,6 +38,10 @@ impl<J: Journal> Table<J> {
     ) -> Status {
         let holds = &mut self.leases.holds;
         match live {
+            Live::Hold(hold) if holds.share(hold).1 != copy.limit => Status::Mismatch,
+            Live::Waiter(waiter) if self.waiting.copy_of(waiter).is_some_and(|it| it.limit != copy.limit) => {
+                Status::Mismatch
+            }
             Live::Hold(hold) if holds.are_keys(holds.keys(&hold).iter().copied(), request.keys) => {
                 holds.extension_mut(hold).is_resumed |= copy.attempt > 0;
                 self.extend_lease(

@@ -13,6 +13,7 @@ use crate::lock::list::Queue;
 use crate::lock::record::KeyId;
 use crate::lock::request::Kind;
 use crate::lock::slab::Slab;
+use crate::sharing::Limit;
 use crate::time::Instant;
 
 /// The state of a waiter that uses the extended protocol.
@@ -20,6 +21,8 @@ use crate::time::Instant;
 pub(in crate::lock) struct QueuedCopy {
     pub(in crate::lock) request: RequestId,
     pub(in crate::lock) attempt: u16,
+    pub(in crate::lock) limit: Limit,
+    pub(in crate::lock) explains_timeout: bool,
     pub(in crate::lock) label: Option<Label>,
     position: Position,
 }
@@ -29,6 +32,8 @@ impl QueuedCopy {
         Self {
             request: copy.request,
             attempt: copy.attempt,
+            limit: copy.limit,
+            explains_timeout: copy.explains_timeout,
             label: copy.label.clone().filter(|label| !label.is_empty()),
             position,
         }

@@ -80,6 +80,12 @@ impl<L: Locks> Hub<L> {
                 (connection.is_extended() && !self.extension.is_offered).then_some(CloseReason::NotActive)
             }
         };
+        if is_narrowed {
+            // The client repeats its queries, which are then checked against the new credential (`WA-4`).
+            let mut queries = Vec::new();
+            self.locks.remove_queries(connection.id(), &mut |id| queries.push(id));
+            connection.refuse_waiters(now, &queries, WireRole::NoLeader);
+        }
         let loses_waiters = (is_narrowed || close.is_some()) && connection.has_unanswered();
         if loses_waiters && connection.rejects_per_request() {
             let mut left = Vec::new();
