@@ -1,14 +1,16 @@
 //! Leader election: of all processes that run this program, at most one works at a time.
 //!
+//! Each candidate puts its own address in the lock's label, and watches the lock to learn the leader's.
+//!
 //! ```console
-//! $ TICKETING_SECRET=... cargo run -p ticketing-tokio --example leader -- 127.0.0.1:5225 worker-1
+//! $ TICKETING_SECRET=... cargo run -p ticketing-tokio --example leader -- 127.0.0.1:5225 10.0.0.1:8080
 //! ```
 
 use std::env;
 use std::error::Error;
 use std::time::Duration;
 
-use ticketing_tokio::{AcquireError, Client, ClientBuilder, LockOptions, Secret, Token};
+use ticketing_tokio::{AcquireError, CallError, Client, ClientBuilder, LockOptions, Secret, Token};
 use tokio::time::sleep;
 
 const KEY: &str = "scheduler/leader";
@@ -17,7 +19,8 @@ const KEY: &str = "scheduler/leader";
 async fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = env::args().skip(1);
     let addresses = arguments.next().unwrap_or_else(|| "127.0.0.1:5225".into());
-    let name = arguments.next().unwrap_or_else(|| format!("worker-{}", std::process::id()));
+    // The address at which followers can reach this process.
+    let name = arguments.next().unwrap_or_else(|| format!("worker-{}:8080", std::process::id()));
     let secret = Secret::new(env::var("TICKETING_SECRET").unwrap_or_default().into_bytes());
     let client = ClientBuilder::new().address(addresses).secret(secret).build()?;
 
@@ -26,7 +29,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
         println!("{name} is the leader, token {token}");
         sleep(Duration::from_secs(1)).await;
     };
+    let report = |leader: Option<(&str, Token)>| match leader {
+        Some((address, token)) => println!("the leader is at {address}, token {token}"),
+        None => println!("there is no leader"),
+    };
     tokio::select! {
+        result = follow(&client, report) => result?,
         result = campaign(&client, &name, Duration::from_secs(15), lead) => result?,
         result = tokio::signal::ctrl_c() => result?,
     }
@@ -67,6 +75,15 @@ async fn campaign(
     }
 }
 
+/// Calls `on_change` with the leader's address and token, now and whenever the leader changes.
+async fn follow(client: &Client, on_change: impl Fn(Option<(&str, Token)>)) -> Result<(), CallError> {
+    let mut watch = client.watch(KEY);
+    while let Some(state) = watch.next().await {
+        on_change(state?.holders.first().map(|leader| (leader.label.as_str(), leader.token)));
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use ticketing_tokio::{Server, ServerConfig, fresh_tokens};
@@ -74,14 +91,40 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
-    async fn a_deposed_leader_stops_working_and_campaigns_again() {
+    async fn start_server() -> impl Fn() -> Client {
         let config = ServerConfig::new(Secret::default(), fresh_tokens().unwrap());
         let server = Server::bind("127.0.0.1:0", config).await.unwrap();
         let address = server.local_addrs()[0].to_string();
         tokio::spawn(server.serve());
-        let connect = || ClientBuilder::new().address(address.as_str()).build().unwrap();
+        move || ClientBuilder::new().address(address.as_str()).build().unwrap()
+    }
 
+    #[tokio::test]
+    async fn a_follower_learns_the_leaders_address_and_the_vacancy() {
+        let connect = start_server().await;
+        let (follower, candidate) = (connect(), connect());
+        let (changed, leaders) = tokio::sync::watch::channel(None);
+        let report = |leader: Option<(&str, Token)>| {
+            changed.send_replace(leader.map(|(address, token)| (address.to_owned(), token)));
+        };
+        // The candidate resigns once the follower knows its address.
+        let lead = async |token| {
+            let expected = Some(("10.0.0.1:8080".to_owned(), token));
+            leaders.clone().wait_for(|leader| *leader == expected).await.unwrap();
+        };
+        let election = async {
+            campaign(&candidate, "10.0.0.1:8080", Duration::from_secs(60), lead).await.unwrap();
+            leaders.clone().wait_for(Option::is_none).await.unwrap();
+        };
+        tokio::select! {
+            result = follow(&follower, report) => panic!("the watch ended: {result:?}"),
+            result = tokio::time::timeout(Duration::from_secs(50), election) => result.unwrap(),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_deposed_leader_stops_working_and_campaigns_again() {
+        let connect = start_server().await;
         let (elected, mut elections) = mpsc::unbounded_channel();
         let candidate = async |name: &'static str| {
             let lead = async |token| {

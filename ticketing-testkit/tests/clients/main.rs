@@ -18,3 +18,4 @@ mod real;
 mod runtimes;
 mod scripted;
 mod secrets;
+mod sharing;

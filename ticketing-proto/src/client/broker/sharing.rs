@@ -25,8 +25,9 @@ impl Broker {
     /// up to 65,535 s, rounded up to whole seconds (`WA-2`). Without one, `wait` is ignored. The query follows
     /// leader changes, and its result is at least as recent as this call (`WA-3`).
     ///
-    /// [`Event::QueryEnded`] follows at most 5 s after the wait, or after 5 s without a connection. The caller must later call
-    /// [`claim_query`](Self::claim_query), or [`forget_call`](Self::forget_call), which stops the query.
+    /// [`Event::QueryEnded`] follows at most 5 s after the wait, or after 5 s without a connection. The caller
+    /// must later call [`claim_query`](Self::claim_query), or [`forget_call`](Self::forget_call), which stops
+    /// the query.
     pub fn query(&mut self, now: Instant, key: &str, known: Option<Version>, wait: Duration) -> CallId {
         self.begin_query(now, key, known, Some(wait))
     }
