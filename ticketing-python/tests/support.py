@@ -93,7 +93,7 @@ class ServerTest(unittest.TestCase):
         return client
 
     def is_free(self, client: Client, key: str) -> bool:
-        """Whether it is, or becomes so long before a lease ends."""
+        """Returns true once the key is acquired. The wait is much shorter than a lease, so a leak fails the test."""
         with client.acquire(key, **TERMS):
             return True
 

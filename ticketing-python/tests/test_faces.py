@@ -1,6 +1,6 @@
-"""What callers see of the clients, at a real server. The protocol itself is for `ticketing-conformance` to judge.
+"""The public API against a real server. `ticketing-conformance` tests the protocol itself.
 
-`TICKETING` names the program `ticketing`; it is looked for in the path otherwise.
+`TICKETING` names the `ticketing` binary, which is otherwise looked up in `PATH`.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ class Simulation:
         self.broker = Broker(now, Config([("here:1", "here", 1)]))
 
     def go_on(self, now: float) -> list[tuple[Link, bytes]]:
-        """What is due by then is done. Gives the frames that are sent, and over which connections."""
+        """Runs the work that is due by `now`, and returns the frames sent with their links."""
         self.broker.handle_timeout(now)
         sent = []
         while True:
@@ -102,7 +102,7 @@ class Faces(ServerTest):
         client = self.client(self.serve())
         with self.assertRaises(LockLost), client.acquire("k", min_work_budget=0, wait=PATIENCE, lease=LEASE) as ticket:
             self.assertIs(client.release("k", ticket.token), Released.RELEASED)
-        # What went wrong under the lock matters more, and the loss is logged.
+        # The block's own exception takes precedence, and the loss is logged.
         logs, fails = self.assertLogs("ticketing_client"), self.assertRaises(ZeroDivisionError)
         with logs, fails, client.acquire("k", min_work_budget=0, wait=PATIENCE, lease=LEASE) as ticket:
             client.release("k", ticket.token)
@@ -120,11 +120,11 @@ class Faces(ServerTest):
                 async with await waiting as second:
                     self.assertLess(first.token, second.token)
 
-                # A block that the garbage collector ends gives its lock back, and cannot await anything.
+                # A block that the garbage collector closes releases its lock without awaiting.
                 ticket = await client.acquire("k", min_work_budget=0, wait=PATIENCE, lease=LEASE)
                 with self.assertRaises(StopIteration):
                     ticket.__aexit__(GeneratorExit, GeneratorExit(), None).send(None)
-                # Who gave up has no lock.
+                # The cancelled acquire holds nothing.
                 ticket = await client.acquire("k", min_work_budget=0, wait=PATIENCE, lease=LEASE)
                 self.assertIs(await ticket.release(), Released.RELEASED)
 
@@ -229,7 +229,7 @@ class Faces(ServerTest):
                 try:
                     ticket.release()
                 except RuntimeError:
-                    sys.exit(7)  # with all that an interpreter does at its end
+                    sys.exit(7)  # runs the interpreter's exit handlers
             assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 7
             try:
                 client.acquire("k", min_work_budget=0)
@@ -281,7 +281,7 @@ class Faces(ServerTest):
             self.addCleanup(server.process.send_signal, signal.SIGCONT)
             os.waitpid(server.process.pid, os.WUNTRACED)
             with self.assertRaises(Indeterminate):
-                # Long enough for a busy machine to send it.
+                # The wait is long enough for a busy machine to send the acquire.
                 client.acquire("k", min_work_budget=0, wait=5, lease=LEASE, response_grace=0)
         server.process.send_signal(signal.SIGCONT)
         self.assertTrue(self.is_free(self.client(server.address), "k"))
@@ -300,7 +300,7 @@ class Faces(ServerTest):
         with client.acquire("k", min_work_budget=0, wait=PATIENCE, lease=LEASE), ThreadPoolExecutor() as threads:
             waiting = threads.submit(client.acquire, "k", min_work_budget=0, wait=1, response_grace=3)
             time.sleep(0.2)
-            ctypes.PyDLL(None).usleep(6_500_000)  # which lets no other thread run
+            ctypes.PyDLL(None).usleep(6_500_000)  # holds the GIL
             self.assertIsInstance(waiting.exception(), Timeout)
 
     def test_a_server_that_does_not_serve_says_nothing_of_the_lock(self) -> None:
@@ -325,7 +325,7 @@ class Faces(ServerTest):
             ticket._give_back(simulation.broker, now, outcomes.append)
         simulation.go_on(5)
         self.assertEqual(outcomes, [Released.UNCONFIRMED], "each call has 5 s of its own")
-        for now in (9, 11):  # connections that leave a release unanswered end, and are made anew
+        for now in (9, 11):  # connections with an unanswered release close and reconnect
             simulation.go_on(now)
         ticket.drop()
         ticket._give_back(simulation.broker, 12, outcomes.append)
@@ -344,7 +344,7 @@ class Faces(ServerTest):
         for token, (link, frame) in enumerate(simulation.go_on(start), 1):
             simulation.broker.handle_data(start, link, b"A" + struct.pack(">Q", token) + frame[3:])
         self.assertEqual(claim(acquires[0], outcomes[0]), outcomes[0])
-        simulation.broker._timers.wake(start + 1, acquires[1])  # as of a pause before it was sent
+        simulation.broker._timers.wake(start + 1, acquires[1])  # a leftover retry timer
         self.assertEqual(simulation.go_on(start + 1), [])
         self.assertEqual(
             [frame for _, frame in simulation.go_on(start + PATIENCE)], [b"R" + struct.pack(">Q", 2) + b"left\n"]
@@ -417,7 +417,7 @@ class Faces(ServerTest):
 
     def test_a_client_does_not_take_itself_for_the_server(self) -> None:
         class FromThere(socket.socket):
-            """Has by intent the port that another one may be given by chance."""
+            """Binds the source port that the kernel might pick by chance."""
 
             def connect(self, address: Any) -> None:
                 self.bind(address)
@@ -440,7 +440,7 @@ class Faces(ServerTest):
         written: list[int] = []
 
         class Done:
-            """What one may await, and need not."""
+            """A result that the caller may await or ignore."""
 
             def __await__(self) -> Iterator[None]:
                 return iter(())

@@ -55,7 +55,7 @@ def _promise() -> tuple[asyncio.Future[Any], Tell[Any]]:
             future.set_result(outcome)
 
     def tell(outcome: object) -> None:
-        with suppress(RuntimeError):  # the loop is closed, and nobody waits
+        with suppress(RuntimeError):  # the loop is closed, so no task is waiting
             loop.call_soon_threadsafe(hear, outcome)
 
     return future, tell
@@ -177,7 +177,7 @@ class AsyncClient(BaseClient):
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         if kind is GeneratorExit:
-            self._engine.driver.order(Broker.close)  # as a ticket does
+            self._engine.driver.order(Broker.close)  # a finalizer cannot await
         else:
             self._adopt(_has_finished, _current_owner())
             await self.close()
@@ -228,7 +228,7 @@ class AsyncTicket(BaseTicket):
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         if kind is GeneratorExit or self._engine.driver.is_inherited:
-            self.drop()  # perhaps by the garbage collector, where nothing can be awaited
+            self.drop()  # the garbage collector may be closing the generator, and cannot await
         elif not self._is_given_back:
             try:
                 self._judge(await self.release(), error is not None)

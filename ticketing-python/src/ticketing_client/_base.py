@@ -1,4 +1,4 @@
-"""What the blocking client and the one for asyncio have in common, which is nearly all."""
+"""The client and ticket logic that the blocking and asyncio APIs share."""
 
 from __future__ import annotations
 
@@ -197,7 +197,7 @@ class BaseClient(Handle):
 
 def unwrap(outcome: T | TicketingError) -> T:
     if isinstance(outcome, TicketingError):
-        # An error that its own traceback knows would keep the caller's frames, with their tickets.
+        # Deleting the variable breaks a cycle through the traceback, which would keep the caller's tickets alive.
         try:
             raise outcome
         finally:
@@ -214,7 +214,7 @@ def querying(query: Query) -> Question[QueryOutcome]:
 
 
 def claim(acquire: Acquire, outcome: Hold) -> Hold:
-    """A last look at the clock, as this thread may have been late (CD-3, CA-7)."""
+    """Takes the grant and rechecks its deadline and budget, because this thread may have woken late (CD-3, CA-7)."""
     is_taken, at = acquire.take(), now()
     left = outcome.remaining(at)
     if not is_taken or at >= acquire.claim_until:
@@ -225,9 +225,9 @@ def claim(acquire: Acquire, outcome: Hold) -> Hold:
 
 
 class BaseTicket(Handle):
-    """A lock that is held."""
+    """A held lock."""
 
-    _is_given_back = True  # until it is whole
+    _is_given_back = True  # so that `__del__` ignores a partly constructed ticket
     _UNPICKLABLE = "pass its key and token instead"
 
     def __init__(self, engine: Engine, hold: Hold, owner: object) -> None:
@@ -287,7 +287,7 @@ class BaseTicket(Handle):
             hold = self._hold
             self._invalidate()
             self._engine.driver.order(lambda broker, at: broker.discard(at, hold, is_dropped=True))
-            self._is_given_back = True  # not before: an interrupt may come at any moment
+            self._is_given_back = True  # set last, so that an interrupted call can be repeated
 
     def _invalidate(self) -> None:
         self._hold.remaining(now())  # records an expiry that preceded the release
@@ -340,11 +340,11 @@ class BaseTicket(Handle):
         self._watch(tell)
 
     def _give_back(self, broker: Broker, at: float, tell: Tell[ReleaseOutcome]) -> None:
-        """It is one release, however often it is asked for, until it is certain that the hold is over."""
+        """Starts or joins the ticket's release, or repeats its outcome once the hold has certainly ended."""
 
         def end(outcome: ReleaseOutcome) -> None:
             if outcome is Released.NOT_HELD and self._outcome is Released.UNCONFIRMED:
-                outcome = Released.OVER  # that release may have ended it
+                outcome = Released.OVER  # the earlier, unconfirmed release may have ended the hold
             if isinstance(outcome, Released):
                 self._outcome = outcome
             tell(outcome)
@@ -363,7 +363,7 @@ class BaseTicket(Handle):
         self._judge(Released.UNCONFIRMED, is_failing)
 
     def _judge(self, outcome: Released, is_failing: bool) -> None:
-        """What a block has to know of the lock that it was under."""
+        """Raises `LockLost` if the lock was lost during a block, or logs the loss if the block has raised."""
         loss = self._hold.loss
         if outcome is Released.RELEASED and loss is Loss.EXPIRED and not self._hold.terms.auto_renew:
             return  # the server confirmed that the hold outlasted the client's conservative estimate

@@ -1,7 +1,7 @@
-"""All of a client but its sockets, its clock and its thread: bytes and time go in, bytes and results come out.
+"""The client's sans-IO state machine: it takes bytes and time, and returns bytes and results.
 
-Whoever drives it, on one thread, tells it what happens (`handle_...`), and then does what `poll_action` and
-`poll_transmit` say, until they say nothing. `now` is in seconds, on a clock that never goes back.
+One thread drives it. After each `handle_...` call, the driver drains `poll_action` and `poll_transmit`. `now` is in
+seconds on a monotonic clock.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ REREAD_INTERVAL = 0.25  # of the secret file, while a server refuses the secret
 
 
 class _Offer(NamedTuple):
-    """A frame that the transport was given, and may have taken nothing of."""
+    """A frame offered to the transport, which may accept none of it."""
 
     request: Acquire | Release
     link: Link
@@ -77,7 +77,7 @@ class Broker:
         self._extension = Extension(self.links, self._resuming, self.renewals, self.releases, self.queries)
         self._next_owner = config.first_owner
         self._acquires: dict[int, Acquire] = {}  # by owner
-        self._unsent: dict[int, Acquire] = {}  # those of them that want a link now
+        self._unsent: dict[int, Acquire] = {}  # the subset that is waiting for a link
         self._offer: _Offer | None = None
         self._sessions = Sessions(config, self.links, self._timers, chance, self._handle_lost, self._handle_refused)
         self._closing_until: float | None = None
@@ -86,7 +86,7 @@ class Broker:
         for link in self.links:
             self._timers.wake(now, link)
 
-    # What the application wants.
+    # Application calls.
 
     def acquire(self, acquire: Acquire, tell: Tell[AcquireOutcome]) -> None:
         acquire.tell = tell
@@ -137,7 +137,7 @@ class Broker:
         return OwnersExhausted() if self._next_owner > MAX_ID else None  # CO-1
 
     def cancel(self, now: float, acquire: Acquire) -> None:
-        """Nobody waits for it any more (CA-11). A ticket that it has become is given back."""
+        """Abandons an acquire, and releases its grant if it has one (CA-11)."""
         acquire.is_wanted = False
         if self.direct.pop(acquire, False) and not self.is_closed:
             self._admit(acquire)
@@ -160,7 +160,7 @@ class Broker:
             self.releases.begin(now, key, token, hold, tell)
 
     def discard(self, now: float, hold: Hold, is_dropped: bool = False) -> None:
-        """Gives a lock back, and nobody waits for what becomes of that (CR-3)."""
+        """Releases a hold in the background (CR-3)."""
         hold.is_released = True
         self.holds.remove(hold)
         hold.notify()
@@ -170,7 +170,7 @@ class Broker:
             self.releases.compensate(now, hold.key, hold.token, hold.origin, is_dropped, bool(hold.request_id))
 
     def close(self, now: float, tell: Tell[None] = lambda _: None) -> None:
-        """CC-6"""
+        """Starts a graceful close, and calls `tell` when it has finished (CC-6)."""
         if self.is_closed:
             tell(None)
         else:
@@ -196,9 +196,9 @@ class Broker:
                 self.discard(now, hold)
 
     def end(self, now: float) -> None:
-        """Nothing carries bytes any more, for whatever reason: nobody may wait for what they would bring.
+        """Completes every pending call, because the driver has stopped.
 
-        What is wanted behind this is answered at once, and may be on any thread.
+        Later calls complete immediately, and may come from any thread.
         """
         self.close(now)
         self.releases.end_all()
@@ -219,7 +219,7 @@ class Broker:
     def is_idle(self) -> bool:
         return not (self._acquires or self.releases)
 
-    # What the network and the clock bring.
+    # Network and timer input.
 
     def handle_connected(self, now: float, link: Link) -> None:
         self._sessions.handle_connected(now, link)
@@ -250,11 +250,11 @@ class Broker:
                 self._sessions.end_drained(now, link)
 
     def handle_end(self, now: float, link: Link, why: str) -> None:
-        """The stream has ended, or could not be made."""
+        """Handles a closed connection or a failed connection attempt."""
         self._sessions.end(now, link, Failure(Kind.LOST, f"{link.address}: {why}"))
 
     def handle_write_error(self, now: float, link: Link, why: str) -> None:
-        """That is no proof that nothing more can be read (CA-9)."""
+        """Handles a failed write. A base connection is drained, because replies may still be readable (CA-9)."""
         self._offer = None
         if link.state is State.GREETING or link.is_extended:
             self.handle_end(now, link, why)
@@ -262,7 +262,7 @@ class Broker:
             self._sessions.drain(now, link, Failure(Kind.LOST, f"{link.address}: {why}"))
 
     def handle_written(self, link: Link, count: int) -> None:
-        """How much was taken of what `poll_transmit` gave. Of what nothing was taken, nothing was sent (CA-3)."""
+        """Records how many bytes from `poll_transmit` were written. A frame with none written is unsent (CA-3)."""
         offer, self._offer = self._offer, None
         if offer is None:
             del link.output[:count]
@@ -277,7 +277,7 @@ class Broker:
         link.is_full = False
 
     def handle_timeout(self, now: float) -> None:
-        """To be called behind all input that was there at `now`: an answer that is there is used (CA-7)."""
+        """Fires due timers. Call it after all input received by `now`, so that replies beat deadlines (CA-7)."""
         if now >= self._reread_at:
             self._reread_at = now + REREAD_INTERVAL
             if self.links.refused():
@@ -304,13 +304,13 @@ class Broker:
                     self._sessions.hang_up(link)
                     link.state = State.CLOSED
 
-    # What comes out.
+    # Output.
 
     def poll_action(self) -> Action | None:
         return self._sessions.actions.popleft() if self._sessions.actions else None
 
     def poll_transmit(self, now: float) -> tuple[Link, bytes] | None:
-        """Bytes for a link's transport; `handle_written` or `handle_write_error` has to follow."""
+        """Returns bytes to write to a link. The caller must then call `handle_written` or `handle_write_error`."""
         if self.is_closed:
             return None
         if output := self.links.poll_output():
@@ -324,7 +324,7 @@ class Broker:
                     self.handle_end(now, link, "connection replaced")
             return self.links.poll_output()
         if offer.link.is_secure:
-            # To enter TLS is to be handed out (CA-3).
+            # A frame counts as sent once it is encrypted (CA-3).
             offer.link.write(offer.frame)
             self._handed_out(offer)
             return offer.link, bytes(offer.link.output)
@@ -332,7 +332,7 @@ class Broker:
         return offer.link, offer.frame
 
     def poll_timeout(self) -> float | None:
-        """When `handle_timeout` may have something to do, if nothing else happens."""
+        """Returns the next time at which to call `handle_timeout`, if any."""
         return min((at for at in (self._timers.next(), self._closing_until) if at is not None), default=None)
 
     # Sending.
@@ -388,11 +388,11 @@ class Broker:
             self.releases.sent(offer.at, request, link)
             self._timers.wake(offer.at + ANSWER_TIMEOUT, link)
 
-    # What is due.
+    # Timeouts and completion.
 
     def _look_at_acquire(self, now: float, acquire: Acquire) -> None:
         if acquire.is_answered:
-            if now >= acquire.claim_until and acquire.take():  # its caller is late (CA-7)
+            if now >= acquire.claim_until and acquire.take():  # the caller did not claim the grant in time (CA-7)
                 self.cancel(now, acquire)
         elif acquire.request_id:
             self._resuming.handle_timeout(now, acquire)
@@ -428,7 +428,7 @@ class Broker:
             acquire.link.acquires.pop(acquire.owner, None)
         acquire.is_answered = True
 
-    # Answers.
+    # Replies.
 
     def _handle_reply(self, now: float, link: Link, reply: Reply) -> None:
         link.probe.handle_reply(reply)
@@ -459,7 +459,7 @@ class Broker:
     def _handle_grant(self, now: float, link: Link, reply: Reply) -> None:
         acquire = link.acquires.get(reply.number)
         if acquire is None or acquire.terms.key != reply.body:
-            # Its token is known, and so it is released first, unless it is that of a live ticket (CA-13).
+            # Release the unexpected grant before closing, unless its token belongs to a live ticket (CA-13).
             key = reply.body if is_key(reply.body) else acquire.terms.key if acquire else None
             if key and all(hold.token != reply.token for hold in self.holds.snapshot()):
                 self.releases.compensate(now, key, reply.token, None)
@@ -497,10 +497,10 @@ class Broker:
         self.config.secret.reread()
         self.links.retry_with_new_secret(now)
 
-    # Sessions and their ends.
+    # Closed connections.
 
     def _redirect(self, now: float, link: Link, failure: Failure) -> None:
-        """A final answer: of what is unanswered nothing was executed (CA-10)."""
+        """Closes the connection and retries its unanswered requests, none of which was executed (CA-10)."""
         for acquire in list(link.acquires.values()):
             if not acquire.is_wanted or now >= acquire.deadline:
                 is_refused = failure.kind is Kind.AUTH

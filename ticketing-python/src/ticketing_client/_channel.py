@@ -20,11 +20,11 @@ NO_CHALLENGE = "connected but received no challenge; if the server requires TLS,
 
 
 class State(enum.Enum):
-    WAITING = enum.auto()  # for its next try
+    WAITING = enum.auto()  # for the reconnect backoff to expire
     CONNECTING = enum.auto()
     GREETING = enum.auto()
     READY = enum.auto()
-    DRAINING = enum.auto()  # writes nothing more, and reads what was under way (CA-5)
+    DRAINING = enum.auto()  # half-closed, and reading the replies in flight (CA-5)
     CLOSED = enum.auto()
 
 
@@ -40,14 +40,14 @@ class Kind(enum.Enum):
 
 
 class Failure(NamedTuple):
-    """Why a session ended: for what follows from it, and for people."""
+    """The reason a session ended: `kind` controls the retry, and `text` appears in errors and logs."""
 
     kind: Kind
     text: str
 
 
 class _Tls:
-    """TLS without a socket: ciphertext goes in and comes out as bytes."""
+    """A TLS session over memory buffers."""
 
     def __init__(self, context: ssl.SSLContext, host: str) -> None:
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -55,7 +55,7 @@ class _Tls:
         self._is_established = False
 
     def read(self, data: bytes) -> tuple[bytes, bool]:
-        """The plain text in what has come, and whether the server has said that it was the last."""
+        """Decrypts `data`. Returns the plaintext, and whether the server has sent close_notify."""
         self._incoming.write(data)
         plain = bytearray()
         try:
@@ -78,7 +78,7 @@ class _Tls:
         self._tls.write(data)
 
     def close(self) -> None:
-        """Says close_notify; what comes can still be read."""
+        """Sends close_notify. Incoming data can still be read."""
         with suppress(ssl.SSLError):
             self._tls.unwrap()
 
@@ -92,15 +92,15 @@ class Channel:
     def __init__(self, address: str, host: str, port: int, now: float) -> None:
         self.address, self.host, self.port = address, host, port
         self.state = State.WAITING
-        self.until: float | None = now  # when the state ends by itself
+        self.until: float | None = now  # when the current state times out
         self.session = 0
         self.ready_at = 0.0
         self.failures = 0
         self.failure: Failure | None = None
         self.secret = b""  # used in the latest handshake
-        # Addresses of its name that were of no use, and behind them the one in use, by when they were tried last.
+        # The resolved addresses that were tried, least recent first. The last one is in use.
         self.tried: list[tuple[Any, ...]] = []
-        self.unreached: dict[tuple[Any, ...], float] = {}  # when it was not possible to connect to them
+        self.unreached: dict[tuple[Any, ...], float] = {}  # the time of each address's last failed connect
         self.resolved: list[tuple[Any, ...]] = []
         self._first_byte_timeouts: dict[tuple[Any, ...], float] = {}  # doubled for addresses that stayed silent
         self._peer: tuple[Any, ...] = ()  # the resolved address in use
@@ -113,8 +113,8 @@ class Channel:
     def clear(self) -> None:
         """Resets the state that belongs to one session."""
         self.input, self.output = bytearray(), bytearray()
-        self.is_full = False  # the transport has taken less than it was given
-        self.is_ended = False  # by TLS, perhaps before the transport is
+        self.is_full = False  # the last write was partial
+        self.is_ended = False  # close_notify was received, possibly before EOF
         self._tls = None
         self.first_byte_until: float | None = None
         self.named_leader: str | None = None  # the last address in an L on this connection
@@ -181,7 +181,7 @@ class Channel:
 
     @property
     def takes_frames(self) -> bool:
-        """Only once what is before them has been taken: so the wait in them is fresh (CA-3)."""
+        """Whether a new frame would be written promptly, so that the wait encoded in it is current (CA-3)."""
         has_capacity = len(self.output) < MAX_BATCH if self.is_extended else not self.output
         return self.state is State.READY and has_capacity and not self.is_full
 
@@ -204,7 +204,7 @@ class Channel:
         self.output += self._tls.take_output()
 
     def farewell(self) -> bytes:
-        """The last bytes of this side, where the ones before them have all been taken."""
+        """Returns the TLS close_notify, or nothing if earlier output is still buffered."""
         if self._tls is None or self.output:
             return b""
         self._tls.close()

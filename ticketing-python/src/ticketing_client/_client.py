@@ -196,7 +196,7 @@ class Ticket(BaseTicket):
                     self._outcome, self._is_given_back = outcome, True
                     return outcome
             return unwrap(engine.driver.wait(self._give_back, Released.UNCONFIRMED))
-        except BaseException:  # an interrupt, perhaps before the release was on its way
+        except BaseException:  # an interrupt may have come before the release was sent
             self.drop()
             raise
 
@@ -241,7 +241,7 @@ class Ticket(BaseTicket):
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         if kind is GeneratorExit or self._engine.driver.is_inherited:
-            self.drop()  # perhaps by the garbage collector, which is not to wait
+            self.drop()  # the garbage collector may be closing the generator, and must not block
         elif not self._is_given_back:
             try:
                 self._judge(self.release(), error is not None)

@@ -1,4 +1,4 @@
-"""The thread that a client has: it alone has the broker, and carries bytes between that and sockets."""
+"""A client's I/O thread, which owns the broker and moves bytes between it and the sockets."""
 
 from __future__ import annotations
 
@@ -38,11 +38,11 @@ from ._uwsgi import UNSAFE_FORK, is_uwsgi_master, may_fork_unsafely
 T = TypeVar("T")
 U = TypeVar("U")
 
-# Something to be done to the broker, and one of which somebody is told what becomes of it.
+# Functions that run on the I/O thread. A question also gets a callback for its result.
 Order = Callable[[Broker, float], object]
 Question = Callable[[Broker, float, Tell[T]], object]
 
-# A select does not count the time that the host sleeps, and so must not last long.
+# A poll timeout does not advance during suspend, so it must be short.
 LONGEST_SELECT = 1.0
 SETTLE_TIMEOUT = 5.0
 
@@ -53,8 +53,8 @@ _spare = SpareThread()
 class Driver:
     """A broker with its sockets.
 
-    Whoever wants something of the broker leaves an order to the thread, and waits in a queue of his own. So no lock is
-    ever held where a signal's handler or the garbage collector may call again, or an interrupt may end the call.
+    A caller queues a function for the I/O thread and waits on its own mailbox. It never holds a mutex, so a signal
+    handler or finalizer may reenter the client, and an interrupt may end a call at any point.
 
     A fork that skips Python's hooks hangs its child if another thread holds or awaits the GIL. In a uWSGI master
     the thread is therefore dormant, ignoring sockets and timers, whenever it has no work.
@@ -92,7 +92,7 @@ class Driver:
         return not self._orders
 
     def order(self, order: Order) -> None:
-        """Has something done soon. A process that has forked leaves it to its parent."""
+        """Queues a function for the I/O thread. It does nothing in a forked child."""
         self._post(order)
         if is_uwsgi_master():
             self.settle()
@@ -104,14 +104,14 @@ class Driver:
         if self._is_over:
             self._obey()
             return
-        # Where that fails it is full, and so awake; or closed.
+        # The send fails only if the socket is closed, or is full and will wake the thread anyway.
         try:
             self._waker.send(b"!", NO_SIGPIPE)
         except OSError as error:
             reraise_if_interrupt(error)
 
     def ask(self, question: Question[T], tell: Tell[T]) -> None:
-        """The same, for who wants to be told what becomes of it."""
+        """Like `order`, but passes the result to `tell`."""
         if self.is_inherited:
             raise RuntimeError("this ticket belongs to the parent process; acquire a new one after fork")
         self.order(lambda broker, at: question(broker, at, tell))
@@ -168,8 +168,8 @@ class Driver:
                 if is_uwsgi_master() and not self._has_work():
                     self._park([self._wake.fileno()], [], None)
                     timeout = 0
-                # Deadlines are judged by a time from before the look at the sockets: what was there by then is used,
-                # however late this thread is (CA-7).
+                # Read the clock before polling, so that a reply that arrived before a deadline is used even if this
+                # thread runs late (CA-7).
                 at = now()
                 links = {connection.fileno(): link for link, connection in self._sockets.items()}
                 full = [descriptor for descriptor, link in links.items() if link.is_full]
@@ -182,7 +182,7 @@ class Driver:
                             self._wake.recv(4096)
                     timeout = self._serve(at)
         finally:
-            # Also where a fault has ended this, nobody waits for ever.
+            # Even after a bug, no caller may wait forever.
             self._stop()
 
     def _stop(self) -> None:
@@ -203,7 +203,7 @@ class Driver:
             order(self._broker, now())
 
     def _serve(self, at: float) -> float | None:
-        """All that is to do now; gives how long nothing else will be, unless something happens."""
+        """Runs all pending work, and returns the timeout for the next poll."""
         self._obey()
         self._broker.handle_timeout(at)
         is_master = is_uwsgi_master()
@@ -293,13 +293,13 @@ class Driver:
             try:
                 if not self._broker.is_closed:
                     self._start_job(partial(self._connect, link, link.session))
-            except RuntimeError as error:  # there are as many threads as there may be
+            except RuntimeError as error:  # no more threads
                 self._broker.handle_end(now(), link, reason(error))
             return
         connection = self._sockets.get(link)
         if connection is None:
             return
-        # Who does not hear it has gone.
+        # An error means that the peer has already closed the connection.
         with suppress(OSError):
             connection.send(action.last_words, NO_SIGPIPE)
             if action.do is Do.SHUT_DOWN:
@@ -312,11 +312,11 @@ class Driver:
             hang_up(connection)
 
     def _connect(self, link: Link, session: int) -> None:
-        """On a thread, as looking up a name blocks."""
+        """Connects on a separate thread, because name resolution blocks."""
         made, why = None, ""
         try:
             made = reach(link, session)
-        except (OSError, ValueError) as error:  # the latter for names that cannot be one
+        except (OSError, ValueError) as error:  # `ValueError` for an invalid hostname
             why = reason(error)
         self._post(lambda broker, at: self._use(link, session, made, why))
 
@@ -359,18 +359,18 @@ _worker: int | None = None
 
 
 def _end_with_worker() -> None:
-    """A worker of `multiprocessing` ends without what `atexit` has, but not without what that module has."""
+    """Registers the exit handler with `multiprocessing`, whose workers do not run `atexit` handlers."""
     global _worker
     processes = sys.modules.get("multiprocessing.process")
     if processes and processes.parent_process() and _worker != os.getpid():
         from multiprocessing.util import Finalize
 
         _worker = os.getpid()
-        # Below 0: behind the end of the worker's own workers.
+        # A negative priority runs after the worker has joined its own children.
         Finalize(None, _end_all_of_worker, exitpriority=-1)
 
 
 def _end_all_of_worker() -> None:
-    """Threads that are waited for after this may work under their locks still: those are left to their leases."""
+    """Closes the clients, unless a non-daemon thread may still be using a lock. Its lease then expires instead."""
     if all(thread.daemon or thread is threading.current_thread() for thread in threading.enumerate()):
         _end_all()

@@ -1,4 +1,4 @@
-"""All connections of a client: over which one a request goes (CC-2)."""
+"""A client's connections, and the routing of requests to them (CC-2)."""
 
 from __future__ import annotations
 
@@ -228,7 +228,7 @@ class Links:
         return Unavailable(reason)
 
     def route(self, avoided: Collection[Link] = ()) -> Link | None:
-        """The leader's, if it is known, else the usable ones in turn; None if that takes nothing now."""
+        """Returns the leader's link if known, or else a ready link by round robin. `None` if it cannot take a frame."""
         serving = self.serving
         if serving and serving not in avoided and not serving.is_retired and self._leader in (None, serving.address):
             return serving if serving.takes_frames else None
@@ -241,7 +241,7 @@ class Links:
         return free[self._turns % len(free)] if free else None
 
     def awaits_leader(self, now: float, acquire: Acquire) -> bool:
-        """Whether a leader that is only being connected to is waited for: a tenth of the wait, 250 ms at most."""
+        """Returns whether to wait for the leader's handshake, for a tenth of the wait and at most 250 ms."""
         states = {link.state for link in self._links if link.address == self._leader}
         if not acquire.terms.wait or State.READY in states or not states & {State.CONNECTING, State.GREETING}:
             return False
@@ -252,7 +252,7 @@ class Links:
 
     @property
     def are_refused(self) -> bool:
-        """Whether none can carry an acquire, as the secret is wrong (CC-3)."""
+        """Whether every link's server has refused the secret (CC-3)."""
         return len(self.refused()) == len(self._links)
 
     @property
@@ -264,7 +264,7 @@ class Links:
         return not self._ready() or any(link.address == self._hint for link in refused)
 
     def why_unsent(self, request: Acquire | Query) -> AcquireError:
-        """How an acquire ends that no server has (CA-4)."""
+        """Returns the error for a request that reached its deadline without a result (CA-4)."""
         is_any_ready = any(link.state is State.READY for link in self._links)
         failures = [link.failure for link in self._links if link.failure and not is_any_ready]
         for failure in failures:

@@ -1,4 +1,4 @@
-"""Locks that are given back, whether somebody waits for the outcome or not (CR)."""
+"""Explicit and background releases (CR)."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ SECOND_TRY = 1.0  # CR-2
 
 
 def retry_pause(pauses: int) -> float:
-    """10 ms, doubling to 100 ms (CC-2)."""
+    """Returns the retry backoff: 10 ms, doubling up to 100 ms (CC-2)."""
     return float(min(0.01 * 2 ** min(pauses, 4), 0.1))
 
 
@@ -25,7 +25,7 @@ class Releases:
     def __init__(self, links: Links, timers: Timers, warnings: deque[str]) -> None:
         self._links, self._timers, self._warnings = links, timers, warnings
         self._releases: dict[tuple[bytes, int], Release] = {}
-        self._wanting: dict[Release, None] = {}  # those of them that want a link now, in their order
+        self._wanting: dict[Release, None] = {}  # the subset that is waiting for a link, in order
         self._background: set[Release] = set()  # those that occupy a slot of the bounded queue
         self.backlog: dict[tuple[bytes, int], Release] = {}  # unwanted grants that wait for a slot
         self.overflowed = 0
@@ -35,7 +35,7 @@ class Releases:
         return bool(self._releases or self.backlog)
 
     def begin(self, now: float, key: bytes, token: int, hold: Hold | None, tell: Tell[ReleaseOutcome]) -> None:
-        """A call that waits for the outcome. Calls for one token are one request (CR-2)."""
+        """Starts a release whose caller waits for the outcome. Calls for one token share a request (CR-2)."""
         release = self._releases.get((key, token))
         if release is None:
             release = Release(key, token, hold.origin if hold else None, now)
@@ -78,7 +78,7 @@ class Releases:
         self._timers.wake(release.deadline, release)
 
     def poll(self, now: float) -> tuple[Release, Link] | None:
-        """The next one that can go somewhere."""
+        """Returns the next release that can be sent, and its link."""
         self._fill_slots(now)
         for release in self._wanting:
             link = self._route(release)
@@ -106,7 +106,7 @@ class Releases:
             self._warnings.append(f"cannot release {release.key.decode()!r} (token {release.token}): {error}")
 
     def _route(self, release: Release) -> Link | None:
-        """The one that granted, else any that was not tried (CR-2)."""
+        """Returns the link that granted the hold, or else one that has not been tried (CR-2)."""
         link, session = release.origin or (None, None)
         if (
             isinstance(link, Link)
@@ -132,12 +132,12 @@ class Releases:
         elif not release.links:
             self._end(release, Released.OVER if release.may_be_done else Released.NOT_HELD)
         else:
-            # Another try may have ended the hold: its answer tells.
+            # Another attempt may have ended the hold, so wait for its reply.
             release.is_doubted = True
             self._wanting.pop(release, None)
 
     def lost(self, release: Release, link: Link, wants_link_at: float) -> None:
-        """No answer comes over this link any more."""
+        """Records that the attempt on `link` will get no reply."""
         release.links.discard(link)
         if release.links or release.is_over:
             return

@@ -16,7 +16,7 @@ from ._terms import Terms
 
 T = TypeVar("T")
 Tell = Callable[[T], object]
-"""Brings an outcome to who waits for it, on whatever thread that is. The first one counts."""
+"""A callback that passes an outcome to the waiting caller, on any thread. Only the first call counts."""
 
 RELEASE_TIMEOUT = 5.0  # CR-1
 PING_DELAY = 2.0  # XF-4
@@ -29,7 +29,7 @@ QueryOutcome = Union[KeyState, AcquireError]
 
 
 class Acquire:
-    """An acquire, from its call until its answer. One that is not wanted any more is a ghost (CA-11)."""
+    """An acquire, from the call until its final reply, even if the caller abandons it first (CA-11)."""
 
     tell: Tell[AcquireOutcome] | None = None  # until the caller has a result
 
@@ -51,22 +51,22 @@ class Acquire:
     def __init__(self, terms: Terms, now: float) -> None:
         self.terms, self.started, self.features = terms, now, terms.features
         self.cancels: list[Sent] = []
-        self.owner = 0  # until the broker has it
-        # CA-1; a wait of 0 has 5 s for its transport (CA-6).
+        self.owner = 0  # assigned by the broker
+        # CA-1. A wait of 0 allows 5 s for connecting and the round trip (CA-6).
         self.deadline = now + (terms.wait or 5)
         self.is_wanted = True
         self.is_answered = False
         self.grant: Hold | None = None
         self._untaken: list[Hold] = []
-        self.link: Link | None = None  # that may have carried a byte of it (CA-3)
+        self.link: Link | None = None  # the base connection on which it may have been sent (CA-3)
         self.sent_at = 0.0
         self.pauses = 0
         self.pauses_until = 0.0
-        self.sent_away: str | None = None  # why the last server that had it does not serve it
+        self.sent_away: str | None = None  # why the previous attempt got no result
         self.awaits_leader_until: float | None = None  # CC-2
 
     def wait_left(self, now: float) -> int:
-        """What goes into the frame: what remains, rounded up (CA-2)."""
+        """Returns the wait to encode: the remaining time, rounded up (CA-2)."""
         return max(min(math.ceil(self.deadline - now), self.terms.wait), 0)
 
     def reset_request_id(self) -> None:
@@ -113,7 +113,7 @@ class Acquire:
             tell(outcome)
 
     def take(self) -> bool:
-        """Whether who asks has the grant. The caller may, and the broker at the deadline: `pop` gives it to one."""
+        """Claims the grant. The caller races the broker's deadline timer, and the atomic `pop` lets only one win."""
         with suppress(IndexError):
             self._untaken.pop()
             return True
@@ -121,24 +121,24 @@ class Acquire:
 
 
 class Release:
-    """A release, until its answer. Without anybody who waits for it, it compensates (CR-3)."""
+    """A release, until its reply. One without callers is a background release (CR-3)."""
 
     def __init__(self, key: bytes, token: int, origin: tuple[Channel, int] | None, now: float) -> None:
         self.key, self.token = key, token
-        self.origin = origin  # the link that granted, and its session then: the first choice (CR-2)
+        self.origin = origin  # the granting link and its session, which is tried first (CR-2)
         self.deadline = now + RELEASE_TIMEOUT
-        self.callers: list[tuple[float, Tell[ReleaseOutcome]]] = []  # and until when they wait, in that order
-        self.links: set[Link] = set()  # that may have carried a byte of it, and owe an answer
+        self.callers: list[tuple[float, Tell[ReleaseOutcome]]] = []  # each with its deadline, earliest first
+        self.links: set[Link] = set()  # the links with an unanswered attempt
         self.is_extended = False  # if so, it continues in the background after its callers time out
-        self.is_doubted = False  # N came, and another answer may be R
+        self.is_doubted = False  # one attempt got N, but another may still get R
         self.is_reported = False  # a refusal has been logged
-        self.may_be_done = False  # a link that had it has ended without an answer
+        self.may_be_done = False  # an attempt has an unknown outcome
         self.is_over = False
         self.pauses = 0
-        self.pauses_until = 0.0  # when it wants another link, if it does not yet
+        self.pauses_until = 0.0  # when to start the next attempt
 
     def join(self, now: float, tell: Tell[ReleaseOutcome]) -> None:
-        """Each call has all of the time for itself (CR-1)."""
+        """Adds a caller, which gets its own full timeout (CR-1)."""
         self.deadline = max(self.deadline, now + RELEASE_TIMEOUT)
         self.callers.append((now + RELEASE_TIMEOUT, tell))
 

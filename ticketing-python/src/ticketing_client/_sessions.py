@@ -20,18 +20,18 @@ LONGEST_PAUSE = 3.2  # CC-3
 
 
 class Do(enum.Enum):
-    """What the driver has to do with a link's transport."""
+    """An operation that the driver must perform on a link's socket."""
 
     CONNECT = enum.auto()
     SHUT_DOWN = enum.auto()  # for writing
     HANG_UP = enum.auto()
-    RESET = enum.auto()  # to hang up, so that what the server still writes fails
+    RESET = enum.auto()  # close with a TCP reset, so that the server's later writes fail
 
 
 class Action(NamedTuple):
     do: Do
     link: Link
-    last_words: bytes = b""  # to be written before, if that does not block
+    last_words: bytes = b""  # written first, unless that would block
 
 
 class Sessions:
@@ -91,19 +91,19 @@ class Sessions:
             text = f"{link.address}: node is unresponsive and another node is the leader"
             self.end(now, link, Failure(Kind.UNRESPONSIVE, text))
         elif any(now >= at + ANSWER_TIMEOUT for at in link.releases.values()):
-            # A connection that leaves a release unanswered for so long does not serve.
+            # A connection that leaves a release unanswered for 5 s is considered dead.
             self.drain(now, link, Failure(Kind.UNRESPONSIVE, f"{link.address}: release timed out"))
 
     def hang_up(self, link: Link) -> None:
-        # A server that was frozen will read the acquires yet, and takes back only what it cannot deliver (OP-7). Of
-        # releases a reset might lose some.
+        # A frozen server still executes the acquires when it resumes, and revokes only the grants that it cannot
+        # deliver (OP-7). A reset makes delivery fail, but could also discard pending releases.
         ops = {sent.op for sent in link.pending.values()} - {b"O"}
         is_acquiring = link.acquires or (ops and ops <= {b"A", b"G"})
         do = Do.RESET if is_acquiring and not link.releases else Do.HANG_UP
         self.actions.append(Action(do, link, link.farewell()))
 
     def drain(self, now: float, link: Link, failure: Failure) -> None:
-        """Writing is shut down at once; what the server had under way is read for 2 s (CA-5)."""
+        """Half-closes the connection, and reads the replies in flight for up to 2 s (CA-5)."""
         if link.state is not State.READY:
             return
         link.state, link.until, link.failure = State.DRAINING, now + DRAIN_TIMEOUT, failure
@@ -135,7 +135,7 @@ class Sessions:
         is_failed |= link.state is State.GREETING  # a follower that cannot forward must not be reconnected in a loop
         link.failures = link.failures + 1 if is_failed else 0
         if not is_failed and failure.kind not in (Kind.REDIRECTED, Kind.OVERDUE, Kind.UNRESPONSIVE):
-            del link.tried[-1:]  # it was of use (CC-4)
+            del link.tried[-1:]  # the address worked, so prefer it again (CC-4)
         pause = LONGEST_PAUSE if failure.kind is Kind.AUTH else 0.1 * 2 ** min(max(0, link.failures - 1), 5)
         link.clear()
         link.state = State.WAITING

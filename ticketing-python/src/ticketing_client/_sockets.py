@@ -17,7 +17,7 @@ NO_SIGPIPE: int = getattr(socket, "MSG_NOSIGNAL", 0)
 
 
 def reach(link: Link, session: int) -> socket.socket:
-    """Tries the addresses that a name has: at the end those that were of no use, and then those not reached (CC-4)."""
+    """Connects to a resolved address. Those tried before come later, and unreachable ones last (CC-4)."""
     with ForkGuard():
         resolved = original(socket, "getaddrinfo")(link.host, link.port, type=socket.SOCK_STREAM)
     found = {each[-1]: each[0] for each in resolved}
@@ -43,8 +43,8 @@ def _connect_to(family: int, address: tuple[Any, ...]) -> socket.socket:
         made.settimeout(3)
         made.connect(address)
         if made.getsockname() == made.getpeername():
-            # Where no server listens, the system may give this side the port of the other, and so connect it to itself.
-            # Any other end than a reset would keep that port from the server for a minute.
+            # If nothing listens, the kernel may pick the target port as the source port, causing a TCP self-connect.
+            # A reset avoids TIME_WAIT, which would keep the server from binding that port for a minute.
             end_with_reset(made)
             raise ConnectionRefusedError(errno.ECONNREFUSED, os.strerror(errno.ECONNREFUSED))
         _set_options(made)
@@ -55,12 +55,12 @@ def _connect_to(family: int, address: tuple[Any, ...]) -> socket.socket:
 
 
 def end_with_reset(connection: socket.socket) -> None:
-    """Has the connection end so once it is closed."""
+    """Makes `close` send a TCP reset."""
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
 
 def hang_up(connection: socket.socket) -> None:
-    # A process that was forked off may have a copy, which to close alone would leave open.
+    # `close` alone would leave the connection open if a forked child has a copy of the descriptor.
     with suppress(OSError):
         connection.shutdown(socket.SHUT_RDWR)
     connection.close()
@@ -70,7 +70,7 @@ def _set_options(made: socket.socket) -> None:
     made.setblocking(False)
     made.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # TR-1
     made.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # TR-11
-    # Not every system has all of them.
+    # Some platforms lack some of these options.
     for name, value in (("KEEPIDLE", 60), ("KEEPINTVL", 10), ("KEEPCNT", 3), ("USER_TIMEOUT", 90_000)):
         option = getattr(socket, f"TCP_{name}", None)
         if option is not None:

@@ -28,7 +28,7 @@ def wrong_type(name: str, expected: str, value: object) -> TypeError:
 
 
 def check_key(text: str) -> bytes:
-    """CK-1"""
+    """Validates a key and returns its encoding (CK-1)."""
     if not isinstance(text, str):
         raise wrong_type("key", "a str", text)
     try:

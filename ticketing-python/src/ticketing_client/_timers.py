@@ -1,4 +1,4 @@
-"""When to look at what."""
+"""The broker's timer heap."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class Timed(Protocol):
 
 
 class Timers:
-    """Moments at which something may be due. Who is woken looks for itself: to be woken too often is never wrong."""
+    """Wake-up times. Timers are never cancelled: each object checks its own deadlines, so spurious ones are safe."""
 
     def __init__(self) -> None:
         self._heap: list[tuple[float, int, Timed]] = []
@@ -23,7 +23,7 @@ class Timers:
     def wake(self, when: float, timed: Timed) -> None:
         heapq.heappush(self._heap, (when, next(self._count), timed))
         if len(self._heap) > self._most:
-            # Requests are over long before their time, mostly.
+            # Most requests complete long before their deadlines, so prune their entries.
             self._heap = [entry for entry in self._heap if not entry[2].is_over]
             heapq.heapify(self._heap)
             self._most = max(1024, 2 * len(self._heap))

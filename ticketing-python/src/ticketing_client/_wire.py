@@ -1,4 +1,4 @@
-"""Bytes to messages and back, and nothing else. Ids such as FR-5 are clauses of the protocol's SPEC.md."""
+"""Encoding and decoding of the base protocol. Ids such as FR-5 are clauses of conformance/SPEC.md."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ _ADDRESS = re.compile(r"(\[[0-9A-Fa-f:.]+(?:%[0-9A-Za-z]+)?\]|[^:\[\]\s]+):([0-9
 
 
 class ProtocolError(Exception):
-    """What no server may send; it ends the connection (FR-10)."""
+    """A protocol violation by the server. It closes the connection (FR-10)."""
 
 
 class Reply(NamedTuple):
-    """A frame from a server. `number` is the owner of an answer to an acquire, or the token of one to a release."""
+    """A frame from a server. `number` is the owner in a reply to an acquire, and the token in one to a release."""
 
     op: bytes
     number: int
@@ -43,7 +43,7 @@ class Reply(NamedTuple):
 
 
 def response(secret: bytes, line: bytes, selection: bytes = b"") -> bytes:
-    """The answer to a challenge (AU-2), if it is one to be answered (AU-7)."""
+    """Returns the response to a challenge (AU-2). An invalid challenge raises `ProtocolError` (AU-7)."""
     match = _CHALLENGE.fullmatch(line)
     if not match:
         raise ProtocolError("invalid challenge; is this a Ticketing client port?")
@@ -60,7 +60,7 @@ def release_frame(token: int, key: bytes) -> bytes:
 
 
 def take_line(buffer: bytearray) -> bytes | None:
-    """Takes the challenge from the front of what has come, once it is whole."""
+    """Removes and returns the first line in `buffer`, if it is complete."""
     end = buffer.find(b"\n")
     if (end if end >= 0 else len(buffer)) > MAX_FRAME:
         raise ProtocolError(f"challenge exceeds {MAX_FRAME} bytes; is this a Ticketing client port?")
@@ -72,7 +72,7 @@ def take_line(buffer: bytearray) -> bytes | None:
 
 
 def take_replies(buffer: bytearray) -> Iterator[Reply]:
-    """Takes whole frames from the front of what has come."""
+    """Removes and yields the complete frames at the start of `buffer`."""
     while True:
         while buffer[:1] == b"\n":  # FR-4
             del buffer[:1]
@@ -82,7 +82,7 @@ def take_replies(buffer: bytearray) -> Iterator[Reply]:
         if op not in _HEADERS:
             raise ProtocolError(f"unknown op {op!r}")
         start = 1 + _HEADERS[op]
-        end = buffer.find(b"\n", start)  # FR-2: the header is read by count
+        end = buffer.find(b"\n", start)  # FR-2: the binary header may contain LF
         if (end if end >= 0 else len(buffer)) > MAX_FRAME:
             raise ProtocolError(f"frame exceeds {MAX_FRAME} bytes")
         if end < 0:
@@ -101,7 +101,7 @@ def _reply(op: bytes, header: bytes, body: bytes) -> Reply:
         if body not in _REASONS:
             raise ProtocolError(f"unknown error reason {body!r}")
         return Reply(op, 0, 0, body)
-    # The last 8 bytes of a header are what the request is known by; a grant has its token before them.
+    # The last 8 bytes of a header identify the request. In a grant, the token precedes them.
     (number,) = struct.unpack(">Q", header[-8:])
     (token,) = struct.unpack(">Q", header[:8])
     if op == b"A" and not (token and number):
@@ -110,7 +110,7 @@ def _reply(op: bytes, header: bytes, body: bytes) -> Reply:
 
 
 def is_key(body: bytes) -> bool:
-    """FI-4"""
+    """Returns whether `body` is a valid key (FI-4)."""
     try:
         body.decode()
     except UnicodeDecodeError:
@@ -126,7 +126,7 @@ def is_address(body: bytes) -> bool:
 
 
 def parse_address(text: str) -> tuple[str, int] | None:
-    """Host and port of `host:port`; an IPv6 literal stands in brackets."""
+    """Returns the host and port of `host:port`. An IPv6 literal must be in brackets."""
     match = _ADDRESS.fullmatch(text)
     if not match or not 1 <= int(match[2]) <= 65535:
         return None
