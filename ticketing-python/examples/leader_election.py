@@ -1,36 +1,55 @@
-"""Elects one leader among any number of copies of this program: `python3 leader_election.py NAME`.
+"""Elects one leader among any number of copies of this program: `python3 leader_election.py ADDRESS`.
 
-It reads the server addresses and the secret from `TICKETING_SERVERS` and `TICKETING_SECRET_FILE`.
+ADDRESS is where this copy serves its own clients. The leader publishes it as the lock's label, and the followers learn
+it by watching the key.
+
+The program reads the server addresses and the secret from `TICKETING_SERVERS` and `TICKETING_SECRET_FILE`.
 """
 
 from __future__ import annotations
 
 import signal
 import sys
+import threading
 import time
 
 from ticketing_client import Busy, Client, Indeterminate, LockLost, Timeout
 
 
-def campaign(client: Client, name: str) -> None:
+def report(line: str) -> None:
+    """Prints a line in one write, because two threads share stdout."""
+    print(f"{line}\n", end="", flush=True)
+
+
+def follow(client: Client, address: str) -> None:
+    """Reports each change of leader until the client closes. A real follower forwards its requests to the label."""
+    for state in client.watch("leader"):
+        if not state:
+            report(f"{address} sees no leader")
+        elif (leader := state.holders[0]).label != address:
+            report(f"{address} follows {leader.label}")
+
+
+def campaign(client: Client, address: str) -> None:
     """Waits to be elected, and leads until the lock is lost."""
     try:
-        with client.acquire("leader", min_work_budget=1, wait=3600, lease=10, auto_renew=True, label=name) as ticket:
-            print(f"{name} is the leader with token {ticket.token}", flush=True)
+        with client.acquire("leader", min_work_budget=1, wait=3600, lease=10, auto_renew=True, label=address) as ticket:
+            report(f"{address} is the leader with token {ticket.token}")
             # A real leader loops `while not ticket.wait_lost(interval)` and sends the token with every write.
             ticket.wait_lost()
     except LockLost as error:
-        print(f"{name} lost leadership: {error}", flush=True)
+        report(f"{address} lost leadership: {error}")
     except (Timeout, Busy, Indeterminate) as error:
-        print(f"{name} was not elected: {error}", flush=True)
+        report(f"{address} was not elected: {error}")
         time.sleep(1)
 
 
 def main() -> None:
     if len(sys.argv) != 2:
-        sys.exit(f"usage: {sys.argv[0]} NAME")
+        sys.exit(f"usage: {sys.argv[0]} ADDRESS")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # resign, so that a successor need not wait for the lease
     with Client.from_env() as client:
+        threading.Thread(target=follow, args=(client, sys.argv[1]), daemon=True).start()
         while True:
             campaign(client, sys.argv[1])
 

@@ -11,9 +11,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from unittest import mock
 
-from support import LEASE, PROGRAM, TERMS, ServerTest, until, warm_up
+from support import LEASE, PATIENCE, PROGRAM, TERMS, ServerTest, until, warm_up
 
-from ticketing_client import Client, Unsupported
+from ticketing_client import Client, Timeout, Unsupported
 
 RENEWING = {**TERMS, "lease": 15, "auto_renew": True}
 
@@ -27,6 +27,20 @@ class Standalone(ServerTest):
             self.serve(*options, address=address)
             self.assertIsNone(ticket.wait_lost(17))
             self.assert_held(client, "k")
+
+    def test_slots_and_a_watch_survive_a_graceful_restart(self) -> None:
+        address, options = self.dead_address(), ("--state-dir", str(self.files / "state"))
+        client = self.client(self.serve(*options, address=address))
+        first, second = (client.acquire("k", limit=2, label=label, **RENEWING) for label in "ab")
+        first.release()
+        with ThreadPoolExecutor(1) as threads, client.watch("k") as watch, second:
+            before, change = next(watch), threads.submit(next, watch)
+            self.server.stop()
+            self.serve(*options, address=address)
+            self.assertEqual(client.holders("k", timeout=PATIENCE).version, before.version)
+            with client.acquire("k", limit=2, label="c", **TERMS):
+                holders = [(holder.label, holder.slot, holder.limit) for holder in change.result(PATIENCE).holders]
+                self.assertEqual(holders, [("b", 1, 2), ("c", 0, 2)])
 
 
 class Cluster(ServerTest):
@@ -62,6 +76,13 @@ class Cluster(ServerTest):
             return link and link.address
         return None
 
+    @staticmethod
+    def supports_sharing(client: Client) -> bool:
+        with suppress(Unsupported):
+            client.holders("probe", timeout=PATIENCE)
+            return True
+        return False
+
     def fail_over(self, freeze: bool) -> None:
         old = until(self.leader)
         self.nodes[old].send_signal(signal.SIGSTOP if freeze else signal.SIGKILL)
@@ -95,6 +116,60 @@ class Cluster(ServerTest):
                 contender.result()
         self.assertEqual(tokens, sorted(set(tokens)))
         self.assertTrue(self.is_free(self.observer, "contended"))
+
+    def test_limits_slots_and_watches_survive_failovers(self) -> None:
+        stop, inside, granted = threading.Event(), {}, set()
+        until(lambda: self.supports_sharing(self.observer))
+
+        def contend(client: Client, limit: int) -> None:
+            while not stop.is_set():
+                with client.acquire("k", limit=limit, renewable=True, **TERMS) as ticket:
+                    self.assertIs(inside.setdefault(ticket.slot, (ticket, limit))[0], ticket)
+                    limits = [limit for _, limit in inside.copy().values()]
+                    self.assertLessEqual(len(limits), min(limits))
+                    granted.add(limit)
+                    time.sleep(0.005)
+                    del inside[ticket.slot]
+
+        def observe(client: Client) -> None:
+            newest, current = 0, set()
+            for state in client.watch("k"):
+                tokens = {holder.token for holder in state.holders}
+                self.assertTrue(all(token > newest for token in tokens - current), "an older state came back")
+                newest, current = max(newest, *tokens, 0), tokens
+                if state and state.holders[0].label == "last":
+                    return
+
+        with ThreadPoolExecutor(8) as threads, self.client(self.addresses) as watcher:
+            watching = threads.submit(observe, watcher)
+            contenders = [threads.submit(contend, warm_up(self.client(self.addresses)), n) for n in (1, 2, 3, 3, 5, 5)]
+            try:
+                for number in range(6):
+                    self.fail_over(freeze=number % 2 == 1)
+            finally:
+                stop.set()
+            for contender in contenders:
+                contender.result()
+            with self.observer.acquire("k", label="last", **TERMS):
+                watching.result(PATIENCE)
+        self.assertEqual(granted, {1, 2, 3, 5})
+
+    def test_failover_keeps_slots_and_does_not_wake_a_watcher(self) -> None:
+        client = self.client(self.addresses)
+        until(lambda: self.supports_sharing(client))
+        first, second = (client.acquire("k", limit=2, label=label, **RENEWING) for label in "ab")
+        first.release()
+        with ThreadPoolExecutor(1) as threads, client.watch("k") as watch:
+            next(watch)
+            change = threads.submit(next, watch)
+            with second:
+                self.fail_over(freeze=False)
+                self.fail_over(freeze=True)
+                with self.assertRaises(Timeout) as raised:
+                    warm_up(client).acquire("k", min_work_budget=0, wait=2)
+                holder = raised.exception.blocker.holder
+                self.assertEqual((holder.label, holder.slot, holder.limit), ("b", 1, 2))
+            self.assertEqual(change.result(PATIENCE).holders, ())
 
     def test_waiters_keep_their_order(self) -> None:
         def wait(client: Client) -> int:

@@ -461,7 +461,7 @@ class Faces(ServerTest):
                 running = eval(code, scope)
             if running:
                 asyncio.run(running)
-        self.assertEqual(len(written), 5)
+        self.assertEqual(len(written), 6)
 
     def test_errors_come_back_from_a_pickle(self) -> None:
         for error in (

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from unittest import mock
 
-from support import PACKAGE, PATIENCE, TERMS, ServerTest, warm_up
+from support import PACKAGE, PATIENCE, TERMS, ServerTest, until, warm_up
 
 from ticketing_client import AsyncClient, Client, Forbidden, LockLost, Loss, Released, Timeout, Unsupported
 
@@ -166,10 +166,18 @@ class Tickets(ServerTest):
 
     def test_leader_election_example(self) -> None:
         address, example = self.serve(), str(PACKAGE / "examples/leader_election.py")
-        first = self.spawn(address, example, "first", stdout=subprocess.PIPE)
-        token = int(first.stdout.readline().split()[-1])
-        second = self.spawn(address, example, "second", stdout=subprocess.PIPE)
-        self.client(address).release("leader", token)
-        self.assertIn("lost leadership", first.stdout.readline())
-        first.terminate()
-        self.assertGreater(int(second.stdout.readline().split()[-1]), token)
+
+        def expect(process: subprocess.Popen[str], text: str) -> str:
+            return next(line for line in process.stdout if text in line)
+
+        first = self.spawn(address, example, "first:80", stdout=subprocess.PIPE)
+        token = int(expect(first, "is the leader").split()[-1])
+        second = self.spawn(address, example, "second:80", stdout=subprocess.PIPE)
+        self.assertEqual(second.stdout.readline(), "second:80 follows first:80\n")
+        client = self.client(address)
+        until(lambda: client.holders("leader").waiting)
+        client.release("leader", token)
+        self.assertGreater(int(expect(second, "is the leader").split()[-1]), token)
+        expect(first, "first:80 follows second:80")
+        second.terminate()
+        expect(first, "is the leader")
