@@ -196,6 +196,7 @@ def read_only_token(page: Page) -> None:
     page.at("change-token").click()
     sign_in_and_break(TOKEN)
     page.says("done", "Broke the lock k")
+    page.says("recent", "<i>holder</i>")
 
 
 def main():

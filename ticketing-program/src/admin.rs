@@ -73,7 +73,8 @@ pub use locks::LockService;
 pub use page::Page as MetricsPage;
 pub(crate) use process::record_start_time;
 pub use schema::{
-    Break, Broken, Connection, Connections, Fault, Gate, Lock, LockDetails, Locks, Status, Totals, Waiter,
+    Break, Broken, Connection, Connections, EndedHold, EndedHolds, Fault, Gate, Lock, LockDetails, Locks,
+    Status, Totals, Waiter,
 };
 pub use slots::{ConnectionSlots, Slot};
 

@@ -19,6 +19,22 @@ pub(crate) enum LocksCommand {
     List(ListArgs),
     Show(ShowArgs),
     Break(BreakArgs),
+    Recent(RecentArgs),
+}
+
+/// List recent expiries and breaks.
+///
+/// Prints the last 100 holds that expired and the last 100 that were broken, newest first. The list is kept in
+/// the memory of the server that ended them, so a restart or a leader change loses it.
+#[derive(Args, Debug)]
+#[command(after_long_help = EXIT_CODES)]
+pub(crate) struct RecentArgs {
+    /// Print one JSON object per hold, in the admin API's format
+    #[arg(long)]
+    pub(crate) json: bool,
+
+    #[command(flatten)]
+    pub(crate) endpoint: EndpointArgs,
 }
 
 /// List held locks.

@@ -4,10 +4,10 @@ use std::io::{self, IsTerminal as _};
 
 use serde::Serialize;
 use serde_json::ser::{Formatter, Serializer};
-use ticketing_program::admin::{Break, Broken, Labeled, LabeledDetails, LabeledLocks, Lock};
+use ticketing_program::admin::{Break, Broken, EndedHolds, Labeled, LabeledDetails, LabeledLocks, Lock};
 use ticketing_program::{Escaped, EscapedKey, Json, output, try_report, unless_closed};
 
-use super::args::{BreakArgs, ListArgs, LocksArgs, LocksCommand, ShowArgs};
+use super::args::{BreakArgs, ListArgs, LocksArgs, LocksCommand, RecentArgs, ShowArgs};
 use super::confirm::{is_confirmed, operator};
 use super::endpoint::{AdminClient, encoded};
 use super::keys::{find, resolve_key, resolve_prefix};
@@ -24,6 +24,7 @@ pub(crate) fn locks(args: &LocksArgs) -> Result<u8, Failure> {
         LocksCommand::List(args) => list(args)?,
         LocksCommand::Show(args) => show(args)?,
         LocksCommand::Break(args) => break_lock(args)?,
+        LocksCommand::Recent(args) => recent(args)?,
     }
     Ok(0)
 }
@@ -75,6 +76,21 @@ fn show(args: &ShowArgs) -> Result<(), Failure> {
         return output(format_args!("{}\n", json(&found)?));
     }
     output(format_args!("{}", render(&found)))
+}
+
+fn recent(args: &RecentArgs) -> Result<(), Failure> {
+    let EndedHolds { ended, .. } = AdminClient::new(&args.endpoint)?.fetch("/api/recent")?;
+    let mut text = String::new();
+    if !args.json && ended.is_empty() {
+        say(format_args!("no hold has expired or been broken recently"));
+    } else if !args.json {
+        text = format!("{}\n", table::ENDED_HEAD);
+    }
+    for hold in &ended {
+        text += &if args.json { json(hold)? } else { table::ended_line(hold) };
+        text.push('\n');
+    }
+    output(format_args!("{text}"))
 }
 
 fn break_lock(args: &BreakArgs) -> Result<(), Failure> {

@@ -1,6 +1,6 @@
 //! Locks as table rows. In `locks list`, the key is the last field, where scripts expect it.
 
-use ticketing_program::admin::{Labeled, Lock};
+use ticketing_program::admin::{EndedHold, Labeled, Lock};
 use ticketing_program::{Escaped, EscapedKey};
 
 use crate::values::span;
@@ -24,6 +24,20 @@ pub(super) fn line(Labeled { inner: lock, label, via, .. }: &Labeled<Lock>, has_
 pub(super) fn short_line(Labeled { inner: lock, label, .. }: &Labeled<Lock>) -> String {
     let key = EscapedKey(&lock.key).to_string();
     format!("{}  {key:<20} {}", times(lock), Escaped(label.as_deref().unwrap_or_default()))
+}
+
+/// The header of `locks recent`.
+pub(super) const ENDED_HEAD: &str =
+    "ENDED                 CAUSE        HELD  TOKEN             KEY                  LABEL";
+
+/// Formats a row for [`ENDED_HEAD`].
+pub(super) fn ended_line(
+    EndedHold { keys, token, label, cause, ended_at, held_seconds, .. }: &EndedHold,
+) -> String {
+    let keys: Vec<_> = keys.iter().map(|key| EscapedKey(key).to_string()).collect();
+    let (held, keys, label) =
+        (span(*held_seconds), keys.join(","), Escaped(label.as_deref().unwrap_or_default()));
+    format!("{ended_at:<21} {cause:<8} {held:>8}  {token:<17} {keys:<20} {label}").trim_end().to_owned()
 }
 
 fn label_cell(label: &str, is_shown: bool) -> String {

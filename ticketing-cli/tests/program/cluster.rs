@@ -257,6 +257,7 @@ fn a_follower_shows_and_breaks_the_locks_of_the_leader() {
     assert_exit(&ask("locks show free"), 75, "free is not held");
     assert_exit(&ask("locks break held --yes --token 1"), 75, "no longer holds the lock");
     assert_exit(&ask("locks break held --yes"), 0, "");
+    assert!(stdout(&ask("locks recent")).contains(&token));
     assert_exit(&cluster.ask("acquire", &["-n", "held"]), 0, "");
 
     for (at, node) in cluster.nodes.iter_mut().enumerate() {

@@ -24,6 +24,7 @@ mod outcome;
 mod packaging;
 mod ping;
 mod pipes;
+mod recent;
 mod reload;
 mod renewal;
 mod restarts;

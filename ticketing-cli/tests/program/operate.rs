@@ -302,6 +302,11 @@ fn only_health_probes_work_without_a_token() {
 }
 
 impl AdminServer {
+    /// Runs an admin subcommand that prints one JSON object per line.
+    pub(crate) fn objects(&self, arguments: &[&str]) -> Vec<Value> {
+        stdout(&self.run(arguments)).lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
+    }
+
     pub(crate) fn wire(&self) -> Wire {
         Wire::connect(&self.server.address(), b"")
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::label::Label;
-use ticketing_proto::lock::{HoldView, Locks, Oversight, Usage, WaiterView};
+use ticketing_proto::lock::{HoldView, Locks, LostHold, Oversight, Usage, WaiterView};
 use ticketing_proto::server::{Hub, NotReady, Statistics};
 use ticketing_proto::time::Instant;
 
@@ -54,6 +54,12 @@ pub trait Overseen: Send + Sync {
     /// Returns the number of waiters for a key that is not held. See [`Oversight::kept_for`].
     #[must_use]
     fn kept_for(&self, key: KeyRef<'_>) -> u32;
+
+    /// Returns recent expiries and breaks. See [`Oversight::lost_holds`].
+    #[must_use]
+    fn lost_holds(&self) -> Option<Vec<LostHold>> {
+        None
+    }
 
     /// Revokes the hold on `key` if its token matches, and returns whether it did. See
     /// [`Oversight::break_hold`].
@@ -178,6 +184,10 @@ impl<L: Locks + Oversight + Send> Overseen for Shared<L> {
         at_most: usize,
     ) -> Option<(Labeled<HoldView>, Vec<Labeled<WaiterView>>)> {
         self.read(|hub| inspect_labeled(hub.locks(), self.clock.now(), key, at_most))
+    }
+
+    fn lost_holds(&self) -> Option<Vec<LostHold>> {
+        self.read(|hub| hub.locks().lost_holds(self.clock.now()))
     }
 
     fn kept_for(&self, key: KeyRef<'_>) -> u32 {

@@ -9,7 +9,7 @@ use mio::Waker;
 use ticketing_host::server::{Addresses, Labeled, Overseen, Overview, inspect_labeled, list_labeled};
 use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::KeyRef;
-use ticketing_proto::lock::{HoldView, Left, Locks as _, Oversight, Usage, WaiterView};
+use ticketing_proto::lock::{HoldView, Left, Locks as _, LostHold, Oversight, Usage, WaiterView};
 use ticketing_proto::server::{Credentials, Hub, NotReady, Server as Core, Statistics};
 use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::Secret;
@@ -219,6 +219,10 @@ impl Overseen for Shared {
         at_most: usize,
     ) -> Option<(Labeled<HoldView>, Vec<Labeled<WaiterView>>)> {
         self.with_core(|core| inspect_labeled(core.hub().locks(), self.clock.now(), key, at_most))
+    }
+
+    fn lost_holds(&self) -> Option<Vec<LostHold>> {
+        self.with_core(|core| core.hub().locks().lost_holds(self.clock.now()))
     }
 
     fn kept_for(&self, key: KeyRef<'_>) -> u32 {

@@ -17,7 +17,7 @@ use tracing::warn;
 use super::error::{ApiError, Result, bad_request, internal, unavailable};
 use super::labeled::{LabeledDetails, LabeledLocks};
 use super::scan::{self, Order};
-use super::schema::{Break, Broken};
+use super::schema::{Break, Broken, EndedHolds};
 use super::view::{self, names};
 use crate::escape::EscapedKey;
 
@@ -40,6 +40,7 @@ pub(super) enum LockRequest {
     Break { key: String, what: Break, operator: SocketAddr },
     Usage,
     Queues,
+    Recent,
 }
 
 /// The parameters of `GET /api/locks`.
@@ -96,6 +97,12 @@ impl LockService {
         match request {
             LockRequest::List(listing) => self.scan(move |server| to_json(&list(server, &listing))).await,
             LockRequest::Queues => self.scan(|server| to_json(&longest_queues(server))).await,
+            LockRequest::Recent => {
+                let untracked =
+                    || unavailable("the leader records expiries and breaks only if it has --admin");
+                let ended = server.lost_holds().ok_or_else(untracked)?.iter().map(view::ended).collect();
+                Ok(to_json(&EndedHolds { ended }))
+            }
             LockRequest::Usage => Ok(to_json(&view::usage(&server.overview()))),
             LockRequest::Show { key } => {
                 let name = parse_key(&key)?;

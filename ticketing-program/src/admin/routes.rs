@@ -116,6 +116,7 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
         }
         "/api/cluster" => json(StatusCode::OK, &node(state)?.survey_with_diagnostics().await?),
         "/api/locks" => ask(state, LockRequest::List(listing(query)?)).await?,
+        "/api/recent" => ask(state, LockRequest::Recent).await?,
         "/api/connections" => json(StatusCode::OK, &connections(&*state.server, query)?),
         _ => ask(state, LockRequest::Show { key: named_key(path, "", query)? }).await?,
     })

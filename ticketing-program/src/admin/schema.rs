@@ -97,6 +97,33 @@ pub struct Broken {
     pub others: Vec<String>,
 }
 
+/// The response to `GET /api/recent`.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct EndedHolds {
+    /// Recent expiries and breaks, newest first.
+    pub ended: Vec<EndedHold>,
+}
+
+/// A hold that expired or was broken.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct EndedHold {
+    /// The hold's keys.
+    pub keys: Vec<String>,
+    /// The hold's fencing token.
+    pub token: u64,
+    /// The holder's label. It is arbitrary text, so escape it for display.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
+    /// `expired` or `broken`.
+    pub cause: String,
+    /// The time of the end, by the server's clock.
+    pub ended_at: String,
+    /// The time from the grant to the end.
+    pub held_seconds: f64,
+}
+
 /// The response to `GET /api/connections`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Connections {

@@ -7,12 +7,12 @@ use ticketing_host::server::{Overseen, Overview, Via};
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::label::Label;
-use ticketing_proto::lock::{GateUsage, WaiterView};
+use ticketing_proto::lock::{GateUsage, LostHold, WaiterView};
 
 use super::cluster::{NodeView, readiness};
 use super::labeled::{Labeled, LabeledDetails};
 use super::scan::Hold;
-use super::schema::{Gate, Lock, Status, Totals, Usage, Waiter};
+use super::schema::{EndedHold, Gate, Lock, Status, Totals, Usage, Waiter};
 
 pub(super) fn names(keys: &[Key]) -> Vec<String> {
     keys.iter().map(|key| key.as_str().to_owned()).collect()
@@ -35,8 +35,11 @@ pub(super) fn lock_view(server: &dyn Overseen, (hold, label): &Hold) -> Labeled<
 }
 
 fn labeled<T>(inner: T, label: Option<&Label>, via: Option<String>) -> Labeled<T> {
-    let label = label.filter(|label| !label.is_empty()).map(|label| label.as_str().to_owned());
-    Labeled { inner, label, via }
+    Labeled { inner, label: label_text(label), via }
+}
+
+fn label_text(label: Option<&Label>) -> Option<String> {
+    label.filter(|label| !label.is_empty()).map(|label| label.as_str().to_owned())
 }
 
 /// Returns the hold on `key` and its first `at_most` waiters.
@@ -56,6 +59,17 @@ fn waiter_view(server: &dyn Overseen, waiter: &WaiterView) -> Waiter {
         waited_seconds: seconds(waiter.waited),
         wait_left_seconds: waiter.wait_left.map(seconds),
         lease_seconds: waiter.lease.secs(),
+    }
+}
+
+pub(super) fn ended(hold: &LostHold) -> EndedHold {
+    EndedHold {
+        keys: names(&hold.keys),
+        token: hold.token.value(),
+        label: label_text(hold.label.as_ref()),
+        cause: if hold.is_broken { "broken" } else { "expired" }.to_owned(),
+        ended_at: timestamp_before(hold.ago),
+        held_seconds: seconds(hold.held_for),
     }
 }
 

@@ -12,7 +12,8 @@ use super::operation::{Caller, Cancelled, Completion, Operation, OperationKind, 
 use super::results::{Pending, Reply, Results};
 use super::table::{LockStatistics, Table, TableConfig, Usage};
 use super::{
-    Acquire, Answer, Asked, GateUsage, Grant, HoldView, Keys, Notice, Outcome, Oversight, Release, WaiterView,
+    Acquire, Answer, Asked, GateUsage, Grant, HoldView, Keys, LostHold, Notice, Outcome, Oversight, Release,
+    WaiterView,
 };
 use crate::id::{ConnectionId, Token};
 use crate::key::KeyRef;
@@ -374,6 +375,10 @@ impl Locks for Leader {
 impl Oversight for Leader {
     fn remember_holders(&mut self) {
         self.table.remember_holders();
+    }
+
+    fn lost_holds(&self, now: Instant) -> Option<Vec<LostHold>> {
+        self.table.lost_holds(now)
     }
 
     fn list(&self, now: Instant, from: u32, prefix: &[u8], out: &mut Vec<HoldView>) -> Option<u32> {

@@ -5,6 +5,7 @@ mod admin;
 mod bound;
 mod deadlines;
 mod events;
+mod lost;
 mod persistence;
 mod queue;
 mod release;
@@ -98,6 +99,8 @@ pub struct Table<J = ()> {
     statistics: LockStatistics,
     /// The connection of each hold's latest grant or renewal, if tracked.
     connections: Option<Column<Option<ConnectionId>>>,
+    /// Recent expiries and breaks, if they are tracked for the admin API.
+    lost: Option<lost::LostHolds>,
     /// The open connections that have used [`acquire_once`](Locks::acquire_once).
     retrying: BTreeSet<ConnectionId>,
     supports_extension: bool,
@@ -162,6 +165,7 @@ impl<J: Journal> Table<J> {
             events: None,
             statistics: LockStatistics::default(),
             connections: None,
+            lost: None,
             retrying: BTreeSet::new(),
             supports_extension: false,
             format: Format::Extended,

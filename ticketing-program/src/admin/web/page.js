@@ -5,6 +5,7 @@ import {
   plural, renderList, showMessage, timeOfDay, write,
 } from "./elements.js";
 import { keyButton, refreshLocks, refreshOpened } from "./locks.js";
+import { refreshRecent } from "./recent.js";
 import { ApiError, events, getJson, hasToken, useToken, whenVisible } from "./server.js";
 
 const RETRY_MS = 1000;
@@ -51,10 +52,13 @@ function show(server) {
   showGates(server);
   write(find("connections"), plural(server.connections, "connection", "connections") + here);
 
-  for (const id of ["queues-section", "locks-section", "links"]) find(id).hidden = !knowsLocks;
+  for (const id of ["queues-section", "locks-section", "recent-section", "links"]) find(id).hidden = !knowsLocks;
   showMessage(find("elsewhere"), knowsLocks ? null : elsewhere(node));
   showQueues(server.queues);
-  if (knowsLocks) refreshLocks();
+  if (knowsLocks) {
+    refreshLocks();
+    refreshRecent();
+  }
   refreshOpened();
   find("cluster").hidden = !node;
   if (node) refreshCluster();

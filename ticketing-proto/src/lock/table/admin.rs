@@ -9,7 +9,7 @@ use crate::id::Token;
 use crate::key::KeyRef;
 use crate::label::Label;
 use crate::lock::record::KeyId;
-use crate::lock::{Grant, HoldView, Journal, Oversight, WaiterView};
+use crate::lock::{Grant, HoldView, Journal, LostHold, Oversight, WaiterView};
 use crate::time::Instant;
 
 impl<J: Journal> Table<J> {
@@ -56,6 +56,11 @@ impl<J: Journal> Table<J> {
 impl<J: Journal> Oversight for Table<J> {
     fn remember_holders(&mut self) {
         self.connections.get_or_insert_default();
+        self.lost.get_or_insert_default();
+    }
+
+    fn lost_holds(&self, now: Instant) -> Option<Vec<LostHold>> {
+        Some(self.lost.as_ref()?.newest_first(self.clamped(now)))
     }
 
     fn list(&self, now: Instant, from: u32, prefix: &[u8], out: &mut Vec<HoldView>) -> Option<u32> {

@@ -66,6 +66,9 @@ impl<J: Journal> Table<J> {
         if self.events.is_some() {
             self.note_end(hold, reason, Duration::from_nanos(held));
         }
+        if matches!(reason, End::Expired | End::Broken) && self.lost.is_some() {
+            self.note_lost(hold, !is_expired, ended, Duration::from_nanos(held));
+        }
         self.statistics.holds.record(held);
         self.statistics.expired += u64::from(is_expired);
         self.statistics.broken += u64::from(matches!(reason, End::Broken));
