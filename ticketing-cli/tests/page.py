@@ -174,6 +174,10 @@ def labels(page: Page, server: Server) -> None:
     with server.acquire_labeled("k", "<i>holder</i>\n\u202e"), server.acquire_labeled("k", "<i>waiter</i>&amp;"):
         holder, waiter = r"<i>holder</i>\u{a}\u{202e}", "<i>waiter</i>&amp;"
         page.says("locks", holder)
+        page.at("label").send_keys("nobody")
+        page.says("range", "No held locks match")
+        page.at("label").send_keys(Keys.BACKSPACE * len("nobody"), "HOLDER")
+        page.says("locks", holder)
         page.says("queues", holder)
         page.says("queues", waiter)
         page.browser.find_element(By.CSS_SELECTOR, "#locks .key").click()

@@ -45,6 +45,10 @@ pub(crate) struct ListArgs {
     #[arg(short, long, value_name = "TEXT", default_value = "", help_heading = "Selection")]
     pub(crate) prefix: String,
 
+    /// List only holds whose label contains TEXT, ignoring case
+    #[arg(long, value_name = "TEXT", help_heading = "Selection")]
+    pub(crate) label: Option<String>,
+
     /// Sort order; unsorted by default
     #[arg(short, long, help_heading = "Selection")]
     pub(crate) order: Option<Order>,
@@ -213,7 +217,8 @@ Exit codes:
   71  cannot write the output
   75  the lock is not held, its token has changed, or you declined the prompt
   76  the lock may or may not have been broken; check `ticketing locks show`
-  77  wrong, missing or read-only admin token, or the certificate was rejected";
+  77  wrong, missing or read-only admin token, or the certificate was rejected
+  78  the server does not support --label";
 
 const STATUS_EXIT_CODES: &str = "\
 Exit codes:

@@ -12,7 +12,7 @@ use super::confirm::{is_confirmed, operator};
 use super::endpoint::{AdminClient, encoded};
 use super::keys::{find, resolve_key, resolve_prefix};
 use super::table::{self, peer};
-use crate::exit::{Failure, NOT_ACQUIRED, say};
+use crate::exit::{Failure, NOT_ACQUIRED, UNSUPPORTED, say};
 use crate::values::span;
 
 /// The admin API's maximum page size.
@@ -36,11 +36,15 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
     let prefix = resolve_prefix(&endpoint, &args.prefix)?;
     // Labels contain spaces, so they would move the fields that scripts read.
     let has_labels = args.labels || io::stdout().is_terminal();
+    let label = args.label.as_deref().map(|label| format!("&label={}", encoded(label))).unwrap_or_default();
     let mut from = Some(0);
     let mut is_headed = args.json;
     while let Some(place) = from {
-        let path = format!("/api/locks?limit={limit}&from={place}&prefix={}{order}", encoded(&prefix));
+        let path = format!("/api/locks?limit={limit}&from={place}&prefix={}{order}{label}", encoded(&prefix));
         let LabeledLocks { locks, next, behind, .. } = endpoint.fetch(&path)?;
+        if !locks.iter().all(|lock| may_match(lock, args)) {
+            return Err(Failure::new(UNSUPPORTED, "the server cannot search by label; upgrade it"));
+        }
         let mut text = String::new();
         if !is_headed && !locks.is_empty() {
             text = format!("{}\n", table::head(has_labels));
@@ -63,10 +67,22 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
         }
     }
     if !is_headed {
-        let whose = if args.prefix.is_empty() { "" } else { " with this prefix" };
+        let whose = match (&args.label, args.prefix.is_empty()) {
+            (Some(_), _) => " that match this search",
+            (None, false) => " with this prefix",
+            (None, true) => "",
+        };
         say(format_args!("no locks{whose} are held"));
     }
     Ok(())
+}
+
+/// Returns whether `lock` matches `--label`. An older server ignores that filter.
+fn may_match(lock: &Labeled<Lock>, args: &ListArgs) -> bool {
+    let lower_case = |text: Option<&str>| {
+        text.unwrap_or_default().chars().flat_map(char::to_lowercase).collect::<String>()
+    };
+    lower_case(lock.label.as_deref()).contains(&lower_case(args.label.as_deref()))
 }
 
 fn show(args: &ShowArgs) -> Result<(), Failure> {

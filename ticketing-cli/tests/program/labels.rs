@@ -87,3 +87,21 @@ fn base_protocol_withdraws_the_offer() {
         assert_eq!(Wire::silent(&server.address()).peer.challenge().starts_with(b"Tkt-Ext_"), is_offered);
     }
 }
+
+#[test]
+fn locks_are_found_by_a_part_of_their_label() {
+    let fixture = AdminServer::start(&[]);
+    for (key, label) in
+        [("a/1", "Ada@host-1 pid 7"), ("a/2", "bob@host-2"), ("b/1", "ada@host-3"), ("b/2", "")]
+    {
+        crate::sharing::acquire(&fixture.server, &["--label", label, key]);
+    }
+    let keys = |options: &[&str]| {
+        let locks = fixture.objects(&[&["locks", "list", "--json"], options].concat());
+        locks.iter().map(|lock| lock["key"].as_str().expect("a key")).collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(keys(&["--label", "ADA@", "--order", "age"]), "a/1 b/1");
+    assert_eq!(keys(&["--label", "ada", "--prefix", "b/"]), "b/1");
+    assert_eq!(keys(&["--label", "1 pid"]), "a/1");
+    assert_eq!(keys(&["--label", "eve"]), "");
+}

@@ -16,7 +16,7 @@ use tracing::warn;
 
 use super::error::{ApiError, Result, bad_request, internal, unavailable};
 use super::labeled::{LabeledDetails, LabeledLocks};
-use super::scan::{self, Order};
+use super::scan::{self, Filter, Order};
 use super::schema::{Break, Broken, EndedHolds};
 use super::view::{self, names};
 use crate::escape::EscapedKey;
@@ -46,7 +46,8 @@ pub(super) enum LockRequest {
 /// The parameters of `GET /api/locks`.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Listing {
-    pub(super) prefix: String,
+    #[serde(flatten)]
+    pub(super) filter: Filter,
     pub(super) order: Option<Order>,
     pub(super) after: Option<String>,
     pub(super) from: u32,
@@ -130,14 +131,14 @@ impl fmt::Debug for LockService {
     }
 }
 
-fn list(server: &dyn Overseen, Listing { prefix, order, after, from, limit }: &Listing) -> LabeledLocks {
+fn list(server: &dyn Overseen, Listing { filter, order, after, from, limit }: &Listing) -> LabeledLocks {
     let (found, next, rest) = match *order {
         Some(order) => {
-            let found = scan::first(server, prefix, order, after.as_deref(), *limit);
+            let found = scan::first(server, filter, order, after.as_deref(), *limit);
             (found.holds, None, Some((found.before as u64, found.behind as u64)))
         }
         None => {
-            let (found, next) = scan::page(server, prefix, *from, *limit);
+            let (found, next) = scan::page(server, filter, *from, *limit);
             (found, next, None)
         }
     };
@@ -151,7 +152,7 @@ fn list(server: &dyn Overseen, Listing { prefix, order, after, from, limit }: &L
 }
 
 fn longest_queues(server: &dyn Overseen) -> Vec<LabeledDetails> {
-    let found = scan::first(server, "", Order::Queue, None, SUMMARY_QUEUES).holds;
+    let found = scan::first(server, &Filter::default(), Order::Queue, None, SUMMARY_QUEUES).holds;
     let queued = found.iter().map(|(hold, _)| hold).filter(|hold| hold.waiters > 0);
     queued.filter_map(|hold| view::details(server, hold.key.as_key_ref(), SUMMARY_WAITERS)).collect()
 }

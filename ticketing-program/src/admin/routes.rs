@@ -26,7 +26,7 @@ use super::exchange::Exchange;
 use super::gate::{check_host, check_page, check_token};
 use super::live::MAX_STREAMS;
 use super::locks::{Listing, LockRequest, to_json, truncated};
-use super::scan::Order;
+use super::scan::{Filter, Order};
 use super::schema::{Connection, Connections, Fault, FullStatus};
 use super::view::{self, peer_of};
 use super::{State, web};
@@ -134,7 +134,8 @@ fn listing(query: Query<'_>) -> Result<Listing> {
     if after.is_some() && order != Some(Order::Key) {
         return Err(bad_request("`after` requires order=key"));
     }
-    Ok(Listing { prefix, order, after, from, limit })
+    let filter = Filter::new(prefix, &query.text("label").unwrap_or_default());
+    Ok(Listing { filter, order, after, from, limit })
 }
 
 fn connections(server: &dyn Overseen, query: Query<'_>) -> Result<Connections> {

@@ -18,6 +18,31 @@ const BATCH: usize = 1024;
 /// most of the time.
 const PAUSE: Duration = Duration::from_micros(100);
 
+/// Selects the locks of a listing. The default selects all.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Filter {
+    /// The start of the key.
+    pub(super) prefix: String,
+    /// A part of the holder's label, in lower case.
+    #[serde(default)]
+    label: String,
+}
+
+impl Filter {
+    pub(super) fn new(prefix: String, label: &str) -> Self {
+        Self { prefix, label: lower_case(label) }
+    }
+
+    fn accepts(&self, label: Option<&Label>) -> bool {
+        self.label.is_empty() || label.is_some_and(|label| lower_case(label.as_str()).contains(&self.label))
+    }
+}
+
+/// Converts each character on its own, so that a part of a text converts like the whole.
+fn lower_case(text: &str) -> String {
+    text.chars().flat_map(char::to_lowercase).collect()
+}
+
 /// The sort order of a listing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -61,12 +86,17 @@ impl Order {
     }
 }
 
-/// Returns up to `limit` locks whose keys start with `prefix`, from the cursor `from`, and the next cursor.
+/// Returns up to `limit` locks that match `filter`, from the cursor `from`, and the next cursor.
 /// Blocks.
-pub(super) fn page(server: &dyn Overseen, prefix: &str, from: u32, limit: usize) -> (Vec<Hold>, Option<u32>) {
+pub(super) fn page(
+    server: &dyn Overseen,
+    filter: &Filter,
+    from: u32,
+    limit: usize,
+) -> (Vec<Hold>, Option<u32>) {
     let (mut found, mut next) = (Vec::new(), Some(from));
     while let Some(place) = next.filter(|_| found.len() < limit) {
-        next = read_batch(server, prefix, place, &mut found);
+        next = read_batch(server, filter, place, &mut found);
     }
     if found.len() > limit {
         found.truncate(limit);
@@ -85,18 +115,18 @@ pub(super) struct Found {
     pub(super) behind: usize,
 }
 
-/// Returns the first `limit` locks in `order` whose keys start with `prefix` and are greater than `after`.
+/// Returns the first `limit` locks in `order` that match `filter` and whose keys are greater than `after`.
 /// Blocks while it scans the whole table.
 pub(super) fn first(
     server: &dyn Overseen,
-    prefix: &str,
+    filter: &Filter,
     order: Order,
     after: Option<&str>,
     limit: usize,
 ) -> Found {
     let (mut found, mut next, mut fresh) = (Found::default(), Some(0), Vec::new());
     while let Some(place) = next {
-        next = read_batch(server, prefix, place, &mut fresh);
+        next = read_batch(server, filter, place, &mut fresh);
         let seen = fresh.len();
         fresh.retain(|(hold, _)| after.is_none_or(|after| hold.key.as_bytes() > after.as_bytes()));
         found.before += seen - fresh.len();
@@ -118,10 +148,11 @@ impl Found {
     }
 }
 
-fn read_batch(server: &dyn Overseen, prefix: &str, from: u32, found: &mut Vec<Hold>) -> Option<u32> {
+fn read_batch(server: &dyn Overseen, filter: &Filter, from: u32, found: &mut Vec<Hold>) -> Option<u32> {
     // Allocate before taking the server's mutex.
-    found.reserve(BATCH);
-    let next = server.list_labeled(from, prefix.as_bytes(), found);
+    let mut batch = Vec::with_capacity(BATCH);
+    let next = server.list_labeled(from, filter.prefix.as_bytes(), &mut batch);
+    found.extend(batch.into_iter().filter(|(_, label)| filter.accepts(label.as_ref())));
     thread::sleep(PAUSE);
     next
 }

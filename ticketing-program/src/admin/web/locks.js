@@ -33,6 +33,7 @@ export async function refreshLocks(isRequested = false) {
   const requestId = ++latestRequest;
   nextRefresh = Infinity;
   const query = new URLSearchParams({ limit: PAGE, prefix: unescapeKey(find("prefix").value), order: find("order").value });
+  query.set("label", unescapeKey(find("label").value));
   if (cursors.length > 0) query.set("after", cursors.at(-1));
   let summary;
   try {
@@ -65,7 +66,7 @@ function showLocks({ locks, before, behind }) {
   const isPaged = find("order").value === "key";
   find("previous").disabled = cursors.length === 0;
   find("next").disabled = !isPaged || behind === 0;
-  if (locks.length === 0) return find("prefix").value ? "No held locks match this prefix." : "No locks are held.";
+  if (locks.length === 0) return find("prefix").value || find("label").value ? "No held locks match this search." : "No locks are held.";
   return `${count(before + 1)} to ${count(before + locks.length)} of ${count(before + locks.length + behind)}`;
 }
 
@@ -187,7 +188,7 @@ find("search").addEventListener("submit", (event) => {
   event.preventDefault();
   restartSearch(0);
 });
-find("prefix").addEventListener("input", () => restartSearch(TYPING_MS));
+for (const id of ["prefix", "label"]) find(id).addEventListener("input", () => restartSearch(TYPING_MS));
 find("order").addEventListener("change", () => restartSearch(0));
 find("next").addEventListener("click", () => {
   if (lastKey === null) return;
