@@ -11,6 +11,7 @@ mod descendants;
 mod frames;
 mod habits;
 mod help;
+mod holders;
 mod http;
 mod input;
 mod labels;
