@@ -6,8 +6,12 @@ use crate::case::CaseInfo;
 use crate::{client, server};
 
 /// The specification and its optional parts.
-const DOCUMENTS: [&str; 3] =
-    [include_str!("../SPEC.md"), include_str!("../WIRES.md"), include_str!("../EXTENSION.md")];
+const DOCUMENTS: [&str; 4] = [
+    include_str!("../SPEC.md"),
+    include_str!("../WIRES.md"),
+    include_str!("../EXTENSION.md"),
+    include_str!("../HTTP.md"),
+];
 /// The lines that enclose each document's coverage table.
 const MARKERS: [&str; 2] = ["<!-- the table begins -->\n", "<!-- the table ends -->\n"];
 
@@ -65,7 +69,7 @@ fn is_id(text: &str) -> bool {
 /// Returns the metadata of all server and client cases.
 #[must_use]
 pub fn cases() -> Vec<CaseInfo> {
-    [server::cases(), client::cases()].concat()
+    [server::cases(), client::cases(), client::http_cases()].concat()
 }
 
 /// Renders the coverage table for all documents as Markdown.
@@ -138,7 +142,7 @@ mod tests {
     #[test]
     fn clause_ids_are_parsed_from_the_documents() {
         let ids = ids();
-        assert_eq!((ids[0], ids.len()), ("TR-1", 146));
+        assert_eq!((ids[0], ids.len()), ("TR-1", 170));
         assert!(
             ["ER-1", "ER-8", "OP-11", "CA-13", "CC-6", "WA-1", "W3-9", "W2-7"]
                 .iter()

@@ -11,6 +11,7 @@ fn clauses_and_cases_are_consistent() {
 #[test]
 fn coverage_tables_are_up_to_date() {
     let documents = [
+        ("HTTP.md", include_str!("../HTTP.md")),
         ("SPEC.md", include_str!("../SPEC.md")),
         ("WIRES.md", include_str!("../WIRES.md")),
         ("EXTENSION.md", include_str!("../EXTENSION.md")),

@@ -4,12 +4,14 @@
 //! under test and reports the results of its calls.
 //!
 //! A shim is a process or thread that reads commands and writes responses as JSON lines. The crate's README
-//! specifies this protocol and links to an example.
+//! specifies this protocol and links to an example. HTTP.md does the same for clients of the HTTP API.
 
 mod cases;
 #[cfg(feature = "tls")]
 mod certificates;
 mod harness;
+mod http;
+mod http_cases;
 mod protocol;
 mod servers;
 mod shim;
@@ -21,7 +23,7 @@ mod trust;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::case::{CaseInfo, Stop, Verdict};
+use crate::case::{Case, CaseInfo, Stop, Verdict};
 use crate::gaps::Gaps;
 use crate::report::Report;
 use crate::run::{RunConfig, Schedule};
@@ -34,13 +36,21 @@ pub use shim::{Launch, Program, Shim};
 
 /// The default number of quick cases that run concurrently. They spend most of their time waiting.
 const QUICK_CONCURRENCY: usize = 24;
+/// The same for HTTP clients, whose runtimes are often slow to start.
+const HTTP_CONCURRENCY: usize = 12;
 /// The time limit of an attempt, in addition to the configured timeout.
 const CASE_LIMIT: Duration = Duration::from_secs(60);
 
-/// Returns the metadata of all client cases, in report order.
+/// Returns the metadata of all cases for TCP clients, in report order.
 #[must_use]
 pub fn cases() -> Vec<CaseInfo> {
     cases::all().map(|case| case.info()).collect()
+}
+
+/// Returns the metadata of all cases for HTTP clients, in report order.
+#[must_use]
+pub fn http_cases() -> Vec<CaseInfo> {
+    http_cases::all().map(|case| case.info()).collect()
 }
 
 /// The settings that the cases read.
@@ -49,6 +59,7 @@ pub(crate) struct Settings {
     pub(crate) timeout: Duration,
     pub(crate) tolerance: Duration,
     pub(crate) seed: u64,
+    pub(crate) is_http: bool,
 }
 
 /// Configures and runs the client cases.
@@ -68,10 +79,18 @@ impl Suite {
                 timeout: Duration::from_secs(10),
                 tolerance: Duration::from_secs(2),
                 seed: fastrand::u64(..),
+                is_http: false,
             },
             at_once: QUICK_CONCURRENCY,
             config: RunConfig { subject: "the client".to_owned(), ..RunConfig::default() },
         }
+    }
+
+    /// Like [`new`](Self::new), for a client of the HTTP API.
+    pub fn http(launcher: impl Launch + 'static) -> Self {
+        let mut suite = Self::new(launcher).at_once(HTTP_CONCURRENCY);
+        suite.settings.is_http = true;
+        suite
     }
 
     /// Sets the client's name in the report.
@@ -97,8 +116,8 @@ impl Suite {
 
     /// Sets how many quick cases run concurrently. Slow cases do not count toward this limit.
     ///
-    /// The default is 24, because each case may start a process. If clients are cheap to start, a higher
-    /// value shortens the run.
+    /// The default is 24, or 12 for HTTP, because each case may start a process. If clients are cheap to
+    /// start, a higher value shortens the run.
     #[must_use]
     pub const fn at_once(mut self, at_once: usize) -> Self {
         self.at_once = at_once;
@@ -139,9 +158,12 @@ impl Suite {
         let harness =
             move |transcript: &Transcript| Harness::new(Arc::clone(&launcher), transcript, settings);
         let for_cases = harness.clone();
+        let cases: Vec<Case<Harness>> =
+            if settings.is_http { http_cases::all().collect() } else { cases::all().collect() };
+        let set_up = if settings.is_http { set_up_http } else { set_up };
         config.run(
             settings.seed,
-            cases::all(),
+            cases.into_iter(),
             schedule,
             || set_up(&mut harness(&Transcript::new())).map_err(set_up_error),
             // Any failure may be caused by load: the client shares this machine, and most cases depend on
@@ -163,6 +185,10 @@ fn set_up(harness: &mut Harness) -> Verdict {
     harness.open(&[Greeting::Challenge])?;
     harness.responded()?;
     harness.sentinel()
+}
+
+fn set_up_http(harness: &mut Harness) -> Verdict {
+    harness.open_http(1)
 }
 
 fn set_up_error(stop: Stop) -> String {

@@ -21,7 +21,11 @@ pub(super) enum Command {
     Release { id: u64, of: u64 },
     /// Drops that ticket without waiting for its release.
     Drop { id: u64, of: u64 },
-    /// Cancels the acquire with id `of`.
+    /// Queries that ticket's remaining validity.
+    Remaining { id: u64, of: u64 },
+    /// Watches the holders of a key.
+    Watch { id: u64, key: String },
+    /// Cancels the acquire or watch with id `of`.
     Cancel { id: u64, of: u64 },
     /// Closes the client.
     Close { id: u64 },
@@ -30,7 +34,7 @@ pub(super) enum Command {
 /// The options of a client. `None` selects the client's default.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
 pub(super) struct ClientOptions {
-    /// `host:port` of every node.
+    /// `host:port` of every node, or its base URL for HTTP.
     pub(super) addresses: Vec<String>,
     /// The shared secret (`AU-2`).
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -45,13 +49,23 @@ pub(super) struct ClientOptions {
     /// Enables TLS, trusting only these PEM CA certificates (`TR-2`).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ca: Option<String>,
+    /// For HTTP: a file with the secret (`HT-5`).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) secret_file: Option<String>,
+    /// For HTTP: a file with the trusted PEM CA certificates (`HT-6`).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) ca_file: Option<String>,
+    /// For HTTP: the duration of a long poll (`HA-4`).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) poll_ms: Option<u64>,
 }
 
 /// The parameters of an acquire. `None` selects the client's default.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub(super) struct Acquire {
     pub(super) id: u64,
-    pub(super) key: String,
+    #[serde(flatten)]
+    pub(super) keys: Keys,
     pub(super) min_work_budget_ms: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) wait_ms: Option<u64>,
@@ -62,6 +76,30 @@ pub(super) struct Acquire {
     /// Fail instead of waiting for an in-flight slot (`CC-5`).
     #[serde(rename = "try", skip_serializing_if = "core::ops::Not::not")]
     pub(super) is_try: bool,
+    #[serde(flatten)]
+    pub(super) hold: HoldOptions,
+}
+
+/// The key or key set of an acquire.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+pub(super) enum Keys {
+    #[serde(rename = "key")]
+    One(String),
+    #[serde(rename = "keys")]
+    Set(Vec<String>),
+}
+
+/// The parameters of an acquire that the base protocol cannot express.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
+pub(super) struct HoldOptions {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) label: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) limit: Option<u32>,
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub(super) shared: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) max_hold_ms: Option<u64>,
 }
 
 /// A response from the shim.
@@ -69,8 +107,7 @@ pub(super) struct Acquire {
 pub(super) struct ShimResponse {
     /// The id of the command.
     pub(super) id: u64,
-    /// A result name from SPEC.md, in `snake_case`.
-    #[serde(deserialize_with = "result_name")]
+    /// The name of the result, in `snake_case`.
     pub(super) result: String,
     /// Whether the client reports the result as certain.
     #[serde(default)]
@@ -78,7 +115,7 @@ pub(super) struct ShimResponse {
     /// For `ticket`: the token, as a number or a decimal string.
     #[serde(default, deserialize_with = "number_or_text")]
     pub(super) token: Option<u64>,
-    /// For `ticket`: the remaining validity, in milliseconds.
+    /// For `ticket` and `remaining`: the remaining validity, in milliseconds.
     #[serde(default)]
     pub(super) remaining_ms: Option<u64>,
     /// For `unsupported_duration`: `wait`, `lease`, `min_work_budget` or `response_grace`.
@@ -93,9 +130,32 @@ pub(super) struct ShimResponse {
     /// For `invalid_key` with `too_long`: the key length in bytes.
     #[serde(default)]
     pub(super) bytes: Option<u64>,
+    /// For `ticket`: the slot.
+    #[serde(default)]
+    pub(super) slot: Option<u16>,
+    /// For `lost`: `expired`, `not_held` or `max_hold`.
+    #[serde(default)]
+    pub(super) reason: Option<String>,
+    /// For `holders`: the holders, oldest first.
+    #[serde(default)]
+    pub(super) holders: Option<Vec<Holder>>,
+    /// For `holders`: the number of waiters.
+    #[serde(default)]
+    pub(super) waiting: Option<u32>,
 }
 
-fn number_or_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+/// A holder that a watch reports.
+#[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
+pub(super) struct Holder {
+    #[serde(deserialize_with = "number_or_text")]
+    pub(super) token: Option<u64>,
+    pub(super) slot: u16,
+    pub(super) limit: u16,
+    pub(super) label: String,
+}
+
+/// Reads a token from a number or a decimal string.
+pub(super) fn number_or_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
     enum Either {
@@ -108,11 +168,6 @@ fn number_or_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u
     }
 }
 
-/// Reads `unavailable`, a timeout during which no server was reached, as `timeout`.
-fn result_name<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
-    String::deserialize(from).map(|name| if name == "unavailable" { "timeout".to_owned() } else { name })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -121,12 +176,13 @@ mod tests {
     fn commands_are_lines_of_json() {
         let acquire = Acquire {
             id: 1,
-            key: "k".into(),
+            keys: Keys::One("k".into()),
             min_work_budget_ms: 0,
             wait_ms: Some(2000),
             lease_ms: None,
             response_grace_ms: None,
             is_try: false,
+            hold: HoldOptions::default(),
         };
         let text = |command: &Command| serde_json::to_string(command).expect("plain data");
         assert_eq!(
@@ -143,12 +199,6 @@ mod tests {
             r#"{"do":"open","id":1,"addresses":["a:1"],"first_owner":"18446744073709551615"}"#,
         );
         assert_eq!(text(&Command::Drop { id: 2, of: 1 }), r#"{"do":"drop","id":2,"of":1}"#);
-    }
-
-    #[test]
-    fn unavailable_is_a_timeout() {
-        let answer: ShimResponse = serde_json::from_str(r#"{"id":1,"result":"unavailable"}"#).unwrap();
-        assert_eq!(answer.result, "timeout");
     }
 
     #[test]

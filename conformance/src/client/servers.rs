@@ -7,8 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Instant;
 
+use super::http;
 use super::socket::{Security, Socket};
-use super::timeline::{AcquireFrame, Event, Peer, ReleaseFrame, Timeline};
+use super::timeline::{AcquireFrame, Event, HttpRequest, Peer, ReleaseFrame, Timeline};
 use crate::transcript::{Transcript, readable};
 use crate::wire::{self, Decoder, Message as _, Reply, Request};
 
@@ -25,6 +26,8 @@ pub(super) enum Greeting {
     Close,
     /// Sends a challenge. After the response, sends these bytes and closes.
     CloseWith(Vec<u8>),
+    /// Sends nothing, and reads HTTP requests instead of frames.
+    Http,
 }
 
 /// The nodes of one case, and all connections to them.
@@ -111,6 +114,12 @@ impl Servers {
         send(&self.shared, peer, bytes, meaning.into());
     }
 
+    /// Sends HTTP, which the transcript shows by its `meaning` alone.
+    pub(super) fn send_text(&self, peer: Peer, text: &str, meaning: impl Into<String>) {
+        self.shared.transcript.sent(&name(peer), &[], meaning);
+        self.with(peer, |stream| stream.clone().send(text.as_bytes()));
+    }
+
     /// Closes a connection gracefully: shuts down writing and keeps reading (`TR-9`).
     pub(super) fn close(&self, peer: Peer) {
         self.shared.transcript.event(&name(peer), "closed by the server");
@@ -179,6 +188,11 @@ fn accept(shared: &Arc<Shared>, node: usize, listener: &TcpListener, security: &
                 None
             }
             Greeting::Silence => None,
+            Greeting::Http => {
+                let shared = Arc::clone(shared);
+                thread::spawn(move || read_http(&shared, peer, reading));
+                continue;
+            }
             Greeting::Bytes(bytes) => {
                 send(shared, peer, &bytes, "a greeting".to_owned());
                 None
@@ -280,6 +294,31 @@ fn read(shared: &Shared, peer: Peer, mut stream: Socket, last_bytes: Option<&[u8
             }
         }
     }
+}
+
+fn read_http(shared: &Shared, peer: Peer, mut stream: Socket) {
+    let who = name(peer);
+    let mut received = Vec::new();
+    let mut buffer = [0; 4096];
+    while let Ok(len @ 1..) = stream.read(&mut buffer) {
+        let at = Instant::now();
+        received.extend_from_slice(&buffer[..len]);
+        loop {
+            match http::Request::take_from(&mut received) {
+                Ok(None) => break,
+                Ok(Some(request)) => {
+                    shared.transcript.received(at, &who, &[], &request.text);
+                    shared.timeline.add(at, Event::Http(HttpRequest { peer, at, request: request.into() }));
+                }
+                Err(what) => {
+                    shared.transcript.received(at, &who, &received, &what);
+                    return shared.timeline.add(at, Event::Malformed { peer, what });
+                }
+            }
+        }
+    }
+    shared.transcript.event(&who, "EOF from the client");
+    shared.timeline.add(Instant::now(), Event::Eof(peer));
 }
 
 fn receive_response(shared: &Shared, peer: Peer, at: Instant, line: Vec<u8>) {

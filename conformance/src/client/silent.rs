@@ -1,5 +1,4 @@
-//! A loopback address that neither accepts nor refuses connections, and a monitor of the attempts to connect
-//! to it.
+//! Loopback addresses that accept no connections, and a monitor of the attempts to connect to them.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,6 +17,31 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const HANG_THRESHOLD: Duration = Duration::from_millis(300);
 /// An upper bound on the connections that a backlog of 0 admits.
 const MAX_BACKLOG: usize = 16;
+
+/// A port that refuses connections. It stays bound, so that no concurrent case can listen on it.
+pub(super) struct RefusingAddress {
+    address: SocketAddr,
+    _socket: Socket,
+}
+
+impl RefusingAddress {
+    pub(super) fn new() -> Result<Self, Stop> {
+        let (_socket, address) =
+            bind().map_err(|error| Stop::not_run(format!("cannot bind a loopback port: {error}")))?;
+        Ok(Self { address, _socket })
+    }
+
+    pub(super) fn url(&self) -> String {
+        format!("http://{}", self.address)
+    }
+}
+
+fn bind() -> io::Result<(Socket, SocketAddr)> {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into())?;
+    let address = socket.local_addr()?.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?;
+    Ok((socket, address))
+}
 
 /// A listener with a full backlog, so that the kernel drops further SYNs.
 pub(super) struct SilentAddress {
@@ -44,10 +68,8 @@ impl SilentAddress {
     }
 
     fn listen() -> io::Result<Self> {
-        let listener = Socket::new(Domain::IPV4, Type::STREAM, None)?;
-        listener.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into())?;
+        let (listener, address) = bind()?;
         listener.listen(0)?;
-        let address = listener.local_addr()?.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?;
         let mut backlog = Vec::new();
         while backlog.len() < MAX_BACKLOG {
             match TcpStream::connect_timeout(&address, HANG_THRESHOLD) {

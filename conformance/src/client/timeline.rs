@@ -3,6 +3,7 @@
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Instant;
 
+use super::http::Request;
 use super::protocol::ShimResponse;
 
 /// A client connection, identified by its node and its accept order at that node.
@@ -32,6 +33,22 @@ pub(super) struct ReleaseFrame {
     pub(super) key: Vec<u8>,
 }
 
+/// An HTTP request received from the client.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct HttpRequest {
+    pub(super) peer: Peer,
+    pub(super) at: Instant,
+    pub(super) request: Box<Request>,
+}
+
+impl std::ops::Deref for HttpRequest {
+    type Target = Request;
+
+    fn deref(&self) -> &Request {
+        &self.request
+    }
+}
+
 /// An observed event.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Event {
@@ -44,6 +61,7 @@ pub(super) enum Event {
     },
     Acquire(AcquireFrame),
     Release(ReleaseFrame),
+    Http(HttpRequest),
     /// A malformed frame and a description of the error.
     Malformed {
         peer: Peer,

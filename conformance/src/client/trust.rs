@@ -35,14 +35,14 @@ impl Trust {
         self.trusted.pem()
     }
 
-    /// Returns the TLS configuration for a node at `localhost`.
-    pub(super) fn security(&self, certificate: Certificate) -> Result<Security, Stop> {
+    /// Returns the TLS configuration for a node at `host`.
+    pub(super) fn security(&self, host: &str, certificate: Certificate) -> Result<Security, Stop> {
         let server = match certificate {
             Certificate::None => return Ok(Security::default()),
-            Certificate::Valid => self.trusted.server("localhost", false),
-            Certificate::UntrustedCa => self.other.server("localhost", false),
+            Certificate::Valid => self.trusted.server(host, false),
+            Certificate::UntrustedCa => self.other.server(host, false),
             Certificate::WrongName => self.trusted.server("elsewhere.example", false),
-            Certificate::Expired => self.trusted.server("localhost", true),
+            Certificate::Expired => self.trusted.server(host, true),
         };
         Ok(Security { tls: Some(server.map_err(|error| not_run(&*error))?) })
     }
@@ -63,7 +63,7 @@ impl Trust {
         String::new()
     }
 
-    pub(super) fn security(&self, _: Certificate) -> Result<Security, Stop> {
+    pub(super) fn security(&self, _: &str, _: Certificate) -> Result<Security, Stop> {
         Ok(Security::default())
     }
 }

@@ -62,7 +62,8 @@ fn open(harness: &mut Harness, greeting: &Greeting, certificates: &[Certificate]
     let trust = Trust::new()?;
     let mut addresses = Vec::new();
     for certificate in certificates {
-        let address = harness.add_secured_node(greeting.clone(), trust.security(*certificate)?)?;
+        let address =
+            harness.add_secured_node(greeting.clone(), trust.security("localhost", *certificate)?)?;
         addresses.push(address.replace("127.0.0.1", "localhost"));
     }
     harness.open_as(ClientOptions { ca: Some(trust.ca()), ..options_for(addresses) })
