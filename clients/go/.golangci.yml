@@ -1,0 +1,7 @@
+version: "2"
+linters:
+  enable: [bodyclose, errorlint, gocritic, misspell, revive, unconvert, unparam]
+  exclusions:
+    presets: [std-error-handling]
+formatters:
+  enable: [gofumpt]

@@ -1,0 +1,146 @@
+package ticketing
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"fmt"
+	"strings"
+	"time"
+)
+
+// Acquire waits up to options.Wait for a lock, and returns [ErrLocked] if it does not become free.
+//
+// If ctx ends first, Acquire returns ctx.Err() and withdraws the request in the background. Once Acquire has
+// returned a ticket, ctx has no effect on it.
+func (c *Client) Acquire(ctx context.Context, key string, options Options) (*Ticket, error) {
+	return c.AcquireAll(ctx, []string{key}, options)
+}
+
+// TryAcquire is like [Client.Acquire], but ignores options.Wait and makes one attempt.
+func (c *Client) TryAcquire(ctx context.Context, key string, options Options) (*Ticket, error) {
+	options.Wait = 0
+	return c.Acquire(ctx, key, options)
+}
+
+// AcquireAll is like [Client.Acquire] for up to 16 keys, which are granted together or not at all.
+func (c *Client) AcquireAll(ctx context.Context, keys []string, options Options) (*Ticket, error) {
+	if err := options.normalize(keys); err != nil {
+		return nil, err
+	}
+	done := c.delayClose()
+	a := &acquisition{client: c, keys: keys, options: options}
+	ticket, err := a.run(ctx)
+	if err == nil || !a.inDoubt {
+		done()
+		return ticket, err
+	}
+	cancelled := make(chan error, 1)
+	go func() {
+		defer done()
+		_, _, err := c.settle("cancel", fields{"request_id": a.id}, (*reply).isCancel)
+		cancelled <- err
+	}()
+	select {
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	case cancelErr := <-cancelled:
+		if cancelErr != nil {
+			err = failure(ErrIndeterminate, fmt.Errorf("%w; cancel failed: %w", err, cancelErr))
+		}
+		return nil, err
+	}
+}
+
+// An acquisition is the state of one call to AcquireAll.
+type acquisition struct {
+	client       *Client
+	keys         []string
+	options      Options
+	id, position string
+	waitUntil    time.Duration
+	answered     bool // A node has just responded, so the next copy may wait longer.
+	inDoubt      bool // The server may have a waiter or hold for id.
+}
+
+func (a *acquisition) run(caller context.Context) (*Ticket, error) {
+	c := a.client
+	ctx, stop := c.untilClose(caller)
+	defer stop()
+	grant, err := a.awaitGrant(ctx)
+	var ticket *Ticket
+	if err == nil {
+		ticket = newTicket(c, a.keys[0], a.id, a.options.Lease, grant)
+		err = ticket.ensureBudget(ctx, a.options.MinWorkBudget)
+	}
+	if interruption := c.interruption(caller); interruption != nil {
+		err = interruption
+	}
+	if err != nil {
+		return nil, err
+	}
+	ticket.start(caller, a.options.MaxHold)
+	return ticket, nil
+}
+
+func (a *acquisition) awaitGrant(ctx context.Context) (*reply, error) {
+	a.id, a.waitUntil = newRequestID(), a.client.transport.now()+a.options.Wait
+	ctx, cancel := context.WithTimeout(ctx, a.options.Wait+settleTimeout)
+	defer cancel()
+	for {
+		id := a.id
+		isGrant := func(r *reply) bool {
+			isOurs := strings.EqualFold(strings.ReplaceAll(r.RequestID, "-", ""), id)
+			return isOurs && r.Token != nil && r.hasValidity()
+		}
+		r, inDoubt, err := a.client.transport.call(ctx, request{"acquire", a.build, isGrant, anyCode})
+		a.inDoubt = a.inDoubt || inDoubt
+		if err != nil {
+			return nil, failure(ErrUnavailable, err)
+		}
+		switch r.Code {
+		case "":
+			a.inDoubt = true
+			return r, nil
+		case "still_waiting":
+			a.inDoubt, a.answered, a.position = true, true, cmp.Or(r.Position, a.position)
+		case "request_finished":
+			// A reply was lost, or the grant expired before the client collected it.
+			a.inDoubt, a.id, a.position = false, newRequestID(), ""
+			sleep(ctx, minBackoff)
+		case "locked", "busy", "storage_failed":
+			a.inDoubt = false
+			return nil, r.err()
+		default:
+			return nil, r.err()
+		}
+	}
+}
+
+// build polls briefly until a node has responded, and then for at most half of the remaining wait. A frozen
+// node therefore cannot use up the wait.
+func (a *acquisition) build(isRetry bool) (fields, time.Duration) {
+	left := roundUp(a.waitUntil - a.client.transport.now())
+	poll := min(left, time.Second)
+	if a.answered && !isRetry {
+		poll = min(roundUp(left/2), a.client.poll)
+	}
+	body := a.options.fields(a.keys)
+	body["request_id"], body["wait"] = a.id, seconds(left)
+	if poll > 0 {
+		body["poll"] = seconds(poll)
+	}
+	if a.position != "" {
+		body["position"] = a.position
+	}
+	return body, poll + responseTimeout
+}
+
+func newRequestID() string {
+	var id [16]byte
+	if _, err := rand.Read(id[:]); err != nil {
+		panic("ticketing: no random numbers: " + err.Error())
+	}
+	return hex.EncodeToString(id[:])
+}

@@ -1,0 +1,100 @@
+// Package ticketing is a client for Ticketing, a lock service with leases and fencing tokens.
+//
+// [Client.Acquire] returns a [Ticket], which renews its lease until it is released. A lock can still be lost,
+// so do the work under [Ticket.Context], and pass [Ticket.Token] to the resource that the lock protects.
+package ticketing
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync"
+	"time"
+)
+
+// A Client is safe for concurrent use. It connects on demand.
+type Client struct {
+	transport *transport
+	poll      time.Duration
+	open      context.Context // ends at Close
+	close     context.CancelFunc
+	mutex     sync.Mutex     // orders additions to pending before Close
+	pending   sync.WaitGroup // acquires, and the cancels and releases that outlive their callers
+}
+
+// New checks the configuration and returns a client. Its errors match [ErrInvalid].
+func New(config Config) (*Client, error) {
+	if config.Poll < 0 || config.Poll > 20*time.Second {
+		return nil, invalid("the poll must be from 1 to 20 s, not %v", config.Poll)
+	}
+	transport, err := newTransport(config)
+	if err != nil {
+		return nil, err
+	}
+	c := &Client{transport: transport, poll: roundUp(cmp.Or(config.Poll, 10*time.Second))}
+	c.open, c.close = context.WithCancel(context.Background())
+	return c, nil
+}
+
+// Close ends pending acquires and watches, and waits for cancels and releases that are in flight. Tickets are
+// lost but not released, because their work may still be running. Close always returns nil.
+func (c *Client) Close() error {
+	c.mutex.Lock()
+	c.close()
+	c.mutex.Unlock()
+	c.pending.Wait()
+	if pool, ok := c.transport.http.(interface{ CloseIdleConnections() }); ok {
+		pool.CloseIdleConnections()
+	}
+	return nil
+}
+
+var errLostAtClose = fmt.Errorf("%w: %w", ErrLost, ErrClosed)
+
+// delayClose makes Close wait until the returned function is called, unless Close has already started.
+func (c *Client) delayClose() (done func()) {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	if c.open.Err() != nil {
+		return func() {}
+	}
+	c.pending.Add(1)
+	return c.pending.Done
+}
+
+// untilClose returns a context that also ends when the client closes.
+func (c *Client) untilClose(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	if c.open.Err() != nil {
+		cancel()
+	}
+	stop := context.AfterFunc(c.open, cancel)
+	return ctx, func() { stop(); cancel() }
+}
+
+// interruption returns the reason to stop an operation, if there is one.
+func (c *Client) interruption(ctx context.Context) error {
+	if ctx.Err() == nil && c.open.Err() != nil {
+		return ErrClosed
+	}
+	return ctx.Err()
+}
+
+// settle sends a release or cancel, which no context may interrupt.
+func (c *Client) settle(operation string, body fields, isComplete func(*reply) bool) (*reply, bool, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), settleTimeout)
+	defer cancel()
+	build := fixed(body, responseTimeout)
+	r, inDoubt, err := c.transport.call(ctx, request{operation, build, isComplete, unlessBusy})
+	if err == nil && r.Code != "" {
+		err = r.err()
+	}
+	return r, inDoubt, err
+}
+
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+}

@@ -1,0 +1,285 @@
+//go:build go1.25
+
+package ticketing
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+const second = time.Second
+
+func TestInvalidArgumentsSendNothing(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		for _, options := range []Options{
+			{Wait: -1},
+			{Wait: MaxWait + 1},
+			{Lease: -1},
+			{Lease: 250*second + 1},
+			{MinWorkBudget: 31 * second},
+			{MaxHold: -1},
+			{MaxHold: second, MinWorkBudget: 2 * second},
+			{Label: strings.Repeat("é", 65)},
+			{Limit: 65536},
+			{Limit: 2, Shared: true},
+		} {
+			_, err := m.acquire(options)()
+			m.is(err, ErrInvalid)
+		}
+		for _, keys := range [][]string{nil, {""}, {"a b"}, {"\xff"}, {"a", "b"}} {
+			_, err := m.client.AcquireAll(m.Context(), keys, Options{Shared: true})
+			m.is(err, ErrInvalid)
+		}
+		m.expectSilence()
+	})
+}
+
+func TestLongWaitKeepsItsPositionAndLease(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		result := m.acquire(Options{Wait: time.Hour})
+		e := m.expect("acquire")
+		id := e.body["request_id"]
+		for turn := 1; turn <= 1000; turn++ {
+			time.Sleep(second)
+			e.respond(409, `{"code": "still_waiting", "position": "p%d"}`, turn)
+			e = m.expect("acquire")
+			m.equal(e.body, fields{
+				"key": "k", "lease": 30, "request_id": id, "wait": 3600 - turn, "poll": 10,
+				"position": fmt.Sprint("p", turn),
+			})
+		}
+		time.Sleep(3 * second)
+		e.grant(math.MaxUint64, 1)
+		ticket, err := result()
+		m.is(err, nil)
+		m.equal(ticket.Token(), uint64(math.MaxUint64))
+		m.equal(ticket.Remaining(), "27.95s")
+		m.equal(m.expect("renew").body["token"], uint64(math.MaxUint64))
+	})
+}
+
+func TestAcquireLeavesAFrozenNode(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		result := m.acquire(Options{Wait: 10 * second})
+		frozen, next := m.expect("acquire"), m.expect("acquire")
+		m.equal([]any{next.node, next.body["wait"]}, []any{"b", 7})
+		m.equal(next.body["request_id"], frozen.body["request_id"])
+		frozen.respond(409, `{"code": "superseded", "definite": false}`)
+		synctest.Wait()
+		m.equal(len(m.requests), 0)
+		next.grant(7, 0)
+		_, err := result()
+		m.is(err, nil)
+		m.equal(m.expect("renew").node, "b")
+	})
+}
+
+func TestLockedNamesTheBlocker(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		result := m.acquire(Options{})
+		m.expect("acquire").respond(409, `{"code": "locked", "definite": true,
+			"blocker": {"key": "k", "holders": 1, "waiting": 2, "label": "job", "age": 1.5}}`)
+		_, err := result()
+		m.is(err, ErrLocked)
+		var refusal *ServerError
+		m.equal(errors.As(err, &refusal), true)
+		m.equal(*refusal.Blocker, Blocker{"k", 1, 2, "job", 1500 * time.Millisecond, false})
+		m.expectSilence()
+	})
+}
+
+func TestOnlyASentAcquireIsIndeterminate(t *testing.T) {
+	for refusing, want := range map[bool]error{true: ErrUnavailable, false: ErrIndeterminate} {
+		simulate(t, Config{}, func(m *mock) {
+			m.refusing = refusing
+			_, err := m.acquire(Options{})()
+			m.is(err, want)
+			m.equal(errors.Is(err, ErrUnavailable), refusing)
+		})
+	}
+}
+
+func TestCancelledAcquireIsWithdrawnBeforeCloseReturns(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		ctx, cancel := context.WithTimeout(m.Context(), second)
+		defer cancel()
+		_, err := m.client.Acquire(ctx, "k", Options{Wait: time.Minute})
+		m.is(err, context.DeadlineExceeded)
+		id, withdrawal := m.expect("acquire").body["request_id"], m.expect("cancel")
+		m.equal(withdrawal.body["request_id"], id)
+		time.AfterFunc(second, func() { withdrawal.respond(200, `{"cancelled": "waiter"}`) })
+		m.is(m.client.Close(), nil)
+		m.equal(m.now(), 2*second)
+	})
+}
+
+func TestGrantBelowTheBudgetIsRenewedOrWithdrawn(t *testing.T) {
+	for delay, want := range map[time.Duration]error{0: nil, 1500 * time.Millisecond: ErrInsufficientLease} {
+		simulate(t, Config{}, func(m *mock) {
+			result := m.acquire(Options{MinWorkBudget: 29 * second})
+			e := m.expect("acquire")
+			time.Sleep(second)
+			e.grant(7, 0)
+			e = m.expect("renew")
+			time.Sleep(delay)
+			e.grant(7, 0)
+			if want != nil {
+				m.expect("cancel").respond(200, `{"cancelled": "hold"}`)
+			}
+			_, err := result()
+			m.is(err, want)
+		})
+	}
+}
+
+func TestRenewalSurvivesErrorsAndASlowNode(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		ticket := m.hold(Options{})
+		m.expect("renew").refuse(429, "busy")
+		m.expect("renew").respond(502, "<html>")
+		slow := m.expect("renew")
+		m.expect("renew")
+		slow.grant(7, 0)
+		synctest.Wait()
+		m.equal(ticket.Remaining(), "27.95s")
+	})
+}
+
+func TestTicketExpiresBeforeTheLease(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		ticket := m.hold(Options{})
+		<-ticket.Context().Done()
+		m.equal(m.now(), "29.95s")
+		for len(m.requests) > 0 {
+			m.expect("renew").grant(7, 0)
+		}
+		m.expectSilence()
+		m.is(context.Cause(ticket.Context()), ErrExpired)
+		m.equal(ticket.Remaining(), "0s")
+	})
+}
+
+func TestSuspendCountsAgainstTheLease(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		ticket := m.hold(Options{})
+		m.mutex.Lock()
+		m.suspended = time.Hour
+		m.mutex.Unlock()
+		<-ticket.Context().Done()
+		m.equal(time.Since(m.start), second)
+	})
+}
+
+func TestMaxHoldStopsRenewal(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		ticket := m.hold(Options{MaxHold: 35 * second})
+		m.expect("renew").grant(7, 0)
+		<-ticket.Context().Done()
+		m.equal(m.now(), 35*second)
+		m.is(ticket.Err(), ErrMaxHold)
+		m.expectSilence()
+	})
+}
+
+func TestReleaseOutlivesItsContextAndHappensOnce(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		ticket := m.hold(Options{})
+		ctx, cancel := context.WithCancel(m.Context())
+		cancel()
+		m.is(ticket.Release(ctx), context.Canceled)
+		m.expect("release").respond(200, `{"released": false}`)
+		m.is(ticket.Release(m.Context()), ErrNotHeld)
+		m.is(ticket.Err(), ErrReleased)
+		m.expectSilence()
+	})
+}
+
+func TestCloseEndsTicketsWithoutReleasing(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		ticket := m.hold(Options{})
+		m.is(m.client.Close(), nil)
+		<-ticket.Context().Done()
+		m.is(ticket.Err(), ErrLost)
+		_, err := m.acquire(Options{})()
+		m.is(err, ErrClosed)
+		m.expectSilence()
+	})
+}
+
+func TestRefusedSecretIsReadAgain(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "secret")
+	if err := os.WriteFile(path, []byte("old\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	simulate(t, Config{SecretFile: path}, func(m *mock) {
+		m.is(os.WriteFile(path, []byte("new\n"), 0o600), nil)
+		result := m.acquire(Options{})
+		for _, want := range []string{"Bearer old", "Bearer new"} {
+			e := m.expect("acquire")
+			m.equal(e.authorization, want)
+			e.refuse(401, "unauthorized")
+		}
+		_, err := result()
+		m.is(err, ErrAuth)
+	})
+}
+
+func TestWatchYieldsOnlyChanges(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		result := spawn(func() (states []KeyState, _ error) {
+			for state, err := range m.client.Watch(m.Context(), "k") {
+				if err != nil {
+					return states, err
+				}
+				states = append(states, state)
+			}
+			return states, nil
+		})
+		const held = `{"version": "1", "holder_count": 1,
+			"holders": [{"token": 7, "slot": 1, "limit": 2, "label": "a", "age": 3, "renews": true}]}`
+		m.expect("watch").respond(200, held)
+		m.expect("watch").respond(200, held)
+		m.expect("watch").refuse(429, "busy")
+		e := m.expect("watch")
+		m.equal(e.body, fields{"key": "k", "version": "1", "wait": 10})
+		e.respond(200, `{"version": "2", "holders": []}`)
+		m.expect("watch").refuse(403, "forbidden")
+		states, err := result()
+		m.is(err, ErrAuth)
+		m.equal(states, []KeyState{{Holders: []Holder{{7, 1, 2, "a", 3 * second, true}}, HolderCount: 1}, {}})
+	})
+}
+
+func TestDeposedLeaderCampaignsAgain(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		ctx, cancel := context.WithCancel(m.Context())
+		defer cancel()
+		result := spawn(func() (terms []uint64, _ error) {
+			err := m.client.Campaign(ctx, "k", Options{}, func(ctx context.Context, ticket *Ticket) error {
+				terms = append(terms, ticket.Token())
+				<-ctx.Done()
+				return ctx.Err()
+			})
+			return terms, err
+		})
+		m.expect("acquire").refuse(429, "busy")
+		m.expect("acquire").grant(7, 0)
+		m.expect("renew").refuse(409, "not_held")
+		m.expect("release").respond(200, `{"released": false}`)
+		m.expect("acquire").grant(9, 0)
+		synctest.Wait()
+		cancel()
+		m.expect("release").respond(200, `{"released": true}`)
+		terms, err := result()
+		m.is(err, context.Canceled)
+		m.equal(terms, []uint64{7, 9})
+	})
+}

@@ -1,0 +1,18 @@
+package ticketing
+
+import (
+	"syscall"
+	"time"
+	"unsafe"
+)
+
+// now reads CLOCK_BOOTTIME. Unlike Go's monotonic clock, it advances while the host is suspended.
+func now() time.Duration {
+	const boottime = 7
+	var t syscall.Timespec
+	_, _, errno := syscall.RawSyscall(syscall.SYS_CLOCK_GETTIME, boottime, uintptr(unsafe.Pointer(&t)), 0)
+	if errno != 0 {
+		panic("ticketing: cannot read CLOCK_BOOTTIME: " + errno.Error())
+	}
+	return time.Duration(t.Nano())
+}

@@ -1,0 +1,102 @@
+package ticketing
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"io"
+	"log/slog"
+	"net/url"
+	"os"
+	"strings"
+	"time"
+)
+
+// Config configures a [Client].
+type Config struct {
+	// URLs lists one standalone server, the nodes of one cluster, or a load balancer.
+	// The default is http://127.0.0.1:5280.
+	URLs []string
+	// Secret is the shared secret, or a secret from the server's credentials file.
+	Secret string
+	// SecretFile names a file with the secret. The client reads it again when a server refuses the secret.
+	SecretFile string
+	// CAFile names a PEM file of the CAs to trust instead of the system's.
+	CAFile string
+	// Poll is the longest that one request waits, from 1 to 20 s. The default is 10 s.
+	Poll time.Duration
+	// Logger receives a warning, at most once a minute, while requests fail. The default is [slog.Default].
+	Logger *slog.Logger
+}
+
+// ConfigFromEnv reads TICKETING_URL (comma-separated), TICKETING_SECRET, TICKETING_SECRET_FILE and
+// TICKETING_TLS_CA.
+func ConfigFromEnv() Config {
+	return Config{
+		URLs:       strings.Fields(strings.ReplaceAll(os.Getenv("TICKETING_URL"), ",", " ")),
+		Secret:     os.Getenv("TICKETING_SECRET"),
+		SecretFile: os.Getenv("TICKETING_SECRET_FILE"),
+		CAFile:     os.Getenv("TICKETING_TLS_CA"),
+	}
+}
+
+func (c Config) baseURLs() ([]string, error) {
+	if len(c.URLs) == 0 {
+		c.URLs = []string{"http://127.0.0.1:5280"}
+	}
+	var urls []string
+	for i, text := range c.URLs {
+		// The text stays out of the message because it may contain a password.
+		u, err := url.Parse(text)
+		isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
+		if !isHTTP || u.Host == "" || strings.ContainsAny(text, "@?#") {
+			return nil, invalid("URL %d must have the form http[s]://HOST[:PORT][/PATH]", i+1)
+		}
+		if c.CAFile != "" && u.Scheme != "https" {
+			return nil, invalid("a CA file is set, but %s does not use https", text)
+		}
+		urls = append(urls, strings.TrimRight(text, "/"))
+	}
+	return urls, nil
+}
+
+func (c Config) tlsConfig() (*tls.Config, error) {
+	if c.CAFile == "" {
+		return nil, nil
+	}
+	pem, err := os.ReadFile(c.CAFile)
+	if err != nil {
+		return nil, invalid("cannot read the CA file: %v", err)
+	}
+	roots := x509.NewCertPool()
+	if !roots.AppendCertsFromPEM(pem) {
+		return nil, invalid("%s contains no PEM certificate", c.CAFile)
+	}
+	return &tls.Config{RootCAs: roots}, nil
+}
+
+func (c Config) readSecret() (string, error) {
+	const maxLength = 4096
+	secret := c.Secret
+	if c.SecretFile != "" {
+		if secret != "" {
+			return "", invalid("set either a secret or a secret file, not both")
+		}
+		file, err := os.Open(c.SecretFile)
+		if err != nil {
+			return "", invalid("cannot read the secret file: %v", err)
+		}
+		defer file.Close()
+		content, err := io.ReadAll(io.LimitReader(file, maxLength+3))
+		if err != nil {
+			return "", invalid("cannot read the secret file: %v", err)
+		}
+		if secret = strings.TrimSuffix(strings.TrimSuffix(string(content), "\n"), "\r"); secret == "" {
+			return "", invalid("the secret file %s is empty", c.SecretFile)
+		}
+	}
+	isUnprintable := func(r rune) bool { return r < ' ' || r > '~' }
+	if len(secret) > maxLength || strings.ContainsFunc(secret, isUnprintable) {
+		return "", invalid("the secret must be at most %d printable ASCII characters", maxLength)
+	}
+	return secret, nil
+}

@@ -1,0 +1,59 @@
+package ticketing
+
+import (
+	"context"
+	"encoding/pem"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestInvalidConfigIsRefusedWithoutShowingSecrets(t *testing.T) {
+	https := []string{"https://127.0.0.1:1"}
+	for _, config := range []Config{
+		{URLs: []string{"127.0.0.1:5280"}},
+		{URLs: []string{"http://user:hunter2@127.0.0.1:1"}},
+		{Secret: "hunter2\n"},
+		{Secret: "hunter2", SecretFile: "go.mod"},
+		{SecretFile: os.DevNull},
+		{SecretFile: "missing"},
+		{URLs: https, CAFile: "go.mod"},
+		{Poll: time.Minute},
+	} {
+		if _, err := New(config); !errors.Is(err, ErrInvalid) || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%+v: got %v", config, err)
+		}
+	}
+}
+
+func TestEnvironmentConfiguresTLSAndTheSecret(t *testing.T) {
+	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Authorization") == "Bearer secret" && r.URL.Path == "/locks/v1/watch" {
+			_, _ = io.WriteString(w, `{"version": "1", "holders": [], "waiting": 3}`)
+		}
+	}))
+	defer server.Close()
+	ca := filepath.Join(t.TempDir(), "ca.pem")
+	certificate := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
+	if err := os.WriteFile(ca, certificate, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("TICKETING_URL", server.URL+"/wrong, "+server.URL+"/locks/")
+	t.Setenv("TICKETING_SECRET", "secret")
+	t.Setenv("TICKETING_SECRET_FILE", "")
+	t.Setenv("TICKETING_TLS_CA", ca)
+	client, err := New(ConfigFromEnv())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	if state, err := client.Holders(context.Background(), "k"); err != nil || state.Waiting != 3 {
+		t.Fatalf("got %+v, %v", state, err)
+	}
+}

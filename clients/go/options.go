@@ -1,0 +1,90 @@
+package ticketing
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+)
+
+// MaxWait is the longest [Options.Wait].
+const MaxWait = 65535 * time.Second
+
+// Options configures an acquire. The zero value makes one attempt at an exclusive lock.
+type Options struct {
+	// Wait is the time to queue for the lock. It is rounded up to whole seconds.
+	Wait time.Duration
+	// Lease is how long the lock outlives a holder that stops renewing: 1 to 250 s, rounded up.
+	// The default is 30 s.
+	Lease time.Duration
+	// MinWorkBudget is the validity that must remain when the ticket is returned.
+	MinWorkBudget time.Duration
+	// MaxHold ends the ticket that long after it was returned, in case the work hangs. Zero sets no limit.
+	MaxHold time.Duration
+	// Label identifies the holder to operators and watchers, in up to 128 bytes.
+	Label string
+	// Limit makes the key a semaphore with at most that many holders, up to 65,535. The default is 1.
+	Limit int
+	// Shared takes a read lock, which excludes only holders with a limit.
+	Shared bool
+}
+
+func checkKey(key string) error {
+	if key == "" || len(key) > 128 || !utf8.ValidString(key) || strings.ContainsAny(key, " \r\n") {
+		return invalid("key %q must be 1 to 128 bytes of UTF-8 without space, CR or LF", key)
+	}
+	return nil
+}
+
+// normalize checks the options, and applies defaults and rounding.
+func (o *Options) normalize(keys []string) error {
+	o.Lease = cmp.Or(o.Lease, 30*time.Second)
+	switch {
+	case len(keys) < 1 || len(keys) > 16:
+		return invalid("a lock needs 1 to 16 keys, not %d", len(keys))
+	case o.Wait < 0 || o.Wait > MaxWait:
+		return invalid("the wait must be from 0 to 65,535 s, not %v", o.Wait)
+	case o.Lease < 0 || o.Lease > 250*time.Second:
+		return invalid("the lease must be from 1 to 250 s, not %v", o.Lease)
+	case o.MinWorkBudget < 0 || o.MinWorkBudget > roundUp(o.Lease):
+		return invalid("the work budget must be from 0 to the lease, not %v", o.MinWorkBudget)
+	case o.MaxHold != 0 && o.MaxHold < o.MinWorkBudget:
+		return invalid("the maximum hold must be positive and cover the work budget, not %v", o.MaxHold)
+	case len(o.Label) > 128 || !utf8.ValidString(o.Label):
+		return invalid("the label must be at most 128 bytes of UTF-8")
+	case o.Limit < 0 || o.Limit > 65535:
+		return invalid("the limit must be from 1 to 65,535, not %d", o.Limit)
+	case o.Limit != 0 && o.Shared:
+		return invalid("set either a limit or shared, not both")
+	case len(keys) > 1 && (o.Limit > 1 || o.Shared):
+		return invalid("a set of keys cannot be shared or have a limit above 1")
+	}
+	for _, key := range keys {
+		if err := checkKey(key); err != nil {
+			return err
+		}
+	}
+	o.Wait, o.Lease = roundUp(o.Wait), roundUp(o.Lease)
+	return nil
+}
+
+// fields returns the part of an acquire that is the same in every copy.
+func (o *Options) fields(keys []string) fields {
+	body := fields{"lease": seconds(o.Lease)}
+	if len(keys) == 1 {
+		body["key"] = keys[0]
+	} else {
+		body["keys"] = slices.Clone(keys)
+	}
+	if o.Label != "" {
+		body["label"] = o.Label
+	}
+	if o.Limit > 1 {
+		body["limit"] = o.Limit
+	}
+	if o.Shared {
+		body["shared"] = true
+	}
+	return body
+}

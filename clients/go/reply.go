@@ -1,0 +1,59 @@
+package ticketing
+
+import "time"
+
+// A reply has the fields of every response of the HTTP API. Pointers mark the required ones.
+type reply struct {
+	sent time.Duration // when the copy that got this reply was sent
+
+	Token     *uint64
+	Slot      int
+	RequestID string `json:"request_id"`
+	Waited    *float64
+	ValidFor  *float64 `json:"valid_for"`
+	Released  *bool
+	Cancelled string
+
+	Version string
+	Holders []struct {
+		Holder
+		Age float64
+	}
+	HolderCount int `json:"holder_count"`
+	Waiting     int
+	Needs       []string
+
+	Code, Detail, Position string
+	Definite               bool
+	Blocker                *struct {
+		Blocker
+		Age float64
+	}
+}
+
+func (r *reply) hasValidity() bool { return r.Waited != nil && r.ValidFor != nil }
+func (r *reply) isCancel() bool    { return r.Cancelled != "" }
+func (r *reply) isRelease() bool   { return r.Released != nil }
+func (r *reply) isState() bool     { return r.Version != "" && r.Holders != nil }
+
+// validUntil leaves time for the loss timer to fire before the server can grant the key again.
+func (r *reply) validUntil() time.Duration {
+	const timerMargin = 50 * time.Millisecond
+	return r.sent + duration(*r.Waited+*r.ValidFor) - timerMargin
+}
+
+func (r *reply) err() error {
+	err := &ServerError{Code: r.Code, Detail: r.Detail}
+	if r.Blocker != nil {
+		err.Blocker = &r.Blocker.Blocker
+		err.Blocker.Age = duration(r.Blocker.Age)
+	}
+	return err
+}
+
+func duration(seconds float64) time.Duration { return time.Duration(seconds * float64(time.Second)) }
+
+// seconds rounds up, and returns 0 for a negative duration.
+func seconds(d time.Duration) int { return int((max(d, 0) + time.Second - 1) / time.Second) }
+
+func roundUp(d time.Duration) time.Duration { return time.Duration(seconds(d)) * time.Second }

@@ -1,0 +1,137 @@
+package ticketing;
+
+import static ticketing.LockOptions.check;
+
+import java.io.BufferedInputStream;
+import java.io.FileInputStream;
+import java.io.IOException;
+import java.net.URI;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Path;
+import java.security.GeneralSecurityException;
+import java.security.KeyStore;
+import java.security.cert.CertificateFactory;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.function.Consumer;
+import java.util.function.Function;
+import javax.net.ssl.SSLContext;
+import javax.net.ssl.TrustManagerFactory;
+
+/** The settings of a {@link Client}. Each method returns a modified copy. */
+public final class Config {
+    List<String> urls = List.of("http://127.0.0.1:5280");
+    String secret = "";
+    Path secretFile;
+    Path caFile;
+    long pollSeconds = 10;
+
+    /** Creates the settings for a local server without a secret. */
+    public Config() { }
+
+    /**
+     * Reads {@code TICKETING_URL} (comma-separated), {@code TICKETING_SECRET}, {@code TICKETING_SECRET_FILE}
+     * and {@code TICKETING_TLS_CA}.
+     */
+    public static Config fromEnv() {
+        return from(System.getenv());
+    }
+
+    static Config from(Map<String, String> env) {
+        Function<String, Optional<String>> read =
+                name -> Optional.ofNullable(env.get("TICKETING_" + name)).filter(value -> !value.isEmpty());
+        Config config = read.apply("URL").map(list -> new Config().urls(list.strip().split("[, ]+")))
+                .orElseGet(Config::new);
+        return config.secret(read.apply("SECRET").orElse(""))
+                .secretFile(read.apply("SECRET_FILE").map(Path::of).orElse(null))
+                .caFile(read.apply("TLS_CA").map(Path::of).orElse(null));
+    }
+
+    /** Sets the URL of one standalone server or load balancer, or those of the nodes of one cluster. */
+    public Config urls(String... values) {
+        return with(copy -> copy.urls = List.of(values));
+    }
+
+    /** Sets the shared secret, or a secret from the server's credentials file. */
+    public Config secret(String value) {
+        return with(copy -> copy.secret = value);
+    }
+
+    /** Sets a file with the secret. The client reads it again when a server refuses the secret. */
+    public Config secretFile(Path value) {
+        return with(copy -> copy.secretFile = value);
+    }
+
+    /** Sets a PEM file of the CAs to trust instead of the JVM's. */
+    public Config caFile(Path value) {
+        return with(copy -> copy.caFile = value);
+    }
+
+    /** Sets the longest that one request waits, from 1 to 20 s. The default is 10 s. */
+    public Config poll(Duration value) {
+        return with(copy -> copy.pollSeconds = LockOptions.seconds("poll", value, 1, 20));
+    }
+
+    private Config with(Consumer<Config> change) {
+        var copy = new Config();
+        copy.urls = urls;
+        copy.secret = secret;
+        copy.secretFile = secretFile;
+        copy.caFile = caFile;
+        copy.pollSeconds = pollSeconds;
+        change.accept(copy);
+        return copy;
+    }
+
+    List<String> baseUrls() {
+        check(!urls.isEmpty(), "set at least one URL");
+        var bases = new ArrayList<String>();
+        for (String url : urls) {
+            // The text stays out of the message because it may contain a password.
+            check(url.matches("https?://[^/@?#][^@?#]*") && URI.create(url).getHost() != null,
+                    "URL " + (bases.size() + 1) + " must have the form http[s]://HOST[:PORT][/PATH]");
+            check(URI.create(url).getPort() <= 65_535, "the port of " + url + " is out of range");
+            check(caFile == null || url.startsWith("https:"),
+                    "a CA file is set, but " + url + " is not https");
+            bases.add(url.replaceAll("/+$", ""));
+        }
+        return bases;
+    }
+
+    SSLContext sslContext() {
+        try (var input = new FileInputStream(caFile.toFile())) {
+            var store = KeyStore.getInstance(KeyStore.getDefaultType());
+            store.load(null, null);
+            for (var certificate : CertificateFactory.getInstance("X.509").generateCertificates(input)) {
+                store.setCertificateEntry("ca" + store.size(), certificate);
+            }
+            check(store.size() > 0, caFile + " contains no PEM certificate");
+            var trust = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
+            trust.init(store);
+            var context = SSLContext.getInstance("TLS");
+            context.init(null, trust.getTrustManagers(), null);
+            return context;
+        } catch (IOException | GeneralSecurityException e) {
+            throw new IllegalArgumentException("cannot read the CA file: " + e.getMessage(), e);
+        }
+    }
+
+    String readSecret() {
+        String value = secret;
+        if (secretFile != null) {
+            check(secret.isEmpty(), "set either a secret or a secret file, not both");
+            try (var input = new BufferedInputStream(new FileInputStream(secretFile.toFile()))) {
+                value = new String(input.readNBytes(4099), StandardCharsets.UTF_8)
+                        .replaceFirst("\r?\n\\z", "");
+            } catch (IOException e) {
+                throw new IllegalArgumentException("cannot read the secret file: " + e.getMessage(), e);
+            }
+            check(!value.isEmpty(), "the secret file " + secretFile + " is empty");
+        }
+        check(value.matches("[ -~]{0,4096}"), "the secret must be at most 4096 printable ASCII characters");
+        return value;
+    }
+}

@@ -1,0 +1,122 @@
+package ticketing;
+
+import java.nio.charset.StandardCharsets;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.function.Consumer;
+
+/** The options of an acquire. Each method checks its argument and returns a modified copy. */
+public final class LockOptions {
+    /** The longest wait. */
+    public static final Duration MAX_WAIT = Duration.ofSeconds(65_535);
+    private static final Duration UNLIMITED = Duration.ofMillis(Long.MAX_VALUE / 4);
+
+    long waitSeconds;
+    long leaseSeconds = 30;
+    Duration minWorkBudget = Duration.ZERO;
+    Duration maxHold = UNLIMITED;
+    private String label = "";
+    private int limit;
+    private boolean shared;
+
+    /** Creates the options for one attempt at an exclusive lock. */
+    public LockOptions() { }
+
+    /** Sets the time to queue for the lock. It is rounded up to whole seconds. */
+    public LockOptions waitFor(Duration value) {
+        return with(copy -> copy.waitSeconds = seconds("wait", value, 0, MAX_WAIT.toSeconds()));
+    }
+
+    /** Sets how long the lock outlives a holder that stops renewing: 1 to 250 s, and by default 30 s. */
+    public LockOptions lease(Duration value) {
+        return with(copy -> copy.leaseSeconds = seconds("lease", value, 1, 250));
+    }
+
+    /** Sets the validity that must remain when the ticket is returned. */
+    public LockOptions minWorkBudget(Duration value) {
+        check(!value.isNegative(), "the work budget must not be negative");
+        return with(copy -> copy.minWorkBudget = value);
+    }
+
+    /** Ends the ticket that long after it was returned, in case the work hangs. */
+    public LockOptions maxHold(Duration value) {
+        check(!value.isNegative() && !value.isZero(), "the maximum hold must be positive");
+        return with(copy -> copy.maxHold = value.compareTo(UNLIMITED) < 0 ? value : UNLIMITED);
+    }
+
+    /** Identifies the holder to operators and watchers, in up to 128 bytes. */
+    public LockOptions label(String value) {
+        check(isText(value), "the label must be at most 128 bytes of UTF-8");
+        return with(copy -> copy.label = value);
+    }
+
+    /** Makes the key a semaphore with at most that many holders, up to 65,535. */
+    public LockOptions limit(int value) {
+        check(value >= 1 && value <= 65_535, "the limit must be from 1 to 65,535, not " + value);
+        return with(copy -> copy.limit = value);
+    }
+
+    /** Takes a read lock, which excludes only holders with a limit. */
+    public LockOptions shared() {
+        return with(copy -> copy.shared = true);
+    }
+
+    private LockOptions with(Consumer<LockOptions> change) {
+        var copy = new LockOptions();
+        copy.waitSeconds = waitSeconds;
+        copy.leaseSeconds = leaseSeconds;
+        copy.minWorkBudget = minWorkBudget;
+        copy.maxHold = maxHold;
+        copy.label = label;
+        copy.limit = limit;
+        copy.shared = shared;
+        change.accept(copy);
+        return copy;
+    }
+
+    /** Checks the options together, and returns the part of an acquire that is the same in every copy. */
+    Map<String, Object> fields(List<String> keys) {
+        check(!keys.isEmpty() && keys.size() <= 16, "a lock needs 1 to 16 keys, not " + keys.size());
+        keys.forEach(LockOptions::checkKey);
+        check(minWorkBudget.compareTo(Duration.ofSeconds(leaseSeconds)) <= 0,
+                "the work budget exceeds the lease");
+        check(minWorkBudget.compareTo(maxHold) <= 0, "the work budget exceeds the maximum hold");
+        check(limit == 0 || !shared, "set either a limit or shared, not both");
+        check(keys.size() == 1 || limit <= 1 && !shared,
+                "a set of keys cannot be shared or have a limit above 1");
+        // Null values are not sent.
+        var fields = new HashMap<String, Object>();
+        fields.put(keys.size() == 1 ? "key" : "keys", keys.size() == 1 ? keys.get(0) : keys);
+        fields.put("lease", leaseSeconds);
+        fields.put("label", label.isEmpty() ? null : label);
+        fields.put("limit", limit > 1 ? limit : null);
+        fields.put("shared", shared ? true : null);
+        return fields;
+    }
+
+    static void checkKey(String key) {
+        check(isText(key) && key.matches("[^ \r\n]+"),
+                "key \"" + key + "\" must be 1 to 128 bytes of UTF-8 without space, CR or LF");
+    }
+
+    private static boolean isText(String text) {
+        var utf8 = StandardCharsets.UTF_8;
+        return text.getBytes(utf8).length <= 128 && utf8.newEncoder().canEncode(text);
+    }
+
+    /** Rounds up to whole seconds and checks the range. */
+    static long seconds(String name, Duration value, long min, long max) {
+        long rounded = value.getSeconds() + (value.getNano() > 0 ? 1 : 0);
+        check(!value.isNegative() && rounded >= min && rounded <= max,
+                "the " + name + " must be from " + min + " to " + max + " s, not " + value);
+        return rounded;
+    }
+
+    static void check(boolean condition, String message) {
+        if (!condition) {
+            throw new IllegalArgumentException(message);
+        }
+    }
+}

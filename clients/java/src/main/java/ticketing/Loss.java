@@ -1,0 +1,13 @@
+package ticketing;
+
+/** Why a lock was lost. */
+public enum Loss {
+    /** No renewal was confirmed in time. */
+    EXPIRED,
+    /** The server no longer has the hold, for example because an operator broke it. */
+    NOT_HELD,
+    /** The ticket reached its {@linkplain LockOptions#maxHold maximum hold}. */
+    MAX_HOLD,
+    /** The client was closed. */
+    CLOSED
+}

@@ -1,0 +1,91 @@
+package ticketing;
+
+import com.google.gson.annotations.SerializedName;
+import java.math.BigInteger;
+import java.time.Duration;
+import java.util.List;
+
+/** The fields of every response of the HTTP API. Each request checks those that it requires. */
+final class Reply {
+    /** Leaves time for the loss timer to fire before the server can grant the key again. */
+    private static final long TIMER_MARGIN_MS = 50;
+
+    /** When the copy that got this reply was sent. */
+    transient long sent;
+    BigInteger token;
+    int slot;
+    @SerializedName("request_id") String requestId;
+    Double waited;
+    @SerializedName("valid_for") Double validFor;
+    Boolean released;
+    String cancelled;
+    String version;
+    List<HolderFields> holders;
+    @SerializedName("holder_count") int holderCount;
+    int waiting;
+    List<String> needs;
+    String code;
+    String detail;
+    boolean definite;
+    String position;
+    BlockerFields blocker;
+
+    static final class HolderFields {
+        BigInteger token;
+        int slot;
+        int limit;
+        String label = "";
+        double age;
+        boolean renews;
+    }
+
+    static final class BlockerFields {
+        String key;
+        int holders;
+        int waiting;
+        String label = "";
+        double age;
+        boolean reserved;
+    }
+
+    boolean hasValidity() {
+        return waited != null && validFor != null;
+    }
+
+    long validUntil() {
+        return sent + (long) ((waited + validFor) * 1000) - TIMER_MARGIN_MS;
+    }
+
+    boolean hasState() {
+        return version != null && holders != null
+                && holders.stream().allMatch(h -> h != null && h.token != null);
+    }
+
+    KeyState state() {
+        var list = holders.stream().map(h -> new KeyState.Holder(
+                h.token.longValue(), h.slot, h.limit, h.label, duration(h.age), h.renews));
+        return new KeyState(list.toList(), holderCount, waiting, needs == null ? List.of() : needs);
+    }
+
+    String message() {
+        return code + ": " + detail;
+    }
+
+    TicketingException exception() {
+        var b = blocker;
+        return switch (code) {
+            case "locked" -> new TicketingException.Locked(message(), b == null ? null
+                    : new TicketingException.Blocker(
+                            b.key, b.holders, b.waiting, b.label, duration(b.age), b.reserved));
+            case "busy" -> new TicketingException.Busy(message());
+            case "storage_failed" -> new TicketingException.Unavailable(message());
+            case "unauthorized", "forbidden" -> new TicketingException.Auth(message());
+            case "unsupported", "unknown_field" -> new TicketingException.Unsupported(message());
+            default -> new TicketingException.Rejected(message());
+        };
+    }
+
+    private static Duration duration(double seconds) {
+        return Duration.ofMillis(Math.round(seconds * 1000));
+    }
+}

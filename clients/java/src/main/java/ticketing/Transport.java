@@ -1,0 +1,126 @@
+package ticketing;
+
+import com.google.gson.Gson;
+import com.google.gson.JsonParseException;
+import java.io.IOException;
+import java.net.ConnectException;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpConnectTimeoutException;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.nio.file.Files;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.LongSupplier;
+import javax.net.ssl.SSLHandshakeException;
+
+/** Posts single requests, and holds the state that all calls of a client share. */
+final class Transport {
+    private static final Gson GSON = new Gson();
+    private static final System.Logger LOG = System.getLogger("ticketing");
+
+    final List<String> urls;
+    /** The index of the node that last responded. */
+    final AtomicInteger preferred = new AtomicInteger();
+    /** Unbounded and private, so that neither long polls nor the application's tasks delay a renewal. */
+    final ExecutorService threads = Executors.newCachedThreadPool(Transport::daemon);
+    private final Config config;
+    private final LongSupplier clock;
+    private final HttpClient http;
+    private final AtomicLong nextWarning = new AtomicLong(Long.MIN_VALUE);
+    private volatile String secret;
+
+    /**
+     * The result of one copy of a request.
+     *
+     * @param reply the body of a 200 or of an error from the API, or null
+     * @param failure a description, if there is no reply
+     * @param wasSent false if no connection was established
+     * @param isRotated true if the server refused a secret that has since been replaced
+     */
+    record Response(Reply reply, String failure, boolean wasSent, boolean isRotated) { }
+
+    Transport(Config config, LongSupplier clock) {
+        this.config = config;
+        this.clock = clock;
+        urls = config.baseUrls();
+        secret = config.readSecret();
+        // With HTTP/1.1, a second copy uses another connection, which a load balancer can route to another
+        // node.
+        var builder = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).executor(threads)
+                .proxy(HttpClient.Builder.NO_PROXY).connectTimeout(Duration.ofSeconds(5));
+        http = (config.caFile == null ? builder : builder.sslContext(config.sslContext())).build();
+    }
+
+    static Thread daemon(Runnable task) {
+        var thread = new Thread(task, "ticketing");
+        thread.setDaemon(true);
+        return thread;
+    }
+
+    /** Returns monotonic milliseconds. */
+    long now() {
+        return clock.getAsLong();
+    }
+
+    Response post(int node, String operation, Map<String, Object> body) throws InterruptedException {
+        String used = secret;
+        var request = HttpRequest.newBuilder(URI.create(urls.get(node) + "/v1/" + operation))
+                .header("Content-Type", "application/json")
+                .POST(HttpRequest.BodyPublishers.ofString(GSON.toJson(body)));
+        if (!used.isEmpty()) {
+            request.header("Authorization", "Bearer " + used);
+        }
+        long sent = now();
+        try {
+            // sendAsync would deliver the response through the common pool, which the application may
+            // saturate.
+            var response = http.send(request.build(), HttpResponse.BodyHandlers.ofString());
+            int status = response.statusCode();
+            Reply reply = parse(response.body());
+            if (reply == null || (reply.code == null ? status != 200 : status < 400)) {
+                return new Response(null, "unexpected response with HTTP status " + status, true, false);
+            }
+            reply.sent = sent;
+            return new Response(reply, null, true, status == 401 && !reloadSecret().equals(used));
+        } catch (ConnectException | HttpConnectTimeoutException | SSLHandshakeException e) {
+            return new Response(null, e.toString(), false, false);
+        } catch (IOException | IllegalArgumentException e) {
+            // HttpClient reports some malformed responses with the second exception.
+            return new Response(null, e.toString(), true, false);
+        }
+    }
+
+    void warn(String operation, String failure) {
+        long next = nextWarning.get();
+        if (now() >= next && nextWarning.compareAndSet(next, now() + 60_000)) {
+            LOG.log(System.Logger.Level.WARNING, "retrying " + operation + ": " + failure);
+        }
+    }
+
+    private static Reply parse(String body) {
+        try {
+            return GSON.fromJson(body, Reply.class);
+        } catch (JsonParseException | NumberFormatException e) {
+            return null;
+        }
+    }
+
+    /** Returns the current secret. A pipe can be read only once. */
+    private String reloadSecret() {
+        try {
+            if (config.secretFile != null && Files.isRegularFile(config.secretFile)) {
+                secret = config.readSecret();
+            }
+        } catch (IllegalArgumentException e) {
+            // The file is being rewritten, so the old secret stays in use.
+        }
+        return secret;
+    }
+}

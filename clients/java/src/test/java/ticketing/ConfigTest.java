@@ -1,0 +1,36 @@
+package ticketing;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import java.nio.file.Path;
+import java.util.List;
+import java.util.Map;
+import org.junit.jupiter.api.Test;
+
+class ConfigTest {
+    @Test
+    void invalidSettingsAreRefusedWithoutShowingSecrets() {
+        var base = new Config();
+        for (Config config : List.of(
+                base.urls(),
+                base.urls("127.0.0.1:5280"),
+                base.urls("http://user:hunter2@127.0.0.1:1"),
+                base.secret("hunter2\n"),
+                base.secret("hunter2").secretFile(Path.of("pom.xml")),
+                base.secretFile(Path.of("missing")),
+                base.urls("https://127.0.0.1:1").caFile(Path.of("pom.xml")))) {
+            var error = assertThrows(IllegalArgumentException.class, () -> new Client(config));
+            assertFalse(error.getMessage().contains("hunter2"));
+        }
+    }
+
+    @Test
+    void environmentListsUrlsAndAnEmptyVariableIsUnset() {
+        var config = Config.from(Map.of("TICKETING_URL", "http://a/, http://b",
+                "TICKETING_SECRET", "s", "TICKETING_SECRET_FILE", ""));
+        assertEquals(List.of("http://a", "http://b"), config.baseUrls());
+        assertEquals("s", config.readSecret());
+    }
+}

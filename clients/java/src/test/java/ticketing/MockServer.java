@@ -1,0 +1,69 @@
+package ticketing;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import com.google.gson.JsonObject;
+import com.google.gson.JsonParser;
+import com.sun.net.httpserver.HttpExchange;
+import com.sun.net.httpserver.HttpServer;
+import java.io.IOException;
+import java.net.InetSocketAddress;
+import java.nio.charset.StandardCharsets;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.LinkedBlockingQueue;
+
+/** A scripted server. Its nodes are the path prefixes a and b. */
+final class MockServer implements AutoCloseable {
+    /** A request that the test has to answer. */
+    record Exchange(HttpExchange http, String node, String operation, JsonObject body) {
+        String field(String name) {
+            return body.get(name).getAsString();
+        }
+
+        /** Responds with JSON in which single quotes stand for double quotes. */
+        void respond(int status, String json) throws IOException {
+            byte[] content = json.replace('\'', '"').getBytes(StandardCharsets.UTF_8);
+            http.sendResponseHeaders(status, content.length);
+            http.getResponseBody().write(content);
+            http.close();
+        }
+
+        void grant(String token, int validFor) throws IOException {
+            String format = "{'token': %s, 'request_id': '%s', 'waited': 0, 'valid_for': %d}";
+            respond(200, String.format(format, token, field("request_id"), validFor));
+        }
+
+        void refuse(int status, String code) throws IOException {
+            respond(status, "{'code': '" + code + "', 'definite': true}");
+        }
+    }
+
+    private final HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
+    private final BlockingQueue<Exchange> requests = new LinkedBlockingQueue<>();
+
+    MockServer() throws IOException {
+        server.createContext("/", http -> {
+            String[] path = http.getRequestURI().getPath().split("/");
+            String body = new String(http.getRequestBody().readAllBytes(), StandardCharsets.UTF_8);
+            var fields = JsonParser.parseString(body).getAsJsonObject();
+            requests.add(new Exchange(http, path[1], path[3], fields));
+        });
+        server.start();
+    }
+
+    Config config() {
+        String base = "http://127.0.0.1:" + server.getAddress().getPort();
+        return new Config().urls(base + "/a", base + "/b");
+    }
+
+    Exchange expect(String operation) throws InterruptedException {
+        Exchange exchange = requests.take();
+        assertEquals(operation, exchange.operation());
+        return exchange;
+    }
+
+    @Override
+    public void close() {
+        server.stop(0);
+    }
+}

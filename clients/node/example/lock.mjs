@@ -1,0 +1,24 @@
+// Works under a lock. Usage: node lock.mjs KEY WAIT_SECONDS WORK_SECONDS [LIMIT]
+import { setTimeout as sleep } from "node:timers/promises";
+import { Client, configFromEnv, LockLostError } from "ticketing-client";
+
+const [key, wait, work, limit = 1] = process.argv.slice(2);
+const client = new Client(configFromEnv());
+try {
+  await client.withLock(
+    key,
+    { waitMs: wait * 1000, leaseMs: 15_000, limit: Number(limit) },
+    async (ticket) => {
+      for (const end = performance.now() + work * 1000; performance.now() < end; ) {
+        ticket.throwIfEnded();
+        console.log(`working in slot ${ticket.slot} with token ${ticket.token}`);
+        await sleep(200, undefined, { signal: ticket.signal });
+      }
+    },
+  );
+} catch (error) {
+  console.error(error.message);
+  process.exitCode = error instanceof LockLostError ? 80 : 75;
+} finally {
+  await client.close();
+}

@@ -1,0 +1,76 @@
+import { X509Certificate } from "node:crypto";
+import { readFileSync } from "node:fs";
+import { check, TicketingError } from "./errors.js";
+
+/** The settings of a client. */
+export interface Config {
+  /**
+   * One standalone server, the nodes of one cluster, or a load balancer. Default: `http://127.0.0.1:5280`.
+   */
+  urls?: readonly string[];
+  /** The shared secret, or a secret from the server's credentials file. */
+  secret?: string;
+  /** A file with the secret. The client reads it again when a server refuses the secret. */
+  secretFile?: string;
+  /** A PEM file of the CAs to trust instead of Node's. */
+  caFile?: string;
+  /** The longest that one request waits, from 1 to 20 s. Default: 10 s. */
+  pollMs?: number;
+  /** Receives a warning, at most once a minute, while requests fail. Default: `process.emitWarning`. */
+  onWarning?: (message: string) => void;
+}
+
+/**
+ * Reads `TICKETING_URL` (comma-separated), `TICKETING_SECRET`, `TICKETING_SECRET_FILE` and
+ * `TICKETING_TLS_CA`.
+ */
+export function configFromEnv(env: Record<string, string | undefined> = process.env): Config {
+  return {
+    urls: env.TICKETING_URL?.match(/[^, ]+/g) ?? undefined,
+    secret: env.TICKETING_SECRET || undefined,
+    secretFile: env.TICKETING_SECRET_FILE || undefined,
+    caFile: env.TICKETING_TLS_CA || undefined,
+  };
+}
+
+/** @internal */
+export function baseUrls({ urls = ["http://127.0.0.1:5280"], caFile }: Config): string[] {
+  check(Array.isArray(urls) && urls.length > 0, "urls must be an array of at least one URL");
+  return urls.map((text, index) => {
+    // The text stays out of the message because it may contain a password.
+    const isValid = /^https?:\/\/[^/@?#][^@?#]*$/.test(text) && URL.canParse(text);
+    check(isValid, `URL ${index + 1} must have the form http[s]://HOST[:PORT][/PATH]`);
+    check(!caFile || text.startsWith("https:"), `a CA file is set, but ${text} does not use https`);
+    return text.replace(/\/+$/, "");
+  });
+}
+
+function load(description: string, read: () => string): string {
+  try {
+    return read();
+  } catch (error) {
+    throw new TicketingError("invalid", `cannot read the ${description}: ${(error as Error).message}`);
+  }
+}
+
+/** @internal */
+export function readCa({ caFile }: Config): string | undefined {
+  if (!caFile) return undefined;
+  return load("CA file", () => {
+    const pem = readFileSync(caFile, "utf8");
+    // Node would silently ignore a file without certificates.
+    new X509Certificate(pem);
+    return pem;
+  });
+}
+
+/** @internal */
+export function readSecret({ secret = "", secretFile }: Config): string {
+  if (secretFile) {
+    check(!secret, "set either a secret or a secret file, not both");
+    secret = load("secret file", () => readFileSync(secretFile, "utf8")).replace(/\r?\n$/, "");
+    check(secret, `the secret file ${secretFile} is empty`);
+  }
+  check(/^[ -~]{0,4096}$/.test(secret), "the secret must be at most 4096 printable ASCII characters");
+  return secret;
+}

@@ -1,0 +1,74 @@
+/** After an acquire fails with any code except `indeterminate`, nothing is held. */
+export type ErrorCode =
+  /** An argument or setting is invalid. Nothing was sent. */
+  | "invalid"
+  /** The lock did not become free within the wait. */
+  | "locked"
+  /** The server is at an admission limit. Retry with backoff. */
+  | "busy"
+  /** No node gave a final response in time, or the server's storage has failed. */
+  | "unavailable"
+  /** The lock may be held on the caller's behalf until its lease expires. */
+  | "indeterminate"
+  /** The secret is wrong or does not cover the key. */
+  | "auth"
+  /** The server is too old for the request. */
+  | "unsupported"
+  /** The server refused the request for another reason. */
+  | "rejected"
+  /** A grant left less than `minWorkBudgetMs`. */
+  | "insufficient_lease"
+  /** The client is closed. */
+  | "closed"
+  /** The error is a {@link LockLostError}. */
+  | "lost";
+
+/** The key that kept an acquire waiting. */
+export interface Blocker {
+  key: string;
+  holders: number;
+  waiting: number;
+  /** The label of the holder that blocks the queue, if there is one. */
+  label?: string;
+  ageMs?: number;
+  /** The key is free, but reserved for a waiting key set. */
+  reserved: boolean;
+}
+
+/** Any error from this package, except the reason of a caller's `AbortSignal`. */
+export class TicketingError extends Error {
+  override name = "TicketingError";
+
+  constructor(
+    readonly code: ErrorCode,
+    message: string,
+    /** Explains a `locked` error, if the server did. */
+    readonly blocker?: Blocker,
+  ) {
+    super(message);
+  }
+}
+
+const LOSSES = {
+  expired: "no renewal was confirmed in time",
+  not_held: "the server no longer has the hold",
+  max_hold: "the maximum hold was reached",
+  closed: "the client was closed",
+};
+
+/** Why a lock was lost. An operator who breaks a lock causes `not_held`. */
+export type LossReason = keyof typeof LOSSES;
+
+/** The reason of a ticket's signal after the lock was lost. */
+export class LockLostError extends TicketingError {
+  override name = "LockLostError";
+
+  constructor(readonly reason: LossReason) {
+    super("lost", `lock lost: ${LOSSES[reason]}`);
+  }
+}
+
+/** @internal */
+export function check(condition: unknown, message: string): asserts condition {
+  if (!condition) throw new TicketingError("invalid", message);
+}

@@ -1,0 +1,76 @@
+import { check } from "./errors.js";
+
+/** The longest `waitMs`. */
+export const MAX_WAIT_MS = 65_535_000;
+
+/** The options of an acquire. The defaults make one attempt at an exclusive lock. */
+export interface LockOptions {
+  /** The time to queue for the lock. It is rounded up to whole seconds. */
+  waitMs?: number;
+  /** How long the lock outlives a holder that stops renewing: 1 to 250 s, rounded up. Default: 30 s. */
+  leaseMs?: number;
+  /** The validity that must remain when the ticket is returned. */
+  minWorkBudgetMs?: number;
+  /** Ends the ticket that long after it was returned, in case the work hangs. */
+  maxHoldMs?: number;
+  /** Identifies the holder to operators and watchers, in up to 128 bytes. */
+  label?: string;
+  /** Makes the key a semaphore with at most that many holders, up to 65,535. */
+  limit?: number;
+  /** Takes a read lock, which excludes only holders with a limit. */
+  shared?: boolean;
+  /** Cancels the acquire. It has no effect on a ticket that has been returned. */
+  signal?: AbortSignal;
+}
+
+function isText(value: unknown): value is string {
+  return typeof value === "string" && Buffer.byteLength(value) <= 128 && !/\p{Surrogate}/u.test(value);
+}
+
+function isWithin(value: unknown, min: number, max: number): boolean {
+  return typeof value === "number" && value >= min && value <= max;
+}
+
+/** @internal */
+export function checkKey(key: unknown): void {
+  const isValid = isText(key) && /^[^ \r\n]+$/.test(key);
+  check(isValid, `key "${String(key)}" must be 1 to 128 bytes of UTF-8 without space, CR or LF`);
+}
+
+/** @internal Checks the arguments of an acquire, and applies defaults and rounding. */
+export function normalize(key: string | readonly string[], options: LockOptions) {
+  const keys: string[] = Array.isArray(key) ? [...key] : [key];
+  const { waitMs = 0, leaseMs = 30_000, minWorkBudgetMs = 0, maxHoldMs = Infinity } = options;
+  const { label = "", limit = 1, shared = false, signal, ...rest } = options;
+  for (const name of Object.keys(rest)) {
+    check(["waitMs", "leaseMs", "minWorkBudgetMs", "maxHoldMs"].includes(name), `unknown option ${name}`);
+  }
+  const [wait, lease] = [Math.ceil(waitMs / 1000), Math.ceil(leaseMs / 1000)];
+  check(isWithin(keys.length, 1, 16), `a lock needs 1 to 16 keys, not ${keys.length}`);
+  keys.forEach(checkKey);
+  check(isWithin(waitMs, 0, MAX_WAIT_MS), `waitMs must be from 0 to ${MAX_WAIT_MS}, not ${waitMs}`);
+  check(isWithin(leaseMs, 1, 250_000), `leaseMs must be from 1 to 250000, not ${leaseMs}`);
+  check(isWithin(minWorkBudgetMs, 0, lease * 1000), "minWorkBudgetMs must be from 0 to the lease");
+  const minHoldMs = Math.max(minWorkBudgetMs, 1);
+  check(
+    isWithin(maxHoldMs, minHoldMs, Infinity),
+    `maxHoldMs must be at least ${minHoldMs}, not ${maxHoldMs}`,
+  );
+  check(isText(label), "the label must be at most 128 bytes of UTF-8");
+  check(Number.isInteger(limit) && isWithin(limit, 1, 65_535), `limit must be from 1 to 65535, not ${limit}`);
+  check(typeof shared === "boolean", "shared must be a boolean");
+  check(!shared || options.limit === undefined, "set either limit or shared, not both");
+  check(
+    keys.length === 1 || (limit === 1 && !shared),
+    "a set of keys cannot be shared or have a limit above 1",
+  );
+  /** The part of an acquire that is the same in every copy. */
+  const fields = {
+    ...(keys.length === 1 ? { key: keys[0] } : { keys }),
+    lease,
+    label: label || undefined,
+    limit: limit > 1 ? limit : undefined,
+    shared: shared || undefined,
+  };
+  return { key: keys[0] as string, fields, waitMs: wait * 1000, minWorkBudgetMs, maxHoldMs, signal };
+}

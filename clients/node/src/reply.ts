@@ -1,0 +1,69 @@
+import { type Blocker, type ErrorCode, TicketingError } from "./errors.js";
+
+/** The fields of every response of the HTTP API. Each request checks those that it requires. */
+export interface Reply {
+  /** When the copy that got this reply was sent. */
+  sent: number;
+  token: bigint;
+  slot?: number;
+  request_id?: string;
+  waited: number;
+  valid_for: number;
+  released: boolean;
+  cancelled: string;
+  version: string;
+  holders: { token: bigint; slot: number; limit: number; label?: string; age: number; renews: boolean }[];
+  holder_count: number;
+  waiting: number;
+  needs?: string[];
+  code?: string;
+  detail?: string;
+  definite?: boolean;
+  position?: string;
+  blocker?: Omit<Blocker, "ageMs"> & { age?: number };
+}
+
+/** Parses a response body, keeping tokens exact. Returns undefined if it is malformed. */
+export function parseReply(text: string, sent: number): Reply | undefined {
+  // A quote inside a JSON string is escaped, so this matches only field names.
+  const quoted = text.replace(/([{,]\s*"token"\s*:\s*)(\d+)/g, '$1"$2"');
+  try {
+    const reply = JSON.parse(quoted, (name, value) => {
+      if (value === null) return undefined;
+      return name === "token" && /^\d+$/.test(value) ? BigInt(value) : value;
+    });
+    return { ...reply, sent };
+  } catch {
+    return undefined;
+  }
+}
+
+export function hasValidity(reply: Reply): boolean {
+  return Number.isFinite(reply.waited) && Number.isFinite(reply.valid_for);
+}
+
+/** Leaves time for the loss timer to fire before the server can grant the key again. */
+const TIMER_MARGIN_MS = 50;
+
+export function validUntil(reply: Reply): number {
+  return reply.sent + (reply.waited + reply.valid_for) * 1000 - TIMER_MARGIN_MS;
+}
+
+const CODES = new Map<string | undefined, ErrorCode>([
+  ["locked", "locked"],
+  ["busy", "busy"],
+  ["storage_failed", "unavailable"],
+  ["unauthorized", "auth"],
+  ["forbidden", "auth"],
+  ["unsupported", "unsupported"],
+  ["unknown_field", "unsupported"],
+]);
+
+export function toError({ code, detail, blocker }: Reply): TicketingError {
+  let explanation: Blocker | undefined;
+  if (blocker) {
+    const { age, ...rest } = blocker;
+    explanation = age === undefined ? rest : { ...rest, ageMs: age * 1000 };
+  }
+  return new TicketingError(CODES.get(code) ?? "rejected", `${code}: ${detail}`, explanation);
+}

@@ -1,0 +1,133 @@
+/// <reference lib="esnext.disposable" preserve="true" />
+import { LockLostError, type LossReason, TicketingError } from "./errors.js";
+import { hasValidity, type Reply, validUntil } from "./reply.js";
+import type { Session } from "./session.js";
+import { now, withSignal } from "./time.js";
+import { MIN_BACKOFF_MS, RESPONSE_TIMEOUT_MS, type Request, SETTLE_TIMEOUT_MS } from "./transport.js";
+
+/** `not_held` means that the hold had already ended. After `unconfirmed`, the lock expires with its lease. */
+export type ReleaseResult = "released" | "not_held" | "unconfirmed";
+
+/** A held lock. It renews its lease, and keeps the process running, until it is released or lost. */
+export class Ticket implements AsyncDisposable {
+  readonly #controller = new AbortController();
+  /** Aborts when the ticket is released, or with a {@link LockLostError} when it is lost. */
+  readonly signal: AbortSignal = this.#controller.signal;
+  /** The fencing token. Pass it to the protected resource with every write. */
+  readonly token: bigint;
+  /** A number below the limit that no other holder of the key has. It is 0 for an exclusive lock. */
+  readonly slot: number;
+  readonly #session: Session;
+  readonly #key: string;
+  readonly #leaseMs: number;
+  readonly #renewal: Request;
+  #validUntil: number;
+  #holdUntil = Infinity;
+  #renewAt = Infinity;
+  #timer?: ReturnType<typeof setTimeout>;
+  #release?: Promise<ReleaseResult>;
+
+  /** @internal */
+  constructor(session: Session, key: string, id: string, lease: number, grant: Reply) {
+    this.token = grant.token;
+    this.slot = grant.slot ?? 0;
+    this.#session = session;
+    this.#key = key;
+    this.#leaseMs = lease * 1000;
+    this.#validUntil = validUntil(grant);
+    const body = { key, token: String(grant.token), request_id: id, lease };
+    this.#renewal = {
+      operation: "renew",
+      build: () => [body, Math.min(RESPONSE_TIMEOUT_MS, this.#leaseMs / 6)],
+      isComplete: hasValidity,
+      isFinal: (code) => code === "not_held",
+    };
+  }
+
+  /** Returns how long the lock stays held without another renewal, or 0 once the ticket has ended. */
+  remainingMs(): number {
+    const left = Math.min(this.#validUntil, this.#holdUntil) - now();
+    if (left <= 0) this.#end(this.#holdUntil <= this.#validUntil ? "max_hold" : "expired");
+    return this.signal.aborted ? 0 : left;
+  }
+
+  /** Throws the reason of {@link signal} if the ticket has ended, even if a blocked event loop delayed it. */
+  throwIfEnded(): void {
+    this.remainingMs();
+    this.signal.throwIfAborted();
+  }
+
+  /** Stops renewal and frees the lock, within 5 s. It never rejects, and later calls have the same result. */
+  release(): Promise<ReleaseResult> {
+    this.#release ??= this.#session.track(this.#sendRelease());
+    this.remainingMs();
+    this.#end();
+    return this.#release;
+  }
+
+  /** Releases the lock at the end of an `await using` block. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.release();
+  }
+
+  /**
+   * @internal Renews a grant that arrived with too little validity, as it can after a proxy resent the
+   * request.
+   */
+  async ensureBudget(budgetMs: number, signal: AbortSignal): Promise<void> {
+    if (this.#validUntil - now() > budgetMs) return;
+    const renew = (signal: AbortSignal) => this.#session.transport.call(this.#renewal, signal);
+    const { reply } = await withSignal([signal], SETTLE_TIMEOUT_MS, renew);
+    if (reply && !reply.code) this.#validUntil = Math.max(this.#validUntil, validUntil(reply));
+    const left = this.#validUntil - now();
+    if (left > budgetMs) return;
+    const message = `insufficient lease: ${Math.max(left, 0).toFixed()} ms remain, but the work budget is ${budgetMs} ms`;
+    throw new TicketingError("insufficient_lease", message);
+  }
+
+  /** @internal */
+  start(maxHoldMs: number): void {
+    this.#holdUntil = now() + maxHoldMs;
+    this.#renewAt = this.#validUntil - (this.#leaseMs * 2) / 3;
+    this.#session.closed.addEventListener("abort", this.#onClose);
+    this.#tick();
+  }
+
+  readonly #onClose = () => this.#end("closed");
+
+  #end(loss?: LossReason): void {
+    clearTimeout(this.#timer);
+    this.#session.closed.removeEventListener("abort", this.#onClose);
+    if (!this.signal.aborted) this.#controller.abort(loss && new LockLostError(loss));
+  }
+
+  /** Starts a renewal if one is due, and sets the timer. */
+  #tick(): void {
+    const left = this.remainingMs();
+    if (left === 0) return;
+    if (now() >= this.#renewAt) {
+      this.#renewAt = Infinity;
+      if (this.#validUntil < this.#holdUntil) void this.#renew();
+    }
+    clearTimeout(this.#timer);
+    // Timers stop while the host is suspended, so read the clock every second.
+    this.#timer = setTimeout(() => this.#tick(), Math.max(Math.min(left, this.#renewAt - now(), 1000), 0));
+  }
+
+  async #renew(): Promise<void> {
+    const { reply } = await this.#session.transport.call(this.#renewal, this.signal);
+    if (!reply || this.remainingMs() === 0) return;
+    if (reply.code) return this.#end("not_held");
+    this.#validUntil = Math.max(this.#validUntil, validUntil(reply));
+    this.#renewAt = Math.max(this.#validUntil - (this.#leaseMs * 2) / 3, now() + MIN_BACKOFF_MS);
+    this.#tick();
+  }
+
+  async #sendRelease(): Promise<ReleaseResult> {
+    const body = { key: this.#key, token: String(this.token) };
+    const isComplete = (reply: Reply) => typeof reply.released === "boolean";
+    const { reply, inDoubt } = await this.#session.transport.settle("release", body, isComplete);
+    if (!reply) return "unconfirmed";
+    return reply.released || inDoubt ? "released" : "not_held";
+  }
+}

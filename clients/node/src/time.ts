@@ -1,0 +1,49 @@
+import os from "node:os";
+import { setTimeout as delay } from "node:timers/promises";
+
+const uptimeOffset = os.uptime() * 1000 - performance.now();
+let wallOffset = Date.now() - performance.now();
+let suspended = 0;
+
+/** Returns monotonic milliseconds, including the time for which the host was suspended. */
+export function now(): number {
+  const monotonic = performance.now();
+  const offset = Date.now() - monotonic;
+  // The wall clock jumps when it is set and when the host resumes. The uptime jumps only in the second case.
+  if (Math.abs(offset - wallOffset) > 100) {
+    wallOffset = offset;
+    suspended = Math.max(suspended, os.uptime() * 1000 - monotonic - uptimeOffset);
+  }
+  return monotonic + suspended;
+}
+
+/** Converts to whole seconds, rounding up. A negative duration gives 0. */
+export function seconds(ms: number): number {
+  return Math.ceil(Math.max(ms, 0) / 1000);
+}
+
+/** Sleeps until the time has passed or the signal aborts. */
+export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
+  return delay(ms, undefined, { signal }).catch(() => {});
+}
+
+/** Runs `task` with a signal that aborts with any of `parents`, or after `timeoutMs`. */
+export async function withSignal<T>(
+  parents: (AbortSignal | undefined)[],
+  timeoutMs: number,
+  task: (signal: AbortSignal) => T | Promise<T>,
+): Promise<T> {
+  const controller = new AbortController();
+  const abort = () => controller.abort(parents.find((parent) => parent?.aborted)?.reason);
+  const timer = Number.isFinite(timeoutMs) ? setTimeout(abort, timeoutMs) : undefined;
+  for (const parent of parents) {
+    if (parent?.aborted) abort();
+    parent?.addEventListener("abort", abort);
+  }
+  try {
+    return await task(controller.signal);
+  } finally {
+    clearTimeout(timer);
+    for (const parent of parents) parent?.removeEventListener("abort", abort);
+  }
+}

@@ -1,0 +1,209 @@
+import { statSync } from "node:fs";
+import http from "node:http";
+import https from "node:https";
+import { baseUrls, type Config, readCa, readSecret } from "./config.js";
+import { parseReply, type Reply, toError } from "./reply.js";
+import { now, withSignal } from "./time.js";
+
+/** Counted from when a response is due. */
+export const RESPONSE_TIMEOUT_MS = 2000;
+/** For a release or cancel, and for an acquire after its wait. */
+export const SETTLE_TIMEOUT_MS = 5000;
+export const MIN_BACKOFF_MS = 60;
+const MAX_BACKOFF_MS = 500;
+const MAX_COPIES = 4;
+const MAX_RESPONSE_LENGTH = 4 << 20;
+
+/** An operation that is safe to repeat on any node. */
+export interface Request {
+  operation: string;
+  /** Returns the body of the next copy, and the time after which to try another node. */
+  build(isRetry: boolean): [body: object, timeoutMs: number];
+  /** Returns true if a 200 response has the required fields. */
+  isComplete(reply: Reply): boolean;
+  /** Returns true if a definite error ends the request. */
+  isFinal(code: string): boolean;
+}
+
+export interface Outcome {
+  /** A 200, `still_waiting` or a final error. It is absent if the signal aborted first. */
+  reply?: Reply;
+  lastFailure: string;
+  /** Another copy may have been executed. */
+  inDoubt: boolean;
+}
+
+interface Copy {
+  /** The copy may have been sent, and has no definite result. */
+  inDoubt: boolean;
+  pending?: http.ClientRequest;
+}
+
+/** Sends requests to whichever node responds. */
+export class Transport {
+  readonly #config: Config;
+  readonly #urls: string[];
+  readonly #http: http.Agent;
+  readonly #https: https.Agent;
+  #secret: string;
+  #preferred = 0;
+  #nextWarning = 0;
+
+  constructor(config: Config) {
+    this.#config = { ...config };
+    this.#urls = baseUrls(config);
+    this.#secret = readSecret(config);
+    // Without a connection limit, a renewal never queues behind a long poll. The timeout closes idle sockets.
+    const options = { keepAlive: true, noDelay: true, timeout: 30_000 };
+    this.#http = new http.Agent(options);
+    this.#https = new https.Agent({ ...options, ca: readCa(config), rejectUnauthorized: true });
+  }
+
+  /**
+   * Repeats a request until it has a reply or the signal aborts. A copy that times out stays in flight beside
+   * the next one, so neither a frozen node nor a slow cluster defeats the request.
+   */
+  call(request: Request, signal: AbortSignal): Promise<Outcome> {
+    return new Promise((resolve) => {
+      const copies: Copy[] = [];
+      const start = now();
+      let [count, backoff, lastFailure] = [0, MIN_BACKOFF_MS, "no response"];
+      let [inDoubt, isDone] = [false, false];
+      let timer: NodeJS.Timeout | undefined;
+
+      const drop = (copy?: Copy) => {
+        inDoubt ||= copy?.inDoubt ?? false;
+        copy?.pending?.destroy();
+      };
+      const finish = (reply?: Reply) => {
+        isDone = true;
+        clearTimeout(timer);
+        signal.removeEventListener("abort", abort);
+        copies.forEach(drop);
+        resolve({ reply, lastFailure, inDoubt });
+      };
+      const abort = () => finish();
+      const launch = (node: number) => {
+        const [body, timeoutMs] = request.build(++count > 1);
+        const [url, copy] = [this.#urls[node], { inDoubt: false }];
+        const retryAfter = (ms: number, failure: string) => {
+          clearTimeout(timer);
+          timer = setTimeout(() => {
+            lastFailure = `${url}: ${failure}`;
+            const next = (node + 1) % this.#urls.length;
+            if (this.#preferred === node) this.#preferred = next;
+            launch(next);
+            if (now() - start >= RESPONSE_TIMEOUT_MS) this.warn(request.operation, lastFailure);
+          }, ms);
+        };
+        if (copies.push(copy) > MAX_COPIES) drop(copies.shift());
+        retryAfter(timeoutMs, "no response");
+        this.#send(`${url}/v1/${request.operation}`, request, body, copy).then((result) => {
+          if (isDone) return;
+          if (typeof result !== "string") {
+            this.#preferred = node;
+            finish(result);
+          } else if (copy === copies.at(-1)) {
+            // An earlier copy fails when the latest supersedes it, which is no reason to send another.
+            lastFailure = `${url}: ${result}`;
+            if (count < this.#urls.length) return retryAfter(0, result);
+            retryAfter((backoff * (1 + Math.random())) / 2, result);
+            backoff = Math.min(2 * backoff, MAX_BACKOFF_MS, timeoutMs);
+          }
+        });
+      };
+
+      if (signal.aborted) return finish();
+      signal.addEventListener("abort", abort);
+      launch(this.#preferred);
+    });
+  }
+
+  /** Sends a release or cancel, which no signal may interrupt. */
+  async settle(operation: string, body: object, isComplete: Request["isComplete"]): Promise<Outcome> {
+    const build: Request["build"] = () => [body, RESPONSE_TIMEOUT_MS];
+    const request = { operation, build, isComplete, isFinal: (code: string) => code !== "busy" };
+    const outcome = await withSignal([], SETTLE_TIMEOUT_MS, (signal) => this.call(request, signal));
+    const { reply, inDoubt } = outcome;
+    return reply?.code ? { inDoubt, lastFailure: toError(reply).message } : outcome;
+  }
+
+  warn(operation: string, failure: string): void {
+    if (now() < this.#nextWarning) return;
+    this.#nextWarning = now() + 60_000;
+    const { onWarning = (message) => process.emitWarning(message, "TicketingWarning") } = this.#config;
+    onWarning(`retrying ${operation}: ${failure}`);
+  }
+
+  closeIdleConnections(): void {
+    for (const socket of [this.#http, this.#https]
+      .flatMap((agent) => Object.values(agent.freeSockets))
+      .flat()) {
+      socket?.destroy();
+    }
+  }
+
+  /** Posts one copy. Returns the reply that ends the request, or a description of the failure. */
+  async #send(url: string, request: Request, body: object, copy: Copy): Promise<Reply | string> {
+    const [secret, sent] = [this.#secret, now()];
+    const response = await this.#post(url, secret, JSON.stringify(body), copy).catch((error: Error) => error);
+    if (response instanceof Error) return response.message || String((response as { code?: string }).code);
+    const { status, text } = response;
+    const reply = parseReply(text, sent);
+    const isProblem = status >= 400 && typeof reply?.code === "string" && reply.code !== "";
+    if (!reply || !(isProblem || (status === 200 && !reply.code && request.isComplete(reply)))) {
+      return `unexpected response with HTTP status ${status}`;
+    }
+    if (!reply.code || (reply.code === "still_waiting" && request.operation === "acquire")) {
+      copy.inDoubt = false;
+      return reply;
+    }
+    copy.inDoubt = reply.definite !== true;
+    const isRotated = status === 401 && this.#reloadSecret() !== secret;
+    return !copy.inDoubt && !isRotated && request.isFinal(reply.code) ? reply : toError(reply).message;
+  }
+
+  #post(url: string, secret: string, body: string, copy: Copy): Promise<{ status: number; text: string }> {
+    return new Promise((resolve, reject) => {
+      const isTls = url.startsWith("https:");
+      const headers = {
+        "content-type": "application/json",
+        ...(secret && { authorization: `Bearer ${secret}` }),
+      };
+      const options = { method: "POST", headers, agent: isTls ? this.#https : this.#http };
+      const pending = (isTls ? https : http).request(url, options, (response) => {
+        let text = "";
+        response.setEncoding("utf8").on("error", reject);
+        response.on("data", (chunk) => {
+          text += chunk;
+          if (text.length > MAX_RESPONSE_LENGTH) pending.destroy(new Error("response too large"));
+        });
+        response.on("end", () => {
+          copy.pending = undefined;
+          resolve({ status: response.statusCode ?? 0, text });
+        });
+      });
+      copy.pending = pending.on("error", reject);
+      pending.on("socket", (socket) => {
+        const connected = () => {
+          copy.inDoubt = true;
+        };
+        if (pending.reusedSocket) connected();
+        else socket.once(isTls ? "secureConnect" : "connect", connected);
+      });
+      pending.end(body);
+    });
+  }
+
+  /** Returns the current secret. */
+  #reloadSecret(): string {
+    const { secretFile } = this.#config;
+    try {
+      // A pipe can be read only once.
+      if (secretFile && statSync(secretFile).isFile()) this.#secret = readSecret(this.#config);
+    } catch {
+      // The file is being rewritten, so the old secret stays in use.
+    }
+    return this.#secret;
+  }
+}

@@ -1,0 +1,223 @@
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import os from "node:os";
+import { join } from "node:path";
+import { mock, test } from "node:test";
+import { inspect } from "node:util";
+import { Client, configFromEnv } from "ticketing-client";
+import { start } from "./mock.js";
+
+// A suspension advances the wall clock and the uptime, but not the monotonic clock.
+const offsets = { wall: 0, uptime: 0 };
+const [realNow, realUptime] = [Date.now, os.uptime];
+mock.method(Date, "now", () => realNow() + offsets.wall);
+mock.method(os, "uptime", () => realUptime() + offsets.uptime / 1000);
+
+function suspend(ms) {
+  offsets.wall += ms;
+  offsets.uptime += ms;
+}
+
+const released = (request) => request.respond(200, { released: true });
+
+test("invalid settings are refused without showing secrets", () => {
+  for (const config of [
+    { urls: [] },
+    { urls: ["127.0.0.1:5280"] },
+    { urls: ["http://user:hunter2@127.0.0.1:1"] },
+    { secret: "hunter2\n" },
+    { secret: "hunter2", secretFile: "package.json" },
+    { secretFile: os.devNull },
+    { urls: ["https://127.0.0.1:1"], caFile: "package.json" },
+    { pollMs: 60_000 },
+  ]) {
+    assert.throws(() => new Client(config), { code: "invalid", message: /^(?!.*hunter2)/ });
+  }
+});
+
+test("the environment lists URLs, and an empty variable is unset", () => {
+  const config = configFromEnv({ TICKETING_URL: "http://a, http://b", TICKETING_SECRET: "" });
+  assert.deepEqual([config.urls, config.secret], [["http://a", "http://b"], undefined]);
+});
+
+test("invalid arguments send nothing", async (t) => {
+  const { client, expectSilence } = await start(t);
+  for (const options of [
+    { waitMs: -1 },
+    { waitMs: Number.NaN },
+    { wait: 10 },
+    { leaseMs: 250_001 },
+    { minWorkBudgetMs: 30_001 },
+    { maxHoldMs: 0 },
+    { label: "é".repeat(65) },
+    { limit: 1.5 },
+    { limit: 2, shared: true },
+  ]) {
+    await assert.rejects(client.acquire("k", options), { code: "invalid" });
+  }
+  for (const key of ["", "a b", "\ud800", undefined, [], ["a", "b"]]) {
+    await assert.rejects(client.acquire(key, { shared: true }), { code: "invalid" });
+  }
+  await expectSilence();
+});
+
+test("an acquire resumes on another node with its id and position", async (t) => {
+  const { client, expect } = await start(t);
+  const pending = client.acquire(["a", "b"], { waitMs: 3_600_000 });
+  const first = await expect("acquire");
+  first.respond(409, { code: "still_waiting", definite: false, position: "p" });
+  (await expect("acquire")).send(502, "<html>");
+  const { node, body, grant } = await expect("acquire");
+  assert.deepEqual([node, body.request_id, body.position], ["b", first.body.request_id, "p"]);
+  grant(2n ** 64n - 1n);
+  const ticket = await pending;
+  assert.equal(ticket.token, 2n ** 64n - 1n);
+  assert.ok(!inspect(ticket).includes(body.request_id));
+  const disposed = ticket[Symbol.asyncDispose]();
+  const release = await expect("release");
+  assert.deepEqual(release.body, { key: "a", token: "18446744073709551615" });
+  released(release);
+  await disposed;
+});
+
+test("locked names the blocker, and tryAcquire returns undefined", async (t) => {
+  const { client, expect } = await start(t);
+  const blocker = { key: "k", holders: 1, waiting: 2, label: "job", reserved: false };
+  const failed = assert.rejects(client.acquire("k"), {
+    code: "locked",
+    blocker: { ...blocker, ageMs: 1500 },
+  });
+  (await expect("acquire")).refuse(409, "locked", { blocker: { ...blocker, age: 1.5 } });
+  await failed;
+  const attempt = client.tryAcquire("k");
+  (await expect("acquire")).refuse(409, "locked");
+  assert.equal(await attempt, undefined);
+});
+
+test("an aborted acquire rejects with the reason and is withdrawn", async (t) => {
+  const { client, expect } = await start(t);
+  const controller = new AbortController();
+  const pending = client.acquire("k", { waitMs: 60_000, signal: controller.signal });
+  const { body } = await expect("acquire");
+  controller.abort(new Error("stop"));
+  await assert.rejects(pending, { message: "stop" });
+  const cancel = await expect("cancel");
+  assert.equal(cancel.body.request_id, body.request_id);
+  cancel.respond(200, { cancelled: "waiter" });
+});
+
+test("an acquire is indeterminate if its cancel is refused", async (t) => {
+  const { client, expect } = await start(t);
+  const failed = assert.rejects(client.acquire("k"), { code: "indeterminate" });
+  (await expect("acquire")).send(200, "{}");
+  (await expect("acquire")).refuse(401, "unauthorized");
+  (await expect("cancel")).refuse(401, "unauthorized");
+  await failed;
+});
+
+test("a refused secret is read again", async (t) => {
+  const directory = mkdtempSync(join(os.tmpdir(), "ticketing-"));
+  t.after(() => rmSync(directory, { recursive: true }));
+  const secretFile = join(directory, "secret");
+  writeFileSync(secretFile, "old\n");
+  const { client, expect } = await start(t, { secretFile });
+  writeFileSync(secretFile, "new\n");
+  const failed = assert.rejects(client.acquire("k"), { code: "auth" });
+  for (const secret of ["old", "new"]) {
+    const request = await expect("acquire");
+    assert.equal(request.authorization, `Bearer ${secret}`);
+    request.refuse(401, "unauthorized");
+  }
+  await failed;
+});
+
+test("validity counts from the send time, and a short grant is renewed first", async (t) => {
+  const { client, expect } = await start(t);
+  const pending = client.acquire("k", { leaseMs: 240_000, minWorkBudgetMs: 200_000 });
+  const request = await expect("acquire");
+  suspend(50_000);
+  request.grant();
+  const renewal = await expect("renew");
+  suspend(10_000);
+  renewal.grant();
+  const remaining = (await pending).remainingMs();
+  assert.ok(remaining > 200_000 && remaining < 230_100, String(remaining));
+});
+
+test("renewal survives errors and a frozen node", async (t) => {
+  const { expect, hold } = await start(t);
+  const ticket = await hold({ leaseMs: 240_000 });
+  suspend(100_000);
+  (await expect("renew")).refuse(429, "busy");
+  assert.equal((await expect("renew")).node, "b");
+  (await expect("renew")).grant(7n, 150);
+  const next = await expect("renew");
+  assert.ok(ticket.remainingMs() > 140_000);
+  next.refuse(409, "not_held");
+  await once(ticket.signal, "abort");
+  assert.equal(ticket.signal.reason.reason, "not_held");
+});
+
+test("a suspension expires a ticket, but setting the clock does not", async (t) => {
+  const { hold, expectSilence } = await start(t);
+  const ticket = await hold();
+  offsets.wall += 3_600_000;
+  ticket.throwIfEnded();
+  suspend(3_600_000);
+  await once(ticket.signal, "abort");
+  assert.throws(() => ticket.throwIfEnded(), { code: "lost", reason: "expired" });
+  assert.equal(ticket.remainingMs(), 0);
+  await expectSilence();
+});
+
+test("withLock releases after an error, and reports a loss that the work ignored", async (t) => {
+  const { client, expect } = await start(t);
+  for (const [work, error] of [
+    [() => Promise.reject(new Error("failed")), { message: "failed" }],
+    [() => suspend(21_000), { reason: "max_hold" }],
+  ]) {
+    const failed = assert.rejects(client.withLock("k", { maxHoldMs: 20_000 }, work), error);
+    (await expect("acquire")).grant();
+    released(await expect("release"));
+    await failed;
+  }
+});
+
+test("close ends tickets and refuses acquires", async (t) => {
+  const { client, hold } = await start(t);
+  const ticket = await hold();
+  await client.close();
+  assert.equal(ticket.signal.reason.reason, "closed");
+  await assert.rejects(client.acquire("k"), { code: "closed" });
+});
+
+test("a watch yields only changes", async (t) => {
+  const { client, expect } = await start(t);
+  const states = client.watch("k");
+  const holder = { slot: 1, limit: 2, label: '{"token": 1}', renews: true };
+  const held = { version: "1", holders: [{ ...holder, token: 7, age: 3 }] };
+  const [first, second] = [states.next(), states.next()];
+  (await expect("watch")).respond(200, held);
+  assert.deepEqual((await first).value.holders, [{ ...holder, token: 7n, ageMs: 3000 }]);
+  (await expect("watch")).respond(200, held);
+  const request = await expect("watch");
+  assert.deepEqual(request.body, { key: "k", version: "1", wait: 10 });
+  request.respond(200, { version: "2", holders: [] });
+  assert.deepEqual((await second).value.holders, []);
+});
+
+test("a deposed leader campaigns again", async (t) => {
+  const { client, expect } = await start(t);
+  const campaign = client.campaign("k", {}, async (signal, { token }) => {
+    if (token === 7n) await once(signal, "abort");
+    return token;
+  });
+  (await expect("acquire")).refuse(429, "busy");
+  (await expect("acquire")).grant(7n, 19);
+  (await expect("renew")).refuse(409, "not_held");
+  released(await expect("release"));
+  (await expect("acquire")).grant(9n);
+  released(await expect("release"));
+  assert.equal(await campaign, 9n);
+});
