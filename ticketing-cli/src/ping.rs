@@ -5,29 +5,23 @@
 //! failure, and tries a hostname's next address only if the previous one is unreachable or silent during the
 //! handshake.
 
-mod answer;
-mod base;
-mod extended;
+mod request;
+mod response;
 
-use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use ticketing_program::{Escaped, output};
 use ticketing_proto::key::Key;
-use ticketing_proto::limits::{Lease, READ_BUFFER_LEN};
 use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_proto::wire::extended::Features;
 
-use self::answer::Answer;
+use self::response::Response;
 use crate::arguments::PingArgs;
-use crate::connection::transport::Patience;
+use crate::connection::transport::StepTimeout;
 use crate::connection::{Connection, Failed, NOT_FORWARDED, Step, current_secret, first_responsive, resolve};
 use crate::exit::{Failure, WRONG_SECRET, say};
 use crate::tls;
-
-/// The lease of the test lock, which limits how long it stays held if the release is lost.
-const LEASE: Lease = Lease::from_secs(5).expect("a valid lease");
 
 /// The result of a successful ping.
 struct Pong {
@@ -53,19 +47,19 @@ pub(crate) fn ping(args: &PingArgs) -> Result<u8, Failure> {
         let secret = current_secret(&secret, args.client.secret_path().as_deref());
         match ping_one(&address, tls.as_ref(), &secret, &key, args) {
             Ok(Pong { laps, leader, offers_extension }) => {
-                let mut said: Vec<String> = laps
+                let mut parts: Vec<String> = laps
                     .iter()
                     .map(|(step, time)| format!("{step} {:.3} ms", time.as_secs_f64() * 1000.0))
                     .collect();
                 match leader {
                     None => has_granted = true,
-                    Some(leader) => said.push(format!("follower (the leader is {})", Escaped(&leader))),
+                    Some(leader) => parts.push(format!("follower (the leader is {})", Escaped(&leader))),
                 }
                 if args.verbose {
                     let protocol = if offers_extension { "extended protocol" } else { "base protocol only" };
-                    said.push(protocol.to_owned());
+                    parts.push(protocol.to_owned());
                 }
-                output(format_args!("{}: {}\n", Escaped(&address), said.join(", ")))?;
+                output(format_args!("{}: {}\n", Escaped(&address), parts.join(", ")))?;
             }
             Err(Failed(step, why)) => {
                 say(format_args!("{}: {step} failed: {}", Escaped(&address), Escaped(&why)));
@@ -97,12 +91,12 @@ fn ping_one(
         let mut wire = Connection::connect(socket, timeout)?;
         let mut steps = vec![(Step::Connect, Instant::now())];
         if let Some(tls) = tls {
-            wire.stream = wire.stream.shake_hands(tls, address, &mut Patience::new(timeout))?;
+            wire.stream = wire.stream.tls_handshake(tls, address, &mut StepTimeout::new(timeout))?;
             steps.push((Step::Tls, Instant::now()));
         }
         let wanted = if forward { Features::FORWARDED } else { Features::EXTENDED };
         wire.negotiate(secret, wanted, timeout).map_err(|why| match why.as_str() {
-            WRONG_SECRET => Answer::WrongSecret.explain(secret, key),
+            WRONG_SECRET => Response::WrongSecret.explain(secret, key),
             NOT_FORWARDED => Failed(Step::Acquire, why),
             _ => Failed(Step::Authenticate, why),
         })?;
@@ -111,50 +105,19 @@ fn ping_one(
     })?;
     let mut laps: Vec<_> = steps.into_iter().map(|(step, end)| lap(step, end)).collect();
 
-    let offers_extension = wire.offers_extension;
-    let acquire = if offers_extension { extended::acquire } else { base::acquire };
-    let token = match acquire(&mut wire, key, timeout).map_err(|why| Failed(Step::Acquire, why))? {
-        Answer::Granted(token) => token,
-        Answer::Moved(leader) => return Ok(Pong { laps, leader: Some(leader), offers_extension }),
-        refusal => return Err(refusal.explain(secret, key)),
-    };
+    let (key_ref, offers_extension) = (key.as_key_ref(), wire.offers_extension);
+    let token =
+        match request::acquire(&mut wire, key_ref, timeout).map_err(|why| Failed(Step::Acquire, why))? {
+            Response::Granted(token) => token,
+            Response::Moved(leader) => return Ok(Pong { laps, leader: Some(leader), offers_extension }),
+            refusal => return Err(refusal.explain(secret, key)),
+        };
     laps.push(lap(Step::Acquire, Instant::now()));
 
-    let release = if offers_extension { extended::release } else { base::release };
-    match release(&mut wire, key, token, timeout).map_err(|why| Failed(Step::Release, why))? {
-        Answer::Released => laps.push(lap(Step::Release, Instant::now())),
+    match request::release(&mut wire, key_ref, token, timeout).map_err(|why| Failed(Step::Release, why))? {
+        Response::Released => laps.push(lap(Step::Release, Instant::now())),
         refusal => return Err(Failed(Step::Release, refusal.explain(secret, key).1)),
     }
 
     Ok(Pong { laps, leader: None, offers_extension })
-}
-
-impl Connection {
-    /// Sends a request, and passes the input to `take` until that returns the reply.
-    fn exchange<T>(
-        &mut self,
-        request: &[u8],
-        timeout: Duration,
-        mut take: impl FnMut(&mut &[u8]) -> Result<Option<T>, String>,
-    ) -> Result<T, String> {
-        let mut patience = Patience::new(timeout);
-        // Read even after a write error: the server may have sent a more useful reason before closing.
-        let written = self.stream.write_all(request);
-        loop {
-            let pending = std::mem::take(&mut self.pending);
-            let mut input = pending.as_slice();
-            while !input.is_empty() {
-                if let Some(taken) = take(&mut input)? {
-                    self.pending = input.to_vec();
-                    return Ok(taken);
-                }
-            }
-            let mut buffer = [0; READ_BUFFER_LEN];
-            let len = self.read(&mut buffer, &mut patience).map_err(|why| match &written {
-                Ok(()) => why,
-                Err(error) => error.to_string(),
-            })?;
-            self.pending.extend_from_slice(buffer.get(..len).unwrap_or_default());
-        }
-    }
 }

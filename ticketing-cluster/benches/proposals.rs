@@ -1,7 +1,8 @@
-//! What an entry costs on three nodes of one process, which speak over loopback: with the log in memory and on disk,
-//! with one entry under way and with two; and how long it takes until another node leads when the leader has stopped.
+//! Measures commit latency and throughput on three nodes in one process, connected over loopback. It covers
+//! logs in memory and on disk, with one and two entries in flight, and also measures the failover time.
 //!
-//! `cargo bench -p ticketing-cluster` prints medians. Entries have one command, or as many as a busy server's.
+//! `cargo bench -p ticketing-cluster` prints medians. Entries are either minimal or as large as a busy
+//! server's.
 
 use std::collections::VecDeque;
 use std::net::TcpListener;
@@ -30,15 +31,13 @@ async fn main() {
         let (cluster, mut nodes) = start(&storage).await;
         let name = if is_durable { "disk" } else { "memory" };
         for commands in [1, 256] {
-            for under_way in [1, 2] {
+            for in_flight in [1, 2] {
                 loop {
                     let (leader, leadership) = leader(&nodes).await;
-                    if measure(name, &nodes[leader], leadership, commands, under_way).await {
+                    if measure(name, &nodes[leader], leadership, commands, in_flight).await {
                         break;
                     }
-                    println!(
-                        "{name}: the leader lost its majority, so once more; this machine has much to do"
-                    );
+                    println!("{name}: the leader lost its quorum on a busy machine; retrying");
                     tokio::time::sleep(Duration::from_millis(500)).await;
                 }
             }
@@ -46,14 +45,14 @@ async fn main() {
         if is_durable {
             failovers(&cluster, &mut nodes, &storage).await;
         } else {
-            beside_a_snapshot(&nodes).await;
+            measure_during_snapshot(&nodes).await;
         }
     }
 }
 
 async fn start(storage: &impl Fn(u64) -> Storage) -> (ClusterConfig, Vec<Node>) {
     let ports = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
-    let addresses = ports.map(|port| port.local_addr().expect("it is bound").to_string());
+    let addresses = ports.map(|port| port.local_addr().expect("the listener is bound").to_string());
     let nodes = (1..).zip(addresses).map(|(id, peer)| NodeAddresses {
         id,
         peer,
@@ -73,10 +72,10 @@ async fn start_one(cluster: &ClusterConfig, id: u64, storage: Storage) -> Node {
     let first_token = Token::new(1).expect("not 0");
     let mut config = NodeConfig::new(cluster.clone(), id, storage, first_token);
     if config.storage == Storage::Memory {
-        // All nodes make their snapshots at once here, on the same cores.
+        // All nodes build their snapshots at the same time, on the same cores.
         config.cluster.election_timeout = Duration::from_secs(5);
     }
-    Node::start(config).await.expect("it starts")
+    Node::start(config).await.expect("the node starts")
 }
 
 async fn leader(nodes: &[Node]) -> (usize, Leadership) {
@@ -90,27 +89,27 @@ async fn leader(nodes: &[Node]) -> (usize, Leadership) {
     }
 }
 
-/// Half of an entry's commands grant, and the others release what they granted, so that nothing is left.
+/// Returns an entry of grants, each followed by its release, so that the state does not grow.
 fn entry(commands: usize, last_given: &mut u64) -> Vec<u8> {
-    let mut written = Vec::new();
+    let mut encoded = Vec::new();
     for name in (0..commands.div_ceil(2)).map(|number| format!("some-key-{number}")) {
         *last_given += 1;
-        written.extend(grant(&name));
+        encoded.extend(grant(&name));
         let keys = Keys::one(KeyRef::new(name.as_bytes()).expect("a key"));
-        Command::Release { keys, token: Token::new(*last_given).expect("not 0") }.write(&mut written);
+        Command::Release { keys, token: Token::new(*last_given).expect("not 0") }.write(&mut encoded);
     }
-    written
+    encoded
 }
 
-/// Whether the node has led all the time.
-async fn measure(name: &str, node: &Node, leadership: Leadership, commands: usize, under_way: usize) -> bool {
+/// Runs one round. Returns `false` if the node lost leadership during it.
+async fn measure(name: &str, node: &Node, leadership: Leadership, commands: usize, in_flight: usize) -> bool {
     let mut last_given = node.inspect(|holds, _| holds.last_given());
     let (start, mut times, mut proposals) = (Instant::now(), Vec::new(), VecDeque::new());
     while start.elapsed() < ROUND {
         let proposal = node.propose(leadership, entry(commands, &mut last_given));
         proposals.push_back((Instant::now(), proposal));
-        if proposals.len() == under_way {
-            let (since, proposal) = proposals.pop_front().expect("there is one");
+        if proposals.len() == in_flight {
+            let (since, proposal) = proposals.pop_front().expect("a proposal is in flight");
             if proposal.await != Proposal::Committed {
                 return false;
             }
@@ -120,15 +119,15 @@ async fn measure(name: &str, node: &Node, leadership: Leadership, commands: usiz
     let rate = times.len() as f64 / start.elapsed().as_secs_f64();
     times.sort_unstable();
     println!(
-        "{name}: {commands} commands, {under_way} under way: {rate:.0} entries/s, median {:?}, 99 % {:?}",
+        "{name}: {commands} commands, {in_flight} in flight: {rate:.0} entries/s, median {:?}, p99 {:?}",
         times[times.len() / 2],
         times[times.len() * 99 / 100]
     );
     true
 }
 
-/// What entries cost beside a million holds: without a snapshot, and while one of them is made.
-async fn beside_a_snapshot(nodes: &[Node]) {
+/// Measures commit latency with a million holds, both normally and while a snapshot is being built.
+async fn measure_during_snapshot(nodes: &[Node]) {
     let (leader, leadership) = leader(nodes).await;
     let node = &nodes[leader];
     let propose = async |entry| assert_eq!(node.propose(leadership, entry).await, Proposal::Committed);
@@ -139,7 +138,7 @@ async fn beside_a_snapshot(nodes: &[Node]) {
     for is_due in [false, true] {
         let latest = node.status().snapshot;
         if is_due {
-            // The key is held, so these do nothing but fill the log.
+            // The key is held, so these grants only fill the log.
             let filling: Vec<u8> = (0..200_000).flat_map(|_| grant("held-0")).collect();
             for _ in 0..25 {
                 propose(filling.clone()).await;
@@ -155,17 +154,17 @@ async fn beside_a_snapshot(nodes: &[Node]) {
         let last = times.len().saturating_sub(1);
         let [median, most, all] =
             [50, 99, 100].map(|part| times.get(last * part / 100).copied().unwrap_or_default());
-        let when = if is_due { "while a snapshot is made" } else { "without a snapshot" };
-        println!("beside a million holds, {when}: median {median:?}, 99 % {most:?}, longest {all:?}");
+        let when = if is_due { "during a snapshot" } else { "without a snapshot" };
+        println!("with a million holds, {when}: median {median:?}, p99 {most:?}, longest {all:?}");
     }
 }
 
-/// A grant of one key.
+/// Encodes a grant of one key.
 fn grant(name: &str) -> Vec<u8> {
     let keys = Keys::one(KeyRef::new(name.as_bytes()).expect("a key"));
-    let mut written = Vec::new();
-    Command::Grant { keys, lease: LeaseSecs::new(30).expect("not 0") }.write(&mut written);
-    written
+    let mut encoded = Vec::new();
+    Command::Grant { keys, lease: LeaseSecs::new(30).expect("not 0") }.write(&mut encoded);
+    encoded
 }
 
 async fn failovers(cluster: &ClusterConfig, nodes: &mut Vec<Node>, storage: &impl Fn(u64) -> Storage) {
@@ -182,5 +181,5 @@ async fn failovers(cluster: &ClusterConfig, nodes: &mut Vec<Node>, storage: &imp
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     times.sort_unstable();
-    println!("another leader: median {:?}, longest {:?}", times[FAILOVERS / 2], times[FAILOVERS - 1]);
+    println!("failover: median {:?}, longest {:?}", times[FAILOVERS / 2], times[FAILOVERS - 1]);
 }

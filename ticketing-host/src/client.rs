@@ -22,6 +22,7 @@ mod outgoing;
 mod reload;
 mod shared;
 mod ticket;
+mod transport;
 mod warnings;
 mod watch;
 
@@ -49,7 +50,18 @@ pub mod internal {
     pub use super::outgoing::{Connections, Outgoing, READS_PER_TURN, WRITES_PER_TURN};
     pub use super::reload::SecretLoader;
     pub use super::shared::Shared;
+    pub use super::transport::{Connecting, Connector, Transport};
     pub use super::{start, start_extended};
+    use crate::runtime::Runtime;
+
+    /// Returns the task that drives `shared` over the connections of `connector`, until the client is closed.
+    pub fn drive<R: Runtime, C: Connector>(
+        shared: Arc<Shared>,
+        addresses: Vec<Box<str>>,
+        connector: C,
+    ) -> impl Future<Output = ()> + Send + 'static {
+        super::driver::Driver::<R, C>::new(shared, addresses, connector).run()
+    }
 
     /// Creates the first handle of the client whose driver uses `shared`.
     #[must_use]
@@ -58,8 +70,8 @@ pub mod internal {
     }
 }
 
-/// How long past its deadline a sent acquire waits for a definite answer that does not say its own grace (`CA-12`): an
-/// ordinary timeout is so a certain one.
+/// The default time that a sent acquire waits past its deadline for a definite reply (`CA-12`). Without it,
+/// an ordinary timeout would be indeterminate.
 const RESPONSE_GRACE: Duration = Duration::from_secs(1);
 
 /// Creates the state that a client's handles share with its driver, for the base protocol only.

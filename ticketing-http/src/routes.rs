@@ -7,12 +7,17 @@ use hyper::body::{Body as _, Incoming};
 use hyper::header::{ALLOW, CONNECTION, HeaderValue};
 use hyper::{Method, Request};
 use ticketing_host::clock;
+use ticketing_host::server::Rejection;
+use ticketing_program::admin::Slot;
+use ticketing_proto::server::Credential;
+use ticketing_proto::wire::auth::Secret;
 use tokio::time::timeout;
 use tracing::debug;
 
 use crate::limits::{BODY_LEN, READ_TIMEOUT};
 use crate::locks::Call;
 use crate::problem::{Code, Problem, Response, response};
+use crate::request::Operation;
 use crate::state::State;
 
 const JSON: &str = "application/json";
@@ -24,17 +29,9 @@ enum Route {
     Ready,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Operation {
-    Acquire,
-    Renew,
-    Release,
-    Cancel,
-}
-
 impl Route {
     fn find(path: &str) -> Option<Self> {
-        Some(match path {
+        Some(match path.strip_suffix('/').unwrap_or(path) {
             "/v1/acquire" => Self::Lock(Operation::Acquire),
             "/v1/renew" => Self::Lock(Operation::Renew),
             "/v1/release" => Self::Lock(Operation::Release),
@@ -55,9 +52,14 @@ impl Route {
     }
 }
 
-pub(crate) async fn respond(state: &State, peer: SocketAddr, request: Request<Incoming>) -> Response {
+pub(crate) async fn respond(
+    state: &State,
+    peer: SocketAddr,
+    slot: &Slot,
+    request: Request<Incoming>,
+) -> Response {
     let route = Route::find(request.uri().path());
-    let result = dispatch(state, route, request).await;
+    let result = dispatch(state, peer, slot, route, request).await;
     let code = result.as_ref().err().map(|problem| problem.code);
     if route != Some(Route::Ready) {
         code.map_or(&state.metrics.successes, |code| &state.metrics.problems[code as usize]).increment();
@@ -68,8 +70,8 @@ pub(crate) async fn respond(state: &State, peer: SocketAddr, request: Request<In
     if let (Some(route), Some(Code::MethodNotAllowed)) = (route, code) {
         response.headers_mut().insert(ALLOW, HeaderValue::from_static(route.methods()));
     }
-    // Only authenticated callers may occupy a connection between requests.
-    if state.is_crowded() || !matches!(route, Some(Route::Lock(_))) {
+    // Only authenticated callers may occupy a connection between requests, and only while no other needs it.
+    if state.connections.is_contended() || !matches!(route, Some(Route::Lock(_))) {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     response
@@ -77,6 +79,8 @@ pub(crate) async fn respond(state: &State, peer: SocketAddr, request: Request<In
 
 async fn dispatch(
     state: &State,
+    peer: SocketAddr,
+    slot: &Slot,
     route: Option<Route>,
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
@@ -96,7 +100,12 @@ async fn dispatch(
         return Err(Problem::shutting_down());
     }
     match route {
-        Route::Lock(operation) => execute(state, operation, request).await,
+        Route::Lock(operation) => {
+            let credential = state.access.borrow().authenticate(request.headers());
+            let credential = credential.inspect_err(|problem| report(state, peer, problem, None))?;
+            let result = execute(state, slot, credential.secret().clone(), operation, request).await;
+            result.inspect_err(|problem| report(state, peer, problem, Some(&credential)))
+        }
         Route::OpenApi => Ok(response(JSON, include_str!("openapi.json"))),
         Route::Ready => {
             state.backend.readiness().map_err(|reason| Problem::new(Code::Unavailable, reason))?;
@@ -105,12 +114,23 @@ async fn dispatch(
     }
 }
 
+/// Reports `problem` to the backend if it is a denial of access.
+fn report(state: &State, peer: SocketAddr, problem: &Problem, credential: Option<&Credential>) {
+    let rejection = match (problem.code, credential) {
+        (Code::Unauthorized, _) => Rejection::WrongSecret,
+        (Code::Forbidden, Some(credential)) => Rejection::Forbidden(credential),
+        _ => return,
+    };
+    state.backend.report(peer, rejection, problem.rejected_by);
+}
+
 async fn execute(
     state: &State,
+    slot: &Slot,
+    secret: Secret,
     operation: Operation,
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
-    let secret = state.access.borrow().authenticate(request.headers())?;
     let call = Call { state, secret, received: clock::now() };
     if let Some(query) = request.uri().query().filter(|query| !query.is_empty()) {
         let name = query.split(['=', '&']).next().unwrap_or(query);
@@ -124,12 +144,8 @@ async fn execute(
     let body = timeout(READ_TIMEOUT, read_body(request.into_body())).await.map_err(|_| {
         Problem::new(Code::InvalidBody, format_args!("the body did not arrive within {READ_TIMEOUT:?}"))
     })??;
-    let reply = match operation {
-        Operation::Acquire => call.acquire(body).await,
-        Operation::Renew => call.renew(&body).await,
-        Operation::Release => call.release(&body).await,
-        Operation::Cancel => call.cancel(&body).await,
-    }?;
+    slot.set_busy();
+    let reply = call.execute(operation, body).await?;
     Ok(response(JSON, format!("{reply}\n")))
 }
 

@@ -1,4 +1,4 @@
-//! This test program once more, as a process that can be stopped and go on, or be short of something.
+//! Re-executes the test binary as a child process that a test can pause, resume or run under resource limits.
 
 use std::env;
 use std::fs;
@@ -13,7 +13,7 @@ use nix::unistd::Pid;
 use crate::adapter::Adapter;
 use crate::peer::PATIENCE;
 
-/// What a process that was started so finds in its environment.
+/// The environment variable that carries the child's argument.
 const ASKED: &str = "TICKETING_TEST_PROCESS";
 
 /// Returns the argument given to [`command`] if this is the child process, and `None` in the parent test.
@@ -21,11 +21,11 @@ pub fn asked() -> Option<String> {
     env::var(ASKED).ok()
 }
 
-/// The command that runs one test alone, whose [`asked`] gives `what`. It is the one that
-/// [`on_each_adapter`](crate::on_each_adapter) has made in `module` for the adapter.
+/// Returns a command that runs only `test`, as generated in `module` for `adapter` by
+/// [`on_each_adapter`](crate::on_each_adapter). In the child, [`asked`] returns `what`.
 pub fn command(module: &str, test: &str, adapter: Adapter, what: &str) -> Command {
-    let (_, module) = module.split_once("::").expect("a module below the program's");
-    let mut command = Command::new(env::current_exe().expect("the system knows it"));
+    let (_, module) = module.split_once("::").expect("a path below the crate root");
+    let mut command = Command::new(env::current_exe().expect("the path of the test binary"));
     command.args(["--exact", &format!("{module}::on_{}::{test}", adapter.name().replace('-', "_"))]);
     command
         .args(["--nocapture", "--include-ignored"])
@@ -35,21 +35,21 @@ pub fn command(module: &str, test: &str, adapter: Adapter, what: &str) -> Comman
     command
 }
 
-/// A process that ends with the test.
+/// A child process that is killed on drop.
 #[derive(Debug)]
 pub struct Process(pub Child);
 
 impl Process {
     pub fn start(mut command: Command) -> Self {
-        Self(command.spawn().expect("it can be started"))
+        Self(command.spawn().expect("the process starts"))
     }
 
-    /// What it writes.
+    /// Takes the child's stdout as lines.
     pub fn lines(&mut self) -> Lines<BufReader<ChildStdout>> {
-        BufReader::new(self.0.stdout.take().expect("nobody has it yet")).lines()
+        BufReader::new(self.0.stdout.take().expect("stdout is piped and not yet taken")).lines()
     }
 
-    /// Returns when no thread of it runs any more.
+    /// Sends SIGSTOP and waits until the process has stopped.
     pub fn stop(&self) {
         self.signal(Signal::SIGSTOP);
         let start = Instant::now();
@@ -64,18 +64,18 @@ impl Process {
     }
 
     fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(i32::try_from(self.0.id()).expect("a pid")), signal).expect("it is there");
+        kill(Pid::from_raw(i32::try_from(self.0.id()).expect("a pid")), signal).expect("the process exists");
     }
 
     fn state(&self) -> Option<char> {
-        let stat = fs::read_to_string(format!("/proc/{}/stat", self.0.id())).expect("it is there");
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.0.id())).expect("the process exists");
         stat.rsplit(')').next()?.trim_start().chars().next()
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // One that is gone already is as good.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

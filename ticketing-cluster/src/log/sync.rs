@@ -1,4 +1,4 @@
-//! How what is written becomes durable (`CL-14`).
+//! Groups log writes into fsyncs (`CL-14`).
 
 use std::io;
 use std::mem::take;
@@ -9,13 +9,13 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::watermark::SYNC_INTERVAL;
-use super::{Durable, Journal, LOST, Log, aside};
+use super::{Durable, Journal, LOST, Log, run_blocking};
 use crate::environment::Environment;
 use crate::files::copy_error;
 
-/// Behind a sync that takes longer others may have to wait for the disk too: a write that begins a new file, a read of an
-/// old one.
-const PROMPT: Duration = Duration::from_millis(50);
+/// Once an fsync has been pending for this long, other operations may block too, such as starting a new
+/// segment or reading an old one.
+const BLOCKING_THRESHOLD: Duration = Duration::from_millis(50);
 
 /// An fsync that takes this long is logged when it completes, at most once per [`WARNING_INTERVAL`].
 const SLOW_SYNC: Duration = Duration::from_millis(250);
@@ -24,13 +24,15 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// An fsync that is still pending after this long is logged, because a hung disk reports no error.
 const STALLED_SYNC: Duration = Duration::from_secs(5);
 
-/// Each sync is for all that was written before it, and the next one begins when it has its outcome. So however slow
-/// a disk is, it owes two at most, and whoever writes does not wait for it but where a new file begins.
+/// The state of group commit.
+///
+/// Each fsync covers all earlier writes, and the next starts when it completes. A write therefore waits for
+/// at most two fsyncs, however slow the disk is. The writer itself blocks only when it starts a new segment.
 #[derive(Default)]
 pub(super) struct Syncs {
-    /// Since when there is one.
-    under_way: Option<Instant>,
-    /// Who is told of the next one.
+    /// When the pending fsync started.
+    in_flight: Option<Instant>,
+    /// The callbacks of the writes that the next fsync will cover.
     waiting: Vec<Durable>,
     /// The duration of the last completed fsync.
     last: Duration,
@@ -40,7 +42,7 @@ pub(super) struct Syncs {
 impl Syncs {
     /// Records that the pending fsync has completed. Returns its duration if a warning is due.
     fn complete(&mut self) -> Option<Duration> {
-        self.last = self.under_way.take()?.elapsed();
+        self.last = self.in_flight.take()?.elapsed();
         let is_due =
             self.last >= SLOW_SYNC && self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL);
         is_due.then(|| {
@@ -79,37 +81,37 @@ fn stopped() -> io::Error {
 
 impl Log {
     fn syncs(&self) -> MutexGuard<'_, Syncs> {
-        self.syncs.lock().expect("nothing panics that has it")
+        self.syncs.lock().expect("not poisoned")
     }
 
-    /// Does what may have to wait for the disk, if that hangs.
-    pub(super) fn patiently<T>(&self, work: impl FnOnce() -> T) -> T {
-        let is_slow = self.syncs().under_way.is_some_and(|since| since.elapsed() > PROMPT);
-        if is_slow { aside(work) } else { work() }
+    /// Runs a journal operation, and treats it as blocking if the disk is currently slow.
+    pub(super) fn run_io<T>(&self, work: impl FnOnce() -> T) -> T {
+        let is_slow = self.syncs().in_flight.is_some_and(|since| since.elapsed() > BLOCKING_THRESHOLD);
+        if is_slow { run_blocking(work) } else { work() }
     }
 
-    /// Writes, and says when that is durable.
+    /// Runs a write, and calls `durable` once it has been synced.
     pub(super) fn write(
         &self,
         write: impl FnOnce(&mut dyn Journal) -> io::Result<()>,
         durable: Durable,
     ) -> io::Result<()> {
         let mut journal = self.journal();
-        self.patiently(|| write(&mut *journal))?;
+        self.run_io(|| write(&mut *journal))?;
         {
             let mut syncs = self.syncs();
             syncs.waiting.push(durable);
-            if syncs.under_way.is_some() {
+            if syncs.in_flight.is_some() {
                 return Ok(());
             }
         }
         if let Some(sync) = self.next_sync(&mut *journal)? {
-            tokio::spawn(self.clone().go_on(sync));
+            tokio::spawn(self.clone().run_syncs(sync));
         }
         Ok(())
     }
 
-    /// The same, and waits until it is durable.
+    /// Runs a write and waits until it is durable.
     pub(super) async fn write_through(
         &self,
         write: impl FnOnce(&mut dyn Journal) -> io::Result<()>,
@@ -124,7 +126,8 @@ impl Log {
         self.write_through(|_| Ok(())).await
     }
 
-    /// Syncs the watermark periodically. A failure ends this loop and fails the next write, which stops the node.
+    /// Syncs the watermark periodically. A failure ends this loop and fails the next write, which stops the
+    /// node.
     pub(crate) async fn keep_watermark_durable(self, environment: Environment) {
         while let Some(watermark) = self.watermark.clone() {
             sleep(SYNC_INTERVAL).await;
@@ -143,7 +146,7 @@ impl Log {
     /// Returns the duration of the last fsync, or of the pending one if it has already taken longer.
     pub(crate) fn sync_latency(&self) -> Duration {
         let syncs = self.syncs();
-        syncs.last.max(syncs.under_way.map_or(Duration::ZERO, |since| since.elapsed()))
+        syncs.last.max(syncs.in_flight.map_or(Duration::ZERO, |since| since.elapsed()))
     }
 
     /// Starts the next fsync if any write needs one. The returned channel closes when it completes.
@@ -161,18 +164,18 @@ impl Log {
         }
         let (sender, done) = oneshot::channel();
         let mut group = Group { writes: take(&mut syncs.waiting), _done: sender };
-        syncs.under_way = Some(Instant::now());
+        syncs.in_flight = Some(Instant::now());
         drop(syncs);
         // The journal's thread completes the writes directly, which saves a task wakeup per commit.
         let (watermark, position) = (self.watermark.clone(), journal.position());
         let raise = move |()| watermark.map_or(Ok(()), |watermark| watermark.raise(position));
         let started = journal.sync(Box::new(move |outcome| group.complete(&outcome.and_then(raise))));
-        started.inspect_err(|_| self.syncs().under_way = None)?;
+        started.inspect_err(|_| self.syncs().in_flight = None)?;
         Ok(Some(done))
     }
 
     /// Starts one fsync after another until no write is waiting.
-    async fn go_on(self, mut done: oneshot::Receiver<()>) {
+    async fn run_syncs(self, mut done: oneshot::Receiver<()>) {
         loop {
             if timeout(STALLED_SYNC, &mut done).await.is_err() {
                 tracing::warn!(
@@ -197,7 +200,7 @@ mod tests {
         let mut syncs = Syncs::default();
         for (millis, warns) in [(249, false), (450, true), (450, false), (59_550, true), (1, false)] {
             let latency = Duration::from_millis(millis);
-            syncs.under_way = Some(Instant::now());
+            syncs.in_flight = Some(Instant::now());
             tokio::time::advance(latency).await;
             assert_eq!(syncs.complete(), warns.then_some(latency));
         }

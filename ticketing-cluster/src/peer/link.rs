@@ -1,7 +1,7 @@
 //! Control connections, which carry heartbeats, votes and probes.
 //!
-//! A node keeps one open to every member, so that an election does not wait for handshakes. Entries and snapshots use
-//! [separate connections](super::replication) and never queue in front of a heartbeat.
+//! A node keeps one open to every member, so that an election does not wait for handshakes. Entries and
+//! snapshots use [separate connections](super::replication) and never queue in front of a heartbeat.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,8 +15,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::clones::Clones;
 use super::confirmed::Confirmed;
 use super::connection::Connection;
-use super::handshake::{Acquaintance, Authenticated, Expected, HandshakeError, Identity, STEP_TIMEOUT};
-use super::message::{Answer, Numbered, Request};
+use super::handshake::{Authenticated, Expected, HandshakeContext, HandshakeError, Identity, STEP_TIMEOUT};
+use super::message::{Numbered, Request, Response};
 use super::resignation::Resignation;
 use super::secrets::PeerSecret;
 use super::tls::PeerTls;
@@ -24,7 +24,7 @@ use super::tunnel::{self, Purpose, Tunnels};
 use crate::network::{Network, Stream};
 use crate::record::{Member, Place};
 
-/// How long a peer that owes responses may be silent before the connection is replaced.
+/// How long a peer may be silent with responses outstanding, before the connection is replaced.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The first and the longest pause between connection attempts.
 const PAUSES: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(500)];
@@ -36,17 +36,17 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// The round trips needed to connect: one each for TCP and TLS, and two for the handshake.
 pub(crate) const CONNECT_ROUND_TRIPS: u32 = 4;
 
-/// What a node needs to connect to its peers.
-pub(crate) struct Outside {
-    pub(crate) acquaintance: Arc<Acquaintance>,
+/// Opens peer connections, and holds the state that they share.
+pub(crate) struct PeerConnector {
+    pub(crate) handshake: Arc<HandshakeContext>,
     network: Arc<dyn Network>,
     pub(crate) tls: Option<PeerTls>,
     pub(crate) tunnels: Tunnels,
     pub(crate) resignation: Resignation,
     pub(crate) clones: Clones,
-    /// How many pre-votes this node has granted to nodes with a lower id.
+    /// The number of pre-votes that this node has granted to nodes with a lower id.
     pub(super) pre_votes_ceded: AtomicU64,
-    /// By id, instance and address.
+    /// The links, keyed by the peer's id, instance and address.
     links: Mutex<BTreeMap<(u64, u128, String), Weak<Link>>>,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct Outside {
 pub(crate) struct Link {
     calls: mpsc::Sender<Call>,
     pub(super) route: Arc<Route>,
-    /// What the peer has acknowledged to this node, on any connection.
+    /// The entries that the peer has acknowledged to this node, on any connection.
     pub(super) confirmed: Confirmed,
     /// Fails the pipeline of entries, if one is waiting for the peer.
     pub(crate) abort_replication: Notify,
@@ -66,9 +66,9 @@ pub(crate) struct Link {
     failure_logged: Mutex<Option<Instant>>,
 }
 
-/// How to reach one peer.
+/// The address, identity and latency of one peer.
 pub(super) struct Route {
-    pub(super) outside: Arc<Outside>,
+    pub(super) connector: Arc<PeerConnector>,
     pub(super) address: String,
     pub(super) peer: Expected,
     /// The latest samples, or zero while disconnected.
@@ -77,21 +77,21 @@ pub(super) struct Route {
 
 struct Call {
     request: Request,
-    answer: oneshot::Sender<Result<Answer, String>>,
+    response: oneshot::Sender<Result<Response, String>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("no holder of the lock panics")
 }
 
-impl Outside {
+impl PeerConnector {
     pub(crate) fn new(
-        acquaintance: Arc<Acquaintance>,
+        handshake: Arc<HandshakeContext>,
         network: Arc<dyn Network>,
         tls: Option<PeerTls>,
     ) -> Arc<Self> {
         Arc::new(Self {
-            acquaintance,
+            handshake,
             network,
             tls,
             tunnels: Tunnels::new(),
@@ -110,7 +110,7 @@ impl Outside {
             return link;
         }
         let route = Arc::new(Route {
-            outside: Arc::clone(self),
+            connector: Arc::clone(self),
             address: member.peer_address.clone(),
             peer: Expected { id, instance: Some(member.instance) },
             round_trips: Mutex::default(),
@@ -141,7 +141,8 @@ impl Outside {
         self.round_trips().into_iter().map(|(_, time)| time).max().unwrap_or_default()
     }
 
-    /// Opens a connection and authenticates the peer. A handshake proves one secret, so each is tried in turn.
+    /// Opens a connection and authenticates the peer. A handshake proves one secret, so each is tried in
+    /// turn.
     pub(super) async fn connect(
         &self,
         address: &str,
@@ -149,7 +150,7 @@ impl Outside {
         stall_timeout: Duration,
     ) -> Result<(Connection, Identity), HandshakeError> {
         let mut reasons = Vec::new();
-        for secret in self.acquaintance.secrets.current() {
+        for secret in self.handshake.secrets.current() {
             match self.connect_with(secret, address, expected, stall_timeout).await {
                 Err(HandshakeError::Refused(why)) => reasons.push(why),
                 outcome => return outcome,
@@ -166,17 +167,17 @@ impl Outside {
         expected: Option<Expected>,
         stall_timeout: Duration,
     ) -> Result<(Connection, Identity), HandshakeError> {
-        let timed_out = |_| late(address, STEP_TIMEOUT);
+        let timed_out = |_| timeout_error(address, STEP_TIMEOUT);
         let mut stream = timeout(STEP_TIMEOUT, self.network.connect(address)).await.map_err(timed_out)??;
         if let Some(tls) = &self.tls {
             stream = timeout(STEP_TIMEOUT, tls.connect(address, stream)).await.map_err(timed_out)??;
         }
-        match self.acquaintance.greet(stream, expected, secret).await {
+        match self.handshake.initiate(stream, expected, secret).await {
             Ok(Authenticated { frames, peer, protocol, .. }) => {
                 Ok((Connection::new(frames, protocol, stall_timeout), peer))
             }
             Err(HandshakeError::Broken(error)) if error.kind() == io::ErrorKind::TimedOut => {
-                Err(late(address, STEP_TIMEOUT).into())
+                Err(timeout_error(address, STEP_TIMEOUT).into())
             }
             Err(error) => Err(error),
         }
@@ -201,23 +202,25 @@ impl Outside {
         }
     }
 
-    /// Sends one request on a new connection to whichever node is at `address`. `within` starts once connected.
-    pub(crate) async fn ask(
+    /// Sends one request on a new connection to whichever node is at `address`. `within` starts once
+    /// connected.
+    pub(crate) async fn call(
         &self,
         address: &str,
         request: Request,
         within: Duration,
-    ) -> Result<(Identity, Answer), HandshakeError> {
+    ) -> Result<(Identity, Response), HandshakeError> {
         let (mut connection, peer) = self.connect(address, None, 2 * within).await?;
         connection.queue(request);
-        let answer =
-            timeout(within, connection.receive()).await.unwrap_or_else(|_| Err(late(address, within)));
-        Ok((peer, answer.map_err(HandshakeError::Unanswered)?.body))
+        let response = timeout(within, connection.receive())
+            .await
+            .unwrap_or_else(|_| Err(timeout_error(address, within)));
+        Ok((peer, response.map_err(HandshakeError::Unanswered)?.body))
     }
 }
 
 /// Returns the error for a node that did not respond in time.
-pub(crate) fn late(address: &str, within: Duration) -> io::Error {
+pub(crate) fn timeout_error(address: &str, within: Duration) -> io::Error {
     let why = format!("no answer from {address} within {} s", within.as_secs());
     io::Error::new(io::ErrorKind::TimedOut, why)
 }
@@ -264,13 +267,14 @@ impl Link {
     }
 
     /// Sends a request. After an error, the peer may or may not have processed it.
-    pub(crate) async fn ask(&self, request: Request) -> Result<Answer, String> {
-        let (answer, answered) = oneshot::channel();
-        self.calls.send(Call { request, answer }).await.map_err(|_| "the link is closed")?;
+    pub(crate) async fn call(&self, request: Request) -> Result<Response, String> {
+        let (response, answered) = oneshot::channel();
+        self.calls.send(Call { request, response }).await.map_err(|_| "the link is closed")?;
         answered.await.map_err(|_| "the connection was closed")?
     }
 
-    /// Returns the shortest recent round trip, so that one scheduling delay does not count. Zero while disconnected.
+    /// Returns the shortest recent round trip, so that one scheduling delay does not count. Zero while
+    /// disconnected.
     pub(crate) fn round_trip(&self) -> Duration {
         lock(&self.route.round_trips).iter().copied().min().unwrap_or_default()
     }
@@ -278,7 +282,7 @@ impl Link {
 
 impl Route {
     async fn connect(&self, stall_timeout: Duration) -> Result<Connection, HandshakeError> {
-        Ok(self.outside.connect(&self.address, Some(self.peer), stall_timeout).await?.0)
+        Ok(self.connector.connect(&self.address, Some(self.peer), stall_timeout).await?.0)
     }
 
     /// Reconnects even when idle, because followers conclude that a leader without a connection has exited.
@@ -295,7 +299,8 @@ impl Route {
                     *lock(&self.round_trips) = [start.elapsed() / CONNECT_ROUND_TRIPS; 3];
                     let error = self.serve(connection, urgent.take(), &mut calls).await;
                     *lock(&self.round_trips) = Default::default();
-                    // A peer that keeps closing new connections gets the same backoff as one that refuses them.
+                    // A peer that keeps closing new connections gets the same backoff as one that refuses
+                    // them.
                     if connected.elapsed() >= PAUSES[0] {
                         pause = Duration::ZERO;
                     }
@@ -312,16 +317,17 @@ impl Route {
                 logged.truncate(3);
                 logged.push(why.clone());
             }
-            if let Some(Call { answer, .. }) = urgent.take() {
-                drop(answer.send(Err(why.clone())));
+            if let Some(Call { response, .. }) = urgent.take() {
+                drop(response.send(Err(why.clone())));
             }
             let until = Instant::now() + pause;
             pause = (2 * pause).clamp(PAUSES[0], PAUSES[1]);
             while urgent.is_none() && Instant::now() < until {
                 match timeout_at(until, calls.recv()).await {
-                    // Heartbeats and probes are repeated anyway. Anything else, such as a vote, ends the pause.
-                    Ok(Some(Call { request: Request::Append { .. } | Request::Report, answer })) => {
-                        drop(answer.send(Err(why.clone())));
+                    // Heartbeats and probes are repeated anyway. Anything else, such as a vote, ends the
+                    // pause.
+                    Ok(Some(Call { request: Request::Append { .. } | Request::Report, response })) => {
+                        drop(response.send(Err(why.clone())));
                     }
                     Ok(Some(call)) => urgent = Some(call),
                     Ok(None) => return,
@@ -340,15 +346,16 @@ impl Route {
     ) -> io::Error {
         let mut callers = BTreeMap::new();
         loop {
-            if let Some(Call { request, answer }) = next.take().filter(|call| !call.answer.is_closed()) {
+            if let Some(Call { request, response }) = next.take().filter(|call| !call.response.is_closed()) {
                 if request.protocol() > connection.protocol {
                     drop(
-                        answer.send(Err(format!("the peer supports only protocol {}", connection.protocol))),
+                        response
+                            .send(Err(format!("the peer supports only protocol {}", connection.protocol))),
                     );
                 } else if connection.has_capacity() {
-                    callers.insert(connection.queue(request), (Instant::now(), answer));
+                    callers.insert(connection.queue(request), (Instant::now(), response));
                 } else {
-                    drop(answer.send(Err("too many requests to the peer are unanswered".to_owned())));
+                    drop(response.send(Err("too many requests to the peer are unanswered".to_owned())));
                 }
             }
             tokio::select! {
@@ -357,7 +364,7 @@ impl Route {
                     Ok(Numbered { number, body }) => {
                         let Some((sent, caller)) = callers.remove(&number) else { continue };
                         // A report waits for neither Raft nor the disk, so it measures the network.
-                        if matches!(body, Answer::Report(_)) {
+                        if matches!(body, Response::Report(_)) {
                             let mut samples = lock(&self.round_trips);
                             samples.rotate_right(1);
                             samples[0] = sent.elapsed();

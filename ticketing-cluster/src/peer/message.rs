@@ -1,7 +1,8 @@
 //! The messages that peers exchange after the handshake.
 //!
-//! The encoding is positional, and includes the types that the messages contain. Never change or reorder a released
-//! variant: append a new one, raise the [protocol version](super::versions) and convert as [`v1`] does.
+//! The encoding is positional, and includes the types that the messages contain. Never change or reorder a
+//! released variant: append a new one, raise the [protocol version](super::versions) and convert as [`v1`]
+//! does.
 
 use std::time::Duration;
 
@@ -14,42 +15,43 @@ use crate::order::{MembersError, Order, Report, Survey};
 use crate::record::{Ballot, Member, Place, Record};
 use crate::state::AgeReport;
 
-/// The greatest length of a message in bytes. One entry fits into it, whatever its length, with what belongs to it.
+/// The maximum size of a message in bytes. It has room for the largest entry and its metadata.
 pub(super) const MAX_MESSAGE: usize = 8 << 20;
 
-/// A request or an answer, with the number by which they belong together.
+/// A request or response, with the number that correlates the two.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Numbered<T> {
     pub(super) number: u64,
     pub(super) body: T,
 }
 
-/// What a node asks of another one.
+/// A request to a peer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// Append this behind `previous`. Without records it says that its sender leads.
+    /// Appends entries after `previous`. Without entries, it is a heartbeat.
     Append { ballot: Ballot, previous: Option<Place>, records: Vec<Record>, committed: Option<Place> },
-    /// Vote for the sender, or, as a trial, say whether you would.
-    Vote { ballot: Ballot, last: Option<Place>, is_transfer: bool, is_trial: bool },
-    /// Say whether the node `leader` has no connection to you any more, and you would vote for the sender, whose last entry
-    /// this is.
-    Miss { leader: u64, last: Option<Place> },
-    /// Leadership is handed over to the node `to`.
+    /// Requests a vote, or a pre-vote if `is_pre_vote` is set.
+    Vote { ballot: Ballot, last: Option<Place>, is_transfer: bool, is_pre_vote: bool },
+    /// Asks whether the receiver has also lost its connections from `leader`, and would vote for a candidate
+    /// whose log ends at `last`.
+    LeaderLost { leader: u64, last: Option<Place> },
+    /// Announces a leadership transfer to the node `to`.
     Transfer { ballot: Ballot, to: u64, last: Option<Place> },
-    /// The next part of a snapshot. The first one is at 0, and the last one makes it count.
+    /// Carries the part of a snapshot at offset `at`. The last part installs the snapshot.
     Snapshot { ballot: Ballot, at: u64, part: Bytes, is_last: bool },
-    /// Found a cluster of these nodes with the sender: ids, addresses for peers, addresses for clients.
-    Found { nodes: Vec<(u64, String, String)> },
-    /// Join the cluster that the sender leads.
+    /// Asks whether the receiver is ready to bootstrap a cluster of these nodes, given as id, peer address
+    /// and client address.
+    Bootstrap { nodes: Vec<(u64, String, String)> },
+    /// Asks whether the receiver is ready to join the sender's cluster.
     Join,
-    /// Say how you are.
+    /// Requests the receiver's status.
     Report,
-    /// Say how all are.
+    /// Requests the status of all members.
     Survey,
-    /// Carry this out, if you lead.
+    /// Executes an order, if the receiver is the leader.
     Order(Order),
-    /// You lack what you had confirmed to the sender, who leads.
-    Relapsed,
+    /// Tells a follower that it has lost entries that it had acknowledged.
+    LogLost,
     /// Requests lower bounds on the ages of holds. Since protocol 2.
     Ages,
     /// Turns the connection into a [tunnel](super::tunnel). Since protocol 3.
@@ -72,26 +74,26 @@ impl Request {
     }
 }
 
-/// What it gets for an answer.
+/// The response to a [`Request`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Answer {
-    Append(Appended),
+pub(crate) enum Response {
+    Append(AppendResult),
     Vote {
         ballot: Ballot,
         last: Option<Place>,
         is_granted: bool,
     },
-    /// Whether it is so.
-    Missed(bool),
-    /// `Some`: why not.
-    Transfer(Option<NotTransferred>),
-    /// The vote of the node that has taken the part. `None`: more is expected.
+    /// Whether the receiver has lost the leader and would vote for the sender.
+    LeaderLost(bool),
+    /// The reason if the transfer was rejected.
+    Transfer(Option<TransferRejection>),
+    /// The receiver's vote once the snapshot is installed, or `None` if it expects more parts.
     Snapshot(Option<Ballot>),
-    /// The node is ready for that, as this member.
-    Willing(Member),
-    /// The node belongs to a cluster already.
+    /// The node is ready to bootstrap or join, as this member.
+    Ready(Member),
+    /// The node already belongs to a cluster.
     Member,
-    /// What was asked can't be done.
+    /// The request failed for this reason.
     Refused(String),
     ReportV1(v1::Report),
     SurveyV1(v1::Survey),
@@ -110,7 +112,7 @@ pub(crate) enum Answer {
     Clock(Duration),
 }
 
-impl Answer {
+impl Response {
     /// Converts a response to the form that `protocol` has for it.
     pub(super) fn downgrade(self, protocol: u16) -> Self {
         match self {
@@ -131,27 +133,27 @@ impl Answer {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Appended {
+pub(crate) enum AppendResult {
     All,
     Until(Option<Place>),
-    /// `previous` is not there.
+    /// The receiver's log does not contain `previous`.
     Conflict,
-    /// The asked node knows of a later vote.
-    Outvoted(Ballot),
+    /// The receiver has seen a higher vote.
+    HigherVote(Ballot),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum NotTransferred {
-    Outvoted { expected: Ballot, found: Ballot },
+pub(crate) enum TransferRejection {
+    HigherVote { expected: Ballot, found: Ballot },
     Behind { expected: Option<Place>, found: Option<Place> },
 }
 
-/// The written form.
+/// Encodes a message.
 pub(super) fn encode<T: Serialize>(message: &T) -> Bytes {
-    postcard::to_stdvec(message).expect("messages have a written form").into()
+    postcard::to_stdvec(message).expect("messages are serializable").into()
 }
 
-/// Reads a message. Bytes that are not one are the peer's fault.
+/// Decodes a message. An error is a protocol violation by the peer.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &BytesMut) -> Result<T, postcard::Error> {
     postcard::from_bytes(bytes)
 }

@@ -1,8 +1,9 @@
-//! How nodes speak to each other: who may, in which words, over which connections.
+//! The peer protocol: authentication, messages and connections.
 
 mod clones;
 mod confirmed;
 mod connection;
+mod failover;
 mod handshake;
 mod link;
 mod message;
@@ -11,7 +12,6 @@ mod replication;
 mod resignation;
 mod secrets;
 mod service;
-mod succession;
 mod tls;
 mod trunk;
 mod tunnel;
@@ -19,11 +19,11 @@ mod v1;
 mod versions;
 
 pub(crate) use self::confirmed::Confirmed;
-pub(crate) use self::handshake::{Acquaintance, HandshakeError, Identity};
-pub(crate) use self::link::{CONNECT_ROUND_TRIPS, Link, Outside, late};
-pub(crate) use self::message::{Answer, Request};
+pub(crate) use self::handshake::{HandshakeContext, HandshakeError, Identity};
+pub(crate) use self::link::{CONNECT_ROUND_TRIPS, Link, PeerConnector, timeout_error};
+pub(crate) use self::message::{Request, Response};
 pub(crate) use self::remote::Remotes;
-pub(crate) use self::service::{Candidate, Desk, Heard, Service};
+pub(crate) use self::service::{AdminHandler, Candidate, LeaderContact, Service};
 pub use self::tls::{PeerTls, PeerTlsError};
 pub(crate) use self::trunk::CHUNK;
 pub(crate) use self::tunnel::Purpose;

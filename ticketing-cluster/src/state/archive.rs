@@ -1,4 +1,4 @@
-//! The latest snapshot, and how the next one is made of it.
+//! Stores and builds snapshots.
 
 use std::io;
 use std::sync::{Mutex, MutexGuard};
@@ -13,16 +13,17 @@ use crate::record::{Content, Record};
 
 /// Stores the latest snapshot and builds the next one.
 ///
-/// A large state is rebuilt on another thread from the latest snapshot and the entries applied since, so that it
-/// never delays the state machine. A small state arrives already encoded, which saves applying each entry twice.
+/// A large state is rebuilt on another thread from the latest snapshot and the entries applied since, so that
+/// it never delays the state machine. A small state arrives already encoded, which saves applying each entry
+/// twice.
 pub struct Archive {
     latest: Box<dyn Snapshots>,
     pub(super) environment: Environment,
-    /// Held while a snapshot is made or replaced. Who reads the latest one does not wait for that: the engine does so between
-    /// entries, which would wait, too.
-    turn: Mutex<()>,
-    /// In the order of the log, behind the latest snapshot.
-    behind: Mutex<Vec<Applied>>,
+    /// Held while a snapshot is built or replaced. Reads do not take it, because Raft reads the snapshot
+    /// between entries and would stall.
+    write_lock: Mutex<()>,
+    /// The entries applied since the latest snapshot, in log order.
+    pending: Mutex<Vec<Applied>>,
 }
 
 /// Consecutive applied entries.
@@ -38,28 +39,29 @@ impl Archive {
         Self {
             latest: Box::new(latest),
             environment: environment.clone(),
-            turn: Mutex::default(),
-            behind: Mutex::default(),
+            write_lock: Mutex::default(),
+            pending: Mutex::default(),
         }
     }
 
     /// Takes the entries applied since the last call, and optionally the resulting snapshot.
     ///
-    /// With a snapshot, [`update`](Self::update) only frees the entries, which keeps that work off the Raft thread.
+    /// With a snapshot, [`update`](Self::update) only frees the entries, which keeps that work off the Raft
+    /// thread.
     pub(crate) fn add(&self, records: Vec<Record>, encoded: Option<Bytes>) {
-        self.behind().push(Applied { records, encoded });
+        self.pending().push(Applied { records, encoded });
     }
 
-    /// The latest snapshot. It blocks.
+    /// Returns the latest snapshot. Blocks.
     pub(crate) fn load(&self) -> io::Result<Option<Bytes>> {
         self.latest.load()
     }
 
-    /// Makes a snapshot of all that was [added](Self::add), and keeps it. It blocks.
+    /// Builds and stores a snapshot that includes all [added](Self::add) entries. Blocks.
     pub(crate) fn update(&self) -> io::Result<Bytes> {
-        let _turn = self.turn();
-        let behind = std::mem::take(&mut *self.behind());
-        if let Some(Applied { encoded: Some(encoded), .. }) = behind.last() {
+        let _guard = self.write_lock();
+        let pending = std::mem::take(&mut *self.pending());
+        if let Some(Applied { encoded: Some(encoded), .. }) = pending.last() {
             self.latest.replace(encoded)?;
             return Ok(encoded.clone());
         }
@@ -70,11 +72,11 @@ impl Archive {
         };
         let snapshot::Header { mut applied, mut members, .. } = header;
         if let Some(base) = base
-            && behind.iter().all(|applied| applied.records.is_empty())
+            && pending.iter().all(|applied| applied.records.is_empty())
         {
             return Ok(base);
         }
-        for Record { place, content } in behind.into_iter().flat_map(|applied| applied.records) {
+        for Record { place, content } in pending.into_iter().flat_map(|applied| applied.records) {
             match content {
                 Content::Blank => {}
                 Content::Members(new) => members = (Some(place), new),
@@ -84,24 +86,24 @@ impl Archive {
             }
             applied = Some(place);
         }
-        let made = snapshot::write(applied, members, &replica);
-        self.latest.replace(&made)?;
-        Ok(made)
+        let built = snapshot::write(applied, members, &replica);
+        self.latest.replace(&built)?;
+        Ok(built)
     }
 
-    /// Keeps a snapshot that came from elsewhere in place of everything else. It blocks.
+    /// Stores a snapshot from the leader, and discards the added entries. Blocks.
     pub(crate) fn replace(&self, snapshot: &Bytes) -> io::Result<()> {
-        let _turn = self.turn();
-        self.behind().clear();
+        let _guard = self.write_lock();
+        self.pending().clear();
         self.latest.replace(snapshot)
     }
 
-    fn turn(&self) -> MutexGuard<'_, ()> {
-        self.turn.lock().expect("nothing panics that makes a snapshot")
+    fn write_lock(&self) -> MutexGuard<'_, ()> {
+        self.write_lock.lock().expect("not poisoned")
     }
 
-    fn behind(&self) -> MutexGuard<'_, Vec<Applied>> {
-        self.behind.lock().expect("nothing panics that has it")
+    fn pending(&self) -> MutexGuard<'_, Vec<Applied>> {
+        self.pending.lock().expect("not poisoned")
     }
 }
 
@@ -122,14 +124,14 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_snapshot_is_read_while_the_next_one_is_made() {
+    fn the_latest_snapshot_is_readable_while_the_next_is_built() {
         let directory = tempfile::tempdir().unwrap();
         for archive in [Archive::in_memory(), Archive::on_disk(directory.path())] {
             assert_eq!(archive.load().unwrap(), None);
             archive.add(vec![Record { place: Place { term: 1, index: 1 }, content: Content::Blank }], None);
-            let made = archive.update().unwrap();
-            let _turn = archive.turn();
-            assert_eq!(archive.load().unwrap(), Some(made));
+            let built = archive.update().unwrap();
+            let _guard = archive.write_lock();
+            assert_eq!(archive.load().unwrap(), Some(built));
         }
     }
 }

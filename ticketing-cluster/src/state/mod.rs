@@ -1,4 +1,4 @@
-//! What a node knows by having applied the log, as the consensus engine asks for it.
+//! Implements openraft's state machine.
 
 mod age_exchange;
 mod ages;
@@ -28,11 +28,11 @@ use self::replica::Replica;
 use self::snapshot::Header;
 pub use self::snapshots::Snapshots;
 pub(crate) use self::snapshots::{SnapshotFile, SnapshotInMemory};
-use crate::engine::{EngineLogId, EngineMembership, Types, members_of, membership_of};
 use crate::environment::Environment;
+use crate::raft_types::{RaftLogId, RaftMembership, TypeConfig, to_members, to_raft_membership};
 use crate::record::{Content, Place, Record};
 
-type EngineSnapshot = SnapshotOf<Types, Bytes>;
+type RaftSnapshot = SnapshotOf<TypeConfig, Bytes>;
 
 /// While applying a backlog, the state machine yields to other tasks after this many bytes.
 const YIELD_AFTER: usize = 16 << 10;
@@ -44,56 +44,63 @@ const FINISHED_IDS_PER_KEY: usize = 4;
 /// With frequent snapshots, the limit is one key per this many bytes of log between them.
 const LOG_BYTES_PER_KEY: usize = 700;
 
-/// What a node knows by having applied the log.
+/// The state that results from the applied entries.
 #[derive(Debug)]
 struct State {
-    members: EngineMembership,
+    members: RaftMembership,
     replica: Replica,
 }
 
-/// How far a node has come with the log. Nobody has it for long.
+/// A summary of the applied entries. It has its own lock, which is only held briefly.
 #[derive(Debug)]
 struct Progress {
     applied: Option<Place>,
     applied_at: Instant,
-    /// The last token that was given, or the one before the first.
+    /// The last token issued, or the first token minus one.
     last_given: u64,
     level: u16,
     /// The feature level in the latest snapshot.
     snapshot_level: u16,
     /// Whether a leader epoch has begun.
     has_epoch: bool,
-    /// How many bytes of the log were applied since the latest snapshot, and how long that is.
+    /// The bytes of log applied since the latest snapshot, and the size of that snapshot.
     since_snapshot: usize,
     snapshot_len: usize,
 }
 
-/// To look at what a node has applied, from elsewhere.
+/// A shared handle for reading the applied state.
 #[derive(Clone)]
-pub(crate) struct View {
+pub(crate) struct StateView {
     environment: Environment,
     ages: Arc<Mutex<AgeExchange>>,
     state: Arc<Mutex<State>>,
     progress: Arc<Mutex<Progress>>,
     features_changed: Arc<Notify>,
-    /// Held while entries are applied, and while somebody takes his time with the state: so neither has a thread wait for
-    /// the other.
-    turn: Arc<tokio::sync::Mutex<()>>,
+    /// Held while entries are applied and during slow inspections, so that neither blocks a thread on
+    /// `state`.
+    apply_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// The engine's way to the state. It alone changes it.
-pub(crate) struct Machine {
-    view: View,
+/// The state machine. It is the only writer of the state.
+pub(crate) struct StateMachine {
+    view: StateView,
     archive: Arc<Archive>,
-    /// What was applied and the archive does not have.
+    /// The applied entries that have not been passed to the archive yet.
     recent: Vec<Record>,
 }
 
-impl View {
+impl StateView {
     fn new(state: State, progress: Progress, environment: Environment) -> Self {
         let ages = Arc::new(Mutex::new(AgeExchange::new(Ages::starting_with(progress.last_given))));
         let (state, progress) = (Arc::new(Mutex::new(state)), Arc::new(Mutex::new(progress)));
-        Self { environment, ages, state, progress, features_changed: Arc::default(), turn: Arc::default() }
+        Self {
+            environment,
+            ages,
+            state,
+            progress,
+            features_changed: Arc::default(),
+            apply_lock: Arc::default(),
+        }
     }
 
     pub(crate) const fn environment(&self) -> &Environment {
@@ -110,43 +117,44 @@ impl View {
         self.progress().has_epoch
     }
 
-    /// Resolves once [`level`](Self::level) or [`has_epoch`](Self::has_epoch) may have changed since this call.
+    /// Resolves once [`level`](Self::level) or [`has_epoch`](Self::has_epoch) may have changed since this
+    /// call.
     pub(crate) fn features_changed(&self) -> impl Future<Output = ()> {
         self.features_changed.notified()
     }
 
     /// Validates a snapshot from a peer. An invalid one would stop the node if it reached Raft.
-    pub(crate) async fn received_snapshot(&self, snapshot: Bytes) -> io::Result<EngineSnapshot> {
+    pub(crate) async fn received_snapshot(&self, snapshot: Bytes) -> io::Result<RaftSnapshot> {
         let hash_seed = self.environment.hash_seed();
         let validate = move || {
             snapshot::read(&snapshot, hash_seed)?;
-            engine_snapshot(snapshot)
+            raft_snapshot(snapshot)
         };
         self.environment.unblock(validate).await
     }
 
-    /// Looks at the holds, and since when this node has known each of them. Nothing is applied meanwhile.
-    pub(crate) fn inspect<T>(&self, look: impl FnOnce(&Holds, &Ages) -> T) -> T {
+    /// Calls `read` with the holds and their ages. No entry is applied during the call.
+    pub(crate) fn inspect<T>(&self, read: impl FnOnce(&Holds, &Ages) -> T) -> T {
         let state = self.state();
         let ages = Arc::clone(self.ages().trusted());
-        look(state.replica.holds(), &ages)
+        read(state.replica.holds(), &ages)
     }
 
-    /// The same on a thread of its own, for a look that takes its time.
-    pub(crate) async fn study<T: Send + 'static>(
+    /// Like [`inspect`](Self::inspect), but on a blocking thread, for slow inspections.
+    pub(crate) async fn inspect_blocking<T: Send + 'static>(
         &self,
-        look: impl FnOnce(&Holds, &Ages) -> T + Send + 'static,
+        read: impl FnOnce(&Holds, &Ages) -> T + Send + 'static,
     ) -> T {
-        let turn = Arc::clone(&self.turn).lock_owned().await;
+        let guard = Arc::clone(&self.apply_lock).lock_owned().await;
         let view = self.clone();
-        let studied = self.environment.unblock(move || {
-            let _turn = turn;
-            Ok(view.inspect(look))
+        let result = self.environment.unblock(move || {
+            let _guard = guard;
+            Ok(view.inspect(read))
         });
-        studied.await.expect("failed to inspect the holds")
+        result.await.expect("failed to inspect the holds")
     }
 
-    /// Whether the last entry that was applied is of this term, and was applied no longer ago than that.
+    /// Returns whether the last applied entry is from `term` and was applied at most `within` ago.
     pub(crate) fn is_current(&self, term: u64, within: Duration) -> bool {
         let progress = self.progress();
         progress.applied.is_some_and(|at| at.term == term) && progress.applied_at.elapsed() <= within
@@ -167,20 +175,20 @@ impl View {
             || progress.since_snapshot >= self.environment.snapshot_after.max(2 * progress.snapshot_len)
     }
 
-    /// The last token that was given, or the one before the first.
+    /// Returns the last token issued, or the first token minus one.
     pub(crate) fn last_given(&self) -> u64 {
         self.progress().last_given
     }
 
     /// Encodes a snapshot of the live state, unless that would block the Raft thread for too long.
     async fn encode_if_small(&self) -> Option<Bytes> {
-        let _turn = self.turn.lock().await;
+        let _guard = self.apply_lock.lock().await;
         let applied = self.progress().applied;
         let State { members, replica } = &*self.state();
         let limit = MAX_ENCODED_KEYS.min(self.environment.snapshot_after / LOG_BYTES_PER_KEY);
         let size = replica.holds().len() + replica.holds().finished_len() / FINISHED_IDS_PER_KEY;
         (size <= limit).then(|| {
-            let members = (members.log_id().map(Into::into), members_of(members.membership()));
+            let members = (members.log_id().map(Into::into), to_members(members.membership()));
             snapshot::write(applied, members, replica)
         })
     }
@@ -201,10 +209,10 @@ impl View {
     }
 
     fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.progress.lock().expect("nothing panics that has it")
+        self.progress.lock().expect("not poisoned")
     }
 
-    /// Whether the entry had an effect.
+    /// Applies an entry, and returns whether it had an effect.
     fn apply(&self, record: &Record) -> io::Result<bool> {
         let mut state = self.state();
         let is_effective = state.apply(record)?;
@@ -229,12 +237,12 @@ impl View {
 }
 
 impl State {
-    /// Whether the entry had an effect.
+    /// Applies an entry, and returns whether it had an effect.
     fn apply(&mut self, Record { place, content }: &Record) -> io::Result<bool> {
         let is_effective = match content {
             Content::Blank => true,
             Content::Members(members) => {
-                let membership = membership_of(members.clone()).map_err(io::Error::other)?;
+                let membership = to_raft_membership(members.clone()).map_err(io::Error::other)?;
                 self.members = StoredMembership::new(Some((*place).into()), membership);
                 true
             }
@@ -244,7 +252,7 @@ impl State {
     }
 }
 
-/// The state in a snapshot.
+/// Decodes the state in a snapshot.
 fn read(bytes: &[u8], environment: &Environment) -> io::Result<(State, Progress)> {
     let (header, replica) = snapshot::read(bytes, environment.hash_seed())?;
     let progress = Progress::new(header.applied, &replica, bytes.len());
@@ -267,8 +275,8 @@ impl Progress {
     }
 }
 
-impl Machine {
-    /// The state as of the latest snapshot; the engine brings the log. It blocks.
+impl StateMachine {
+    /// Loads the latest snapshot. Raft replays the later entries. Blocks.
     pub(crate) fn open(archive: Archive) -> io::Result<Self> {
         let (state, progress) = match archive.load()? {
             Some(latest) => read(&latest, &archive.environment)?,
@@ -278,35 +286,35 @@ impl Machine {
                 (State { members: StoredMembership::default(), replica }, progress)
             }
         };
-        let view = View::new(state, progress, archive.environment.clone());
+        let view = StateView::new(state, progress, archive.environment.clone());
         view.notify_restored();
         Ok(Self { view, archive: Arc::new(archive), recent: Vec::new() })
     }
 
-    /// To look at the state.
-    pub(crate) fn view(&self) -> View {
+    /// Returns a handle for reading the state.
+    pub(crate) fn view(&self) -> StateView {
         self.view.clone()
     }
 
-    /// The last entry that is applied: at the start, that of the snapshot.
+    /// Returns the last applied entry. At startup, that is the last one in the snapshot.
     pub(crate) fn applied(&self) -> Option<Place> {
         self.view.progress().applied
     }
 }
 
-impl RaftStateMachine<Types> for Machine {
+impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotData = Bytes;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = SnapshotBuilder;
 
-    async fn applied_state(&mut self) -> io::Result<(Option<EngineLogId>, EngineMembership)> {
+    async fn applied_state(&mut self) -> io::Result<(Option<RaftLogId>, RaftMembership)> {
         Ok((self.view.progress().applied.map(Into::into), self.view.state().members.clone()))
     }
 
     async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + Send,
     {
-        let _turn = self.view.turn.lock().await;
+        let _guard = self.view.apply_lock.lock().await;
         let mut since_yield = 0;
         while let Some((entry, responder)) = entries.try_next().await? {
             let record = Record::from(entry);
@@ -324,15 +332,15 @@ impl RaftStateMachine<Types> for Machine {
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         let encoded = self.view.encode_if_small().await;
         self.archive.add(std::mem::take(&mut self.recent), encoded);
         let mut progress = self.view.progress();
         (progress.since_snapshot, progress.snapshot_level) = (0, progress.level);
-        Builder { archive: Arc::clone(&self.archive), view: self.view() }
+        SnapshotBuilder { archive: Arc::clone(&self.archive), view: self.view() }
     }
 
-    async fn install_snapshot(&mut self, _: &SnapshotMetaOf<Types>, snapshot: Bytes) -> io::Result<()> {
+    async fn install_snapshot(&mut self, _: &SnapshotMetaOf<TypeConfig>, snapshot: Bytes) -> io::Result<()> {
         let archive = Arc::clone(&self.archive);
         let installed = self.view.environment.unblock(move || {
             let read = read(&snapshot, &archive.environment)?;
@@ -341,7 +349,7 @@ impl RaftStateMachine<Types> for Machine {
         });
         let (state, progress) = installed.await?;
         self.recent.clear();
-        let _turn = self.view.turn.lock().await;
+        let _guard = self.view.apply_lock.lock().await;
         *self.view.state() = state;
         // The snapshot extends the same committed history, so the known ages remain valid.
         self.view.ages().mark(progress.last_given);
@@ -351,36 +359,36 @@ impl RaftStateMachine<Types> for Machine {
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> io::Result<Option<EngineSnapshot>> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
         let archive = Arc::clone(&self.archive);
-        self.view.environment.unblock(move || archive.load()?.map(engine_snapshot).transpose()).await
+        self.view.environment.unblock(move || archive.load()?.map(raft_snapshot).transpose()).await
     }
 }
 
-/// Makes the next snapshot.
-pub(crate) struct Builder {
+/// Builds the next snapshot.
+pub(crate) struct SnapshotBuilder {
     archive: Arc<Archive>,
-    view: View,
+    view: StateView,
 }
 
-impl RaftSnapshotBuilder<Types> for Builder {
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = Bytes;
 
-    async fn build_snapshot(&mut self) -> io::Result<EngineSnapshot> {
+    async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
         let archive = Arc::clone(&self.archive);
         let snapshot = self.view.environment.unblock(move || archive.update()).await?;
         self.view.progress().snapshot_len = snapshot.len();
-        engine_snapshot(snapshot)
+        raft_snapshot(snapshot)
     }
 }
 
-fn engine_snapshot(snapshot: Bytes) -> io::Result<EngineSnapshot> {
-    Ok(EngineSnapshot { meta: meta(&snapshot::header(&snapshot)?)?, snapshot })
+fn raft_snapshot(snapshot: Bytes) -> io::Result<RaftSnapshot> {
+    Ok(RaftSnapshot { meta: meta(&snapshot::header(&snapshot)?)?, snapshot })
 }
 
-fn meta(header: &Header) -> io::Result<SnapshotMetaOf<Types>> {
+fn meta(header: &Header) -> io::Result<SnapshotMetaOf<TypeConfig>> {
     let (at, members) = &header.members;
-    let members = membership_of(members.clone()).map_err(io::Error::other)?;
+    let members = to_raft_membership(members.clone()).map_err(io::Error::other)?;
     Ok(SnapshotMeta {
         last_log_id: header.applied.map(Into::into),
         last_membership: StoredMembership::new(at.map(Into::into), members),

@@ -16,8 +16,8 @@ const RESCAN: Duration = Duration::from_millis(20);
 
 /// A future that completes when a lock is lost. Created by [`Ticket::watch`](super::Ticket::watch).
 ///
-/// It returns `None` once the ticket has been released, detached or dropped. It keeps neither the lock nor the
-/// client's connections.
+/// It returns `None` once the ticket has been released, detached or dropped. It keeps neither the lock nor
+/// the client's connections.
 #[must_use = "await it to learn of the loss"]
 pub struct LossWatch {
     shared: Arc<Shared>,
@@ -32,7 +32,7 @@ impl LossWatch {
                 broker.watch(now, &lease.key, ticket.0);
             }
         });
-        Self { number: shared.number(), shared, ticket }
+        Self { number: shared.next_wait_number(), shared, ticket }
     }
 
     /// Starts a thread that reports expiry, because tickets can outlive the driver and its timers.
@@ -64,7 +64,7 @@ impl Future for LossWatch {
 
 impl Drop for LossWatch {
     fn drop(&mut self) {
-        self.shared.leave(Wait::Loss(self.ticket, self.number));
+        self.shared.cancel_wait(Wait::Loss(self.ticket, self.number));
     }
 }
 

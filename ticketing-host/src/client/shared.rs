@@ -1,4 +1,4 @@
-//! The broker behind its lock, and who waits for what.
+//! The mutex-guarded broker, and the wakers of the futures that wait on it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -24,14 +24,17 @@ use crate::sync::{AtomicBool, Mutex, MutexGuard};
 /// The broker method that takes the result of a call.
 pub(super) type Claim<T> = fn(&mut Broker, CallId) -> Option<Result<T, CallError>>;
 
-/// The broker behind its lock. Each use is a short section without system calls, waiting or foreign code, so that
-/// a ticket can be dropped anywhere.
+/// The state that a client's handles share with its driver.
+///
+/// Critical sections are short, and never make system calls, block or run application code. A ticket can
+/// therefore be dropped anywhere.
 #[derive(Debug)]
 pub struct Shared {
     state: Mutex<State>,
-    /// The driver has something to look at. Outside of the lock, as most who set it find it set.
-    is_called: AtomicBool,
-    /// Whose client it is: a process that was forked off has a copy.
+    /// Whether the driver has been notified of new work. Kept outside the mutex, because it is usually
+    /// already set.
+    is_notified: AtomicBool,
+    /// The ID of the process that created the client, to detect a fork.
     process: u32,
     secret_loader: OnceLock<SecretLoader>,
     pub(super) warnings: Warnings,
@@ -42,10 +45,10 @@ struct State {
     broker: Broker,
     leases: Leases,
     has_fallback_timer: bool,
-    waiting: BTreeMap<Wait, Waker>,
+    wakers: BTreeMap<Wait, Waker>,
     next_number: u64,
-    /// What only the driver can do, in its order.
-    for_driver: VecDeque<Event>,
+    /// The events that the driver must handle, in order.
+    driver_events: VecDeque<Event>,
     driver: Driver,
     is_closed: bool,
 }
@@ -54,11 +57,11 @@ struct State {
 enum Driver {
     Starting,
     Running(Waker),
-    /// Nothing is sent or received any more.
-    Gone,
+    /// The driver has exited, so no more I/O happens.
+    Stopped,
 }
 
-/// What a future waits for.
+/// The condition that a future waits for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Wait {
     /// The outcome of an acquire.
@@ -67,16 +70,26 @@ pub(super) enum Wait {
     Release(ReleaseId),
     /// The result of a renewal, cancel or ping.
     Call(CallId),
-    /// The loss of a ticket. The number is one of [`Shared::number`].
+    /// The loss of a ticket. The number comes from [`Shared::next_wait_number`].
     Loss(TicketId, u64),
-    /// A usable connection. The number is one of [`Shared::number`].
+    /// A usable connection. The number comes from [`Shared::next_wait_number`].
     Ready(u64),
-    /// The end of the driver. The number is one of [`Shared::number`].
+    /// The exit of the driver. The number comes from [`Shared::next_wait_number`].
     End(u64),
 }
 
 impl Wait {
     const READY: RangeInclusive<Self> = Self::Ready(0)..=Self::Ready(u64::MAX);
+
+    /// Returns the wait that `event` ends, if the event announces the result of a request.
+    const fn ended_by(event: Event) -> Option<Self> {
+        match event {
+            Event::AcquireEnded(id) => Some(Self::Acquire(id)),
+            Event::ReleaseEnded(id) => Some(Self::Release(id)),
+            Event::RenewEnded(id) | Event::CancelEnded(id) | Event::PingEnded(id) => Some(Self::Call(id)),
+            _ => None,
+        }
+    }
 }
 
 impl Shared {
@@ -85,57 +98,57 @@ impl Shared {
             broker,
             leases: Leases::default(),
             has_fallback_timer: false,
-            waiting: BTreeMap::new(),
+            wakers: BTreeMap::new(),
             next_number: 0,
-            for_driver: VecDeque::new(),
+            driver_events: VecDeque::new(),
             driver: Driver::Starting,
             is_closed: false,
         };
         Self {
             state: Mutex::new(state),
-            is_called: AtomicBool::new(true),
+            is_notified: AtomicBool::new(true),
             process: process::id(),
             secret_loader: OnceLock::new(),
             warnings: Warnings::default(),
         }
     }
 
-    /// A panic elsewhere must not become one in a destructor: what is poisoned is used on.
+    /// Locks the state. Ignores poisoning, so that an earlier panic cannot cause another one in a destructor.
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// One section; it says whether the driver is wanted. Wakers are called when the lock is free, and whatever the
-    /// section returns is dropped then too.
-    fn section<R>(&self, section: impl FnOnce(&mut State, Instant) -> (R, bool)) -> R {
+    /// Runs a closure under the mutex. The closure returns its result and whether to wake the driver. Wakers
+    /// run, and the result is dropped, only after the mutex is released.
+    fn with_state<R>(&self, with_state: impl FnOnce(&mut State, Instant) -> (R, bool)) -> R {
         let mut state = self.lock();
         let now = clock::now();
-        let (result, is_driver_wanted) = section(&mut state, now);
+        let (result, wakes_driver) = with_state(&mut state, now);
         let woken = state.take_events(now);
         let driver = match &state.driver {
-            Driver::Running(waker) if is_driver_wanted || !state.for_driver.is_empty() => {
-                (!self.is_called.swap(true, Ordering::AcqRel)).then(|| waker.clone())
+            Driver::Running(waker) if wakes_driver || !state.driver_events.is_empty() => {
+                (!self.is_notified.swap(true, Ordering::AcqRel)).then(|| waker.clone())
             }
-            Driver::Starting | Driver::Running(_) | Driver::Gone => None,
+            Driver::Starting | Driver::Running(_) | Driver::Stopped => None,
         };
         drop(state);
         woken.into_iter().chain(driver).for_each(Waker::wake);
         result
     }
 
-    /// What the application wants of the broker.
+    /// Runs `call` on the broker, and wakes the driver.
     pub fn call<R>(&self, call: impl FnOnce(&mut Broker, Instant) -> R) -> R {
-        self.section(|state, now| (call(&mut state.broker, now), true))
+        self.with_state(|state, now| (call(&mut state.broker, now), true))
     }
 
-    /// What the application wants to know of it.
+    /// Runs `look` on the broker, for read-only queries.
     pub fn look<R>(&self, look: impl FnOnce(&Broker) -> R) -> R {
-        self.section(|state, _| (look(&state.broker), false))
+        self.with_state(|state, _| (look(&state.broker), false))
     }
 
     /// Like [`call`](Self::call), with access to the tickets' leases.
     pub(super) fn with_leases<R>(&self, call: impl FnOnce(&mut Broker, &mut Leases, Instant) -> R) -> R {
-        self.section(|state, now| (call(&mut state.broker, &mut state.leases, now), true))
+        self.with_state(|state, now| (call(&mut state.broker, &mut state.leases, now), true))
     }
 
     /// Returns when a ticket expires, how long it has left, and why it was lost.
@@ -175,13 +188,13 @@ impl Shared {
     /// Returns whether the caller must start a timer in place of the stopped driver.
     pub(super) fn claim_fallback_timer(&self) -> bool {
         let mut state = self.lock();
-        state.is_alone() && !mem::replace(&mut state.has_fallback_timer, true)
+        state.is_driver_stopped() && !mem::replace(&mut state.has_fallback_timer, true)
     }
 
     /// Expires the watched tickets with at most `margin` left, and returns the time until the next expiry.
     pub(super) fn expire_watched(&self, margin: Duration) -> Option<Duration> {
-        self.section(|state, now| {
-            let left = state.waiting.keys().filter_map(|&wait| {
+        self.with_state(|state, now| {
+            let left = state.wakers.keys().filter_map(|&wait| {
                 let Wait::Loss(ticket, _) = wait else { return None };
                 let left = state.leases.get(ticket)?.expires_at.saturating_since(now);
                 if left <= margin {
@@ -195,26 +208,26 @@ impl Shared {
         })
     }
 
-    /// Whether some connection can carry requests, and the client is not closed.
+    /// Returns whether a connection can carry requests and the client is not closed.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.section(|state, _| (!state.is_closed && state.broker.is_ready(), false))
+        self.with_state(|state, _| (!state.is_closed && state.broker.is_ready(), false))
     }
 
-    /// What the system said when a connection could not be made; `None` once one could.
+    /// Returns the last OS connect error, or `None` after a successful connect.
     #[must_use]
     pub fn connect_error(&self) -> Option<Arc<str>> {
         self.lock().broker.connect_error().cloned()
     }
 
-    /// A number that no other [`Wait`] has.
-    pub(super) fn number(&self) -> u64 {
+    /// Returns a unique number for a [`Wait`].
+    pub(super) fn next_wait_number(&self) -> u64 {
         let mut state = self.lock();
         state.next_number += 1;
         state.next_number
     }
 
-    /// The caller's gate (`CA-7`): the outcome is judged when its caller comes for it.
+    /// Polls an acquire. A grant is validated when the caller polls for it, not when it arrives (`CA-7`).
     pub(super) fn poll_acquire(
         &self,
         cx: &Context<'_>,
@@ -230,13 +243,14 @@ impl Shared {
             // A refused grant must be released, and a ticket may have set an earlier timer.
             let has_earlier_timer =
                 state.broker.poll_timeout().is_some_and(|next| timeout.is_none_or(|before| next < before));
-            let is_driver_wanted = has_earlier_timer || matches!(&outcome, Some(Err(_)));
-            let outcome = outcome.or_else(|| state.is_alone().then_some(Err(AcquireError::Indeterminate)));
-            (outcome, is_driver_wanted)
+            let wakes_driver = has_earlier_timer || matches!(&outcome, Some(Err(_)));
+            let outcome =
+                outcome.or_else(|| state.is_driver_stopped().then_some(Err(AcquireError::Indeterminate)));
+            (outcome, wakes_driver)
         })
     }
 
-    /// The outcome of a release.
+    /// Polls the result of a release.
     pub(super) fn poll_release(
         &self,
         cx: &Context<'_>,
@@ -244,7 +258,7 @@ impl Shared {
     ) -> Poll<Result<Released, ReleaseError>> {
         self.poll(cx, Wait::Release(id), |state, now| {
             let outcome = state.broker.claim_release(id).or_else(|| {
-                state.is_alone().then(|| {
+                state.is_driver_stopped().then(|| {
                     state.broker.forget_release(now, id);
                     Err(ReleaseError::Unconfirmed)
                 })
@@ -261,13 +275,39 @@ impl Shared {
     ) -> Poll<Result<T, CallError>> {
         self.poll(cx, Wait::Call(id), |state, now| {
             let outcome = claim(&mut state.broker, id).or_else(|| {
-                state.is_alone().then(|| {
+                state.is_driver_stopped().then(|| {
                     state.broker.forget_call(now, id);
                     Err(CallError::Unconfirmed)
                 })
             });
             (outcome, false)
         })
+    }
+
+    /// Polls a request whose completion the broker announces with `event`. `claim` returns its result once
+    /// there is one.
+    ///
+    /// # Panics
+    /// Panics if `event` does not announce the result of a request.
+    pub fn poll_request<R>(
+        &self,
+        cx: &Context<'_>,
+        event: Event,
+        claim: impl FnOnce(&mut Broker, Instant) -> Option<R>,
+    ) -> Poll<R> {
+        self.poll(cx, Wait::ended_by(event).expect("the event completes a request"), |state, now| {
+            let outcome = claim(&mut state.broker, now);
+            let wakes_driver = outcome.is_some();
+            (outcome, wakes_driver)
+        })
+    }
+
+    /// Ends a [`poll_request`](Self::poll_request) that has no result. `abandon` must give the request up.
+    pub fn abandon_request(&self, event: Event, abandon: impl FnOnce(&mut Broker, Instant)) {
+        let _waker = self.with_state(|state, now| {
+            abandon(&mut state.broker, now);
+            (Wait::ended_by(event).and_then(|wait| state.wakers.remove(&wait)), true)
+        });
     }
 
     /// Returns the loss of a ticket, or `None` if the ticket no longer exists.
@@ -277,7 +317,7 @@ impl Shared {
         })
     }
 
-    /// Ready when requests can be carried; with `false` when they never will be again.
+    /// Completes with `true` when a connection is ready, or with `false` once the client is closed.
     pub(super) fn poll_ready(&self, cx: &Context<'_>, number: u64) -> Poll<bool> {
         self.poll(cx, Wait::Ready(number), |state, _| match state.is_closed {
             true => (Some(false), false),
@@ -285,9 +325,9 @@ impl Shared {
         })
     }
 
-    /// Ready when the driver is gone, and its sockets with it.
+    /// Completes when the driver has exited and closed its sockets.
     pub(super) fn poll_end(&self, cx: &Context<'_>, number: u64) -> Poll<()> {
-        self.poll(cx, Wait::End(number), |state, _| (state.is_alone().then_some(()), false))
+        self.poll(cx, Wait::End(number), |state, _| (state.is_driver_stopped().then_some(()), false))
     }
 
     fn poll<R>(
@@ -297,45 +337,46 @@ impl Shared {
         claim: impl FnOnce(&mut State, Instant) -> (Option<R>, bool),
     ) -> Poll<R> {
         let waker = cx.waker().clone();
-        let (outcome, _old) = self.section(|state, now| {
-            let (outcome, is_driver_wanted) = claim(state, now);
+        let (outcome, _old) = self.with_state(|state, now| {
+            let (outcome, wakes_driver) = claim(state, now);
             let old = match outcome {
-                Some(_) => state.waiting.remove(&wait),
-                None => state.waiting.insert(wait, waker),
+                Some(_) => state.wakers.remove(&wait),
+                None => state.wakers.insert(wait, waker),
             };
-            ((outcome, old), is_driver_wanted)
+            ((outcome, old), wakes_driver)
         });
         outcome.map_or(Poll::Pending, Poll::Ready)
     }
 
-    /// Nobody waits any more.
-    pub(super) fn leave(&self, wait: Wait) {
-        let _old = self.section(|state, now| {
+    /// Removes the waker of a dropped future, and abandons its request.
+    pub(super) fn cancel_wait(&self, wait: Wait) {
+        let _old = self.with_state(|state, now| {
             match wait {
                 Wait::Acquire(id) => state.broker.cancel(now, id),
                 Wait::Release(id) => state.broker.forget_release(now, id),
                 Wait::Call(id) => state.broker.forget_call(now, id),
                 Wait::Loss(..) | Wait::Ready(_) | Wait::End(_) => {}
             }
-            (state.waiting.remove(&wait), matches!(wait, Wait::Acquire(_)))
+            (state.wakers.remove(&wait), matches!(wait, Wait::Acquire(_)))
         });
     }
 
-    /// Begins the end (`CC-6`).
+    /// Starts closing the client (`CC-6`).
     pub fn close(&self) {
-        self.section(|state, now| {
+        self.with_state(|state, now| {
             state.close(now);
             ((), true)
         });
     }
 
-    /// What the driver has for the broker; what only the driver can do is appended to `events`.
+    /// For the driver: runs `drive` on the broker, and appends the events that the driver must handle to
+    /// `events`.
     pub fn drive<R>(&self, events: &mut Vec<Event>, drive: impl FnOnce(&mut Broker, Instant) -> R) -> R {
         let mut state = self.lock();
         let now = clock::now();
         let result = drive(&mut state.broker, now);
         let woken = state.take_events(now);
-        events.extend(state.for_driver.drain(..));
+        events.extend(state.driver_events.drain(..));
         drop(state);
         woken.into_iter().for_each(Waker::wake);
         result
@@ -345,55 +386,55 @@ impl Shared {
         self.lock().broker.poll_timeout()
     }
 
-    /// For the driver: whether it was called since it last asked.
+    /// For the driver: clears the notification flag, and returns whether it was set.
     #[must_use]
     pub fn take_call(&self) -> bool {
-        self.is_called.swap(false, Ordering::AcqRel)
+        self.is_notified.swap(false, Ordering::AcqRel)
     }
 
-    /// For the driver: it has not done all that there is.
+    /// For the driver: sets the notification flag, because work remains.
     pub fn call_again(&self) {
-        self.is_called.store(true, Ordering::Release);
+        self.is_notified.store(true, Ordering::Release);
     }
 
-    /// For the driver: who is woken by calls from now on.
+    /// For the driver: sets the waker that notifications use.
     pub fn register_driver(&self, waker: Waker) {
         let old = mem::replace(&mut self.lock().driver, Driver::Running(waker));
         drop(old);
     }
 
-    /// For the driver: what the system said when a connection could not be made, or that one was.
+    /// For the driver: records an OS connect error, or `None` for a successful connect.
     pub fn note_connect_error(&self, error: Option<Arc<str>>) {
         self.lock().broker.note_connect_error(error);
     }
 
-    /// Whether a driver that is dropped may still use its connections: not after a panic, and not in a process that was forked
-    /// off, where they are those of the one before it.
+    /// Returns whether a dropped driver may still use its connections. It may not during a panic, or in a
+    /// forked child, which shares them with its parent.
     pub fn has_last_turn(&self) -> bool {
         !thread::panicking() && self.process == process::id()
     }
 
-    /// The driver is gone, and with it all that could be sent or received. To be called however it ends: nobody
-    /// is to wait for it then.
+    /// Marks the driver as stopped, and wakes all pending futures. The driver must call this however it
+    /// exits.
     pub fn abandon(&self) {
-        let (driver, waiting, tickets) = self.section(|state, now| {
+        let (driver, wakers, tickets) = self.with_state(|state, now| {
             state.close(now);
-            let driver = mem::replace(&mut state.driver, Driver::Gone);
-            ((driver, mem::take(&mut state.waiting), state.leases.count_valid(now)), false)
+            let driver = mem::replace(&mut state.driver, Driver::Stopped);
+            ((driver, mem::take(&mut state.wakers), state.leases.count_valid(now)), false)
         });
-        if tickets > 0 && !matches!(driver, Driver::Gone) && self.has_last_turn() {
+        if tickets > 0 && !matches!(driver, Driver::Stopped) && self.has_last_turn() {
             warn!(
                 tickets,
                 "client stopped while holding locks; they cannot be renewed or released, and will expire"
             );
         }
-        waiting.into_values().for_each(Waker::wake);
+        wakers.into_values().for_each(Waker::wake);
     }
 }
 
 impl State {
-    fn is_alone(&self) -> bool {
-        matches!(self.driver, Driver::Gone)
+    fn is_driver_stopped(&self) -> bool {
+        matches!(self.driver, Driver::Stopped)
     }
 
     fn close(&mut self, now: Instant) {
@@ -401,35 +442,35 @@ impl State {
         self.is_closed = true;
     }
 
-    /// Who waits for something that has come is to be woken; the rest of what has come is the driver's.
+    /// Drains the broker's events. Returns the wakers of the futures that can complete, and queues the other
+    /// events for the driver.
     fn take_events(&mut self, now: Instant) -> Vec<Waker> {
         let mut woken = Vec::new();
-        if self.is_alone() {
-            // Nobody else calls it when something is due: what can't be sent any more is to be counted.
+        if self.is_driver_stopped() {
+            // Without a driver, timers must fire here, so that unsent releases are counted as expired.
             self.broker.handle_timeout(now);
         }
-        let mut is_anybody_ready = self.is_closed;
+        let mut wakes_ready_waiters = self.is_closed;
         while let Some(event) = self.broker.poll_event() {
+            if let Some(wait) = Wait::ended_by(event) {
+                woken.extend(self.wakers.remove(&wait));
+                continue;
+            }
             match event {
-                Event::AcquireEnded(id) => woken.extend(self.waiting.remove(&Wait::Acquire(id))),
-                Event::ReleaseEnded(id) => woken.extend(self.waiting.remove(&Wait::Release(id))),
-                Event::RenewEnded(id) | Event::CancelEnded(id) | Event::PingEnded(id) => {
-                    woken.extend(self.waiting.remove(&Wait::Call(id)));
-                }
                 Event::Renewed { ticket, token, valid_until } => {
                     self.leases.extend(now, (token, ticket), valid_until);
                 }
                 Event::Lost { ticket, token, reason } => self.leases.lose(now, (token, ticket), reason),
-                Event::RenewalRefused { ticket, token, error } if !self.is_alone() => {
+                Event::RenewalRefused { ticket, token, error } if !self.is_driver_stopped() => {
                     self.leases.refuse(now, (token, ticket), error);
-                    self.for_driver.push_back(event);
+                    self.driver_events.push_back(event);
                 }
-                Event::Ready => is_anybody_ready = true,
-                _ if self.is_alone() => {}
-                event => self.for_driver.push_back(event),
+                Event::Ready => wakes_ready_waiters = true,
+                _ if self.is_driver_stopped() => {}
+                event => self.driver_events.push_back(event),
             }
         }
-        if is_anybody_ready {
+        if wakes_ready_waiters {
             self.take_wakers(&Wait::READY, &mut woken);
         }
         while let Some(ticket) = self.leases.ended.pop() {
@@ -439,18 +480,18 @@ impl State {
     }
 
     fn take_wakers(&mut self, range: &RangeInclusive<Wait>, woken: &mut Vec<Waker>) {
-        while let Some((&wait, _)) = self.waiting.range(range.clone()).next() {
-            woken.extend(self.waiting.remove(&wait));
+        while let Some((&wait, _)) = self.wakers.range(range.clone()).next() {
+            woken.extend(self.wakers.remove(&wait));
         }
     }
 }
 
-/// What keeps a client going: when the last one is dropped, the client is closed.
+/// Keeps a client open. Dropping the last reference closes the client.
 #[derive(Debug)]
 pub(super) struct Handle(Arc<Shared>);
 
 impl Handle {
-    /// The first handle.
+    /// Creates the client's only handle, which its clones, tickets and futures share.
     #[must_use]
     pub(super) const fn new(shared: Arc<Shared>) -> Self {
         Self(shared)
@@ -480,33 +521,33 @@ mod tests {
     use super::*;
 
     fn shared() -> Arc<Shared> {
-        crate::client::start(BrokerConfig::new(["a:1"], 0)).expect("a good configuration")
+        crate::client::start(BrokerConfig::new(["a:1"], 0)).expect("valid configuration")
     }
 
-    /// C03: a panic elsewhere does not become one in a destructor.
+    /// C03: an earlier panic does not cause another one in a destructor.
     #[test]
-    fn a_panic_inside_the_lock_leaves_it_usable() {
+    fn poisoned_mutex_stays_usable() {
         let shared = shared();
         let panicking = || shared.call(|_, _| std::panic::resume_unwind(Box::new("a fault")));
-        catch_unwind(AssertUnwindSafe(panicking)).expect_err("it panics");
+        catch_unwind(AssertUnwindSafe(panicking)).expect_err("the closure panics");
         assert!(shared.state.is_poisoned());
         assert!(!shared.is_ready());
         drop(Handle::new(Arc::clone(&shared)));
         assert!(shared.lock().is_closed);
     }
 
-    /// A future that was dropped leaves no waker behind, and one that is polled again leaves one.
+    /// A dropped future leaves no waker, and polling twice registers only one.
     #[test]
-    fn nothing_is_kept_of_those_who_left() {
+    fn each_pending_future_keeps_one_waker() {
         let shared = shared();
         let cx = Context::from_waker(Waker::noop());
         for number in [1, 2, 1] {
             assert_eq!(shared.poll_ready(&cx, number), Poll::Pending);
         }
-        assert_eq!(shared.lock().waiting.len(), 2);
-        shared.leave(Wait::Ready(1));
+        assert_eq!(shared.lock().wakers.len(), 2);
+        shared.cancel_wait(Wait::Ready(1));
         shared.close();
-        assert!(shared.lock().waiting.is_empty(), "the other one was woken");
+        assert!(shared.lock().wakers.is_empty(), "closing wakes the remaining future");
         assert_eq!(shared.poll_ready(&cx, 2), Poll::Ready(false));
     }
 }

@@ -1,4 +1,4 @@
-//! A lock that is held, and the futures that end in one or give one back.
+//! Tickets, and the futures that acquire and release them.
 
 use std::fmt;
 use std::pin::Pin;
@@ -158,7 +158,7 @@ impl Ticket {
         self.end(Broker::detach);
     }
 
-    /// Removes the lease and tells the broker, atomically.
+    /// Removes the lease and calls `end` on the broker, atomically.
     fn end<R>(&mut self, end: impl FnOnce(&mut Broker, Instant, &Key, Token) -> R) -> R {
         self.is_released = true;
         self.handle.with_leases(|broker, leases, now| {
@@ -204,14 +204,14 @@ pub struct Acquiring {
 }
 
 enum State {
-    /// Nothing was sent.
+    /// The acquire failed before anything was sent.
     Refused(AcquireError),
     Waiting(AcquireId),
-    Over,
+    Done,
 }
 
 impl Acquiring {
-    /// Begins an acquire, in one of the ways that a broker has for that.
+    /// Starts an acquire by calling `acquire` on the broker.
     pub(super) fn begin(
         handle: &Arc<Handle>,
         set: KeySet,
@@ -229,7 +229,7 @@ impl Future for Acquiring {
     /// # Panics
     /// Panics if polled after completion.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let outcome = match std::mem::replace(&mut self.state, State::Over) {
+        let outcome = match std::mem::replace(&mut self.state, State::Done) {
             State::Refused(error) => Err(error),
             State::Waiting(id) => match self.handle.poll_acquire(cx, id, &self.set) {
                 Poll::Ready(outcome) => outcome.map(|grant| ((grant.token, id), grant)),
@@ -238,7 +238,7 @@ impl Future for Acquiring {
                     return Poll::Pending;
                 }
             },
-            State::Over => panic!("acquire polled after completion"),
+            State::Done => panic!("acquire polled after completion"),
         };
         let handle = Arc::clone(&self.handle);
         Poll::Ready(outcome.map(|(id, grant)| Ticket {
@@ -254,7 +254,7 @@ impl Future for Acquiring {
 impl Drop for Acquiring {
     fn drop(&mut self) {
         if let State::Waiting(id) = self.state {
-            self.handle.leave(Wait::Acquire(id));
+            self.handle.cancel_wait(Wait::Acquire(id));
         }
     }
 }
@@ -300,7 +300,7 @@ impl Future for Releasing {
 impl Drop for Releasing {
     fn drop(&mut self) {
         if let Some(id) = self.id {
-            self.handle.leave(Wait::Release(id));
+            self.handle.cancel_wait(Wait::Release(id));
         }
     }
 }

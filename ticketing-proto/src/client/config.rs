@@ -8,7 +8,7 @@ use crate::tls::ClientTls;
 use crate::wire::auth::Secret;
 use crate::wire::is_address;
 
-/// Connections to a service of one address (`CC-1`).
+/// The number of connections if only one address is configured (`CC-1`).
 const CONNECTIONS_TO_ONE_ADDRESS: usize = 2;
 /// The maximum response grace period (`CA-12`).
 pub const MAX_RESPONSE_GRACE: Duration = Duration::from_secs(10);
@@ -66,7 +66,7 @@ impl BrokerConfig {
             if !is_address(address) {
                 return Err(ConfigError::BadAddress { address: address.clone() });
             }
-            if self.tls.as_ref().is_some_and(|tls| !tls.can_name(address)) {
+            if self.tls.as_ref().is_some_and(|tls| !tls.has_server_name_for(address)) {
                 return Err(ConfigError::NoServerName { address: address.clone() });
             }
             if self.addresses.iter().skip(index + 1).any(|other| other.eq_ignore_ascii_case(address)) {
@@ -76,7 +76,8 @@ impl BrokerConfig {
         Ok(())
     }
 
-    /// The address of each connection: two for a single address, else one each (`CC-1`).
+    /// Returns the address index of each connection: two connections for a single address, otherwise one per
+    /// address (`CC-1`).
     pub(super) fn connections(&self) -> impl Iterator<Item = usize> + use<> {
         let each = if self.addresses.len() == 1 { CONNECTIONS_TO_ONE_ADDRESS } else { 1 };
         (0..self.addresses.len()).flat_map(move |address| core::iter::repeat_n(address, each))
@@ -187,7 +188,7 @@ impl AcquireOptions {
     }
 }
 
-/// The grace, if it is one (`CA-12`).
+/// Validates a response grace period (`CA-12`).
 pub(super) fn check_grace(given: Duration) -> Result<Duration, UnsupportedDuration> {
     if given > MAX_RESPONSE_GRACE {
         return Err(UnsupportedDuration { field: DurationField::ResponseGrace, given });
@@ -208,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_configurations_are_named() {
+    fn invalid_configurations_are_rejected() {
         let none: [&str; 0] = [];
         assert_eq!(BrokerConfig::new(none, 0).check(), Err(ConfigError::NoAddress));
         let bad = BrokerConfig::new(["localhost"], 0).check();
@@ -218,8 +219,8 @@ mod tests {
         let idle = BrokerConfig { max_in_flight: 0, ..BrokerConfig::new(["a:1"], 0) };
         assert_eq!(idle.check(), Err(ConfigError::NothingInFlight));
         let given = MAX_RESPONSE_GRACE + Duration::from_nanos(1);
-        let patient = BrokerConfig { response_grace: given, ..BrokerConfig::new(["a:1"], 0) };
+        let long_grace = BrokerConfig { response_grace: given, ..BrokerConfig::new(["a:1"], 0) };
         let too_long = UnsupportedDuration { field: DurationField::ResponseGrace, given };
-        assert_eq!(patient.check(), Err(ConfigError::UnsupportedDuration(too_long)));
+        assert_eq!(long_grace.check(), Err(ConfigError::UnsupportedDuration(too_long)));
     }
 }

@@ -1,4 +1,4 @@
-//! All releases of a client: those that somebody waits for, and compensations that nobody does (`CR`).
+//! Sends and retries releases (`CR`). A *compensation* is a background release that no caller waits for.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -6,7 +6,7 @@ use core::time::Duration;
 
 use super::error::{Failure, ProtocolError, ReleaseError, Released};
 use super::event::{Event, ReleaseId};
-use super::link::retry_pause;
+use super::link::retry_delay;
 use super::links::Links;
 use super::sender::Item;
 use super::timers::Timers;
@@ -17,23 +17,23 @@ use crate::wire::{self, Request};
 
 mod extended;
 
-/// What a release has, from the call or the enqueue, reconnects and retries included (`CR-1`, `CR-3`).
+/// The total timeout of a release, including reconnects and retries (`CR-1`, `CR-3`).
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long one connection is waited for before the release goes over another one, too (`CR-2`).
-const SECOND_TRY_AFTER: Duration = Duration::from_secs(1);
-/// How long a connection may leave a release unanswered that was sent over it (`CR-2`).
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait for a reply before also sending the release on another connection (`CR-2`).
+const HEDGE_DELAY: Duration = Duration::from_secs(1);
+/// How long a sent release may stay unanswered before its connection is closed (`CR-2`).
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of pending background releases (`CR-3`).
 pub const MAX_COMPENSATIONS: usize = 512;
 
 pub(super) type Outcome = Result<Released, ReleaseError>;
 
-/// Releases of one token are one request (`CR-2`).
+/// All releases of a client. Concurrent releases of one token share a request (`CR-2`).
 #[derive(Default, Debug)]
 pub(super) struct Releases {
     requests: BTreeMap<Token, Release>,
     claims: BTreeMap<ReleaseId, Claim>,
-    /// Those that want a connection to go over, in the order of their enqueue.
+    /// The releases that need a connection, oldest first.
     pending: BTreeMap<u64, Token>,
     compensations: usize,
     /// The number of pending releases of extended holds, which do not count as compensations.
@@ -43,15 +43,15 @@ pub(super) struct Releases {
     latest_number: u64,
     pub(super) timers: Timers<Timer>,
     events: VecDeque<Event>,
-    /// Nothing is sent any more: the close's time is over (`CC-6`).
+    /// Whether the client has closed, so that nothing more is sent (`CC-6`).
     is_closed: bool,
-    /// Compensations that found no place.
+    /// The number of compensations dropped because too many were pending.
     pub(super) overflowed: u64,
-    /// Compensations without an answer.
+    /// The number of background releases that were never confirmed.
     pub(super) expired: u64,
 }
 
-/// Whose time is over.
+/// The timer of a caller's claim or of a release.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Timer {
     Claim(ReleaseId),
@@ -61,47 +61,48 @@ pub(super) enum Timer {
 #[derive(Debug)]
 struct Release {
     key: Key,
-    /// Its place in the order of enqueue.
+    /// The release's key in `pending`.
     order: u64,
     /// The frame number on extended connections.
     number: u64,
     /// Whether it is pending and for an extended hold.
     is_extended: bool,
-    /// The connection that granted, which is the first choice (`CR-2`).
+    /// The connection that granted the lock, which is tried first (`CR-2`).
     from: Option<ConnectionId>,
     state: State,
-    /// The connections that it was given to, as long as they have neither answered nor ended.
+    /// The unanswered attempts on connections that are still open.
     attempts: Vec<Attempt>,
     deadline: Instant,
     timer: Option<Instant>,
-    /// Who waits for it; empty for a compensation.
+    /// The callers that wait for the result. Empty for a compensation.
     claims: Vec<ReleaseId>,
     is_compensation: bool,
-    /// A connection that it was sent over has ended without an answer, and perhaps it was executed there.
-    may_be_done: bool,
-    pauses: u32,
+    /// Whether an attempt that got no definite reply may have been executed.
+    may_be_executed: bool,
+    retries: u32,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
-    /// It wants a connection that it was not given to.
+    /// Needs a connection on which it has no attempt.
     Pending,
-    /// It wants one from then on: after a redirect, or when no answer comes to what is out.
+    /// Becomes `Pending` at this time: after the delay that follows a redirect, or if no attempt is answered.
     PendingFrom(Instant),
-    /// It wants one, and was given to all that are usable.
+    /// Already has an attempt on every usable connection.
     Exhausted,
-    /// `N` came while it is out elsewhere too, and may have ended the hold there: that answer decides (`CR-2`).
-    Doubted,
-    /// It has its outcome. It is kept for the answers that still come, and to judge the connections that owe them.
-    Over,
+    /// One attempt got `N`, but another may have released the hold. That attempt's reply decides the result
+    /// (`CR-2`).
+    Ambiguous,
+    /// Has a result. The entry is kept to match late replies, and to detect connections that never reply.
+    Complete,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Attempt {
-    /// The connection with this index.
+    /// The index of the connection.
     link: usize,
-    /// When to see whether the connection has left it unanswered for too long.
-    judged_at: Instant,
+    /// When to check whether the reply is overdue.
+    overdue_at: Instant,
 }
 
 #[derive(Debug)]
@@ -112,73 +113,74 @@ struct Claim {
 }
 
 impl Release {
-    fn is_over(&self) -> bool {
-        self.state == State::Over
+    fn is_complete(&self) -> bool {
+        self.state == State::Complete
     }
 
-    fn was_given_to(&self, link: usize) -> bool {
+    fn has_attempt_on(&self, link: usize) -> bool {
         self.attempts.iter().any(|attempt| attempt.link == link)
     }
 
-    /// Its outcome if no other answer comes.
+    /// Returns the result to report if no further reply arrives.
     fn outcome(&self) -> Outcome {
         match self.state {
-            State::Doubted if self.may_be_done || !self.attempts.is_empty() => Ok(Released::Over),
-            State::Doubted => Ok(Released::NotHeld),
+            State::Ambiguous if self.may_be_executed || !self.attempts.is_empty() => Ok(Released::Over),
+            State::Ambiguous => Ok(Released::NotHeld),
             _ => Err(ReleaseError::Unconfirmed),
         }
     }
 
-    fn wakes_at(&self) -> Option<Instant> {
+    fn next_timeout(&self) -> Option<Instant> {
         match self.state {
-            State::Pending | State::Exhausted | State::Doubted => Some(self.deadline),
+            State::Pending | State::Exhausted | State::Ambiguous => Some(self.deadline),
             State::PendingFrom(then) => Some(then.min(self.deadline)),
-            State::Over => self.attempts.iter().map(|attempt| attempt.judged_at).min(),
+            State::Complete => self.attempts.iter().map(|attempt| attempt.overdue_at).min(),
         }
     }
 
-    /// The connection that granted, if it is usable, else any usable one that it was not given to.
+    /// Returns the granting connection if it is usable, or else another one. Skips connections that have an
+    /// attempt.
     fn route(&self, links: &mut Links) -> Option<usize> {
         let granted = self.from.and_then(|from| links.find_ready(from));
-        let avoids = |link| self.was_given_to(link);
+        let avoids = |link| self.has_attempt_on(link);
         granted.filter(|&link| !avoids(link)).or_else(|| {
             if self.is_extended { links.route_extended_around(avoids) } else { links.route_around(avoids) }
         })
     }
 
-    /// Takes it back from the connections that have not sent it.
+    /// Withdraws the attempts that have not been sent.
     fn withdraw(&mut self, token: Token, links: &mut Links) {
         self.attempts.retain(|attempt| !links.sender(attempt.link).withdraw(Item::Release(token)));
     }
 }
 
 impl Releases {
-    /// How many have no outcome yet.
+    /// Returns the number of releases without a result.
     pub(super) fn len(&self) -> usize {
-        self.requests.values().filter(|release| !release.is_over()).count()
+        self.requests.values().filter(|release| !release.is_complete()).count()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.extended == 0 && self.requests.values().all(Release::is_over)
+        self.extended == 0 && self.requests.values().all(Release::is_complete)
     }
 
-    /// Whether it has no outcome yet.
+    /// Returns whether the release of `token` is still pending.
     pub(super) fn is_wanted(&self, token: Token) -> bool {
-        self.requests.get(&token).is_some_and(|release| !release.is_over())
+        self.requests.get(&token).is_some_and(|release| !release.is_complete())
     }
 
     pub(super) fn poll_event(&mut self) -> Option<Event> {
         self.events.pop_front()
     }
 
-    /// What is to be sent; `None` if the release is over.
+    /// Returns the base frame to send, or `None` if the release is complete.
     pub(super) fn request(&self, token: Token) -> Option<Request<'_>> {
-        let release = self.requests.get(&token).filter(|release| !release.is_over())?;
+        let release = self.requests.get(&token).filter(|release| !release.is_complete())?;
         Some(Request::Release(wire::Release { token: token.value(), key: release.key.as_key_ref() }))
     }
 
-    /// A connection has become usable.
-    pub(super) fn look_for_connections(&mut self) {
+    /// Requeues the releases that had tried every connection. Call this when a new connection is ready.
+    pub(super) fn retry_exhausted(&mut self) {
         for (&token, release) in &mut self.requests {
             if release.state == State::Exhausted {
                 release.state = State::Pending;
@@ -187,7 +189,7 @@ impl Releases {
         }
     }
 
-    /// A call of the application, which waits for the outcome.
+    /// Starts a release whose caller waits for the result.
     pub(super) fn begin(
         &mut self,
         now: Instant,
@@ -201,12 +203,12 @@ impl Releases {
         let id = self.claim_for(token);
         let deadline = now + RELEASE_TIMEOUT;
         match self.requests.get_mut(&token) {
-            Some(release) if !release.is_over() => {
+            Some(release) if !release.is_complete() => {
                 release.deadline = release.deadline.max(deadline);
                 release.claims.push(id);
                 self.set_compensation(token, false);
             }
-            _ if self.is_closed => self.answer_claim(id, Err(ReleaseError::Unconfirmed)),
+            _ if self.is_closed => self.complete_claim(id, Err(ReleaseError::Unconfirmed)),
             _ => self.enqueue(now, key.clone(), token, from, deadline, Some(id)),
         }
         if let Some(claim) = self.claims.get_mut(&id)
@@ -217,11 +219,11 @@ impl Releases {
         id
     }
 
-    /// A call that names another key than what this client has of the token. Either it is wrong, or a server that started
-    /// anew gave the token twice: of two such locks only one can be asked for.
+    /// Fails a release whose key differs from the one this client knows for the token. Either the key is
+    /// wrong, or a restarted server repeated the token. Only one release per token can be tracked.
     pub(super) fn refuse(&mut self, token: Token) -> ReleaseId {
         let id = self.claim_for(token);
-        self.answer_claim(id, Err(ReleaseError::Unconfirmed));
+        self.complete_claim(id, Err(ReleaseError::Unconfirmed));
         id
     }
 
@@ -231,41 +233,42 @@ impl Releases {
         id
     }
 
-    /// The outcome of a call, once.
+    /// Takes the result of a release.
     pub(super) fn claim(&mut self, id: ReleaseId) -> Option<Outcome> {
         let outcome = self.claims.get(&id)?.outcome?;
         self.claims.remove(&id);
         Some(outcome)
     }
 
-    /// Nobody waits for the outcome any more; the release goes on as a compensation (`CR-3`).
+    /// Drops a caller's claim. A release without other claims continues as a compensation (`CR-3`).
     pub(super) fn forget(&mut self, id: ReleaseId) {
         let Some(mut claim) = self.claims.remove(&id) else { return };
         self.timers.set(&mut claim.timer, Timer::Claim(id), None);
         let Some(release) = self.requests.get_mut(&claim.token) else { return };
-        // A claim that was refused at once waits for none, also where another lock's release has the same token.
+        // A refused claim is not attached to the release, which may be for another lock with the same token.
         let Some(at) = release.claims.iter().position(|&waiting| waiting == id) else { return };
         release.claims.remove(at);
-        // Without a place it keeps the time that it has, which bounds it as well.
-        if release.claims.is_empty() && !release.is_extended && self.has_place() {
+        // At the compensation limit, the release continues uncounted. Its deadline still bounds it.
+        if release.claims.is_empty() && !release.is_extended && self.has_capacity() {
             self.set_compensation(claim.token, true);
         }
     }
 
-    /// Whether one more compensation would be taken. Behind the close each is, to be counted.
-    pub(super) const fn has_place(&self) -> bool {
+    /// Returns whether another compensation is accepted. A closed client accepts all, to count them as
+    /// expired.
+    pub(super) const fn has_capacity(&self) -> bool {
         self.is_closed || self.compensations < MAX_COMPENSATIONS
     }
 
-    /// A lock is released, and nobody waits for that (`CR-3`). It was granted over the connection `from`.
+    /// Releases a lock in the background (`CR-3`). `from` is the connection that granted it.
     pub(super) fn compensate(&mut self, now: Instant, key: Key, token: Token, from: Option<ConnectionId>) {
-        let is_in_the_way = |release: &Release| !release.is_over() || release.key != key;
-        if self.requests.get(&token).is_some_and(is_in_the_way) {
+        let conflicts = |release: &Release| !release.is_complete() || release.key != key;
+        if self.requests.get(&token).is_some_and(conflicts) {
             return;
         }
         if self.is_closed {
             self.expired += 1;
-        } else if self.has_place() {
+        } else if self.has_capacity() {
             self.enqueue(now, key, token, from, now + RELEASE_TIMEOUT, None);
         } else {
             self.overflowed += 1;
@@ -282,9 +285,10 @@ impl Releases {
         claim: Option<ReleaseId>,
     ) {
         let order = self.number();
-        // An earlier release of the token may be over, and still be owed answers: they count for this one, too.
+        // A completed release of this token may have unanswered attempts. Their replies also count for this
+        // one.
         let (attempts, timer, number) = match self.requests.remove(&token) {
-            Some(over) => (over.attempts, over.timer, over.number),
+            Some(previous) => (previous.attempts, previous.timer, previous.number),
             None => (Vec::new(), None, order),
         };
         let mut release = Release {
@@ -299,11 +303,11 @@ impl Releases {
             timer,
             claims: claim.into_iter().collect(),
             is_compensation: false,
-            may_be_done: false,
-            pauses: 0,
+            may_be_executed: false,
+            retries: 0,
         };
         // Dispatch normally follows and sets this same timer. If it cannot, the early wake-up is harmless.
-        self.timers.set(&mut release.timer, Timer::Release(token), Some(now + SECOND_TRY_AFTER));
+        self.timers.set(&mut release.timer, Timer::Release(token), Some(now + HEDGE_DELAY));
         self.requests.insert(token, release);
         self.pending.insert(order, token);
         self.set_compensation(token, claim.is_none());
@@ -314,13 +318,13 @@ impl Releases {
         self.latest_number
     }
 
-    /// Takes a place among the compensations, or gives it back.
-    fn set_compensation(&mut self, token: Token, is_one: bool) {
+    /// Adds the release to the compensation count, or removes it.
+    fn set_compensation(&mut self, token: Token, is_compensation: bool) {
         if let Some(release) = self.requests.get_mut(&token)
-            && release.is_compensation != is_one
+            && release.is_compensation != is_compensation
         {
-            release.is_compensation = is_one;
-            if is_one {
+            release.is_compensation = is_compensation;
+            if is_compensation {
                 self.compensations += 1;
             } else {
                 self.compensations -= 1;
@@ -328,7 +332,8 @@ impl Releases {
         }
     }
 
-    /// Moves a release, and keeps what follows from where it is. One that is over and owed no answer is gone.
+    /// Sets a release's state, and updates the queue and its timer. Removes a completed release that has no
+    /// unanswered attempt.
     fn enter(&mut self, token: Token, state: State) {
         let Some(release) = self.requests.get_mut(&token) else { return };
         release.state = state;
@@ -337,46 +342,47 @@ impl Releases {
         } else {
             self.pending.remove(&release.order);
         }
-        let wakes_at = release.wakes_at();
-        self.timers.set(&mut release.timer, Timer::Release(token), wakes_at);
-        if wakes_at.is_none() {
+        let next_timeout = release.next_timeout();
+        self.timers.set(&mut release.timer, Timer::Release(token), next_timeout);
+        if next_timeout.is_none() {
             self.numbers.remove(&release.number);
             self.requests.remove(&token);
         }
     }
 
-    /// A connection is over that it was sent over, and has not answered.
+    /// Handles a sent attempt whose connection closed without a reply.
     pub(super) fn lost(&mut self, link: usize, token: Token, links: &mut Links) {
         if let Some(release) = self.requests.get_mut(&token) {
-            release.may_be_done = true;
+            release.may_be_executed = true;
         }
         self.unsent(link, token, links);
     }
 
-    /// A connection has not taken it: the release goes over another one (`CR-2`), unless it is out elsewhere.
+    /// Handles an attempt that was never sent. Unless another attempt is in flight, the release moves to
+    /// another connection (`CR-2`).
     pub(super) fn unsent(&mut self, link: usize, token: Token, links: &mut Links) {
         self.lose_attempt(link, token, State::Pending, links);
     }
 
-    /// The same after a redirect, with the pause of a retry (`CC-2`).
+    /// Like [`unsent`](Self::unsent), but retries after a delay (`CC-2`).
     pub(super) fn redirected(&mut self, now: Instant, link: usize, token: Token, links: &mut Links) {
         let Some(release) = self.requests.get_mut(&token) else { return };
-        let until = now + retry_pause(release.pauses);
-        release.pauses = release.pauses.saturating_add(1);
+        let until = now + retry_delay(release.retries);
+        release.retries = release.retries.saturating_add(1);
         self.lose_attempt(link, token, State::PendingFrom(until), links);
     }
 
     fn lose_attempt(&mut self, link: usize, token: Token, next: State, links: &mut Links) {
         let Some(release) = self.requests.get_mut(&token) else { return };
         release.attempts.retain(|attempt| attempt.link != link);
-        if release.state == State::Doubted && release.attempts.is_empty() {
+        if release.state == State::Ambiguous && release.attempts.is_empty() {
             return self.end_unanswered(token, links);
         }
-        let state = if release.is_over() || !release.attempts.is_empty() { release.state } else { next };
+        let state = if release.is_complete() || !release.attempts.is_empty() { release.state } else { next };
         self.enter(token, state);
     }
 
-    /// What can go somewhere goes.
+    /// Assigns pending releases to connections.
     pub(super) fn dispatch(&mut self, now: Instant, links: &mut Links) {
         while let Some((_, &token)) = self.pending.first_key_value() {
             let Some(release) = self.requests.get_mut(&token) else { return };
@@ -384,8 +390,8 @@ impl Releases {
                 if links.is_extended(link) {
                     self.numbers.insert(release.number, token);
                 }
-                release.attempts.push(Attempt { link, judged_at: now + ANSWER_TIMEOUT });
-                self.enter(token, State::PendingFrom(now + SECOND_TRY_AFTER));
+                release.attempts.push(Attempt { link, overdue_at: now + REPLY_TIMEOUT });
+                self.enter(token, State::PendingFrom(now + HEDGE_DELAY));
                 links.sender(link).enqueue(Item::Release(token));
             } else if release.attempts.is_empty() && !release.is_extended {
                 // No connection is usable.
@@ -396,13 +402,13 @@ impl Releases {
         }
     }
 
-    /// A timer has run out. Gives the connections that owe an answer for too long.
-    pub(super) fn due(&mut self, now: Instant, timer: Timer, links: &mut Links) -> Vec<usize> {
+    /// Handles an expired timer. Returns the connections whose reply is overdue.
+    pub(super) fn handle_timeout(&mut self, now: Instant, timer: Timer, links: &mut Links) -> Vec<usize> {
         match timer {
             Timer::Claim(id) => {
                 let release = self.claims.get(&id).and_then(|claim| self.requests.get(&claim.token));
                 let outcome = release.map_or(Err(ReleaseError::Unconfirmed), Release::outcome);
-                self.answer_claim(id, outcome);
+                self.complete_claim(id, outcome);
                 Vec::new()
             }
             Timer::Release(token) => {
@@ -411,28 +417,28 @@ impl Releases {
                     State::PendingFrom(then) if then <= now && now < release.deadline => {
                         self.enter(token, State::Pending);
                     }
-                    State::Over => {}
+                    State::Complete => {}
                     _ if now < release.deadline => {}
                     _ => self.end_unanswered(token, links),
                 }
-                self.judge_silence(now, token, links)
+                self.find_overdue_links(now, token, links)
             }
         }
     }
 
-    /// A connection that leaves a release unanswered for 5 s does not serve, whatever it is. What counts is when the
-    /// release was sent, not when it was called: only that says something of the connection (`CR-2`).
-    fn judge_silence(&mut self, now: Instant, token: Token, links: &mut Links) -> Vec<usize> {
+    /// Returns the connections that have left a release unanswered for 5 s (`CR-2`). The time counts from the
+    /// send, because time spent in the client's queue is not the connection's fault.
+    fn find_overdue_links(&mut self, now: Instant, token: Token, links: &mut Links) -> Vec<usize> {
         let mut silent = Vec::new();
         let Some(release) = self.requests.get_mut(&token) else { return silent };
-        if release.is_over() {
+        if release.is_complete() {
             release.attempts.retain_mut(|attempt| {
-                // Nothing is owed where nothing was sent.
+                // An unsent attempt expects no reply.
                 let Some(sent_at) = links.sender(attempt.link).sent_at(Item::Release(token)) else {
                     return false;
                 };
-                attempt.judged_at = sent_at + ANSWER_TIMEOUT;
-                let is_silent = attempt.judged_at <= now;
+                attempt.overdue_at = sent_at + REPLY_TIMEOUT;
+                let is_silent = attempt.overdue_at <= now;
                 if is_silent {
                     silent.push(attempt.link);
                 }
@@ -444,7 +450,7 @@ impl Releases {
         silent
     }
 
-    /// `R` or `N`
+    /// Handles `R` and `N`.
     pub(super) fn answered(
         &mut self,
         link: usize,
@@ -467,12 +473,12 @@ impl Releases {
     fn conclude(&mut self, link: usize, token: Token, mut outcome: Outcome, links: &mut Links) {
         if let Some(release) = self.requests.get_mut(&token) {
             release.attempts.retain(|attempt| attempt.link != link);
-            if outcome == Ok(Released::NotHeld) && !release.is_over() {
+            if outcome == Ok(Released::NotHeld) && !release.is_complete() {
                 release.withdraw(token, links);
                 if !release.attempts.is_empty() {
-                    return self.enter(token, State::Doubted);
+                    return self.enter(token, State::Ambiguous);
                 }
-                if release.may_be_done {
+                if release.may_be_executed {
                     outcome = Ok(Released::Over);
                 }
             }
@@ -480,14 +486,14 @@ impl Releases {
         }
     }
 
-    /// The close's time is over (`CC-6`): nothing more is sent.
+    /// Completes all releases and stops sending, because the client has closed (`CC-6`).
     pub(super) fn close(&mut self, links: &mut Links) {
         self.is_closed = true;
         let tokens: Vec<_> = self.requests.keys().copied().collect();
         tokens.into_iter().for_each(|token| self.end_unanswered(token, links));
     }
 
-    /// Nothing more is waited for.
+    /// Completes a release without waiting for further replies.
     fn end_unanswered(&mut self, token: Token, links: &mut Links) {
         let Some(release) = self.requests.get(&token) else { return };
         let outcome = release.outcome();
@@ -495,20 +501,20 @@ impl Releases {
         self.end(token, outcome, links);
     }
 
-    /// Gives its callers the outcome, unless they have one. What was not sent yet will not be.
+    /// Completes a release, unless it has a result: withdraws its unsent attempts and notifies its callers.
     fn end(&mut self, token: Token, outcome: Outcome, links: &mut Links) {
         self.set_compensation(token, false);
         let Some(release) = self.requests.get_mut(&token) else { return };
         self.extended -= usize::from(core::mem::take(&mut release.is_extended));
-        if !release.is_over() {
+        if !release.is_complete() {
             release.withdraw(token, links);
             let claims = core::mem::take(&mut release.claims);
-            claims.into_iter().for_each(|id| self.answer_claim(id, outcome));
+            claims.into_iter().for_each(|id| self.complete_claim(id, outcome));
         }
-        self.enter(token, State::Over);
+        self.enter(token, State::Complete);
     }
 
-    fn answer_claim(&mut self, id: ReleaseId, outcome: Outcome) {
+    fn complete_claim(&mut self, id: ReleaseId, outcome: Outcome) {
         if let Some(claim) = self.claims.get_mut(&id)
             && claim.outcome.is_none()
         {

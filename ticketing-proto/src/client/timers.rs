@@ -2,7 +2,7 @@ use alloc::collections::BTreeSet;
 
 use crate::time::Instant;
 
-/// The deadlines of one machine, in their order: at most one for each `K`. Of equal ones the lesser `K` comes first.
+/// The deadlines of one component, at most one per key. Ordered by time, then by key.
 #[derive(Debug)]
 pub(super) struct Timers<K>(BTreeSet<(Instant, K)>);
 
@@ -13,16 +13,16 @@ impl<K> Default for Timers<K> {
 }
 
 impl<K: Copy + Ord> Timers<K> {
-    /// Moves a deadline; `slot` is where its owner remembers it.
-    pub(super) fn set(&mut self, slot: &mut Option<Instant>, whose: K, at: Option<Instant>) {
+    /// Sets or clears the deadline of `key`. `slot` stores the key's current deadline.
+    pub(super) fn set(&mut self, slot: &mut Option<Instant>, key: K, at: Option<Instant>) {
         if *slot == at {
             return;
         }
         if let Some(old) = slot.take() {
-            self.0.remove(&(old, whose));
+            self.0.remove(&(old, key));
         }
         if let Some(new) = at {
-            self.0.insert((new, whose));
+            self.0.insert((new, key));
         }
         *slot = at;
     }

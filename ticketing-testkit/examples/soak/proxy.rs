@@ -1,4 +1,4 @@
-//! A TCP proxy that does to connections what networks do.
+//! A TCP proxy that injects network faults.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,26 +16,26 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::tally::Tally;
 
 const BUFFER: usize = 4096;
-/// A direction of a connection is left alone for so many milliseconds before its next fault.
-const CALM_MILLIS: std::ops::Range<u64> = 200..20_000;
-/// Around the times after which a server gives up on a peer.
+/// The interval between faults in each direction of a connection.
+const FAULT_INTERVAL_MILLIS: std::ops::Range<u64> = 200..20_000;
+/// The duration of a stall. The range spans the server's peer timeouts.
 const STALL_MILLIS: std::ops::Range<u64> = 100..12_000;
 const DRIP_MILLIS: std::ops::Range<u64> = 1..60;
-/// A fault strikes amid the next bytes, or after this time in silence.
+/// A due fault splits the next read, or is injected after this long without data.
 const SILENCE: Duration = Duration::from_secs(1);
 
-/// What happens to one direction of a connection.
+/// A fault in one direction of a connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fault {
-    /// Both ends lose the connection. What was under way is lost.
+    /// Closes both ends and drops the bytes in transit.
     Cut,
-    /// Both ends lose it by a reset, behind bytes that they may not have read.
+    /// Resets both ends, which may discard bytes that they have not read yet.
     Reset,
-    /// Nothing goes on for a while.
+    /// Pauses forwarding.
     Stall,
-    /// Bytes come one by one.
+    /// Forwards one byte at a time.
     Drip,
-    /// The direction ends; the other one goes on.
+    /// Closes this direction and leaves the other open.
     HalfClose,
 }
 
@@ -53,7 +53,7 @@ impl Fault {
     }
 }
 
-/// The names of all kinds of faults.
+/// Returns the name of every fault kind.
 pub(crate) fn faults() -> [&'static str; 5] {
     Fault::ALL.map(Fault::name)
 }
@@ -63,7 +63,7 @@ pub(crate) struct Proxy {
     has_faults: watch::Sender<bool>,
 }
 
-/// What all connections know.
+/// State shared by all proxied connections.
 struct Shared {
     server: SocketAddr,
     faults: Arc<Tally>,
@@ -71,8 +71,9 @@ struct Shared {
 }
 
 impl Proxy {
-    /// Begins to carry connections to the server, without faults at first. They are counted in `faults`.
-    pub(crate) async fn start(server: SocketAddr, mut chance: Rng, faults: Arc<Tally>) -> io::Result<Self> {
+    /// Starts forwarding connections to `server`, with faults disabled. Injected faults are counted in
+    /// `faults`.
+    pub(crate) async fn start(server: SocketAddr, mut rng: Rng, faults: Arc<Tally>) -> io::Result<Self> {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await?;
         let address = listener.local_addr()?;
         let (sender, has_faults) = watch::channel(false);
@@ -81,7 +82,7 @@ impl Proxy {
             loop {
                 match listener.accept().await {
                     Ok((client, _)) => {
-                        tokio::spawn(Arc::clone(&shared).carry(client, chance.fork()));
+                        tokio::spawn(Arc::clone(&shared).carry(client, rng.fork()));
                     }
                     Err(error) => {
                         println!("proxy failed to accept a connection: {error}");
@@ -97,26 +98,26 @@ impl Proxy {
         self.address
     }
 
-    /// Begins with faults, or ends them: stalls are over then.
+    /// Enables or disables faults. Disabling them also ends the current stalls.
     pub(crate) fn set_faults(&self, has_faults: bool) {
         self.has_faults.send_replace(has_faults);
     }
 }
 
-/// A connection is over, in both directions.
-enum Over {
+/// The reason for closing both directions of a connection.
+enum Closed {
     Lost,
     Reset,
 }
 
-impl From<io::Error> for Over {
+impl From<io::Error> for Closed {
     fn from(_: io::Error) -> Self {
         Self::Lost
     }
 }
 
 impl Shared {
-    async fn carry(self: Arc<Self>, mut client: TcpStream, mut chance: Rng) {
+    async fn carry(self: Arc<Self>, mut client: TcpStream, mut rng: Rng) {
         let Ok(mut server) = TcpStream::connect(self.server).await else { return };
         if client.set_nodelay(true).and(server.set_nodelay(true)).is_err() {
             return;
@@ -124,13 +125,13 @@ impl Shared {
         let end = {
             let (from_client, to_client) = client.split();
             let (from_server, to_server) = server.split();
-            let up = self.pass(from_client, to_server, chance.fork());
-            let down = self.pass(from_server, to_client, chance);
+            let up = self.pass(from_client, to_server, rng.fork());
+            let down = self.pass(from_server, to_client, rng);
             tokio::try_join!(up, down)
         };
-        if let Err(Over::Reset) = end {
+        if let Err(Closed::Reset) = end {
             for stream in [&client, &server] {
-                // One that is gone already needs no reset.
+                // This fails only if the connection is already closed.
                 let _ = socket::reset_at_close(stream);
             }
         }
@@ -140,11 +141,11 @@ impl Shared {
         *self.has_faults.borrow()
     }
 
-    /// One direction, until it ends.
-    async fn pass(&self, mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, mut chance: Rng) -> Result<(), Over> {
+    /// Forwards one direction until it closes.
+    async fn pass(&self, mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, mut rng: Rng) -> Result<(), Closed> {
         let mut space = [0; BUFFER];
         loop {
-            let calm = Instant::now() + Duration::from_millis(chance.u64(CALM_MILLIS));
+            let calm = Instant::now() + Duration::from_millis(rng.u64(FAULT_INTERVAL_MILLIS));
             while let Ok(read) = timeout_at(calm, from.read(&mut space)).await {
                 let len = read?;
                 if len == 0 {
@@ -160,18 +161,18 @@ impl Shared {
                 to.write_all(bytes).await?;
                 continue;
             }
-            let (before, after) = bytes.split_at(chance.usize(..=bytes.len()));
+            let (before, after) = bytes.split_at(rng.usize(..=bytes.len()));
             to.write_all(before).await?;
-            let fault = Fault::ALL[chance.usize(..Fault::ALL.len())];
+            let fault = Fault::ALL[rng.usize(..Fault::ALL.len())];
             self.faults.count(fault.name());
             match fault {
-                Fault::Cut => return Err(Over::Lost),
-                Fault::Reset => return Err(Over::Reset),
+                Fault::Cut => return Err(Closed::Lost),
+                Fault::Reset => return Err(Closed::Reset),
                 Fault::HalfClose => return Ok(to.shutdown().await?),
                 Fault::Stall => {
-                    let stall = Duration::from_millis(chance.u64(STALL_MILLIS));
+                    let stall = Duration::from_millis(rng.u64(STALL_MILLIS));
                     let mut has_faults = self.has_faults.clone();
-                    // Whichever comes first.
+                    // The stall ends early if faults are disabled.
                     let _ = timeout(stall, has_faults.wait_for(|has_faults| !has_faults)).await;
                     to.write_all(after).await?;
                 }
@@ -180,7 +181,7 @@ impl Shared {
                     while self.has_faults()
                         && let Some(&drop) = drops.next()
                     {
-                        sleep(Duration::from_millis(chance.u64(DRIP_MILLIS))).await;
+                        sleep(Duration::from_millis(rng.u64(DRIP_MILLIS))).await;
                         to.write_all(&[drop]).await?;
                     }
                     to.write_all(drops.as_slice()).await?;

@@ -1,4 +1,4 @@
-//! Names, and addresses that can't be reached.
+//! Name resolution and unreachable addresses.
 
 use std::io;
 use std::net::{Ipv6Addr, SocketAddr};
@@ -17,11 +17,11 @@ use super::scripted::{Scripted, assert_took, soon};
 
 on_each_adapter! {
     async
-    a_refused_address_is_followed_by_the_next_one,
+    a_refused_address_falls_back_to_the_next,
     #[cfg(target_os = "linux")] a_black_hole_leaves_time_for_the_next_address,
-    an_address_that_accepts_and_is_of_no_use_is_followed_by_the_next_one,
+    an_address_that_accepts_but_does_not_serve_falls_back_to_the_next,
     a_hanging_lookup_does_not_outlive_the_deadline,
-    names_are_resolved_anew_at_each_connect,
+    names_are_resolved_again_for_each_connect,
     a_name_without_addresses_is_a_failure,
 }
 
@@ -31,8 +31,8 @@ fn local(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))
 }
 
-/// C13: `::1` refuses.
-async fn a_refused_address_is_followed_by_the_next_one(adapter: Adapter) {
+/// C13: `::1` refuses the connection.
+async fn a_refused_address_falls_back_to_the_next(adapter: Adapter) {
     let server = Automatic::start(adapter).await;
     let addresses = [SocketAddr::from((Ipv6Addr::LOCALHOST, server.port())), local(server.port())];
     let client = Client::builder(adapter)
@@ -42,11 +42,11 @@ async fn a_refused_address_is_followed_by_the_next_one(adapter: Adapter) {
             async move { Ok(addresses.to_vec()) }
         })
         .build()
-        .expect("a good configuration");
-    drop(soon(client.acquire("k", OPTIONS)).await.expect("it is granted"));
+        .expect("a valid configuration");
+    drop(soon(client.acquire("k", OPTIONS)).await.expect("a grant"));
 }
 
-/// C13: an address that takes no notice has 3 s.
+/// C13: an unresponsive address is given 3 s.
 #[cfg(target_os = "linux")]
 async fn a_black_hole_leaves_time_for_the_next_address(adapter: Adapter) {
     let server = Automatic::start(adapter).await;
@@ -57,31 +57,32 @@ async fn a_black_hole_leaves_time_for_the_next_address(adapter: Adapter) {
         .address("name:5225")
         .resolver(move |_| async move { Ok(addresses.to_vec()) })
         .build()
-        .expect("a good configuration");
-    drop(soon(client.acquire("k", OPTIONS)).await.expect("it is granted"));
+        .expect("a valid configuration");
+    drop(soon(client.acquire("k", OPTIONS)).await.expect("a grant"));
     assert_took(began, Duration::from_millis(2900));
 }
 
-/// An address that answers no SYN: its queue is full, and nobody accepts. For as long as the sockets are kept.
+/// Returns an address that drops SYNs because its accept queue is full. It does so until the sockets are
+/// dropped.
 #[cfg(target_os = "linux")]
 fn black_hole() -> (SocketAddr, Vec<Socket>) {
     let listener = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
-    listener.bind(&local(0).into()).expect("loopback is there");
-    listener.listen(0).expect("it is bound");
-    let address = listener.local_addr().expect("it is bound");
+    listener.bind(&local(0).into()).expect("a loopback address");
+    listener.listen(0).expect("a bound socket");
+    let address = listener.local_addr().expect("a bound socket");
     let mut sockets = vec![listener];
     for _ in 0..3 {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
         socket.set_nonblocking(true).expect("a socket");
-        // In progress; one or two of them get through.
+        // The connect is non-blocking. One or two of these fill the queue.
         let _ = socket.connect(&address);
         sockets.push(socket);
     }
     (address.as_socket().expect("it is IPv4"), sockets)
 }
 
-/// A proxy without a server behind it, and a node that does not lead.
-async fn an_address_that_accepts_and_is_of_no_use_is_followed_by_the_next_one(adapter: Adapter) {
+/// The first address is a proxy without a backend, or a node that is not the leader.
+async fn an_address_that_accepts_but_does_not_serve_falls_back_to_the_next(adapter: Adapter) {
     for does_greet in [false, true] {
         let (useless, server) = (Scripted::bind(adapter).await, Automatic::start(adapter).await);
         let addresses = [local(useless.port()), local(server.port())];
@@ -89,7 +90,7 @@ async fn an_address_that_accepts_and_is_of_no_use_is_followed_by_the_next_one(ad
             .address("name:5225")
             .resolver(move |_| async move { Ok(addresses.to_vec()) })
             .build()
-            .expect("a good configuration");
+            .expect("a valid configuration");
         tokio::spawn(async move {
             loop {
                 let mut peer = useless.accept_ever().await;
@@ -98,7 +99,7 @@ async fn an_address_that_accepts_and_is_of_no_use_is_followed_by_the_next_one(ad
                 }
             }
         });
-        drop(soon(client.acquire("k", OPTIONS)).await.expect("it is granted"));
+        drop(soon(client.acquire("k", OPTIONS)).await.expect("a grant"));
     }
 }
 
@@ -108,7 +109,7 @@ async fn a_hanging_lookup_does_not_outlive_the_deadline(adapter: Adapter) {
         .address("name:5225")
         .resolver(|_| std::future::pending::<io::Result<Vec<SocketAddr>>>())
         .build()
-        .expect("a good configuration");
+        .expect("a valid configuration");
     let began = Instant::now();
     let outcome = soon(client.acquire("k", OPTIONS.wait(Duration::from_secs(1)))).await;
     assert!(outcome.expect_err("nobody serves").unreached().is_some());
@@ -116,7 +117,7 @@ async fn a_hanging_lookup_does_not_outlive_the_deadline(adapter: Adapter) {
 }
 
 /// CC-4
-async fn names_are_resolved_anew_at_each_connect(adapter: Adapter) {
+async fn names_are_resolved_again_for_each_connect(adapter: Adapter) {
     let (old, new) = (Scripted::bind(adapter).await, Automatic::start(adapter).await);
     let lookups = Arc::new(AtomicUsize::new(0));
     let (old_port, new_port) = (old.port(), new.port());
@@ -130,11 +131,11 @@ async fn names_are_resolved_anew_at_each_connect(adapter: Adapter) {
             }
         })
         .build()
-        .expect("a good configuration");
+        .expect("a valid configuration");
     let peers = (old.accept_greeted().await, old.accept_greeted().await);
     let _late = old;
     drop(peers);
-    // An acquire that goes out before the client has noticed would be lost with its connection.
+    // Wait for the client to notice, or the acquire could be lost on a closed connection.
     soon(async {
         while client.is_ready() {
             tokio::task::yield_now().await;
@@ -150,7 +151,7 @@ async fn a_name_without_addresses_is_a_failure(adapter: Adapter) {
         .address("name:5225")
         .resolver(|_| async { Ok(Vec::new()) })
         .build()
-        .expect("a good configuration");
+        .expect("a valid configuration");
     while client.last_failure().is_none() {
         tokio::task::yield_now().await;
     }

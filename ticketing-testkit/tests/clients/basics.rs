@@ -1,4 +1,4 @@
-//! What a client does when nothing goes wrong, and how it is refused.
+//! Basic client behaviour and errors.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -14,37 +14,37 @@ use super::scripted::{Scripted, assert_took, key_of, soon};
 
 on_each_adapter! {
     async
-    a_ticket_tells_how_long_it_can_be_vouched_for,
-    a_refused_secret_is_told,
-    waiting_for_readiness_ends_with_a_connection_or_with_the_client,
-    a_client_that_reaches_nobody_says_so,
-    closing_serves_a_grant_that_nobody_has_fetched,
-    dropping_the_last_handle_ends_the_client,
-    #[cfg(target_os = "linux")] idle_connections_are_probed,
+    a_ticket_reports_its_remaining_validity,
+    a_refused_secret_is_reported,
+    wait_ready_completes_on_connect_or_close,
+    a_connect_error_is_reported,
+    close_handles_an_unclaimed_grant,
+    dropping_the_last_handle_closes_the_client,
+    #[cfg(target_os = "linux")] idle_connections_use_tcp_keepalive,
     requests_that_fill_the_socket_arrive_whole_and_once,
-    an_acquire_has_a_second_of_grace,
-    a_grant_that_is_fetched_too_late_is_released,
-    answers_before_a_reset_are_used,
+    the_default_response_grace_is_one_second,
+    a_grant_claimed_after_the_deadline_is_released,
+    replies_before_a_reset_are_processed,
 }
 
 const OPTIONS: AcquireOptions = AcquireOptions::new(Duration::from_secs(1)).wait(Duration::from_secs(20));
 
-async fn a_ticket_tells_how_long_it_can_be_vouched_for(adapter: Adapter) {
+async fn a_ticket_reports_its_remaining_validity(adapter: Adapter) {
     let server = Automatic::start(adapter).await;
-    let client = server.client().build().expect("a good configuration");
+    let client = server.client().build().expect("a valid configuration");
     let begin = ticketing_host::clock::now();
     let ticket = soon(client.acquire("k", OPTIONS.lease(Duration::from_secs(100)))).await.expect("granted");
-    let vouched = Duration::from_millis(99_900);
-    assert!(ticket.remaining() <= vouched);
-    assert!(ticket.valid_until() >= begin + vouched);
-    let at = ticket.valid_until_estimate().duration_since(SystemTime::now()).expect("it is to come");
+    let validity = Duration::from_millis(99_900);
+    assert!(ticket.remaining() <= validity);
+    assert!(ticket.valid_until() >= begin + validity);
+    let at = ticket.valid_until_estimate().duration_since(SystemTime::now()).expect("a future time");
     assert!(at.abs_diff(ticket.remaining()) < Duration::from_secs(10), "{at:?}");
 }
 
 /// `AU-2`, `CC-3`
-async fn a_refused_secret_is_told(adapter: Adapter) {
+async fn a_refused_secret_is_reported(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
-    let client = scripted.client().secret(Secret::new(*b"wrong")).build().expect("a good configuration");
+    let client = scripted.client().secret(Secret::new(*b"wrong")).build().expect("a valid configuration");
     let acquiring = client.acquire("k", OPTIONS);
     let (mut one, mut other) = (scripted.accept_greeted().await, scripted.accept_greeted().await);
     one.send(b"Eauth_failed\n").await;
@@ -57,9 +57,9 @@ async fn a_refused_secret_is_told(adapter: Adapter) {
     );
 }
 
-async fn waiting_for_readiness_ends_with_a_connection_or_with_the_client(adapter: Adapter) {
+async fn wait_ready_completes_on_connect_or_close(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
-    let client = scripted.client().build().expect("a good configuration");
+    let client = scripted.client().build().expect("a valid configuration");
     let mut peer = scripted.accept().await;
     assert!(!client.is_ready());
     let (ready, ()) = tokio::join!(soon(client.wait_ready()), peer.greet());
@@ -70,11 +70,11 @@ async fn waiting_for_readiness_ends_with_a_connection_or_with_the_client(adapter
     assert_eq!(peer.next().await, None, "the connection is closed");
 }
 
-async fn a_client_that_reaches_nobody_says_so(adapter: Adapter) {
+async fn a_connect_error_is_reported(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, port) = (scripted.client(), scripted.port());
     drop(scripted);
-    let client = client.build().expect("a good configuration");
+    let client = client.build().expect("a valid configuration");
     soon(async {
         while client.last_failure().is_none() {
             tokio::task::yield_now().await;
@@ -82,32 +82,32 @@ async fn a_client_that_reaches_nobody_says_so(adapter: Adapter) {
     })
     .await;
     let error =
-        soon(client.acquire("k", OPTIONS.wait(Duration::from_secs(1)))).await.expect_err("nobody is there");
+        soon(client.acquire("k", OPTIONS.wait(Duration::from_secs(1)))).await.expect_err("the peer is gone");
     assert_eq!(client.last_failure(), Some(Failure::Lost));
-    let said = client.connect_error().expect("the system refused");
+    let message = client.connect_error().expect("a connect error");
     let unreached = error.unreached().expect("nobody was reached");
-    assert_eq!((unreached.connect_error.as_ref(), unreached.failure), (Some(&said), Some(Failure::Lost)));
-    assert!(error.to_string().contains(&*said), "{error}");
-    assert!(said.starts_with(&format!("127.0.0.1:{port}: ")), "{said}");
-    assert!(said.contains("refused"), "{said}");
+    assert_eq!((unreached.connect_error.as_ref(), unreached.failure), (Some(&message), Some(Failure::Lost)));
+    assert!(error.to_string().contains(&*message), "{error}");
+    assert!(message.starts_with(&format!("127.0.0.1:{port}: ")), "{message}");
+    assert!(message.contains("refused"), "{message}");
     let waiting = client.wait_ready();
     soon(client.close()).await;
     assert_eq!(soon(waiting).await, Err(ClientClosed));
 }
 
-/// CC-6, CR-3: a grant that has come before the close, and that nobody has fetched, is served by it.
-async fn closing_serves_a_grant_that_nobody_has_fetched(adapter: Adapter) {
+/// CC-6, CR-3: a grant that arrived before the close can still be claimed, and is released otherwise.
+async fn close_handles_an_unclaimed_grant(adapter: Adapter) {
     for is_fetched in [true, false] {
         let scripted = Scripted::bind(adapter).await;
         let (client, mut peer, _silent) = scripted.one(scripted.client()).await;
         let granted = client.acquire("k", OPTIONS);
         peer.grant_next("k", 7).await;
-        // It has been read once the one behind it has come.
+        // Once the sentinel's grant arrives, the first grant has been read.
         let sentinel = client.acquire("sentinel", OPTIONS);
         peer.grant_next("sentinel", 8).await;
-        let releasing = soon(sentinel).await.expect("it is granted").release();
+        let releasing = soon(sentinel).await.expect("a grant").release();
         peer.confirm_next("sentinel", 8).await;
-        assert_eq!(soon(releasing).await, Ok(Released::Released), "no release holds the close up");
+        assert_eq!(soon(releasing).await, Ok(Released::Released), "no pending release delays the close");
         let closing = client.close();
         if is_fetched {
             let releasing = soon(granted).await.expect("it was granted").release();
@@ -122,8 +122,8 @@ async fn closing_serves_a_grant_that_nobody_has_fetched(adapter: Adapter) {
     }
 }
 
-/// The last handle of a client closes it, and what it left to release goes out first.
-async fn dropping_the_last_handle_ends_the_client(adapter: Adapter) {
+/// Dropping the last handle closes the client after its pending releases are sent.
+async fn dropping_the_last_handle_closes_the_client(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, mut peer, _silent) = scripted.one(scripted.client()).await;
     let acquiring = client.clone().acquire("k", OPTIONS);
@@ -138,14 +138,14 @@ async fn dropping_the_last_handle_ends_the_client(adapter: Adapter) {
     }
 }
 
-/// TR-11: the system probes the client's idle connections.
+/// TR-11
 #[cfg(target_os = "linux")]
-async fn idle_connections_are_probed(adapter: Adapter) {
+async fn idle_connections_use_tcp_keepalive(adapter: Adapter) {
     const KEEPALIVE: &str = "02:";
     let scripted = Scripted::bind(adapter).await;
     let (_client, _usable, _silent) = scripted.one(scripted.client()).await;
     let remote = format!("0100007F:{:04X}", scripted.port());
-    // The clock of the response's acknowledgement comes first.
+    // The retransmission timer runs first, until the handshake response is acknowledged.
     soon(async {
         loop {
             let table = std::fs::read_to_string("/proc/self/net/tcp").expect("Linux has it");
@@ -163,7 +163,7 @@ async fn idle_connections_are_probed(adapter: Adapter) {
     .await;
 }
 
-/// More than the sockets hold, with the other side not reading yet: short writes, and waiting for room.
+/// Overfills the socket buffers while the server is not reading, which causes short and blocked writes.
 async fn requests_that_fill_the_socket_arrive_whole_and_once(adapter: Adapter) {
     // 4.4 MB, more than Linux buffers for a sender.
     const COUNT: usize = 32_000;
@@ -172,7 +172,7 @@ async fn requests_that_fill_the_socket_arrive_whole_and_once(adapter: Adapter) {
     let key = |number: usize| format!("{number:0>128}");
     let options = OPTIONS.wait(Duration::from_secs(255));
     let acquiring: Vec<_> = (0..COUNT).map(|number| client.acquire(&key(number), options)).collect();
-    // The client's task writes until nothing more fits.
+    // Let the client's task write until the socket blocks.
     for _ in 0..1000 {
         tokio::task::yield_now().await;
     }
@@ -183,8 +183,8 @@ async fn requests_that_fill_the_socket_arrive_whole_and_once(adapter: Adapter) {
     drop(acquiring);
 }
 
-/// CA-12: who says nothing of grace has 1 s, so that an ordinary timeout is a certain one.
-async fn an_acquire_has_a_second_of_grace(adapter: Adapter) {
+/// CA-12: the default grace makes an ordinary timeout definite.
+async fn the_default_response_grace_is_one_second(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, mut peer, _silent) = scripted.one(scripted.client()).await;
     let began = Instant::now();
@@ -194,8 +194,8 @@ async fn an_acquire_has_a_second_of_grace(adapter: Adapter) {
     assert_took(began, Duration::from_secs(6));
 }
 
-/// CA-7: the grant came in time, but its caller does not come for it until the deadline is over.
-async fn a_grant_that_is_fetched_too_late_is_released(adapter: Adapter) {
+/// CA-7: the grant arrives in time, but the caller polls it only after the deadline.
+async fn a_grant_claimed_after_the_deadline_is_released(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, mut peer, _silent) = scripted.one(scripted.client()).await;
     let began = Instant::now();
@@ -206,8 +206,8 @@ async fn a_grant_that_is_fetched_too_late_is_released(adapter: Adapter) {
     assert_eq!(soon(slow).await.expect_err("too late"), AcquireError::Indeterminate);
 }
 
-/// What the server had sent before it broke the connection is used (`CA-9`).
-async fn answers_before_a_reset_are_used(adapter: Adapter) {
+/// `CA-9`
+async fn replies_before_a_reset_are_processed(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, mut peer, _silent) = scripted.one(scripted.client()).await;
     let answered = client.acquire("answered", OPTIONS);
@@ -215,6 +215,6 @@ async fn answers_before_a_reset_are_used(adapter: Adapter) {
     peer.grant_next("answered", 1).await;
     peer.next().await.expect("an acquire");
     peer.reset();
-    drop(soon(answered).await.expect("it is granted"));
+    drop(soon(answered).await.expect("a grant"));
     assert_eq!(soon(unanswered).await.expect_err("it may be granted"), AcquireError::Indeterminate);
 }

@@ -1,4 +1,4 @@
-//! Tickets and clients that are dropped wherever they may be.
+//! Dropping tickets and clients in any context.
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,8 +14,8 @@ use super::scripted::{Peer, Scripted, soon};
 
 on_each_adapter! {
     async
-    a_ticket_can_be_dropped_on_any_thread_and_while_it_ends_or_panics,
-    destructors_wait_for_nothing,
+    a_ticket_can_be_dropped_on_any_thread_at_thread_exit_or_in_a_panic,
+    destructors_do_not_block,
 }
 
 const OPTIONS: AcquireOptions = AcquireOptions::new(Duration::from_secs(1)).wait(Duration::from_secs(20));
@@ -23,7 +23,7 @@ const OPTIONS: AcquireOptions = AcquireOptions::new(Duration::from_secs(1)).wait
 pub(crate) async fn granted(client: &Client, peer: &mut Peer, key: &str, token: u64) -> Ticket {
     let acquiring = client.acquire(key, OPTIONS);
     peer.grant_next(key, token).await;
-    soon(acquiring).await.expect("it is granted")
+    soon(acquiring).await.expect("a grant")
 }
 
 thread_local! {
@@ -31,7 +31,7 @@ thread_local! {
 }
 
 /// C03
-async fn a_ticket_can_be_dropped_on_any_thread_and_while_it_ends_or_panics(adapter: Adapter) {
+async fn a_ticket_can_be_dropped_on_any_thread_at_thread_exit_or_in_a_panic(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, mut peer, _silent) = scripted.one(scripted.client()).await;
 
@@ -60,8 +60,8 @@ async fn a_ticket_can_be_dropped_on_any_thread_and_while_it_ends_or_panics(adapt
     peer.confirm_next("aborted", 4).await;
 }
 
-/// C20: the server does not answer, so whatever waited for it would wait for 5 s, a release's time.
-async fn destructors_wait_for_nothing(adapter: Adapter) {
+/// C20: the server does not reply, so a destructor that waited would take the 5 s release timeout.
+async fn destructors_do_not_block(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, mut peer, _silent) = scripted.one(scripted.client()).await;
     let ticket = granted(&client, &mut peer, "k", 1).await;
@@ -74,7 +74,7 @@ async fn destructors_wait_for_nothing(adapter: Adapter) {
     drop(ticket);
     drop(client);
     assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
-    // And nothing was lost by that.
+    // Every lock is still released.
     peer.confirm_next("forgotten", 2).await;
     peer.confirm_next("k", 1).await;
     peer.grant(&asked, 3).await;

@@ -1,4 +1,4 @@
-//! What the conformance suite says of an adapter's client, by way of its shim on threads of this process.
+//! Runs the conformance suite against each adapter's client, with the shim on a thread of this process.
 
 use ticketing_conformance::case::Outcome;
 use ticketing_conformance::client::{Shim, Suite};
@@ -12,11 +12,11 @@ on_each_adapter! {
     #[ignore = "waits for 10 s protocol timeouts"]
     the_client_passes_every_case,
     #[ignore = "takes over a minute"]
-    the_client_passes_what_takes_a_minute,
+    the_client_passes_the_long_cases,
 }
 
-/// How many cases run at once besides the slow ones.
-const AT_ONCE: usize = 64;
+/// The number of concurrent cases, excluding slow ones.
+const CONCURRENCY: usize = 64;
 
 fn the_client_passes_every_case(adapter: Adapter) {
     passes(adapter, Selection::default());
@@ -26,21 +26,21 @@ fn the_client_passes_the_quick_cases(adapter: Adapter) {
     passes(adapter, Selection { quick: true, ..Selection::default() });
 }
 
-fn the_client_passes_what_takes_a_minute(adapter: Adapter) {
+fn the_client_passes_the_long_cases(adapter: Adapter) {
     passes(adapter, Selection { prefixes: vec!["client/slow/".into()], long: true, ..Selection::default() });
 }
 
 fn passes(adapter: Adapter, selection: Selection) {
     let launch = move || {
         Shim::on_thread(move |commands, answers| {
-            shim::serve(adapter, commands, answers).expect("all is implemented");
+            shim::serve(adapter, commands, answers).expect("every command is supported");
         })
     };
-    let report = Suite::new(launch).at_once(AT_ONCE).select(selection).run();
+    let report = Suite::new(launch).at_once(CONCURRENCY).select(selection).run();
     assert!(report.is_success(), "{}", report::text(&report));
     let has_passed = |case: &CaseReport| match &case.outcome {
         Outcome::Passed => true,
-        // Who connects to an address that is silent, only Linux says.
+        // Only Linux lets the suite observe connection attempts to an unresponsive address.
         Outcome::NotRun(_) => {
             case.info.id == "client/connections/3-s-for-an-address" && !cfg!(target_os = "linux")
         }

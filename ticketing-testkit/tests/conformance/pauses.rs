@@ -1,4 +1,4 @@
-//! What a client does that was stopped and goes on: a process of its own, as only a whole process can be.
+//! A client that is paused and resumed. It runs in a child process, because SIGSTOP stops every thread.
 
 use std::io::{self, Write as _};
 use std::net::TcpListener;
@@ -12,19 +12,24 @@ use ticketing_testkit::process::{self, Process};
 use ticketing_testkit::{on_each_adapter, shim};
 
 on_each_adapter! {
-    what_had_come_during_a_pause_is_used,
+    input_received_during_a_pause_is_processed,
 }
 
-/// `CA-4`, `CA-8`, `CC-4`: a `T` and a challenge that had come are used, however late it is by then.
-fn what_had_come_during_a_pause_is_used(adapter: Adapter) {
+/// `CA-4`, `CA-8`, `CC-4`: a `T` and a challenge that arrived during the pause are processed before any
+/// timeout.
+fn input_received_during_a_pause_is_processed(adapter: Adapter) {
     // The test re-executes itself to run the shim in a process that it can suspend.
     if process::asked().is_some() {
-        return shim::serve(adapter, io::stdin().lock(), io::stdout()).expect("all is implemented");
+        return shim::serve(adapter, io::stdin().lock(), io::stdout()).expect("every command is supported");
     }
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
-    let mut shim =
-        Process::start(process::command(module_path!(), "what_had_come_during_a_pause_is_used", adapter, ""));
+    let mut shim = Process::start(process::command(
+        module_path!(),
+        "input_received_during_a_pause_is_processed",
+        adapter,
+        "",
+    ));
     let mut commands = shim.0.stdin.take().unwrap();
     writeln!(commands, r#"{{"do":"open","id":1,"addresses":["{address}"]}}"#).unwrap();
     let [mut greeted, mut other] = [(); 2].map(|()| Peer::over(listener.accept().unwrap().0));
@@ -38,7 +43,7 @@ fn what_had_come_during_a_pause_is_used(adapter: Adapter) {
     shim.stop();
     greeted.say(&Reply::TimedOut { owner, key });
     other.challenge_client();
-    // More than the wait, and more than the 10 s of the handshake.
+    // Exceed both the wait and the 10 s handshake timeout.
     thread::sleep(Duration::from_secs(11));
     shim.go_on();
     let answer = shim.lines().map(Result::unwrap).find(|line| line.contains(r#""id":2"#)).unwrap();

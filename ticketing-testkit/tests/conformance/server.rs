@@ -1,4 +1,4 @@
-//! The conformance suite against a server of each flavour, plain and inside TLS, with a secret and without.
+//! Runs the conformance suite against each server flavour, with and without TLS and a secret.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -26,13 +26,13 @@ on_each_adapter! {
     #[ignore = "waits for 10 s protocol timeouts"]
     the_server_passes_every_case,
     #[ignore = "takes over a minute"]
-    the_server_passes_what_takes_a_minute,
+    the_server_passes_the_long_cases,
 }
 
 const SECRET: &[u8] = b"the secret of this test";
 const ANY_PORT: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0));
 
-/// Limits of which one gate closes before the other: that of all acquires, or that of waiters.
+/// Returns small limits. The arguments determine whether the acquire or the waiter gate closes first.
 fn small(acquires: u32, waiters: u32) -> limits::Limits {
     limits::Limits {
         connections: 250,
@@ -45,7 +45,7 @@ fn small(acquires: u32, waiters: u32) -> limits::Limits {
     }
 }
 
-/// As an operator states them to the suite.
+/// Converts server limits to the form that the suite takes.
 fn as_stated(limits: &limits::Limits) -> Limits {
     Limits {
         keys: Some(limits.keys),
@@ -62,7 +62,7 @@ fn start(flavour: Flavour, config: ServerConfig) -> Running {
     Running::on(flavour, &[ANY_PORT], config).unwrap()
 }
 
-fn judge(server: &Running, suite: Suite) -> Report {
+fn run_suite(server: &Running, suite: Suite) -> Report {
     let handle = server.handle.clone();
     let stop = move || {
         handle.shut_down();
@@ -75,7 +75,7 @@ fn config(secret: &[u8]) -> ServerConfig {
     ServerConfig::new(Secret::new(secret), fresh_tokens().unwrap())
 }
 
-fn judge_plain(
+fn run_plain(
     flavour: Flavour,
     limits: Option<limits::Limits>,
     secret: &[u8],
@@ -84,7 +84,7 @@ fn judge_plain(
     let mut config = config(secret);
     config.limits = limits.unwrap_or_default();
     config.listen = [Wire::V3, Wire::T2].map(|wire| (wire, ANY_PORT)).to_vec();
-    // A busy machine may need some of the time that the suite leaves.
+    // Leave a margin for a busy machine.
     config.wires.v3_early_timeout = Duration::from_millis(500);
     let server = start(flavour, config);
     let [address, v3, t2] = [server.address(), server.address_of(Wire::V3), server.address_of(Wire::T2)];
@@ -94,10 +94,10 @@ fn judge_plain(
         .subject(format!("{flavour:?}"))
         .secret(secret);
     let limits = limits.as_ref().map(as_stated).unwrap_or_default();
-    judge(&server, suite.limits(limits).select(selection))
+    run_suite(&server, suite.limits(limits).select(selection))
 }
 
-fn judge_tls(flavour: Flavour, limits: limits::Limits, selection: Selection) -> Report {
+fn run_tls(flavour: Flavour, limits: limits::Limits, selection: Selection) -> Report {
     let authority = Authority::new("an authority");
     let mut config = config(SECRET);
     config.limits = limits;
@@ -105,8 +105,8 @@ fn judge_tls(flavour: Flavour, limits: limits::Limits, selection: Selection) -> 
     let server = start(flavour, config);
     let connector =
         TlsConnector::new(server.address(), "localhost", Some(authority.pem().as_bytes())).unwrap();
-    let suite = Suite::new(connector).subject(format!("{flavour:?} inside TLS")).secret(SECRET);
-    judge(&server, suite.limits(as_stated(&limits)).select(selection))
+    let suite = Suite::new(connector).subject(format!("{flavour:?} over TLS")).secret(SECRET);
+    run_suite(&server, suite.limits(as_stated(&limits)).select(selection))
 }
 
 /// F25, T07, T12, T14, L05, L18, N04, N06, A04, U08
@@ -137,11 +137,11 @@ fn passes(adapter: Adapter, selection: &Selection, variants: &Selection) {
     let first = adapter.flavours()[0];
     let reports: Vec<Report> = thread::scope(|scope| {
         let mut suites = vec![
-            scope.spawn(move || judge_plain(first, Some(small(400, 1000)), SECRET, selection.clone())),
-            scope.spawn(move || judge_tls(first, small(1000, 400), variants.clone())),
+            scope.spawn(move || run_plain(first, Some(small(400, 1000)), SECRET, selection.clone())),
+            scope.spawn(move || run_tls(first, small(1000, 400), variants.clone())),
         ];
         for &flavour in adapter.flavours() {
-            suites.push(scope.spawn(move || judge_plain(flavour, None, b"", variants.clone())));
+            suites.push(scope.spawn(move || run_plain(flavour, None, b"", variants.clone())));
         }
         suites.into_iter().map(|suite| suite.join().unwrap()).collect()
     });
@@ -153,11 +153,11 @@ fn passes(adapter: Adapter, selection: &Selection, variants: &Selection) {
         *has_passed.entry(case.info.id).or_insert(false) |= case.outcome == Outcome::Passed;
     }
     let never: Vec<_> = has_passed.iter().filter(|(_, has_passed)| !**has_passed).map(|(id, _)| id).collect();
-    assert!(never.is_empty(), "none of the servers was judged by {never:?}");
+    assert!(never.is_empty(), "these cases passed on no server: {never:?}");
 }
 
-fn the_server_passes_what_takes_a_minute(adapter: Adapter) {
+fn the_server_passes_the_long_cases(adapter: Adapter) {
     let selection = Selection { prefixes: vec!["slow/".into()], long: true, ..Selection::default() };
-    let report = judge_plain(adapter.flavours()[0], None, b"", selection);
+    let report = run_plain(adapter.flavours()[0], None, b"", selection);
     assert!(report.is_success() && report.failed_ids().is_empty(), "{report}");
 }

@@ -1,4 +1,4 @@
-//! What is true of each client with each server.
+//! Behaviour common to every client and server pair.
 
 use std::io::{Read as _, Write as _};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,23 +13,23 @@ use super::clients::{Client, Ticket};
 use super::raw::Raw;
 use super::{OPTIONS, Pair, SECOND, secured_servers, with_each};
 
-/// Asks again for as long as the request went out to a server that is no more: nobody can say what became of it.
+/// Acquires, retrying while the result is indeterminate because the request went to the previous server.
 fn acquire_anew(client: &Client) -> Ticket {
     loop {
         match client.acquire("k", OPTIONS) {
             Err(AcquireError::Indeterminate) => {}
-            other => return other.expect("the next server is found, and knows of no hold"),
+            other => return other.expect("the restarted server grants the key"),
         }
     }
 }
 
 #[test]
-fn a_lock_is_acquired_and_released_and_its_tokens_rise() {
+fn acquire_and_release_yield_increasing_tokens() {
     with_each(Pair::all(), |pair| {
         let (_server, client) = pair.start();
         let mut last = 0;
         for _ in 0..3 {
-            let ticket = client.acquire("k", OPTIONS).expect("it is free");
+            let ticket = client.acquire("k", OPTIONS).expect("the key is free");
             assert!(ticket.token() > last);
             last = ticket.token();
             assert_eq!(ticket.release(), Ok(Released::Released));
@@ -39,22 +39,22 @@ fn a_lock_is_acquired_and_released_and_its_tokens_rise() {
     });
 }
 
-/// Clients of all kinds at one server and one lock.
+/// Clients of every adapter contend for one lock.
 #[test]
-fn never_two_hold_a_lock_and_all_get_their_turns() {
+fn contending_clients_exclude_each_other_and_all_progress() {
     with_each(secured_servers(), |(kind, security)| {
-        let server = kind.start(security.terms());
+        let server = kind.start(security.settings());
         let (holder, last) = (&AtomicU64::new(0), &AtomicU64::new(0));
         thread::scope(|scope| {
             for client in Adapter::ALL.into_iter().chain(Adapter::ALL) {
                 let client = Pair { client, server: kind, security }.connect(&server);
                 scope.spawn(move || {
                     for _ in 0..10 {
-                        let ticket = client.acquire("hot", OPTIONS).expect("all get their turns");
+                        let ticket = client.acquire("hot", OPTIONS).expect("every client is granted");
                         assert_eq!(
                             holder.swap(ticket.token(), Ordering::SeqCst),
                             0,
-                            "somebody else holds it"
+                            "the lock has another holder"
                         );
                         assert!(last.swap(ticket.token(), Ordering::SeqCst) < ticket.token());
                         thread::yield_now();
@@ -68,10 +68,10 @@ fn never_two_hold_a_lock_and_all_get_their_turns() {
 }
 
 #[test]
-fn who_waits_in_vain_is_told_so_in_time() {
+fn an_acquire_of_a_held_lock_times_out() {
     with_each(Pair::all(), |pair| {
         let (_server, client) = pair.start();
-        let held = client.acquire("k", OPTIONS.lease(Duration::from_secs(60))).expect("it is free");
+        let held = client.acquire("k", OPTIONS.lease(Duration::from_secs(60))).expect("the key is free");
         for wait in [Duration::ZERO, SECOND] {
             let start = Instant::now();
             let options = OPTIONS.wait(wait).response_grace(Duration::from_secs(10));
@@ -83,12 +83,12 @@ fn who_waits_in_vain_is_told_so_in_time() {
 }
 
 #[test]
-fn what_is_released_or_dropped_goes_to_who_waits() {
+fn a_released_or_dropped_lock_passes_to_the_waiter() {
     with_each(Pair::all(), |pair| {
         let (server, client) = pair.start();
         let waiting = pair.connect(&server);
         for is_dropped in [false, true] {
-            let held = client.acquire("k", OPTIONS.lease(Duration::from_secs(60))).expect("it is free");
+            let held = client.acquire("k", OPTIONS.lease(Duration::from_secs(60))).expect("the key is free");
             let token = held.token();
             thread::scope(|scope| {
                 let waiter = scope.spawn(|| waiting.acquire("k", OPTIONS).expect("it is handed over"));
@@ -111,7 +111,7 @@ fn a_client_outlives_its_server() {
         let port = Port::reserve();
         let server = pair.start_at(&port);
         let client = pair.connect(&server);
-        let ticket = client.acquire("k", OPTIONS).expect("it is free");
+        let ticket = client.acquire("k", OPTIONS).expect("the key is free");
         assert_eq!(ticket.release(), Ok(Released::Released));
         server.end();
         let _server = pair.start_at(&port);
@@ -121,12 +121,12 @@ fn a_client_outlives_its_server() {
 }
 
 #[test]
-fn a_killed_server_takes_no_lock_along() {
+fn a_killed_server_restarts_without_its_holds() {
     with_each(Pair::all(), |pair| {
         let port = Port::reserve();
         let server = pair.start_at(&port);
         let client = pair.connect(&server);
-        let held = client.acquire("k", OPTIONS.lease(Duration::from_secs(60))).expect("it is free");
+        let held = client.acquire("k", OPTIONS.lease(Duration::from_secs(60))).expect("the key is free");
         server.kill();
         let _server = pair.start_at(&port);
         let ticket = acquire_anew(&client);
@@ -134,7 +134,7 @@ fn a_killed_server_takes_no_lock_along() {
         let released = held.release();
         assert!(
             matches!(released, Ok(Released::NotHeld) | Err(ReleaseError::Unconfirmed)),
-            "nobody knows of it any more: {released:?}"
+            "the restarted server knows the old hold: {released:?}"
         );
         assert_eq!(ticket.release(), Ok(Released::Released));
     });
@@ -142,9 +142,9 @@ fn a_killed_server_takes_no_lock_along() {
 
 /// `TR-9`, `TR-12`
 #[test]
-fn half_a_connection_is_enough_for_what_was_asked() {
+fn a_half_closed_connection_still_gets_its_reply() {
     with_each(secured_servers(), |(kind, security)| {
-        let server = kind.start(security.terms());
+        let server = kind.start(security.settings());
         let mut peer = Raw::authenticated(server.address(), security);
         peer.write_all(b"A\0\x3c\0\0\0\0\0\0\0\x07k\n").expect("sent");
         peer.shut_down_writing();

@@ -1,4 +1,4 @@
-//! The servers, behind one face.
+//! A common interface to the server libraries and binaries.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader};
@@ -26,15 +26,15 @@ pub(crate) enum ServerKind {
     Program(Program),
 }
 
-/// What a server asks of its clients, and shows them.
+/// A server's secret and certificate.
 #[derive(Clone, Copy)]
-pub(crate) struct Terms<'a> {
+pub(crate) struct Settings<'a> {
     pub(crate) secret: &'a str,
-    /// Without one it is not inside TLS.
+    /// Enables TLS with this certificate.
     pub(crate) identity: Option<&'a Identity>,
 }
 
-impl Terms<'_> {
+impl Settings<'_> {
     fn secret(self) -> Secret {
         Secret::new(self.secret.as_bytes())
     }
@@ -43,7 +43,7 @@ impl Terms<'_> {
         self.identity.map(|identity| identity.server(system_time()))
     }
 
-    /// The flags of a program, which has all of it in files.
+    /// Writes the secret and certificate to `dir`, and returns the flags that name those files.
     fn written(self, dir: &Path) -> io::Result<Vec<String>> {
         let mut files = Vec::new();
         if !self.secret.is_empty() {
@@ -66,30 +66,30 @@ impl ServerKind {
         Adapter::ALL.map(Self::Library).into_iter().chain(Program::ALL.map(Self::Program)).collect()
     }
 
-    /// On a free port.
-    pub(crate) fn start(self, terms: Terms<'_>) -> Server {
-        self.start_at(([127, 0, 0, 1], 0).into(), terms).expect("a port is free")
+    /// Starts a server on a free port.
+    pub(crate) fn start(self, settings: Settings<'_>) -> Server {
+        self.start_at(([127, 0, 0, 1], 0).into(), settings).expect("a port is free")
     }
 
-    pub(crate) fn start_at(self, address: SocketAddr, terms: Terms<'_>) -> io::Result<Server> {
-        let mut config = ServerConfig::new(terms.secret(), fresh_tokens()?);
-        config.tls = terms.tls();
+    pub(crate) fn start_at(self, address: SocketAddr, settings: Settings<'_>) -> io::Result<Server> {
+        let mut config = ServerConfig::new(settings.secret(), fresh_tokens()?);
+        config.tls = settings.tls();
         match self {
             Self::Library(adapter) => {
                 let server = Running::on(adapter.usual(), &[address], config)?;
                 Ok(Server { address: server.address(), body: Body::Thread(server) })
             }
-            Self::Program(program) => start(program, address, terms),
+            Self::Program(program) => start(program, address, settings),
         }
     }
 }
 
-fn start(program: Program, address: SocketAddr, terms: Terms<'_>) -> io::Result<Server> {
+fn start(program: Program, address: SocketAddr, settings: Settings<'_>) -> io::Result<Server> {
     let files = tempfile::tempdir()?;
     let log = files.path().join("log");
     let mut command = program.command();
     command.env_clear().args(["--listen", &address.to_string()]);
-    command.args(terms.written(files.path())?).stdin(Stdio::null()).stdout(Stdio::piped());
+    command.args(settings.written(files.path())?).stdin(Stdio::null()).stdout(Stdio::piped());
     let mut child = Ended(command.stderr(File::create(&log)?).spawn()?);
     let mut line = String::new();
     BufReader::new(child.0.stdout.take().expect("a pipe")).read_line(&mut line)?;
@@ -97,13 +97,13 @@ fn start(program: Program, address: SocketAddr, terms: Terms<'_>) -> io::Result<
         line.trim_end().strip_prefix(program.name()).and_then(|rest| rest.strip_prefix(": ready on "));
     let Some(address) = ready else {
         child.0.wait()?;
-        panic!("it does not start: {}", fs::read_to_string(log)?);
+        panic!("the server failed to start: {}", fs::read_to_string(log)?);
     };
     let address = address.parse().expect("an address");
     Ok(Server { address, body: Body::Process { child, files } })
 }
 
-/// A server that ends with the test.
+/// A server that stops on drop.
 pub(crate) struct Server {
     address: SocketAddr,
     body: Body,
@@ -119,25 +119,26 @@ impl Server {
         self.address
     }
 
-    /// Waits until the log of a program has these words. The libraries' logs have tests of their own.
+    /// Waits until a binary's log contains `words`. Does nothing for a library, whose logging `tests/logs.rs`
+    /// covers.
     pub(crate) fn logs(&self, words: &str) {
         let Body::Process { files, .. } = &self.body else { return };
         let log = || fs::read_to_string(files.path().join("log")).expect("UTF-8");
         eventually(words, || log().contains(words));
     }
 
-    /// Has it ask for another secret of clients that come, and show them another certificate.
-    pub(crate) fn change(&self, terms: Terms<'_>) {
+    /// Reloads the secret and certificate, which apply to new connections.
+    pub(crate) fn change(&self, settings: Settings<'_>) {
         match &self.body {
-            Body::Thread(server) => server.handle.reload(terms.tls(), terms.secret()),
+            Body::Thread(server) => server.handle.reload(settings.tls(), settings.secret()),
             Body::Process { child, files } => {
-                terms.written(files.path()).expect("written");
+                settings.written(files.path()).expect("written");
                 signal(child, Signal::SIGHUP);
             }
         }
     }
 
-    /// Ends it as its operator would, and waits until it has ended.
+    /// Shuts the server down gracefully and waits for it to exit.
     pub(crate) fn end(self) {
         match self.body {
             Body::Thread(server) => {
@@ -151,12 +152,12 @@ impl Server {
         }
     }
 
-    /// Ends it at once.
+    /// Stops the server immediately.
     pub(crate) fn kill(self) {
         drop(self);
     }
 }
 
 fn signal(child: &Ended, signal: Signal) {
-    kill(Pid::from_raw(i32::try_from(child.0.id()).expect("a pid")), signal).expect("it is there");
+    kill(Pid::from_raw(i32::try_from(child.0.id()).expect("a pid")), signal).expect("the process exists");
 }

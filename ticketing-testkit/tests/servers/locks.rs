@@ -1,4 +1,4 @@
-//! Who gets a lock when others leave just then.
+//! Races between releases and disconnecting waiters.
 
 use ticketing_conformance::wire::Reply;
 use ticketing_testkit::adapter::Adapter;
@@ -7,11 +7,11 @@ use ticketing_testkit::peer::{Peer, Said, acquire, release};
 use ticketing_testkit::server::{Running, config};
 
 on_each_adapter! {
-    a_key_is_never_stuck_when_its_first_waiter_leaves_as_it_is_released,
+    a_release_racing_with_a_waiters_disconnect_does_not_block_the_key,
 }
 
 /// L09
-fn a_key_is_never_stuck_when_its_first_waiter_leaves_as_it_is_released(adapter: Adapter) {
+fn a_release_racing_with_a_waiters_disconnect_does_not_block_the_key(adapter: Adapter) {
     const ROUNDS: usize = 200;
     for server in Running::of_each_flavour(adapter, config) {
         let (mut holder, mut seconds) = (server.peer(), server.peer());
@@ -38,7 +38,7 @@ fn a_key_is_never_stuck_when_its_first_waiter_leaves_as_it_is_released(adapter: 
                 leave(first);
             }
         }
-        // Where the first one had the lock before it left, it is free when its 2 s are over.
+        // If the first waiter was granted before it left, the key is free after its 2 s lease.
         for _ in 0..ROUNDS {
             let said = seconds.hear();
             assert!(matches!(said, Said::Reply(Reply::Acquired { .. })), "{said:?}");

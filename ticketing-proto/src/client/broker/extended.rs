@@ -1,17 +1,16 @@
 //! The part of the [`Broker`] API that uses the extended protocol.
 
-use alloc::boxed::Box;
 use alloc::sync::Arc;
 use core::time::Duration;
 
 use super::Broker;
-use crate::client::extension::{Answer, Extension, Op};
-use crate::client::links::Links;
-use crate::client::machines::Machines;
+use crate::client::calls::{Answer, CALL_TIMEOUT, MAX_BACKGROUND, Op, Origin};
+use crate::client::request_ids::RequestIds;
+use crate::client::state::BrokerState;
 use crate::client::{
     AcquireError, AcquireId, BrokerConfig, CallError, CallId, Cancelled, ConfigError, Event, LockOptions,
 };
-use crate::id::{RequestId, Token};
+use crate::id::{Position, RequestId, Token};
 use crate::key::Key;
 use crate::limits::Lease;
 use crate::time::Instant;
@@ -27,27 +26,27 @@ impl Broker {
     /// Returns [`ConfigError`] if the configuration is invalid.
     pub fn with_extension(now: Instant, config: BrokerConfig, seed: [u8; 32]) -> Result<Self, ConfigError> {
         let mut broker = Self::new(now, config)?;
-        broker.machines.links.allows_extension = true;
-        broker.machines.extension = Some(Box::new(Extension::new(seed)));
+        broker.state.links.allows_extension = true;
+        broker.state.acquires.request_ids = RequestIds::new(seed);
         Ok(broker)
     }
 
     /// Returns whether a usable connection has negotiated the extension.
     #[must_use]
     pub fn is_extended(&self) -> bool {
-        self.machines.links.is_any_extended()
+        self.state.links.is_any_extended()
     }
 
     /// Returns the leader address that nodes redirect to, if it is not one of the configured addresses.
     #[must_use]
     pub fn unknown_leader(&self) -> Option<Arc<str>> {
-        self.machines.links.unknown_leader()
+        self.state.links.unknown_leader()
     }
 
     /// Like [`acquire`](Self::acquire), for 1 to 16 keys that are granted together (`XA-8`).
     ///
-    /// The keys are sorted and deduplicated, and more than one requires the extension. The grant has the first
-    /// key in that order. Other calls accept any of the keys.
+    /// The keys are sorted and deduplicated, and more than one requires the extension. The grant has the
+    /// first key in that order. Other calls accept any of the keys.
     ///
     /// # Errors
     /// Returns `InvalidKeyCount`, `InvalidLabel`, `InvalidMaxHold`, `Unsupported`, `ClientCapacity` or any
@@ -60,22 +59,48 @@ impl Broker {
     ) -> Result<AcquireId, AcquireError> {
         let now = self.advance(now);
         let terms = options.terms(keys, self.response_grace)?;
-        if terms.requires_extension() && !self.machines.links.allows_extension {
+        if terms.requires_extension() && !self.state.links.allows_extension {
             return Err(AcquireError::Unsupported);
         }
         self.admit(now, terms, options.fails_if_full)
     }
 
+    /// Returns the queue position of a pending acquire, once a server has reported it (`XA-7`).
+    #[must_use]
+    pub fn position(&self, id: AcquireId) -> Option<Position> {
+        self.state.acquires.position(id)
+    }
+
+    /// Returns whether an acquire has an unclaimed grant that its waiter received. That is false if the
+    /// acquire found the keys free, or found its own hold (`XA-2`).
+    #[must_use]
+    pub fn is_granted_from_queue(&self, id: AcquireId) -> bool {
+        self.state.acquires.is_granted_from_queue(id)
+    }
+
+    /// Like [`cancel`](Self::cancel), for an acquire whose caller may repeat it with the same [request
+    /// ID](LockOptions::request_id). Its waiter or unclaimed grant is withdrawn only after `delay`, unless a
+    /// repeat has taken it over (`XA-5`). No further copy is sent.
+    ///
+    /// The acquire is withdrawn immediately if more than half of `max_in_flight` is in use.
+    pub fn cancel_after(&mut self, now: Instant, id: AcquireId, delay: Duration) {
+        let now = self.advance(now);
+        let (acquires, mut cx) = self.state.acquires(now);
+        acquires.linger(id, now + delay, &mut cx);
+        self.state.dispatch(now);
+    }
+
     /// Returns the secret request ID of a ticket, or `None` if the ticket is a base ticket or has ended.
     #[must_use]
     pub fn request_id(&self, key: &Key, token: Token) -> Option<RequestId> {
-        Some(self.machines.extension.as_ref()?.holds.find(key, token)?.1.renewal?.request)
+        Some(self.state.tickets.find_watched(key, token)?.renewal?.request)
     }
 
-    /// Returns the end of validity of an extended or [watched](Self::watch) ticket, or `None` if it has ended.
+    /// Returns the end of validity of an extended or [watched](Self::watch) ticket, or `None` if it has
+    /// ended.
     #[must_use]
     pub fn valid_until(&self, key: &Key, token: Token) -> Option<Instant> {
-        Some(self.machines.extension.as_ref()?.holds.find(key, token)?.1.valid_until)
+        Some(self.state.tickets.find_watched(key, token)?.valid_until)
     }
 
     /// Requests [`Event::Lost`] for a base ticket. Extended tickets are always watched.
@@ -83,9 +108,7 @@ impl Broker {
     /// Returns `false` if the ticket is unknown or its loss was already reported.
     pub fn watch(&mut self, now: Instant, key: &Key, token: Token) -> bool {
         let now = self.advance(now);
-        if let Some((owner, grant)) = self.machines.acquires.watch(key, token) {
-            self.machines.extension.get_or_insert_default().holds.insert(now, owner, grant, None, None);
-        }
+        self.state.tickets.watch(now, key, token);
         self.valid_until(key, token).is_some()
     }
 
@@ -94,11 +117,9 @@ impl Broker {
     /// The client no longer renews the hold, reports its loss or waits for it when closing.
     pub fn detach(&mut self, now: Instant, key: &Key, token: Token) -> Option<RequestId> {
         let now = self.advance(now);
-        let Machines { extension, acquires, links, .. } = &mut self.machines;
-        acquires.end_ticket(key, token);
-        let renewal = extension.as_mut().and_then(|extension| extension.end_ticket(key, token, links));
-        self.machines.dispatch(now);
-        renewal.map(|renewal| renewal.request)
+        let ticket = self.end_ticket(key, token);
+        self.state.dispatch(now);
+        Some(ticket?.renewal?.request)
     }
 
     /// Revokes, in the background, a [detached](Self::detach) grant that a gateway could not deliver.
@@ -106,25 +127,23 @@ impl Broker {
     /// The server keeps the hold if another request has found or renewed it (`XA-5`).
     pub fn withdraw_grant(&mut self, now: Instant, request: RequestId, token: Token) {
         let now = self.advance(now);
-        if let Some(extension) =
-            self.machines.extension.as_mut().filter(|_| self.machines.links.allows_extension)
-        {
-            extension.withdraw_grant(now, request, token);
-            self.machines.dispatch(now);
+        if self.state.calls.len() >= MAX_BACKGROUND {
+            self.state.dropped_withdrawals += 1;
+        } else if self.state.links.allows_extension {
+            self.state.calls.withdraw_grant(now, request, token);
+            self.state.dispatch(now);
         }
     }
 
     /// Starts to extend a ticket to at least `lease` from now (`XR-1`). `None` uses the acquire's lease.
     ///
-    /// [`Event::RenewEnded`] follows within 5 s. The caller must later call [`claim_renew`](Self::claim_renew)
-    /// or [`forget_call`](Self::forget_call).
+    /// [`Event::RenewEnded`] follows within 5 s. The caller must later call
+    /// [`claim_renew`](Self::claim_renew) or [`forget_call`](Self::forget_call).
     pub fn renew(&mut self, now: Instant, key: &Key, token: Token, lease: Option<Duration>) -> CallId {
-        let is_base = self.machines.acquires.has_base_ticket(key, token);
-        self.call(now, Event::RenewEnded, |now, extension, links| {
+        self.call(now, Event::RenewEnded, |now, BrokerState { tickets, calls, links, .. }| {
             let lease = lease.map(Lease::new).transpose()?;
-            let missing = if is_base { CallError::Unsupported } else { CallError::NotHeld };
-            let (hold, _) = extension.holds.find(key, token).ok_or(missing)?;
-            extension.renew(now, hold, lease, links)
+            let (ticket, _) = tickets.find(key, token).ok_or(CallError::NotHeld)?;
+            tickets.renew(now, ticket, lease, calls, links)
         })
     }
 
@@ -140,14 +159,15 @@ impl Broker {
         if self.request_id(key, token) == Some(request) {
             return self.renew(now, key, token, Some(lease));
         }
-        self.call(now, Event::RenewEnded, |now, extension, _| {
-            Ok(extension.call(now, Op::Renew { request, token, lease: Lease::new(lease)?, key: key.clone() }))
+        self.call(now, Event::RenewEnded, |now, state| {
+            Ok(begin(now, state, Op::Renew { request, token, lease: Lease::new(lease)?, key: key.clone() }))
         })
     }
 
-    /// Takes the result of a renewal: the new end of validity. Returns `None` if it is pending or was claimed.
+    /// Takes the result of a renewal: the new end of validity. Returns `None` if it is pending or was
+    /// claimed.
     pub fn claim_renew(&mut self, id: CallId) -> Option<Result<Instant, CallError>> {
-        self.machines.extension.as_mut()?.claim(id, |answer| match answer {
+        self.state.results.claim(id, |answer| match answer {
             Answer::ValidUntil(valid_until) => Some(valid_until),
             _ => None,
         })
@@ -159,14 +179,17 @@ impl Broker {
     /// [`Event::CancelEnded`] follows within 5 s. The caller must later call
     /// [`claim_cancel`](Self::claim_cancel) or [`forget_call`](Self::forget_call).
     pub fn cancel_by_id(&mut self, now: Instant, request: RequestId) -> CallId {
-        self.call(now, Event::CancelEnded, |now, extension, links| Ok(extension.cancel(now, request, links)))
+        self.call(now, Event::CancelEnded, |now, state| {
+            state.tickets.cancel(request, &mut state.calls, &mut state.links);
+            Ok(begin(now, state, Op::Cancel(request)))
+        })
     }
 
     /// Takes the result of a cancel. Returns `None` if it is pending or was claimed.
     ///
     /// After a retry, [`Cancelled::Nothing`] may mean that an earlier attempt succeeded.
     pub fn claim_cancel(&mut self, id: CallId) -> Option<Result<Cancelled, CallError>> {
-        self.machines.extension.as_mut()?.claim(id, |answer| match answer {
+        self.state.results.claim(id, |answer| match answer {
             Answer::Cancelled(effect) => Some(effect),
             _ => None,
         })
@@ -174,15 +197,15 @@ impl Broker {
 
     /// Starts a ping (`XF-4`), which checks a connection and the secret. Any node may answer it.
     ///
-    /// [`Event::PingEnded`] follows within 5 s. The caller must later call [`claim_ping`](Self::claim_ping) or
-    /// [`forget_call`](Self::forget_call).
+    /// [`Event::PingEnded`] follows within 5 s. The caller must later call [`claim_ping`](Self::claim_ping)
+    /// or [`forget_call`](Self::forget_call).
     pub fn ping(&mut self, now: Instant) -> CallId {
-        self.call(now, Event::PingEnded, |now, extension, _| Ok(extension.call(now, Op::Ping)))
+        self.call(now, Event::PingEnded, |now, state| Ok(begin(now, state, Op::Ping)))
     }
 
     /// Takes the result of a ping: the round-trip time. Returns `None` if it is pending or was claimed.
     pub fn claim_ping(&mut self, id: CallId) -> Option<Result<Duration, CallError>> {
-        self.machines.extension.as_mut()?.claim(id, |answer| match answer {
+        self.state.results.claim(id, |answer| match answer {
             Answer::RoundTrip(round_trip) => Some(round_trip),
             _ => None,
         })
@@ -191,32 +214,37 @@ impl Broker {
     /// Discards the result of a renewal, cancel or ping, which continues in the background.
     pub fn forget_call(&mut self, now: Instant, id: CallId) {
         self.advance(now);
-        if let Some(extension) = &mut self.machines.extension {
-            extension.forget(id);
-        }
+        self.state.results.forget(id);
     }
 
     fn call(
         &mut self,
         now: Instant,
         event: fn(CallId) -> Event,
-        start: impl FnOnce(Instant, &mut Extension, &mut Links) -> Result<CallId, CallError>,
+        start: impl FnOnce(Instant, &mut BrokerState) -> Result<CallId, CallError>,
     ) -> CallId {
         let now = self.advance(now);
-        let is_closed = self.machines.is_closed();
-        let Machines { extension, links, .. } = &mut self.machines;
-        let extension = extension.get_or_insert_default();
-        let started = if is_closed {
+        let state = &mut self.state;
+        let started = if state.is_closed() {
             Err(CallError::Closed)
-        } else if !links.allows_extension {
+        } else if !state.links.allows_extension {
             Err(CallError::Unsupported)
-        } else if links.are_refused() {
+        } else if state.links.are_refused() {
             Err(CallError::Auth)
         } else {
-            start(now, extension, links)
+            start(now, state)
         };
-        let id = extension.await_call(started, event);
-        self.machines.dispatch(now);
+        let id = started.unwrap_or_else(|_| state.calls.next_id());
+        state.results.expect(id, event(id));
+        if let Err(error) = started {
+            state.results.complete(id, Err(error));
+        }
+        state.dispatch(now);
         id
     }
+}
+
+/// Starts a call that the application waits for.
+fn begin(now: Instant, state: &mut BrokerState, op: Op) -> CallId {
+    state.calls.begin(op, Origin::Application, now + CALL_TIMEOUT)
 }

@@ -1,0 +1,206 @@
+"""The state of one connection across reconnects: its addresses, TLS, handshake and buffers."""
+
+from __future__ import annotations
+
+import enum
+import ssl
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from ._config import Config
+from ._frames import FORWARDED, FORWARDING_SELECTION, SELECTION, is_offered
+from ._probe import Probe
+from ._wire import ProtocolError, response, take_line
+
+# How long an unreachable address is tried last, because each attempt can take 3 s (CC-4).
+UNREACHED = 30.0
+FIRST_BYTE_TIMEOUT = 0.5  # CC-4
+MAX_BATCH = 16384  # buffered bytes at which an extended connection stops accepting frames
+NO_CHALLENGE = "connected but received no challenge; if the server requires TLS, set tls or tls_ca"
+
+
+class State(enum.Enum):
+    WAITING = enum.auto()  # for its next try
+    CONNECTING = enum.auto()
+    GREETING = enum.auto()
+    READY = enum.auto()
+    DRAINING = enum.auto()  # writes nothing more, and reads what was under way (CA-5)
+    CLOSED = enum.auto()
+
+
+class Kind(enum.Enum):
+    LOST = enum.auto()
+    HANDSHAKE = enum.auto()
+    PROTOCOL = enum.auto()
+    AUTH = enum.auto()
+    REDIRECTED = enum.auto()
+    OVERDUE = enum.auto()
+    UNRESPONSIVE = enum.auto()
+    STALLED = enum.auto()  # CC-8
+
+
+class Failure(NamedTuple):
+    """Why a session ended: for what follows from it, and for people."""
+
+    kind: Kind
+    text: str
+
+
+class _Tls:
+    """TLS without a socket: ciphertext goes in and comes out as bytes."""
+
+    def __init__(self, context: ssl.SSLContext, host: str) -> None:
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_hostname=host)
+        self._is_established = False
+
+    def read(self, data: bytes) -> tuple[bytes, bool]:
+        """The plain text in what has come, and whether the server has said that it was the last."""
+        self._incoming.write(data)
+        plain = bytearray()
+        try:
+            if not self._is_established:
+                self._tls.do_handshake()
+                self._is_established = True
+            while chunk := self._tls.read(65536):
+                plain += chunk
+        except ssl.SSLWantReadError:
+            return bytes(plain), False
+        except ssl.SSLZeroReturnError:
+            pass
+        except ssl.SSLCertVerificationError as error:
+            raise ProtocolError(f"certificate verification failed: {error.verify_message}") from None
+        except ssl.SSLError as error:
+            raise ProtocolError(f"TLS failed: {error.reason or error}") from None
+        return bytes(plain), True
+
+    def write(self, data: bytes) -> None:
+        self._tls.write(data)
+
+    def close(self) -> None:
+        """Says close_notify; what comes can still be read."""
+        with suppress(ssl.SSLError):
+            self._tls.unwrap()
+
+    def take_output(self) -> bytes:
+        return self._outgoing.read()
+
+
+class Channel:
+    """Converts between transport bytes and plain text. It knows nothing about requests."""
+
+    def __init__(self, address: str, host: str, port: int, now: float) -> None:
+        self.address, self.host, self.port = address, host, port
+        self.state = State.WAITING
+        self.until: float | None = now  # when the state ends by itself
+        self.session = 0
+        self.ready_at = 0.0
+        self.failures = 0
+        self.failure: Failure | None = None
+        self.secret = b""  # used in the latest handshake
+        # Addresses of its name that were of no use, and behind them the one in use, by when they were tried last.
+        self.tried: list[tuple[Any, ...]] = []
+        self.unreached: dict[tuple[Any, ...], float] = {}  # when it was not possible to connect to them
+        self.resolved: list[tuple[Any, ...]] = []
+        self._first_byte_timeouts: dict[tuple[Any, ...], float] = {}  # doubled for addresses that stayed silent
+        self._peer: tuple[Any, ...] = ()  # the resolved address in use
+        self.was_moved = False  # whether the latest redirect was an M
+        self._tls: _Tls | None = None
+        self.wants_forwarding = False  # XP-4
+        self.is_retired = False  # replaced; closes once its requests are answered
+        self.clear()
+
+    def clear(self) -> None:
+        """Resets the state that belongs to one session."""
+        self.input, self.output = bytearray(), bytearray()
+        self.is_full = False  # the transport has taken less than it was given
+        self.is_ended = False  # by TLS, perhaps before the transport is
+        self._tls = None
+        self.first_byte_until: float | None = None
+        self.named_leader: str | None = None  # the last address in an L on this connection
+        self.probe = Probe()
+        self.is_extended = False
+        self.is_forwarded = False
+        self.step_started_at = 0.0  # of the handshake
+        self.is_follower = False  # it redirected a request, or another node was named as the leader
+        self.stamp = 0
+
+    def greet(self, now: float, config: Config) -> str | None:
+        """Responds to each complete challenge (XN-2, XP-2). Returns the reason if a follower refuses to forward."""
+        while (line := take_line(self.input)) is not None:
+            if self.is_forwarded and line in (b"Eauth_failed", b"Eno_leader"):
+                return line[1:].decode()
+            self.secret = config.secret.value
+            if self.wants_forwarding and not self.is_forwarded and is_offered(line, FORWARDED):
+                self.is_forwarded = True
+                self.write(response(self.secret, line, FORWARDING_SELECTION))
+                continue
+            self.is_extended = not config.base_protocol and is_offered(line)
+            self.write(response(self.secret, line, SELECTION if self.is_extended else b""))
+            self.state, self.until, self.ready_at, self.failure = State.READY, None, now, None
+            break
+        return None
+
+    def is_unreachable(self, now: float, address: tuple[Any, ...]) -> bool:
+        return address in self.unreached and now < self.unreached[address] + UNREACHED
+
+    def expect_first_byte(self, now: float) -> None:
+        """Starts the first-byte timeout if the hostname has another address worth trying (CC-4)."""
+        timeouts = {address: self._first_byte_timeouts.get(address, FIRST_BYTE_TIMEOUT) for address in self.resolved}
+        self._first_byte_timeouts = timeouts
+        self._peer = self.tried[-1] if self.tried else ()
+        if self._peer in timeouts and any(
+            address != self._peer and not self.is_unreachable(now, address) for address in timeouts
+        ):
+            self.first_byte_until = now + timeouts[self._peer]
+
+    def double_first_byte_timeout(self) -> None:
+        self._first_byte_timeouts[self._peer] *= 2
+
+    def secure(self, context: ssl.SSLContext, name: str | None) -> None:
+        self._tls = _Tls(context, name or self.host)
+        self.receive(b"")
+
+    @property
+    def is_over(self) -> bool:
+        return self.state is State.CLOSED
+
+    @property
+    def awaits_challenge(self) -> bool:
+        """Whether the link is connecting and no node has sent a challenge yet."""
+        return self.state in (State.CONNECTING, State.GREETING) and not self.is_forwarded
+
+    @property
+    def is_secure(self) -> bool:
+        return self._tls is not None
+
+    @property
+    def takes_frames(self) -> bool:
+        """Only once what is before them has been taken: so the wait in them is fresh (CA-3)."""
+        has_capacity = len(self.output) < MAX_BATCH if self.is_extended else not self.output
+        return self.state is State.READY and has_capacity and not self.is_full
+
+    def receive(self, data: bytes) -> None:
+        if data and self.state is State.GREETING:
+            self.first_byte_until = None
+            self._first_byte_timeouts.pop(self._peer, None)
+        if self._tls is None:
+            self.input += data
+            return
+        plain, self.is_ended = self._tls.read(data)
+        self.input += plain
+        self.output += self._tls.take_output()
+
+    def write(self, data: bytes) -> None:
+        if self._tls is None:
+            self.output += data
+            return
+        self._tls.write(data)
+        self.output += self._tls.take_output()
+
+    def farewell(self) -> bytes:
+        """The last bytes of this side, where the ones before them have all been taken."""
+        if self._tls is None or self.output:
+            return b""
+        self._tls.close()
+        return self._tls.take_output()
