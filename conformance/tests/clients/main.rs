@@ -4,6 +4,7 @@
 mod client;
 mod expected;
 mod fault;
+mod http;
 mod incoming;
 mod shim;
 #[path = "../support/mod.rs"]
@@ -60,7 +61,17 @@ fn slow_mutants_are_detected() {
 }
 
 /// Runs the suite against a mutant. Returns a description of the mismatch unless exactly `cases` fail.
-fn check_mutant(fault: Fault, cases: &[&str], mut selection: Selection) -> Option<String> {
+fn check_mutant(fault: Fault, cases: &[&str], selection: Selection) -> Option<String> {
+    check_suite(&format!("{fault:?}"), || Suite::new(move || shim::launch(fault)), cases, selection)
+}
+
+/// Like [`check_mutant`], for any suite.
+fn check_suite(
+    name: &str,
+    suite: impl Fn() -> Suite,
+    cases: &[&str],
+    mut selection: Selection,
+) -> Option<String> {
     let mut failed = BTreeSet::new();
     let mut text = String::new();
     let mut has_started = true;
@@ -71,9 +82,9 @@ fn check_mutant(fault: Fault, cases: &[&str], mut selection: Selection) -> Optio
     for at_once in [CASE_CONCURRENCY, 4, 1, 1, 1] {
         // This seed keeps LF bytes out of the tokens. Otherwise the mutant that scans headers for LF would
         // fail unrelated cases.
-        let suite = Suite::new(move || shim::launch(fault)).seed(0x1122_3344_5566_7700);
+        let suite = suite().seed(0x1122_3344_5566_7700);
         let suite = suite.timeout(TIMEOUT).at_once(at_once);
-        let report = suite.subject(format!("{fault:?}")).select(selection.clone()).run();
+        let report = suite.subject(name).select(selection.clone()).run();
         text += &report::text(&report);
         has_started &= report.setup_error.is_none();
         let (again, known): (Vec<_>, Vec<_>) =
@@ -85,7 +96,7 @@ fn check_mutant(fault: Fault, cases: &[&str], mut selection: Selection) -> Optio
         if selection.prefixes.is_empty() {
             break;
         }
-        println!("{fault:?}: retrying {:?}", selection.prefixes);
+        println!("{name}: retrying {:?}", selection.prefixes);
     }
     if failed == expected && has_started && inconclusive.is_empty() {
         return None;
@@ -93,7 +104,7 @@ fn check_mutant(fault: Fault, cases: &[&str], mut selection: Selection) -> Optio
     let undetected: Vec<_> = expected.difference(&failed).collect();
     let unexpected: Vec<_> = failed.difference(&expected).collect();
     Some(format!(
-        "{text}{fault:?}: {undetected:?} should have failed, {unexpected:?} should have passed, and {inconclusive:?} were inconclusive"
+        "{text}{name}: {undetected:?} should have failed, {unexpected:?} should have passed, and {inconclusive:?} were inconclusive"
     ))
 }
 

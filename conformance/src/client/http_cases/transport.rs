@@ -163,17 +163,21 @@ fn refused_address(harness: &mut Harness) -> Verdict {
 }
 
 fn backoff(harness: &mut Harness) -> Verdict {
-    const FAILURES: u32 = 6;
     harness.open_http(1)?;
     let call = harness.acquire(&http_args("k"))?;
     let mut request = harness.next_http_for(&call, Route::Acquire)?;
-    for _ in 0..FAILURES {
+    let until = request.at + secs(3);
+    while request.at < until {
         let failed = Instant::now();
         harness.respond(&request, &Response::page(502));
         request = harness.next_http_for(&call, Route::Acquire)?;
         harness.not_after("the next attempt", request.at, failed + secs(1))?;
+        // Some timers fire slightly early.
+        let pause = request.at.saturating_duration_since(failed);
+        if pause < millis(20) {
+            return Err(Stop::failed(format!("a pause of {} ms", pause.as_millis()), "at least 25 ms"));
+        }
     }
-    harness.not_before("the last attempt", request.at, call.at + millis(25) * (FAILURES - 1))?;
     harness.grant_http(&call, &request, HTTP_LEASE).map(drop)
 }
 

@@ -1,0 +1,45 @@
+//! Mutation tests of the HTTP client cases. The correct model passes every case, and every case detects a
+//! mutant.
+
+mod calls;
+mod fault;
+mod shim;
+mod ticket;
+mod transport;
+
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use fault::{FAULTS, Fault};
+use ticketing_conformance::client::{self, Suite};
+use ticketing_conformance::select::Selection;
+
+use crate::support::check_staggered;
+use crate::{MACHINE, check_suite};
+
+fn check(fault: Fault, failing: &[&str]) -> Option<String> {
+    let prefixes = failing.iter().map(|&id| id.to_owned()).collect();
+    let suite = || Suite::http(move || shim::launch(fault));
+    check_suite(&format!("{fault:?}"), suite, failing, Selection { prefixes, ..Selection::default() })
+}
+
+#[test]
+fn a_correct_client_passes_every_case() {
+    if let Some(mismatch) = check(Fault::None, &[]) {
+        panic!("{mismatch}");
+    }
+}
+
+#[test]
+fn every_case_has_a_mutant() {
+    for case in client::http_cases() {
+        assert!(FAULTS.iter().any(|(_, cases)| cases.contains(&case.id)), "{}", case.id);
+    }
+}
+
+#[test]
+#[ignore = "waits for many cases to time out"]
+fn each_mutant_fails_its_cases() {
+    let _machine = MACHINE.lock().unwrap_or_else(PoisonError::into_inner);
+    check_staggered(FAULTS, 16, Duration::from_millis(100), |&(fault, cases)| check(fault, cases));
+}
