@@ -47,6 +47,13 @@ from_crates_io() {
     rm -r "$1/build"
 }
 
+# Unpacks a package of this Debian release, even if another source's package of that name is installed.
+from_debian() {
+    mkdir "$1"
+    # shellcheck disable=SC1091 # A system file.
+    (cd "$1" && apt-get -qq download "$2/$(. /etc/os-release && echo "$VERSION_CODENAME")" && dpkg -x ./*.deb .)
+}
+
 need_python() {
     need_debian 'python3 -c "import ensurepip"' python3 python3-venv
 }
@@ -57,6 +64,27 @@ need_cargo_deny() {
     else
         use_tool from_crates_io cargo-deny@0.19.0
     fi
+}
+
+# Provides the toolchains of clients/. Maven runs offline on Debian's artifacts, and npm installs nothing.
+need_client_toolchains() {
+    local packages=(default-jdk-headless maven checkstyle junit5 libgoogle-gson-java libsurefire-java
+        libmaven-{compiler,install,jar,resources}-plugin-java)
+    need_debian "which cc javac mvn && dpkg -s ${packages[*]:2}" gcc libc6-dev "${packages[@]}"
+    use_tool from_conda go-nocgo=1.26.3 golangci-lint=2.12.2
+    use_tool from_conda typescript=5.9.3 biome=2.4.10 nodejs=20
+    # conda's own `tsc` works only in an activated environment.
+    PATH=${PATH%%/bin:*}/lib/node_modules/typescript/bin:$PATH
+    # Debian's nodejs package includes @types/node.
+    use_tool from_debian nodejs
+    if [ ! -e clients/node/node_modules/@types ]; then
+        mkdir -p clients/node/node_modules
+        ln -sfn "${PATH%%/bin:*}/usr/share/nodejs/@types" clients/node/node_modules/@types
+    fi
+    local repository
+    repository=$(mktemp -d -p "${scratch:?}")
+    cp --recursive --symbolic-link /usr/share/maven-repo/* "$repository"
+    export MAVEN_OPTS="-Dmaven.repo.local=$repository -Ddebian=true -XX:TieredStopAtLevel=1"
 }
 
 need_namespaces() {

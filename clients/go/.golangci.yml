@@ -4,4 +4,4 @@ linters:
   exclusions:
     presets: [std-error-handling]
 formatters:
-  enable: [gofumpt]
+  enable: [gofmt]

@@ -14,7 +14,6 @@
   <properties>
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-    <!-- Every other version is in both Maven Central and Debian 12. For Debian, pass -Dsurefire.version=2.22.3. -->
     <surefire.version>2.22.2</surefire.version>
   </properties>
 
@@ -68,6 +67,23 @@
           </archive>
         </configuration>
       </plugin>
+      <plugin>
+        <artifactId>maven-install-plugin</artifactId>
+        <version>3.1.0</version>
+      </plugin>
     </plugins>
   </build>
+
+  <profiles>
+    <!-- With -Ddebian, every artifact is in Debian 12's Maven repository. -->
+    <profile>
+      <id>debian</id>
+      <activation>
+        <property><name>debian</name></property>
+      </activation>
+      <properties>
+        <surefire.version>2.22.3</surefire.version>
+      </properties>
+    </profile>
+  </profiles>
 </project>

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs the benchmarks and updates docs/performance.md and the README's headline figures.
 
-Builds release binaries as needed. The comparisons need etcd, Redis and PostgreSQL, and the Python package redis.
+Builds release binaries as needed. The comparisons need etcd, Redis, PostgreSQL, Go and the Python package redis.
 A section whose program is missing is skipped and keeps its earlier results.
 """
 
@@ -15,7 +15,7 @@ from pathlib import Path
 from harness import page, programs, replicated, standalone
 from harness.lab import ROOT, Lab, built
 
-CLUSTER = [replicated.replication, replicated.etcd, replicated.failover]
+CLUSTER = [replicated.replication, replicated.etcd, replicated.go, replicated.failover]
 STANDALONE = [standalone.loads, standalone.settings, standalone.overhead, standalone.rust, standalone.databases]
 PROGRAMS = [programs.python, programs.http, programs.renewals, programs.memory]
 SECTIONS = {section.__name__: section for section in [*STANDALONE, *CLUSTER, *PROGRAMS]}

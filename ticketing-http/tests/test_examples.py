@@ -1,18 +1,33 @@
-"""The programs in examples/http, against a cluster behind nginx."""
+"""The examples for curl and for the libraries in clients/, against a cluster behind nginx."""
 
 import json
-import subprocess
+import re
+import sys
 import tempfile
 import threading
 import time
 import unittest
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
 
-from deployment import ADMIN, CLIENT, HOST, PROXY, ROOT, SECRET, TIMEOUT, Deployment, eventually
+import libraries
+from deployment import ADMIN, CLIENT, HOST, HTTP, PROXY, ROOT, SECRET, TIMEOUT, Deployment, eventually
 
 EXAMPLES = ROOT / "examples/http"
 VARIABLES = {"TICKETING_URL": f"http://{HOST}:{PROXY}", "TICKETING_SECRET": SECRET}
 LEASE = 15
+SERVERS = ",".join(f"{HOST}:{CLIENT + node}" for node in (1, 2, 3))
+SHELL_WORK = "for _ in 1 2 3 4 5; do echo working in slot $TICKETING_SLOT with token $TICKETING_FENCE; sleep 0.4; done"
+PYTHON_WORK = """
+import os, sys, time
+from ticketing_client import Client
+
+options = {"min_work_budget": 0, "wait": 200, "auto_renew": True, "limit": int(sys.argv[2])}
+with Client.from_env() as client, client.acquire(sys.argv[1], **options) as ticket:
+    for _ in range(5):
+        os.write(1, f"working in slot {ticket.slot} with token {ticket.token}\\n".encode())
+        time.sleep(0.4)
+"""
 
 
 class Curl(unittest.TestCase):
@@ -47,15 +62,13 @@ class Curl(unittest.TestCase):
 class Examples(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        build = cls.enterClassContext(tempfile.TemporaryDirectory())
-        subprocess.run(["go", "build", "-o", f"{build}/lock", EXAMPLES / "lock.go"], check=True)
-        subprocess.run(["javac", "-Xlint", "-Werror", "-d", build, EXAMPLES / "Lock.java"], check=True)
-        cls.programs = {
-            "curl": [f"{EXAMPLES}/lock.sh"],
-            "go": [f"{build}/lock"],
-            "java": ["java", "-cp", build, "Lock"],
-            "node": ["node", f"{EXAMPLES}/lock.mjs"],
+        cls.build = Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
+        cls.libraries = {
+            "go": libraries.install_go(cls.build / "go"),
+            "java": libraries.install_java(cls.build / "java"),
+            "node": libraries.install_node(cls.build / "node"),
         }
+        cls.programs = {"curl": [f"{EXAMPLES}/lock.sh"], **cls.libraries}
 
     def start_all(self, site, *, wait, work, key=None):
         """Starts each example, by default on its own key. All append their work to one file."""
@@ -73,27 +86,52 @@ class Examples(unittest.TestCase):
     def assert_exit(self, processes, code):
         self.assertEqual([process.wait(TIMEOUT) for process in processes], [code] * len(processes))
 
-    def test_they_contend_with_a_tcp_client_while_leaders_are_killed(self):
+    def start_five_languages(self, site, name, key, limit):
+        """Starts one contender per language. Rust and Python use TCP, and the others go through the proxy."""
+        rust = ["ticketing", "run", "--renew", "--wait=200", f"--limit={limit}", key, "--", "sh", "-c", SHELL_WORK]
+        python = [sys.executable, "-c", PYTHON_WORK, key, str(limit)]
+        commands = [rust, python, *([*command, key, "200", "2", str(limit)] for command in self.libraries.values())]
+        variables = {"TICKETING_SERVERS": SERVERS, "PYTHONPATH": str(ROOT / "ticketing-python/src"), **VARIABLES}
+        return [site.spawn(name, command, **variables) for command in commands]
+
+    def test_installed_libraries_take_a_lock(self):
+        with Deployment() as site:
+            site.start(1)
+            url = f"http://{HOST}:{HTTP + 1}"
+            commands = [[*command, "k", "60", "1"] for command in self.libraries.values()]
+            commands.append(libraries.compile_typescript(self.build / "node", url, SECRET))
+            variables = VARIABLES | {"TICKETING_URL": url}
+            self.assert_exit([site.spawn("work", command, **variables) for command in commands], 0)
+            self.assertEqual(len(set(self.tokens(site))), len(commands))
+            self.assertIn("token", site.call(HTTP + 1, "/v1/acquire", keys=["k", "typescript"]))
+
+    def test_five_languages_share_a_lock_and_a_semaphore_while_leaders_are_killed(self):
         key = 'jobs/"a"\\b'
-        servers = ",".join(f"{HOST}:{CLIENT + node}" for node in (1, 2, 3))
-        script = "for _ in 1 2 3 4 5; do echo $TICKETING_FENCE; sleep 0.4; done"
-        tcp = ["ticketing", "run", "--server", servers, "--renew", "--wait=200", key, "--", "sh", "-c", script]
         for tuned in (False, True):
             with self.subTest(tuned=tuned), Deployment() as site:
                 site.start(3)
                 site.start_nginx(tuned=tuned)
-                running = []
+                locking, sharing = [], []
                 for _ in range(2):
-                    running += self.start_all(site, key=key, wait=200, work=2)
-                    running.append(site.spawn("work", tcp, TICKETING_SECRET=SECRET))
+                    locking += self.start_five_languages(site, "work", key, 1)
+                    locking.append(site.spawn("work", [*self.programs["curl"], key, "200", "2"], **VARIABLES))
                 for holders in (2, 5, 8):
+                    sharing += self.start_five_languages(site, "shared", "pool", 2)
                     self.await_holders(site, holders)
                     site.replace_leader()
-                self.assert_exit(running, 0)
+                self.assert_exit(locking + sharing, 0)
+
                 tokens = self.tokens(site)
                 self.assertEqual(tokens, sorted(tokens), "two holders overlapped")
-                self.assertEqual(len(set(tokens)), len(running))
-                self.assertIn("token", site.call(PROXY, "/v1/acquire", key=key), "the lock was orphaned")
+                self.assertEqual(len(set(tokens)), len(locking))
+                slots = {}
+                for slot, token in re.findall(r"slot (\d+) with token (\d+)", (site.dir / "shared.out").read_text()):
+                    slots.setdefault(int(slot), []).append(int(token))
+                self.assertEqual(slots.keys(), {0, 1})
+                for tokens in slots.values():
+                    self.assertEqual(tokens, sorted(tokens), "two holders of a slot overlapped")
+                self.assertEqual(len({*slots[0], *slots[1]}), len(sharing))
+                self.assertIn("token", site.call(PROXY, "/v1/acquire", keys=[key, "pool"]), "a lock was orphaned")
 
     def test_they_renew_through_a_failover_and_stop_when_the_lock_is_broken(self):
         with Deployment() as site:

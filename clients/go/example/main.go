@@ -9,8 +9,9 @@ import (
 	"os"
 	"slices"
 	"strconv"
-	"ticketing"
 	"time"
+
+	"ticketing"
 )
 
 func run(ctx context.Context, key string, wait, work time.Duration, limit int) error {

@@ -7,8 +7,8 @@ import dataclasses
 from functools import partial
 
 from . import competitors
-from .lab import Lab
-from .rounds import Results, Subjects, interleave, latencies, median, rate, ratio, spread, table
+from .lab import HOST, Lab, output
+from .rounds import Results, Sample, Subjects, interleave, latencies, median, rate, ratio, spread, table
 from .servers import Cluster, bare_replication
 
 
@@ -43,6 +43,26 @@ def etcd(lab: Lab) -> tuple[Results, str]:
                 latency = f"{median(ours, 'p50'):.1f} / {median(theirs, 'p50'):.1f}"
                 rows.append([*load.split(", "), f"{rate(ours)} / {rate(theirs)}", latency, ratio(ours, theirs)])
     head = ["Added peer round trip", "Tasks", "Keys", "Operations/s", "p50 (ms)", "Speed-up"]
+    return results, f"Pairs are Ticketing / etcd {competitors.version('etcd')}.\n\n{table(head, rows)}"
+
+
+def go(lab: Lab) -> tuple[Results, str]:
+    program = lab.directory(None) / "bench"
+    output("go", "-C", "clients/go", "build", "-o", program, "./internal/bench")
+    cluster = Cluster(lab, lab.disk, has_http=True)
+    ports = {"ticketing": cluster.http[cluster.leader()], "etcd": competitors.etcd(lab)}
+
+    def load(system: str, tasks: int) -> Sample:
+        options = [f"-system={system}", f"-url=http://{HOST}:{ports[system]}", f"-tasks={tasks}"]
+        return {"rate": float(output(program, *options, f"-duration={lab.seconds}s"))}
+
+    results: Results = {}
+    rows = []
+    for tasks in (1, 64):
+        ours, theirs = interleave({system: partial(load, system, tasks) for system in ports}, lab.rounds).values()
+        results |= {str(tasks): ours, f"{tasks}: etcd": theirs}
+        rows.append([str(tasks), f"{rate(ours)} / {rate(theirs)}", ratio(ours, theirs)])
+    head = ["Tasks", "Operations/s", "Speed-up"]
     return results, f"Pairs are Ticketing / etcd {competitors.version('etcd')}.\n\n{table(head, rows)}"
 
 

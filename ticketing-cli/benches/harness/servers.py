@@ -46,8 +46,9 @@ def bare_replication(lab: Lab, parent: Path) -> int:
 class Cluster:
     """Three nodes whose logs are in `parent`."""
 
-    def __init__(self, lab: Lab, parent: Path, round_trip_ms: int = 0) -> None:
+    def __init__(self, lab: Lab, parent: Path, round_trip_ms: int = 0, *, has_http: bool = False) -> None:
         self.lab, self.directory = lab, lab.directory(parent)
+        self.http = [free_port() for _ in range(3)] if has_http else []
         self.clients, self.admins, self.peers = ([free_port() for _ in range(3)] for _ in range(3))
         (self.directory / "peers.secret").write_text(secrets.token_hex())
         text = 'cluster = "bench"\nsecret-file = "peers.secret"\n'
@@ -60,6 +61,8 @@ class Cluster:
     def start(self, node: int) -> subprocess.Popen[bytes]:
         options = ["--cluster=cluster.toml", f"--node={node + 1}", f"--state-dir=node-{node + 1}"]
         options += [f"--admin={self.admins[node]}", f"--listen-peers={HOST}:{self.peers[node]}"]
+        if self.http:
+            options.append(f"--listen-http={HOST}:{self.http[node]}")
         return self.lab.start(self.directory, self.lab.program, "serve", *options)
 
     def leader(self) -> int:

@@ -9,8 +9,9 @@ import (
 	"os"
 	"strconv"
 	"sync"
-	"ticketing"
 	"time"
+
+	"ticketing"
 )
 
 type command struct {
