@@ -1,7 +1,5 @@
 package ticketing;
 
-import static org.junit.jupiter.api.Assertions.assertEquals;
-
 import com.google.gson.JsonObject;
 import com.google.gson.JsonParser;
 import com.sun.net.httpserver.HttpExchange;
@@ -58,7 +56,9 @@ final class MockServer implements AutoCloseable {
 
     Exchange expect(String operation) throws InterruptedException {
         Exchange exchange = requests.take();
-        assertEquals(operation, exchange.operation());
+        if (!exchange.operation().equals(operation)) {
+            throw new AssertionError("expected " + operation + ", but got " + exchange.operation());
+        }
         return exchange;
     }
 

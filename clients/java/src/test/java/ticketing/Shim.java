@@ -5,7 +5,6 @@ import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonParser;
 import java.io.BufferedReader;
-import java.io.IOException;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
 import java.nio.charset.StandardCharsets;
@@ -17,6 +16,7 @@ import java.util.Locale;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.FutureTask;
 
 /** Lets {@code ticketing-conformance client --http} drive this client. See conformance/HTTP.md. */
 final class Shim {
@@ -32,7 +32,8 @@ final class Shim {
         command = JsonParser.parseString(line).getAsJsonObject();
     }
 
-    public static void main(String[] args) throws IOException {
+    public static void main(String[] args) throws Exception {
+        warmUp();
         var input = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line = input.readLine(); line != null; line = input.readLine()) {
             var shim = new Shim(line);
@@ -46,6 +47,18 @@ final class Shim {
         }
         // Exiting normally would wait for the HTTP client's selector thread.
         Runtime.getRuntime().halt(0);
+    }
+
+    /** Loads the classes of a request. On a busy machine, that would make the first request time out. */
+    private static void warmUp() throws Exception {
+        try (var server = new MockServer(); var first = new Client(server.config())) {
+            Transport.daemon(new FutureTask<>(() -> {
+                while (true) {
+                    server.expect("acquire").grant("7", 250);
+                }
+            })).start();
+            first.acquire("k", new LockOptions().waitFor(LockOptions.MAX_WAIT));
+        }
     }
 
     private void run() {
