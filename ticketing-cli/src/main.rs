@@ -14,6 +14,7 @@ mod config;
 mod connection;
 mod environment;
 mod exit;
+mod habits;
 mod operate;
 mod options;
 mod packaging;
@@ -26,6 +27,8 @@ mod run;
 mod serve;
 mod tls;
 mod values;
+mod who;
+mod wrong_port;
 
 use std::env;
 use std::io::{self, Write as _};
@@ -55,6 +58,7 @@ fn main() -> ExitCode {
             // Clap also returns `--help` and `--version` as errors.
             let variable =
                 if error.use_stderr() { environment::variable_at_fault(&error, &given) } else { None };
+            habits::advise(&mut error, &given);
             environment::show_plain_usage(&mut error, given.into_iter());
             // Help goes to stdout and errors to stderr. If stderr is closed, the exit code still reports the
             // error.
@@ -84,6 +88,7 @@ fn main() -> ExitCode {
         Command::Acquire(args) => acquire::acquire(args),
         Command::Renew(args) => renew::renew(args),
         Command::Release(args) => release::release(args),
+        Command::Who(args) => who::who(args),
         Command::Bench(args) => bench::bench(args),
         Command::Completions(args) => packaging::completions(args, cli::command()),
         Command::Man(args) => packaging::man(args, cli::command()),

@@ -14,7 +14,7 @@ use rustix::io::{FdFlags, fcntl_setfd};
 use crate::frames::Frames;
 use crate::operate::AdminServer;
 use crate::support::{
-    Evidence, PATIENCE, Server, Wire, eventually, pid, process_state, reset_signals, send, stop,
+    Evidence, Server, TEST_TIMEOUT, Wire, eventually, pid, process_state, reset_signals, send, stop,
 };
 
 /// A session leader on its own pseudo-terminal.
@@ -79,7 +79,7 @@ impl Session {
     fn wait_for(&self, text: &str) {
         let start = std::time::Instant::now();
         while !self.screen().contains(text) {
-            assert!(start.elapsed() < PATIENCE, "no {text:?} in {:?}", self.screen());
+            assert!(start.elapsed() < TEST_TIMEOUT, "no {text:?} in {:?}", self.screen());
             thread::sleep(std::time::Duration::from_millis(2));
         }
     }
@@ -381,6 +381,19 @@ fn the_wait_shows_a_status_line_that_is_then_cleared() {
     let screen = session.screen();
     assert!(screen.ends_with(" s left\r\x1b[Kgo\r\nover\r\n"), "{screen:?}");
     assert!(!screen.contains("waiting for k: 0"), "no progress during the first second: {screen:?}");
+}
+
+#[test]
+fn the_status_line_names_the_holder_and_fits_the_terminal() {
+    let server = Server::start();
+    let label = format!("ada\x1b[2J{}", "語".repeat(30));
+    crate::sharing::acquire(&server, &["--label", &label, "k"]);
+    let session = Session::script("run -w 60 k -- true", &server);
+    session.wait_for(r"waiting for k: held by ada\u{1b}[2J語");
+    session.wait_for("...; ");
+    for line in session.screen().split("\r\x1b[K") {
+        assert!(line.chars().count() + line.matches('語').count() < 80 && !line.contains('\x1b'), "{line:?}");
+    }
 }
 
 #[test]

@@ -1,15 +1,14 @@
-//! What the paths took when somebody last looked: a file of text that is committed.
+//! The committed text file with the accepted cost of each path.
 
 use std::fmt::{self, Display};
 use std::str::FromStr;
 
 use crate::meter::Cost;
 
-/// So much more than in the baseline is still the same: the system's part in it, copying memory, is another on another
-/// processor.
+/// The accepted deviation. The cost of libc's `memcpy` depends on the processor.
 const TOLERANCE: f64 = 0.03;
-/// What the file says about itself.
-const HEAD: &str = "# Of one operation. See src/main.rs for how to renew it.";
+/// The file's first line.
+const HEAD: &str = "# Costs per operation. See src/main.rs for how to update them.";
 
 pub(crate) struct Baseline {
     /// The compiler and its target.
@@ -17,7 +16,7 @@ pub(crate) struct Baseline {
     pub(crate) costs: Vec<Cost>,
 }
 
-/// How a figure stands to that of the baseline.
+/// A count compared with its baseline.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Change {
     Risen,
@@ -27,7 +26,7 @@ pub(crate) enum Change {
 
 impl Change {
     pub(crate) fn of(before: f64, now: f64) -> Self {
-        // The file has two digits.
+        // The file rounds to two decimals.
         let near = before * TOLERANCE + 0.005;
         match now - before {
             change if change > near => Self::Risen,
@@ -66,7 +65,7 @@ impl FromStr for Baseline {
             Some(Cost { path: path.to_owned(), instructions, allocations })
         };
         let costs =
-            lines.skip(1).map(|line| cost(line).ok_or_else(|| format!("no line of a baseline: {line}")));
+            lines.skip(1).map(|line| cost(line).ok_or_else(|| format!("invalid baseline line: {line}")));
         Ok(Self { toolchain, costs: costs.collect::<Result<_, _>>()? })
     }
 }
@@ -76,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_baseline_is_read_as_it_was_written() {
+    fn a_baseline_survives_a_round_trip() {
         let cost =
             |path: &str, instructions, allocations| Cost { path: path.to_owned(), instructions, allocations };
         let costs = vec![cost("a short way", 20.5, 0.0), cost("a  long way", 123_456.7, 12.25)];
@@ -86,10 +85,10 @@ mod tests {
     }
 
     #[test]
-    fn only_what_rises_by_more_than_the_tolerance_has_risen() {
+    fn changes_within_the_tolerance_are_ignored() {
         assert_eq!(Change::of(1000.0, 1029.0), Change::Same);
         assert_eq!(Change::of(1000.0, 1031.0), Change::Risen);
         assert_eq!(Change::of(1000.0, 969.0), Change::Fallen);
-        assert_eq!(Change::of(0.0, 0.02), Change::Risen, "where nothing was allocated");
+        assert_eq!(Change::of(0.0, 0.02), Change::Risen, "any allocation is a rise from zero");
     }
 }

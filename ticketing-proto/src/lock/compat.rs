@@ -3,6 +3,7 @@
 #![expect(deprecated, reason = "this module implements the deprecated API")]
 
 use super::encoding::Input;
+use super::record::{Owner, Terms};
 use super::{Answer, Command, Effect, Holds, Keys, Locks, Malformed, Outcome, Table, Usage};
 use crate::id::Token;
 use crate::key::KeyRef;
@@ -93,22 +94,15 @@ impl Holds {
     pub fn read_legacy(bytes: &[u8], hash_seed: [u64; 2]) -> Result<Self, Malformed> {
         let mut input = Input(bytes);
         input.version()?;
-        let (given, count) = (input.number()?, input.number()?);
-        let mut holds = Self::counting_from(given, hash_seed);
+        let (last_token, count) = (input.number()?, input.number()?);
+        let mut holds = Self::counting_from(last_token, hash_seed);
         let mut previous = 0;
         for _ in 0..count {
-            let token = input.token()?;
-            if token.value() <= previous || token.value() > given {
-                return Err(Malformed::Token { token: token.value() });
-            }
+            let token = input.token_after(previous, last_token)?;
             let [secs] = input.array()?;
             let lease = Lease::from_secs(secs).ok_or(Malformed::Lease)?;
-            let key = input.key()?;
-            if let Some(hold) = holds.hold(key) {
-                return Err(Malformed::Twice { first: hold.token, second: token });
-            }
-            let slot = holds.slot_for(holds.site(key));
-            holds.hold_all(&[slot], token, lease.into(), |()| ());
+            let key = holds.add_free_key(input.key()?, token)?;
+            holds.insert(&[key], token, Terms::new(lease.into(), Owner::Anonymous));
             previous = token.value();
         }
         input.end()?;
@@ -116,8 +110,8 @@ impl Holds {
     }
 }
 
-// Methods that share a name with `Locks` are not deprecated: inherent methods take precedence, so callers of the trait
-// would get the warning too.
+// Methods that share a name with `Locks` are not deprecated: inherent methods take precedence, so callers of
+// the trait would get the warning too.
 impl Table {
     /// Processes the deadlines that are due at `now`.
     #[deprecated(note = "use `Locks::handle_deadlines`")]

@@ -1,19 +1,26 @@
-//! SipHash, a keyed hash: who does not know the seed can't choose keys that collide.
+//! SipHash, a keyed hash. A client that does not know the seed cannot choose colliding keys.
 
-/// SipHash-1-3 of `bytes`, as the reference implementation computes it.
-#[inline]
-pub(super) fn siphash_1_3(seed: [u64; 2], bytes: &[u8]) -> u64 {
-    siphash::<1, 3>(seed, bytes)
+/// SipHash-1-3, with the state that a seed initializes.
+#[derive(Debug)]
+pub(super) struct SipHasher([u64; 4]);
+
+impl SipHasher {
+    pub(super) const fn new(seed: [u64; 2]) -> Self {
+        Self([
+            seed[0] ^ 0x736f_6d65_7073_6575,
+            seed[1] ^ 0x646f_7261_6e64_6f6d,
+            seed[0] ^ 0x6c79_6765_6e65_7261,
+            seed[1] ^ 0x7465_6462_7974_6573,
+        ])
+    }
+
+    pub(super) fn hash(&self, bytes: &[u8]) -> u64 {
+        siphash::<1, 3>(self.0, bytes)
+    }
 }
 
-#[inline]
-fn siphash<const COMPRESSION: usize, const FINALIZATION: usize>(seed: [u64; 2], bytes: &[u8]) -> u64 {
-    let mut state = [
-        seed[0] ^ 0x736f_6d65_7073_6575,
-        seed[1] ^ 0x646f_7261_6e64_6f6d,
-        seed[0] ^ 0x6c79_6765_6e65_7261,
-        seed[1] ^ 0x7465_6462_7974_6573,
-    ];
+#[inline(always)]
+fn siphash<const COMPRESSION: usize, const FINALIZATION: usize>(mut state: [u64; 4], bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks();
     for &word in words {
         absorb::<COMPRESSION>(&mut state, u64::from_le_bytes(word));
@@ -24,7 +31,7 @@ fn siphash<const COMPRESSION: usize, const FINALIZATION: usize>(seed: [u64; 2], 
     state[0] ^ state[1] ^ state[2] ^ state[3]
 }
 
-/// Up to seven bytes as the low end of a word.
+/// Reads up to seven bytes as a little-endian word.
 #[inline]
 fn last_word(bytes: &[u8]) -> u64 {
     bytes.iter().rev().fold(0, |word, &byte| word << 8 | u64::from(byte))
@@ -64,12 +71,16 @@ mod tests {
     /// The bytes 0 to 15, as in the vectors of the reference implementation.
     const SEED: [u64; 2] = [0x0706_0504_0302_0100, 0x0f0e_0d0c_0b0a_0908];
 
+    fn siphash_1_3(seed: [u64; 2], bytes: &[u8]) -> u64 {
+        SipHasher::new(seed).hash(bytes)
+    }
+
     fn counting(len: u8) -> Vec<u8> {
         (0..len).collect()
     }
 
     #[test]
-    fn the_vectors_of_the_reference_implementation_hold() {
+    fn hashes_match_the_reference_vectors() {
         for (len, hash) in [
             (0, 0xabac_0158_050f_c4dc),
             (1, 0xc9f4_9bf3_7d57_ca93),
@@ -87,12 +98,12 @@ mod tests {
     }
 
     #[test]
-    fn the_rounds_are_those_of_the_paper() {
-        assert_eq!(siphash::<2, 4>(SEED, &counting(15)), 0xa129_ca61_49be_45e5);
+    fn siphash_2_4_matches_the_paper() {
+        assert_eq!(siphash::<2, 4>(SipHasher::new(SEED).0, &counting(15)), 0xa129_ca61_49be_45e5);
     }
 
     #[test]
-    fn both_halves_of_the_seed_count() {
+    fn both_halves_of_the_seed_affect_the_hash() {
         let hash = siphash_1_3(SEED, b"k");
         assert_ne!(siphash_1_3([SEED[0] ^ 1, SEED[1]], b"k"), hash);
         assert_ne!(siphash_1_3([SEED[0], SEED[1] ^ 1], b"k"), hash);

@@ -5,8 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::finished::MAX_FINISHED;
-use super::index::{Index, SHARDS};
-use super::registry::RequestHasher;
+use super::index::{Index, RequestHasher, SHARDS};
 use super::slab::CHUNK;
 use crate::id::RequestId;
 use crate::time::Instant;
@@ -52,8 +51,8 @@ impl Tombstones {
         self.chunks.iter().flatten().skip(self.first as usize % CHUNK).copied()
     }
 
-    /// Removes up to `evict` of the oldest ids and appends `request`. Returns `false`, and changes nothing, if
-    /// `request` is already present.
+    /// Removes up to `evict` of the oldest ids and appends `request`. Returns `false`, and changes nothing,
+    /// if `request` is already present.
     pub(super) fn push(&mut self, request: RequestId, evict: u8) -> bool {
         if self.contains(request) {
             return false;
@@ -71,7 +70,7 @@ impl Tombstones {
     }
 
     fn pop(&mut self) {
-        self.index.remove_slot(self.hasher.hash(self.get(self.first)), self.first);
+        self.index.remove_index(self.hasher.hash(self.get(self.first)), self.first);
         (self.first, self.len) = (self.first.wrapping_add(1), self.len - 1);
         if (self.first as usize).is_multiple_of(CHUNK) {
             self.chunks.pop_front();
@@ -104,8 +103,8 @@ impl Retention {
         Self { old: 0, young: [(now, len)].into() }
     }
 
-    /// Accounts for an id that joins `len` others, and returns how many of those to evict. Returns `None` if the
-    /// set is full of ids that must be kept.
+    /// Accounts for an id that joins `len` others, and returns how many of those to evict. Returns `None` if
+    /// the set is full of ids that must be kept.
     pub(super) fn admit(&mut self, now: Instant, len: usize) -> Option<u8> {
         while let Some(&(_, count)) = self.young.front().filter(|&&(at, _)| at + FINISHED_RETENTION < now) {
             self.old += count;

@@ -1,4 +1,4 @@
-//! The lock table as one would write it without a thought for speed: every question is a search.
+//! A naive lock table that uses linear searches throughout.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -9,18 +9,18 @@ use ticketing_proto::limits::Limits;
 use ticketing_proto::lock::{Acquire, GateUsage, Outcome, TokenRange, Usage};
 use ticketing_proto::time::Instant;
 
-use super::reply::{Answer, Reply, Way};
+use super::reply::{Answer, Method, Reply};
 
 #[derive(Debug)]
 pub(crate) struct Naive {
     now: Instant,
-    given: u64,
+    last_token: u64,
     last: u64,
     arrivals: u64,
     holds: Vec<Hold>,
-    /// In the order of their places, which is the same in all queues.
+    /// In queue order, which all keys share.
     waiters: Vec<Waiter>,
-    /// Keys that a waiter has left to others.
+    /// Free keys whose queues have lost a waiter.
     unblocked: VecDeque<Key>,
     answers: VecDeque<Answer>,
     acquires: Gate,
@@ -28,8 +28,8 @@ pub(crate) struct Naive {
     waiting: Gate,
     waiters_per_key: usize,
     is_draining: bool,
-    /// The open connections of those who may ask again.
-    askers: BTreeSet<ConnectionId>,
+    /// The open connections that have used `acquire_once`.
+    retrying: BTreeSet<ConnectionId>,
 }
 
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ struct Hold {
     keys: Vec<Key>,
     deadline: Instant,
     arrival: u64,
-    /// Who may ask again.
+    /// The id of an `acquire_once` request.
     owner: Option<u64>,
     connection: ConnectionId,
 }
@@ -47,10 +47,10 @@ struct Hold {
 struct Waiter {
     request: Acquire,
     keys: Vec<Key>,
-    way: Way,
-    /// Others' deadlines may decide about this one.
-    is_entangled: bool,
-    /// `None` waits for ever.
+    method: Method,
+    /// Whether the deadlines of other keys can affect this waiter.
+    is_linked: bool,
+    /// `None` waits indefinitely.
     deadline: Option<Instant>,
     arrival: u64,
 }
@@ -87,7 +87,7 @@ impl Naive {
     pub(crate) fn new(now: Instant, limits: Limits, tokens: TokenRange) -> Self {
         Self {
             now,
-            given: tokens.next.value() - 1,
+            last_token: tokens.next.value() - 1,
             last: tokens.last.value(),
             arrivals: 0,
             holds: Vec::new(),
@@ -99,64 +99,65 @@ impl Naive {
             waiting: Gate::new(limits.waiters),
             waiters_per_key: limits.waiters_per_key as usize,
             is_draining: false,
-            askers: BTreeSet::new(),
+            retrying: BTreeSet::new(),
         }
     }
 
-    /// The latest time that it was told.
+    /// Returns the latest time seen.
     pub(crate) fn now(&self) -> Instant {
         self.now
     }
 
-    pub(crate) fn acquire(&mut self, now: Instant, request: Acquire, keys: &[Key], way: Way) -> Reply {
+    pub(crate) fn acquire(&mut self, now: Instant, request: Acquire, keys: &[Key], method: Method) -> Reply {
         let now = self.begin(now);
         let was_closed = self.acquires.0.is_closed;
         self.acquires.change(1);
         if was_closed {
             return Reply::Busy;
         }
-        keys.iter().for_each(|key| self.touch(now, key));
-        if way == Way::Once {
-            self.askers.insert(request.connection);
+        keys.iter().for_each(|key| self.expire_if_due(now, key));
+        if method == Method::Once {
+            self.retrying.insert(request.connection);
             let is_own = |hold: &Hold| hold.owner == Some(request.id) && hold.keys == keys;
             if let Some(at) = self.holds.iter().position(is_own) {
                 let over = self.holds[at].connection;
-                let is_with_another = over != request.connection && self.askers.contains(&over);
+                let is_with_another = over != request.connection && self.retrying.contains(&over);
                 if is_with_another || self.tokens_left() == 0 {
                     return Reply::Busy;
                 }
                 self.holds.remove(at);
-                return Reply::Granted(self.give(now, request, keys, way));
+                return Reply::Granted(self.grant(now, request, keys, method));
             }
-            let is_same =
-                |other: &Waiter| (other.way, other.request.id, &other.keys[..]) == (way, request.id, keys);
+            let is_same = |other: &Waiter| {
+                (other.method, other.request.id, &other.keys[..]) == (method, request.id, keys)
+            };
             if let Some(at) = self.waiters.iter().position(is_same) {
                 return self.take_over(now, request, at);
             }
         }
         if keys.iter().any(|key| self.is_used(key)) {
-            return self.queue_up(now, request, keys, way);
+            return self.enqueue(now, request, keys, method);
         }
         if !self.has_room(now, keys, false) || self.tokens_left() == 0 {
             return Reply::Busy;
         }
-        Reply::Granted(self.give(now, request, keys, way))
+        Reply::Granted(self.grant(now, request, keys, method))
     }
 
-    fn queue_up(&mut self, now: Instant, request: Acquire, keys: &[Key], way: Way) -> Reply {
+    fn enqueue(&mut self, now: Instant, request: Acquire, keys: &[Key], method: Method) -> Reply {
         if request.wait == Some(Duration::ZERO) {
             return Reply::TimedOut;
         }
-        let is_entangled = way != Way::Alone || self.hold_on(&keys[0]).is_none();
+        let is_linked = method != Method::Single || self.hold_on(&keys[0]).is_none();
         if self.is_draining || !self.has_room(now, keys, true) || self.tokens_left() == 0 {
             return Reply::Busy;
         }
         let (keys, deadline, arrival) = (keys.to_vec(), request.wait.map(|wait| now + wait), self.arrive());
-        let waiter = Waiter { request, keys, way, is_entangled, deadline, arrival };
+        let waiter = Waiter { request, keys, method, is_linked, deadline, arrival };
         self.waiters.push(waiter.clone());
         self.waiting.change(1);
         self.recount();
-        self.serve(now, &waiter);
+        self.try_grant(now, &waiter);
         Reply::Queued
     }
 
@@ -168,11 +169,11 @@ impl Naive {
         }
         let (deadline, arrival) = (request.wait.map(|wait| now + wait), self.arrive());
         self.waiters[at] = Waiter { request, deadline, arrival, ..old.clone() };
-        self.answers.push_back(Answer::new(old.request, old.way, &old.keys, Reply::TakenOver));
+        self.answers.push_back(Answer::new(old.request, old.method, &old.keys, Reply::TakenOver));
         Reply::Queued
     }
 
-    /// What is overdue counts at no gate.
+    /// Checks the admission limits. Overdue holds and waiters do not count.
     fn has_room(&mut self, now: Instant, keys: &[Key], is_to_wait: bool) -> bool {
         loop {
             let fresh = keys.iter().filter(|key| !self.is_used(key)).count() as u64;
@@ -191,7 +192,7 @@ impl Naive {
 
     pub(crate) fn release(&mut self, now: Instant, token: u64, keys: &[Key]) -> Outcome {
         let now = self.begin(now);
-        keys.iter().for_each(|key| self.touch(now, key));
+        keys.iter().for_each(|key| self.expire_if_due(now, key));
         let held = keys.iter().find_map(|key| self.hold_on(key).filter(|hold| hold.token.value() == token));
         let Some(hold) = held.cloned() else { return Outcome::NotHeld };
         if hold.keys != keys {
@@ -204,7 +205,7 @@ impl Naive {
 
     pub(crate) fn disconnect(&mut self, now: Instant, connection: ConnectionId) -> usize {
         self.advance_clock(now);
-        self.askers.remove(&connection);
+        self.retrying.remove(&connection);
         let of_it = self.waiters.iter().filter(|waiter| waiter.request.connection == connection);
         let mut leaving: Vec<Waiter> = of_it.cloned().collect();
         leaving.sort_by_key(|waiter| waiter.arrival);
@@ -223,7 +224,7 @@ impl Naive {
         self.answers.pop_front()
     }
 
-    /// When a timer must ring at the latest.
+    /// Returns the latest acceptable value of the real table's `poll_timeout`.
     pub(crate) fn latest_timeout(&self) -> Option<Instant> {
         if self.is_draining || !self.unblocked.is_empty() {
             return Some(self.now);
@@ -234,7 +235,7 @@ impl Naive {
         waits.into_iter().chain(holds.filter(|_| watches)).min()
     }
 
-    /// When anything at all is due next.
+    /// Returns the earliest deadline of any hold or waiter.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         self.first().map(|(deadline, ..)| deadline)
     }
@@ -259,14 +260,14 @@ impl Naive {
     }
 
     pub(crate) fn tokens_left(&self) -> u64 {
-        self.last.saturating_sub(self.given)
+        self.last.saturating_sub(self.last_token)
     }
 
     pub(crate) fn usage(&self) -> Usage {
         Usage { acquires: self.acquires.0, keys: self.keys.0, waiters: self.waiting.0 }
     }
 
-    /// The token that holds a key, and all that it holds, overdue or not.
+    /// Returns the token and all keys of the hold on `key`, even if it is overdue.
     pub(crate) fn held(&self, key: &Key) -> Option<(Token, Vec<Key>)> {
         self.hold_on(key).map(|hold| (hold.token, hold.keys.clone()))
     }
@@ -275,7 +276,7 @@ impl Naive {
         self.holds.iter().find(|hold| hold.keys.contains(key))
     }
 
-    /// Who waits for a key, in order.
+    /// Returns the waiters for `key` in queue order.
     fn queue(&self, key: &Key) -> impl Iterator<Item = &Waiter> {
         self.waiters.iter().filter(move |waiter| waiter.keys.contains(key))
     }
@@ -293,10 +294,10 @@ impl Naive {
         self.now
     }
 
-    /// While somebody waits whose turn depends on several keys, all is done first that is due.
+    /// Advances the clock. While a linked waiter exists, also processes all due deadlines.
     fn begin(&mut self, now: Instant) -> Instant {
         let now = self.advance_clock(now);
-        if self.waiters.iter().any(|waiter| waiter.is_entangled) {
+        if self.waiters.iter().any(|waiter| waiter.is_linked) {
             while self.process_first(now) {}
         }
         now
@@ -307,8 +308,8 @@ impl Naive {
         self.arrivals
     }
 
-    /// The due deadlines of a key come before new input for it.
-    fn touch(&mut self, now: Instant, key: &Key) {
+    /// Processes the due deadlines of `key`, which precede a request for it.
+    fn expire_if_due(&mut self, now: Instant, key: &Key) {
         let Some(hold) = self.hold_on(key).filter(|hold| hold.deadline <= now).cloned() else { return };
         self.time_out_first(key, |deadline| deadline < hold.deadline);
         self.expire(now, &hold);
@@ -321,13 +322,14 @@ impl Naive {
         self.end(now, hold);
     }
 
-    fn time_out_first(&mut self, key: &Key, has_come: impl Fn(Instant) -> bool) {
-        while let Some(first) = self.first_of(key).filter(|first| first.deadline.is_some_and(&has_come)) {
+    fn time_out_first(&mut self, key: &Key, is_due: impl Fn(Instant) -> bool) {
+        while let Some(first) = self.first_of(key).filter(|first| first.deadline.is_some_and(&is_due)) {
             self.answer(&first, Reply::TimedOut);
         }
     }
 
-    /// The earliest deadline, with what `OP-6` says of equal ones: 0 for an expiry, 1 for a timeout.
+    /// Returns the earliest deadline, its kind and its arrival. On a tie, an expiry (0) precedes a timeout
+    /// (1), as `OP-6` requires.
     fn first(&self) -> Option<(Instant, u8, u64)> {
         let expiries = self.holds.iter().map(|hold| (hold.deadline, 0, hold.arrival));
         let timeouts = self.waiters.iter().filter_map(|waiter| Some((waiter.deadline?, 1, waiter.arrival)));
@@ -336,7 +338,7 @@ impl Naive {
 
     fn process_first(&mut self, now: Instant) -> bool {
         if let Some(key) = self.unblocked.pop_front() {
-            self.hand_on(now, &key);
+            self.promote(now, &key);
             return true;
         }
         let Some((_, kind, arrival)) = self.first().filter(|&(deadline, ..)| deadline <= now) else {
@@ -354,33 +356,33 @@ impl Naive {
 
     fn end(&mut self, now: Instant, hold: &Hold) {
         self.holds.retain(|other| other.token != hold.token);
-        hold.keys.iter().for_each(|key| self.hand_on(now, key));
+        hold.keys.iter().for_each(|key| self.promote(now, key));
         self.recount();
     }
 
-    /// A key that is free goes to who is first in its queue.
-    fn hand_on(&mut self, now: Instant, key: &Key) {
+    /// Offers a free key to the head of its queue.
+    fn promote(&mut self, now: Instant, key: &Key) {
         if let Some(first) = self.first_of(key) {
-            self.serve(now, &first);
+            self.try_grant(now, &first);
         }
     }
 
     /// Grants a waiter its keys, if all are free and it is first in all their queues.
-    fn serve(&mut self, now: Instant, waiter: &Waiter) {
+    fn try_grant(&mut self, now: Instant, waiter: &Waiter) {
         let is_first =
             |key: &Key| self.queue(key).next().is_some_and(|first| first.arrival == waiter.arrival);
-        let is_its_turn = waiter.keys.iter().all(|key| self.hold_on(key).is_none() && is_first(key));
-        if is_its_turn && self.tokens_left() > 0 {
-            let token = self.give(now, waiter.request, &waiter.keys, waiter.way);
+        let is_grantable = waiter.keys.iter().all(|key| self.hold_on(key).is_none() && is_first(key));
+        if is_grantable && self.tokens_left() > 0 {
+            let token = self.grant(now, waiter.request, &waiter.keys, waiter.method);
             self.answer(waiter, Reply::Granted(token));
         }
     }
 
-    fn give(&mut self, now: Instant, request: Acquire, keys: &[Key], way: Way) -> Token {
-        self.given += 1;
-        let (token, arrival) = (Token::new(self.given).unwrap(), self.arrive());
+    fn grant(&mut self, now: Instant, request: Acquire, keys: &[Key], method: Method) -> Token {
+        self.last_token += 1;
+        let (token, arrival) = (Token::new(self.last_token).unwrap(), self.arrive());
         let (deadline, keys) = (now + request.lease.duration(), keys.to_vec());
-        let owner = (way == Way::Once).then_some(request.id);
+        let owner = (method == Method::Once).then_some(request.id);
         let connection = request.connection;
         self.holds.push(Hold { token, keys, deadline, arrival, owner, connection });
         self.recount();
@@ -389,21 +391,21 @@ impl Naive {
 
     fn answer(&mut self, waiter: &Waiter, reply: Reply) {
         self.leave(waiter);
-        self.answers.push_back(Answer::new(waiter.request, waiter.way, &waiter.keys, reply));
+        self.answers.push_back(Answer::new(waiter.request, waiter.method, &waiter.keys, reply));
     }
 
     fn leave(&mut self, waiter: &Waiter) {
         self.waiters.retain(|other| other.arrival != waiter.arrival);
         self.waiting.change(-1);
         self.recount();
-        if waiter.is_entangled {
+        if waiter.is_linked {
             let is_left = |key: &&Key| self.hold_on(key).is_none() && self.is_used(key);
             let left: Vec<Key> = waiter.keys.iter().filter(is_left).cloned().collect();
             self.unblocked.extend(left);
         }
     }
 
-    /// Keys count that are held or waited for.
+    /// Updates the number of keys that are held or waited for.
     fn recount(&mut self) {
         let held = self.holds.iter().flat_map(|hold| &hold.keys);
         let used: BTreeSet<&Key> = held.chain(self.waiters.iter().flat_map(|waiter| &waiter.keys)).collect();
@@ -416,7 +418,6 @@ impl Naive {
     }
 }
 
-/// A span of so many milliseconds.
 pub(crate) const fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }

@@ -1,6 +1,6 @@
 //! Black-box tests of the server, using raw bytes and virtual time.
 
-mod acts;
+mod actions;
 mod back_pressure;
 mod compat;
 mod credentials;
@@ -13,6 +13,7 @@ mod forwarding;
 mod framing;
 mod handshake;
 mod hub;
+#[expect(dead_code, reason = "shared with other test binaries")]
 #[path = "../support/extended.rs"]
 mod messages;
 mod pauses;

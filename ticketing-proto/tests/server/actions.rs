@@ -1,0 +1,147 @@
+//! Applies arbitrary bytes, write reports and times to a server, in any order. Checks that it never panics,
+//! sends only valid replies and leaks nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ticketing_proto::id::{ConnectionId, Token};
+use ticketing_proto::limits::{Limits, MAX_BATCH, MAX_FRAME_LEN};
+use ticketing_proto::lock::TokenRange;
+use ticketing_proto::server::{Server, ServerConfig, ServerEvent};
+use ticketing_proto::time::Instant;
+use ticketing_proto::wire::auth::Secret;
+use ticketing_proto::wire::{Decoder, FromServer, Reply};
+
+/// One input to the server. Connection indices wrap around.
+#[derive(Clone, Debug)]
+pub(crate) enum Action {
+    Connect,
+    Login,
+    Data(usize, Vec<u8>),
+    Eof(usize),
+    Disconnect(usize),
+    Poll(usize),
+    /// Reports a write of this length, even if nothing was polled.
+    Report(usize, usize),
+    Timeout,
+    Time(Duration),
+    TimeGoesBack(Duration),
+    Events(usize),
+    ShutDown,
+}
+
+/// Decodes one client's stream: the challenge, then replies.
+#[derive(Default)]
+struct Inbox {
+    is_past_the_challenge: bool,
+    /// Set after an invalid write report, which makes the stream's content unknown.
+    is_lost: bool,
+    decoder: Decoder<FromServer>,
+}
+
+impl Inbox {
+    fn read(&mut self, mut bytes: &[u8], tokens: &mut BTreeSet<Token>) {
+        if self.is_lost {
+            return;
+        }
+        if !self.is_past_the_challenge {
+            let line = bytes.iter().position(|&byte| byte == b'\n');
+            self.is_past_the_challenge = line.is_some();
+            bytes = line.map_or(&[], |at| &bytes[at + 1..]);
+        }
+        while let Some(frame) = self.decoder.next(&mut bytes).expect("frames") {
+            if let Reply::Acquired { token, .. } = Reply::parse(frame).expect("a reply") {
+                assert!(tokens.insert(token), "token {token} was given twice (FI-6)");
+            }
+        }
+    }
+}
+
+/// Applies the actions, disconnects all clients and expires all leases.
+pub(crate) fn run(limits: Limits, actions: impl IntoIterator<Item = Action>) {
+    let mut now = Instant::from_origin(Duration::from_secs(1_000_000));
+    let config = ServerConfig {
+        secret: Secret::default(),
+        limits,
+        tokens: TokenRange {
+            next: Token::new(1).expect("not 0"),
+            last: Token::new(u64::MAX).expect("not 0"),
+        },
+        hash_seed: [5, 6],
+        tls: None,
+    };
+    let mut server = Server::new(now, config).expect("limits above 0");
+    let mut ids = Vec::new();
+    // The server clamps time, so track the latest time passed to it.
+    let mut latest = now;
+    let mut inboxes: BTreeMap<ConnectionId, Inbox> = BTreeMap::new();
+    let mut tokens = BTreeSet::new();
+    let mut offer: Option<(ConnectionId, Vec<u8>)> = None;
+    let accept = |server: &mut Server, now, ids: &mut Vec<ConnectionId>| {
+        let nonce = [ids.len() as u8; 32];
+        ids.extend(server.accept(now, nonce));
+    };
+    for action in actions {
+        let pick = |at: usize| if ids.is_empty() { ConnectionId::new(77) } else { ids[at % ids.len()] };
+        let offered = offer.take();
+        match action {
+            Action::Connect => accept(&mut server, now, &mut ids),
+            Action::Login => {
+                accept(&mut server, now, &mut ids);
+                if let Some(&id) = ids.last() {
+                    server.handle_data(now, id, &[&[b'x'; 43][..], b"\n"].concat());
+                }
+            }
+            Action::Data(at, data) => server.handle_data(now, pick(at), &data),
+            Action::Eof(at) => server.handle_eof(now, pick(at)),
+            Action::Disconnect(at) => server.handle_disconnected(now, pick(at)),
+            Action::Poll(at) => {
+                if server.wants_unacknowledged(now, pick(at)) {
+                    server.handle_unacknowledged(now, pick(at), at);
+                }
+                let mut polled = Vec::new();
+                let any = server.poll_transmit(pick(at), &mut polled);
+                assert_eq!(any, !polled.is_empty());
+                assert!(polled.len() <= MAX_BATCH * (MAX_FRAME_LEN + 1));
+                offer = Some((pick(at), polled));
+            }
+            Action::Report(at, len) => {
+                let inbox = inboxes.entry(pick(at)).or_default();
+                match offered.filter(|&(id, _)| id == pick(at)) {
+                    Some((_, polled)) if len == 0 || !polled.is_empty() => {
+                        inbox.read(&polled[..len.min(polled.len())], &mut tokens);
+                    }
+                    _ => inbox.is_lost = true,
+                }
+                server.handle_transmitted(now, pick(at), len);
+            }
+            Action::Timeout => server.handle_timeout(now),
+            Action::Time(span) => now = now + span,
+            Action::TimeGoesBack(span) => {
+                now = Instant::from_origin(now.since_origin().saturating_sub(span));
+            }
+            Action::Events(count) => {
+                for event in std::iter::from_fn(|| server.poll_event()).take(count).collect::<Vec<_>>() {
+                    if let ServerEvent::Overdue(id) = event {
+                        server.handle_overdue(now, id);
+                    }
+                }
+            }
+            Action::ShutDown => server.shut_down(now),
+        }
+        latest = latest.max(now);
+        assert_eq!(server.poll_timeout().is_some(), server.timeout_reason().is_some());
+    }
+    now = latest;
+    for id in ids {
+        server.handle_disconnected(now, id);
+    }
+    let usage = server.hub().usage();
+    assert_eq!((usage.acquires.used, usage.waiters.used, server.hub().unauthenticated()), (0, 0, 0));
+    assert!(server.is_drained());
+    for _ in 0..400 {
+        now = now + Duration::from_secs(1);
+        server.handle_timeout(now);
+    }
+    assert_eq!((server.hub().usage().keys.used, server.poll_timeout()), (0, None));
+}
