@@ -25,7 +25,7 @@ TYPESCRIPT = """
 import { Client } from "ticketing-client";
 await using client = new Client({ urls: [URL], secret: SECRET });
 await using ticket = await client.acquire("typescript");
-console.log(ticket.token satisfies bigint);
+console.log(String(ticket.token satisfies bigint));
 """
 
 
