@@ -38,7 +38,7 @@ pub struct CaseInfo {
     pub level: Level,
     /// The scheduling class.
     pub pace: Pace,
-    /// The clauses of SPEC.md, WIRES.md or EXTENSION.md that the case covers.
+    /// The clauses of SPEC.md or its companion documents that the case covers.
     pub clauses: &'static [&'static str],
     /// A short statement of the required behavior.
     pub requirement: &'static str,
@@ -171,6 +171,14 @@ impl Stop {
     /// Creates a [`Stop::NotRun`] that names the missing prerequisite.
     pub fn not_run(reason: impl Into<String>) -> Self {
         Self::NotRun(reason.into())
+    }
+}
+
+/// Checks that the observed value of `what` is the expected one.
+pub(crate) fn expect_eq<T: PartialEq + fmt::Debug>(what: &str, got: &T, right: &T) -> Verdict {
+    match got == right {
+        true => Ok(()),
+        false => Err(Stop::failed(format!("{what}: {got:?}"), format!("{right:?}"))),
     }
 }
 

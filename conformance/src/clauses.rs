@@ -1,4 +1,4 @@
-//! Clause coverage. Every clause of SPEC.md, WIRES.md and EXTENSION.md has a case or a documented exemption.
+//! Clause coverage. Every clause of SPEC.md and its companion documents has a case or a documented exemption.
 
 use std::fmt::Write as _;
 
@@ -6,8 +6,12 @@ use crate::case::CaseInfo;
 use crate::{client, server};
 
 /// The specification and its optional parts.
-const DOCUMENTS: [&str; 3] =
-    [include_str!("../SPEC.md"), include_str!("../WIRES.md"), include_str!("../EXTENSION.md")];
+const DOCUMENTS: [&str; 4] = [
+    include_str!("../SPEC.md"),
+    include_str!("../WIRES.md"),
+    include_str!("../EXTENSION.md"),
+    include_str!("../SHARING.md"),
+];
 /// The lines that enclose each document's coverage table.
 const MARKERS: [&str; 2] = ["<!-- the table begins -->\n", "<!-- the table ends -->\n"];
 
@@ -26,17 +30,17 @@ const EXEMPTIONS: &[(&str, &str)] = &[
     ("CC-8", "recommended, not required"),
     ("W3-9", "the shutdown case uses only the protocol of SPEC.md"),
     ("W2-7", "applies to clusters, and the suite takes only one T2 address"),
-    ("XN-3", "applies to clients"),
     ("XR-3", "requires control over the timing of elections"),
-    ("XR-4", "applies to clients"),
-    ("XR-5", "applies to clients"),
     ("XP-1", "forwarding is optional"),
     ("XP-2", "forwarding is optional"),
     ("XP-3", "forwarding is optional"),
-    ("XP-4", "applies to clients"),
+    ("XP-4", "the scripted servers do not forward"),
+    ("SH-7", "the work per operation is not observable, and the `limits/` cases use only exclusive locks"),
+    ("SH-8", "applies to the resources that a lock protects"),
+    ("WA-4", "the suite has only one credential"),
 ];
 
-/// Returns all clause ids of SPEC.md, WIRES.md and EXTENSION.md, in document order.
+/// Returns all clause ids of SPEC.md and its companion documents, in document order.
 #[must_use]
 pub fn ids() -> Vec<&'static str> {
     DOCUMENTS.into_iter().flat_map(ids_in).collect()
@@ -117,7 +121,10 @@ pub fn problems() -> Vec<String> {
             problems.push(format!("{} refers to unknown clause {clause}", case.id));
         }
     }
-    for id in &ids {
+    for (index, id) in ids.iter().enumerate() {
+        if ids[..index].contains(id) {
+            problems.push(format!("duplicate clause id {id}"));
+        }
         let is_covered = cases.iter().any(|case| case.clauses.contains(id));
         match (is_covered, EXEMPTIONS.iter().any(|(exempt, _)| exempt == id)) {
             (false, false) => problems.push(format!("{id} has neither a case nor an exemption")),
@@ -138,9 +145,9 @@ mod tests {
     #[test]
     fn clause_ids_are_parsed_from_the_documents() {
         let ids = ids();
-        assert_eq!((ids[0], ids.len()), ("TR-1", 146));
+        assert_eq!((ids[0], ids.len()), ("TR-1", 166));
         assert!(
-            ["ER-1", "ER-8", "OP-11", "CA-13", "CC-6", "WA-1", "W3-9", "W2-7"]
+            ["ER-1", "ER-8", "OP-11", "CA-13", "CC-6", "WV-1", "W3-9", "W2-7"]
                 .iter()
                 .all(|id| ids.contains(id))
         );

@@ -1,5 +1,6 @@
 //! The suite's independent codec, which can also encode invalid frames.
 
+pub(crate) mod extended;
 pub mod v3;
 
 use std::fmt;

@@ -14,6 +14,7 @@ fn coverage_tables_are_up_to_date() {
         ("SPEC.md", include_str!("../SPEC.md")),
         ("WIRES.md", include_str!("../WIRES.md")),
         ("EXTENSION.md", include_str!("../EXTENSION.md")),
+        ("SHARING.md", include_str!("../SHARING.md")),
     ];
     for (name, text) in documents {
         let updated = clauses::updated(text).expect("the document has table markers");

@@ -35,7 +35,15 @@ TERMS = {
     "lease_ms": "lease",
     "response_grace_ms": "response_grace",
     "min_work_budget_ms": "min_work_budget",
+    "max_hold_ms": "max_hold",
 }
+OPTIONS = {"try": "unless_full", "label": "label", "auto_renew": "auto_renew", "limit": "limit", "shared": "shared"}
+
+
+def result_name(error: AcquireError) -> str:
+    if isinstance(error, Timeout):
+        return "timeout"
+    return re.sub("(?!^)([A-Z])", r"_\1", type(error).__name__).lower()
 
 
 class Shim:
@@ -43,7 +51,7 @@ class Shim:
 
     def __init__(self) -> None:
         self.client: AsyncClient
-        self.acquires: dict[int, asyncio.Task[None]] = {}
+        self.calls: dict[int, asyncio.Task[None]] = {}
         self.tickets: dict[int, AsyncTicket] = {}
         self.tasks: set[asyncio.Task[None]] = set()
 
@@ -73,25 +81,50 @@ class Shim:
         )
         self.answer(command, "opened")
 
+    def do_require(self, command: dict[str, Any]) -> None:
+        if command["feature"] not in ("extension", "sharing"):
+            os._exit(89)
+        self.answer(command, "supported")
+
     def do_acquire(self, command: dict[str, Any]) -> None:
-        self.acquires[command["id"]] = self.begin(self.acquire(command))
+        self.calls[command["id"]] = self.begin(self.acquire(command))
 
     async def acquire(self, command: dict[str, Any]) -> None:
         terms = {name: command[given] / 1000 for given, name in TERMS.items() if given in command}
+        terms.update({name: command[given] for given, name in OPTIONS.items() if given in command})
         try:
-            ticket = await self.client.acquire(command["key"], unless_full=command.get("try", False), **terms)
+            ticket = await self.client.acquire(command["keys" if "keys" in command else "key"], **terms)
         except AcquireError as error:
             details: dict[str, object] = {"certain": error.is_certain}
             if isinstance(error, UnsupportedDuration):
                 details.update(field=error.field, max_ms=error.most * 1000)
             if isinstance(error, InvalidKey):
                 details.update(rule=error.rule, bytes=error.length)
-            name = re.sub("(?!^)([A-Z])", r"_\1", type(error).__name__).lower()
-            self.answer(command, "timeout" if isinstance(error, Timeout) else name, **details)
+            self.answer(command, result_name(error), **details)
             return
         self.tickets[command["id"]] = ticket
         remaining = int(ticket.remaining() * 1000)
-        self.answer(command, "ticket", token=str(ticket.token), remaining_ms=remaining, certain=True)
+        self.answer(command, "ticket", token=str(ticket.token), slot=ticket.slot, remaining_ms=remaining, certain=True)
+        if command.get("auto_renew"):
+            ticket.on_lost(lambda loss: self.answer(command, "lost", reason=loss.value))
+
+    def do_remaining(self, command: dict[str, Any]) -> None:
+        self.answer(command, "remaining", remaining_ms=int(self.tickets[command["of"]].remaining() * 1000))
+
+    def do_watch(self, command: dict[str, Any]) -> None:
+        self.calls[command["id"]] = self.begin(self.watch(command))
+
+    async def watch(self, command: dict[str, Any]) -> None:
+        try:
+            async with self.client.watch(command["key"]) as states:
+                async for state in states:
+                    holders = [
+                        {"token": str(holder.token), "slot": holder.slot, "limit": holder.limit, "label": holder.label}
+                        for holder in state.holders
+                    ]
+                    self.answer(command, "holders", holders=holders, waiting=state.waiting)
+        except AcquireError as error:
+            self.answer(command, result_name(error))
 
     def do_release(self, command: dict[str, Any]) -> None:
         releasing = self.tickets.pop(command["of"]).release()
@@ -109,7 +142,7 @@ class Shim:
         self.answer(command, "dropped")
 
     def do_cancel(self, command: dict[str, Any]) -> None:
-        self.acquires[command["of"]].cancel()
+        self.calls[command["of"]].cancel()
         self.answer(command, "cancelled")
 
     def do_close(self, command: dict[str, Any]) -> None:

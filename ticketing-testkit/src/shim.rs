@@ -11,10 +11,13 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use ticketing_host::tls::system_time;
-use ticketing_proto::client::{AcquireError, AcquireOptions, ReleaseError, Released};
+use ticketing_proto::client::{
+    AcquireError, AcquireOptions, CallError, LockOptions, Loss, ReleaseError, Released,
+};
 use ticketing_proto::id::Owner;
 use ticketing_proto::key::InvalidKey;
 use ticketing_proto::limits::DurationField;
+use ticketing_proto::sharing::KeyState;
 use ticketing_proto::tls::{ClientTls, Roots};
 use ticketing_proto::wire::auth::Secret;
 
@@ -39,7 +42,7 @@ pub fn serve(
     responses: impl Write + Send + 'static,
 ) -> Result<(), NotImplemented> {
     let responses = Responses::new(responses);
-    let mut shim = Shim { adapter, client: None, acquires: HashMap::new(), responses };
+    let mut shim = Shim { adapter, client: None, calls: HashMap::new(), responses };
     for line in commands.lines().map_while(Result::ok) {
         let command: Value = serde_json::from_str(&line).map_err(|_| NotImplemented)?;
         shim.execute(&command).ok_or(NotImplemented)?;
@@ -50,13 +53,15 @@ pub fn serve(
 struct Shim {
     adapter: Adapter,
     client: Option<Client>,
-    acquires: HashMap<u64, Arc<Mutex<State>>>,
+    calls: HashMap<u64, Arc<Mutex<State>>>,
     responses: Responses,
 }
 
 enum State {
     Acquiring(Boxed<Result<Ticket, AcquireError>>),
     Held(Ticket),
+    /// The future sends the responses of the watch.
+    Watching(Boxed<()>),
     Done,
 }
 
@@ -70,6 +75,15 @@ impl Shim {
                 self.responses.send(&json!({"id": number("id")?, "result": "opened"}));
             }
             "acquire" => self.acquire(number("id")?, command)?,
+            "require" if matches!(command.get("feature")?.as_str()?, "extension" | "sharing") => {
+                self.responses.send(&json!({"id": number("id")?, "result": "supported"}));
+            }
+            "remaining" => {
+                let State::Held(ticket) = &*lock(self.calls.get(&number("of")?)?) else { return None };
+                let response = json!({"result": "remaining", "remaining_ms": remaining_ms(ticket)});
+                self.responses.send(&with_id(number("id")?, response));
+            }
+            "watch" => self.watch(number("id")?, command.get("key")?.as_str()?)?,
             "release" => {
                 let (id, responses) = (number("id")?, self.responses.clone());
                 if let Some(ticket) = self.take_ticket(number("of")?) {
@@ -82,7 +96,7 @@ impl Shim {
                 self.responses.send(&json!({"id": number("id")?, "result": "dropped"}));
             }
             "cancel" => {
-                if let Some(state) = self.acquires.remove(&number("of")?) {
+                if let Some(state) = self.calls.remove(&number("of")?) {
                     *lock(&state) = State::Done;
                 }
                 self.responses.send(&json!({"id": number("id")?, "result": "cancelled"}));
@@ -127,39 +141,94 @@ impl Shim {
         options.wait = span("wait_ms").unwrap_or(options.wait);
         options.lease = span("lease_ms").unwrap_or(options.lease);
         options.response_grace = span("response_grace_ms").or(options.response_grace);
-        let (client, key) = (self.client.as_ref()?, command.get("key")?.as_str()?);
-        let acquiring = match command.get("try").and_then(Value::as_bool) {
-            Some(true) => client.acquire_unless_full(key, options),
-            _ => client.acquire(key, options),
+        let client = self.client.as_ref()?;
+        let acquiring = if EXTENDED_FIELDS.iter().any(|name| command.get(name).is_some()) {
+            let keys =
+                command["keys"].as_array().map_or(std::slice::from_ref(&command["key"]), Vec::as_slice);
+            let keys: Vec<_> = keys.iter().filter_map(Value::as_str).collect();
+            client.acquire_with(&keys, &lock_options(options, command)?)
+        } else if command["try"] == true {
+            client.acquire_unless_full(command["key"].as_str()?, options)
+        } else {
+            client.acquire(command["key"].as_str()?, options)
         };
-        let state = Arc::new(Mutex::new(State::Acquiring(acquiring)));
-        self.acquires.insert(id, Arc::clone(&state));
-        let responses = self.responses.clone();
-        thread::spawn(move || {
-            let waker = Waker::from(Arc::new(Unpark(thread::current())));
-            loop {
-                let mut state = lock(&state);
-                // The acquire was cancelled.
-                let State::Acquiring(acquiring) = &mut *state else { return };
-                if let Poll::Ready(outcome) = acquiring.as_mut().poll(&mut Context::from_waker(&waker)) {
-                    let response = with_id(id, acquired(&outcome));
-                    *state = outcome.map_or(State::Done, State::Held);
-                    return responses.send(&response);
-                }
-                drop(state);
-                thread::park();
-            }
-        });
+        self.start(id, State::Acquiring(acquiring), command["auto_renew"] == true);
         Some(())
     }
 
+    fn watch(&mut self, id: u64, key: &str) -> Option<()> {
+        let (mut watch, responses) = (self.client.as_ref()?.watch(key), self.responses.clone());
+        let reporting = async move {
+            while let Some(outcome) = watch.next().await {
+                responses.send(&with_id(id, watched(outcome)));
+            }
+        };
+        self.start(id, State::Watching(Box::pin(reporting)), false);
+        Some(())
+    }
+
+    /// Polls a call on its own thread. The future stays in `calls`, so that `cancel` drops it immediately.
+    fn start(&mut self, id: u64, state: State, reports_loss: bool) {
+        let state = Arc::new(Mutex::new(state));
+        self.calls.insert(id, Arc::clone(&state));
+        let responses = self.responses.clone();
+        thread::spawn(move || {
+            let waker = Waker::from(Arc::new(Unpark(thread::current())));
+            let cx = &mut Context::from_waker(&waker);
+            let loss = loop {
+                let mut state = lock(&state);
+                match &mut *state {
+                    State::Acquiring(acquiring) => {
+                        if let Poll::Ready(outcome) = acquiring.as_mut().poll(cx) {
+                            responses.send(&with_id(id, acquired(&outcome)));
+                            let loss = outcome.as_ref().ok().filter(|_| reports_loss).map(|it| it.watch());
+                            *state = outcome.map_or(State::Done, State::Held);
+                            break loss;
+                        }
+                    }
+                    State::Watching(reporting) => {
+                        if reporting.as_mut().poll(cx).is_ready() {
+                            return;
+                        }
+                    }
+                    State::Held(_) | State::Done => return,
+                }
+                drop(state);
+                thread::park();
+            };
+            drop(state);
+            if let Some(loss) = loss.and_then(block_on) {
+                responses.send(&with_id(id, lost(loss)));
+            }
+        });
+    }
+
     fn take_ticket(&mut self, id: u64) -> Option<Ticket> {
-        let state = self.acquires.remove(&id)?;
+        let state = self.calls.remove(&id)?;
         match std::mem::replace(&mut *lock(&state), State::Done) {
             State::Held(ticket) => Some(ticket),
-            State::Acquiring(_) | State::Done => None,
+            State::Acquiring(_) | State::Watching(_) | State::Done => None,
         }
     }
+}
+
+/// The fields of an acquire that need [`LockOptions`].
+const EXTENDED_FIELDS: [&str; 6] = ["keys", "label", "auto_renew", "max_hold_ms", "limit", "shared"];
+
+fn lock_options(base: AcquireOptions, command: &Value) -> Option<LockOptions> {
+    let mut options = LockOptions::from(base);
+    for (name, value) in command.as_object()? {
+        options = match name.as_str() {
+            "label" => options.label(value.as_str()?),
+            "max_hold_ms" => options.max_hold(Duration::from_millis(value.as_u64()?)),
+            "limit" => options.limit(value.as_u64()?.try_into().ok()?),
+            "auto_renew" if value == true => options.auto_renew(),
+            "shared" if value == true => options.shared(),
+            "try" if value == true => options.unless_full(),
+            _ => options,
+        };
+    }
+    Some(options)
 }
 
 fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -190,9 +259,9 @@ fn with_id(id: u64, mut response: Value) -> Value {
 fn acquired(outcome: &Result<Ticket, AcquireError>) -> Value {
     let error = match outcome {
         Ok(ticket) => {
-            let remaining = u64::try_from(ticket.remaining().as_millis()).unwrap_or(u64::MAX);
             return json!({
-                "result": "ticket", "token": ticket.token().value().to_string(), "remaining_ms": remaining,
+                "result": "ticket", "token": ticket.token().value().to_string(), "slot": ticket.slot(),
+                "remaining_ms": remaining_ms(ticket),
             });
         }
         Err(error) => error,
@@ -230,10 +299,41 @@ fn acquired(outcome: &Result<Ticket, AcquireError>) -> Value {
         AcquireError::Rejected(_) => json!({"result": "rejected"}),
         AcquireError::Protocol(_) => json!({"result": "protocol"}),
         AcquireError::Indeterminate => json!({"result": "indeterminate"}),
+        AcquireError::Unsupported => json!({"result": "unsupported"}),
+        AcquireError::InvalidLimit(_) => json!({"result": "invalid_limit"}),
         other => json!({"result": other.to_string()}),
     };
     response["certain"] = error.is_certain().into();
     response
+}
+
+fn remaining_ms(ticket: &Ticket) -> u64 {
+    u64::try_from(ticket.remaining().as_millis()).unwrap_or(u64::MAX)
+}
+
+fn lost(loss: Loss) -> Value {
+    let reason = match loss {
+        Loss::Expired => "expired",
+        Loss::NotHeld => "not_held",
+        Loss::MaxHold => "max_hold",
+        _ => "other",
+    };
+    json!({"result": "lost", "reason": reason})
+}
+
+fn watched(outcome: Result<KeyState, CallError>) -> Value {
+    let state = match outcome {
+        Ok(state) => state,
+        Err(CallError::Unsupported) => return json!({"result": "unsupported"}),
+        Err(other) => return json!({"result": other.to_string()}),
+    };
+    let holders = state.holders.iter().map(|holder| {
+        json!({
+            "token": holder.token.value().to_string(), "slot": holder.slot, "limit": holder.limit.get(),
+            "label": holder.label.as_str(),
+        })
+    });
+    json!({"result": "holders", "holders": holders.collect::<Vec<_>>(), "waiting": state.waiting})
 }
 
 fn released(outcome: Result<Released, ReleaseError>) -> Value {

@@ -1,6 +1,8 @@
 //! The context of a client case: the scripted servers, the client under test and its observed events.
 
 mod args;
+mod extended;
+mod holds;
 mod times;
 
 use std::collections::BTreeMap;
@@ -8,9 +10,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 pub(super) use args::AcquireArgs;
+pub(super) use extended::{ACQUIRE, waiting_args};
 
 use super::Settings;
-use super::protocol::{Acquire, ClientOptions, Command, ShimResponse};
+use super::protocol::{ClientOptions, Command, Keys, ShimResponse};
 use super::servers::{Greeting, Servers};
 use super::shim::{Launch, NOT_IMPLEMENTED, RunningShim};
 use super::socket::Security;
@@ -50,6 +53,19 @@ pub(super) struct Call {
 pub(super) struct CallResult {
     pub(super) at: Instant,
     pub(super) answer: ShimResponse,
+}
+
+impl CallResult {
+    /// Checks that this result of `call` is one of `results`.
+    fn one_of(self, call: &Call, results: &[&str]) -> Result<Self, Stop> {
+        match results.contains(&self.answer.result.as_str()) {
+            true => Ok(self),
+            false => Err(Stop::failed(
+                format!("{} returned {}", call.what, self.answer.result),
+                results.join(" or "),
+            )),
+        }
+    }
 }
 
 pub(super) const fn secs(secs: u64) -> Duration {
@@ -168,20 +184,11 @@ impl Harness {
     }
 
     pub(super) fn acquire(&mut self, args: &AcquireArgs) -> Result<Call, Stop> {
-        let AcquireArgs { key, budget, wait, lease, grace, is_try } = args.clone();
-        let in_ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-        let what = format!("the acquire of {}", readable(key.as_bytes()));
-        self.call(&what, |id| {
-            Command::Acquire(Acquire {
-                id,
-                key,
-                min_work_budget_ms: in_ms(budget),
-                wait_ms: wait.map(in_ms),
-                lease_ms: lease.map(in_ms),
-                response_grace_ms: grace.map(in_ms),
-                is_try,
-            })
-        })
+        let what = match &args.keys {
+            Keys::One(key) => format!("the acquire of {}", readable(key.as_bytes())),
+            Keys::Set(keys) => format!("the acquire of {} keys", keys.len()),
+        };
+        self.call(&what, |id| Command::Acquire(args.command(id)))
     }
 
     pub(super) fn release(&mut self, ticket: &Call) -> Result<Call, Stop> {
@@ -309,10 +316,14 @@ impl Harness {
 
     /// Waits for the result of a call.
     pub(super) fn result_of(&self, call: &Call) -> Result<CallResult, Stop> {
-        let (at, answer) = self.take(&format!("a result for {}", call.what), |event| match event {
+        let (at, mut answer) = self.take(&format!("a result for {}", call.what), |event| match event {
             Event::Completed(answer) if answer.id == call.id => Some(answer.clone()),
             _ => None,
         })?;
+        // SPEC.md does not distinguish a timeout during which no server was reached.
+        if answer.result == "unavailable" {
+            answer.result = "timeout".to_owned();
+        }
         Ok(CallResult { at, answer })
     }
 
@@ -337,14 +348,7 @@ impl Harness {
 
     /// Checks that a call returns one of `results`.
     pub(super) fn expect_one_of(&self, call: &Call, results: &[&str]) -> Result<CallResult, Stop> {
-        let outcome = self.result_of(call)?;
-        match results.contains(&outcome.answer.result.as_str()) {
-            true => Ok(outcome),
-            false => Err(Stop::failed(
-                format!("{} returned {}", call.what, outcome.answer.result),
-                results.join(" or "),
-            )),
-        }
+        self.result_of(call)?.one_of(call, results)
     }
 
     /// Checks that an acquire returns a ticket with this token.

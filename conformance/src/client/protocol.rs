@@ -21,8 +21,14 @@ pub(super) enum Command {
     Release { id: u64, of: u64 },
     /// Drops that ticket without waiting for its release.
     Drop { id: u64, of: u64 },
-    /// Cancels the acquire with id `of`.
+    /// Queries that ticket's remaining validity.
+    Remaining { id: u64, of: u64 },
+    /// Watches the holders of a key.
+    Watch { id: u64, key: String },
+    /// Cancels the acquire or watch with id `of`.
     Cancel { id: u64, of: u64 },
+    /// Checks that the shim supports an optional feature.
+    Require { id: u64, feature: &'static str },
     /// Closes the client.
     Close { id: u64 },
 }
@@ -51,7 +57,8 @@ pub(super) struct ClientOptions {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub(super) struct Acquire {
     pub(super) id: u64,
-    pub(super) key: String,
+    #[serde(flatten)]
+    pub(super) keys: Keys,
     pub(super) min_work_budget_ms: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) wait_ms: Option<u64>,
@@ -62,6 +69,32 @@ pub(super) struct Acquire {
     /// Fail instead of waiting for an in-flight slot (`CC-5`).
     #[serde(rename = "try", skip_serializing_if = "core::ops::Not::not")]
     pub(super) is_try: bool,
+    #[serde(flatten)]
+    pub(super) hold: HoldOptions,
+}
+
+/// The key or key set of an acquire.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+pub(super) enum Keys {
+    #[serde(rename = "key")]
+    One(String),
+    #[serde(rename = "keys")]
+    Set(Vec<String>),
+}
+
+/// The parameters of an acquire that the base protocol cannot express.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
+pub(super) struct HoldOptions {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) label: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) limit: Option<u32>,
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub(super) shared: bool,
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub(super) auto_renew: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) max_hold_ms: Option<u64>,
 }
 
 /// A response from the shim.
@@ -69,8 +102,7 @@ pub(super) struct Acquire {
 pub(super) struct ShimResponse {
     /// The id of the command.
     pub(super) id: u64,
-    /// A result name from SPEC.md, in `snake_case`.
-    #[serde(deserialize_with = "result_name")]
+    /// The name of the result, in `snake_case`.
     pub(super) result: String,
     /// Whether the client reports the result as certain.
     #[serde(default)]
@@ -78,7 +110,7 @@ pub(super) struct ShimResponse {
     /// For `ticket`: the token, as a number or a decimal string.
     #[serde(default, deserialize_with = "number_or_text")]
     pub(super) token: Option<u64>,
-    /// For `ticket`: the remaining validity, in milliseconds.
+    /// For `ticket` and `remaining`: the remaining validity, in milliseconds.
     #[serde(default)]
     pub(super) remaining_ms: Option<u64>,
     /// For `unsupported_duration`: `wait`, `lease`, `min_work_budget` or `response_grace`.
@@ -93,8 +125,31 @@ pub(super) struct ShimResponse {
     /// For `invalid_key` with `too_long`: the key length in bytes.
     #[serde(default)]
     pub(super) bytes: Option<u64>,
+    /// For `ticket`: the slot.
+    #[serde(default)]
+    pub(super) slot: Option<u16>,
+    /// For `lost`: `expired`, `not_held` or `max_hold`.
+    #[serde(default)]
+    pub(super) reason: Option<String>,
+    /// For `holders`: the holders, oldest first.
+    #[serde(default)]
+    pub(super) holders: Option<Vec<Holder>>,
+    /// For `holders`: the number of waiters.
+    #[serde(default)]
+    pub(super) waiting: Option<u32>,
 }
 
+/// A holder that a watch reports.
+#[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
+pub(super) struct Holder {
+    #[serde(deserialize_with = "number_or_text")]
+    pub(super) token: Option<u64>,
+    pub(super) slot: u16,
+    pub(super) limit: u16,
+    pub(super) label: String,
+}
+
+/// Reads a token from a number or a decimal string.
 fn number_or_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
@@ -108,11 +163,6 @@ fn number_or_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u
     }
 }
 
-/// Reads `unavailable`, a timeout during which no server was reached, as `timeout`.
-fn result_name<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
-    String::deserialize(from).map(|name| if name == "unavailable" { "timeout".to_owned() } else { name })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -121,12 +171,13 @@ mod tests {
     fn commands_are_lines_of_json() {
         let acquire = Acquire {
             id: 1,
-            key: "k".into(),
+            keys: Keys::One("k".into()),
             min_work_budget_ms: 0,
             wait_ms: Some(2000),
             lease_ms: None,
             response_grace_ms: None,
             is_try: false,
+            hold: HoldOptions::default(),
         };
         let text = |command: &Command| serde_json::to_string(command).expect("plain data");
         assert_eq!(
@@ -143,12 +194,6 @@ mod tests {
             r#"{"do":"open","id":1,"addresses":["a:1"],"first_owner":"18446744073709551615"}"#,
         );
         assert_eq!(text(&Command::Drop { id: 2, of: 1 }), r#"{"do":"drop","id":2,"of":1}"#);
-    }
-
-    #[test]
-    fn unavailable_is_a_timeout() {
-        let answer: ShimResponse = serde_json::from_str(r#"{"id":1,"result":"unavailable"}"#).unwrap();
-        assert_eq!(answer.result, "timeout");
     }
 
     #[test]

@@ -8,15 +8,18 @@ use std::thread;
 use std::time::Instant;
 
 use super::socket::{Security, Socket};
-use super::timeline::{AcquireFrame, Event, Peer, ReleaseFrame, Timeline};
+use super::timeline::{AcquireFrame, Event, ExtendedFrame, Peer, ReleaseFrame, Timeline};
 use crate::transcript::{Transcript, readable};
-use crate::wire::{self, Decoder, Message as _, Reply, Request};
+use crate::wire::v3::Frame;
+use crate::wire::{self, Decoder, Message as _, Reply, Request, extended};
 
 /// A node's behavior on a new connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Greeting {
     /// Sends a challenge.
     Challenge,
+    /// Sends a challenge that offers these features (`XN-1`).
+    Offer(u16),
     /// Sends nothing. The case may call [`Servers::greet`] later.
     Silence,
     /// Sends these bytes.
@@ -53,6 +56,7 @@ struct Connection {
     peer: Peer,
     stream: Socket,
     nonce: Vec<u8>,
+    answers_pings: bool,
 }
 
 impl Shared {
@@ -98,7 +102,15 @@ impl Servers {
 
     /// Sends the challenge on a connection that got [`Greeting::Silence`].
     pub(super) fn greet(&self, peer: Peer) {
-        challenge(&self.shared, peer);
+        challenge(&self.shared, peer, "");
+    }
+
+    /// Stops answering the pings on a connection (`XF-4`).
+    pub(super) fn ignore_pings(&self, peer: Peer) {
+        self.shared.transcript.event(&name(peer), "stops answering pings");
+        if let Some(connection) = self.shared.lock().connections.iter_mut().find(|it| it.peer == peer) {
+            connection.answers_pings = false;
+        }
     }
 
     /// Sends a reply.
@@ -168,14 +180,18 @@ fn accept(shared: &Arc<Shared>, node: usize, listener: &TcpListener, security: &
         let reading = stream.clone();
         let greeting = {
             let mut state = shared.lock();
-            state.connections.push(Connection { peer, stream, nonce: Vec::new() });
+            state.connections.push(Connection { peer, stream, nonce: Vec::new(), answers_pings: true });
             state.greetings[node].clone()
         };
         shared.transcript.event(&name(peer), "connected");
         shared.timeline.add(at, Event::Connected(peer));
         let last_bytes = match greeting {
             Greeting::Challenge => {
-                challenge(shared, peer);
+                challenge(shared, peer, "");
+                None
+            }
+            Greeting::Offer(features) => {
+                challenge(shared, peer, &format!("{}{}", extended::OFFER, extended::mask(features)));
                 None
             }
             Greeting::Silence => None,
@@ -189,7 +205,7 @@ fn accept(shared: &Arc<Shared>, node: usize, listener: &TcpListener, security: &
                 None
             }
             Greeting::CloseWith(bytes) => {
-                challenge(shared, peer);
+                challenge(shared, peer, "");
                 Some(bytes)
             }
         };
@@ -198,12 +214,12 @@ fn accept(shared: &Arc<Shared>, node: usize, listener: &TcpListener, security: &
     }
 }
 
-/// Sends a challenge with a nonce that is unique within the case.
-fn challenge(shared: &Shared, peer: Peer) {
+/// Sends a challenge with a nonce that starts with `offer` and is unique within the case.
+fn challenge(shared: &Shared, peer: Peer, offer: &str) {
     let nonce = {
         let mut state = shared.lock();
         state.nonces += 1;
-        let nonce = format!("{:043}", state.nonces).into_bytes();
+        let nonce = format!("{offer}{:01$}", state.nonces, 43 - offer.len()).into_bytes();
         if let Some(connection) = state.connections.iter_mut().find(|it| it.peer == peer) {
             connection.nonce.clone_from(&nonce);
         }
@@ -232,6 +248,7 @@ fn read(shared: &Shared, peer: Peer, mut stream: Socket, last_bytes: Option<&[u8
     let who = name(peer);
     let mut decoder = Decoder::default();
     let mut has_responded = false;
+    let mut is_extended = false;
     let mut speaks_tls = false;
     let mut buffer = [0; 4096];
     loop {
@@ -254,7 +271,7 @@ fn read(shared: &Shared, peer: Peer, mut stream: Socket, last_bytes: Option<&[u8
                 None => continue,
                 Some(Ok(line)) => {
                     has_responded = true;
-                    receive_response(shared, peer, at, line);
+                    is_extended = receive_response(shared, peer, at, line);
                     if let Some(last_bytes) = last_bytes {
                         send(shared, peer, last_bytes, readable(last_bytes));
                         stream.half_close();
@@ -262,6 +279,12 @@ fn read(shared: &Shared, peer: Peer, mut stream: Socket, last_bytes: Option<&[u8
                 }
                 Some(Err(error)) => return receive_malformed(shared, peer, at, decoder.rest(), &error),
             }
+        }
+        if is_extended {
+            while let Some((frame, len)) = Frame::decode(decoder.rest()) {
+                receive_extended(shared, peer, at, &frame, &decoder.take(len).unwrap_or_default());
+            }
+            continue;
         }
         while let Some(next) = decoder.message::<Request>() {
             match next {
@@ -282,19 +305,40 @@ fn read(shared: &Shared, peer: Peer, mut stream: Socket, last_bytes: Option<&[u8
     }
 }
 
-fn receive_response(shared: &Shared, peer: Peer, at: Instant, line: Vec<u8>) {
+/// Records a handshake line, and returns whether it selects the extension.
+fn receive_response(shared: &Shared, peer: Peer, at: Instant, line: Vec<u8>) -> bool {
     let nonce = {
         let state = shared.lock();
         let connection = state.connections.iter().find(|it| it.peer == peer);
         connection.map(|connection| connection.nonce.clone()).unwrap_or_default()
     };
-    let is_correct = !nonce.is_empty() && line == wire::response(&shared.secret, &nonce).as_bytes();
+    let space = line.iter().position(|&byte| byte == b' ').filter(|_| extended::offered(&nonce) != 0);
+    let response = &line[..space.unwrap_or(line.len())];
+    let is_correct = !nonce.is_empty() && response == wire::response(&shared.secret, &nonce).as_bytes();
     let meaning = if is_correct { "the correct response" } else { "an incorrect response" };
     shared.transcript.received(at, &name(peer), &line, meaning);
     if is_correct {
         shared.transcript.authenticated(&name(peer));
     }
     shared.timeline.add(at, Event::Responded { peer, line, is_correct });
+    space.is_some()
+}
+
+fn receive_extended(shared: &Shared, peer: Peer, at: Instant, frame: &Frame, bytes: &[u8]) {
+    shared.transcript.received(at, &name(peer), bytes, frame.to_string());
+    match extended::Request::decode(frame) {
+        // A client may ping at any time (`XF-4`), so cases never see pings.
+        Some(ping) if ping.op == b'P' => {
+            let answers = shared.lock().connections.iter().any(|it| it.peer == peer && it.answers_pings);
+            if answers {
+                send(shared, peer, bytes, frame.to_string());
+            }
+        }
+        Some(request) => {
+            shared.timeline.add(at, Event::Extended(ExtendedFrame { peer, at, request: request.into() }));
+        }
+        None => shared.timeline.add(at, Event::Malformed { peer, what: frame.to_string() }),
+    }
 }
 
 fn receive_malformed(shared: &Shared, peer: Peer, at: Instant, bytes: &[u8], error: &wire::Malformed) {

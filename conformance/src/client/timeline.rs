@@ -4,12 +4,29 @@ use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Instant;
 
 use super::protocol::ShimResponse;
+use crate::wire::extended;
 
 /// A client connection, identified by its node and its accept order at that node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Peer {
     pub(super) node: usize,
     pub(super) number: usize,
+}
+
+/// A request of the extended protocol received from the client.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct ExtendedFrame {
+    pub(super) peer: Peer,
+    pub(super) at: Instant,
+    pub(super) request: Box<extended::Request>,
+}
+
+impl std::ops::Deref for ExtendedFrame {
+    type Target = extended::Request;
+
+    fn deref(&self) -> &extended::Request {
+        &self.request
+    }
 }
 
 /// An acquire frame received from the client.
@@ -42,6 +59,7 @@ pub(super) enum Event {
         line: Vec<u8>,
         is_correct: bool,
     },
+    Extended(ExtendedFrame),
     Acquire(AcquireFrame),
     Release(ReleaseFrame),
     /// A malformed frame and a description of the error.

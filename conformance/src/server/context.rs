@@ -12,6 +12,7 @@ use super::{extended, v3};
 use crate::case::{Stop, Verdict};
 use crate::transcript::{Transcript, readable};
 use crate::wire::Reply;
+use crate::wire::extended::{EXTENSION, SHARING};
 
 pub(crate) struct CaseContext {
     connectors: Connectors,
@@ -73,12 +74,18 @@ impl CaseContext {
 
     /// Opens a connection and selects the extension.
     pub(crate) fn extended(&mut self) -> Result<extended::Peer, Stop> {
-        extended::Peer::select(self.connect()?, &self.settings.secret)
+        extended::Peer::select(self.connect()?, &self.settings.secret, EXTENSION)
+    }
+
+    /// Opens a connection and selects the extension with sharing.
+    pub(crate) fn sharing(&mut self) -> Result<extended::Peer, Stop> {
+        extended::Peer::select(self.connect()?, &self.settings.secret, EXTENSION | SHARING)
     }
 
     /// Returns an extended acquire of the [key](Self::key) `name`, with a new request id and a 60 s lease.
     pub(crate) fn request(&mut self, name: &str, wait: u16) -> extended::Acquire {
         extended::Acquire {
+            limit: None,
             request_id: self.random.u128(1..).to_be_bytes(),
             attempt: 0,
             wait,

@@ -5,11 +5,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::context::CaseContext;
-use super::extended;
 use super::peer::{Peer, Received};
 use super::wires::Wire;
 use crate::case::{Failure, Stop, Verdict};
-use crate::wire::Reply;
+use crate::wire::{Reply, extended};
 
 /// Checks, before the first case, that the server completes the handshake and answers a request.
 pub(super) fn set_up(mut context: CaseContext, wire: Wire) -> Result<(), String> {
@@ -30,7 +29,7 @@ pub(super) fn set_up(mut context: CaseContext, wire: Wire) -> Result<(), String>
     })?;
     let space = line.iter().position(|&byte| byte == b' ').map_or(line.len(), |space| space + 1);
     if wire == Wire::Text {
-        context.settings().offers_extension.get_or_init(|| extended::is_offered(&line[space..]));
+        context.settings().features.get_or_init(|| extended::offered(&line[space..]));
     }
     let response = peer.response(&line[space..]);
     peer.send_described(&response, "the response").map_err(reason)?;

@@ -1,21 +1,18 @@
-//! A test connection that uses the extended protocol of `EXTENSION.md`.
+//! A test connection that uses the extended protocol of `EXTENSION.md` and `SHARING.md`.
 
 use std::time::Duration;
 
 use super::{peer, v3};
-use crate::case::{Stop, Verdict};
+use crate::case::{Stop, Verdict, expect_eq};
 use crate::wire;
+use crate::wire::extended::{Blocker, KeyState, mask, offered, with_length};
 use crate::wire::v3::{Frame, set};
-
-/// Returns whether a nonce offers feature bit 0 (`XN-1`).
-pub(super) fn is_offered(nonce: &[u8]) -> bool {
-    const ODD_DIGITS: &[u8] = b"BDFHJLNPRTVXZbdfhjlnprtvxz13579_";
-    nonce.strip_prefix(b"Tkt-Ext_").and_then(|mask| mask.get(1)).is_some_and(|low| ODD_DIGITS.contains(low))
-}
 
 /// One copy of an acquire. The fields are not validated.
 #[derive(Clone)]
 pub(crate) struct Acquire {
+    /// Makes the frame a `G` instead of an `A`.
+    pub(crate) limit: Option<u16>,
     pub(crate) request_id: [u8; 16],
     pub(crate) attempt: u16,
     pub(crate) wait: u16,
@@ -40,7 +37,8 @@ impl Acquire {
     /// Encodes the fields that follow the id.
     pub(crate) fn fields(&self, stamp: u32) -> Vec<u8> {
         [
-            &stamp.to_be_bytes()[..],
+            &self.limit.iter().flat_map(|limit| limit.to_be_bytes()).collect::<Vec<_>>()[..],
+            &stamp.to_be_bytes(),
             &self.request_id,
             &self.attempt.to_be_bytes(),
             &self.wait.to_be_bytes(),
@@ -51,10 +49,6 @@ impl Acquire {
         ]
         .concat()
     }
-}
-
-fn with_length(bytes: &[u8]) -> Vec<u8> {
-    [&[bytes.len() as u8], bytes].concat()
 }
 
 /// A reply frame, with checks that fail the case.
@@ -76,6 +70,33 @@ impl Reply {
     /// Returns the token of an `A`.
     pub(crate) fn token(&self) -> Result<u64, Stop> {
         Ok(self.grant()?.0)
+    }
+
+    /// Returns the token and slot of an `A` or `G` (`SH-12`).
+    pub(crate) fn slotted(&self) -> Result<(u64, u16), Stop> {
+        if self.0.op == b'A' {
+            return Ok((self.token()?, 0));
+        }
+        let [token @ .., _, _, _, _, high, low] = self.fields::<14>(b'G', "a grant")?;
+        Ok((u64::from_be_bytes(token), u16::from_be_bytes([high, low])))
+    }
+
+    /// Returns the token of a grant, and checks its slot.
+    pub(crate) fn token_in(&self, slot: u16) -> Result<u64, Stop> {
+        let (token, granted) = self.slotted()?;
+        expect_eq("the slot", &granted, &slot).map(|()| token)
+    }
+
+    /// Returns the fields of a `D`.
+    pub(crate) fn blocker(&self) -> Result<Blocker, Stop> {
+        let blocker = Blocker::decode(&self.0.fields).filter(|_| self.0.op == b'D');
+        blocker.ok_or_else(|| Stop::failed(self.0.to_string(), "D with the cause of the timeout"))
+    }
+
+    /// Returns the fields of an `O`.
+    pub(crate) fn state(&self) -> Result<KeyState, Stop> {
+        let state = KeyState::decode(&self.0.fields).filter(|_| self.0.op == b'O');
+        state.ok_or_else(|| Stop::failed(self.0.to_string(), "O with the holders"))
     }
 
     /// Checks for the `A` that finds the existing hold of `token`.
@@ -109,14 +130,15 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// Reads the challenge and selects the extension, authenticating with `secret`.
-    pub(crate) fn select(mut stream: peer::Peer, secret: &[u8]) -> Result<Self, Stop> {
+    /// Reads the challenge and selects `features`, authenticating with `secret`.
+    pub(crate) fn select(mut stream: peer::Peer, secret: &[u8], features: u16) -> Result<Self, Stop> {
         let nonce = stream.challenge()?;
-        if !is_offered(&nonce) {
+        if offered(&nonce) & features != features {
             return Err(Stop::failed("a nonce without the offer", "the offer on every connection"));
         }
-        let response = format!("{} AB\n", wire::response(secret, &nonce));
-        stream.send_redacted(response.as_bytes(), "the response and the mask AB")?;
+        let mask = mask(features);
+        let response = format!("{} {mask}\n", wire::response(secret, &nonce));
+        stream.send_redacted(response.as_bytes(), &format!("the response and the mask {mask}"))?;
         stream.authenticated();
         Ok(Self { frames: v3::Peer::new(stream), stamp: 0, early: Vec::new() })
     }
@@ -142,10 +164,11 @@ impl Peer {
 
     /// Sends an acquire, and resends it once if its stamp is stale (`XA-4`).
     pub(crate) fn acquire(&mut self, acquire: &Acquire) -> Result<Reply, Stop> {
-        let reply = self.call(b'A', &[&acquire.fields(self.stamp)])?;
+        let op = if acquire.limit.is_some() { b'G' } else { b'A' };
+        let reply = self.call(op, &[&acquire.fields(self.stamp)])?;
         let Ok(stamp) = reply.stamp() else { return Ok(reply) };
         self.stamp = stamp;
-        self.call(b'A', &[&acquire.fields(stamp)])
+        self.call(op, &[&acquire.fields(stamp)])
     }
 
     /// Releases a hold and checks for `R`.
@@ -163,6 +186,16 @@ impl Peer {
 
     pub(crate) fn withdraw(&mut self, acquire: &Acquire, id: u64, token: u64) -> Result<Reply, Stop> {
         self.call(b'W', &[&acquire.request_id, &id.to_be_bytes(), &token.to_be_bytes()])
+    }
+
+    /// Returns the current state of a key.
+    pub(crate) fn query(&mut self, key: &[u8]) -> Result<KeyState, Stop> {
+        self.call(b'O', &[&[0; 2], &with_length(key)])?.state()
+    }
+
+    /// Sends a query that waits for a change from `version`, and returns its id.
+    pub(crate) fn watch(&mut self, key: &[u8], version: [u8; 16], wait: u16) -> Result<u64, Stop> {
+        self.frames.send_request(b'O', [&wait.to_be_bytes()[..], &with_length(key), &version].concat())
     }
 
     /// Checks that the connection is open and that no unexpected reply has arrived.

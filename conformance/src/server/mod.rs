@@ -24,6 +24,7 @@ use crate::report::Report;
 use crate::run::{RunConfig, Schedule};
 use crate::select::Selection;
 use crate::transcript::Transcript;
+use crate::wire::extended::{EXTENSION, SHARING};
 
 use cluster::Cluster;
 pub use cluster::Node;
@@ -55,17 +56,23 @@ pub(crate) struct Settings {
     pub(crate) cluster: Option<Arc<Cluster>>,
     /// Whether the server belongs to a cluster, even if its other nodes are unknown.
     pub(crate) is_cluster: bool,
-    /// Whether the server offered the extension during setup.
-    pub(crate) offers_extension: OnceLock<bool>,
+    /// The features that the server offered during setup.
+    pub(crate) features: OnceLock<u16>,
     pub(crate) seed: u64,
     pub(crate) stop: Option<Stopper>,
     pub(crate) stop_node: Option<NodeStopper>,
 }
 
 impl Settings {
-    /// Returns whether a case needs the extension and the server does not offer it.
-    fn lacks_extension_for(&self, id: &str) -> bool {
-        id.starts_with("extension/") && self.offers_extension.get() != Some(&true)
+    pub(crate) fn offers(&self, feature: u16) -> bool {
+        self.features.get().is_some_and(|features| features & feature != 0)
+    }
+
+    /// Returns the name of the feature that a case needs, if the server does not offer it.
+    fn missing_feature(&self, id: &str) -> Option<&'static str> {
+        let groups = [("extension/", EXTENSION, "the extension"), ("sharing/", SHARING, "sharing")];
+        let (_, feature, name) = groups.into_iter().find(|(prefix, ..)| id.starts_with(prefix))?;
+        (!self.offers(feature)).then_some(name)
     }
 }
 
@@ -99,7 +106,7 @@ impl Suite {
                 limits: Limits::default(),
                 cluster: None,
                 is_cluster: false,
-                offers_extension: OnceLock::new(),
+                features: OnceLock::new(),
                 seed: fastrand::u64(..),
                 stop: None,
                 stop_node: None,
@@ -249,15 +256,17 @@ impl Suite {
             move |case, transcript, attempt| {
                 let wire = Wire::of(case.info().id);
                 let mut control = for_cases(transcript, "control", attempt);
-                if control.settings().lacks_extension_for(case.info().id) {
-                    return Err(Stop::not_run("requires a server that offers the extension"));
+                if let Some(feature) = control.settings().missing_feature(case.info().id) {
+                    return Err(Stop::not_run(format!("requires a server that offers {feature}")));
                 }
                 control::expect_served(&mut control, wire)?;
                 transcript.clear();
                 case.run(&mut for_cases(transcript, case.info().id, attempt))
             },
         );
-        report.cases.retain(|case| !settings.lacks_extension_for(case.info.id) || is_requested(case.info.id));
+        report
+            .cases
+            .retain(|case| settings.missing_feature(case.info.id).is_none() || is_requested(case.info.id));
         report
     }
 }

@@ -109,6 +109,8 @@ impl ShimState {
                 }
                 answer(&self.answers, id, &"cancelled".into());
             }
+            // The model has only the base protocol, so the shim exits.
+            Some("require") => self.client = None,
             Some("close") => client.close(done),
             other => panic!("unknown command {other:?}"),
         }

@@ -1,10 +1,14 @@
-//! Mutation tests of the `extension/` cases. A mutant is a real server whose frames are rewritten in transit.
+//! Mutation tests of the extension and sharing cases. A mutant is a real server or client whose frames are
+//! rewritten in transit.
 
 use std::io::{self, BufRead as _, BufReader, Read, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::thread;
 
-use ticketing_conformance::case::Outcome;
+use serde_json::Value;
+use ticketing_conformance::case::{CaseInfo, Outcome};
+use ticketing_conformance::client::{self, Shim};
+use ticketing_conformance::report::Report;
 use ticketing_conformance::select::Selection;
 use ticketing_conformance::server::{Suite, cases, tcp};
 use ticketing_conformance::wire::v3::Frame;
@@ -12,12 +16,13 @@ use ticketing_host::server::{ServerConfig, fresh_tokens};
 use ticketing_proto::wire::auth::Secret;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::server::Running;
+use ticketing_testkit::shim;
 
 const SECRET: &[u8] = b"the secret of this test";
 
 type Rewrite = fn(&mut Frame);
 
-/// A server bug. `Request` and `Reply` rewrite every frame with the given op.
+/// A bug. `Request` and `Reply` rewrite every frame with the given op.
 #[derive(Clone, Copy)]
 enum Mutant {
     None,
@@ -25,6 +30,8 @@ enum Mutant {
     Reply(u8, Rewrite),
     /// Selects the extension whatever the mask is.
     AnyMask,
+    /// Removes a field from the shim's commands.
+    Ignores(&'static str),
 }
 
 /// Makes each copy of an acquire a new request, by mixing the attempt into the request id.
@@ -42,7 +49,7 @@ fn withdraw_as_cancel(withdraw: &mut Frame) {
     withdraw.fields.truncate(16);
 }
 
-const MUTANTS: &[(&str, Mutant)] = &[
+const EXTENSION_SERVERS: &[(&str, Mutant)] = &[
     ("shared-locks", Mutant::Request(b'A', |frame| frame.fields[28] = b'x')),
     ("wrong-secret", Mutant::Reply(b'E', |frame| frame.fields = b"bad_request".to_vec())),
     ("invalid-mask", Mutant::AnyMask),
@@ -74,6 +81,70 @@ const MUTANTS: &[(&str, Mutant)] = &[
     ("renewal-never-revives", Mutant::Reply(b'N', |frame| frame.op = b'K')),
 ];
 
+/// Raises the limit of a `G` to that of a reader.
+fn ignore_limit(acquire: &mut Frame) {
+    acquire.fields[..2].fill(0xff);
+}
+
+/// Makes a query return without waiting.
+fn ignore_wait(query: &mut Frame) {
+    query.fields[..2].fill(0);
+}
+
+/// Removes the version from a query.
+fn forget_version(query: &mut Frame) {
+    query.fields.truncate(3 + usize::from(query.fields[2]));
+}
+
+const SHARING_SERVERS: &[(&str, Mutant)] = &[
+    ("negotiation", Mutant::Reply(b'T', |frame| frame.op = b'D')),
+    ("invalid-limit", Mutant::Request(b'G', |frame| frame.fields[1] = frame.fields[1].max(1))),
+    ("semaphore", Mutant::Reply(b'G', |frame| frame.fields[13] = 1)),
+    ("readers-enter-together", Mutant::Request(b'G', |frame| frame.fields[..2].copy_from_slice(&[0, 1]))),
+    ("no-overtaking", Mutant::Reply(b'D', |frame| frame.op = b'A')),
+    ("mixed-limits", Mutant::Request(b'G', |frame| frame.fields[1] = 5)),
+    ("head-leaves", Mutant::Request(b'W', |frame| frame.fields[0] ^= 1)),
+    ("middle-waiter-leaves", Mutant::Request(b'G', ignore_limit)),
+    ("dead-holders", Mutant::Request(b'G', |frame| frame.fields[26] = 60)),
+    ("separate-leases", Mutant::Request(b'G', |frame| frame.fields[26] = 1)),
+    ("one-hold-at-a-time", Mutant::Request(b'K', |frame| frame.fields[24] = 1)),
+    ("blocker", Mutant::Reply(b'D', |frame| frame.op = b'T')),
+    ("blocker-of-a-set", Mutant::Reply(b'D', |frame| frame.fields[1] = b'x')),
+    ("query", Mutant::Reply(b'O', |frame| frame.fields[21] = 0)),
+    ("long-list", Mutant::Reply(b'O', |frame| frame.fields[17] = 15)),
+    ("needs", Mutant::Reply(b'O', |frame| frame.fields[22] = 0)),
+    ("watch-wakes", Mutant::Request(b'O', ignore_wait)),
+    ("watch-sleeps", Mutant::Request(b'O', ignore_wait)),
+    ("versions", Mutant::Reply(b'O', |frame| frame.fields[..8].fill(0))),
+    ("stop", Mutant::Request(b'X', |frame| frame.fields[0] ^= 1)),
+];
+
+const EXTENSION_CLIENTS: &[(&str, Mutant)] = &[
+    ("negotiation", Mutant::Ignores("label")),
+    ("base-server", Mutant::Ignores("auto_renew")),
+    ("resume", Mutant::Request(b'A', forget_request_id)),
+    ("frozen-connection", Mutant::Request(b'A', |frame| frame.fields[21] = 0)),
+    ("stale-stamp", Mutant::Request(b'A', |frame| frame.fields[..4].fill(0))),
+    ("finished", Mutant::Request(b'A', |frame| frame.fields[4..20].fill(1))),
+    ("cancel", Mutant::Request(b'C', |frame| frame.fields[0] ^= 1)),
+    ("give-up", Mutant::Reply(b'C', |frame| *frame = Frame { op: b'I', id: frame.id, fields: Vec::new() })),
+    ("queued-time", Mutant::Reply(b'A', |frame| frame.fields[8..].copy_from_slice(&2400_u32.to_be_bytes()))),
+    ("renewal", Mutant::Reply(b'I', |frame| frame.op = b'K')),
+    ("not-held", Mutant::Reply(b'N', |frame| frame.op = b'I')),
+    ("expiry", Mutant::Ignores("lease_ms")),
+    ("max-hold", Mutant::Ignores("max_hold_ms")),
+];
+
+const SHARING_CLIENTS: &[(&str, Mutant)] = &[
+    ("limits", Mutant::Reply(b'G', |frame| frame.fields[12] = 0)),
+    ("invalid-limit", Mutant::Ignores("shared")),
+    ("older-server", Mutant::Ignores("limit")),
+    ("blocked", Mutant::Reply(b'D', |frame| *frame = Frame { op: b'B', id: frame.id, fields: Vec::new() })),
+    ("watch-changes", Mutant::Request(b'O', ignore_wait)),
+    ("watch-failures", Mutant::Request(b'O', forget_version)),
+    ("watch-stops", Mutant::Request(b'X', |frame| frame.fields[0] ^= 1)),
+];
+
 /// Copies a stream to its end, applying `rewrite` to the frames with its op.
 fn relay(mut from: impl Read, mut to: &TcpStream, rewrite: Option<(u8, Rewrite)>) -> io::Result<()> {
     let Some((op, rewrite)) = rewrite else { return io::copy(&mut from, &mut to).map(drop) };
@@ -97,7 +168,7 @@ fn proxy(mut client: &TcpStream, mut server: &TcpStream, mutant: Mutant) -> io::
     client.write_all(challenge.as_bytes())?;
     requests.read_line(&mut response)?;
     let (on_request, on_reply) = match (response.find(' '), mutant) {
-        (None, _) | (_, Mutant::None) => (None, None),
+        (None, _) | (_, Mutant::None | Mutant::Ignores(_)) => (None, None),
         (Some(_), Mutant::Request(op, rewrite)) => (Some((op, rewrite)), None),
         (Some(_), Mutant::Reply(op, rewrite)) => (None, Some((op, rewrite))),
         (Some(space), Mutant::AnyMask) => {
@@ -119,26 +190,98 @@ fn connect(server: SocketAddr, mutant: Mutant) -> io::Result<TcpStream> {
     tcp(address)
 }
 
-#[test]
-#[ignore = "some mutants are detected only by a 10 s timeout"]
-fn each_case_fails_on_its_mutant_and_passes_without_it() {
-    assert_eq!(cases().iter().filter(|case| case.id.starts_with("extension/")).count(), MUTANTS.len());
-    let config = ServerConfig::new(Secret::new(SECRET), fresh_tokens().unwrap());
-    let server =
-        Running::on(Adapter::Tokio.flavours()[0], &["127.0.0.1:0".parse().unwrap()], config).unwrap();
-    let address = server.address();
-    let run = move |case: &str, mutant| {
-        let selection = Selection { prefixes: vec![format!("extension/{case}")], ..Selection::default() };
-        Suite::new(move || connect(address, mutant)).secret(SECRET).select(selection).run()
-    };
+/// Starts a shim whose commands and connections pass through `mutant`.
+fn launch(mutant: Mutant) -> io::Result<Shim> {
+    let (rewritten, mut writer) = io::pipe()?;
+    Shim::on_thread(move |commands, responses| {
+        thread::spawn(move || shim::serve(Adapter::Tokio, BufReader::new(rewritten), responses));
+        for line in commands.lines().map_while(Result::ok) {
+            let mut command: serde_json::Map<String, Value> = serde_json::from_str(&line).unwrap();
+            if let Mutant::Ignores(field) = mutant {
+                command.remove(field);
+            }
+            if let Some(Value::String(address)) = command.get_mut("addresses").map(|list| &mut list[0]) {
+                *address = listen(address.parse().unwrap(), mutant).unwrap().to_string();
+            }
+            _ = writeln!(writer, "{}", Value::from(command));
+        }
+    })
+}
+
+/// Starts a proxy for `server`, and returns its address.
+fn listen(server: SocketAddr, mutant: Mutant) -> io::Result<SocketAddr> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let address = listener.local_addr()?;
+    thread::spawn(move || {
+        for client in listener.incoming().map_while(Result::ok) {
+            thread::spawn(move || proxy(&client, &tcp(server)?, mutant));
+        }
+    });
+    Ok(address)
+}
+
+/// Asserts that each case of a group passes without its mutant and fails with it.
+fn check_group(
+    group: &str,
+    cases: &[CaseInfo],
+    mutants: &[(&str, Mutant)],
+    run: impl Fn(Selection, Mutant) -> Report + Sync,
+) {
+    assert_eq!(cases.iter().filter(|case| case.id.starts_with(group)).count(), mutants.len());
+    let run = &run;
     thread::scope(|scope| {
-        for &(case, mutant) in MUTANTS {
+        for &(case, mutant) in mutants {
             scope.spawn(move || {
-                let report = run(case, Mutant::None);
+                let id = format!("{group}{case}");
+                // Other ids may start with this one.
+                let others = cases.iter().filter(|other| other.id != id && other.id.starts_with(&id));
+                let skipped = others.map(|other| other.id.to_owned()).collect();
+                let selection = Selection { prefixes: vec![id.clone()], skipped, ..Selection::default() };
+                let report = run(selection.clone(), Mutant::None);
                 assert_eq!(report.cases[0].outcome, Outcome::Passed, "{report}");
-                let report = run(case, mutant);
+                let report = run(selection, mutant);
                 assert!(report.cases[0].is_failed(), "{case}: {report}");
             });
         }
     });
+}
+
+fn check_servers(group: &str, mutants: &[(&str, Mutant)]) {
+    let config = ServerConfig::new(Secret::new(SECRET), fresh_tokens().unwrap());
+    let server =
+        Running::on(Adapter::Tokio.flavours()[0], &["127.0.0.1:0".parse().unwrap()], config).unwrap();
+    let address = server.address();
+    check_group(group, &cases(), mutants, |selection, mutant| {
+        Suite::new(move || connect(address, mutant)).secret(SECRET).select(selection).run()
+    });
+}
+
+fn check_clients(group: &str, mutants: &[(&str, Mutant)]) {
+    check_group(group, &client::cases(), mutants, |selection, mutant| {
+        client::Suite::new(move || launch(mutant)).select(selection).run()
+    });
+}
+
+#[test]
+#[ignore = "some mutants are detected only by a timeout"]
+fn each_extension_case_for_servers_detects_its_mutant() {
+    check_servers("extension/", EXTENSION_SERVERS);
+}
+
+#[test]
+#[ignore = "some mutants are detected only by a timeout"]
+fn each_sharing_case_for_servers_detects_its_mutant() {
+    check_servers("sharing/", SHARING_SERVERS);
+}
+
+#[test]
+#[ignore = "some mutants are detected only by a timeout"]
+fn each_extension_case_for_clients_detects_its_mutant() {
+    check_clients("client/extension/", EXTENSION_CLIENTS);
+}
+
+#[test]
+#[ignore = "some mutants are detected only by a timeout"]
+fn each_sharing_case_for_clients_detects_its_mutant() {
+    check_clients("client/sharing/", SHARING_CLIENTS);
 }

@@ -5,6 +5,7 @@ mod connections;
 mod deadline;
 mod durations;
 mod ending;
+mod extension;
 mod frames;
 mod grace;
 mod handshake;
@@ -12,6 +13,7 @@ mod keys;
 mod owners;
 mod redirects;
 mod release;
+mod sharing;
 mod slow;
 mod tls;
 
@@ -35,6 +37,8 @@ pub(super) fn all() -> impl Iterator<Item = Case<Harness>> {
         ending::CASES,
         tls::CASES,
         slow::CASES,
+        extension::CASES,
+        sharing::CASES,
     ];
     groups.into_iter().flatten().copied()
 }

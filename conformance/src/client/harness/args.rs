@@ -2,21 +2,37 @@
 
 use std::time::Duration;
 
+use super::super::protocol::{Acquire, HoldOptions, Keys};
+
 /// The parameters of an acquire.
 #[derive(Clone, Debug)]
 pub(in crate::client) struct AcquireArgs {
-    pub(super) key: String,
-    pub(super) budget: Duration,
-    pub(super) wait: Option<Duration>,
-    pub(super) lease: Option<Duration>,
-    pub(super) grace: Option<Duration>,
-    pub(super) is_try: bool,
+    pub(super) keys: Keys,
+    budget: Duration,
+    wait: Option<Duration>,
+    lease: Option<Duration>,
+    grace: Option<Duration>,
+    is_try: bool,
+    hold: HoldOptions,
 }
 
 impl AcquireArgs {
     /// Creates an acquire of `key` with a work budget of 0 and the client's other defaults.
     pub(in crate::client) fn new(key: &str) -> Self {
-        Self { key: key.into(), budget: Duration::ZERO, wait: None, lease: None, grace: None, is_try: false }
+        Self {
+            keys: Keys::One(key.into()),
+            budget: Duration::ZERO,
+            wait: None,
+            lease: None,
+            grace: None,
+            is_try: false,
+            hold: HoldOptions::default(),
+        }
+    }
+
+    /// Replaces the key with a key set.
+    pub(in crate::client) fn keys(self, keys: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self { keys: Keys::Set(keys.into_iter().map(Into::into).collect()), ..self }
     }
 
     pub(in crate::client) fn budget(self, budget: Duration) -> Self {
@@ -38,4 +54,46 @@ impl AcquireArgs {
     pub(in crate::client) fn try_only(self) -> Self {
         Self { is_try: true, ..self }
     }
+
+    pub(in crate::client) fn label(mut self, label: &str) -> Self {
+        self.hold.label = Some(label.to_owned());
+        self
+    }
+
+    pub(in crate::client) fn limit(mut self, limit: u32) -> Self {
+        self.hold.limit = Some(limit);
+        self
+    }
+
+    pub(in crate::client) fn shared(mut self) -> Self {
+        self.hold.shared = true;
+        self
+    }
+
+    pub(in crate::client) fn auto_renew(mut self) -> Self {
+        self.hold.auto_renew = true;
+        self
+    }
+
+    pub(in crate::client) fn max_hold(mut self, max_hold: Duration) -> Self {
+        self.hold.max_hold_ms = Some(in_ms(max_hold));
+        self
+    }
+
+    pub(super) fn command(&self, id: u64) -> Acquire {
+        Acquire {
+            id,
+            keys: self.keys.clone(),
+            min_work_budget_ms: in_ms(self.budget),
+            wait_ms: self.wait.map(in_ms),
+            lease_ms: self.lease.map(in_ms),
+            response_grace_ms: self.grace.map(in_ms),
+            is_try: self.is_try,
+            hold: self.hold.clone(),
+        }
+    }
+}
+
+fn in_ms(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

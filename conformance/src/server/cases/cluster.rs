@@ -4,9 +4,11 @@ use std::time::Instant;
 
 use super::super::context::CaseContext;
 use super::super::control::find_leader;
+use super::super::extended::Acquire;
 use super::super::peer::{Peer, Received};
-use crate::case::{Case, Stop, Verdict};
+use crate::case::{Case, Stop, Verdict, expect_eq};
 use crate::transcript::readable;
+use crate::wire::extended::{EXTENSION, SHARING};
 use crate::wire::{self, Reply};
 
 pub(super) const CASES: &[Case<CaseContext>] = &[
@@ -31,9 +33,10 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
     ),
     Case::new(
         "cluster/fail-over",
-        &["RD-1", "RD-3", "OP-6", "FI-6", "XR-2"],
+        &["RD-1", "RD-3", "OP-6", "FI-6", "XR-2", "SH-4", "WA-3", "WA-5"],
         "When the leader stops, its waiters are redirected or disconnected, `L` announces a new leader, \
-         holds survive, and tokens keep increasing. An extended hold can be resumed and renewed.",
+         holds survive, and tokens keep increasing. An extended hold can be resumed and renewed. Slots and \
+         versions are unchanged, and a watch continues at the new leader.",
         fail_over,
     )
     .last(),
@@ -103,6 +106,15 @@ fn leader_is_named(context: &mut CaseContext) -> Verdict {
     (0..context.cluster()?.nodes.len()).try_for_each(|node| idle_connection(context, node).map(drop))
 }
 
+/// Leaves slot 1 as the only hold of a semaphore. Returns its request and token, and the key's version.
+fn hold_second_slot(context: &mut CaseContext) -> Result<(Acquire, u64, [u8; 16]), Stop> {
+    let mut peer = context.sharing()?;
+    let [first, second] = [(); 2].map(|()| Acquire { limit: Some(2), ..context.request("shared", 0) });
+    let [released, kept] = [peer.acquire(&first)?.token_in(0)?, peer.acquire(&second)?.token_in(1)?];
+    peer.release(released, first.key())?;
+    Ok((second, kept, peer.query(first.key())?.version))
+}
+
 fn fail_over(context: &mut CaseContext) -> Verdict {
     let cluster = context.cluster()?;
     let (old, held) = (cluster.leader(), context.key("held"));
@@ -113,12 +125,13 @@ fn fail_over(context: &mut CaseContext) -> Verdict {
     let mut idle: Vec<_> =
         cluster.followers().map(|node| idle_connection(context, node)).collect::<Result<_, _>>()?;
     let mut extended = None;
-    if context.settings().offers_extension.get() == Some(&true) {
+    if context.settings().offers(EXTENSION) {
         let (mut peer, request) = (context.extended()?, context.request("extended", 0));
         let token = peer.acquire(&request)?.token()?;
         peer.renew(&request, token, 120)?.is(b'K', &[])?;
         extended = Some((request, token));
     }
+    let shared = context.settings().offers(SHARING).then(|| hold_second_slot(context)).transpose()?;
     context.stop_node(old)?;
 
     match waiter.recv("M, Enot_active, Eno_leader, or the connection is closed")? {
@@ -136,6 +149,14 @@ fn fail_over(context: &mut CaseContext) -> Verdict {
         peer.renew(&request, token, 60)?.is(b'K', &[])?;
         peer.acquire(&request.resumed())?.finds(token)?;
         peer.release(token, request.key())?;
+    }
+    if let Some((request, token, version)) = shared {
+        let mut peer = context.sharing()?;
+        expect_eq("the version", &peer.query(request.key())?.version, &version)?;
+        let watch = peer.watch(request.key(), version, 60)?;
+        expect_eq("the token that a copy finds", &peer.acquire(&request.resumed())?.token_in(1)?, &token)?;
+        peer.release(token, request.key())?;
+        expect_eq("the holds that the watch reports", &peer.reply(watch)?.state()?.holds, &0)?;
     }
     let (mut peer, key) = (context.peer()?, context.key("next"));
     let next = peer.lock(60, 3, &key)?;

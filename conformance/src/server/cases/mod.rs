@@ -13,6 +13,7 @@ mod limits;
 mod locks;
 mod queue;
 mod redirects;
+mod sharing;
 mod slow;
 mod t2;
 mod tls;
@@ -47,6 +48,8 @@ pub(super) fn all() -> impl Iterator<Item = Case<CaseContext>> {
         extension::frames::CASES,
         extension::acquires::CASES,
         extension::renewal::CASES,
+        sharing::limits::CASES,
+        sharing::watching::CASES,
     ]
     .into_iter()
     .flatten()

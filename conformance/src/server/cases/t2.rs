@@ -59,7 +59,7 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
     ),
     Case::new(
         "t2/token-is-good-elsewhere",
-        &["WA-1"],
+        &["WV-1"],
         "A lock granted over T2 is also held, and can be released, over the protocol of SPEC.md.",
         token_is_good_elsewhere,
     ),

@@ -94,7 +94,7 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
     ),
     Case::new(
         "v3/token-is-good-elsewhere",
-        &["WA-1"],
+        &["WV-1"],
         "A lock granted over V3 is also held, and can be released, over the other protocol variants.",
         token_is_good_elsewhere,
     ),

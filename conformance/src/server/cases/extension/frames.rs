@@ -4,6 +4,7 @@ use crate::case::{Case, Stop, Verdict};
 use crate::server::context::CaseContext;
 use crate::server::extended::{Acquire, Peer};
 use crate::wire;
+use crate::wire::extended::EXTENSION;
 use crate::wire::v3::Frame;
 
 pub(in super::super) const CASES: &[Case<CaseContext>] = &[
@@ -59,7 +60,7 @@ fn wrong_secret(context: &mut CaseContext) -> Verdict {
     if context.settings().secret.is_empty() {
         return Err(Stop::not_run("requires a server with a secret (--secret-file)"));
     }
-    Peer::select(context.connect()?, b"not the server's secret")?.expect_fatal("auth_failed")
+    Peer::select(context.connect()?, b"not the server's secret", EXTENSION)?.expect_fatal("auth_failed")
 }
 
 fn invalid_mask(context: &mut CaseContext) -> Verdict {

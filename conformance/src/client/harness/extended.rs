@@ -1,0 +1,108 @@
+//! The steps of the cases for the extended protocol.
+
+use std::time::Duration;
+
+use super::super::protocol::Command;
+use super::super::servers::Greeting;
+use super::super::timeline::{Event, ExtendedFrame};
+use super::args::AcquireArgs;
+use super::{Call, Harness, secs};
+use crate::case::{Stop, Verdict, expect_eq};
+use crate::wire::extended::mask;
+use crate::wire::v3::Frame;
+
+/// The ops of an acquire.
+pub(in crate::client) const ACQUIRE: &[u8] = b"AG";
+
+/// Returns an acquire of `key` with a wait of 30 s and a lease of 60 s.
+pub(in crate::client) fn waiting_args(key: &str) -> AcquireArgs {
+    AcquireArgs::new(key).wait(secs(30)).lease(secs(60))
+}
+
+impl ExtendedFrame {
+    /// Checks that this acquire is a later copy of `earlier` (`XA-2`).
+    pub(in crate::client) fn expect_copy_of(&self, earlier: &Self) -> Verdict {
+        let terms = |it: &Self| (it.request_id, it.keys.clone(), it.lease, it.label.clone(), it.limit);
+        expect_eq("the request id, keys, lease, label and limit", &terms(self), &terms(earlier))?;
+        match self.attempt > earlier.attempt {
+            true => Ok(()),
+            false => Err(Stop::failed(
+                format!("a copy with attempt {}", self.attempt),
+                format!("an attempt above {}", earlier.attempt),
+            )),
+        }
+    }
+}
+
+impl Harness {
+    /// Opens a client with one node, and skips the case unless the shim supports `feature`.
+    pub(in crate::client) fn open_requiring(&mut self, feature: &'static str, greeting: Greeting) -> Verdict {
+        self.open(&[greeting])?;
+        let call = self.call("the feature check", |id| Command::Require { id, feature });
+        // A shim on a thread has no exit code, so any refusal counts.
+        let supported = call.and_then(|call| self.expect(&call, "supported"));
+        supported.map(drop).map_err(|_| Stop::not_run(format!("the shim does not support `{feature}`")))
+    }
+
+    /// Checks that the client selects exactly `features` in its next handshake (`XN-2`).
+    pub(in crate::client) fn expect_selection(&self, features: u16) -> Verdict {
+        let (_, (line, is_correct)) = self.take("the response to a challenge", |event| match event {
+            Event::Responded { line, is_correct, .. } => Some((line.clone(), *is_correct)),
+            _ => None,
+        })?;
+        let line = String::from_utf8_lossy(&line);
+        let selection = line.split_once(' ').map(|(_, mask)| mask);
+        expect_eq(
+            "a correct response, and its mask",
+            &(is_correct, selection),
+            &(true, Some(&mask(features))),
+        )
+    }
+
+    /// Waits for the next request with one of these ops.
+    pub(in crate::client) fn next_frame(&self, ops: &[u8]) -> Result<ExtendedFrame, Stop> {
+        let frame =
+            self.take(&format!("a request with an op in `{}`", ops.escape_ascii()), |event| match event {
+                Event::Extended(frame) if ops.contains(&frame.op) => Some(frame.clone()),
+                _ => None,
+            });
+        frame.map(|(_, frame)| frame)
+    }
+
+    /// Checks that no unconsumed request has one of these ops.
+    pub(in crate::client) fn expect_no_frame(&self, ops: &[u8]) -> Verdict {
+        let unexpected = self.timeline.untaken(|event| match event {
+            Event::Extended(frame) if ops.contains(&frame.op) => Some(char::from(frame.op)),
+            _ => None,
+        });
+        unexpected.map_or(Ok(()), |op| Err(Stop::failed(format!("the request `{op}`"), "no such request")))
+    }
+
+    pub(in crate::client) fn reply_to(&self, request: &ExtendedFrame, op: u8, fields: &[u8]) {
+        let frame = Frame::new(op, request.id, fields);
+        self.servers.send(request.peer, &frame.encode(), frame.to_string());
+    }
+
+    /// Grants an acquire that was `queued` for a while, and checks that `call` returns the ticket.
+    pub(in crate::client) fn grant_extended(
+        &mut self,
+        call: &Call,
+        request: &ExtendedFrame,
+        queued: Duration,
+    ) -> Result<u64, Stop> {
+        let (token, queued) = (self.token(), queued.as_millis() as u32);
+        self.reply_to(request, b'A', &[&token.to_be_bytes()[..], &queued.to_be_bytes()].concat());
+        self.expect_ticket(call, token).map(|_| token)
+    }
+
+    /// Makes the client acquire a lock, and grants it. Returns the call, the request and the token.
+    pub(in crate::client) fn hold_extended(
+        &mut self,
+        args: &AcquireArgs,
+    ) -> Result<(Call, ExtendedFrame, u64), Stop> {
+        let call = self.acquire(args)?;
+        let request = self.next_frame(ACQUIRE)?;
+        let token = self.grant_extended(&call, &request, Duration::ZERO)?;
+        Ok((call, request, token))
+    }
+}
