@@ -1,16 +1,17 @@
 //! The context of a client case: the scripted servers, the client under test and its observed events.
 
 mod args;
+mod extended;
 mod holds;
 mod http;
 mod times;
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 pub(super) use args::AcquireArgs;
+pub(super) use extended::{ACQUIRE, waiting_args};
 pub(super) use http::{HTTP_LEASE, HTTP_SECRET, http_args};
 
 use super::Settings;
@@ -66,14 +67,6 @@ impl CallResult {
                 results.join(" or "),
             )),
         }
-    }
-}
-
-/// Checks that the observed value of `what` is the expected one.
-pub(super) fn expect_eq<T: PartialEq + Debug>(what: &str, got: &T, right: &T) -> Verdict {
-    match got == right {
-        true => Ok(()),
-        false => Err(Stop::failed(format!("{what}: {got:?}"), format!("{right:?}"))),
     }
 }
 

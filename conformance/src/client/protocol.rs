@@ -27,6 +27,8 @@ pub(super) enum Command {
     Watch { id: u64, key: String },
     /// Cancels the acquire or watch with id `of`.
     Cancel { id: u64, of: u64 },
+    /// Checks that the shim supports an optional feature.
+    Require { id: u64, feature: &'static str },
     /// Closes the client.
     Close { id: u64 },
 }
@@ -98,6 +100,8 @@ pub(super) struct HoldOptions {
     pub(super) limit: Option<u32>,
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub(super) shared: bool,
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub(super) auto_renew: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) max_hold_ms: Option<u64>,
 }

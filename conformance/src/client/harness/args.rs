@@ -70,6 +70,11 @@ impl AcquireArgs {
         self
     }
 
+    pub(in crate::client) fn auto_renew(mut self) -> Self {
+        self.hold.auto_renew = true;
+        self
+    }
+
     pub(in crate::client) fn max_hold(mut self, max_hold: Duration) -> Self {
         self.hold.max_hold_ms = Some(in_ms(max_hold));
         self

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use super::super::protocol::{Command, Holder};
 use super::super::timeline::Event;
-use super::{Call, CallResult, Harness, expect_eq, millis};
-use crate::case::{Stop, Verdict};
+use super::{Call, CallResult, Harness, millis};
+use crate::case::{Stop, Verdict, expect_eq};
 
 /// How much validity a client may give up as a safety margin.
 const MARGIN: Duration = millis(300);

@@ -9,8 +9,8 @@ use super::super::protocol::ClientOptions;
 use super::super::servers::Greeting;
 use super::super::timeline::{Event, HttpRequest};
 use super::args::AcquireArgs;
-use super::{Call, CallResult, Harness, expect_eq, millis, secs};
-use crate::case::{Stop, Verdict};
+use super::{Call, CallResult, Harness, millis, secs};
+use crate::case::{Stop, Verdict, expect_eq};
 
 /// The bearer token of the scripted servers.
 pub(in crate::client) const HTTP_SECRET: &str = "conformance-secret";

@@ -2,10 +2,10 @@
 
 use std::time::Instant;
 
-use super::super::harness::{Call, HTTP_LEASE, Harness, expect_eq, http_args, millis, secs};
+use super::super::harness::{Call, HTTP_LEASE, Harness, http_args, millis, secs};
 use super::super::http::{Response, Route};
 use super::super::timeline::HttpRequest;
-use crate::case::{Case, Stop, Verdict};
+use crate::case::{Case, Stop, Verdict, expect_eq};
 
 pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(

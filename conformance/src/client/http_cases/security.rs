@@ -4,13 +4,13 @@ use std::fs;
 
 use tempfile::NamedTempFile;
 
-use super::super::harness::{HTTP_LEASE, HTTP_SECRET, Harness, expect_eq, http_args, secs};
+use super::super::harness::{HTTP_LEASE, HTTP_SECRET, Harness, http_args, secs};
 use super::super::http::{Response, Route};
 use super::super::protocol::ClientOptions;
 use super::super::servers::Greeting;
 use super::super::timeline::{Event, HttpRequest};
 use super::super::trust::{Certificate, Trust};
-use crate::case::{Case, Stop, Verdict};
+use crate::case::{Case, Stop, Verdict, expect_eq};
 
 pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::super::harness::{HTTP_LEASE, Harness, expect_eq, http_args, millis, secs};
+use super::super::harness::{HTTP_LEASE, Harness, http_args, millis, secs};
 use super::super::http::{Response, Route};
 use super::super::protocol::ClientOptions;
 use super::super::servers::Greeting;
 use super::super::silent::RefusingAddress;
 use super::super::timeline::HttpRequest;
-use crate::case::{Case, Stop, Verdict};
+use crate::case::{Case, Stop, Verdict, expect_eq};
 
 pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(

@@ -4,11 +4,11 @@ use std::time::Instant;
 
 use serde_json::json;
 
-use super::super::harness::{Call, Harness, expect_eq, millis};
+use super::super::harness::{Call, Harness, millis};
 use super::super::http::{Response, Route};
 use super::super::protocol::Holder;
 use super::super::timeline::HttpRequest;
-use crate::case::{Case, Stop, Verdict};
+use crate::case::{Case, Stop, Verdict, expect_eq};
 
 pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
