@@ -15,7 +15,8 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "http/acquire/long-poll",
         &["HA-3", "HA-4"],
-        "After `still_waiting`, the next copy follows immediately, with the time left and the latest position.",
+        "After `still_waiting`, the next copy follows immediately, with the time left and the latest \
+         position.",
         long_poll,
     ),
     Case::new(

@@ -12,7 +12,8 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "http/arguments/invalid",
         &["HA-1"],
-        "An acquire with an invalid key, key set, label, duration or limit returns `invalid` and is not sent.",
+        "An acquire with an invalid key, key set, label, duration or limit returns `invalid` and is not \
+         sent.",
         invalid,
     ),
     Case::new(

@@ -17,7 +17,8 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "http/cancel/while-waiting",
         &["HA-6", "HA-7"],
-        "Cancelling a long poll sends a cancel immediately, which is repeated at the next address if it fails.",
+        "Cancelling a long poll sends a cancel immediately, which is repeated at the next address if it \
+         fails.",
         while_waiting,
     ),
     Case::new(
@@ -35,7 +36,8 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "http/cancel/during-the-first-renewal",
         &["HA-7", "HA-8"],
-        "If an acquire is cancelled while its grant is renewed for the work budget, the client ends the hold.",
+        "If an acquire is cancelled while its grant is renewed for the work budget, the client ends the \
+         hold.",
         during_the_first_renewal,
     ),
     Case::new(

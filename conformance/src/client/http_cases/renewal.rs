@@ -24,7 +24,8 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "http/renewal/schedule",
         &["HR-2"],
-        "The client renews whenever two thirds of the lease remain, with the key, token, request id and lease.",
+        "The client renews whenever two thirds of the lease remain, with the key, token, request id and \
+         lease.",
         schedule,
     ),
     Case::new(

@@ -52,7 +52,8 @@ impl Operation<'_> {
         is_valid.then(|| {
             json!({
                 "keys": keys, "wait": whole_seconds(wait), "lease": lease, "poll": self.poll,
-                "label": command["label"], "limit": limit, "shared": command["shared"], "request_id": new_id(),
+                "label": command["label"], "limit": limit, "shared": command["shared"],
+                "request_id": new_id(),
             })
         })
     }
