@@ -1,4 +1,4 @@
-//! Records the commit and the enabled features for `--version`.
+//! Records the commit and the enabled features for `--version`, and selects the implementation of `system`.
 
 use std::env;
 use std::fs;
@@ -18,6 +18,12 @@ fn main() {
     let commit = if commit.is_empty() { "unknown" } else { commit.as_str() };
     println!("cargo::rustc-env=TICKETING_COMMIT={commit}");
     println!("cargo::rustc-env=TICKETING_FEATURES={}", features());
+    println!("cargo::rerun-if-env-changed=TICKETING_PORTABLE");
+    println!("cargo::rustc-check-cfg=cfg(portable)");
+    let is_linux = env::var("CARGO_CFG_TARGET_OS").is_ok_and(|system| system == "linux");
+    if !is_linux || env::var("TICKETING_PORTABLE").is_ok_and(|value| value == "1") {
+        println!("cargo::rustc-cfg=portable");
+    }
 }
 
 /// Returns the enabled features other than `default`.

@@ -10,7 +10,6 @@ mod plan;
 mod plot;
 mod report;
 mod stats;
-mod timer;
 mod wire;
 
 use std::fs::File;
@@ -20,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use nix::sys::resource::{UsageWho, getrusage};
+use nix::time::ClockId;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use ticketing_program::{Escaped, output};
 use ticketing_proto::key::Key;
@@ -150,11 +149,7 @@ fn keys(count: u32) -> Result<Vec<Key>, Failure> {
 
 /// Returns the CPU time of the calling thread, which generates all the load.
 fn cpu_time() -> Duration {
-    let of = |time: nix::sys::time::TimeVal| {
-        Duration::new(time.tv_sec().unsigned_abs(), time.tv_usec().unsigned_abs() as u32 * 1000)
-    };
-    getrusage(UsageWho::RUSAGE_THREAD)
-        .map_or(Duration::ZERO, |usage| of(usage.user_time()) + of(usage.system_time()))
+    ClockId::CLOCK_THREAD_CPUTIME_ID.now().map_or(Duration::ZERO, Duration::from)
 }
 
 fn create(path: &Path) -> Result<File, Failure> {

@@ -2,8 +2,8 @@
 
 #![deny(unsafe_code)]
 
-#[cfg(not(target_os = "linux"))]
-compile_error!("the `ticketing` CLI requires Linux to enforce leases; the library crates are portable");
+#[cfg(not(unix))]
+compile_error!("the `ticketing` CLI requires Linux or macOS; the library crates are portable");
 
 mod acquire;
 mod arguments;
@@ -24,6 +24,7 @@ mod reload;
 mod renew;
 mod run;
 mod serve;
+mod system;
 mod tls;
 mod values;
 

@@ -159,7 +159,7 @@ impl Writer {
             stream.into().set_tcp_nodelay(true)?;
         }
         #[cfg(not(any(target_os = "linux", target_os = "android")))]
-        let _ = stream;
+        drop(stream);
         Ok(())
     }
 }

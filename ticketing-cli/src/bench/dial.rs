@@ -1,14 +1,14 @@
 //! Opens connections on background threads, so that DNS lookups and handshakes do not stall the load.
 
-use std::io;
+use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use nix::sys::eventfd::{EfdFlags, EventFd};
 use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::Secret;
 
@@ -37,7 +37,7 @@ pub(super) struct Dialer {
     wanted: Sender<(u32, usize)>,
     made: Receiver<DialResult>,
     /// Becomes readable when an attempt completes.
-    wakeup: Arc<EventFd>,
+    wakeup: UnixStream,
 }
 
 impl Dialer {
@@ -45,13 +45,15 @@ impl Dialer {
     pub(super) fn start(servers: Servers, connections: u32) -> io::Result<Self> {
         let (wanted, requests) = channel();
         let (deliver, made) = channel();
-        let wakeup = Arc::new(EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC)?);
+        let (wakeup, waker) = UnixStream::pair()?;
+        wakeup.set_nonblocking(true).and(waker.set_nonblocking(true))?;
+        let waker = Arc::new(waker);
         let (servers, requests) = (Arc::new(servers), Arc::new(Mutex::new(requests)));
         for _ in 0..connections.min(MAX_CONCURRENT_DIALS) {
             let (servers, requests) = (Arc::clone(&servers), Arc::clone(&requests));
-            let (deliver, wakeup) = (deliver.clone(), Arc::clone(&wakeup));
+            let (deliver, waker) = (deliver.clone(), Arc::clone(&waker));
             thread::Builder::new().name("dialer".to_owned()).spawn(move || {
-                run_worker(&servers, &requests, &deliver, &wakeup);
+                run_worker(&servers, &requests, &deliver, &waker);
             })?;
         }
         Ok(Self { wanted, made, wakeup })
@@ -72,12 +74,9 @@ impl Dialer {
         self.made.recv().expect("the threads outlive the dialer")
     }
 
-    /// Resets the eventfd. Call this before draining the completed attempts.
+    /// Resets the wakeup. Call this before draining the completed attempts.
     pub(super) fn clear_wakeup(&self) {
-        // The read fails only if the eventfd is already reset.
-        match self.wakeup.read() {
-            Ok(_) | Err(_) => {}
-        }
+        while (&self.wakeup).read(&mut [0; 256]).is_ok_and(|len| len > 0) {}
     }
 }
 
@@ -91,7 +90,7 @@ fn run_worker(
     servers: &Servers,
     requests: &Mutex<Receiver<(u32, usize)>>,
     deliver: &Sender<DialResult>,
-    wakeup: &EventFd,
+    mut waker: &UnixStream,
 ) {
     loop {
         let request = requests.lock().unwrap_or_else(PoisonError::into_inner).recv();
@@ -109,9 +108,7 @@ fn run_worker(
         if deliver.send((number, made)).is_err() {
             return;
         }
-        // The write fails only if the eventfd is already readable.
-        match wakeup.write(1) {
-            Ok(_) | Err(_) => {}
-        }
+        // If the socket is full, the wakeup is already readable.
+        drop(waker.write_all(&[0]));
     }
 }

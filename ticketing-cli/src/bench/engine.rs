@@ -5,11 +5,10 @@
 
 use std::collections::VecDeque;
 use std::io::ErrorKind;
+use std::os::fd::AsFd as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use nix::errno::Errno;
-use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 use ticketing_program::Escaped;
 use ticketing_proto::wire::{FromServer, Reply, extended};
 use ticketing_tokio::{Instant, now};
@@ -18,17 +17,15 @@ use super::checker::Violation;
 use super::dial::{DialResult, Dialer};
 use super::load::{Load, Stop};
 use super::stats::{FailureKind, Second};
-use super::timer::Timer;
 use super::wire::{Wire, next_answer};
 use crate::connection::{Connection, Failed, Step};
 use crate::exit::{self, Failure, NO_SECRET, WRONG_SECRET};
+use crate::system::Poller;
 
-/// The maximum number of epoll events per round, and the size of the read buffer.
-const EVENTS: usize = 1024;
+/// The size of the read buffer.
 const BUFFER: usize = 64 * 1024;
-/// The epoll tokens of the event sources that are not connections.
-const DIALER: u64 = u64::MAX;
-const TIMER: u64 = u64::MAX - 1;
+/// The dialer's token in the poller. A connection's token is its number.
+const DIALER: u64 = 1 << u32::BITS;
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The delay before reconnecting.
@@ -56,8 +53,9 @@ struct Link {
 }
 
 pub(super) struct Engine {
-    epoll: Epoll,
-    timer: Timer,
+    poller: Poller,
+    /// The result of the last poll.
+    ready: Vec<(u64, bool)>,
     dialer: Dialer,
     links: Vec<Option<Link>>,
     /// The server index of each connection.
@@ -82,13 +80,11 @@ impl Engine {
         connections: Vec<(u32, Connection)>,
         load: Load,
     ) -> Result<Self, Failure> {
-        let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).map_err(syscall_failed)?;
-        let timer = Timer::new().map_err(syscall_failed)?;
-        epoll.add(&dialer, EpollEvent::new(EpollFlags::EPOLLIN, DIALER)).map_err(syscall_failed)?;
-        epoll.add(&timer, EpollEvent::new(EpollFlags::EPOLLIN, TIMER)).map_err(syscall_failed)?;
+        let mut poller = Poller::new().map_err(syscall_failed)?;
+        poller.add(dialer.as_fd(), DIALER).map_err(syscall_failed)?;
         let mut engine = Self {
-            epoll,
-            timer,
+            poller,
+            ready: Vec::new(),
             dialer,
             links: connections.iter().map(|_| None).collect(),
             servers: (0..connections.len()).collect(),
@@ -177,19 +173,11 @@ impl Engine {
 
         let retry = self.retries.front().map(|(due, _)| *due);
         let next = [self.load.next(), retry].into_iter().flatten().fold(until, Instant::min);
-        let timeout = match self.timer.arm(now, next).map_err(syscall_failed)? {
-            true => EpollTimeout::NONE,
-            false => EpollTimeout::ZERO,
-        };
-        let mut events = [EpollEvent::empty(); EVENTS];
-        let count = match self.epoll.wait(&mut events, timeout) {
-            Ok(count) => count,
-            Err(Errno::EINTR) => 0,
-            Err(error) => return Err(syscall_failed(error)),
-        };
-        for event in &events[..count] {
-            match event.data() {
-                TIMER => self.timer.acknowledge().map_err(syscall_failed)?,
+        self.ready.clear();
+        self.poller.wait(now, next, &mut self.ready).map_err(syscall_failed)?;
+        for index in 0..self.ready.len() {
+            let (token, is_writable) = self.ready[index];
+            match token {
                 DIALER => {
                     self.dialer.clear_wakeup();
                     while let Some(made) = self.dialer.try_next() {
@@ -198,7 +186,7 @@ impl Engine {
                 }
                 number => {
                     let number = number as u32;
-                    if event.events().contains(EpollFlags::EPOLLOUT) {
+                    if is_writable {
                         self.send(number)?;
                     }
                     match self.read(number) {
@@ -230,8 +218,7 @@ impl Engine {
 
     fn adopt(&mut self, number: u32, connection: Connection) -> Result<(), Failure> {
         connection.stream.set_nonblocking().map_err(syscall_failed)?;
-        let event = EpollEvent::new(EpollFlags::EPOLLIN, u64::from(number));
-        self.epoll.add(connection.stream.socket(), event).map_err(syscall_failed)?;
+        self.poller.add(connection.stream.socket().as_fd(), number.into()).map_err(syscall_failed)?;
         self.links[number as usize] =
             Some(Link { connection, is_blocked: false, extended: extended::Decoder::new() });
         self.load.connected(number, now());
@@ -254,9 +241,8 @@ impl Engine {
         let is_sent = link.connection.stream.send(self.load.bytes(number)).unwrap_or(true);
         if link.is_blocked == is_sent {
             link.is_blocked = !is_sent;
-            let room = if is_sent { EpollFlags::empty() } else { EpollFlags::EPOLLOUT };
-            let mut event = EpollEvent::new(EpollFlags::EPOLLIN | room, u64::from(number));
-            self.epoll.modify(link.connection.stream.socket(), &mut event).map_err(syscall_failed)?;
+            let socket = link.connection.stream.socket().as_fd();
+            self.poller.watch_output(socket, number.into(), link.is_blocked).map_err(syscall_failed)?;
         }
         Ok(())
     }
@@ -315,8 +301,9 @@ impl Engine {
     }
 
     fn lose(&mut self, number: u32) {
-        // Closing the socket removes it from the epoll set.
-        self.links[number as usize] = None;
+        if let Some(link) = self.links[number as usize].take() {
+            self.poller.remove(link.connection.stream.socket().as_fd());
+        }
         self.load.lost(number);
         self.retry(number);
     }

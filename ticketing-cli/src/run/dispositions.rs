@@ -17,21 +17,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, kill, sigaction, signal};
 use nix::unistd::{Pid, execvp};
 
-use super::linux;
+use crate::system;
 
 /// The signals that were ignored when the program started, one bit each.
 static IGNORED: AtomicU64 = AtomicU64::new(0);
 
 #[expect(unsafe_code, reason = "the dispositions must be read before the standard library changes them")]
-// SAFETY: the loader calls the functions in `.init_array` before `main`. The C ABI allows `note` to ignore
+// SAFETY: the loader calls the functions in this section before `main`. The C ABI allows `note` to ignore
 // any arguments.
 #[used]
-#[unsafe(link_section = ".init_array")]
+#[cfg_attr(not(target_vendor = "apple"), unsafe(link_section = ".init_array"))]
+#[cfg_attr(target_vendor = "apple", unsafe(link_section = "__DATA,__mod_init_func"))]
 static NOTE: extern "C" fn() = note;
 
-/// Records the ignored signals. Assumes that there are none if `/proc` is unavailable.
+/// Records the ignored signals. Assumes that there are none if they cannot be read.
 extern "C" fn note() {
-    IGNORED.store(linux::ignored_signals().unwrap_or(0), Ordering::Relaxed);
+    IGNORED.store(system::ignored_signals().unwrap_or(0), Ordering::Relaxed);
 }
 
 /// Whether a signal was ignored when the program started.

@@ -23,21 +23,22 @@ use std::time::Duration;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SigSet, SigmaskHow, Signal};
-use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::{Pid, dup2_stderr, dup2_stdin, dup2_stdout, getpgrp, getpid, setpgid};
+use rustix::process::WaitIdOptions;
 use ticketing_tokio::{Instant, now};
 
 pub(super) use self::handle::{Guard, State};
 use self::message::{Event, Instruction, Message as _};
 use self::witness::Witness;
 use super::lease::{Deadlines, StopSchedule, StopSignal};
-use super::linux::{self, SignalQueue};
+use super::reaper::Change;
 use super::release::{ReleaseRequest, take};
 use super::signals::Hangup;
 use super::target::{Scope, Target};
 use super::terminal::Terminal;
 use super::{pipe, reaper, start};
 use crate::clock::from_argument;
+use crate::system::{self, SignalQueue};
 
 /// The first argument that makes the program a guard.
 pub(crate) const GUARD: &str = "__guard";
@@ -64,11 +65,13 @@ pub(crate) fn main(arguments: impl Iterator<Item = OsString>) -> u8 {
 fn guard(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
     let inherited_mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK).ok()?;
     // The guard is about to receive the secret.
-    linux::hide_memory().ok()?;
+    if !matches!(system::hide_memory(), Ok(()) | Err(Errno::ENOSYS)) {
+        return None;
+    }
     // `run` warns if this is unsupported.
-    _ = linux::adopt_orphans();
-    _ = linux::resume_when_orphaned();
-    _ = linux::set_name(NAME);
+    _ = system::adopt_orphans();
+    _ = system::resume_when_orphaned();
+    _ = system::set_name(NAME);
     let mut next_pipe = || pipe::receive(&arguments.next()?);
     let (mut instructions, events, launch) = (next_pipe()?, next_pipe()?, next_pipe()?);
     let _kill_switch = (next_pipe()?, next_pipe()?);
@@ -90,8 +93,10 @@ fn guard(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
         unsent: VecDeque::new(),
         signals,
         status: None,
-        // Failing to start the witness is not fatal.
-        witness: Terminal::open().and_then(|_| Witness::start(getpid()).ok()),
+        // Failing to start the witness is not fatal. It only decides the fate of descendants.
+        witness: Terminal::open()
+            .filter(|_| system::TRACKS_DESCENDANTS)
+            .and_then(|_| Witness::start(getpid()).ok()),
         hangup: Hangup::default(),
         was_interrupted: false,
         has_signalled: false,
@@ -115,7 +120,7 @@ fn detach() -> io::Result<()> {
     let null = File::options().read(true).write(true).open("/dev/null")?;
     dup2_stdin(&null).and(dup2_stdout(&null)).and(dup2_stderr(&null))?;
     // The only group that a process can create has its own pid as the ID, and the command is using that one.
-    let mut idle = Command::new(linux::program());
+    let mut idle = Command::new(system::program());
     let mut idle = idle.arg0("ticketing").arg(IDLE).process_group(0).stdin(Stdio::piped()).spawn()?;
     setpgid(getpid(), pid(&idle))?;
     idle.kill()?;
@@ -215,10 +220,9 @@ impl Supervisor {
 
     fn reap(&mut self) {
         if self.status.is_none() {
-            let flags = WaitPidFlag::WSTOPPED | WaitPidFlag::WCONTINUED | WaitPidFlag::WNOHANG;
-            match waitid(Id::Pid(self.target.command()), flags) {
-                Ok(WaitStatus::Stopped(_, signal)) => self.report_if_possible(Event::Suspended(Some(signal))),
-                Ok(WaitStatus::Continued(_)) => self.report_if_possible(Event::Suspended(None)),
+            match reaper::change(self.target.command(), WaitIdOptions::STOPPED | WaitIdOptions::CONTINUED) {
+                Ok(Some(Change::Stopped(signal))) => self.report_if_possible(Event::Suspended(Some(signal))),
+                Ok(Some(Change::Continued)) => self.report_if_possible(Event::Suspended(None)),
                 _ => {}
             }
         }

@@ -18,7 +18,8 @@
 //!   signal state ([`dispositions`]). Its process group ID is the guard's pid. `run` reaps the guard last, so
 //!   the ID cannot be reused while it may still be signalled.
 //!
-//! The system interfaces that only Linux has are in [`linux`].
+//! The interfaces that only Linux has are in [`system`]. Without them, there is no subreaper and no process
+//! table, so the supervisors reach only the command and its process group.
 //!
 //! # Renewal
 //!
@@ -34,7 +35,7 @@
 //! reach the guard through the pipe, never through arguments or the environment, and its core dumps are
 //! disabled.
 //!
-//! If the guard is killed too, the kernel kills the command's process group ([`linux::kill_on_close`]).
+//! If the guard is killed too, the kernel kills the command's process group ([`system::kill_on_close`]).
 //!
 //! # Job control
 //!
@@ -50,11 +51,11 @@ mod dispositions;
 pub(crate) mod guard;
 mod hold;
 mod lease;
-mod linux;
 pub(crate) mod lock;
 mod mistakes;
 mod pipe;
 pub(crate) mod plan;
+mod processes;
 mod progress;
 mod reaper;
 mod release;
@@ -82,9 +83,9 @@ use self::args::RunArgs;
 use self::guard::Guard;
 use self::hold::MinimumHold;
 use self::lease::{Deadlines, StopSchedule};
-use self::linux::ProcessTable;
 use self::lock::{Client, Held, block_on};
 use self::plan::Plan;
+use self::processes::ProcessTable;
 use self::reaper::Reaper;
 use self::release::ReleaseRequest;
 use self::report::{Report, ReportFields};
@@ -94,7 +95,7 @@ use self::start::LockInfo;
 use self::terminal::Terminal;
 use self::work::{Interrupt, Work};
 use crate::exit::{self, Failure};
-use crate::tls;
+use crate::{system, tls};
 
 /// Runs the command and returns the exit code.
 pub(crate) fn run(args: &RunArgs) -> Result<u8, Failure> {
@@ -119,7 +120,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<u8, Failure> {
             args.lock.base_protocol,
         )?;
         // Before the guard starts: older kernels apply this only to later children.
-        let is_subreaper = linux::adopt_orphans().is_ok();
+        let is_subreaper = system::adopt_orphans().is_ok();
         let (guard, launch) = io::pipe()
             .and_then(|(reader, writer)| Ok((Guard::start(reader)?, writer)))
             .map_err(|error| Failure::internal(format_args!("cannot start the guard process: {error}")))?;
@@ -233,7 +234,7 @@ impl Run<'_> {
         Processes { guard, launch, reaper, is_subreaper }: &mut Processes<'_>,
         signals: &mut Signals,
     ) -> Result<work::End, Failure> {
-        if !*is_subreaper || ProcessTable::open().is_none() {
+        if system::TRACKS_DESCENDANTS && (!*is_subreaper || ProcessTable::open().is_none()) {
             self.warn(
                 "cannot stop descendants that leave the command's process group; this needs subreaper \
                  support and /proc mounted for this PID namespace",

@@ -9,11 +9,32 @@ use std::process::ExitStatus;
 
 use nix::errno::Errno;
 use nix::libc;
+use nix::sys::signal::Signal;
 use nix::unistd::{Pid, getpgid, getpgrp, getpid};
-use rustix::process::{WaitOptions, waitpid};
+use rustix::process::{WaitId, WaitIdOptions, WaitOptions, waitid, waitpid};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::linux::ProcessTable;
+use super::processes::ProcessTable;
+
+/// A change in a child's state.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Change {
+    Stopped(Signal),
+    Continued,
+    Exited,
+}
+
+/// Returns a change of one of the kinds in `options`, without waiting for one.
+pub(super) fn change(child: Pid, options: WaitIdOptions) -> nix::Result<Option<Change>> {
+    let child = rustix::process::Pid::from_raw(child.as_raw()).ok_or(Errno::ECHILD)?;
+    let status = waitid(WaitId::Pid(child), options | WaitIdOptions::NOHANG);
+    let status = status.map_err(|error| Errno::from_raw(error.raw_os_error()))?;
+    Ok(status.map(|status| match status.stopping_signal() {
+        Some(number) => Change::Stopped(Signal::try_from(number).unwrap_or(Signal::SIGSTOP)),
+        None if status.continued() => Change::Continued,
+        None => Change::Exited,
+    }))
+}
 
 /// Returns a child that has exited, without reaping it. Fails with `ECHILD` if the caller has no children.
 #[expect(unsafe_code, reason = "nix cannot represent real-time signals, and rustix does not return the pid")]
@@ -28,7 +49,9 @@ pub(super) fn peek() -> nix::Result<Option<(Pid, ExitStatus)>> {
     let status = match code {
         libc::CLD_EXITED => value << 8,
         libc::CLD_DUMPED => value | 0x80,
-        _ => value,
+        libc::CLD_KILLED => value,
+        // No child has exited. Some systems also report a stopped child.
+        _ => return Ok(None),
     };
     Ok((pid != 0).then(|| (Pid::from_raw(pid), ExitStatus::from_raw(status))))
 }

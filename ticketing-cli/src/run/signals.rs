@@ -12,7 +12,7 @@ use ticketing_tokio::{Instant, now};
 use tokio::signal::unix::{Signal as Stream, SignalKind, signal};
 
 use super::dispositions::{reset, was_ignored};
-use super::linux;
+use crate::system;
 
 /// Forwarded signals that terminate a process by default. Before or after the command, they interrupt `run`.
 ///
@@ -156,7 +156,7 @@ impl Signals {
     pub(crate) fn install() -> io::Result<Self> {
         let mut forwarded = take(TERMINATING.into_iter().chain(HARMLESS).map(Signal::from))?;
         // Emulators and debuggers reserve some real-time signals.
-        forwarded.extend(linux::extra_signals().flat_map(|number| take([Signal(number)])).flatten());
+        forwarded.extend(system::extra_signals().flat_map(|number| take([Signal(number)])).flatten());
         Ok(Self {
             forwarded,
             job_control: Vec::new(),

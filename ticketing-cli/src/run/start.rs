@@ -19,12 +19,13 @@ use ticketing_program::Escaped;
 
 use super::dispositions::{become_command, set_mask, was_ignored};
 use super::lease::Deadlines;
+use super::pipe;
 use super::release::{put, take};
 use super::search::find;
 use super::terminal::Terminal;
-use super::{linux, pipe};
 use crate::clock::{from_argument, to_argument};
 use crate::exit::{INTERNAL, LEASE_OVER, NOT_EXECUTABLE, NOT_FOUND, say};
+use crate::system;
 
 /// The first argument that makes the program start a command.
 pub(crate) const START: &str = "__start";
@@ -46,7 +47,7 @@ pub(crate) struct LockInfo<'a> {
 
 /// Creates the process that becomes the command, in the caller's process group and with `mask` blocked.
 pub(super) fn spawn(launch: File, mask: SigSet) -> io::Result<Child> {
-    let mut process = Command::new(linux::program());
+    let mut process = Command::new(system::program());
     process.arg0("ticketing").arg(START);
     pipe::pass(&mut process, launch);
     set_mask(&mut process, mask);

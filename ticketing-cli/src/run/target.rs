@@ -8,7 +8,8 @@ use nix::unistd::{Pid, getpgid, getpid};
 use rustix::process::{Signal, kill_process_group};
 
 use super::lease::StopSignal;
-use super::linux::{Handle, Process, ProcessTable};
+use super::processes::{Process, ProcessTable};
+use crate::system::Handle;
 
 /// Which processes must exit before the lock is released.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

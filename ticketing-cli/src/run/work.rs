@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
-use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::{Pid, getpgrp, getpid};
+use rustix::process::WaitIdOptions;
 use ticketing_tokio::{Instant, now};
 use tokio::time::sleep;
 
@@ -18,7 +18,7 @@ use super::dispositions::suspend;
 use super::guard::{Guard, State};
 use super::lease::{StopSchedule, StopSignal};
 use super::lock::Held;
-use super::reaper::Reaper;
+use super::reaper::{Change, Reaper, change};
 use super::signals::{self, Hangup, SignalEvent, Signals};
 use super::target::{Scope, Target, is_gone};
 use super::terminal::Terminal;
@@ -254,15 +254,11 @@ impl<'a> Work<'a> {
 
     /// Checks whether the command has stopped, in place of a dead guard. Fails if it is not a child of `run`.
     fn observe_stop(&mut self) -> nix::Result<()> {
-        let command = || Id::Pid(self.target.command());
-        if waitid(command(), WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT)
-            == Err(Errno::ECHILD)
-        {
+        let command = self.target.command();
+        if change(command, WaitIdOptions::EXITED | WaitIdOptions::NOWAIT) == Err(Errno::ECHILD) {
             return Err(Errno::ECHILD);
         }
-        if let Ok(WaitStatus::Stopped(_, signal)) =
-            waitid(command(), WaitPidFlag::WSTOPPED | WaitPidFlag::WNOHANG)
-        {
+        if let Ok(Some(Change::Stopped(signal))) = change(command, WaitIdOptions::STOPPED) {
             self.guard.observed.suspended = Some(signal);
         }
         Ok(())

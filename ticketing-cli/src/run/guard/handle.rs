@@ -13,8 +13,8 @@ use std::time::Duration;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::{SigSet, Signal, kill};
-use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
+use rustix::process::WaitIdOptions;
 use ticketing_program::SECRET_VARIABLES;
 use ticketing_tokio::{Instant, now};
 use tokio::net::unix::pipe::Receiver;
@@ -24,8 +24,10 @@ use super::{GUARD, NAME, pid, timeout};
 use crate::clock::to_argument;
 use crate::run::dispositions::set_mask;
 use crate::run::lease::Deadlines;
+use crate::run::pipe;
+use crate::run::reaper::{self, Change};
 use crate::run::release::{ReleaseRequest, put};
-use crate::run::{linux, pipe};
+use crate::system;
 
 /// How long the guard may take to get ready once it knows of the lock.
 const START: Duration = Duration::from_secs(5);
@@ -62,7 +64,7 @@ pub(in crate::run) struct Guard {
     instructions: File,
     /// `None` after the guard has exited.
     events: Option<Receiver>,
-    /// Shared with the guard. See [`linux::kill_on_close`].
+    /// Shared with the guard. See [`system::kill_on_close`].
     kill_switch: [OwnedFd; 2],
     pub(in crate::run) observed: Observed,
 }
@@ -74,7 +76,7 @@ impl Guard {
         let (instructions, events) =
             (File::from(OwnedFd::from(instructions)), Some(Receiver::from_owned_fd(events.into())?));
         // The command inherits its environment, directory and standard streams through the guard.
-        let mut guard = Command::new(linux::program());
+        let mut guard = Command::new(system::program());
         guard.arg0(OsStr::from_bytes(NAME.to_bytes())).arg(GUARD).process_group(0);
         for variable in SECRET_VARIABLES {
             guard.env_remove(variable);
@@ -89,7 +91,7 @@ impl Guard {
         set_mask(&mut guard, SigSet::thread_get_mask()?);
         let child = guard.spawn()?;
         // This is only a last resort, so a sandbox that denies it is no reason to fail.
-        _ = linux::kill_on_close(&kill_switch, pid(&child));
+        _ = system::kill_on_close(&kill_switch, pid(&child));
         Ok(Self { child, instructions, events, kill_switch, observed: Observed::default() })
     }
 
@@ -155,11 +157,10 @@ impl Guard {
     }
 
     pub(in crate::run) fn state(&self) -> State {
-        let flags =
-            WaitPidFlag::WEXITED | WaitPidFlag::WSTOPPED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
-        match waitid(Id::Pid(self.pid()), flags) {
-            Ok(WaitStatus::StillAlive) => State::Running,
-            Ok(WaitStatus::Stopped(..)) => State::Stopped,
+        let options = WaitIdOptions::EXITED | WaitIdOptions::STOPPED | WaitIdOptions::NOWAIT;
+        match reaper::change(self.pid(), options) {
+            Ok(None | Some(Change::Continued)) => State::Running,
+            Ok(Some(Change::Stopped(_))) => State::Stopped,
             _ => State::Dead,
         }
     }

@@ -10,8 +10,9 @@ use nix::unistd::Pid;
 
 use super::{IDLE, pid};
 use crate::run::dispositions::{set_mask, was_ignored};
-use crate::run::linux;
+use crate::run::processes::pending_signals;
 use crate::run::terminal::Terminal;
+use crate::system;
 
 /// An idle member of the command's process group. It blocks all signals, so those sent to the group stay
 /// pending.
@@ -23,7 +24,7 @@ pub(super) struct Witness(Child);
 
 impl Witness {
     pub(super) fn start(group: Pid) -> io::Result<Self> {
-        let mut process = Command::new(linux::program());
+        let mut process = Command::new(system::program());
         process.arg0("lock-witness").arg(IDLE).process_group(group.as_raw()).stdin(Stdio::piped());
         set_mask(&mut process, SigSet::all());
         process.spawn().map(Self)
@@ -35,7 +36,7 @@ impl Witness {
 
     /// Kills and reaps the witness. Returns whether the terminal has interrupted the group.
     pub(super) fn finish(mut self) -> bool {
-        let pending = linux::pending_signals(self.pid()).unwrap_or(0);
+        let pending = pending_signals(self.pid()).unwrap_or(0);
         drop(self.0.kill().and_then(|()| self.0.wait()));
         let received =
             |signal: Signal| pending & (1 << (signal as i32 - 1)) != 0 && !was_ignored(signal as i32);

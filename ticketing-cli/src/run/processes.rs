@@ -1,127 +1,19 @@
-//! The process facilities that only Linux has: subreapers, `/proc`, pidfds, signalfd and `F_SETSIG`.
+//! Reads the process table from `/proc`, on systems that have one.
 
 use std::collections::HashMap;
-use std::env;
-use std::ffi::CStr;
 use std::fs;
-use std::io;
-use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use nix::libc;
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::prctl;
-use nix::sys::signal::SigSet;
-use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::unistd::{Pid, getpid};
-use rustix::io::Errno;
-use rustix::process::{PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal};
+use rustix::process::{Signal, kill_process};
 
-/// Returns the path of the running binary, even if the file has since been replaced.
-pub(super) fn program() -> PathBuf {
-    let own = PathBuf::from("/proc/self/exe");
-    if own.exists() { own } else { env::current_exe().unwrap_or(own) }
-}
-
-/// Makes the caller the parent of its orphaned descendants.
-pub(super) fn adopt_orphans() -> nix::Result<()> {
-    prctl::set_child_subreaper(true)
-}
-
-/// Hides the caller's memory from core dumps and debuggers.
-pub(super) fn hide_memory() -> nix::Result<()> {
-    prctl::set_dumpable(false)
-}
-
-/// Sets the name that `ps` shows and `pkill` matches.
-pub(super) fn set_name(name: &CStr) -> nix::Result<()> {
-    prctl::set_name(name)
-}
-
-/// Makes the kernel resume the caller if it is stopped when its parent dies.
-pub(super) fn resume_when_orphaned() -> nix::Result<()> {
-    prctl::set_pdeathsig(nix::sys::signal::SIGCONT)
-}
-
-/// Makes the kernel kill `group` once every process that holds both ends of an unused pipe has exited.
-///
-/// Whichever end closes first raises the I/O signal of the other. A parent-death signal would reach only the
-/// command, and would also kill it when one supervisor is left.
-#[expect(unsafe_code, reason = "neither nix nor rustix has these `fcntl` commands")]
-pub(super) fn kill_on_close(ends: &[OwnedFd; 2], group: Pid) -> nix::Result<()> {
-    /// From `asm-generic/fcntl.h`. The libc crate lacks it.
-    const F_SETSIG: i32 = 10;
-    let settings =
-        [(libc::F_SETOWN, -group.as_raw()), (F_SETSIG, libc::SIGKILL), (libc::F_SETFL, libc::O_ASYNC)];
-    for end in ends {
-        for (command, value) in settings {
-            // SAFETY: these commands take an integer and access no memory.
-            nix::Error::result(unsafe { libc::fcntl(end.as_raw_fd(), command, value) })?;
-        }
-    }
-    Ok(())
-}
-
-/// Returns the ignored signals, with bit 0 for signal 1.
-pub(super) fn ignored_signals() -> Option<u64> {
-    signal_mask("/proc/self/status", "SigIgn:")
-}
+use crate::system::{Handle, TRACKS_DESCENDANTS};
 
 /// Returns the signals that are pending for `process`, with bit 0 for signal 1.
 pub(super) fn pending_signals(process: Pid) -> Option<u64> {
-    ProcessTable::open().and_then(|_| signal_mask(&format!("/proc/{process}/status"), "ShdPnd:"))
-}
-
-fn signal_mask(path: &str, field: &str) -> Option<u64> {
-    let status = fs::read_to_string(path).ok()?;
-    let mask = status.lines().find_map(|line| line.strip_prefix(field))?;
-    u64::from_str_radix(mask.trim(), 16).ok()
-}
-
-/// Returns the signals that other systems lack. Each one terminates a process by default.
-pub(super) fn extra_signals() -> impl Iterator<Item = i32> {
-    [libc::SIGPWR, libc::SIGSTKFLT].into_iter().chain(libc::SIGRTMIN()..=libc::SIGRTMAX())
-}
-
-/// The caller's blocked signals. The descriptor is readable while one is pending.
-#[derive(Debug)]
-pub(super) struct SignalQueue(SignalFd);
-
-impl SignalQueue {
-    pub(super) fn new() -> nix::Result<Self> {
-        SignalFd::with_flags(&SigSet::all(), SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC).map(Self)
-    }
-
-    /// Returns the next pending signal.
-    pub(super) fn pop(&self) -> Option<i32> {
-        Some(self.0.read_signal().ok()??.ssi_signo.cast_signed())
-    }
-}
-
-impl AsFd for SignalQueue {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
-    }
-}
-
-/// A reference to a process that stays valid when its pid is reused.
-#[derive(Debug)]
-pub(super) struct Handle(OwnedFd);
-
-impl Handle {
-    /// Fails if the process has been reaped, or if the kernel or a sandbox denies pidfds.
-    pub(super) fn open(pid: Pid) -> io::Result<Self> {
-        let pid = rustix::process::Pid::from_raw(pid.as_raw()).ok_or(Errno::INVAL)?;
-        Ok(Self(pidfd_open(pid, PidfdFlags::empty())?))
-    }
-
-    pub(super) fn send(&self, signal: Signal) {
-        _ = pidfd_send_signal(&self.0, signal);
-    }
-
-    pub(super) fn has_exited(&self) -> bool {
-        poll(&mut [PollFd::new(self.0.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO) == Ok(1)
-    }
+    ProcessTable::open()?;
+    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+    u64::from_str_radix(status.lines().find_map(|line| line.strip_prefix("ShdPnd:"))?.trim(), 16).ok()
 }
 
 /// A snapshot of one process.
@@ -181,7 +73,7 @@ pub(super) struct ProcessTable {
 impl ProcessTable {
     /// Returns `None` if `/proc` is missing or shows another namespace, whose pids mean other processes.
     pub(super) fn open() -> Option<Self> {
-        if fs::read_link("/proc/self").ok()? != Path::new(&getpid().to_string()) {
+        if !TRACKS_DESCENDANTS || fs::read_link("/proc/self").ok()? != Path::new(&getpid().to_string()) {
             return None;
         }
         let lists_children = Path::new("/proc/thread-self/children").exists();
@@ -220,7 +112,7 @@ fn all_processes() -> impl Iterator<Item = Process> {
     entries.filter_map(|entry| Process::read(Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)))
 }
 
-#[cfg(test)]
+#[cfg(all(test, not(portable)))]
 mod tests {
     use std::io::{BufRead as _, BufReader};
     use std::os::unix::process::ExitStatusExt as _;
@@ -249,6 +141,6 @@ mod tests {
         let current = Process::read(pid(&child)).expect("it exists");
         Process { start_time: current.start_time - 1, ..current }.send(Signal::KILL);
         current.send(Signal::TERM);
-        assert_eq!(child.wait().expect("it exits").signal(), Some(libc::SIGTERM));
+        assert_eq!(child.wait().expect("it exits").signal(), Some(nix::libc::SIGTERM));
     }
 }
