@@ -146,7 +146,7 @@ pub use self::drive::drive;
 pub use self::node::{
     Leadership, MAX_ENTRY, MAX_LAG, MemberStatus, Node, NodeHandle, Proposal, Role, StartError, Status,
 };
-pub use self::order::{MembersError, Order, Report, Survey, Surveyed};
+pub use self::order::{CertificateExpiry, MembersError, Order, Report, Survey, Surveyed};
 pub use self::peer::{PeerTls, PeerTlsError};
 pub use self::record::Member;
 pub use self::state::Ages;

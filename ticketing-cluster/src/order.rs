@@ -85,6 +85,28 @@ pub struct Report {
     /// The highest feature level that the node's binary supports.
     #[serde(default = "base_level")]
     pub max_feature_level: u32,
+    /// When the node's certificates expire. Not serialized, because the report's encoding is positional.
+    #[serde(skip)]
+    pub certificates: CertificateExpiry,
+}
+
+/// The expiry times of a node's certificates, in seconds since the Unix epoch. A time is `None` if the node has
+/// no such certificate or does not report it.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct CertificateExpiry {
+    /// The certificate for clients.
+    pub server: Option<u64>,
+    /// The certificate for peers.
+    pub peer: Option<u64>,
+}
+
+impl CertificateExpiry {
+    /// Creates the expiry times.
+    #[must_use]
+    pub const fn new(server: Option<u64>, peer: Option<u64>) -> Self {
+        Self { server, peer }
+    }
 }
 
 /// The status of all members, collected by one node.

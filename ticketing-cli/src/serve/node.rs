@@ -8,8 +8,8 @@ use std::convert::identity;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ticketing_cluster::{Node, Role, Security, drive};
-use ticketing_program::{HttpSettings, LogHandle, Settings, ready_line};
+use ticketing_cluster::{CertificateExpiry, Node, Role, Security, drive};
+use ticketing_program::{HttpSettings, Loaded, LogHandle, Settings, ready_line};
 use ticketing_tokio::{ClusterServer, Wire};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -74,6 +74,12 @@ pub(super) async fn serve(
         let node = node.handle();
         hooks.peer_secrets = Some(Box::new(move || secrets::reload(&path, &node)));
     }
+    let reporter = node.handle();
+    let report_expiry = move |loaded: &Loaded| {
+        reporter.set_certificate_expiry(CertificateExpiry::new(loaded.certificate_end, certificate_end));
+    };
+    report_expiry(&settings.loaded);
+    hooks.on_credentials(move |loaded, _| report_expiry(loaded));
     info!(node = id, "node started");
 
     let (handle, role) = (server.handle(), node.role());

@@ -45,6 +45,7 @@ impl AdminHandler for NodeAdmin {
             warnings: status.warnings,
             feature_level: status.feature_level,
             max_feature_level: status.max_feature_level,
+            certificates: *self.context.certificates.borrow(),
         }
     }
 

@@ -14,7 +14,7 @@ use super::proposals::Proposals;
 use super::role::Role;
 use super::timers::Timing;
 use crate::log::Log;
-use crate::order::Report;
+use crate::order::{CertificateExpiry, Report};
 use crate::peer::{CONNECT_ROUND_TRIPS, PeerConnector, Request, Response, timeout_error};
 use crate::raft_types::TypeConfig;
 use crate::state::{StateMachine, StateView};
@@ -36,6 +36,7 @@ pub(super) struct NodeContext {
     pub(super) drifts: Drifts,
     /// The warning about a leader that this node cannot connect to.
     pub(super) connect_failure: std::sync::Mutex<Option<String>>,
+    pub(super) certificates: watch::Sender<CertificateExpiry>,
     /// Cancelled once the role is final.
     pub(super) stopped: CancellationToken,
     pub(super) leaders_seen: Arc<AtomicU64>,

@@ -9,7 +9,7 @@ use super::context::NodeContext;
 use super::role::Role;
 use super::status::Status;
 use crate::config::{ClusterConfig, ClusterConfigError, Security};
-use crate::order::{MembersError, Order, Survey};
+use crate::order::{CertificateExpiry, MembersError, Order, Survey};
 
 /// A cloneable handle for status queries and membership changes. It works from any thread or tokio runtime,
 /// and may outlive the node.
@@ -74,6 +74,13 @@ impl NodeHandle {
         }
         context.connector.handshake.secrets.replace(cluster.secrets());
         Ok(())
+    }
+
+    /// Sets the expiry times that this node reports in a [survey](Self::survey).
+    pub fn set_certificate_expiry(&self, expiry: CertificateExpiry) {
+        if let Some(context) = self.context() {
+            context.certificates.send_replace(expiry);
+        }
     }
 
     /// Runs `work`, and cancels it if the node stops.

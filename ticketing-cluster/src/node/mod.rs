@@ -183,6 +183,7 @@ impl Node {
             leaders_seen: Arc::clone(&leaders_seen),
             drifts: Default::default(),
             connect_failure: Default::default(),
+            certificates: watch::Sender::default(),
             membership_lock: tokio::sync::Mutex::new(()),
         });
         let admin =

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::v1;
-use crate::order::{MembersError, Order, Report, Survey};
+use crate::order::{CertificateExpiry, MembersError, Order, Report, Survey};
 use crate::record::{Ballot, Member, Place, Record};
 use crate::state::AgeReport;
 
@@ -110,6 +110,10 @@ pub(crate) enum Response {
     // Since protocol 4:
     /// The time since the node started.
     Clock(Duration),
+    // Since protocol 5:
+    ReportV5(Report, CertificateExpiry),
+    /// Has one expiry for each report in the survey.
+    SurveyV5(Survey, Vec<CertificateExpiry>),
 }
 
 impl Response {
@@ -118,6 +122,14 @@ impl Response {
         match self {
             Self::Report(report) if protocol == 1 => Self::ReportV1(report.into()),
             Self::Survey(survey) if protocol == 1 => Self::SurveyV1(survey.into()),
+            Self::Report(report @ Report { certificates, .. }) if protocol >= 5 => {
+                Self::ReportV5(report, certificates)
+            }
+            Self::Survey(survey) if protocol >= 5 => {
+                let reports = survey.members.iter().flat_map(|member| &member.report);
+                let expiries = reports.map(|report| report.certificates).collect();
+                Self::SurveyV5(survey, expiries)
+            }
             other => other,
         }
     }
@@ -127,6 +139,12 @@ impl Response {
         match self {
             Self::ReportV1(report) => Self::Report(report.into()),
             Self::SurveyV1(survey) => Self::Survey(survey.into()),
+            Self::ReportV5(report, certificates) => Self::Report(Report { certificates, ..report }),
+            Self::SurveyV5(mut survey, expiries) => {
+                let reports = survey.members.iter_mut().flat_map(|member| &mut member.report);
+                reports.zip(expiries).for_each(|(report, expiry)| report.certificates = expiry);
+                Self::Survey(survey)
+            }
             other => other,
         }
     }

@@ -43,7 +43,18 @@ impl From<order::Report> for Report {
 impl From<Report> for order::Report {
     fn from(Report { version, is_ready, term, leader, applied, log_len }: Report) -> Self {
         let (warnings, feature_level, max_feature_level) = (Vec::new(), BASE_LEVEL.into(), BASE_LEVEL.into());
-        Self { version, is_ready, term, leader, applied, log_len, warnings, feature_level, max_feature_level }
+        Self {
+            version,
+            is_ready,
+            term,
+            leader,
+            applied,
+            log_len,
+            warnings,
+            feature_level,
+            max_feature_level,
+            certificates: order::CertificateExpiry::default(),
+        }
     }
 }
 

@@ -14,13 +14,26 @@ pub struct Diagnostics {
     pub feature_level: u32,
     /// The highest feature level that the node's binary supports.
     pub max_feature_level: u32,
+    /// When the certificate for clients and the admin API expires, in seconds since the Unix epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate_expiry: Option<u64>,
+    /// When the certificate for peers expires, in seconds since the Unix epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub peer_certificate_expiry: Option<u64>,
 }
 
 impl Diagnostics {
     /// Creates the diagnostics of node `id`.
     #[must_use]
     pub const fn new(id: u64, warnings: Vec<String>, feature_level: u32, max_feature_level: u32) -> Self {
-        Self { id, warnings, feature_level, max_feature_level }
+        Self {
+            id,
+            warnings,
+            feature_level,
+            max_feature_level,
+            certificate_expiry: None,
+            peer_certificate_expiry: None,
+        }
     }
 }
 

@@ -122,7 +122,11 @@ fn node_status(status: &Status) -> NodeStatus {
 
 fn member_diagnostics(member: &Surveyed) -> Option<Diagnostics> {
     let report = member.report.as_ref().ok()?;
-    Some(Diagnostics::new(member.id, report.warnings.clone(), report.feature_level, report.max_feature_level))
+    let mut diagnostics =
+        Diagnostics::new(member.id, report.warnings.clone(), report.feature_level, report.max_feature_level);
+    diagnostics.certificate_expiry = report.certificates.server;
+    diagnostics.peer_certificate_expiry = report.certificates.peer;
+    Some(diagnostics)
 }
 
 fn surveyed(survey: Survey, v3_fingerprint: Option<String>) -> Cluster {
