@@ -50,7 +50,6 @@ pub(crate) struct ServeArgs {
         env = "TICKETING_CLUSTER",
         hide_env_values = true,
         value_name = "FILE",
-        requires = "node",
         help_heading = "Cluster"
     )]
     pub(crate) cluster: Option<PathBuf>,
@@ -61,7 +60,6 @@ pub(crate) struct ServeArgs {
         env = "TICKETING_NODE",
         hide_env_values = true,
         value_name = "NODE",
-        requires = "cluster",
         help_heading = "Cluster"
     )]
     pub(crate) node: Option<String>,
@@ -75,7 +73,6 @@ pub(crate) struct ServeArgs {
         env = "TICKETING_LISTEN_PEERS",
         hide_env_values = true,
         value_name = "ADDR",
-        requires = "cluster",
         help_heading = "Cluster"
     )]
     pub(crate) listen_peers: Option<SocketAddr>,
@@ -91,7 +88,7 @@ fn serve_about() -> String {
          Options come from flags, environment variables and the --config file, in that order of precedence. \
          A key in the file is the flag's name without the leading dashes: `max-keys = 5000`, \
          `listen = \"127.0.0.1:5225\"`. Paths are relative to the file, and unknown keys are errors. The file \
-         cannot set --cluster, --node, --listen-peers, --reload-socket or --check-config.\n\n\
+         cannot set --config, --reload-socket or --check-config.\n\n\
          {ENDING}"
     )
 }
@@ -173,7 +170,7 @@ pub(crate) struct ClientArgs {
 }
 
 /// Client TLS options.
-#[derive(Args, Debug)]
+#[derive(Args, Default, Debug)]
 pub(crate) struct TlsArgs {
     /// Connect over TLS, trusting the system's CAs
     ///

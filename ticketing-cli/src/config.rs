@@ -1,5 +1,7 @@
 //! Parses the server's TOML configuration file.
 
+mod node;
+
 use std::fmt;
 use std::path::Path;
 
@@ -8,15 +10,30 @@ use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visi
 use ticketing_program::input::{MAX_CONFIG_FILE, read_text, with_lookalike_hint};
 use ticketing_program::{Failure, Form, ServerOption, Source};
 
+use self::node::{NodeKey, NodeOptions};
 use crate::arguments::ServeArgs;
 use crate::options;
+
+/// The contents of a configuration file.
+#[derive(Default, Debug)]
+pub(crate) struct File {
+    pub(crate) options: Source,
+    pub(crate) node: NodeOptions,
+}
+
+/// A key of the file.
+#[derive(Clone, Copy)]
+enum Key {
+    Server(&'static ServerOption),
+    Node(NodeKey),
+}
 
 /// Reads a configuration file. Relative paths are resolved against the file's directory.
 ///
 /// # Errors
 ///
 /// Fails if the file is unreadable, is not valid TOML, or contains an unknown option or an invalid value.
-pub(crate) fn read(path: &Path) -> Result<Source, Failure> {
+pub(crate) fn read(path: &Path) -> Result<File, Failure> {
     let shown = path.display();
     let text = read_text(path, MAX_CONFIG_FILE).map_err(|error| {
         Failure::usage(format_args!("the configuration file {shown} cannot be read: {error}"))
@@ -35,13 +52,14 @@ pub(crate) fn read(path: &Path) -> Result<Source, Failure> {
 }
 
 /// Parses the contents of a file in `dir`.
-fn parse(text: &str, dir: &Path) -> Result<Source, toml::de::Error> {
+fn parse(text: &str, dir: &Path) -> Result<File, toml::de::Error> {
     toml::Deserializer::parse(text)?.deserialize_map(Table { dir })
 }
 
-fn find(name: &str) -> Option<&'static ServerOption> {
-    options::all()
-        .find(|option| option.is_of_files() && (option.name == name || option.earlier_name == Some(name)))
+fn find(name: &str) -> Option<Key> {
+    let option = options::all()
+        .find(|option| option.is_of_files() && (option.name == name || option.earlier_name == Some(name)));
+    option.map(Key::Server).or_else(|| NodeKey::find(name).map(Key::Node))
 }
 
 /// Explains why `name` is not a key of the file, and suggests the option that it resembles.
@@ -67,18 +85,23 @@ struct Table<'a> {
 }
 
 impl<'de> Visitor<'de> for Table<'_> {
-    type Value = Source;
+    type Value = File;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("options")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Source, A::Error> {
-        let mut source = Source::default();
-        while let Some(option) = map.next_key_seed(Name { source: &source })? {
-            map.next_value_seed(Value { option, dir: self.dir, source: &mut source })?;
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<File, A::Error> {
+        let (mut file, dir) = (File::default(), self.dir);
+        while let Some(key) = map.next_key_seed(Name { source: &file.options })? {
+            match key {
+                Key::Server(option) => {
+                    map.next_value_seed(Value { option, dir, source: &mut file.options })?;
+                }
+                Key::Node(key) => map.next_value_seed(node::Value { key, dir, options: &mut file.node })?,
+            }
         }
-        Ok(source)
+        Ok(file)
     }
 }
 
@@ -88,7 +111,7 @@ struct Name<'a> {
 }
 
 impl<'de> DeserializeSeed<'de> for Name<'_> {
-    type Value = &'static ServerOption;
+    type Value = Key;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
         deserializer.deserialize_str(self)
@@ -96,18 +119,20 @@ impl<'de> DeserializeSeed<'de> for Name<'_> {
 }
 
 impl Visitor<'_> for Name<'_> {
-    type Value = &'static ServerOption;
+    type Value = Key;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("the name of an option")
     }
 
     fn visit_str<E: Error>(self, name: &str) -> Result<Self::Value, E> {
-        let option = find(name).ok_or_else(|| E::custom(unknown(name)))?;
-        if self.source.has(option) {
+        let key = find(name).ok_or_else(|| E::custom(unknown(name)))?;
+        if let Key::Server(option) = key
+            && self.source.has(option)
+        {
             return Err(E::custom(format_args!("`{}` is set twice; remove one entry", option.name)));
         }
-        Ok(option)
+        Ok(key)
     }
 }
 
@@ -197,7 +222,7 @@ mod tests {
 
     fn resolved(text: &str) -> Result<Settings, Failure> {
         let file = parse(text, Path::new("/dir")).map_err(Failure::usage)?;
-        resolve(&Source::default(), |_| None, &file)
+        resolve(&Source::default(), |_| None, &file.options)
     }
 
     fn error(text: &str) -> String {
@@ -217,7 +242,12 @@ mod tests {
                 Form::Text => "\"debug\"",
             };
             let read = parse(&format!("{} = {value}", option.name), Path::new("/dir"));
-            assert_eq!(read.is_ok_and(|source| source.has(option)), option.is_of_files(), "{}", option.name);
+            assert_eq!(
+                read.is_ok_and(|file| file.options.has(option)),
+                option.is_of_files(),
+                "{}",
+                option.name
+            );
         }
         assert!(!error("check-config = true").is_empty());
     }
@@ -244,7 +274,16 @@ mod tests {
     #[test]
     fn an_unknown_name_or_a_bad_value_is_an_error_that_names_it() {
         assert!(error("max-kyes = 5").contains("max-kyes"));
-        assert!(error("node = 1").contains("`node` is not allowed in the file; pass --node"));
+        assert!(error("config = 1").contains("`config` is not allowed in the file; pass --config"));
+        assert!(error("listen_peers = 1").contains("did you mean `listen-peers`?"));
+        for (line, cause) in [
+            ("cluster = ''", "empty"),
+            ("cluster = 1", "a path"),
+            ("[[node]]", "this may be a cluster file"),
+            ("listen-peers = 'a:1'", "IP:PORT"),
+        ] {
+            assert!(error(line).contains(cause), "{line}");
+        }
         assert!(error("[limits]\nkeys = 5").contains("limits"));
         let zero = error("max-keys = 0");
         assert!(zero.contains("max-keys") && zero.contains("0 is not a whole number from 1"), "{zero}");
@@ -301,7 +340,7 @@ mod tests {
         #[test]
         fn any_file_is_applied_or_rejected_with_a_reason(lines in vec(line(), 0..5)) {
             match parse(&lines.join("\n"), Path::new("/dir")) {
-                Ok(file) => match resolve(&Source::default(), |_| None, &file) {
+                Ok(file) => match resolve(&Source::default(), |_| None, &file.options) {
                     Ok(settings) => {
                         let keys = settings.limits.keys;
                         let is_written = lines.contains(&format!("max-keys = {keys}"));

@@ -18,6 +18,7 @@ mod operate;
 mod options;
 mod packaging;
 mod ping;
+mod provision;
 mod receipt;
 mod release;
 mod reload;

@@ -33,15 +33,15 @@ use crate::reload::ReloadListener;
 /// reads.
 pub(crate) fn serve(args: &ServeArgs, variables: Vec<String>) -> Result<u8, Failure> {
     let file = args.config.as_deref().map(config::read).transpose()?.unwrap_or_default();
+    let (member, file) = (file.node.overridden_by(args)?, file.options);
     let mut settings = resolve(&args.options.0, |name| env::var_os(name), &file)?;
     let mut http = resolve_http(&args.options.0, |name| env::var_os(name), &file)?;
     let known = KnownVariables::of_server(HTTP_OPTIONS.iter().map(ServerOption::variable).chain(variables));
     settings.loaded.warnings.extend(known.warnings(env::vars_os()));
-    http::check(&http, &settings, args.cluster.is_some())?;
-    let setup = match (&args.cluster, &args.node) {
-        (Some(path), Some(node)) => Some(NodeSetup::read(path, node, args.listen_peers, &mut settings)?),
-        _ => None,
-    };
+    http::check(&http, &settings, member.is_some())?;
+    let setup = member
+        .map(|member| NodeSetup::read(&member.cluster, &member.node, member.listen_peers, &mut settings))
+        .transpose()?;
     let http_descriptors = http::descriptors(&mut http, &mut settings, setup.is_some());
     settings.reserve_descriptors(http_descriptors + setup.as_ref().map_or(0, NodeSetup::descriptors))?;
     if settings.is_check {

@@ -8,8 +8,14 @@ use crate::secret::SECRET_VARIABLES;
 
 const PREFIX: &str = "TICKETING_";
 /// The settings of clients, which a server's shell may also have.
-const FOR_CLIENTS: [&str; 5] =
-    ["TICKETING_SERVERS", "TICKETING_TLS", "TICKETING_TLS_CA", "TICKETING_TLS_NAME", "TICKETING_URL"];
+const FOR_CLIENTS: [&str; 6] = [
+    "TICKETING_SERVERS",
+    "TICKETING_ADMIN_SERVERS",
+    "TICKETING_TLS",
+    "TICKETING_TLS_CA",
+    "TICKETING_TLS_NAME",
+    "TICKETING_URL",
+];
 /// The variables that `ticketing run` and `ticketing acquire --shell` set for a lock's holder.
 const FOR_HOLDERS: [&str; 5] =
     ["TICKETING_KEY", "TICKETING_KEYS", "TICKETING_FENCE", "TICKETING_VALID_UNTIL", "TICKETING_REQUEST_ID"];

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueEnum};
 
 use crate::arguments::TlsArgs;
+use crate::values::List;
 
 /// List, inspect and break locks.
 #[derive(Args, Debug)]
@@ -158,9 +159,9 @@ pub(crate) struct TopArgs {
 }
 
 /// Options for connecting to the admin API.
-#[derive(Args, Debug)]
+#[derive(Args, Default, Debug)]
 pub(crate) struct EndpointArgs {
-    /// Admin API address
+    /// Admin API address [default: 127.0.0.1:5226]
     ///
     /// The address passed to `ticketing serve --admin`: HOST:PORT, a port on 127.0.0.1, or a URL. An https://
     /// URL implies --tls.
@@ -169,10 +170,22 @@ pub(crate) struct EndpointArgs {
         env = "TICKETING_ADMIN",
         hide_env_values = true,
         value_name = "ADDR",
-        default_value = "127.0.0.1:5226",
         help_heading = "Connection"
     )]
-    pub(crate) admin: String,
+    pub(crate) admin: Option<String>,
+
+    /// Admin API addresses of all nodes
+    ///
+    /// Separate the addresses with commas. The command uses the first node that is ready, or else the first
+    /// that responds. --admin takes precedence.
+    #[arg(
+        long,
+        env = "TICKETING_ADMIN_SERVERS",
+        hide_env_values = true,
+        value_name = "ADDRS",
+        help_heading = "Connection"
+    )]
+    pub(crate) admin_servers: Option<List<String>>,
 
     /// File containing the admin token
     #[arg(

@@ -2,6 +2,8 @@
 
 mod advice;
 pub(crate) mod args;
+mod demo;
+mod expiry;
 mod status;
 mod table;
 
@@ -18,6 +20,7 @@ use self::status::status;
 use super::confirm::{is_confirmed, operator};
 use super::endpoint::AdminClient;
 use crate::exit::{Failure, NOT_ACQUIRED, say};
+use crate::provision;
 
 const PATH: &str = "/api/cluster";
 /// The polling interval while a node catches up.
@@ -28,6 +31,10 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Runs the subcommand and returns the exit code.
 pub(crate) fn cluster(args: &ClusterArgs) -> Result<u8, Failure> {
     match &args.command {
+        ClusterCommand::Demo => demo::demo()?,
+        ClusterCommand::Init(args) => provision::init(args)?,
+        ClusterCommand::Issue(args) => provision::issue(args)?,
+        ClusterCommand::Renew(args) => provision::renew(args)?,
         ClusterCommand::Status(args) => return status(args),
         ClusterCommand::Add(args) => Session::new(&args.change)?.add(args.id, &args.peer)?,
         ClusterCommand::Promote(args) => Session::new(&args.change)?.promote(args.id)?,

@@ -24,7 +24,11 @@ use tokio::time::timeout;
 use crate::exit::{AUTH, Failure, NO_SERVER, NOT_ACQUIRED, UNKNOWN};
 use crate::operate::args::EndpointArgs;
 use crate::tls;
+use crate::values::List;
 
+const DEFAULT_ADDRESS: &str = "127.0.0.1:5226";
+/// How long a node in `--admin-servers` has to respond before the next one is tried.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for connecting, and separately for the response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// The response size limit in bytes, enough for 1000 locks with the longest keys.
@@ -40,10 +44,36 @@ pub(super) struct AdminClient {
 }
 
 impl AdminClient {
+    /// Creates a client for `--admin`, or for the best node in `--admin-servers`.
     pub(super) fn new(args: &EndpointArgs) -> Result<Self, Failure> {
+        let (None, Some(List(addresses))) = (&args.admin, &args.admin_servers) else {
+            return Self::at(args.admin.as_deref().unwrap_or(DEFAULT_ADDRESS), args);
+        };
+        let mut clients: Vec<_> = addresses.iter().map(|at| Self::at(at, args)).collect::<Result<_, _>>()?;
+        let mut responsive = None;
+        let ready = clients.iter().enumerate().position(|(index, client)| {
+            let status = client.probe("/readyz", PROBE_TIMEOUT).map(|(status, _)| status);
+            responsive = responsive.or(status.map(|_| index));
+            status == Some(StatusCode::OK)
+        });
+        // If no node responds, the first one's request reports the cause.
+        Ok(clients.swap_remove(ready.or(responsive).unwrap_or(0)))
+    }
+
+    pub(super) fn without_credentials(address: &str) -> Result<Self, Failure> {
+        Self::at(address, &EndpointArgs::default())
+    }
+
+    /// Returns the response to a GET request, if one arrives within `limit`.
+    pub(super) fn probe(&self, path: &str, limit: Duration) -> Option<(StatusCode, Bytes)> {
+        let response = async { timeout(limit, self.exchange(Method::GET, path, Bytes::new())).await };
+        self.runtime.block_on(response).ok()?.ok()
+    }
+
+    fn at(address: &str, args: &EndpointArgs) -> Result<Self, Failure> {
         let invalid = |why| Failure::usage(format_args!("invalid --admin address: {why}"));
         let HttpAddress { authority: address, is_https, .. } =
-            HttpAddress::parse(&args.admin).map_err(invalid)?;
+            HttpAddress::parse(address).map_err(invalid)?;
         check_address(&address).map_err(|why| invalid(format!("`{address}`: {why}")))?;
         let tls = tls::client_or_default(&args.tls, is_https == Some(true))?;
         match (is_https, &tls) {

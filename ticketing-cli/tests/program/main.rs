@@ -23,6 +23,7 @@ mod outcome;
 mod packaging;
 mod ping;
 mod pipes;
+mod provision;
 mod reload;
 mod renewal;
 mod restarts;

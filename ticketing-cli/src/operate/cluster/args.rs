@@ -3,11 +3,13 @@
 use clap::{Args, Subcommand};
 
 use crate::operate::args::EndpointArgs;
+use crate::provision::args::{InitArgs, IssueArgs, RenewArgs};
 
-/// Show cluster health and manage membership.
+/// Set up a cluster, show its health and manage membership.
 ///
-/// Connect to the admin API (`ticketing serve --admin`) of any node; it forwards requests to the leader.
-/// Changes require confirmation. The leader rejects a change that would lose quorum.
+/// `init`, `issue` and `renew` only write files. `status` and the changes use the admin API (`ticketing serve
+/// --admin`) of any node, which forwards requests to the leader. Changes require confirmation. The leader
+/// rejects a change that would lose quorum.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXIT_CODES)]
 pub(crate) struct ClusterArgs {
@@ -17,6 +19,15 @@ pub(crate) struct ClusterArgs {
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum ClusterCommand {
+    /// Try a temporary three-node cluster on this machine
+    ///
+    /// Runs three nodes on free loopback ports, without TLS or a client secret. Prints how to take a lock, open
+    /// the web UI and kill the leader, and restarts a node that exits. Ctrl-C stops the nodes and deletes their
+    /// files.
+    Demo,
+    Init(InitArgs),
+    Issue(IssueArgs),
+    Renew(RenewArgs),
     Status(StatusArgs),
     Add(AddArgs),
     Promote(PromoteArgs),
@@ -34,7 +45,7 @@ pub(crate) enum ClusterCommand {
 ///
 /// LAG is the number of log entries a node is behind. HEARD is the time since it last responded to the
 /// leader. Below the table, lines starting with `!` explain why stopping a node is unsafe. Lines starting
-/// with `-` are advice and do not affect the exit code.
+/// with `-` are advice and do not affect the exit code. Neither does the expiry of certificates.
 #[derive(Args, Debug)]
 #[command(after_long_help = STATUS_EXIT_CODES)]
 pub(crate) struct StatusArgs {

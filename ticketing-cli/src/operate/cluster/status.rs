@@ -5,14 +5,14 @@
 //! seen every voter respond to the leader and store an entry that was appended after the command started.
 
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use ticketing_program::admin::{Cluster, Diagnosed, Member, NodeStatus};
 use ticketing_program::output;
 
 use super::advice::{Advice, advice, unhealthy};
 use super::args::StatusArgs;
-use super::{PATH, table};
+use super::{PATH, expiry, table};
 use crate::exit::{Failure, NOT_ACQUIRED, say};
 use crate::operate::diagnostics;
 use crate::operate::endpoint::AdminClient;
@@ -79,6 +79,8 @@ pub(super) fn status(args: &StatusArgs) -> Result<u8, Failure> {
         }
     } else {
         output(format_args!("{}{}", table::render(&cluster, &findings), diagnostics::lines(&diagnostics)))?;
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        output(format_args!("{}", expiry::lines(&diagnostics, now)))?;
     }
     Ok(if faults.is_empty() { 0 } else { NOT_ACQUIRED })
 }

@@ -1,0 +1,213 @@
+//! `ticketing cluster init`, `issue` and `renew`: generate the files of a cluster, without contacting it.
+//!
+//! ```text
+//! DIR/ca       the CA key, the inventory of nodes, and the secrets for future nodes
+//! DIR/nodeN    everything that node N needs
+//! DIR/client   everything that a client needs
+//! ```
+
+pub(crate) mod args;
+mod authority;
+mod files;
+pub(crate) mod host;
+pub(crate) mod inventory;
+pub(crate) mod layout;
+
+use std::path::Path;
+use std::time::SystemTime;
+
+use ticketing_cluster::{ClusterConfig, PeerTls, Security};
+use ticketing_program::output;
+
+use self::args::{InitArgs, IssueArgs, RenewArgs};
+use self::authority::{Authority, new_key};
+use self::files::File;
+use self::inventory::{Inventory, Node};
+use self::layout::{ADMIN_TOKEN, CA_CERT, CA_KEY, CLIENT_SECRET, INVENTORY, NODE_CERT, NODE_KEY, SECRETS};
+use crate::exit::{Failure, say};
+
+const CA_DIR: &str = "ca";
+const CLIENT_DIR: &str = "client";
+
+/// Writes the files of a new cluster.
+pub(crate) fn init(args: &InitArgs) -> Result<(), Failure> {
+    require_tls()?;
+    let mut inventory = Inventory::new(args.name.clone());
+    (inventory.aliases, inventory.bind) = (args.aliases.clone(), args.bind);
+    for host in &args.hosts {
+        inventory.add(host.clone())?;
+    }
+    let authority = Authority::generate(SystemTime::now())?;
+    let secrets = SECRETS.iter().map(|name| Ok(File::secret(name, random_secret()?)));
+    let secrets: Vec<File> = secrets.collect::<Result<_, Failure>>()?;
+    let ca_cert = File::public(CA_CERT, authority.certificate());
+
+    let ca = [ca_cert.clone(), File::secret(CA_KEY, authority.key()), inventory_file(&inventory)];
+    let mut directories = vec![(CA_DIR.to_owned(), [&ca[..], &secrets].concat())];
+    for node in &inventory.nodes {
+        let files = node_files(&inventory, node, &authority, &secrets, args.validity.days)?;
+        directories.push((node.directory(), files));
+    }
+    let for_clients = secrets.iter().filter(|file| [CLIENT_SECRET, ADMIN_TOKEN].contains(&file.name));
+    let client = for_clients.cloned().chain([ca_cert, environment_file(&inventory)]).collect();
+    directories.push((CLIENT_DIR.to_owned(), client));
+    files::create(&args.out, &directories)?;
+
+    if inventory.nodes.len() < 3 {
+        say(format_args!("warning: a cluster needs three nodes to tolerate a failure"));
+    }
+    let mut text = "Copy each node's directory to its host, and start the node there:\n".to_owned();
+    for node in &inventory.nodes {
+        text += &format!("  {}\n", serve_command(&args.out, node));
+    }
+    let (env, ca) = (quoted(&args.out.join(CLIENT_DIR).join(layout::ENV)), quoted(&args.out.join(CA_DIR)));
+    output(format_args!(
+        "{text}Set up a client's shell:\n  . {env}\n\
+         Keep {ca} private. `ticketing cluster issue` and `renew` need it.\n"
+    ))
+}
+
+/// Writes the files of a node that is to join the cluster.
+pub(crate) fn issue(args: &IssueArgs) -> Result<(), Failure> {
+    let ca = args.dir.join(CA_DIR);
+    let (mut inventory, authority) = open(&ca)?;
+    let replaced = args.replace.map(|id| inventory.remove(id)).transpose()?;
+    let host = args.host.as_ref().or(replaced.as_ref().map(|old| &old.host));
+    let node = inventory.add(host.expect("clap requires a host or --replace").clone())?;
+    let secrets = SECRETS.iter().map(|name| Ok(File::secret(name, files::read(&ca.join(name))?)));
+    let secrets: Vec<File> = secrets.collect::<Result<_, Failure>>()?;
+    let files = node_files(&inventory, &node, &authority, &secrets, args.validity.days)?;
+    files::create(&args.dir, &[(node.directory(), files)])?;
+    files::replace(&ca, &inventory_file(&inventory))?;
+    let client = args.dir.join(CLIENT_DIR);
+    files::replace(&client, &environment_file(&inventory))?;
+
+    let (id, peer) = (node.id, node.host.peer());
+    let join = match &replaced {
+        Some(old) => format!("  ticketing cluster replace {} {id} {peer}", old.id),
+        None => format!("  ticketing cluster add {id} {peer}\n  ticketing cluster promote {id}"),
+    };
+    output(format_args!(
+        "Copy the node's directory to its host, and start the node there:\n  {}\n\
+         Then make it a member:\n{join}\nGive clients the updated {}.\n",
+        serve_command(&args.dir, &node),
+        quoted(&client.join(layout::ENV))
+    ))
+}
+
+/// Replaces the certificates of some or all nodes.
+pub(crate) fn renew(args: &RenewArgs) -> Result<(), Failure> {
+    let (inventory, authority) = open(&args.dir.join(CA_DIR))?;
+    args.ids.iter().try_for_each(|&id| inventory.position(id).map(drop))?;
+    let mut renewed = Vec::new();
+    for node in inventory.nodes.iter().filter(|node| args.ids.is_empty() || args.ids.contains(&node.id)) {
+        let directory = args.dir.join(node.directory());
+        let key_path = directory.join(NODE_KEY);
+        // With the old key, a renewal is one public file. The directory may have been moved to its host.
+        let has_key = key_path.symlink_metadata().is_ok();
+        let key = if has_key { files::read(&key_path)? } else { new_key()? };
+        let certificate = certify(&inventory, node, &authority, &key, args.validity.days)?;
+        renewed.extend((!has_key).then(|| (directory.clone(), File::secret(NODE_KEY, key))));
+        renewed.push((directory, certificate));
+    }
+    let mut text = "Copy these files to their nodes, then restart the nodes one at a time:\n".to_owned();
+    for (directory, file) in &renewed {
+        files::replace(directory, file)?;
+        text += &format!("  {}\n", quoted(&directory.join(file.name)));
+    }
+    output(format_args!("{text}"))
+}
+
+/// Returns 256 random bits as a line of text.
+pub(crate) fn random_secret() -> Result<String, Failure> {
+    let mut bytes = [0; 32];
+    getrandom::fill(&mut bytes)
+        .map_err(|error| Failure::internal(format_args!("cannot generate a secret: {error}")))?;
+    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).chain(["\n".to_owned()]).collect())
+}
+
+fn require_tls() -> Result<(), Failure> {
+    match cfg!(feature = "tls") {
+        true => Ok(()),
+        false => Err(Failure::usage("this binary was built without TLS; rebuild it with the `tls` feature")),
+    }
+}
+
+/// Reads the `ca` directory.
+fn open(ca: &Path) -> Result<(Inventory, Authority), Failure> {
+    require_tls()?;
+    let path = ca.join(INVENTORY);
+    let text = files::read(&path).map_err(|Failure { message, .. }| {
+        Failure::usage(format_args!("{message}; --dir must be the --out of `ticketing cluster init`"))
+    })?;
+    let inventory = Inventory::parse(&text)
+        .map_err(|why| Failure::usage(format_args!("invalid inventory {}: {why}", path.display())))?;
+    Ok((inventory, Authority::read(&ca.join(CA_CERT), &ca.join(CA_KEY))?))
+}
+
+fn node_files(
+    inventory: &Inventory,
+    node: &Node,
+    authority: &Authority,
+    secrets: &[File],
+    days: u16,
+) -> Result<Vec<File>, Failure> {
+    let key = new_key()?;
+    let own = [
+        certify(inventory, node, authority, &key, days)?,
+        File::secret(NODE_KEY, key),
+        File::public(CA_CERT, authority.certificate()),
+        File::public(layout::SERVE, layout::serve(inventory, node)),
+        File::public(layout::CLUSTER, layout::cluster(inventory, &layout::peer_tls())),
+    ];
+    Ok([&own[..], secrets].concat())
+}
+
+/// Issues a node's certificate, and applies the checks that the node will apply when it starts.
+fn certify(
+    inventory: &Inventory,
+    node: &Node,
+    authority: &Authority,
+    key: &str,
+    days: u16,
+) -> Result<File, Failure> {
+    let invalid = |error: &dyn std::fmt::Display| {
+        Failure::usage(format_args!("cannot issue a certificate for node {}: {error}", node.id))
+    };
+    let names = [&node.host.name].into_iter().chain(&inventory.aliases).map(ToString::to_string).collect();
+    let (certificate, is_shortened) =
+        authority.issue(node.id, names, key, SystemTime::now(), days).map_err(|why| invalid(&why))?;
+    let tls = PeerTls::from_pem(certificate.as_bytes(), key.as_bytes(), authority.certificate().as_bytes())
+        .and_then(|tls| tls.check(&node.host.peer()).map(|()| tls))
+        .map_err(|error| invalid(&error))?;
+    let nodes = inventory.nodes.iter().map(Node::addresses).collect();
+    ClusterConfig::new(inventory.cluster.clone(), nodes, Security::Tls(tls))
+        .check()
+        .map_err(Failure::usage)?;
+    if is_shortened {
+        say(format_args!("warning: node {}'s certificate expires early, together with the CA", node.id));
+    }
+    Ok(File::public(NODE_CERT, certificate))
+}
+
+fn inventory_file(inventory: &Inventory) -> File {
+    File::public(INVENTORY, inventory.to_string())
+}
+
+fn environment_file(inventory: &Inventory) -> File {
+    File::public(layout::ENV, layout::environment(inventory))
+}
+
+fn serve_command(root: &Path, node: &Node) -> String {
+    let config = quoted(&root.join(node.directory()).join(layout::SERVE));
+    format!("ticketing serve --config {config}   # on {}", node.host.name)
+}
+
+/// Formats a path as one word of a shell command.
+fn quoted(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    match text.chars().all(|letter| letter.is_alphanumeric() || "/._-+".contains(letter)) {
+        true => text.into_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}

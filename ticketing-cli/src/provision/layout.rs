@@ -1,0 +1,70 @@
+//! The names and contents of the generated configuration files. All paths in them are relative.
+
+use std::net::Ipv4Addr;
+
+use super::host::Host;
+use super::inventory::{Inventory, Node};
+
+pub(super) const INVENTORY: &str = "inventory.toml";
+pub(super) const CA_CERT: &str = "ca.pem";
+pub(super) const CA_KEY: &str = "ca.key";
+pub(super) const NODE_CERT: &str = "node.pem";
+pub(super) const NODE_KEY: &str = "node.key";
+pub(super) const SERVE: &str = "serve.toml";
+pub(crate) const CLUSTER: &str = "cluster.toml";
+pub(super) const ENV: &str = "env";
+pub(super) const CLIENT_SECRET: &str = "client.secret";
+pub(super) const ADMIN_TOKEN: &str = "admin.token";
+const READ_TOKEN: &str = "monitoring.token";
+/// The secrets that all nodes share.
+pub(super) const SECRETS: [&str; 3] = [CLIENT_SECRET, ADMIN_TOKEN, READ_TOKEN];
+
+/// Returns a node's configuration file.
+pub(super) fn serve(inventory: &Inventory, node: &Node) -> String {
+    // A name can resolve to loopback on its own host, so it is not a usable bind address.
+    let ip = inventory.bind.or_else(|| node.host.name.ip()).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+    let (id, [client, admin, peer]) = (node.id, node.host.sockets(ip));
+    format!(
+        r#"# Start this node with `ticketing serve --config {SERVE}`. Paths are relative to this file.
+cluster = "{CLUSTER}"
+node = {id}
+# Never start a node from a copy or a backup of this directory's state.
+state-dir = "state"
+
+listen = "{client}"
+admin = "{admin}"
+listen-peers = "{peer}"
+
+tls-cert = "{NODE_CERT}"
+tls-key = "{NODE_KEY}"
+secret-file = "{CLIENT_SECRET}"
+admin-token-file = "{ADMIN_TOKEN}"
+admin-read-token-file = "{READ_TOKEN}"
+"#
+    )
+}
+
+/// Returns the cluster file's settings for mutual TLS.
+pub(super) fn peer_tls() -> String {
+    format!("\n[tls]\ncert = \"{NODE_CERT}\"\nkey = \"{NODE_KEY}\"\nca = \"{CA_CERT}\"")
+}
+
+/// Returns the cluster file. `security` is its settings for peer authentication.
+pub(crate) fn cluster(inventory: &Inventory, security: &str) -> String {
+    let mut text = format!("cluster = {:?}\n{security}\n", inventory.cluster);
+    for Node { id, host } in &inventory.nodes {
+        text += &format!("\n[[node]]\nid = {id}\npeer = {:?}\nclient = {:?}\n", host.peer(), host.client());
+    }
+    text
+}
+
+/// Returns the shell script that configures a client.
+///
+/// It does not set `TICKETING_ADMIN`, which would also move the admin API of a node started in that shell.
+pub(super) fn environment(inventory: &Inventory) -> String {
+    let (servers, admin) = (inventory.list(Host::client), inventory.list(Host::admin));
+    format!(
+        "{}\nexport TICKETING_SERVERS='{servers}'\nexport TICKETING_ADMIN_SERVERS='{admin}'\n",
+        include_str!("env.sh")
+    )
+}

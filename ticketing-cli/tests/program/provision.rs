@@ -1,0 +1,240 @@
+//! `ticketing cluster init`, `issue`, `renew` and `demo`.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+
+use nix::sys::signal::{Signal, kill, killpg};
+use nix::unistd::Pid;
+
+use crate::cluster::Cluster;
+use crate::support::{
+    Evidence, Running, Server, eventually, pid, process_state, quiet_serve, stderr, stdout, ticketing,
+};
+
+fn cluster(files: &Evidence, arguments: &[&str]) -> Output {
+    ticketing("cluster").args(arguments).current_dir(files.path("")).output().expect("it starts")
+}
+
+#[track_caller]
+fn succeeded(output: &Output) -> String {
+    assert!(output.status.success(), "{}{}", stdout(output), stderr(output));
+    stdout(output)
+}
+
+#[track_caller]
+fn assert_refused(output: &Output, cause: &str) {
+    assert!(output.status.code() == Some(64) && stderr(output).contains(cause), "{output:?}");
+}
+
+/// Returns the contents of every file in the subdirectories of `root`.
+fn contents(root: &Path) -> BTreeMap<PathBuf, String> {
+    let list =
+        |path: &Path| fs::read_dir(path).expect("a directory").map(|entry| entry.expect("an entry").path());
+    let files = list(root).flat_map(|directory| list(&directory));
+    files.map(|path| (path.clone(), fs::read_to_string(path).expect("text"))).collect()
+}
+
+/// Runs `script` in `shell`, in the root directory, after it has loaded `env`.
+fn with_env(shell: &str, env: &Path, script: &str) -> Output {
+    let program = Path::new(env!("CARGO_BIN_EXE_ticketing")).parent().expect("a directory");
+    let mut command = Command::new(shell);
+    command.env_clear().env("PATH", format!("{}:/usr/bin:/bin", program.display())).current_dir("/");
+    command.args(["-ec", &format!(". \"$1\"; {script}"), shell]).arg(env).output().expect("a shell")
+}
+
+/// Moves a node's directory out of `out`, and starts the node there.
+fn move_and_start(files: &Evidence, id: usize) -> Server {
+    fs::rename(files.path(&format!("out/node{id}")), files.path(&format!("host {id}"))).expect("moved");
+    // A long election timeout prevents spurious elections on a busy machine.
+    let file = format!("host {id}/cluster.toml");
+    files.write(&file, format!("election-timeout = 20\n{}", files.read(&file)));
+    start(files, id)
+}
+
+fn start(files: &Evidence, id: usize) -> Server {
+    let mut serve = quiet_serve();
+    serve.args(["--config", &files.text(&format!("host {id}/serve.toml"))]);
+    Server::spawn(serve)
+}
+
+#[test]
+fn a_generated_cluster_survives_a_renewal_and_the_replacement_of_a_node() {
+    let addresses = Cluster::empty(3).addresses();
+    let files = Evidence::new();
+    let hosts: Vec<&str> = addresses[..3].iter().map(String::as_str).collect();
+    succeeded(&cluster(&files, &[&["init", "--out", "out", "--days", "10"], &hosts[..]].concat()));
+    let mut nodes: Vec<_> = (1..=3).map(|id| Some(move_and_start(&files, id))).collect();
+    let env = files.path("out/client/env");
+    let client = |script: &str| with_env("sh", &env, script);
+    let wait_for_status = |text: &str| {
+        eventually(text, || {
+            let status = client("ticketing cluster status");
+            status.status.success() && stdout(&status).contains(text)
+        });
+    };
+    succeeded(&client("ticketing run -w 60 k true"));
+    wait_for_status("warning: certificates of nodes 1, 2, 3 expire in 9 days");
+    assert_eq!(client("unset TICKETING_SECRET_FILE; ticketing ping").status.code(), Some(77));
+    assert_eq!(client("unset TICKETING_ADMIN_TOKEN_FILE; ticketing status").status.code(), Some(77));
+    assert!(!client("ticketing ping --tls=false -t 1").status.success());
+
+    succeeded(&cluster(&files, &["renew", "--dir", "out", "2"]));
+    for name in ["node.pem", "node.key"] {
+        fs::copy(files.path("out/node2").join(name), files.path("host 2").join(name)).expect("copied");
+    }
+    nodes[1] = None;
+    nodes[1] = Some(start(&files, 2));
+    wait_for_status("\ncertificate of node 2 expires in 364 days");
+
+    // Node 1 is the first that clients try.
+    nodes[0] = None;
+    let issued = succeeded(&cluster(&files, &["issue", "--dir", "out", "--replace", "1"]));
+    nodes[0] = Some(move_and_start(&files, 4));
+    let replace = issued.lines().find(|line| line.contains("cluster replace 1 4")).expect("a command");
+    eventually("the replacement", || client(&format!("{replace} --yes")).status.success());
+    wait_for_status("\ncertificates of nodes 2, 4 expire in 364 days");
+
+    // The admin commands skip a node that is down.
+    nodes[1] = None;
+    succeeded(&client("ticketing run -w 60 k true"));
+    assert!(stdout(&client("ticketing cluster status")).contains("GONE"));
+}
+
+#[test]
+fn secrets_are_private_and_the_ca_key_stays_in_one_directory() {
+    let files = Evidence::new();
+    let init =
+        "umask 0; exec \"$0\" cluster init --out out --alias lb.example a.example 10.0.0.2 2001:db8::3";
+    let mut shell = Command::new("sh");
+    shell.args(["-c", init, env!("CARGO_BIN_EXE_ticketing")]).current_dir(files.path(""));
+    let printed = succeeded(&shell.output().expect("a shell"));
+    let mode = |path: &Path| path.metadata().expect("it exists").permissions().mode() & 0o777;
+    let (ca_key, mut secrets) = (files.read("out/ca/ca.key"), 0);
+    for (path, text) in contents(&files.path("out")) {
+        let is_secret = path.extension().is_some_and(|end| end == "key" || end == "secret" || end == "token");
+        secrets += usize::from(is_secret);
+        assert_eq!(mode(&path), if is_secret { 0o600 } else { 0o644 }, "{path:?}");
+        assert_eq!(mode(path.parent().expect("a directory")), 0o700, "{path:?}");
+        assert_eq!(text == ca_key, path.ends_with("ca/ca.key"), "{path:?}");
+        assert!(!is_secret || !printed.contains(text.trim()), "{path:?}");
+    }
+    assert_eq!(secrets, 4 + 3 * 4 + 2);
+    for id in 1..=3 {
+        let config = files.text(&format!("out/node{id}/serve.toml"));
+        let check =
+            ticketing("serve").args(["--config", &config, "--check-config"]).output().expect("it starts");
+        assert!(!(succeeded(&check) + &stderr(&check)).contains("other users"), "{check:?}");
+    }
+}
+
+#[test]
+fn a_refused_command_changes_no_file() {
+    let files = Evidence::new();
+    for (arguments, cause) in [
+        (&["a", "b", "A"][..], "repeats the host of node 1"),
+        (&["a", "b/c"], "expected a host name"),
+        (&["a", "--name", "a b"], "the name must be"),
+        (&["a", "--days", "0"], "--days"),
+    ] {
+        assert_refused(&cluster(&files, &[&["init", "--out", "out"], arguments].concat()), cause);
+        assert!(!files.path("out").exists(), "{arguments:?}");
+    }
+    fs::create_dir_all(files.path("taken/client")).expect("created");
+    files.write("taken/client/env", "mine");
+    assert_refused(&cluster(&files, &["init", "--out", "taken", "a"]), "taken/client already exists");
+    assert_eq!(contents(&files.path("taken")).into_values().collect::<Vec<_>>(), ["mine"]);
+
+    succeeded(&cluster(&files, &["init", "--out", "out", "a", "b", "c"]));
+    let before = contents(&files.path("out"));
+    for (arguments, cause) in [
+        (&["init", "--out", "out", "d"][..], "already exists"),
+        (&["issue", "--dir", "out", "b"], "repeats the host of node 2"),
+        (&["issue", "--dir", "out", "--replace", "7"], "node 7 is not in the inventory"),
+        (&["renew", "--dir", "out", "1", "7"], "node 7 is not in the inventory"),
+        (&["renew", "--dir", "out/node1"], "--dir must be"),
+    ] {
+        assert_refused(&cluster(&files, arguments), cause);
+        assert!(contents(&files.path("out")) == before, "{arguments:?}");
+    }
+}
+
+#[test]
+fn a_renewal_replaces_only_the_certificates() {
+    let files = Evidence::new();
+    succeeded(&cluster(&files, &["init", "--out", "out", "a", "b"]));
+    assert!(succeeded(&cluster(&files, &["issue", "--dir", "out", "c"])).contains("cluster add 3 c:5227"));
+    let before = contents(&files.path("out"));
+    succeeded(&cluster(&files, &["renew", "--dir", "out"]));
+    let changed =
+        contents(&files.path("out")).into_iter().filter(|(path, text)| before.get(path) != Some(text));
+    let changed: Vec<_> = changed.map(|(path, _)| path).collect();
+    assert_eq!(changed, [1, 2, 3].map(|id| files.path(&format!("out/node{id}/node.pem"))));
+}
+
+#[test]
+fn the_client_environment_follows_its_directory() {
+    let files = Evidence::new();
+    succeeded(&cluster(&files, &["init", "--out", "out", "a", "::2"]));
+    let moved = files.path("it's $moved");
+    fs::rename(files.path("out/client"), &moved).expect("moved");
+    fs::remove_file(moved.join("admin.token")).expect("removed");
+    for shell in ["sh", "bash"] {
+        let script = "echo \"$TICKETING_SERVERS $TICKETING_TLS_CA ${TICKETING_ADMIN_TOKEN_FILE-none}\"";
+        let expected = format!("a:5225,[::2]:5225 {}/ca.pem none\n", moved.display());
+        assert_eq!(succeeded(&with_env(shell, &moved.join("env"), script)), expected, "{shell}");
+    }
+}
+
+#[test]
+fn node_options_come_from_the_file_unless_overridden() {
+    let files = Evidence::new();
+    succeeded(&cluster(&files, &["init", "--out", "out", "127.0.0.1:7000"]));
+    let check = |arguments: &[&str]| {
+        let mut serve = ticketing("serve");
+        serve.arg("--check-config").args(arguments).current_dir(files.path("")).output().expect("it starts")
+    };
+    assert_refused(&check(&["--config", "out/node1/serve.toml", "--node", "9"]), "--node \"9\" matches no");
+    assert_refused(&check(&["--node", "1"]), "--node requires --cluster");
+    assert_refused(&check(&["--cluster", "out/node1/cluster.toml"]), "--cluster requires --node");
+    assert_refused(&check(&["--listen-peers", "127.0.0.1:7002"]), "--listen-peers requires --cluster");
+}
+
+/// Kills a process group on drop.
+struct Group(Pid);
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        _ = killpg(self.0, Signal::SIGKILL);
+    }
+}
+
+#[test]
+fn the_demo_fails_over_and_cleans_up() {
+    let files = Evidence::new();
+    let mut command = ticketing("cluster");
+    command.arg("demo").env("TMPDIR", files.path("")).env("TICKETING_SECRET", "for another cluster");
+    command.stdout(Stdio::piped()).process_group(0);
+    let mut demo = Running::spawn(command);
+    let group = Group(pid(&demo.0));
+    let mut lines = BufReader::new(demo.0.stdout.take().expect("a pipe")).lines().map_while(Result::ok);
+    let mut after = |marker: &str| {
+        lines.find_map(|line| Some(line.split_once(marker)?.1.to_owned())).expect("the demo prints this")
+    };
+    let servers = after("export TICKETING_SERVERS=");
+    let leader = Pid::from_raw(after("kill -9 ").parse().expect("a pid"));
+    kill(leader, Signal::SIGKILL).expect("the leader runs");
+    after("is down");
+    let successor = Pid::from_raw(after("kill -9 ").parse().expect("a pid"));
+    assert!(successor != leader && process_state(successor).is_some());
+    succeeded(&ticketing("run").args(["-s", &servers, "-w", "60", "k", "true"]).output().expect("it starts"));
+
+    demo.signal(Signal::SIGINT);
+    assert_eq!(demo.code(), Some(0));
+    assert!(killpg(group.0, None).is_err(), "a node is still running");
+    assert_eq!(fs::read_dir(files.path("")).expect("a directory").count(), 0);
+}
