@@ -59,6 +59,11 @@ need_cargo_deny() {
     fi
 }
 
+# Zig is the C compiler and the linker for other targets.
+need_zigbuild() {
+    use_tool from_pypi cargo-zigbuild==0.24.1 ziglang==0.17.1
+}
+
 need_namespaces() {
     unshare --mount --net --pid --fork --mount-proc true || missing "root, to create namespaces"
     need_debian 'ip -V' iproute2

@@ -3,10 +3,13 @@ rule_files: [alerts.yml]
 
 scrape_configs:
   - job_name: ticketing
-    # Use https if the servers have --tls-cert.
-    scheme: http
+    # For servers without --tls-cert, use http and remove tls_config.
+    scheme: https
+    tls_config:
+      # A copy of ca.pem from `ticketing cluster init`.
+      ca_file: /etc/prometheus/ticketing-ca.pem
     authorization:
-      # A copy of the servers' --admin-read-token-file. This token cannot break locks or change the cluster.
+      # A copy of monitoring.token (--admin-read-token-file). This token cannot break locks or change the cluster.
       credentials_file: /etc/prometheus/ticketing.token
     static_configs:
       - targets: ["lock1.example:5226", "lock2.example:5226", "lock3.example:5226"]
