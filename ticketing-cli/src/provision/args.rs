@@ -27,7 +27,7 @@ pub(crate) struct InitArgs {
     pub(crate) out: PathBuf,
 
     /// Name of the cluster
-    #[arg(long, value_name = "NAME", default_value = "ticketing", help_heading = "Cluster")]
+    #[arg(long, value_name = "NAME", default_value = "locks", help_heading = "Cluster")]
     pub(crate) name: String,
 
     /// IP address that every node listens on

@@ -229,7 +229,11 @@ impl Supervisor {
         for _ in 0..REAP_BATCH {
             match reaper::peek() {
                 Ok(Some((child, status))) => {
-                    // Report first: if the guard dies in between, `run` inherits the zombie.
+                    // Report first: if the guard dies in between, `run` inherits the zombie. Without a
+                    // process table, however, `run` would take the zombie for a leftover process.
+                    if !system::TRACKS_DESCENDANTS {
+                        reaper::reap(child);
+                    }
                     if child == self.target.command() && self.status.is_none() {
                         self.note_exit(status);
                     }

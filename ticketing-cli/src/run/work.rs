@@ -22,6 +22,7 @@ use super::reaper::{Change, Reaper, change};
 use super::signals::{self, Hangup, SignalEvent, Signals};
 use super::target::{Scope, Target, is_gone};
 use super::terminal::Terminal;
+use crate::system;
 
 /// The delay before resuming a stopped command, which avoids a busy loop if `run`'s own job cannot be
 /// stopped.
@@ -224,8 +225,9 @@ impl<'a> Work<'a> {
                 }
                 None => {}
             }
-            // Only the guard can collect the command's status.
-            if state == State::Stopped && (has_exited || act == Some(StopSignal::Kill)) {
+            // Only the guard can collect the command's status. Only a pidfd shows an exit before that.
+            let may_have_exited = has_exited || !system::TRACKS_DESCENDANTS;
+            if state == State::Stopped && (may_have_exited || act == Some(StopSignal::Kill)) {
                 self.guard.resume();
             }
             match self.next_signal(signals, now).await {

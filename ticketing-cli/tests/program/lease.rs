@@ -237,6 +237,18 @@ fn killing_a_waiter_frees_its_queue_slot() {
 }
 
 #[test]
+fn a_stopped_guard_does_not_hide_the_exit_of_the_command() {
+    let (server, evidence) = (Server::start(), Evidence::new());
+    let script = format!("echo up > '{}'; read line; exit 3", evidence.text("up"));
+    let mut command = server.run(&["k", "sh", "-c", &script]);
+    let mut run = Running::spawn_piped(command.stdin(std::process::Stdio::piped()));
+    evidence.line("up");
+    kill(guard_of(&run.0), Signal::SIGSTOP).expect("the guard is there");
+    drop(run.0.stdin.take());
+    assert_eq!(run.code(), Some(3));
+}
+
+#[test]
 fn either_supervisor_enforces_the_lease_alone() {
     let server = Server::start();
     let runs = ["run", "guard"].map(|stopped| {
@@ -245,7 +257,13 @@ fn either_supervisor_enforces_the_lease_alone() {
         let run =
             Running::spawn(server.run(&["--lease", "7", "--budget", "0", stopped, "sh", "-c", &script]));
         let command = Pid::from_raw(evidence.line("pid").parse().expect("a pid"));
-        stop(if stopped == "run" { pid(&run.0) } else { guard_of(&run.0) });
+        let supervisor = if stopped == "run" { pid(&run.0) } else { guard_of(&run.0) };
+        if cfg!(portable) && stopped == "guard" {
+            // `run` resumes it immediately, so the stop cannot be observed.
+            kill(supervisor, Signal::SIGSTOP).expect("the guard is there");
+        } else {
+            stop(supervisor);
+        }
         (run, command)
     });
     for (mut run, command) in runs {
@@ -373,7 +391,8 @@ fn the_lock_is_released_only_when_all_of_the_group_are_dead() {
     assert_eq!(waiter.acquired("k").0, b'A');
     let state = process_state(hog);
     assert!(matches!(state, None | Some('Z' | 'X')), "{state:?} when the lock was free");
-    assert_eq!(run.code(), Some(128 + Signal::SIGUSR1 as i32));
+    // Only a subreaper inherits the command's status from a dead guard.
+    assert_eq!(run.code(), Some(if cfg!(portable) { 70 } else { 128 + Signal::SIGUSR1 as i32 }));
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod cluster;
 mod cluster_status;
 mod conformance;
 mod credentials;
+#[cfg(not(portable))]
 mod descendants;
 mod frames;
 mod help;

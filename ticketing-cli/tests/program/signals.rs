@@ -16,9 +16,10 @@ fn forwarded() -> Vec<i32> {
     use libc::*;
     let named = [
         SIGHUP, SIGINT, SIGQUIT, SIGABRT, SIGUSR1, SIGUSR2, SIGALRM, SIGTERM, SIGURG, SIGXCPU, SIGXFSZ,
-        SIGVTALRM, SIGPROF, SIGWINCH, SIGIO, SIGPWR, SIGTSTP, SIGTTIN, SIGTTOU, SIGCONT,
+        SIGVTALRM, SIGPROF, SIGWINCH, SIGIO, SIGTSTP, SIGTTIN, SIGTTOU, SIGCONT,
     ];
-    [&named[..], &[SIGRTMIN(), SIGRTMIN() + 3, SIGRTMAX()]].concat()
+    let of_linux = [SIGPWR, SIGRTMIN(), SIGRTMIN() + 3, SIGRTMAX()];
+    [&named[..], if cfg!(portable) { &[] } else { &of_linux }].concat()
 }
 
 fn send(process: Pid, signal: i32) {
@@ -96,7 +97,7 @@ fn a_signal_from_elsewhere_to_the_parent_of_the_command_reaches_run() {
 
 #[test]
 fn only_terminating_signals_end_the_wait() {
-    for signal in [libc::SIGALRM, libc::SIGRTMIN() + 3] {
+    for signal in [libc::SIGALRM, libc::SIGRTMIN() + 3].into_iter().filter(|it| forwarded().contains(it)) {
         let server = Server::start();
         let mut holder = Wire::connect(&server.address(), b"");
         holder.acquire(0, 250, 1, "k");

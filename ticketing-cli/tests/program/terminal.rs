@@ -186,6 +186,7 @@ fn hang_up(session: &mut Session) {
 }
 
 #[test]
+#[cfg(not(portable))]
 fn a_command_that_the_terminal_interrupts_leaves_no_daemon_even_if_it_exits_0() {
     for key in ["\x03", "\x1c"] {
         assert!(!daemon_survives(":", |session, _| session.type_in(key)), "{key:?}");
