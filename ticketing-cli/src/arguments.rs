@@ -87,8 +87,8 @@ fn serve_about() -> String {
          {READY}\n\n\
          Options come from flags, environment variables and the --config file, in that order of precedence. \
          A key in the file is the flag's name without the leading dashes: `max-keys = 5000`, \
-         `listen = \"127.0.0.1:5225\"`. Paths are relative to the file, and unknown keys are errors. The file \
-         cannot set --config, --reload-socket or --check-config.\n\n\
+         `listen = \"127.0.0.1:5225\"`. Paths are relative to the file, and unknown keys are errors. The \
+         file cannot set --config, --reload-socket or --check-config.\n\n\
          {ENDING}"
     )
 }

@@ -90,8 +90,8 @@ pub struct Report {
     pub certificates: CertificateExpiry,
 }
 
-/// The expiry times of a node's certificates, in seconds since the Unix epoch. A time is `None` if the node has
-/// no such certificate or does not report it.
+/// The expiry times of a node's certificates, in seconds since the Unix epoch. A time is `None` if the node
+/// has no such certificate or does not report it.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct CertificateExpiry {

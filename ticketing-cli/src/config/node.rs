@@ -31,8 +31,8 @@ impl NodeOptions {
         let missing = |set: &str, needed: &str| {
             let variable = set.to_ascii_uppercase().replace('-', "_");
             Err(Failure::usage(format_args!(
-                "--{set} requires --{needed}; set both, or remove the flag, TICKETING_{variable} or `{set}` in \
-                 the configuration file"
+                "--{set} requires --{needed}; set both, or remove the flag, TICKETING_{variable} or `{set}` \
+                 in the configuration file"
             )))
         };
         match (args.cluster.clone().or(self.cluster), args.node.clone().or(self.node)) {

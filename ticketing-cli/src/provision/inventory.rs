@@ -62,8 +62,8 @@ impl Inventory {
             let old = other.client();
             if host.overlaps(other) {
                 return Err(Failure::usage(format_args!(
-                    "{new} repeats the host of node {id} ({old}); give each node its own host, or a HOST:PORT \
-                     with ports at least 3 apart"
+                    "{new} repeats the host of node {id} ({old}); give each node its own host, or a \
+                     HOST:PORT with ports at least 3 apart"
                 )));
             }
             if host.name.is_loopback() != other.name.is_loopback() {

@@ -21,9 +21,9 @@ pub(crate) struct ClusterArgs {
 pub(crate) enum ClusterCommand {
     /// Try a temporary three-node cluster on this machine
     ///
-    /// Runs three nodes on free loopback ports, without TLS or a client secret. Prints how to take a lock, open
-    /// the web UI and kill the leader, and restarts a node that exits. Ctrl-C stops the nodes and deletes their
-    /// files.
+    /// Runs three nodes on free loopback ports, without TLS or a client secret. Prints how to take a lock,
+    /// open the web UI and kill the leader, and restarts a node that exits. Ctrl-C stops the nodes and
+    /// deletes their files.
     Demo,
     Init(InitArgs),
     Issue(IssueArgs),
