@@ -119,7 +119,7 @@ pub(crate) struct ReplaceArgs {
 
 /// Transfer leadership to another voter.
 ///
-/// Use this before maintenance on the leader's host. No client request is lost.
+/// Use this before maintenance on the leader's host. Held locks are kept.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXIT_CODES)]
 pub(crate) struct TransferArgs {
