@@ -19,6 +19,22 @@ pub(crate) enum LocksCommand {
     List(ListArgs),
     Show(ShowArgs),
     Break(BreakArgs),
+    Recent(RecentArgs),
+}
+
+/// List recent expiries and breaks.
+///
+/// Prints the last 100 holds that expired and the last 100 that were broken, newest first. The list is kept in
+/// the memory of the server that ended them, so a restart or a leader change loses it.
+#[derive(Args, Debug)]
+#[command(after_long_help = EXIT_CODES)]
+pub(crate) struct RecentArgs {
+    /// Print one JSON object per hold, in the admin API's format
+    #[arg(long)]
+    pub(crate) json: bool,
+
+    #[command(flatten)]
+    pub(crate) endpoint: EndpointArgs,
 }
 
 /// List held locks.
@@ -28,6 +44,10 @@ pub(crate) struct ListArgs {
     /// List only keys with this prefix
     #[arg(short, long, value_name = "TEXT", default_value = "", help_heading = "Selection")]
     pub(crate) prefix: String,
+
+    /// List only holds whose label contains TEXT, ignoring case
+    #[arg(long, value_name = "TEXT", help_heading = "Selection")]
+    pub(crate) label: Option<String>,
 
     /// Sort order; unsorted by default
     #[arg(short, long, help_heading = "Selection")]
@@ -192,12 +212,13 @@ const EXIT_CODES: &str = "\
 Exit codes:
   0   success
   64  invalid arguments or environment
-  69  the admin API is unreachable, or the node is not the leader
+  69  the admin API is unreachable, or the node cannot reach the leader
   70  unexpected response
   71  cannot write the output
   75  the lock is not held, its token has changed, or you declined the prompt
   76  the lock may or may not have been broken; check `ticketing locks show`
-  77  wrong, missing or read-only admin token, or the certificate was rejected";
+  77  wrong, missing or read-only admin token, or the certificate was rejected
+  78  the server does not support --label";
 
 const STATUS_EXIT_CODES: &str = "\
 Exit codes:

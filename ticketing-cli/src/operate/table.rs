@@ -1,7 +1,9 @@
 //! Locks as table rows. In `locks list`, the key is the last field, where scripts expect it.
 
-use ticketing_program::admin::{Labeled, Lock};
+use ticketing_program::admin::{EndedHold, Labeled, Lock};
 use ticketing_program::{Escaped, EscapedKey};
+
+use crate::values::span;
 
 pub(super) fn head(has_labels: bool) -> String {
     let label = label_cell("LABEL", has_labels);
@@ -24,6 +26,20 @@ pub(super) fn short_line(Labeled { inner: lock, label, .. }: &Labeled<Lock>) -> 
     format!("{}  {key:<20} {}", times(lock), Escaped(label.as_deref().unwrap_or_default()))
 }
 
+/// The header of `locks recent`.
+pub(super) const ENDED_HEAD: &str =
+    "ENDED                 CAUSE        HELD  TOKEN             KEY                  LABEL";
+
+/// Formats a row for [`ENDED_HEAD`].
+pub(super) fn ended_line(
+    EndedHold { keys, token, label, cause, ended_at, held_seconds, .. }: &EndedHold,
+) -> String {
+    let keys: Vec<_> = keys.iter().map(|key| EscapedKey(key).to_string()).collect();
+    let (held, keys, label) =
+        (span(*held_seconds), keys.join(","), Escaped(label.as_deref().unwrap_or_default()));
+    format!("{ended_at:<21} {cause:<8} {held:>8}  {token:<17} {keys:<20} {label}").trim_end().to_owned()
+}
+
 fn label_cell(label: &str, is_shown: bool) -> String {
     if is_shown { format!("{:<24} ", Escaped(label).to_string()) } else { String::new() }
 }
@@ -43,11 +59,6 @@ pub(super) fn peer(peer: Option<&str>, via: Option<&str>, connection: Option<u64
         (None, None, Some(_)) => "(disconnected)".to_owned(),
         (None, None, None) => "(unknown)".to_owned(),
     }
-}
-
-/// Formats a duration in seconds.
-pub(super) fn span(seconds: f64) -> String {
-    if seconds < 1000.0 { format!("{seconds:.1}s") } else { format!("{seconds:.0}s") }
 }
 
 #[cfg(test)]

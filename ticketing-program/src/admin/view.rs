@@ -7,12 +7,12 @@ use ticketing_host::server::{Overseen, Overview, Via};
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::label::Label;
-use ticketing_proto::lock::{GateUsage, WaiterView};
+use ticketing_proto::lock::{GateUsage, LostHold, WaiterView};
 
 use super::cluster::{NodeView, readiness};
 use super::labeled::{Labeled, LabeledDetails};
 use super::scan::Hold;
-use super::schema::{Gate, Lock, Status, Totals, Waiter};
+use super::schema::{EndedHold, Gate, Lock, Status, Totals, Usage, Waiter};
 
 pub(super) fn names(keys: &[Key]) -> Vec<String> {
     keys.iter().map(|key| key.as_str().to_owned()).collect()
@@ -35,8 +35,11 @@ pub(super) fn lock_view(server: &dyn Overseen, (hold, label): &Hold) -> Labeled<
 }
 
 fn labeled<T>(inner: T, label: Option<&Label>, via: Option<String>) -> Labeled<T> {
-    let label = label.filter(|label| !label.is_empty()).map(|label| label.as_str().to_owned());
-    Labeled { inner, label, via }
+    Labeled { inner, label: label_text(label), via }
+}
+
+fn label_text(label: Option<&Label>) -> Option<String> {
+    label.filter(|label| !label.is_empty()).map(|label| label.as_str().to_owned())
 }
 
 /// Returns the hold on `key` and its first `at_most` waiters.
@@ -59,21 +62,42 @@ fn waiter_view(server: &dyn Overseen, waiter: &WaiterView) -> Waiter {
     }
 }
 
-pub(super) fn status(overview: &Overview, node: Option<NodeView>, certificate_end: Option<u64>) -> Status {
+pub(super) fn ended(hold: &LostHold) -> EndedHold {
+    EndedHold {
+        keys: names(&hold.keys),
+        token: hold.token.value(),
+        label: label_text(hold.label.as_ref()),
+        cause: if hold.is_broken { "broken" } else { "expired" }.to_owned(),
+        ended_at: timestamp_before(hold.ago),
+        held_seconds: seconds(hold.held_for),
+    }
+}
+
+pub(super) fn usage(overview: &Overview) -> Usage {
     let gate = |usage: GateUsage| {
         let GateUsage { used, limit, is_closed } = usage;
         Gate { used, limit, is_closed }
     };
+    Usage {
+        keys: gate(overview.usage.keys),
+        waiters: gate(overview.usage.waiters),
+        acquires: gate(overview.usage.acquires),
+        oldest_wait_seconds: overview.oldest_wait.map(seconds),
+    }
+}
+
+pub(super) fn status(overview: &Overview, node: Option<NodeView>, certificate_end: Option<u64>) -> Status {
+    let Usage { keys, waiters, acquires, oldest_wait_seconds } = usage(overview);
     let stats = &overview.statistics;
     let (is_ready, reason) = readiness(overview.readiness, node.as_ref());
     Status {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         is_ready,
         reason,
-        keys: gate(overview.usage.keys),
-        waiters: gate(overview.usage.waiters),
-        acquires: gate(overview.usage.acquires),
-        oldest_wait_seconds: overview.oldest_wait.map(seconds),
+        keys,
+        waiters,
+        acquires,
+        oldest_wait_seconds,
         connections: overview.connections as u64,
         unauthenticated: overview.unauthenticated as u64,
         last_token: overview.last_token,

@@ -1,4 +1,4 @@
-"""What the blocking client and the one for asyncio have in common, which is nearly all."""
+"""The client and ticket logic that the blocking and asyncio APIs share."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from ._direct import Direct
 from ._driver import Driver, Question
 from ._holds import Hold
 from ._jobs import watch_owner
-from ._requests import Acquire, AcquireOutcome, ReleaseOutcome, Tell
+from ._requests import Acquire, AcquireOutcome, Query, QueryOutcome, ReleaseOutcome, Tell
 from ._results import (
     AcquireError,
     Closed,
@@ -33,7 +33,7 @@ from ._results import (
     Unsupported,
 )
 from ._runtime import log, now
-from ._terms import MAX_ID, MAX_LEASE, Duration, check_key, check_token, whole_seconds, wrong_type
+from ._terms import MAX_ID, MAX_LEASE, Duration, check_key, check_timeout, check_token, whole_seconds, wrong_type
 from ._uwsgi import is_uwsgi_master
 
 T = TypeVar("T")
@@ -69,6 +69,10 @@ class Engine:
     def cancel(self, acquire: Acquire) -> None:
         self.driver.order(lambda broker, at: broker.cancel(at, acquire))
 
+    def stop(self, query: Query) -> None:
+        if not query.is_over:
+            self.driver.order(lambda broker, _: broker.queries.stop(query))
+
 
 class BaseClient(Handle):
     """A client for a standalone server or a cluster. It is thread-safe, and reconnects in a forked child.
@@ -83,7 +87,7 @@ class BaseClient(Handle):
         tls_ca: A PEM file of CA certificates to trust instead of the system's. Enables TLS.
         tls_name: The name to verify in the server's certificate, instead of the address's host. Enables TLS.
         base_protocol: Use the base protocol even if the server offers the extension.
-        max_in_flight: The maximum number of concurrent acquires. Further acquires wait for a slot.
+        max_in_flight: The maximum number of concurrent acquires. Further acquires wait their turn.
         first_owner: The correlation id of the first acquire. Intended for conformance tests.
     """
 
@@ -162,6 +166,10 @@ class BaseClient(Handle):
         name, number = check_key(key), check_token(token)
         return lambda broker, at, tell: broker.release(at, name, number, tell)
 
+    @staticmethod
+    def _holders_query(key: str, timeout: Duration) -> Query:
+        return Query(check_key(key), now(), timeout=check_timeout(timeout))
+
     def _adopt(self, has_finished: Callable[[Any], bool], caller: object) -> None:
         """Makes the caller the owner of tickets whose thread or task has finished."""
         for hold in self._engine.broker.holds.snapshot():
@@ -189,7 +197,7 @@ class BaseClient(Handle):
 
 def unwrap(outcome: T | TicketingError) -> T:
     if isinstance(outcome, TicketingError):
-        # An error that its own traceback knows would keep the caller's frames, with their tickets.
+        # Deleting the variable breaks a cycle through the traceback, which would keep the caller's tickets alive.
         try:
             raise outcome
         finally:
@@ -201,8 +209,12 @@ def acquiring(acquire: Acquire) -> Question[AcquireOutcome]:
     return lambda broker, _, tell: broker.acquire(acquire, tell)
 
 
+def querying(query: Query) -> Question[QueryOutcome]:
+    return lambda broker, at, tell: broker.query(at, query, tell)
+
+
 def claim(acquire: Acquire, outcome: Hold) -> Hold:
-    """A last look at the clock, as this thread may have been late (CD-3, CA-7)."""
+    """Takes the grant and rechecks its deadline and budget, because this thread may have woken late (CD-3, CA-7)."""
     is_taken, at = acquire.take(), now()
     left = outcome.remaining(at)
     if not is_taken or at >= acquire.claim_until:
@@ -213,9 +225,9 @@ def claim(acquire: Acquire, outcome: Hold) -> Hold:
 
 
 class BaseTicket(Handle):
-    """A lock that is held."""
+    """A held lock."""
 
-    _is_given_back = True  # until it is whole
+    _is_given_back = True  # so that `__del__` ignores a partly constructed ticket
     _UNPICKLABLE = "pass its key and token instead"
 
     def __init__(self, engine: Engine, hold: Hold, owner: object) -> None:
@@ -249,8 +261,16 @@ class BaseTicket(Handle):
 
     @property
     def token(self) -> int:
-        """The fencing token. Pass it to the protected resource, which should then reject lower tokens."""
+        """The fencing token. Pass it to the protected resource, which should then reject lower tokens.
+
+        With a limit above 1, several tokens are valid together: the resource must compare them per `slot`.
+        """
         return self._hold.token
+
+    @property
+    def slot(self) -> int:
+        """The lowest number from 0 that no other holder of the key had at the grant. It is below the limit."""
+        return self._hold.slot
 
     def remaining(self) -> float:
         """Returns the remaining validity of the lock in seconds, or 0 if it was lost or released.
@@ -267,7 +287,7 @@ class BaseTicket(Handle):
             hold = self._hold
             self._invalidate()
             self._engine.driver.order(lambda broker, at: broker.discard(at, hold, is_dropped=True))
-            self._is_given_back = True  # not before: an interrupt may come at any moment
+            self._is_given_back = True  # set last, so that an interrupted call can be repeated
 
     def _invalidate(self) -> None:
         self._hold.remaining(now())  # records an expiry that preceded the release
@@ -320,11 +340,11 @@ class BaseTicket(Handle):
         self._watch(tell)
 
     def _give_back(self, broker: Broker, at: float, tell: Tell[ReleaseOutcome]) -> None:
-        """It is one release, however often it is asked for, until it is certain that the hold is over."""
+        """Starts or joins the ticket's release, or repeats its outcome once the hold has certainly ended."""
 
         def end(outcome: ReleaseOutcome) -> None:
             if outcome is Released.NOT_HELD and self._outcome is Released.UNCONFIRMED:
-                outcome = Released.OVER  # that release may have ended it
+                outcome = Released.OVER  # the earlier, unconfirmed release may have ended the hold
             if isinstance(outcome, Released):
                 self._outcome = outcome
             tell(outcome)
@@ -343,7 +363,7 @@ class BaseTicket(Handle):
         self._judge(Released.UNCONFIRMED, is_failing)
 
     def _judge(self, outcome: Released, is_failing: bool) -> None:
-        """What a block has to know of the lock that it was under."""
+        """Raises `LockLost` if the lock was lost during a block, or logs the loss if the block has raised."""
         loss = self._hold.loss
         if outcome is Released.RELEASED and loss is Loss.EXPIRED and not self._hold.terms.auto_renew:
             return  # the server confirmed that the hold outlasted the client's conservative estimate
@@ -363,4 +383,5 @@ class BaseTicket(Handle):
             warnings.warn(message, UnreleasedTicketWarning, stacklevel=2)
 
     def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self.key!r}, token {self.token}, {self.remaining():.3f} s left>"
+        slot = f", slot {self.slot}" if self._hold.terms.limit > 1 else ""
+        return f"<{type(self).__name__} {self.key!r}, token {self.token}{slot}, {self.remaining():.3f} s left>"

@@ -1,7 +1,7 @@
-"""All of a client but its sockets, its clock and its thread: bytes and time go in, bytes and results come out.
+"""The client's sans-IO state machine: it takes bytes and time, and returns bytes and results.
 
-Whoever drives it, on one thread, tells it what happens (`handle_...`), and then does what `poll_action` and
-`poll_transmit` say, until they say nothing. `now` is in seconds, on a clock that never goes back.
+One thread drives it. After each `handle_...` call, the driver drains `poll_action` and `poll_transmit`. `now` is in
+seconds on a monotonic clock.
 """
 
 from __future__ import annotations
@@ -14,13 +14,14 @@ from typing import Callable, NamedTuple
 from ._channel import Failure, Kind, State
 from ._config import Config
 from ._extension import Extension
-from ._frames import release_payload, take_frame
+from ._frames import BASE, SHARING, release_payload, take_frame
 from ._holds import Hold, Holds
 from ._links import Links
 from ._outages import Outages
+from ._queries import Queries
 from ._releases import Releases, retry_pause
 from ._renewals import Renewals
-from ._requests import Acquire, AcquireOutcome, Link, Release, ReleaseOutcome, Renewal, Tell
+from ._requests import Acquire, AcquireOutcome, Link, Query, QueryOutcome, Release, ReleaseOutcome, Renewal, Tell
 from ._results import (
     AcquireError,
     Busy,
@@ -46,7 +47,7 @@ REREAD_INTERVAL = 0.25  # of the secret file, while a server refuses the secret
 
 
 class _Offer(NamedTuple):
-    """A frame that the transport was given, and may have taken nothing of."""
+    """A frame offered to the transport, which may accept none of it."""
 
     request: Acquire | Release
     link: Link
@@ -64,16 +65,19 @@ class Broker:
         self.warnings: deque[str] = deque()  # for the driver to log
         self.releases = Releases(self.links, self._timers, self.warnings)
         self.renewals = Renewals(self.links, self._timers, self.warnings)
+        self.queries = Queries(self.links, self._timers, self.warnings)
         self._outages = Outages(self.links, self.warnings)
         self._reread_at = -math.inf
-        self._resuming = Resuming(self.links, self._timers, self.releases, self._forget, self._deliver)
-        self._extension = Extension(self.links, self._resuming, self.renewals, self.releases)
         # Callers on the direct connection also update these two, with atomic operations.
         self.holds = Holds()
         self.direct: dict[Acquire, bool] = {}
+        self._resuming = Resuming(
+            self.links, self._timers, self.releases, self.queries, self.holds, self._forget, self._deliver
+        )
+        self._extension = Extension(self.links, self._resuming, self.renewals, self.releases, self.queries)
         self._next_owner = config.first_owner
         self._acquires: dict[int, Acquire] = {}  # by owner
-        self._unsent: dict[int, Acquire] = {}  # those of them that want a link now
+        self._unsent: dict[int, Acquire] = {}  # the subset that is waiting for a link
         self._offer: _Offer | None = None
         self._sessions = Sessions(config, self.links, self._timers, chance, self._handle_lost, self._handle_refused)
         self._closing_until: float | None = None
@@ -82,7 +86,7 @@ class Broker:
         for link in self.links:
             self._timers.wake(now, link)
 
-    # What the application wants.
+    # Application calls.
 
     def acquire(self, acquire: Acquire, tell: Tell[AcquireOutcome]) -> None:
         acquire.tell = tell
@@ -93,7 +97,7 @@ class Broker:
             acquire.fail(Indeterminate() if acquire.may_hold else Closed())
         elif self.direct.pop(acquire, False):
             self._admit(acquire)
-        elif refusal := self._refusal(acquire):
+        elif refusal := self._refusal(acquire.features) or self._capacity_refusal(acquire):
             acquire.fail(refusal)
         else:
             self._admit(acquire)
@@ -110,20 +114,30 @@ class Broker:
         if acquire.terms.grace:
             self._timers.wake(acquire.deadline + acquire.terms.grace, acquire)
 
-    def _refusal(self, acquire: Acquire) -> AcquireError | None:
+    def query(self, now: float, query: Query, tell: Tell[QueryOutcome]) -> None:
+        if self.links.are_refused:
+            self._reread_secret(now)
+        if refusal := Closed() if query.is_over else self._refusal(query.features):
+            query.is_over = True
+            tell(refusal)
+        else:
+            self.queries.start(query, tell)
+
+    def _refusal(self, features: int) -> AcquireError | None:
         if self._closing_until is not None:
             return Closed()
         if self.links.are_refused:
             return self.links.auth_error()
-        if acquire.terms.needs_extension and self.config.base_protocol:
-            return Unsupported()
+        return Unsupported(features == SHARING) if features != BASE and self.config.base_protocol else None
+
+    def _capacity_refusal(self, acquire: Acquire) -> AcquireError | None:
         in_flight = len(self._acquires) + len(self.direct) + len(self.releases.backlog)
         if acquire.terms.unless_full and in_flight >= self._max_in_flight:
             return ClientCapacity(self._max_in_flight)
         return OwnersExhausted() if self._next_owner > MAX_ID else None  # CO-1
 
     def cancel(self, now: float, acquire: Acquire) -> None:
-        """Nobody waits for it any more (CA-11). A ticket that it has become is given back."""
+        """Abandons an acquire, and releases its grant if it has one (CA-11)."""
         acquire.is_wanted = False
         if self.direct.pop(acquire, False) and not self.is_closed:
             self._admit(acquire)
@@ -146,7 +160,7 @@ class Broker:
             self.releases.begin(now, key, token, hold, tell)
 
     def discard(self, now: float, hold: Hold, is_dropped: bool = False) -> None:
-        """Gives a lock back, and nobody waits for what becomes of that (CR-3)."""
+        """Releases a hold in the background (CR-3)."""
         hold.is_released = True
         self.holds.remove(hold)
         hold.notify()
@@ -156,13 +170,14 @@ class Broker:
             self.releases.compensate(now, hold.key, hold.token, hold.origin, is_dropped, bool(hold.request_id))
 
     def close(self, now: float, tell: Tell[None] = lambda _: None) -> None:
-        """CC-6"""
+        """Starts a graceful close, and calls `tell` when it has finished (CC-6)."""
         if self.is_closed:
             tell(None)
         else:
             self._closers.append(tell)
         if self._closing_until is None:
             self._closing_until = now + CLOSE_TIMEOUT
+            self.queries.fail_all(Closed())
             for acquire in self.direct.copy():
                 if self.direct.pop(acquire, False):
                     self._admit(acquire)
@@ -181,9 +196,9 @@ class Broker:
                 self.discard(now, hold)
 
     def end(self, now: float) -> None:
-        """Nothing carries bytes any more, for whatever reason: nobody may wait for what they would bring.
+        """Completes every pending call, because the driver has stopped.
 
-        What is wanted behind this is answered at once, and may be on any thread.
+        Later calls complete immediately, and may come from any thread.
         """
         self.close(now)
         self.releases.end_all()
@@ -204,7 +219,7 @@ class Broker:
     def is_idle(self) -> bool:
         return not (self._acquires or self.releases)
 
-    # What the network and the clock bring.
+    # Network and timer input.
 
     def handle_connected(self, now: float, link: Link) -> None:
         self._sessions.handle_connected(now, link)
@@ -216,7 +231,7 @@ class Broker:
                 self._handle_error(now, link, reason)
                 return
             if link.is_extended:
-                while frame := take_frame(link.input):
+                while frame := take_frame(link.input, link.features):
                     if frame.op == "E" and not frame.id:
                         self._handle_error(now, link, frame.payload.decode())
                         return
@@ -235,11 +250,11 @@ class Broker:
                 self._sessions.end_drained(now, link)
 
     def handle_end(self, now: float, link: Link, why: str) -> None:
-        """The stream has ended, or could not be made."""
+        """Handles a closed connection or a failed connection attempt."""
         self._sessions.end(now, link, Failure(Kind.LOST, f"{link.address}: {why}"))
 
     def handle_write_error(self, now: float, link: Link, why: str) -> None:
-        """That is no proof that nothing more can be read (CA-9)."""
+        """Handles a failed write. A base connection is drained, because replies may still be readable (CA-9)."""
         self._offer = None
         if link.state is State.GREETING or link.is_extended:
             self.handle_end(now, link, why)
@@ -247,7 +262,7 @@ class Broker:
             self._sessions.drain(now, link, Failure(Kind.LOST, f"{link.address}: {why}"))
 
     def handle_written(self, link: Link, count: int) -> None:
-        """How much was taken of what `poll_transmit` gave. Of what nothing was taken, nothing was sent (CA-3)."""
+        """Records how many bytes from `poll_transmit` were written. A frame with none written is unsent (CA-3)."""
         offer, self._offer = self._offer, None
         if offer is None:
             del link.output[:count]
@@ -262,12 +277,12 @@ class Broker:
         link.is_full = False
 
     def handle_timeout(self, now: float) -> None:
-        """To be called behind all input that was there at `now`: an answer that is there is used (CA-7)."""
+        """Fires due timers. Call it after all input received by `now`, so that replies beat deadlines (CA-7)."""
         if now >= self._reread_at:
             self._reread_at = now + REREAD_INTERVAL
             if self.links.refused():
                 self._reread_secret(now)
-        self._outages.check(now, self._acquires.values(), not self.is_idle or bool(self.renewals))
+        self._outages.check(now, self._acquires.values(), self.queries.active, not self.is_idle or bool(self.renewals))
         while timed := self._timers.take_due(now):
             if isinstance(timed, Acquire):
                 self._look_at_acquire(now, timed)
@@ -275,6 +290,8 @@ class Broker:
                 self.releases.look_at(now, timed)
             elif isinstance(timed, Renewal):
                 self.renewals.handle_timeout(now, timed)
+            elif isinstance(timed, Query):
+                self.queries.handle_timeout(now, timed)
             elif isinstance(timed, Hold):
                 self.renewals.check(now, timed)
             elif isinstance(timed, Link):
@@ -287,13 +304,13 @@ class Broker:
                     self._sessions.hang_up(link)
                     link.state = State.CLOSED
 
-    # What comes out.
+    # Output.
 
     def poll_action(self) -> Action | None:
         return self._sessions.actions.popleft() if self._sessions.actions else None
 
     def poll_transmit(self, now: float) -> tuple[Link, bytes] | None:
-        """Bytes for a link's transport; `handle_written` or `handle_write_error` has to follow."""
+        """Returns bytes to write to a link. The caller must then call `handle_written` or `handle_write_error`."""
         if self.is_closed:
             return None
         if output := self.links.poll_output():
@@ -307,7 +324,7 @@ class Broker:
                     self.handle_end(now, link, "connection replaced")
             return self.links.poll_output()
         if offer.link.is_secure:
-            # To enter TLS is to be handed out (CA-3).
+            # A frame counts as sent once it is encrypted (CA-3).
             offer.link.write(offer.frame)
             self._handed_out(offer)
             return offer.link, bytes(offer.link.output)
@@ -315,7 +332,7 @@ class Broker:
         return offer.link, offer.frame
 
     def poll_timeout(self) -> float | None:
-        """When `handle_timeout` may have something to do, if nothing else happens."""
+        """Returns the next time at which to call `handle_timeout`, if any."""
         return min((at for at in (self._timers.next(), self._closing_until) if at is not None), default=None)
 
     # Sending.
@@ -334,7 +351,7 @@ class Broker:
         while self._unsent and (found := self._route_acquire(now)):
             acquire, link = found
             if link is None:
-                self._end(acquire, Unsupported())
+                self._end(acquire, Unsupported(acquire.features == SHARING))
             elif link.is_extended:
                 del self._unsent[acquire.owner]
                 self._resuming.adopt(acquire)
@@ -344,19 +361,19 @@ class Broker:
         return None
 
     def _route_acquire(self, now: float) -> tuple[Acquire, Link | None] | None:
-        """Returns the next acquire to send and its link, which is `None` if the servers lack the extension."""
+        """Returns the next acquire to send and its link, which is `None` if the servers lack a feature for it."""
         in_flight = len(self._resuming.active) + len(self.direct) + len(self.releases.backlog)
         if in_flight + sum(len(link.acquires) for link in self.links) >= self._max_in_flight:  # CC-5
             return None
         for acquire in self._unsent.values():
             if now >= acquire.deadline or self.links.awaits_leader(now, acquire):
                 continue
-            if not acquire.terms.needs_extension:
+            if acquire.features == BASE:
                 link = self.links.route()
                 return (acquire, link) if link else None
-            self.links.replace_base(now, acquire.started)
-            link = self.links.route_extended()
-            if link or self.links.lacks_extension():
+            self.links.replace_lacking(now, acquire.features, acquire.started)
+            link = self.links.route_extended(features=acquire.features)
+            if link or self.links.lacks(acquire.features):
                 return acquire, link
         return None
 
@@ -371,11 +388,11 @@ class Broker:
             self.releases.sent(offer.at, request, link)
             self._timers.wake(offer.at + ANSWER_TIMEOUT, link)
 
-    # What is due.
+    # Timeouts and completion.
 
     def _look_at_acquire(self, now: float, acquire: Acquire) -> None:
         if acquire.is_answered:
-            if now >= acquire.claim_until and acquire.take():  # its caller is late (CA-7)
+            if now >= acquire.claim_until and acquire.take():  # the caller did not claim the grant in time (CA-7)
                 self.cancel(now, acquire)
         elif acquire.request_id:
             self._resuming.handle_timeout(now, acquire)
@@ -411,7 +428,7 @@ class Broker:
             acquire.link.acquires.pop(acquire.owner, None)
         acquire.is_answered = True
 
-    # Answers.
+    # Replies.
 
     def _handle_reply(self, now: float, link: Link, reply: Reply) -> None:
         link.probe.handle_reply(reply)
@@ -442,7 +459,7 @@ class Broker:
     def _handle_grant(self, now: float, link: Link, reply: Reply) -> None:
         acquire = link.acquires.get(reply.number)
         if acquire is None or acquire.terms.key != reply.body:
-            # Its token is known, and so it is released first, unless it is that of a live ticket (CA-13).
+            # Release the unexpected grant before closing, unless its token belongs to a live ticket (CA-13).
             key = reply.body if is_key(reply.body) else acquire.terms.key if acquire else None
             if key and all(hold.token != reply.token for hold in self.holds.snapshot()):
                 self.releases.compensate(now, key, reply.token, None)
@@ -480,10 +497,10 @@ class Broker:
         self.config.secret.reread()
         self.links.retry_with_new_secret(now)
 
-    # Sessions and their ends.
+    # Closed connections.
 
     def _redirect(self, now: float, link: Link, failure: Failure) -> None:
-        """A final answer: of what is unanswered nothing was executed (CA-10)."""
+        """Closes the connection and retries its unanswered requests, none of which was executed (CA-10)."""
         for acquire in list(link.acquires.values()):
             if not acquire.is_wanted or now >= acquire.deadline:
                 is_refused = failure.kind is Kind.AUTH
@@ -515,5 +532,6 @@ class Broker:
                 self._extension.retry(now, sent, failure.text, may_have_run=failure.kind is not Kind.AUTH)
 
     def _handle_refused(self, now: float) -> None:
+        self.queries.fail_all(self.links.auth_error())
         for acquire in [acquire for acquire in self._acquires.values() if acquire.link is None]:
             self._fail(now, acquire, self.links.auth_error())

@@ -8,25 +8,28 @@ from contextlib import suppress
 from typing import Callable, TypeVar, Union
 
 from ._channel import Channel
-from ._frames import MAX_ATTEMPT, acquire_payload, encode
+from ._frames import MAX_ATTEMPT, SHARING, acquire_payload, acquire_request, encode
 from ._holds import DRIFT, Hold
 from ._results import AcquireError, Released, TicketingError
+from ._state import Blocker, KeyState
 from ._terms import Terms
 
 T = TypeVar("T")
 Tell = Callable[[T], object]
-"""Brings an outcome to who waits for it, on whatever thread that is. The first one counts."""
+"""A callback that passes an outcome to the waiting caller, on any thread. Only the first call counts."""
 
 RELEASE_TIMEOUT = 5.0  # CR-1
 PING_DELAY = 2.0  # XF-4
 PING_TIMEOUT = 3.0
+WATCH_WAIT = 60  # bounds the lifetime of a query whose event loop has stopped
 
 AcquireOutcome = Union[Hold, AcquireError]
 ReleaseOutcome = Union[Released, AcquireError]
+QueryOutcome = Union[KeyState, AcquireError]
 
 
 class Acquire:
-    """An acquire, from its call until its answer. One that is not wanted any more is a ghost (CA-11)."""
+    """An acquire, from the call until its final reply, even if the caller abandons it first (CA-11)."""
 
     tell: Tell[AcquireOutcome] | None = None  # until the caller has a result
 
@@ -40,26 +43,30 @@ class Acquire:
     is_refreshed = False  # a grant with too little validity was renewed
     cancel_until: float | None = None
     error: AcquireError | None = None  # to report once the cancel is confirmed
+    blocker: Blocker | None = None  # explains a timeout
+    wait_ends_at = 0.0  # the earliest time at which the server times out the latest copy
+    explain_at = math.inf  # when to query for the blocker
+    lacking_since = math.inf  # see `Links.has_lost_sharing`
 
     def __init__(self, terms: Terms, now: float) -> None:
-        self.terms, self.started = terms, now
+        self.terms, self.started, self.features = terms, now, terms.features
         self.cancels: list[Sent] = []
-        self.owner = 0  # until the broker has it
-        # CA-1; a wait of 0 has 5 s for its transport (CA-6).
+        self.owner = 0  # assigned by the broker
+        # CA-1. A wait of 0 allows 5 s for connecting and the round trip (CA-6).
         self.deadline = now + (terms.wait or 5)
         self.is_wanted = True
         self.is_answered = False
         self.grant: Hold | None = None
         self._untaken: list[Hold] = []
-        self.link: Link | None = None  # that may have carried a byte of it (CA-3)
+        self.link: Link | None = None  # the base connection on which it may have been sent (CA-3)
         self.sent_at = 0.0
         self.pauses = 0
         self.pauses_until = 0.0
-        self.sent_away: str | None = None  # why the last server that had it does not serve it
+        self.sent_away: str | None = None  # why the previous attempt got no result
         self.awaits_leader_until: float | None = None  # CC-2
 
     def wait_left(self, now: float) -> int:
-        """What goes into the frame: what remains, rounded up (CA-2)."""
+        """Returns the wait to encode: the remaining time, rounded up (CA-2)."""
         return max(min(math.ceil(self.deadline - now), self.terms.wait), 0)
 
     def reset_request_id(self) -> None:
@@ -67,19 +74,21 @@ class Acquire:
         self.request_id = os.urandom(16)
         self.attempt, self.unanswered, self.may_hold, self.position = 0, 0, False, b""
 
-    def next_copy(self, now: float, stamp: int) -> bytes:
-        """Returns the payload of the next extended `A` frame (XA-2)."""
+    def next_copy(self, now: float, stamp: int) -> tuple[bytes, bytes]:
+        """Returns the op and payload of the next copy (XA-2)."""
         terms, attempt = self.terms, self.attempt
         self.attempt = min(attempt + 1, MAX_ATTEMPT)
         wait = self.wait_left(now)
-        return acquire_payload(
+        self.wait_ends_at = now + wait
+        payload = acquire_payload(
             stamp, self.request_id, attempt, wait, terms.lease, terms.label, terms.keys, self.position
         )
+        return acquire_request(terms.limit, payload)
 
-    def hold(self, now: float, sent_at: float, token: int, queued_ms: int) -> Hold:
+    def hold(self, now: float, sent_at: float, token: int, queued_ms: int, slot: int = 0) -> Hold:
         """Returns the hold for a grant. The reported queue time cannot exceed the elapsed time (CD-3, XA-6)."""
         lease_start = min(sent_at + queued_ms / 1000 * (1 - DRIFT), now)
-        return Hold(self.terms, token, lease_start + self.terms.lease * (1 - DRIFT), now, self.request_id)
+        return Hold(self.terms, token, lease_start + self.terms.lease * (1 - DRIFT), now, self.request_id, slot)
 
     @property
     def claim_until(self) -> float:
@@ -104,7 +113,7 @@ class Acquire:
             tell(outcome)
 
     def take(self) -> bool:
-        """Whether who asks has the grant. The caller may, and the broker at the deadline: `pop` gives it to one."""
+        """Claims the grant. The caller races the broker's deadline timer, and the atomic `pop` lets only one win."""
         with suppress(IndexError):
             self._untaken.pop()
             return True
@@ -112,24 +121,24 @@ class Acquire:
 
 
 class Release:
-    """A release, until its answer. Without anybody who waits for it, it compensates (CR-3)."""
+    """A release, until its reply. One without callers is a background release (CR-3)."""
 
     def __init__(self, key: bytes, token: int, origin: tuple[Channel, int] | None, now: float) -> None:
         self.key, self.token = key, token
-        self.origin = origin  # the link that granted, and its session then: the first choice (CR-2)
+        self.origin = origin  # the granting link and its session, which is tried first (CR-2)
         self.deadline = now + RELEASE_TIMEOUT
-        self.callers: list[tuple[float, Tell[ReleaseOutcome]]] = []  # and until when they wait, in that order
-        self.links: set[Link] = set()  # that may have carried a byte of it, and owe an answer
+        self.callers: list[tuple[float, Tell[ReleaseOutcome]]] = []  # each with its deadline, earliest first
+        self.links: set[Link] = set()  # the links with an unanswered attempt
         self.is_extended = False  # if so, it continues in the background after its callers time out
-        self.is_doubted = False  # N came, and another answer may be R
+        self.is_doubted = False  # one attempt got N, but another may still get R
         self.is_reported = False  # a refusal has been logged
-        self.may_be_done = False  # a link that had it has ended without an answer
+        self.may_be_done = False  # an attempt has an unknown outcome
         self.is_over = False
         self.pauses = 0
-        self.pauses_until = 0.0  # when it wants another link, if it does not yet
+        self.pauses_until = 0.0  # when to start the next attempt
 
     def join(self, now: float, tell: Tell[ReleaseOutcome]) -> None:
-        """Each call has all of the time for itself (CR-1)."""
+        """Adds a caller, which gets its own full timeout (CR-1)."""
         self.deadline = max(self.deadline, now + RELEASE_TIMEOUT)
         self.callers.append((now + RELEASE_TIMEOUT, tell))
 
@@ -155,15 +164,37 @@ class Renewal:
         self.pauses_until = 0.0
 
 
+class Query:
+    """A query for the holders of a key. With a version, the server waits for a change (WA-2)."""
+
+    features = SHARING
+
+    def __init__(self, key: bytes, now: float, version: bytes = b"", timeout: float | None = None) -> None:
+        self.key, self.started, self.version = key, now, version
+        self.wait = WATCH_WAIT if version else 0
+        self.deadline = math.inf if timeout is None else now + timeout
+        self.tell: Tell[QueryOutcome] | None = None
+        self.latest: Sent | None = None
+        self.is_over = False
+        self.pauses = 0
+        self.pauses_until = 0.0
+        self.sent_away: str | None = None  # why the previous copy got no result
+        self.lacking_since = math.inf  # see `Links.has_lost_sharing`
+
+
+Request = Union[Acquire, Release, Renewal, Query]
+
+
 class Sent:
     """An unanswered frame on an extended connection."""
 
-    def __init__(self, link: Link, request: Acquire | Release | Renewal, op: bytes, at: float) -> None:
+    def __init__(self, link: Link, request: Request, op: bytes, at: float) -> None:
         self.link, self.id, self.request, self.op, self.at = link, link.last_id, request, op, at
         self.request_id: bytes = getattr(request, "request_id", b"")
 
-    def forget(self) -> None:
-        self.link.pending.pop(self.id, None)
+    def forget(self) -> bool:
+        """Ignores further replies to the frame. Returns whether it was still unanswered."""
+        return self.link.pending.pop(self.id, None) is not None
 
 
 class Link(Channel):
@@ -199,13 +230,17 @@ class Link(Channel):
         link.tried = [address for address in self.resolved if address != self._peer]
         return link
 
-    def request(self, now: float, request: Acquire | Release | Renewal, op: bytes, payload: bytes) -> Sent:
+    def request(self, now: float, request: Request, op: bytes, payload: bytes) -> Sent:
         """Buffers an extended frame, which counts as sent from now on."""
         if not self.pending:
             self.heard_at = now
         self._send(now, op, payload)
         sent = self.pending[self.last_id] = Sent(self, request, op, now)
         return sent
+
+    def stop_query(self, query_id: int) -> None:
+        """Removes a waiting query from the server, and ignores the reply (WA-6)."""
+        self._send(self.sent_at, b"X", query_id.to_bytes(8, "big"))
 
     def _send(self, now: float, op: bytes, payload: bytes = b"") -> None:
         self.last_id += 1
