@@ -6,6 +6,7 @@ use ticketing_proto::client::LockOptions;
 use ticketing_proto::id::{Position, RequestId, Token};
 use ticketing_proto::key::Key;
 use ticketing_proto::limits::Lease;
+use ticketing_proto::server::Credential;
 use ticketing_proto::sharing::Version;
 
 use crate::fields::{self, Fields};
@@ -94,12 +95,14 @@ impl Request {
         }))
     }
 
-    /// Returns the keys to authorize. The leader checks the other keys of a hold, and those of a cancelled request.
-    pub(crate) fn keys(&self) -> &[Key] {
+    /// Checks the keys in the request. The leader checks the other keys of a hold, and those of a cancelled request.
+    pub(crate) fn is_allowed_by(&self, credential: &Credential) -> bool {
         match &self.0 {
-            Kind::Acquire { keys, .. } | Kind::Renew { keys, .. } | Kind::Release { keys, .. } => keys,
-            Kind::Watch { key, .. } => std::slice::from_ref(key),
-            Kind::Cancel(_) => &[],
+            Kind::Acquire { keys, .. } | Kind::Renew { keys, .. } | Kind::Release { keys, .. } => {
+                keys.iter().all(|key| credential.covers(key.as_key_ref()))
+            }
+            Kind::Watch { key, .. } => credential.can_watch(key.as_key_ref()),
+            Kind::Cancel(_) => !credential.is_read_only(),
         }
     }
 
