@@ -11,9 +11,11 @@ fn clauses_and_cases_are_consistent() {
 #[test]
 fn coverage_tables_are_up_to_date() {
     let documents = [
+        ("HTTP.md", include_str!("../HTTP.md")),
         ("SPEC.md", include_str!("../SPEC.md")),
         ("WIRES.md", include_str!("../WIRES.md")),
         ("EXTENSION.md", include_str!("../EXTENSION.md")),
+        ("SHARING.md", include_str!("../SHARING.md")),
     ];
     for (name, text) in documents {
         let updated = clauses::updated(text).expect("the document has table markers");
