@@ -2,8 +2,8 @@
 
 #![deny(unsafe_code)]
 
-#[cfg(not(target_os = "linux"))]
-compile_error!("the `ticketing` CLI requires Linux to enforce leases; the library crates are portable");
+#[cfg(not(unix))]
+compile_error!("the `ticketing` CLI requires Linux or macOS; the library crates are portable");
 
 mod acquire;
 mod arguments;
@@ -19,12 +19,14 @@ mod operate;
 mod options;
 mod packaging;
 mod ping;
+mod provision;
 mod receipt;
 mod release;
 mod reload;
 mod renew;
 mod run;
 mod serve;
+mod system;
 mod tls;
 mod values;
 mod who;

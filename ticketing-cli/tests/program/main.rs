@@ -7,6 +7,7 @@ mod cluster;
 mod cluster_status;
 mod conformance;
 mod credentials;
+#[cfg(not(portable))]
 mod descendants;
 mod frames;
 mod habits;
@@ -24,6 +25,7 @@ mod outcome;
 mod packaging;
 mod ping;
 mod pipes;
+mod provision;
 mod recent;
 mod reload;
 mod renewal;
