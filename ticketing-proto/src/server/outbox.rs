@@ -33,19 +33,19 @@ pub(super) enum Kind {
 struct Frame {
     token: Option<Token>,
     place: u32,
-    len: u8,
+    len: u16,
     kind: Kind,
 }
 
 impl Frame {
     #[inline]
     fn new(len: usize, kind: Kind, grant: Option<Grant>) -> Self {
-        debug_assert!(u8::try_from(len).is_ok(), "a frame has at most 192 bytes and its LF");
+        debug_assert!(u16::try_from(len).is_ok(), "every protocol limits its frames to less");
         let (token, place) = match grant {
             Some(Grant { token, place }) => (Some(token), place),
             None => (None, 0),
         };
-        Self { token, place, len: len as u8, kind }
+        Self { token, place, len: len as u16, kind }
     }
 
     const fn len(self) -> usize {
