@@ -100,4 +100,22 @@ pub const EXTENDED: &[Bug] = &[
         if matches!",
         )],
     ),
+    bug(
+        "SH-2: a grant ignores the limits of the current holders",
+        50,
+        &[edit(
+            "lock/group.rs",
+            "strictest.min(limit)",
+            "if PLANTED { limit } else { strictest.min(limit) }",
+        )],
+    ),
+    bug(
+        "SH-5: a release ends the oldest hold of the key",
+        50,
+        &[edit(
+            "lock/holds.rs",
+            "self.member(key, Some(token))",
+            "self.member(key, Some(token).filter(|_| !PLANTED))",
+        )],
+    ),
 ];

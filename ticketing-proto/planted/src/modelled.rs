@@ -1,5 +1,5 @@
-//! Lock table mutants that only the lock model can detect, because only the model sends acquires marked
-//! `SHARED_ATTEMPT` (`XA-4`).
+//! Lock table mutants that the lock model must detect. Only the model sends acquires marked `SHARED_ATTEMPT`
+//! (`XA-4`), and compares the queues of extended runs exactly.
 
 use crate::planting::{Bug, bug, edit};
 
@@ -27,5 +27,46 @@ pub const MODELLED: &[Bug] = &[
             "new.holds.tombstones.clone_from(&holds.tombstones);",
             "if !PLANTED { new.holds.tombstones.clone_from(&holds.tombstones); }",
         )],
+    ),
+    bug(
+        "SH-2: a reader overtakes a waiting writer",
+        200,
+        &[edit(
+            "lock/table/acquire.rs",
+            "self.leases.queue(key).is_empty() &&",
+            "(PLANTED || self.leases.queue(key).is_empty()) &&",
+        )],
+    ),
+    bug(
+        "SH-2: readers enter one at a time",
+        200,
+        &[edit(
+            "lock/table/queue.rs",
+            "|| !self.leases.holds.is_shared(key)",
+            "|| PLANTED || !self.leases.holds.is_shared(key)",
+        )],
+    ),
+    bug(
+        "SH-5: a departing waiter unblocks others only on a free key",
+        200,
+        &[edit(
+            "lock/table/queue.rs",
+            "admits(key, Limit::SHARED)",
+            "admits(key, if PLANTED { Limit::EXCLUSIVE } else { Limit::SHARED })",
+        )],
+    ),
+    bug(
+        "WA-2: the end of a hold wakes no watcher",
+        200,
+        &[edit(
+            "lock/table/release.rs",
+            "self.wake_watchers(keys);",
+            "if !PLANTED { self.wake_watchers(keys); }",
+        )],
+    ),
+    bug(
+        "WA-3: a query is answered before the commit",
+        200,
+        &[edit("lock/leader.rs", "Status::Holders => true,", "Status::Holders => !PLANTED,")],
     ),
 ];

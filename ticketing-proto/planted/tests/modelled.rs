@@ -6,6 +6,8 @@ extern crate ticketing_planted as ticketing_proto;
 mod extended;
 #[path = "../../tests/lock_model/extended_naive.rs"]
 mod extended_naive;
+#[path = "../../tests/lock_model/history.rs"]
+mod history;
 
 use std::panic;
 

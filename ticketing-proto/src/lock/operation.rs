@@ -147,6 +147,8 @@ pub enum Operation<'a> {
         version: Option<Version>,
         /// The maximum time to wait for another version.
         wait: Duration,
+        /// The most waiting queries that the caller's connection may have, including this one (`WA-7`).
+        connection_limit: u32,
     },
     /// Removes a waiting query of the same connection (`WA-6`).
     Stop {

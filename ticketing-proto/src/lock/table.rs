@@ -298,7 +298,9 @@ impl<J: Journal> Locks for Table<J> {
                 return Some(self.withdraw(now, caller, request, acquire, token));
             }
             Operation::Query { .. } if !self.supports_sharing() => return Some(Status::Unavailable),
-            Operation::Query { key, version, wait } => return self.query(now, caller, key, version, wait),
+            Operation::Query { key, version, wait, connection_limit } => {
+                return self.query(now, caller, key, version, wait, connection_limit);
+            }
             Operation::Stop { query } => return Some(self.stop(caller.connection, query)),
         };
         let confirms_lease = matches!(status, Status::Granted { .. } | Status::Found(_) | Status::Renewed);
@@ -366,9 +368,9 @@ impl<J: Journal> Locks for Table<J> {
         self.results.pop_answer()
     }
 
-    /// Returns the next deadline. Lease deadlines are included only while there are waiters or watchers, or key admission
-    /// has stopped. Otherwise expired holds are swept every [`EXPIRY_SWEEP`](crate::limits::EXPIRY_SWEEP)
-    /// (`EX-1`, `EX-2`).
+    /// Returns the next deadline. Lease deadlines are included only while there are waiters or watchers, or key
+    /// admission has stopped. Otherwise expired holds are swept every
+    /// [`EXPIRY_SWEEP`](crate::limits::EXPIRY_SWEEP) (`EX-1`, `EX-2`).
     fn poll_timeout(&self) -> Option<Instant> {
         if self.is_draining || !self.unblocked.is_empty() || self.leases.idle_len() > BUDGET {
             return Some(self.leases.now());

@@ -18,7 +18,8 @@ pub(super) struct Watchers {
     last_serial: u64,
     /// The watchers of each key that has not changed.
     by_key: BTreeMap<Key, BTreeSet<u64>>,
-    by_origin: BTreeSet<(ConnectionId, u64, u64)>,
+    /// The frame id and serial number of each connection's watchers.
+    by_connection: BTreeMap<ConnectionId, BTreeSet<(u64, u64)>>,
     timeouts: BTreeSet<(Instant, u64)>,
     woken: VecDeque<Woken>,
 }
@@ -44,6 +45,10 @@ impl Watchers {
         self.watchers.len()
     }
 
+    pub(super) fn len_of(&self, connection: ConnectionId) -> usize {
+        self.by_connection.get(&connection).map_or(0, BTreeSet::len)
+    }
+
     #[inline(always)]
     pub(super) fn is_empty(&self) -> bool {
         self.watchers.is_empty()
@@ -53,7 +58,7 @@ impl Watchers {
         self.last_serial += 1;
         let serial = self.last_serial;
         self.by_key.entry(watcher.key.clone()).or_default().insert(serial);
-        self.by_origin.insert((watcher.connection, watcher.id, serial));
+        self.by_connection.entry(watcher.connection).or_default().insert((watcher.id, serial));
         self.timeouts.insert((watcher.deadline, serial));
         self.watchers.insert(serial, watcher);
     }
@@ -92,8 +97,8 @@ impl Watchers {
 
     /// Removes the watcher of `connection` that has this frame id, or with `None` any of its watchers.
     pub(super) fn pop_of(&mut self, connection: ConnectionId, id: Option<u64>) -> Option<Watcher> {
-        let range = (connection, id.unwrap_or(0), 0)..=(connection, id.unwrap_or(u64::MAX), u64::MAX);
-        let &(.., serial) = self.by_origin.range(range).next()?;
+        let range = (id.unwrap_or(0), 0)..=(id.unwrap_or(u64::MAX), u64::MAX);
+        let &(_, serial) = self.by_connection.get(&connection)?.range(range).next()?;
         self.remove(serial)
     }
 
@@ -103,18 +108,19 @@ impl Watchers {
 
     fn remove(&mut self, serial: u64) -> Option<Watcher> {
         let watcher = self.watchers.remove(&serial)?;
-        self.by_origin.remove(&(watcher.connection, watcher.id, serial));
+        remove_from(&mut self.by_connection, &watcher.connection, &(watcher.id, serial));
         self.timeouts.remove(&(watcher.deadline, serial));
-        if self
-            .by_key
-            .get_mut(&watcher.key)
-            .is_some_and(|serials| serials.remove(&serial) && serials.is_empty())
-        {
-            self.by_key.remove(&watcher.key);
-        }
+        remove_from(&mut self.by_key, &watcher.key, &serial);
         if self.watchers.is_empty() {
             self.woken = VecDeque::new();
         }
         Some(watcher)
+    }
+}
+
+/// Removes `value` from the set of `key`, and the set once it is empty.
+fn remove_from<K: Ord, V: Ord>(sets: &mut BTreeMap<K, BTreeSet<V>>, key: &K, value: &V) {
+    if sets.get_mut(key).is_some_and(|set| set.remove(value) && set.is_empty()) {
+        sets.remove(key);
     }
 }

@@ -435,12 +435,22 @@ impl<L: Locks> Hub<L> {
         now
     }
 
-    fn notify_role(&self, now: Instant, connection: &mut Connection) {
+    #[inline(always)]
+    fn notify_role(&mut self, now: Instant, connection: &mut Connection) {
         if !connection.knows_role(self.role_version) {
-            let (wire, wires) = (connection.wire(), &self.wires);
-            let this_node = wires.this_node(wire, self.address.as_deref());
-            connection.handle_role(now, self.role_version, wires.wire_role(wire, &self.role), this_node);
+            self.apply_role(now, connection);
         }
+    }
+
+    #[cold]
+    fn apply_role(&mut self, now: Instant, connection: &mut Connection) {
+        let (wire, wires) = (connection.wire(), &self.wires);
+        let wire_role = wires.wire_role(wire, &self.role);
+        if self.role != Role::Active {
+            refuse_queries(&mut self.locks, now, connection, wire_role);
+        }
+        let this_node = wires.this_node(wire, self.address.as_deref());
+        connection.handle_role(now, self.role_version, wire_role, this_node);
     }
 
     /// Applies any shutdown to a connection, then processes its reports and routes the resulting replies.
@@ -562,4 +572,16 @@ fn store_reply<L: Locks>(
         }
         locks.answered(usize::from(asked != Asked::Release));
     }
+}
+
+/// Removes a connection's waiting queries, and answers each as a node in `wire_role` would (`WA-7`).
+fn refuse_queries(
+    locks: &mut impl Locks,
+    now: Instant,
+    connection: &mut Connection,
+    wire_role: WireRole<'_>,
+) {
+    let mut queries = Vec::new();
+    locks.remove_queries(connection.id(), &mut |id| queries.push(id));
+    connection.refuse_waiters(now, &queries, wire_role);
 }

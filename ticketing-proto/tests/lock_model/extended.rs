@@ -2,8 +2,8 @@
 //!
 //! An exact run compares every reply and hold with the naive model. Other runs add tight limits, scarce
 //! tokens, late timers, late or lost commits and forged positions. All runs check that confirmed leases never
-//! overlap, that each request completes once, that no grant follows the definite failure of a shared request,
-//! and that nothing leaks.
+//! exceed a limit or share a slot, that queries see only committed holds, that each request completes once, that
+//! no grant follows the definite failure of a shared request, and that nothing leaks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,12 +13,14 @@ use ticketing_proto::key::KeyRef;
 use ticketing_proto::label::Label;
 use ticketing_proto::limits::{LeaseSecs, Limits};
 use ticketing_proto::lock::{
-    Acquire, Caller, Change, Effect, Format, Grant, Holds, Inheritance, Keys, Leader, Locks as _, Operation,
-    Outcome, Oversight as _, Resumable, Status, TableConfig, TokenRange,
+    Acquire, Caller, Cancelled, Change, Detail, Effect, Format, Grant, Holds, Inheritance, Keys, Leader,
+    Locks as _, Operation, Outcome, Oversight as _, Resumable, Status, TableConfig, TokenRange,
 };
+use ticketing_proto::sharing::{KeyState, Limit, Version};
 use ticketing_proto::time::Instant;
 
 use super::extended_naive::{Model, Reply, Waiter};
+use super::history::History;
 
 const KEYS: [&str; 3] = ["a", "b", "c-is-longer-than-22-bytes"];
 const CONNECTIONS: u64 = 3;
@@ -57,19 +59,35 @@ struct Run {
     open: BTreeMap<u64, Duration>,
     copies: BTreeMap<u64, Waiter>,
     grants: BTreeMap<u64, Grant>,
-    /// The token, keys and lease of each renewal.
-    renewals: BTreeMap<u64, (u64, u8, Duration)>,
+    /// The token, acquire and lease of each renewal.
+    renewals: BTreeMap<u64, (u64, Waiter, Duration)>,
+    histories: [History; 3],
+    queries: BTreeMap<u64, Query>,
+    /// The limits that acquires of one key choose from.
+    limits: [u16; 4],
     /// Each request's latest position in the table and in the model.
     positions: BTreeMap<u8, (Position, u64)>,
     replies: Vec<(u64, Reply)>,
-    /// The keys and the confirmed end of each token's lease.
-    promises: BTreeMap<u64, (u8, Duration)>,
+    /// The keys, limit and slot of each token, and the confirmed end of its lease.
+    promises: BTreeMap<u64, (u8, u16, u16, Duration)>,
     /// The tokens that a client or operator has asked to end.
     given_up: BTreeSet<u64>,
     /// The cancels and shared copies whose failure finishes a request for all leaders, with that request.
     deciding: BTreeMap<u64, u8>,
     /// The requests whose failure has been reported to a gateway.
     failed: BTreeSet<u8>,
+}
+
+/// An unanswered query.
+struct Query {
+    connection: u64,
+    key: u8,
+    version: Option<Version>,
+    deadline: Duration,
+    /// The index of the key's committed state when the query was sent.
+    since: usize,
+    /// The model's view of the queue, if the query does not wait.
+    queue: Option<(usize, u8)>,
 }
 
 fn key(bits: u8) -> KeyRef<'static> {
@@ -105,6 +123,10 @@ impl Run {
             copies: BTreeMap::new(),
             grants: BTreeMap::new(),
             renewals: BTreeMap::new(),
+            histories: [1, 2, 4].map(|bit| History::new(key(bit))),
+            queries: BTreeMap::new(),
+            limits: [[1; 4], [1, 2, 3, u16::MAX], [2, 5, 5, 5], [1, u16::MAX, u16::MAX, u16::MAX]]
+                [usize::from(settings[0] % 4)],
             positions: BTreeMap::new(),
             replies: Vec::new(),
             promises: BTreeMap::new(),
@@ -125,12 +147,14 @@ impl Run {
         let (id, connection) = (self.last_id, u64::from(d) % CONNECTIONS);
         let lease = LeaseSecs::new([1, 2, 3, 9][usize::from(b % 4)]).unwrap();
         let wait = Duration::from_millis([0, 250, 1000, 3000, 9000, 9000][usize::from(b / 4 % 6)]);
+        let keys: u8 = [1, 1, 1, 2, 4, 3, 6, 7][usize::from(c % 8)];
         let fresh = Waiter {
             id,
             connection,
             request: Some(id as u8),
             attempt: if d % 5 == 0 { Resumable::SHARED_ATTEMPT } else { 0 },
-            keys: [1, 1, 1, 2, 4, 3, 6, 7][usize::from(c % 8)],
+            keys,
+            limit: if keys.is_power_of_two() { self.limits[usize::from(a / 64)] } else { 1 },
             lease: lease.duration(),
             deadline: Some(self.now + wait),
             position: id,
@@ -145,16 +169,17 @@ impl Run {
         let token = grant.map_or(0, |grant| grant.token.value());
         let number = target.request.filter(|_| c % 16 != 15).unwrap_or(id as u8);
         let request = request_id(number);
-        let keys = if c < 224 { target.keys } else { fresh.keys };
+        let Waiter { keys, limit, .. } = if c < 224 { target } else { fresh };
         let bit = 1 << keys.ilog2();
-        match op % 24 {
-            0..=3 => self.acquire(fresh, wait, lease, c),
-            4..=5 => self.acquire(Waiter { request: None, attempt: 0, ..fresh }, wait, lease, c),
+        match op % 32 {
+            0..=3 | 28..=31 => self.acquire(fresh, wait, lease, c),
+            4..=5 => self.acquire(Waiter { request: None, attempt: 0, limit: 1, ..fresh }, wait, lease, c),
             6..=10 => self.acquire(
                 Waiter {
                     request: Some(number),
                     attempt: [0, 1, 2, Resumable::SHARED_ATTEMPT][usize::from(c % 4)],
                     keys,
+                    limit,
                     ..fresh
                 },
                 wait,
@@ -162,7 +187,7 @@ impl Run {
                 d,
             ),
             11..=12 => {
-                self.renewals.insert(id, (token, target.keys, lease.duration()));
+                self.renewals.insert(id, (token, target, lease.duration()));
                 let expected = self.model.renew(number, target.id, bit, lease.duration());
                 self.expect(connection, &Operation::Renew { request, token, lease, key: key(bit) }, expected);
             }
@@ -175,7 +200,7 @@ impl Run {
                 // A cancel names no token, so any hold on the request's keys may end.
                 let copies = self.copies.values().filter(|copy| copy.request == Some(number));
                 let now = self.clock();
-                let holds = copies.filter_map(|copy| self.leader.inspect(now, key(copy.keys), 0));
+                let holds = copies.flat_map(|copy| self.leader.holders(now, key(copy.keys), usize::MAX));
                 self.given_up.extend(holds.map(|(hold, _)| hold.token.value()));
                 self.deciding.insert(id, number);
                 let expected = Status::Cancelled(self.model.cancel(number));
@@ -204,6 +229,14 @@ impl Run {
             }
             18 => self.disconnect(connection),
             19 => self.change_leader(b % 2 == 0),
+            24..=26 => self.query(connection, bit, usize::from(a / 100), wait),
+            27 => {
+                let query = self.queries.keys().nth_back(usize::from(a % 2)).copied().unwrap_or(0);
+                let is_own = self.queries.get(&query).is_some_and(|query| query.connection == connection);
+                self.model.replies.extend(is_own.then_some((query, Reply::Other(Status::TimedOut))));
+                let effect = if is_own { Cancelled::Waiter } else { Cancelled::Nothing };
+                self.expect(connection, &Operation::Stop { query }, Status::Cancelled(effect));
+            }
             _ => {
                 let span = Duration::from_millis([1, 249, 250, 500, 1000, 2000][usize::from(b % 6)]);
                 if self.is_exact { self.pass(span) } else { self.now += span }
@@ -236,6 +269,7 @@ impl Run {
         }
         let mut resumable = Resumable::new(request_id(request), keys, wait, lease);
         (resumable.attempt, resumable.label) = (copy.attempt, label(copy.request));
+        (resumable.limit, resumable.explains_timeout) = (Limit::new(copy.limit).unwrap(), true);
         if let Some(&(real, naive)) = self.positions.get(&request).filter(|_| choice % 8 < 7) {
             (resumable.position, copy.position) = (Some(real), naive);
         } else if !self.is_exact && choice > 128 {
@@ -245,6 +279,31 @@ impl Run {
         let position = self.execute(copy.connection, &Operation::Acquire(resumable));
         assert!(!self.is_exact || position.is_some() == expected.is_some(), "{copy:?}");
         self.positions.extend(position.map(|position| (request, (position, expected.unwrap_or(0)))));
+    }
+
+    fn query(&mut self, connection: u64, bit: u8, back: usize, wait: Duration) {
+        let history = &self.histories[bit.ilog2() as usize];
+        let version = history.recent_version(back);
+        let queue = (wait.is_zero() || !history.is_current(version)).then(|| self.model.queue(bit));
+        let (deadline, since) = (self.now + wait, history.latest());
+        self.queries.insert(self.last_id, Query { connection, key: bit, version, deadline, since, queue });
+        self.execute(
+            connection,
+            &Operation::Query { key: key(bit), version, wait, connection_limit: u32::MAX },
+        );
+    }
+
+    fn check_query(&mut self, query: &Query, state: &KeyState) {
+        let history = &mut self.histories[query.key.ilog2() as usize];
+        history.check_reply(query.since, state);
+        if self.is_exact {
+            assert!(self.now <= query.deadline, "the reply is late");
+            let is_unchanged = history.latest() == query.since && query.version == Some(state.version);
+            assert!(!is_unchanged || self.now == query.deadline, "woken without a change");
+            let is_needed = |&bit: &u8| state.needs.iter().any(|needed| needed.as_key_ref() == key(bit));
+            let queue = (state.waiting as usize, [1, 2, 4].into_iter().filter(is_needed).sum());
+            assert_eq!(query.queue.unwrap_or(queue), queue);
+        }
     }
 
     fn expect(&mut self, connection: u64, operation: &Operation<'_>, expected: Status) {
@@ -257,7 +316,7 @@ impl Run {
         let caller = Caller::new(ConnectionId::new(connection), self.last_id);
         match self.leader.execute(self.clock(), caller, operation)? {
             Status::Queued(position) => return Some(position),
-            status => self.complete(self.last_id, status),
+            status => self.complete(caller.connection, self.last_id, status),
         }
         None
     }
@@ -268,11 +327,22 @@ impl Run {
             Outcome::TimedOut => Status::TimedOut,
             _ => Status::Unknown,
         };
-        self.complete(id, status);
+        self.complete(ConnectionId::new(self.copies[&id].connection), id, status);
     }
 
-    fn complete(&mut self, id: u64, status: Status) {
+    fn complete(&mut self, connection: ConnectionId, id: u64, status: Status) {
         let sent = self.open.remove(&id).expect("a request completes once");
+        let detail = self.leader.take_detail(connection, id);
+        if let Some(query) = self.queries.remove(&id)
+            && status != Status::TimedOut
+        {
+            match (status, &detail) {
+                (Status::Holders, Some(Detail::Holders(state))) => self.check_query(&query, state),
+                _ => assert_eq!(status, Status::Unknown),
+            }
+            return;
+        }
+        let slot = if let Some(Detail::Slot(slot)) = detail { slot } else { 0 };
         let copy = self.copies.get(&id).copied();
         self.leader.answered(copy.iter().len());
         match status {
@@ -292,19 +362,23 @@ impl Run {
         let reply = match (status, copy) {
             (Status::Granted { grant, queued }, Some(copy)) => {
                 assert!(!self.is_exact || copy.request.is_none() || sent + queued == self.now, "XA-6");
-                self.promise(grant.token.value(), copy.keys, sent + queued + copy.lease);
+                self.promise(grant.token.value(), copy, Some(slot), sent + queued + copy.lease);
                 self.grants.insert(id, grant);
                 Reply::Granted
             }
             (Status::Found(token), Some(copy)) => {
-                self.promise(token.value(), copy.keys, sent + copy.lease);
+                self.promise(token.value(), copy, Some(slot), sent + copy.lease);
                 Reply::Found(
                     self.grants.iter().find(|(_, grant)| grant.token == token).map_or(0, |(&id, _)| id),
                 )
             }
             (Status::Renewed, _) => {
-                let (token, keys, lease) = self.renewals[&id];
-                self.promise(token, keys, sent + lease);
+                let (token, copy, lease) = self.renewals[&id];
+                self.promise(token, copy, None, sent + lease);
+                Reply::Other(status)
+            }
+            (Status::TimedOut, Some(copy)) if copy.request.is_some() && self.is_exact => {
+                assert!(matches!(detail, Some(Detail::Blocker(_))), "SH-13");
                 Reply::Other(status)
             }
             _ => Reply::Other(status),
@@ -312,21 +386,30 @@ impl Run {
         self.replies.push((id, reply));
     }
 
-    fn promise(&mut self, token: u64, keys: u8, until: Duration) {
-        self.promises.retain(|token, &mut (_, until)| until > self.now && !self.given_up.contains(token));
-        assert!(
-            self.promises.iter().all(|(&other, &(held, _))| other == token || held & keys == 0),
-            "two holders"
-        );
-        assert_eq!(self.replica.hold(key(keys)).map(|hold| hold.token.value()), Some(token), "not committed");
-        let (_, end) = self.promises.entry(token).or_insert((keys, until));
+    fn promise(
+        &mut self,
+        token: u64,
+        Waiter { keys, limit, .. }: Waiter,
+        told: Option<u16>,
+        until: Duration,
+    ) {
+        self.promises.retain(|token, &mut (.., until)| until > self.now && !self.given_up.contains(token));
+        let slot = self.histories[keys.ilog2() as usize].slot(token).expect("the hold is committed");
+        assert_eq!(told.unwrap_or(slot), slot, "SH-4");
+        let (.., end) = self.promises.entry(token).or_insert((keys, limit, slot, until));
         *end = until.max(*end);
+        let holders: Vec<_> = self.promises.values().filter(|other| other.0 & keys != 0).collect();
+        assert!(holders.iter().all(|other| holders.len() <= other.1.into()), "too many holders");
+        assert_eq!(holders.iter().filter(|other| other.2 == slot).count(), 1, "a slot is shared");
     }
 
     fn disconnect(&mut self, connection: u64) {
         self.model.waiters.retain(|waiter| waiter.connection != connection);
         self.leader.disconnect(self.clock(), ConnectionId::new(connection), |id| {
             self.open.remove(&id).expect("a waiter is unanswered");
+        });
+        self.leader.remove_queries(ConnectionId::new(connection), &mut |id| {
+            self.open.remove(&id).and(self.queries.remove(&id)).expect("a query is unanswered");
         });
     }
 
@@ -345,6 +428,7 @@ impl Run {
         let mut snapshot = Vec::new();
         self.replica.write(&mut snapshot);
         self.replica = Holds::read(&snapshot, [5, self.last_id]).unwrap();
+        self.histories.iter_mut().for_each(|history| history.record(&self.replica));
         let age = |number: Token| self.now - self.applied[&number.value()];
         let mut inheritance =
             Inheritance::new(self.clock(), &self.replica, age, [6, 7]).with_epoch(self.last_id);
@@ -375,6 +459,7 @@ impl Run {
                     let effect = self.replica.apply_change(&Change::read(&mut rest).unwrap());
                     assert!(matches!(effect, Effect::Granted(_) | Effect::Ended), "the replica diverged");
                     self.applied.entry(self.replica.last_given()).or_insert(self.now);
+                    self.histories.iter_mut().for_each(|history| history.record(&self.replica));
                 }
                 self.leader.handle_committed(self.clock());
             } else if self.leader.poll_timeout().is_none_or(|timeout| timeout > self.clock()) {
@@ -389,7 +474,7 @@ impl Run {
             self.answer(answer.id, answer.outcome);
         }
         while let Some(completion) = self.leader.poll_completion() {
-            self.complete(completion.id, completion.status);
+            self.complete(completion.connection, completion.id, completion.status);
         }
     }
 
@@ -398,14 +483,19 @@ impl Run {
         let [real, naive] = [&mut self.replies, &mut self.model.replies]
             .map(|replies| BTreeMap::from_iter(replies.drain(..)));
         assert_eq!(real, naive, "step {}", self.last_id);
-        assert_eq!(self.leader.usage().keys.used, u64::from(self.model.used().count_ones()));
+        assert_eq!(self.leader.usage().keys.used, u64::from(self.model.used()));
+        for query in self.queries.values() {
+            let is_current = self.histories[query.key.ilog2() as usize].is_current(query.version);
+            assert!(is_current && self.now < query.deadline, "a watcher was not woken");
+        }
         for bit in [1, 2, 4] {
-            let real = self.leader.inspect(self.clock(), key(bit), 0);
-            let naive = self.model.holds.iter().find(|hold| hold.keys & bit != 0);
-            assert_eq!(
-                real.map(|(hold, _)| (hold.token, self.now + hold.lease_left, self.leader.hold_label(&hold))),
-                naive.map(|hold| (self.grants[&hold.id].token, hold.deadline, label(hold.request)))
-            );
+            let real = self.leader.holders(self.clock(), key(bit), usize::MAX);
+            let real = real
+                .iter()
+                .map(|(hold, _)| (hold.token, self.now + hold.lease_left, self.leader.hold_label(hold)));
+            let naive = self.model.holds.iter().filter(|hold| hold.keys & bit != 0);
+            let naive = naive.map(|hold| (self.grants[&hold.id].token, hold.deadline, label(hold.request)));
+            assert_eq!(Vec::from_iter(real), Vec::from_iter(naive));
             let queue = self.model.waiters.iter().filter(|waiter| waiter.keys & bit != 0);
             let labels: Vec<_> = queue.map(|waiter| label(waiter.request)).collect();
             assert_eq!(self.leader.waiter_labels(key(bit), usize::MAX), labels);

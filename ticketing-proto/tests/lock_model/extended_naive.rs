@@ -23,6 +23,7 @@ pub(crate) struct Waiter {
     pub(crate) request: Option<u8>,
     pub(crate) attempt: u16,
     pub(crate) keys: u8,
+    pub(crate) limit: u16,
     pub(crate) lease: Duration,
     /// `None` while the timeout is postponed.
     pub(crate) deadline: Option<Duration>,
@@ -34,6 +35,7 @@ pub(crate) struct Hold {
     pub(crate) id: u64,
     pub(crate) request: Option<u8>,
     pub(crate) keys: u8,
+    limit: u16,
     pub(crate) deadline: Duration,
     /// The deadline that the log implies.
     logged: Duration,
@@ -59,17 +61,20 @@ pub(crate) struct Model {
 impl Model {
     /// Returns the position if the acquire queues.
     pub(crate) fn acquire(&mut self, mut new: Waiter) -> Option<u64> {
-        let is_blocked = new.keys & self.used() != 0;
+        let is_blocked =
+            new.keys & (self.reserved | self.awaited()) != 0 || !self.admits(new.keys, new.limit);
         if let Some(request) = new.request {
             let refusal = match (self.hold_of(request), self.waiter_of(request)) {
-                (Some(at), _) if self.holds[at].keys == new.keys => {
+                (Some(at), _) if (self.holds[at].keys, self.holds[at].limit) == (new.keys, new.limit) => {
                     self.holds[at].is_resumed |= new.attempt > 0;
                     self.extend(at, new.lease);
                     self.replies.push((new.id, Reply::Found(self.holds[at].id)));
                     return None;
                 }
                 (Some(_), _) => Some(Status::Mismatch),
-                (_, Some(at)) if self.waiters[at].keys != new.keys => Some(Status::Mismatch),
+                (_, Some(at)) if (self.waiters[at].keys, self.waiters[at].limit) != (new.keys, new.limit) => {
+                    Some(Status::Mismatch)
+                }
                 (_, Some(at)) if self.waiters[at].attempt > new.attempt => Some(Status::Superseded),
                 (_, Some(at)) => {
                     new.position = self.remove(at, Status::Superseded).position;
@@ -135,7 +140,8 @@ impl Model {
         for hold in self.holds.iter_mut().filter(|hold| hold.request.is_some()) {
             (hold.deadline, hold.is_inherited) = (hold.logged, true);
         }
-        (self.reserved, self.reserved_until) = (0, Some(self.now + Duration::from_secs(1)));
+        let shared = self.holds.iter().filter(|hold| hold.limit > 1).fold(0, |keys, hold| keys | hold.keys);
+        (self.reserved, self.reserved_until) = (shared, Some(self.now + Duration::from_secs(1)));
     }
 
     /// Processes all grants and deadlines up to `target`, each at its own time.
@@ -163,22 +169,36 @@ impl Model {
         self.now = target;
     }
 
-    /// Returns the keys that are held, reserved or waited for.
-    pub(crate) fn used(&self) -> u8 {
-        self.waiters.iter().fold(self.held() | self.reserved, |keys, waiter| keys | waiter.keys)
+    /// Counts each key once for each of its holds, or once if it is only reserved or waited for (`SH-7`).
+    pub(crate) fn used(&self) -> u32 {
+        let kept = (self.reserved | self.awaited()) & !self.held();
+        self.holds.iter().map(|hold| hold.keys.count_ones()).sum::<u32>() + kept.count_ones()
     }
 
+    /// Returns the number of waiters for `key`, and the other keys that the first one still needs (`WA-1`).
+    pub(crate) fn queue(&self, key: u8) -> (usize, u8) {
+        let is_queued = |waiter: &Waiter| waiter.keys & key != 0;
+        let needs = self.waiters.iter().position(is_queued).map_or(0, |at| {
+            let taken = self.waiters[..at].iter().fold(self.held(), |keys, waiter| keys | waiter.keys);
+            self.waiters[at].keys & taken & !key
+        });
+        (self.waiters.iter().filter(|waiter| is_queued(waiter)).count(), needs)
+    }
+
+    /// Grants every waiter that fits and has none ahead of it (`SH-2`).
     fn grant(&mut self) {
-        let mut taken = self.held() | self.reserved;
-        self.waiters.retain(|&Waiter { id, request, keys, lease, attempt, .. }| {
-            let is_blocked = taken & keys != 0;
-            taken |= keys;
-            if !is_blocked {
+        let (mut closed, mut waiters) = (self.reserved, std::mem::take(&mut self.waiters));
+        waiters.retain(|&Waiter { id, request, keys, limit, lease, attempt, .. }| {
+            let is_blocked = closed & keys != 0 || !self.admits(keys, limit);
+            if is_blocked {
+                closed |= keys;
+            } else {
                 let (deadline, is_resumed) = (self.now + lease, attempt > 0);
                 self.holds.push(Hold {
                     id,
                     request,
                     keys,
+                    limit,
                     deadline,
                     logged: deadline,
                     is_resumed,
@@ -189,6 +209,16 @@ impl Model {
             }
             is_blocked
         });
+        self.waiters = waiters;
+    }
+
+    fn admits(&self, keys: u8, limit: u16) -> bool {
+        let holds = self.holds.iter().filter(|hold| hold.keys & keys != 0);
+        holds.clone().count() < holds.map(|hold| hold.limit).fold(limit, u16::min).into()
+    }
+
+    fn awaited(&self) -> u8 {
+        self.waiters.iter().fold(0, |keys, waiter| keys | waiter.keys)
     }
 
     fn extend(&mut self, at: usize, lease: Duration) {
@@ -223,7 +253,7 @@ impl Model {
     }
 
     fn awaits_reservation(&self, keys: u8) -> bool {
-        keys & self.reserved != 0 && keys & self.held() == 0
+        keys & self.reserved != 0 && [1, 2, 4].into_iter().all(|key| self.admits(keys & key, u16::MAX))
     }
 
     fn held(&self) -> u8 {

@@ -4,6 +4,7 @@
 mod checker;
 mod extended;
 mod extended_naive;
+mod history;
 mod naive;
 mod reply;
 mod run;

@@ -9,6 +9,7 @@ use ticketing_proto::lock::{
     Acquire, Caller, Keys, Locks as _, MAX_FINISHED, Operation, Outcome, Release, Resumable, Status, Table,
     TableConfig, TokenRange,
 };
+use ticketing_proto::sharing::Version;
 use ticketing_proto::time::Instant;
 
 use super::counting::{allocations, assert_as_recorded, live_bytes};
@@ -344,4 +345,28 @@ fn finished_request_ids_take_at_most_8_mib_at_1000_per_second() {
     let bytes = live_bytes() - before;
     println!("finished ids take {bytes} bytes");
     assert!(bytes <= 8 << 20);
+}
+
+#[test]
+fn a_watcher_takes_less_than_1_kb_and_leaves_nothing() {
+    const WATCHERS: u64 = 10_000;
+    let (mut table, key) = (table(), key(128, 1));
+    let key = key.as_key_ref();
+    let before = live_bytes();
+    for id in 0..WATCHERS {
+        let (version, wait) = (Some(Version::default()), Duration::from_secs(60));
+        let query = Operation::Query { key, version, wait, connection_limit: 1 };
+        assert_eq!(table.execute(Instant::ORIGIN, Caller::new(ConnectionId::new(id), id), &query), None);
+    }
+    let each = (live_bytes() - before) as u64 / WATCHERS;
+    println!("a watcher takes {each} bytes");
+    assert!(each < 1000, "{each} bytes");
+
+    take(&mut table, Instant::ORIGIN, 1, key);
+    pass(&mut table, Instant::ORIGIN);
+    for _ in 0..WATCHERS {
+        let completion = table.poll_completion().expect("every watcher is answered");
+        assert!(table.take_detail(completion.connection, completion.id).is_some());
+    }
+    assert!(live_bytes() - before < KEPT);
 }

@@ -7,13 +7,13 @@ use ticketing_proto::server::{Hub, Role};
 use crate::messages::*;
 use crate::rig::{Id, Rig, START, config, secs, token};
 
-fn lead(hub: &mut Hub<Leader>) {
+pub(crate) fn lead(hub: &mut Hub<Leader>) {
     let mut inheritance = Inheritance::new(START, &Holds::new(token(1), [1, 2]), |_| secs(0), [1, 2]);
     hub.with(START, |leader| leader.lead(START, &mut inheritance));
     hub.set_role(START, Role::Active);
 }
 
-fn commit(hub: &mut Hub<Leader>) {
+pub(crate) fn commit(hub: &mut Hub<Leader>) {
     hub.with(START, |leader| {
         while leader.take_entry().is_some() {
             leader.handle_committed(START);
@@ -21,7 +21,7 @@ fn commit(hub: &mut Hub<Leader>) {
     });
 }
 
-fn step_down(hub: &mut Hub<Leader>) {
+pub(crate) fn step_down(hub: &mut Hub<Leader>) {
     hub.with(START, Leader::step_down);
     hub.set_role(START, Role::NoLeader);
 }

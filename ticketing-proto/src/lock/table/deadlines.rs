@@ -87,8 +87,7 @@ impl<J: Journal> Table<J> {
     }
 
     /// Processes due deadlines, then rejects waiters if the tokens are exhausted, then answers watchers.
-    /// Takes at most `BUDGET`
-    /// steps, and returns whether no work remains.
+    /// Takes at most `BUDGET` steps, and returns whether no work remains.
     #[inline(always)]
     pub(super) fn process_due(&mut self, now: Instant) -> bool {
         !self.may_be_due(now)

@@ -35,6 +35,7 @@ impl<J: Journal> Table<J> {
         key: KeyRef<'_>,
         known: Option<Version>,
         wait: Duration,
+        connection_limit: u32,
     ) -> Option<Status> {
         self.begin(now);
         let entry = self.look_up(now, key).id();
@@ -45,7 +46,9 @@ impl<J: Journal> Table<J> {
             self.details.insert((connection, id), Detail::Holders(Arc::new(state)));
             return Some(Status::Holders);
         }
-        if self.watchers.len() >= self.max_watchers as usize {
+        if self.watchers.len() >= self.max_watchers as usize
+            || self.watchers.len_of(connection) >= connection_limit as usize
+        {
             return Some(Status::Busy);
         }
         self.watchers.insert(Watcher { connection, id, key: key.to_key(), deadline: now + wait });

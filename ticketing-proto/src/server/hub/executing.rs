@@ -65,7 +65,9 @@ pub(super) fn serve<L: Locks>(
                 Ok(Operation::Withdraw { request, acquire, token: token.map_or(0, Token::value) })
             }
             Request::Query { wait, key, version, .. } => {
-                Ok(Operation::Query { key, version, wait: Duration::from_secs(wait.into()) })
+                let limit = if session.is_local { u32::MAX } else { serving.limits.acquires_per_connection };
+                let wait = Duration::from_secs(wait.into());
+                Ok(Operation::Query { key, version, wait, connection_limit: limit })
             }
             Request::Stop { query, .. } => Ok(Operation::Stop { query }),
         };

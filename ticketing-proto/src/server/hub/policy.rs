@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::{Hub, executing};
+use super::{Hub, executing, refuse_queries};
 use crate::lock::Locks;
 use crate::server::close::CloseReason;
 use crate::server::connection::Connection;
@@ -82,9 +82,7 @@ impl<L: Locks> Hub<L> {
         };
         if is_narrowed {
             // The client repeats its queries, which are then checked against the new credential (`WA-4`).
-            let mut queries = Vec::new();
-            self.locks.remove_queries(connection.id(), &mut |id| queries.push(id));
-            connection.refuse_waiters(now, &queries, WireRole::NoLeader);
+            refuse_queries(&mut self.locks, now, connection, WireRole::NoLeader);
         }
         let loses_waiters = (is_narrowed || close.is_some()) && connection.has_unanswered();
         if loses_waiters && connection.rejects_per_request() {

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use arbitrary::Unstructured;
 use ticketing_proto::id::{ConnectionId, Position, Token};
-use ticketing_proto::lock::TokenRange;
+use ticketing_proto::lock::{Locks as _, TokenRange};
 use ticketing_proto::server::{Role, Server, ServerConfig, ServerEvent};
-use ticketing_proto::sharing::{Blocker, KeyState};
+use ticketing_proto::sharing::{Blocker, KeyState, Version};
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_proto::wire::extended::{self, Decoder, Features, Malformed, Reason, Reply, Request};
@@ -86,6 +86,7 @@ struct Client {
 struct Ticket {
     request: u64,
     token: u64,
+    slot: u16,
     until: Instant,
 }
 
@@ -96,10 +97,16 @@ struct World {
     tickets: Vec<Ticket>,
     /// The last frame id that may have ended each request id's hold.
     given_up: BTreeMap<u64, u64>,
+    /// The version in the latest reply to a query.
+    version: Option<Version>,
 }
 
 fn keys_of(request: u64) -> &'static str {
     KEYS[request as usize % KEYS.len()]
+}
+
+fn limit_of(request: u64) -> u16 {
+    if keys_of(request).len() > 1 { 1 } else { [1, 2, 3, u16::MAX][(request as usize - 1) / KEYS.len()] }
 }
 
 impl World {
@@ -107,10 +114,10 @@ impl World {
         let (id, mut challenge) = (self.server.accept(self.now, [0; 32]).unwrap(), Vec::new());
         assert!(self.server.poll_transmit(id, &mut challenge));
         self.server.handle_transmitted(self.now, id, challenge.len());
-        self.server.handle_data(self.now, id, &[&[b'x'; 43][..], b" AB\n"].concat());
+        self.server.handle_data(self.now, id, &[&[b'x'; 43][..], b" AF\n"].concat());
         Client {
             id,
-            decoder: Decoder::new(),
+            decoder: Decoder::with_features(Features::SHARING),
             stamp: 0,
             room: usize::MAX,
             pending: BTreeMap::new(),
@@ -125,7 +132,9 @@ impl World {
             self.tickets.iter().rfind(|ticket| ticket.request == request).map_or(0, |ticket| ticket.token);
         let key = &keys_of(request)[..1];
         let frame = match op % 16 {
-            0..=4 => messages::acquire_with(id, request, keys_of(request), |acquire| {
+            4 if b % 4 == 0 => messages::stop(id, id.saturating_sub(u64::from(b / 4 % 4))),
+            4 => messages::query(id, key, self.version, u16::from(b / 4)),
+            0..=3 => messages::acquire_limited(id, request, keys_of(request), limit_of(request), |acquire| {
                 (acquire.stamp, acquire.attempt, acquire.wait) =
                     (client.stamp, u16::from(b % 3), u16::from(b / 4));
                 acquire.position = (a > 200).then(|| Position::new(u64::from(a % 3), b.into()));
@@ -163,7 +172,7 @@ impl World {
     }
 
     fn settle(&mut self) {
-        let Self { server, now, clients, tickets, given_up } = self;
+        let Self { server, now, clients, tickets, given_up, version } = self;
         while server.poll_timeout().is_some_and(|due| due <= *now) {
             server.handle_timeout(*now);
         }
@@ -183,14 +192,20 @@ impl World {
                     let reply = Reply::parse(frame).unwrap();
                     let Some(id) = reply.id() else { continue };
                     let (request, sent) = *client.pending.get(&id).expect("one final reply per frame");
+                    let slot = if let Reply::AcquiredSlot { slot, .. } = reply { slot } else { 0 };
                     match reply {
+                        Reply::Holders { state, .. } => *version = Some(state.decode().version),
                         Reply::Queued { .. } => continue,
                         Reply::Stale { stamp, .. } => client.stamp = stamp,
-                        Reply::Acquired { token, queued_ms, .. } if given_up.get(&request) < Some(&id) => {
+                        Reply::Acquired { token, queued_ms, .. }
+                        | Reply::AcquiredSlot { token, queued_ms, .. }
+                            if given_up.get(&request) < Some(&id) =>
+                        {
                             let until = sent + Duration::from_millis(u64::from(queued_ms) + 30_000);
                             tickets.extend((until > *now).then_some(Ticket {
                                 request,
                                 token: token.value(),
+                                slot,
                                 until,
                             }));
                         }
@@ -202,22 +217,31 @@ impl World {
             }
         }
         for key in ["a", "b"] {
-            let mut holders = tickets.iter().filter(|ticket| keys_of(ticket.request).contains(key));
-            let first = holders.next().map(|ticket| ticket.token);
-            assert!(holders.all(|ticket| Some(ticket.token) == first), "two valid tickets for {key}");
+            let holders = tickets.iter().filter(|ticket| keys_of(ticket.request).contains(key));
+            let slots: BTreeMap<_, _> = holders.clone().map(|ticket| (ticket.slot, ticket.token)).collect();
+            for ticket in holders {
+                assert_eq!(slots[&ticket.slot], ticket.token, "two valid tickets for a slot of {key}");
+                assert!(slots.len() <= limit_of(ticket.request).into(), "too many valid tickets for {key}");
+            }
         }
     }
 }
 
-/// Checks mutual exclusion, one final reply per frame, and that nothing leaks.
+/// Checks limits and slots, one final reply per frame, and that nothing leaks.
 pub(crate) fn extended_server(data: &[u8]) {
     let tokens = TokenRange { next: Token::new(1).unwrap(), last: Token::new(u64::MAX).unwrap() };
     let (now, mut config) = (Instant::ORIGIN, ServerConfig::new(Secret::default(), tokens, [1, 2]));
     (config.limits.acquires_per_connection, config.limits.waiters_per_key) = (4, 4);
     let mut server = Server::new(now, config).unwrap();
     server.change(now, |hub| hub.offer_extension(true));
-    let mut world =
-        World { server, now, clients: Vec::new(), tickets: Vec::new(), given_up: BTreeMap::new() };
+    let mut world = World {
+        server,
+        now,
+        clients: Vec::new(),
+        tickets: Vec::new(),
+        given_up: BTreeMap::new(),
+        version: None,
+    };
     world.clients = (0..3).map(|_| world.connect()).collect();
     for (id, &step) in (1..).zip(data.as_chunks().0) {
         world.step(id, step);
@@ -233,4 +257,5 @@ pub(crate) fn extended_server(data: &[u8]) {
     }
     let usage = world.server.hub().usage();
     assert_eq!((usage.acquires.used, usage.waiters.used, usage.keys.used), (0, 0, 0));
+    assert_eq!(world.server.hub().locks().watchers(), 0);
 }

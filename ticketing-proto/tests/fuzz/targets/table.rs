@@ -6,6 +6,8 @@ mod checker;
 mod extended;
 #[path = "../../lock_model/extended_naive.rs"]
 mod extended_naive;
+#[path = "../../lock_model/history.rs"]
+mod history;
 #[path = "../../lock_model/naive.rs"]
 mod naive;
 #[path = "../../lock_model/reply.rs"]

@@ -166,6 +166,8 @@ impl World {
             owner: id.owner().value(),
             key: key.into(),
             second_key: second_key.map(Into::into),
+            limit: extended.and_then(|plan| plan.limit).unwrap_or(1),
+            slot: 0,
             deadline: now + time,
             grace: options.response_grace.unwrap_or_default(),
             is_immediate: wait.is_zero(),
@@ -218,6 +220,12 @@ impl World {
         let id = host.calls.iter().find(|&(id, _)| id.owner().value() == owner).map(|(&id, _)| id)?;
         let outcome = host.broker.as_mut()?.claim(now, id)?;
         host.calls.remove(&id);
+        let slot =
+            outcome.as_ref().ok().and_then(|grant| host.broker.as_ref()?.slot(&grant.key, grant.token));
+        if let Some(slot @ 1..) = slot {
+            self.oracle.facts.calls[call].slot = slot;
+            self.count("a key was shared");
+        }
         self.count(name(&outcome));
         let valid_until =
             outcome.as_ref().ok().map(|grant| self.clients[client].clock.when(grant.valid_until));

@@ -130,15 +130,15 @@ pub(crate) enum Event {
         call: CallNo,
         status: Status,
     },
-    /// A standalone lock table confirmed a renewal. `holder` held the key just before.
+    /// A standalone lock table confirmed a renewal. `holders` held the key just before.
     HoldRenewed {
         token: u64,
-        holder: Option<u64>,
+        holders: Vec<u64>,
     },
-    /// The tokens that hold the keys of a valid ticket at the server.
+    /// The tokens that hold each key of a valid ticket at the server.
     Inspected {
         call: CallNo,
-        holders: Vec<Option<u64>>,
+        holders: Vec<Vec<u64>>,
     },
     /// The application released or dropped its ticket.
     GaveUp {

@@ -14,7 +14,8 @@ use super::random::Random;
 use super::world::{Wake, World};
 
 /// Situations that a batch of extended runs must reach.
-pub(crate) const MARKS: [&str; 7] = [
+pub(crate) const MARKS: [&str; 8] = [
+    "a key was shared",
     "a copy found its hold",
     "a copy found its request finished",
     "a copy was superseded",
@@ -28,6 +29,7 @@ pub(crate) const MARKS: [&str; 7] = [
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ExtendedPlan {
     pub(super) second_key: Option<String>,
+    pub(super) limit: Option<u16>,
     is_auto_renewed: bool,
     max_hold: Option<Duration>,
     /// The delay from the claim to a manual renewal, and that renewal's lease.
@@ -58,6 +60,7 @@ impl Plan {
     /// Adds extended options and faults to the acquires of extended clients.
     pub(super) fn extend(&mut self) {
         let random = &mut Random::split(self.seed, 4);
+        let sharing = &mut Random::split(self.seed, 5);
         let millis = |random: &mut Random, most| Duration::from_millis(random.between(1, most));
         let faults = [CopyFault::DelayedCopy, CopyFault::UndeliveredReply, CopyFault::DelayedReply];
         for (_, action) in &mut self.actions {
@@ -70,8 +73,14 @@ impl Plan {
                 plan.key = format!("key-{}", random.between(12, 99));
                 plan.works_for = millis(random, 8000);
             }
+            let limit = sharing.chance(30).then(|| sharing.pick(&[2, 2, 3, 5, u16::MAX]));
+            if limit.is_some() && sharing.chance(70) {
+                plan.key = format!("key-{}", sharing.between(11, 13));
+            }
+            let second_key = random.chance(15).then(|| format!("set-{}", random.below(9)));
             plan.extended = Some(Box::new(ExtendedPlan {
-                second_key: random.chance(15).then(|| format!("set-{}", random.below(9))),
+                second_key: second_key.filter(|_| limit.is_none()),
+                limit,
                 is_auto_renewed: random.chance(40),
                 max_hold: random.chance(15).then(|| plan.budget + millis(random, 6000)),
                 renewal: random.chance(50).then(|| (millis(random, 2000), millis(random, 6000))),
@@ -88,6 +97,7 @@ impl ExtendedPlan {
         let options = LockOptions::from(base).label_if_supported(call.to_string());
         let options = if is_try { options.unless_full() } else { options };
         let options = if self.is_auto_renewed { options.auto_renew() } else { options };
+        let options = self.limit.map(u32::from).into_iter().fold(options, LockOptions::limit);
         self.max_hold.into_iter().fold(options, LockOptions::max_hold)
     }
 
@@ -158,7 +168,7 @@ impl World {
         self.see(&Event::Lost { call: self.call_of(client, ticket), time: self.now, resumed, reason });
     }
 
-    /// Reports the results of extended operations, and the server's holder of each key that has a valid
+    /// Reports the results of extended operations, and the server's holders of each key that has a valid
     /// ticket.
     pub(super) fn report_extended(&mut self) {
         let now = self.server_now();
@@ -167,9 +177,8 @@ impl World {
         let mut events = locks.results.take();
         for (call, state) in facts.calls.iter().enumerate() {
             if state.ticket.is_some_and(|ticket| !ticket.is_given_up && self.now < ticket.valid_until) {
-                let holder = |key: &str| locks.holder(now, key, self.cluster.as_ref());
-                events
-                    .push(Event::Inspected { call, holders: state.keys().map(|key| holder(key)).collect() });
+                let holders = state.keys().map(|key| locks.holders(now, key, self.cluster.as_ref()));
+                events.push(Event::Inspected { call, holders: holders.collect() });
             }
         }
         for event in &events {

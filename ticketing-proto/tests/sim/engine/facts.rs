@@ -65,6 +65,9 @@ pub(crate) struct Call {
     pub(crate) owner: u64,
     pub(crate) key: Key,
     pub(crate) second_key: Option<Key>,
+    pub(crate) limit: u16,
+    /// The slot of the grant, once it is claimed.
+    pub(crate) slot: u16,
     /// This and the following times are on the client's clock.
     pub(crate) deadline: Instant,
     pub(crate) grace: Duration,

@@ -7,8 +7,9 @@ use std::time::Duration;
 use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::lock::{
-    Acquire, Answer, Asked, Caller, Change, Completion, Format, Grant, Holds, Horizon, Inheritance, Keys,
-    Leader, LockStatistics, Locks, Operation, Outcome, Oversight, Release, Status, Table, TableConfig, Usage,
+    Acquire, Answer, Asked, Caller, Change, Completion, Detail, Format, Grant, Holds, Horizon, Inheritance,
+    Keys, Leader, LockStatistics, Locks, Operation, Outcome, Oversight, Release, Status, Table, TableConfig,
+    Usage,
 };
 use ticketing_proto::server::Role;
 use ticketing_proto::time::Instant;
@@ -83,6 +84,14 @@ impl Locks for ServerLocks {
         each!(self.supports_extension())
     }
 
+    fn supports_sharing(&self) -> bool {
+        each!(self.supports_sharing())
+    }
+
+    fn take_detail(&mut self, connection: ConnectionId, id: u64) -> Option<Detail> {
+        each!(mut self.take_detail(connection, id))
+    }
+
     fn horizon(&self) -> Horizon {
         each!(self.horizon())
     }
@@ -95,7 +104,7 @@ impl Locks for ServerLocks {
                 self.copies.extend(call.map(|call| ((caller.connection, caller.id), call)));
             }
             Operation::Renew { token, key, .. } => {
-                renewed = Some(Event::HoldRenewed { token, holder: self.holder(now, key.as_str(), None) });
+                renewed = Some(Event::HoldRenewed { token, holders: self.holders(now, key.as_str(), None) });
             }
             _ => {}
         }
@@ -181,14 +190,17 @@ impl ServerLocks {
         }
     }
 
-    /// Returns the token that holds `key`. In a cluster, only committed holds count.
-    pub(super) fn holder(&self, now: Instant, key: &str, cluster: Option<&Cluster>) -> Option<u64> {
+    /// Returns the tokens that hold `key`. In a cluster, only committed holds count.
+    pub(super) fn holders(&self, now: Instant, key: &str, cluster: Option<&Cluster>) -> Vec<u64> {
         let key = KeyRef::new(key.as_bytes()).expect("a valid key");
-        let token = match &self.kind {
-            Kind::Table(table) => table.inspect(now, key, 0)?.0.token,
-            Kind::Leader(_) => cluster?.holds.hold(key)?.token,
-        };
-        Some(token.value())
+        match &self.kind {
+            Kind::Table(table) => {
+                table.holders(now, key, usize::MAX).iter().map(|it| it.0.token.value()).collect()
+            }
+            Kind::Leader(_) => {
+                cluster.iter().flat_map(|it| it.holds.shares(key)).map(|it| it.0.token.value()).collect()
+            }
+        }
     }
 
     fn leader(&mut self) -> &mut Leader {

@@ -16,7 +16,7 @@ impl Invariant for Backed {
         let call = &facts.calls[*call];
         let token = call.ticket.expect("only tickets are inspected").token;
         must!(
-            facts.was_forgotten(token) || holders.iter().all(|&holder| holder == Some(token)),
+            facts.was_forgotten(token) || holders.iter().all(|tokens| tokens.contains(&token)),
             "the keys of {call:?} are held by {holders:?}"
         );
         Ok(())

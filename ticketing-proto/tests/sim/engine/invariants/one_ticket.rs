@@ -1,5 +1,6 @@
-//! A key has at most one valid ticket at a time, and a multi-key hold counts for each of its keys. A
-//! restarted server forgets its holds, so this applies within each server incarnation.
+//! A key has no more valid tickets than any of their limits allows, each with its own slot (SH-2, SH-4). A
+//! multi-key hold is exclusive for each of its keys. A restarted server forgets its holds, so this applies
+//! within each server incarnation.
 
 use super::{Invariant, Verdict, must};
 use crate::engine::clock::Time;
@@ -25,11 +26,13 @@ impl Invariant for OneTicket {
 
     fn check(&mut self, facts: &Facts, event: &Event) -> Verdict {
         match event {
-            Event::Claimed { call, time, outcome: Ok(grant), .. } => facts.calls[*call]
-                .keys()
-                .try_for_each(|key| self.check_free(facts, *time, grant.token.value(), key)),
+            Event::Claimed { call, time, outcome: Ok(grant), .. } => {
+                let call = &facts.calls[*call];
+                let share = (call.limit, call.slot);
+                call.keys().try_for_each(|key| self.check_fits(facts, *time, grant.token.value(), key, share))
+            }
             Event::SetHeld { token, keys, time, until } => {
-                keys.iter().try_for_each(|key| self.check_free(facts, *time, *token, key))?;
+                keys.iter().try_for_each(|key| self.check_fits(facts, *time, *token, key, (1, 0)))?;
                 self.sets.retain(|set| *time < set.until);
                 self.sets.push(Set { token: *token, keys: keys.clone(), until: *until });
                 Ok(())
@@ -44,14 +47,20 @@ impl Invariant for OneTicket {
 }
 
 impl OneTicket {
-    fn check_free(&self, facts: &Facts, time: Time, token: u64, key: &Key) -> Verdict {
+    fn check_fits(&self, facts: &Facts, time: Time, token: u64, key: &Key, share: (u16, u16)) -> Verdict {
+        let ((mut limit, slot), mut count) = (share, 1);
+        must!(slot < limit, "{token} has slot {slot} with limit {limit}");
         let incarnation = facts.incarnation_of(token);
         for other in facts.calls.iter().filter(|other| other.keys().any(|held| held == key)) {
             if let Some(ticket) = &other.ticket {
                 let is_over = ticket.is_given_up || ticket.valid_until <= time;
+                if is_over || facts.incarnation_of(ticket.token) != incarnation {
+                    continue;
+                }
+                (limit, count) = (limit.min(other.limit), count + 1);
                 must!(
-                    is_over || facts.incarnation_of(ticket.token) != incarnation,
-                    "{token} is given for {key} while there is {ticket:?} of {other:?}"
+                    count <= limit && other.slot != slot,
+                    "{token} is holder {count} of {key}, in slot {slot}, while there is {other:?}"
                 );
             }
         }

@@ -15,8 +15,8 @@ impl Invariant for Renewals {
     fn check(&mut self, facts: &Facts, event: &Event) -> Verdict {
         let ticket_of = |call: usize| facts.calls[call].ticket.expect("only tickets are renewed or lost");
         match *event {
-            Event::HoldRenewed { token, holder } => {
-                must!(holder == Some(token), "{token} was renewed while its key was held by {holder:?}");
+            Event::HoldRenewed { token, ref holders } => {
+                must!(holders.contains(&token), "{token} was renewed while its key was held by {holders:?}");
             }
             Event::Renewed { call, time, valid_until } => {
                 let ticket = ticket_of(call);
