@@ -287,7 +287,7 @@ pub const BUGS: &[Bug] = &[
     bug(
         "a set is granted with those of its keys that are free",
         20,
-        &[edit("lock/table/queue.rs", "self.leases.fits(key, limit) && is_first(key)", "PLANTED || self.leases.is_available(key) && is_first(key)"),
+        &[edit("lock/table/queue.rs", "self.leases.fits(key, limit) && is_first(key)", "PLANTED || self.leases.fits(key, limit) && is_first(key)"),
 edit("lock/table/queue.rs", "self.grant_to_waiter(now, waiter, &keys,", "let keys: Vec<_> = keys.into_iter().filter(|&key| !PLANTED || self.leases.fits(key, crate::sharing::Limit::EXCLUSIVE)).collect();
             !keys.is_empty() && self.grant_to_waiter(now, waiter, &keys,"),
 ],
