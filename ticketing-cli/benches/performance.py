@@ -17,7 +17,7 @@ from harness.lab import ROOT, Lab, built
 
 CLUSTER = [replicated.replication, replicated.etcd, replicated.go, replicated.failover]
 STANDALONE = [standalone.loads, standalone.settings, standalone.overhead, standalone.rust, standalone.databases]
-PROGRAMS = [programs.python, programs.http, programs.renewals, programs.memory]
+PROGRAMS = [programs.python, programs.http, programs.renewals, programs.sharing, programs.watchers, programs.memory]
 SECTIONS = {section.__name__: section for section in [*STANDALONE, *CLUSTER, *PROGRAMS]}
 
 

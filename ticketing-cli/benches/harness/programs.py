@@ -33,5 +33,13 @@ def renewals(lab: Lab) -> tuple[Results, str]:
     return quote("env", f"TMPDIR={lab.disk}", built("--example=renewals"), lab.program, "--seconds=60")
 
 
+def sharing(lab: Lab) -> tuple[Results, str]:
+    return quote(built("--bench=sharing"))
+
+
+def watchers(lab: Lab) -> tuple[Results, str]:
+    return quote("env", f"TMPDIR={lab.disk}", built("--example=watchers"), lab.program, "--rounds", lab.rounds)
+
+
 def memory(lab: Lab) -> tuple[Results, str]:
     return quote(sys.executable, "ticketing-cli/benches/memory.py", lab.program)
