@@ -289,7 +289,8 @@ pub const BUGS: &[Bug] = &[
         20,
         &[edit("lock/table/queue.rs", "self.leases.fits(key, limit) && is_first(key)", "PLANTED || self.leases.fits(key, limit) && is_first(key)"),
 edit("lock/table/queue.rs", "self.grant_to_waiter(now, waiter, &keys,", "let keys: Vec<_> = keys.into_iter().filter(|&key| !PLANTED || self.leases.fits(key, crate::sharing::Limit::EXCLUSIVE)).collect();
-            !keys.is_empty() && self.grant_to_waiter(now, waiter, &keys,"),
+            keys.first()?;
+            self.grant_to_waiter(now, waiter, &keys,"),
 ],
     ),
     bug(

@@ -114,8 +114,9 @@ pub const EXTENDED: &[Bug] = &[
         50,
         &[edit(
             "lock/holds.rs",
-            "self.member(key, Some(token))",
-            "self.member(key, Some(token).filter(|_| !PLANTED))",
+            "GROUP => self.record(self.member(key, Some(token))?),",
+            "GROUP if PLANTED => return self.holder(key),
+            GROUP => self.record(self.member(key, Some(token))?),",
         )],
     ),
 ];

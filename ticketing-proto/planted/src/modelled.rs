@@ -42,8 +42,8 @@ pub const MODELLED: &[Bug] = &[
         200,
         &[edit(
             "lock/table/queue.rs",
-            "|| !self.leases.holds.is_shared(key)",
-            "|| PLANTED || !self.leases.holds.is_shared(key)",
+            ".is_none_or(Limit::is_exclusive)",
+            ".is_none_or(Limit::is_exclusive) || PLANTED",
         )],
     ),
     bug(
@@ -60,8 +60,8 @@ pub const MODELLED: &[Bug] = &[
         200,
         &[edit(
             "lock/table/release.rs",
-            "self.wake_watchers(keys);",
-            "if !PLANTED { self.wake_watchers(keys); }",
+            "self.wake_watchers(hold);",
+            "if !PLANTED { self.wake_watchers(hold); }",
         )],
     ),
     bug(

@@ -91,9 +91,12 @@ impl Holds {
                 return Effect::Held(hold.token);
             }
         }
-        let Some(token) = self.next_token() else { return Effect::OutOfTokens };
+        if self.last_given() == u64::MAX {
+            return Effect::OutOfTokens;
+        }
         let mut keys = [KeyId::NONE; MAX_KEYS];
         let keys = self.add_keys(lookups, &mut keys);
+        let token = self.next_token().expect("a token is left");
         Effect::Granted(self.insert(keys, token, terms).token)
     }
 
@@ -111,7 +114,7 @@ impl Holds {
         accepts: impl Fn(Option<Token>) -> bool,
     ) -> Effect {
         let keys = keys.as_slice();
-        let Some(found) = self.find(keys[0]) else { return Effect::NotCurrent };
+        let Some(found) = self.find(keys[0], Some(token.value())) else { return Effect::NotCurrent };
         let hold = self.holder_with(KeyId(found.index), token.value());
         let Some(hold) = hold.filter(|&hold| accepts(self.renewal(hold))) else { return Effect::NotCurrent };
         match self.key_set(hold) {

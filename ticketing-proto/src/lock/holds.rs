@@ -8,7 +8,7 @@ use core::time::Duration;
 
 use super::encoding::Millis;
 use super::group::{Group, Member};
-use super::index::{Found, Index, RequestHasher};
+use super::index::{Found, HashHints, Index, RequestHasher};
 use super::record::{Extension, HoldId, KeyId, Owner, Record, Terms};
 use super::siphash::SipHasher;
 use super::slab::{NONE, Slab};
@@ -44,6 +44,7 @@ pub struct Holds<X = ()> {
     key_hasher: SipHasher,
     pub(super) entries: Slab<KeyEntry<X>>,
     by_key: Index,
+    hints: HashHints,
     details: Slab<Details>,
     key_sets: Slab<Box<[KeyId]>>,
     labels: Slab<Label>,
@@ -116,6 +117,7 @@ impl<X: Default> Holds<X> {
             key_hasher: SipHasher::new(hash_seed),
             entries: Slab::new(),
             by_key: Index::new(),
+            hints: HashHints::new(),
             details: Slab::new(),
             key_sets: Slab::new(),
             labels: Slab::new(),
@@ -171,9 +173,22 @@ impl<X: Default> Holds<X> {
         Token::new(self.last_token)
     }
 
+    /// Finds the entry of `key`. That is fastest if `token` was recently issued for this key alone.
     #[inline(always)]
-    pub(super) fn find(&self, key: KeyRef<'_>) -> Option<Found> {
+    pub(super) fn find(&self, key: KeyRef<'_>, token: Option<u64>) -> Option<Found> {
+        let hinted = token.and_then(|token| self.find_hashed(self.hints.get(token), key));
+        hinted.or_else(|| self.find_without_hint(key))
+    }
+
+    #[inline(never)]
+    fn find_without_hint(&self, key: KeyRef<'_>) -> Option<Found> {
         self.find_hashed(self.hash(key), key)
+    }
+
+    /// Notes that the next token will probably be issued for the key with this hash.
+    #[inline(always)]
+    pub(super) fn expect_grant(&mut self, hash: u32) {
+        self.hints.set(self.last_token.wrapping_add(1), hash);
     }
 
     #[inline(always)]
@@ -192,6 +207,7 @@ impl<X: Default> Holds<X> {
                 let index =
                     self.entries.insert(KeyEntry { key: key.to_key(), hold: None, local: X::default() });
                 self.by_key.insert(hash, index);
+                self.expect_grant(hash);
                 KeyId(index)
             }
         }
@@ -251,7 +267,7 @@ impl<X: Default> Holds<X> {
     #[inline(always)]
     pub(super) fn holder(&self, key: KeyId) -> Option<Record> {
         let hold = self.stored_at(key)?;
-        if hold.details == GROUP { self.member(key, None) } else { self.resolve(hold) }
+        if hold.details == GROUP { Some(self.record(self.member(key, None)?)) } else { self.resolve(hold) }
     }
 
     /// Follows the entry of a set's later key to its hold.
@@ -262,10 +278,10 @@ impl<X: Default> Holds<X> {
 
     /// Returns the member of a key's group that has this token, or with `None` the oldest.
     #[inline(never)]
-    fn member(&self, key: KeyId, token: Option<u64>) -> Option<Record> {
+    fn member(&self, key: KeyId, token: Option<u64>) -> Option<HoldId> {
         let members = &self.groups[&key].members;
         let member = token.map_or(members.values().next(), |token| members.get(&Token::new(token)?))?;
-        Some(self.record(member.id))
+        Some(member.id)
     }
 
     /// Returns the holds on `key`, oldest first.
@@ -307,10 +323,12 @@ impl<X: Default> Holds<X> {
     #[inline(always)]
     pub(super) fn holder_with(&self, key: KeyId, token: u64) -> Option<Record> {
         let hold = self.stored_at(key)?;
-        if hold.details == GROUP {
-            return self.member(key, Some(token));
-        }
-        self.resolve(hold).filter(|hold| hold.token.value() == token)
+        let hold = match hold.details {
+            NONE => hold,
+            GROUP => self.record(self.member(key, Some(token))?),
+            _ => self.resolve(hold)?,
+        };
+        (hold.token.value() == token).then_some(hold)
     }
 
     /// Returns the hold with this id, which must exist.
@@ -324,8 +342,14 @@ impl<X: Default> Holds<X> {
         if !self.has_extended() {
             return None;
         }
-        let is_match = |id| self.extension(self.record(HoldId(id))).is_some_and(|it| it.request == request);
+        let is_match = |id| self.has_request(HoldId(id), request);
         Some(self.record(HoldId(self.by_request.find(self.request_hasher.hash(request), is_match)?.index)))
+    }
+
+    /// Not inlined, because most lookups miss.
+    #[inline(never)]
+    fn has_request(&self, id: HoldId, request: RequestId) -> bool {
+        self.extension(self.record(id)).is_some_and(|it| it.request == request)
     }
 
     /// Returns all holds in token order.
@@ -436,7 +460,9 @@ impl<X: Default> Holds<X> {
     #[inline(always)]
     pub(super) fn remove(&mut self, hold: Record, keys: &[KeyId]) {
         if hold.key == keys[0] {
-            keys.iter().for_each(|key| self.entries[key.0].hold = None);
+            for key in keys {
+                self.entries[key.0].hold = None;
+            }
         } else {
             self.remove_member(keys[0], hold);
         }

@@ -1,5 +1,7 @@
 //! A sharded hash index. A resize moves only one of its 64 shards.
 
+use alloc::boxed::Box;
+use alloc::vec;
 use alloc::vec::Vec;
 
 use hashbrown::HashTable;
@@ -32,7 +34,7 @@ struct Entry {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Found {
     pub(super) index: u32,
-    hash: u32,
+    pub(super) hash: u32,
     bucket: usize,
 }
 
@@ -105,6 +107,30 @@ const fn shard_of(hash: u32) -> usize {
 #[inline]
 const fn spread(hash: u32) -> u64 {
     (hash as u64) << 32 | hash as u64
+}
+
+/// The hashes of the keys of recent tokens, which save most releases from hashing their key.
+///
+/// A hint can be wrong, so a lookup that fails with it must be repeated with the real hash.
+#[derive(Debug)]
+pub(super) struct HashHints(Box<[u32; Self::LEN]>);
+
+impl HashHints {
+    const LEN: usize = 4096;
+
+    pub(super) fn new() -> Self {
+        Self(vec![0; Self::LEN].try_into().expect("the length matches"))
+    }
+
+    #[inline(always)]
+    pub(super) fn get(&self, token: u64) -> u32 {
+        self.0[token as usize % Self::LEN]
+    }
+
+    #[inline(always)]
+    pub(super) fn set(&mut self, token: u64, hash: u32) {
+        self.0[token as usize % Self::LEN] = hash;
+    }
 }
 
 /// A keyed hash of request ids, which clients choose.

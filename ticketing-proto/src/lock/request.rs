@@ -21,13 +21,14 @@ pub(super) enum Kind<'a> {
     Single,
     Set,
     Once,
-    Resumable(&'a Resumable<'a>),
+    /// The limit repeats the copy's, so that the compiler can specialize the path for exclusive locks.
+    Resumable(&'a Resumable<'a>, Limit),
 }
 
 impl Request<'_> {
     #[inline(always)]
     pub(super) const fn limit(self) -> Limit {
-        if let Kind::Resumable(copy) = self.kind { copy.limit } else { Limit::EXCLUSIVE }
+        if let Kind::Resumable(_, limit) = self.kind { limit } else { Limit::EXCLUSIVE }
     }
 
     #[inline(always)]
@@ -36,8 +37,8 @@ impl Request<'_> {
         match self.kind {
             Kind::Single | Kind::Set => Terms::new(lease, Owner::Anonymous),
             Kind::Once => Terms::new(lease, Owner::Retryable { id, connection }),
-            Kind::Resumable(copy) => {
-                Terms::extended(lease, copy.request, copy.label.clone(), copy.attempt).with_limit(copy.limit)
+            Kind::Resumable(copy, limit) => {
+                Terms::extended(lease, copy.request, copy.label.clone(), copy.attempt).with_limit(limit)
             }
         }
     }

@@ -37,6 +37,7 @@ use crate::histogram::Histogram;
 use crate::id::{ConnectionId, Token};
 use crate::key::KeyRef;
 use crate::limits::Limits;
+use crate::sharing::Limit;
 use crate::time::Instant;
 
 use bound::LeaseBound;
@@ -273,20 +274,13 @@ impl<J: Journal> Locks for Table<J> {
         }
         let now = self.leases.advance_clock(now);
         let (status, lease) = match *operation {
-            Operation::Acquire(ref copy) => {
-                if !copy.limit.is_exclusive() && (!self.supports_sharing() || copy.keys.as_slice().len() > 1)
-                {
-                    return Some(unavailable(self, operation));
-                }
-                let Caller { connection, id, .. } = caller;
-                let acquire = Acquire { connection, id, wait: Some(copy.wait), lease: copy.lease };
-                let request = Request { acquire, keys: copy.keys.as_slice(), kind: Kind::Resumable(copy) };
-                let status = self.acquire_request(now, request);
-                if !copy.limit.is_exclusive() || matches!(status, Status::TimedOut) {
-                    self.add_detail(caller, copy, status);
-                }
-                (self.finish_if_failed(copy, status), copy.lease)
+            Operation::Acquire(ref copy) if copy.limit.is_exclusive() => {
+                (self.acquire_copy(now, caller, copy, Limit::EXCLUSIVE), copy.lease)
             }
+            Operation::Acquire(ref copy) if self.supports_sharing() && copy.keys.as_slice().len() == 1 => {
+                (self.acquire_share(now, caller, copy), copy.lease)
+            }
+            Operation::Acquire(_) => return Some(unavailable(self, operation)),
             Operation::Renew { request, token, lease, key } => {
                 (self.renew(now, caller, (request, token), lease, key), lease)
             }
@@ -320,9 +314,9 @@ impl<J: Journal> Locks for Table<J> {
         self.supports_extension && self.format >= Format::Sharing
     }
 
-    #[inline]
+    #[inline(always)]
     fn take_detail(&mut self, connection: ConnectionId, id: u64) -> Option<Detail> {
-        if self.details.is_empty() { None } else { self.details.remove(&(connection, id)) }
+        if self.details.is_empty() { None } else { self.remove_detail((connection, id)) }
     }
 
     fn remove_queries(&mut self, connection: ConnectionId, each: &mut dyn FnMut(u64)) {

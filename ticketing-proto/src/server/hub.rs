@@ -18,7 +18,7 @@ use super::stats::Statistics;
 use super::wires::{Wire, Wires};
 use crate::id::{ConnectionId, Token};
 use crate::limits::{Limits, ZeroLimit};
-use crate::lock::{Asked, Locks, Notice, Table};
+use crate::lock::{Asked, Completion, Locks, Notice, Table};
 use crate::time::Instant;
 use crate::tls::ServerTls;
 use crate::wire::auth::NONCE_LEN;
@@ -535,9 +535,15 @@ impl<L: Locks> Hub<L> {
     fn route_deferred(&mut self, now: Instant) {
         if let Some(answer) = self.locks.poll_answer() {
             self.route_deferred_from(now, Deferred::Base(answer));
-        } else if let Some(completion) = Deferred::poll_extended(&mut self.locks) {
-            self.route_deferred_from(now, completion);
+        } else if let Some(completion) = self.locks.poll_completion() {
+            self.route_completion(now, completion);
         }
+    }
+
+    #[inline(never)]
+    fn route_completion(&mut self, now: Instant, completion: Completion) {
+        let first = Deferred::with_detail(&mut self.locks, completion);
+        self.route_deferred_from(now, first);
     }
 
     #[inline(never)]

@@ -18,8 +18,12 @@ pub(super) enum Deferred {
 impl Deferred {
     #[inline]
     pub(super) fn poll_extended(locks: &mut impl Locks) -> Option<Self> {
-        let completion = locks.poll_completion()?;
-        Some(Self::Extended(completion, locks.take_detail(completion.connection, completion.id)))
+        locks.poll_completion().map(|completion| Self::with_detail(locks, completion))
+    }
+
+    #[inline]
+    pub(super) fn with_detail(locks: &mut impl Locks, completion: Completion) -> Self {
+        Self::Extended(completion, locks.take_detail(completion.connection, completion.id))
     }
 
     /// Returns whether this describes a key, which needs the credential of an open connection (`WA-4`).

@@ -15,7 +15,8 @@ use crate::lock::holds::KeyLookup;
 use crate::lock::record::{KeyId, Record, Terms};
 use crate::lock::request::{Kind, Request};
 use crate::lock::results::{Reply, outcome_of};
-use crate::lock::{Acquire, Answer, Asked, Grant, Journal, Locks as _, Outcome, Status};
+use crate::lock::{Acquire, Answer, Asked, Caller, Grant, Journal, Locks as _, Outcome, Resumable, Status};
+use crate::sharing::Limit;
 use crate::time::Instant;
 
 impl<J: Journal> Table<J> {
@@ -33,8 +34,32 @@ impl<J: Journal> Table<J> {
         None
     }
 
+    /// Executes an extended acquire. `limit` is the copy's, and a constant where the path is specialized.
     #[inline(always)]
-    pub(super) fn acquire_request(&mut self, now: Instant, request: Request<'_>) -> Status {
+    pub(super) fn acquire_copy(
+        &mut self,
+        now: Instant,
+        caller: Caller<'_>,
+        copy: &Resumable<'_>,
+        limit: Limit,
+    ) -> Status {
+        let Caller { connection, id, .. } = caller;
+        let acquire = Acquire { connection, id, wait: Some(copy.wait), lease: copy.lease };
+        let request = Request { acquire, keys: copy.keys.as_slice(), kind: Kind::Resumable(copy, limit) };
+        let status = self.acquire_request(now, request);
+        if !limit.is_exclusive() || matches!(status, Status::TimedOut) {
+            self.add_detail(caller, copy, status);
+        }
+        self.finish_if_failed(copy, status)
+    }
+
+    #[inline(never)]
+    pub(super) fn acquire_share(&mut self, now: Instant, caller: Caller<'_>, copy: &Resumable<'_>) -> Status {
+        self.acquire_copy(now, caller, copy, copy.limit)
+    }
+
+    #[inline(always)]
+    fn acquire_request(&mut self, now: Instant, request: Request<'_>) -> Status {
         let now = self.leases.advance_clock(now);
         let mut status = self.try_acquire(now, request);
         if matches!(status, Status::Busy) {
@@ -51,7 +76,7 @@ impl<J: Journal> Table<J> {
         // The limit is checked before this acquire counts against it.
         let mut is_admitted = !self.acquires.is_closed() && !self.bound.refuses(request.acquire.lease);
         self.acquires.raise();
-        if let Kind::Resumable(copy) = request.kind {
+        if let Kind::Resumable(copy, _) = request.kind {
             // Look up the id before processing deadlines, which could evict it after its stamp was checked.
             if let Some(status) = self.resume(now, request, copy) {
                 return status;
@@ -130,8 +155,10 @@ impl<J: Journal> Table<J> {
             self.keys.raise();
         }
         let hold = self.leases.grant(now, keys, terms);
-        self.wake_watchers(keys);
         self.track_lease(connection, hold);
+        if !self.watchers.is_empty() {
+            self.wake_watchers(hold);
+        }
         hold.grant()
     }
 

@@ -8,7 +8,7 @@ use super::Table;
 use crate::id::ConnectionId;
 use crate::key::KeyRef;
 use crate::lock::describe::Describer;
-use crate::lock::record::{KeyId, Record};
+use crate::lock::record::Record;
 use crate::lock::results::{Pending, Reply};
 use crate::lock::watchers::Watcher;
 use crate::lock::{Caller, Cancelled, Completion, Detail, Journal, OperationKind, Resumable, Status};
@@ -65,17 +65,12 @@ impl<J: Journal> Table<J> {
         Status::Cancelled(Cancelled::Waiter)
     }
 
-    /// Wakes the watchers of keys whose holders have changed.
-    #[inline(always)]
-    pub(super) fn wake_watchers(&mut self, keys: &[KeyId]) {
-        if !self.watchers.is_empty() {
-            keys.iter().for_each(|&key| self.wake_watchers_of(key));
-        }
-    }
-
+    /// Wakes the watchers of the keys of a hold that has started or is ending.
     #[cold]
-    fn wake_watchers_of(&mut self, key: KeyId) {
-        self.watchers.wake(self.leases.holds.key(key));
+    pub(super) fn wake_watchers(&mut self, hold: Record) {
+        for &key in self.leases.holds.keys(&hold) {
+            self.watchers.wake(self.leases.holds.key(key));
+        }
     }
 
     /// Answers one watcher that was woken or has timed out. Returns whether there was one.
@@ -101,6 +96,11 @@ impl<J: Journal> Table<J> {
     fn complete_query(&mut self, &Watcher { connection, id, .. }: &Watcher, status: Status) {
         let completion = Completion { connection, id, kind: OperationKind::Watch, status };
         self.results.push(Reply::Extended(Pending { completion, hold: None, is_shared: false }));
+    }
+
+    #[inline(never)]
+    pub(super) fn remove_detail(&mut self, origin: (ConnectionId, u64)) -> Option<Detail> {
+        self.details.remove(&origin)
     }
 
     /// Records the slot of a hold for the request that is granted it or finds it.

@@ -34,7 +34,7 @@ impl<J: Journal> Table<J> {
         if self.cannot_wait(request.acquire, lookups.iter().filter_map(|lookup| lookup.id())) {
             return Status::TimedOut;
         }
-        let is_direct = matches!(request.kind, Kind::Single | Kind::Resumable(_))
+        let is_direct = matches!(request.kind, Kind::Single | Kind::Resumable(..))
             && matches!(*lookups, [KeyLookup::Known(key)] if self.leases.holds.is_held(key));
         // Making room may use the last token.
         if self.is_draining
@@ -49,7 +49,7 @@ impl<J: Journal> Table<J> {
         let waiter = self.waiting.join(now, &mut self.leases.holds.entries, request, keys, is_direct);
         self.waiters.raise();
         let position = self.waiting.position_of(waiter);
-        if matches!(request.kind, Kind::Resumable(copy) if copy.position == Some(position)) {
+        if matches!(request.kind, Kind::Resumable(copy, _) if copy.position == Some(position)) {
             self.statistics.resumed_waiters += 1;
         }
         // Making room may have freed the keys, or the waiter may have resumed ahead of one that does not fit.
@@ -90,40 +90,44 @@ impl<J: Journal> Table<J> {
     pub(super) fn promote(&mut self, now: Instant, key: KeyId) {
         for _ in 0..PROMOTION_STEP {
             let Some(entry) = self.leases.queue(key).first() else { return };
-            if !self.try_promote(now, self.waiting.waiter_at(entry)) || !self.leases.holds.is_shared(key) {
+            if self.try_promote(now, self.waiting.waiter_at(entry)).is_none_or(Limit::is_exclusive) {
                 return;
             }
         }
         self.unblocked.push_back(key);
     }
 
-    /// Grants a waiter its keys if it is first in each queue and fits (`SH-2`). Returns whether it did.
+    /// Grants a waiter its keys if it is first in each queue and fits (`SH-2`), and then returns its limit.
     #[inline(always)]
-    fn try_promote(&mut self, now: Instant, waiter: u32) -> bool {
-        let Some(key) = self.waiting.direct_key(waiter) else { return self.try_promote_linked(now, waiter) };
+    fn try_promote(&mut self, now: Instant, waiter: u32) -> Option<Limit> {
+        let Some(key) = self.waiting.direct_key(waiter) else { return self.try_promote_any(now, waiter) };
         // Separate calls let the compiler specialize the grant for each protocol.
         match self.waiting.copy_of(waiter) {
-            None => {
-                self.leases.fits(key, Limit::EXCLUSIVE) && self.grant_to_waiter(now, waiter, &[key], None)
+            None if self.leases.fits(key, Limit::EXCLUSIVE) => {
+                self.grant_to_waiter(now, waiter, &[key], None)
             }
-            Some(copy) => {
-                self.leases.fits(key, copy.limit)
-                    && self.grant_to_waiter(now, waiter, &[key], Some(copy.clone()))
+            Some(copy) if copy.limit.is_exclusive() && self.leases.fits(key, Limit::EXCLUSIVE) => {
+                let mut copy = copy.clone();
+                copy.limit = Limit::EXCLUSIVE;
+                self.grant_to_waiter(now, waiter, &[key], Some(copy))
             }
+            _ => self.try_promote_any(now, waiter),
         }
     }
 
+    /// Like [`try_promote`](Self::try_promote), but not specialized for an exclusive hold of one key.
     #[inline(never)]
-    fn try_promote_linked(&mut self, now: Instant, waiter: u32) -> bool {
+    fn try_promote_any(&mut self, now: Instant, waiter: u32) -> Option<Limit> {
         let is_first = |key| self.waiting.in_queue(self.leases.queue(key).first()).next() == Some(waiter);
         let limit = self.waiting.copy_of(waiter).map_or(Limit::EXCLUSIVE, |copy| copy.limit);
-        self.waiting.keys_of(waiter).all(|key| self.leases.fits(key, limit) && is_first(key)) && {
-            let keys: Vec<_> = self.waiting.keys_of(waiter).collect();
-            self.grant_to_waiter(now, waiter, &keys, self.waiting.copy_of(waiter).cloned())
+        if !self.waiting.keys_of(waiter).all(|key| self.leases.fits(key, limit) && is_first(key)) {
+            return None;
         }
+        let keys: Vec<_> = self.waiting.keys_of(waiter).collect();
+        self.grant_to_waiter(now, waiter, &keys, self.waiting.copy_of(waiter).cloned())
     }
 
-    /// Returns `false` if the tokens are exhausted. All waiters are then being rejected (`FI-6`).
+    /// Returns the limit, or `None` if the tokens are exhausted. All waiters are then being rejected (`FI-6`).
     #[inline(always)]
     fn grant_to_waiter(
         &mut self,
@@ -131,9 +135,9 @@ impl<J: Journal> Table<J> {
         waiter: u32,
         keys: &[KeyId],
         copy: Option<QueuedCopy>,
-    ) -> bool {
+    ) -> Option<Limit> {
         if self.tokens_left() == 0 {
-            return false;
+            return None;
         }
         let (recipient, waited) =
             (self.waiting.recipient(waiter, copy.as_ref()), self.waiting.waited(now, waiter));
@@ -154,7 +158,7 @@ impl<J: Journal> Table<J> {
             false => self.bound.withhold(lease, reply),
         }
         self.dequeue(waiter);
-        true
+        Some(limit)
     }
 
     /// Removes a waiter whose request has failed, finishes its request id, and reports `failure`.

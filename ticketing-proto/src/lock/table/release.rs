@@ -63,8 +63,8 @@ impl<J: Journal> Table<J> {
                 self.time_out_first(key, |deadline| deadline < ended || deadline == ended && !is_expired);
             }
         }
-        if self.events.is_some() {
-            self.note_end(hold, reason, Duration::from_nanos(held));
+        if self.events.is_some() || !self.watchers.is_empty() {
+            self.announce_end(hold, reason, Duration::from_nanos(held));
         }
         if matches!(reason, End::Expired | End::Broken) && self.lost.is_some() {
             self.note_lost(hold, !is_expired, ended, Duration::from_nanos(held));
@@ -80,17 +80,27 @@ impl<J: Journal> Table<J> {
             self.reserve_if_inherited(now, hold);
         }
         self.leases.end(hold, keys, is_expired);
-        self.wake_watchers(keys);
         if hold.key != keys[0] && self.leases.holds.is_held(keys[0]) {
             self.keys.lower(1);
             return self.promote(now, keys[0]);
         }
         for &key in keys {
             if is_awaited {
+                if let Some(found) = found {
+                    self.leases.holds.expect_grant(found.hash);
+                }
                 self.promote_or_free(now, key);
             } else if !is_replaced && !self.leases.is_reserved(key) {
                 self.free(key, found);
             }
+        }
+    }
+
+    #[cold]
+    fn announce_end(&mut self, hold: Record, reason: End, held: Duration) {
+        self.wake_watchers(hold);
+        if self.events.is_some() {
+            self.note_end(hold, reason, held);
         }
     }
 
@@ -108,7 +118,7 @@ impl<J: Journal> Table<J> {
         let now = self.begin(now);
         let (mut current, mut held) = (None, 0);
         for &key in keys {
-            if let Some(found) = self.leases.holds.find(key)
+            if let Some(found) = self.leases.holds.find(key, (keys.len() == 1).then_some(token))
                 && let Some(hold) = self.live_hold(now, KeyId(found.index), token)
             {
                 (current, held) = (Some((hold, found)), held + 1);

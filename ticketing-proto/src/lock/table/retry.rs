@@ -91,7 +91,7 @@ impl<J: Journal> Table<J> {
 
     /// Gives the place of `waiter` to a retry. This passes no admission limit, because usage does not grow.
     fn replace_waiter(&mut self, now: Instant, request: Request<'_>, waiter: u32) -> Status {
-        let is_resumable = matches!(request.kind, Kind::Resumable(_));
+        let is_resumable = matches!(request.kind, Kind::Resumable(..));
         if self.cannot_wait(request.acquire, self.waiting.keys_of(waiter)) {
             self.dismiss_waiter(waiter, Status::Superseded);
             return Status::TimedOut;

@@ -124,7 +124,7 @@ impl Waiting {
 
     /// Gives a new waiter its position. Returns the position if it was resumed and precedes new arrivals.
     pub(super) fn assign_position(&mut self, waiter: u32, kind: Kind<'_>) -> Option<Position> {
-        if matches!(kind, Kind::Resumable(_)) {
+        if matches!(kind, Kind::Resumable(..)) {
             self.start_numbering();
         }
         let last = Position::new(self.order.epoch, self.order.next);
@@ -132,7 +132,7 @@ impl Waiting {
             self.order.sequences.set(waiter, self.order.next);
             self.order.next += 1;
         }
-        let Kind::Resumable(copy) = kind else { return None };
+        let Kind::Resumable(copy, _) = kind else { return None };
         let earlier = copy.position.filter(|&position| position < last);
         let id = self.order.copies.insert(QueuedCopy::new(copy, earlier.unwrap_or(last)));
         self.order.copy_ids.set(waiter, NonZeroU32::new(id + 1));
@@ -144,7 +144,7 @@ impl Waiting {
     pub(super) fn keep_position(&mut self, waiter: u32, kind: Kind<'_>) {
         let position = self.position_of(waiter);
         self.order.postponed.remove(&(position, waiter));
-        if let (Kind::Resumable(copy), Some(id)) = (kind, self.order.copy_id(waiter)) {
+        if let (Kind::Resumable(copy, _), Some(id)) = (kind, self.order.copy_id(waiter)) {
             self.order.copies[id] = QueuedCopy::new(copy, position);
         }
     }
