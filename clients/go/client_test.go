@@ -86,12 +86,12 @@ func TestLockedNamesTheBlocker(t *testing.T) {
 	simulate(t, Config{}, func(m *mock) {
 		result := m.acquire(Options{})
 		m.expect("acquire").respond(409, `{"code": "locked", "definite": true,
-			"blocker": {"key": "k", "holders": 1, "waiting": 2, "label": "job", "age": 1.5}}`)
+			"blocker": {"key": "k", "holders": 1, "waiting": 2, "token": 7, "label": "job", "age": 1.5}}`)
 		_, err := result()
 		m.is(err, ErrLocked)
 		var refusal *ServerError
 		m.equal(errors.As(err, &refusal), true)
-		m.equal(*refusal.Blocker, Blocker{"k", 1, 2, "job", 1500 * time.Millisecond, false})
+		m.equal(*refusal.Blocker, Blocker{"k", 1, 2, 7, "job", 1500 * time.Millisecond, false})
 		m.expectSilence()
 	})
 }

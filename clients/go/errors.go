@@ -59,7 +59,8 @@ type ServerError struct {
 type Blocker struct {
 	Key              string
 	Holders, Waiting int
-	// Label and Age describe the holder that blocks the queue, if there is one.
+	// Token, Label and Age describe the holder that blocks the queue, if there is one.
+	Token uint64
 	Label string
 	Age   time.Duration
 	// Reserved means that the key is free, but reserved for a waiting key set.

@@ -185,6 +185,14 @@ class Deployment(contextlib.ExitStack):
     def await_waiters(self, key: str, count: int) -> None:
         eventually(lambda: self.call(ADMIN + self.leader(), f"/api/locks/{key}").get("waiters") == count)
 
+    def reload(self, node: int) -> None:
+        def reloads() -> int:
+            return (self.dir / f"node{node}.log").read_text().count("credentials reloaded")
+
+        before = reloads()
+        self.nodes[node].send_signal(signal.SIGHUP)
+        eventually(lambda: reloads() > before)
+
     def stop(self, node: int, how: signal.Signals = signal.SIGKILL) -> None:
         process = self.nodes.pop(node)
         process.send_signal(how)

@@ -1,5 +1,6 @@
 """Installs the libraries in clients/ as their READMEs describe, and builds their examples outside the checkout."""
 
+import dataclasses
 import re
 import shutil
 import subprocess
@@ -29,20 +30,30 @@ console.log(String(ticket.token satisfies bigint));
 """
 
 
+@dataclasses.dataclass
+class Programs:
+    """The commands of one library's two examples and of its conformance shim."""
+
+    lock: list[str]
+    leader: list[str]
+    shim: list[str]
+
+
 def run(directory: Path, *command: object) -> None:
     subprocess.run(list(map(str, command)), cwd=directory, check=True, stdout=subprocess.DEVNULL)
 
 
-def install_go(project: Path) -> list[str]:
+def install_go(project: Path) -> Programs:
     shutil.copytree(CLIENTS / "go/example", project)
     run(project, "go", "mod", "init", "example")
     run(project, "go", "mod", "edit", f"-replace=ticketing={CLIENTS / 'go'}")
     run(project, "go", "get", "ticketing")
-    run(project, "go", "build")
-    return [str(project / "example")]
+    run(project, "go", "build", "-o", "bin/", "./...")
+    run(CLIENTS / "go", "go", "build", "-o", project / "bin", "./internal/shim")
+    return Programs(*([str(project / "bin" / name)] for name in ("example", "leader", "shim")))
 
 
-def install_java(project: Path) -> list[str]:
+def install_java(project: Path) -> Programs:
     maven = ["mvn", "--offline", "--batch-mode", "--quiet"]
     run(CLIENTS / "java", *maven, "-DskipTests", "install")
     shutil.copytree(CLIENTS / "java/example", project)
@@ -51,15 +62,18 @@ def install_java(project: Path) -> list[str]:
     run(project, *maven, "compile")
     (jar,) = (CLIENTS / "java/target").glob("*.jar")
     classes = [project / "target/classes", shutil.copy(jar, project), "/usr/share/java/gson.jar"]
-    return ["java", "-XX:TieredStopAtLevel=1", "-cp", ":".join(map(str, classes)), "Example"]
+    classes.append(CLIENTS / "java/target/test-classes")
+    java = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", ":".join(map(str, classes))]
+    return Programs(*([*java, name] for name in ("Example", "Leader", "ticketing.Shim")))
 
 
-def install_node(project: Path) -> list[str]:
+def install_node(project: Path) -> Programs:
     shutil.copytree(CLIENTS / "node/example", project)
     run(CLIENTS / "node", "npm", "pack", "--silent", "--pack-destination", project)
     (project / "package.json").write_text("{}")
     run(project, "npm", "install", "--offline", "--no-audit", *project.glob("*.tgz"))
-    return ["node", str(project / "lock.mjs")]
+    shutil.copy(CLIENTS / "node/test/shim.js", project / "shim.mjs")
+    return Programs(*(["node", str(project / f"{name}.mjs")] for name in ("lock", "leader", "shim")))
 
 
 def compile_typescript(project: Path, url: str, secret: str) -> list[str]:

@@ -1,7 +1,8 @@
-"""The examples for curl and for the libraries in clients/, against a cluster behind nginx."""
+"""The curl example, and the installed libraries of clients/, against real servers and proxies."""
 
 import json
 import re
+import signal
 import sys
 import tempfile
 import threading
@@ -12,6 +13,7 @@ from pathlib import Path
 
 import libraries
 from deployment import ADMIN, CLIENT, HOST, HTTP, PROXY, ROOT, SECRET, TIMEOUT, Deployment, eventually
+from shim import Shim
 
 EXAMPLES = ROOT / "examples/http"
 VARIABLES = {"TICKETING_URL": f"http://{HOST}:{PROXY}", "TICKETING_SECRET": SECRET}
@@ -28,6 +30,15 @@ with Client.from_env() as client, client.acquire(sys.argv[1], **options) as tick
         os.write(1, f"working in slot {ticket.slot} with token {ticket.token}\\n".encode())
         time.sleep(0.4)
 """
+
+BUILD = tempfile.TemporaryDirectory()
+INSTALLED: dict[str, libraries.Programs] = {}
+
+
+def setUpModule() -> None:
+    unittest.addModuleCleanup(BUILD.cleanup)
+    installers = {"go": libraries.install_go, "java": libraries.install_java, "node": libraries.install_node}
+    INSTALLED.update({name: install(Path(BUILD.name, name)) for name, install in installers.items()})
 
 
 class Curl(unittest.TestCase):
@@ -62,12 +73,7 @@ class Curl(unittest.TestCase):
 class Examples(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.build = Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
-        cls.libraries = {
-            "go": libraries.install_go(cls.build / "go"),
-            "java": libraries.install_java(cls.build / "java"),
-            "node": libraries.install_node(cls.build / "node"),
-        }
+        cls.libraries = {name: programs.lock for name, programs in INSTALLED.items()}
         cls.programs = {"curl": [f"{EXAMPLES}/lock.sh"], **cls.libraries}
 
     def start_all(self, site, *, wait, work, key=None):
@@ -99,7 +105,7 @@ class Examples(unittest.TestCase):
             site.start(1)
             url = f"http://{HOST}:{HTTP + 1}"
             commands = [[*command, "k", "60", "1"] for command in self.libraries.values()]
-            commands.append(libraries.compile_typescript(self.build / "node", url, SECRET))
+            commands.append(libraries.compile_typescript(Path(BUILD.name, "node"), url, SECRET))
             variables = VARIABLES | {"TICKETING_URL": url}
             self.assert_exit([site.spawn("work", command, **variables) for command in commands], 0)
             self.assertEqual(len(set(self.tokens(site))), len(commands))
@@ -159,3 +165,112 @@ class Examples(unittest.TestCase):
             steps = self.tokens(site)
             self.assert_exit(running, 80)
             self.assertEqual(self.tokens(site), steps)
+
+
+class Election(unittest.TestCase):
+    def events(self, site, verb):
+        """Returns the address and token of each line with this verb."""
+        lines = re.findall(rf"(?m)^(\w+) {verb} with token (\d+)$", (site.dir / "election.out").read_text())
+        return [(address, int(token)) for address, token in lines]
+
+    def await_term(self, site, number, candidates):
+        """Returns the leader and token of a term, once every candidate's watch has reported them."""
+        leader, token = eventually(lambda: self.events(site, "leads")[number:])[0]
+        eventually(lambda: {(name, token) for name in candidates} <= set(self.events(site, f"sees {leader}")))
+        site.await_waiters("leader", len(candidates) - 1)
+        return leader, token
+
+    def test_each_library_leads_is_deposed_and_resigns_while_the_others_watch(self):
+        with Deployment() as site:
+            site.start(3)
+            site.start_nginx(tuned=True)
+            candidates = {
+                name: site.spawn("election", [*programs.leader, name], **VARIABLES)
+                for name, programs in INSTALLED.items()
+            }
+            terms = [self.await_term(site, 0, candidates)]
+            for _ in INSTALLED:
+                site.replace_leader()
+                site.await_waiters("leader", len(candidates) - 1)
+                self.assertEqual(self.events(site, "stops"), terms[:-1], "a failover deposed the leader")
+                site.call(ADMIN + site.leader(), "/api/locks/leader/break", token=terms[-1][1])
+                terms.append(self.await_term(site, len(terms), candidates))
+            self.assertEqual({leader for leader, _ in terms[:-1]}, set(INSTALLED))
+
+            while candidates:
+                leader, token = terms[-1]
+                resigning = candidates.pop(leader)
+                resigning.terminate()
+                resigning.wait(TIMEOUT)
+                self.assertNotEqual(site.call(ADMIN + site.leader(), "/api/locks/leader").get("token"), token)
+                if candidates:
+                    terms.append(self.await_term(site, len(terms), candidates))
+            self.assertEqual(self.events(site, "leads"), terms)
+            self.assertEqual(self.events(site, "stops"), terms)
+            self.assertEqual(terms, sorted(terms, key=lambda term: term[1]))
+
+
+class Features(unittest.TestCase):
+    def shims(self, site, ports, **settings):
+        """Opens a client of each library."""
+        scheme = "https" if site.tls else "http"
+        addresses = [f"{scheme}://{HOST}:{port}" for port in ports]
+        return {name: Shim(site, each.shim, addresses=addresses, **settings) for name, each in INSTALLED.items()}
+
+    def test_limits_key_sets_and_blockers_with_tokens_above_63_bits(self):
+        first = 2**63 + 1
+        with Deployment() as site:
+            site.options.append(f"--first-token={first}")
+            site.start(1)
+            for name, shim in self.shims(site, [HTTP + 1], secret=SECRET).items():
+                with self.subTest(name):
+                    permits = [shim.acquire(key="pool", limit=2, label=f"{name} é") for _ in range(2)]
+                    self.assertEqual([permit["slot"] for permit in permits], [0, 1])
+                    self.assertGreaterEqual(int(permits[0]["token"]), first)
+                    for request in ({"key": "pool", "limit": 2}, {"keys": ["free", "pool"], "wait_ms": 2000}):
+                        blocker = shim.acquire("timeout", **request)["blocker"]
+                        self.assertEqual((blocker["key"], blocker["holders"]), ("pool", 2))
+                        self.assertEqual(blocker["label"], f"{name} é")
+                        self.assertIn(blocker["token"], [permit["token"] for permit in permits])
+                    waiter = shim.start_acquire(key="pool", limit=2, wait_ms=60_000)
+                    site.await_waiters("pool", 1)
+                    shim.release(permits.pop())
+                    permits.append(shim.expect(waiter, "ticket"))
+                    self.assertEqual(permits[1]["slot"], 1)
+
+                    readers = [shim.acquire(key="catalog", shared=True) for _ in range(3)]
+                    abandoned = shim.start_acquire(key="catalog", wait_ms=600_000)
+                    site.await_waiters("catalog", 1)
+                    shim.start("cancel", of=abandoned)
+                    site.await_waiters("catalog", 0)
+                    writer = shim.start_acquire(keys=["catalog", "pool"], wait_ms=60_000)
+                    for ticket in permits + readers:
+                        shim.release(ticket)
+                    shim.release(shim.expect(writer, "ticket"))
+
+    def test_holds_and_watches_survive_a_rotated_secret_and_a_frozen_leader_over_tls(self):
+        with Deployment(tls=True) as site:
+            site.start(3)
+            secret_file = site.dir / "client.secret"
+            secret_file.write_text(f"{SECRET}\n")
+            ports = [HTTP + site.leader(), *(HTTP + node for node in site.nodes if node != site.leader())]
+            shims = self.shims(site, ports, secret_file=str(secret_file), ca_file=str(site.dir / "ca.pem"))
+            held, watches = {}, {}
+            for name, shim in shims.items():
+                held[name] = shim.acquire(key=name, lease_ms=LEASE * 1000, wait_ms=60_000, label=name)
+                watches[name] = shim.start("watch", key=name)
+                holder = {"token": held[name]["token"], "slot": 0, "limit": 1, "label": name}
+                self.assertEqual(shim.expect(watches[name], "holders")["holders"], [holder])
+
+            rotated = SECRET[::-1]
+            for secrets in ([SECRET, rotated], [rotated]):
+                (site.dir / "credentials").write_text("".join(f"tests {secret} *\n" for secret in secrets))
+                for node in site.nodes:
+                    site.reload(node)
+                secret_file.write_text(f"{rotated}\n")
+            site.nodes.pop(site.leader()).send_signal(signal.SIGSTOP)
+            time.sleep(LEASE + 1)
+
+            for name, shim in shims.items():
+                shim.release(held[name])
+                self.assertEqual(shim.expect(watches[name], "holders")["holders"], [])

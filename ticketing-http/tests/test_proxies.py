@@ -133,6 +133,16 @@ class Proxies(unittest.TestCase):
                 if port in polled:
                     self.assertEqual(tokens, sorted(tokens), f"the waiters on port {port} lost their order")
 
+    def test_a_watch_outlasts_the_timeout_of_short_requests(self) -> None:
+        with Deployment() as site, Callers(site) as callers:
+            site.start(3)
+            site.start_nginx(tuned=True, port=NGINX)
+            site.start_haproxy(tuned=True, port=HAPROXY)
+            version = callers.repeat(NGINX, "watch", key="k")["version"]
+            body = {"key": "k", "version": version, "wait": 10}
+            for watch in [callers.threads.submit(callers.post, port, "watch", body) for port in (NGINX, HAPROXY)]:
+                self.assertEqual(watch.result(TIMEOUT).get("version"), version)
+
     def test_a_waiter_that_has_left_does_not_keep_the_lock(self) -> None:
         with Deployment() as site, Callers(site) as callers:
             site.start(3)

@@ -28,7 +28,8 @@ export interface Blocker {
   key: string;
   holders: number;
   waiting: number;
-  /** The label of the holder that blocks the queue, if there is one. */
+  /** The token, label and age describe the holder that blocks the queue, if there is one. */
+  token?: bigint;
   label?: string;
   ageMs?: number;
   /** The key is free, but reserved for a waiting key set. */

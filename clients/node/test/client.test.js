@@ -86,9 +86,9 @@ test("locked names the blocker, and tryAcquire returns undefined", async (t) => 
   const blocker = { key: "k", holders: 1, waiting: 2, label: "job", reserved: false };
   const failed = assert.rejects(client.acquire("k"), {
     code: "locked",
-    blocker: { ...blocker, ageMs: 1500 },
+    blocker: { ...blocker, token: 7n, ageMs: 1500 },
   });
-  (await expect("acquire")).refuse(409, "locked", { blocker: { ...blocker, age: 1.5 } });
+  (await expect("acquire")).refuse(409, "locked", { blocker: { ...blocker, token: 7, age: 1.5 } });
   await failed;
   const attempt = client.tryAcquire("k");
   (await expect("acquire")).refuse(409, "locked");

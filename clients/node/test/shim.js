@@ -75,7 +75,8 @@ async function execute(command) {
     await commands[command.do](command, respond, controller.signal);
   } catch (error) {
     if (error.name === "AbortError") respond("cancelled");
-    else respond(error.code === "locked" ? "timeout" : error.code, { detail: error.message });
+    else if (error.code === "locked") respond("timeout", { detail: error.message, blocker: error.blocker });
+    else respond(error.code, { detail: error.message });
   }
 }
 

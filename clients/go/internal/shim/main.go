@@ -89,7 +89,7 @@ func (c command) acquire(ctx context.Context) {
 		MaxHold: millis(optional(c.MaxHold)), Label: c.Label, Limit: int(optional(c.Limit)), Shared: c.Shared,
 	})
 	if err != nil {
-		c.respond(name(err), response{"detail": err.Error()})
+		c.respond(name(err), response{"detail": err.Error(), "blocker": blocker(err)})
 		return
 	}
 	tickets.Store(c.ID, ticket)
@@ -99,6 +99,16 @@ func (c command) acquire(ctx context.Context) {
 	if err := ticket.Err(); errors.Is(err, ticketing.ErrLost) && !errors.Is(err, ticketing.ErrClosed) {
 		c.respond("lost", response{"reason": name(err)})
 	}
+}
+
+func blocker(err error) response {
+	var refusal *ticketing.ServerError
+	if !errors.As(err, &refusal) || refusal.Blocker == nil {
+		return nil
+	}
+	b := refusal.Blocker
+	token := strconv.FormatUint(b.Token, 10)
+	return response{"key": b.Key, "holders": b.Holders, "token": token, "label": b.Label}
 }
 
 func (c command) release() {

@@ -4,6 +4,7 @@ import com.google.gson.annotations.SerializedName;
 import java.math.BigInteger;
 import java.time.Duration;
 import java.util.List;
+import java.util.OptionalLong;
 
 /** The fields of every response of the HTTP API. Each request checks those that it requires. */
 final class Reply {
@@ -43,9 +44,16 @@ final class Reply {
         String key;
         int holders;
         int waiting;
+        BigInteger token;
         String label = "";
         double age;
         boolean reserved;
+
+        TicketingException.Blocker value() {
+            var holder = token == null ? OptionalLong.empty() : OptionalLong.of(token.longValue());
+            return new TicketingException.Blocker(
+                    key, holders, waiting, holder, label, duration(age), reserved);
+        }
     }
 
     boolean hasValidity() {
@@ -72,11 +80,9 @@ final class Reply {
     }
 
     TicketingException exception() {
-        var b = blocker;
         return switch (code) {
-            case "locked" -> new TicketingException.Locked(message(), b == null ? null
-                    : new TicketingException.Blocker(
-                            b.key, b.holders, b.waiting, b.label, duration(b.age), b.reserved));
+            case "locked" -> new TicketingException.Locked(message(),
+                    blocker == null ? null : blocker.value());
             case "busy" -> new TicketingException.Busy(message());
             case "storage_failed" -> new TicketingException.Unavailable(message());
             case "unauthorized", "forbidden" -> new TicketingException.Auth(message());

@@ -2,6 +2,7 @@ package ticketing;
 
 import java.time.Duration;
 import java.util.Optional;
+import java.util.OptionalLong;
 
 /**
  * A failed operation. After an acquire throws any subclass except {@link Indeterminate}, nothing is held.
@@ -16,12 +17,13 @@ public abstract class TicketingException extends RuntimeException {
     /**
      * The key that kept an acquire waiting.
      *
-     * @param label the label of the holder that blocks the queue, or empty if there is none
+     * @param token the unsigned token of the holder that blocks the queue, if there is one
+     * @param label the label of that holder, or empty
      * @param age the age of that hold
      * @param reserved true if the key is free, but reserved for a waiting key set
      */
-    public record Blocker(
-            String key, int holders, int waiting, String label, Duration age, boolean reserved) { }
+    public record Blocker(String key, int holders, int waiting, OptionalLong token, String label,
+            Duration age, boolean reserved) { }
 
     /** The lock did not become free within the wait. */
     public static final class Locked extends TicketingException {

@@ -14,6 +14,7 @@ import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
+import java.util.OptionalLong;
 import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ExecutorService;
@@ -117,9 +118,11 @@ class ClientTest {
     void lockedNamesTheBlocker() throws Exception {
         var pending = call(() -> client.acquire("k", DEFAULTS));
         server.expect("acquire").respond(409, "{'code': 'locked', 'definite': true,"
-                + "'blocker': {'key': 'k', 'holders': 1, 'waiting': 2, 'label': 'job', 'age': 1.5}}");
-        assertEquals(Optional.of(new TicketingException.Blocker("k", 1, 2, "job", ofMillis(1500), false)),
-                failure(TicketingException.Locked.class, pending).blocker());
+                + "'blocker': {'key': 'k', 'holders': 1, 'waiting': 2, 'token': 7, 'label': 'job',"
+                + "'age': 1.5}}");
+        var blocker = new TicketingException.Blocker(
+                "k", 1, 2, OptionalLong.of(7), "job", ofMillis(1500), false);
+        assertEquals(Optional.of(blocker), failure(TicketingException.Locked.class, pending).blocker());
         expectSilence();
     }
 

@@ -84,9 +84,12 @@ final class Shim {
             respond("cancelled", Map.of());
         } catch (IllegalArgumentException e) {
             respond("invalid", Map.of("detail", e.getMessage()));
+        } catch (TicketingException.Locked e) {
+            var blocker = e.blocker().map(b -> Map.of("key", b.key(), "holders", b.holders(),
+                    "token", Long.toUnsignedString(b.token().orElse(0)), "label", b.label()));
+            respond("timeout", Map.of("detail", e.getMessage(), "blocker", blocker.orElse(Map.of())));
         } catch (TicketingException e) {
-            String result = name(e.getClass().getSimpleName()).replace("locked", "timeout");
-            respond(result, Map.of("detail", e.getMessage()));
+            respond(name(e.getClass().getSimpleName()), Map.of("detail", e.getMessage()));
         }
     }
 
