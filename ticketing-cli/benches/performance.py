@@ -42,7 +42,7 @@ def main(words: list[str]) -> None:
         return
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     program = str(options.program.resolve()) if options.program else built("--bin=ticketing")
-    bare = str(options.bare.resolve()) if options.bare else built("--example=three_nodes")
+    bare = str(options.bare.resolve()) if options.bare else None
     lab = Lab(program, bare, options.disk.resolve(), options.memory.resolve(), options.rounds, options.seconds)
     for name in options.only:
         try:

@@ -67,7 +67,7 @@ class Lab:
     """The settings of a run. Closing `cleanup` stops its processes and removes its directories."""
 
     program: str
-    bare: str
+    bare: str | None
     disk: Path
     memory: Path
     rounds: int

@@ -11,7 +11,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from .lab import HOST, Lab, free_port, retry
+from .lab import HOST, Lab, built, free_port, retry
 from .rounds import Sample
 
 
@@ -38,7 +38,7 @@ def standalone(lab: Lab, *options: str, variables: Sequence[str] = ()) -> int:
 def bare_replication(lab: Lab, parent: Path) -> int:
     """Starts the replication baseline and returns its port."""
     port = free_port()
-    lab.start(lab.directory(parent), lab.bare, f"{HOST}:{port}", ".")
+    lab.start(lab.directory(parent), lab.bare or built("--example=three_nodes"), f"{HOST}:{port}", ".")
     retry(lambda: probe(port))
     return port
 
