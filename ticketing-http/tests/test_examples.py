@@ -3,6 +3,7 @@
 import json
 import re
 import signal
+import subprocess
 import sys
 import tempfile
 import threading
@@ -216,6 +217,10 @@ class Features(unittest.TestCase):
         scheme = "https" if site.tls else "http"
         addresses = [f"{scheme}://{HOST}:{port}" for port in ports]
         return {name: Shim(site, each.shim, addresses=addresses, **settings) for name, each in INSTALLED.items()}
+
+    def test_the_jar_passes_every_conformance_case(self):
+        suite = ["ticketing-conformance", "client", "--http", "--timeout=50", "--"]
+        subprocess.run([*suite, *INSTALLED["java"].shim], check=True)
 
     def test_limits_key_sets_and_blockers_with_tokens_above_63_bits(self):
         first = 2**63 + 1
