@@ -6,6 +6,16 @@ import schemathesis
 from schemathesis.core.failures import AcceptedNegativeData
 from schemathesis.openapi.checks import RejectedPositiveData
 
+FREE_VERSION = "0" * 32
+
+
+@schemathesis.hook
+def before_call(_context, case, _kwargs):
+    """Keeps a watch from naming its key's current version, so that no generated `wait` blocks."""
+    body = case.body
+    if case.path == "/v1/watch" and isinstance(body, dict) and body.get("version") == FREE_VERSION and body.get("wait"):
+        body["version"] = "f" * 32
+
 
 @schemathesis.hook
 def after_call(_context, case, response):
