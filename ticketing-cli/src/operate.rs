@@ -3,6 +3,7 @@
 pub(crate) mod args;
 pub(crate) mod cluster;
 mod confirm;
+mod details;
 mod diagnostics;
 mod endpoint;
 mod keys;

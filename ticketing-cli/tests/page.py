@@ -203,6 +203,35 @@ def read_only_token(page: Page) -> None:
     page.says("recent", "<i>holder</i>")
 
 
+def sharing(page: Page, server: Server) -> None:
+    def acquire(*arguments: str) -> subprocess.Popen[bytes]:
+        command = [server.command[0], "acquire", "--server", ":".join(server.address), "--wait", "200", *arguments]
+        return subprocess.Popen(command, stdout=subprocess.DEVNULL)
+
+    for limit, label in [("3", "lenient"), ("2", "strict")]:
+        assert acquire("--limit", limit, "--label", label, "gpu").wait() == 0
+    waiters = [acquire("--limit", "3", "--label", "third", "gpu")]
+    try:
+        page.says("queues", "2 holders · blocked by \u2068strict")
+        page.says("locks", "slot 1, limit 2 · blocks the queue")
+        waiters.append(acquire("--label", "set", "--key", "gpu", "spare"))
+        page.says("locks", "reserved for a multi-key acquire that needs gpu")
+        page.browser.find_element(By.XPATH, "//*[@id='locks']//button[text()='spare']").click()
+        page.says("lock-waiters", "set")
+        page.at("close").click()
+        page.browser.find_element(By.XPATH, "//*[@id='locks']//button[text()='gpu']").click()
+        page.says("lock-holders", "strict")
+        page.browser.find_elements(By.CSS_SELECTOR, "#lock-holders .danger")[1].click()
+        page.at("reason").send_keys("test", Keys.ENTER)
+        assert waiters[0].wait(PATIENCE) == 0
+    finally:
+        for waiter in waiters:
+            waiter.kill()
+            waiter.wait()
+    page.says("done", "Broke the lock gpu")
+    page.until("the other holders", lambda: all(name in page.at("locks").text for name in ["lenient", "third"]))
+
+
 def main():
     with tempfile.TemporaryDirectory() as directory:
         server = Server(sys.argv[1], Path(directory))
@@ -219,13 +248,14 @@ def main():
             unusual_keys(page, server)
             labels(page, server)
             read_only_token(page)
+            sharing(page, server)
             faults = [entry for entry in page.browser.get_log("browser") if "Content Security Policy" in entry["message"]]
             assert not faults, faults
         finally:
             if page:
                 page.browser.quit()
             server.process.kill()
-    print("Web UI: sign-in, search, breaking locks, reconnecting, labels and the read-only token passed.")
+    print("Web UI: sign-in, search, breaking locks, reconnecting, labels, sharing and the read-only token passed.")
 
 
 if __name__ == "__main__":

@@ -36,13 +36,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ticketing_proto::id::Token;
 use ticketing_proto::limits::Limits;
-use ticketing_proto::lock::{Holds, TokenRange};
+use ticketing_proto::lock::{DEFAULT_MAX_WATCHERS, Holds, TokenRange};
 use ticketing_proto::server::{Credentials, Wire, Wires};
 use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::{NONCE_LEN, Secret};
 
 pub use addresses::{Addresses, Via};
-pub use admin::{Labeled, Overseen, Overview, inspect_labeled, list_labeled};
+pub use admin::{KeyView, Labeled, Overseen, Overview, Page, Selection, inspect_labeled, list_labeled};
 pub use compat::*;
 pub use handle::ServerHandle;
 pub use leader::LeadHandle;
@@ -88,6 +88,8 @@ pub struct ServerConfig {
     pub is_base_only: bool,
     /// Admission limits.
     pub limits: Limits,
+    /// The limit on queries that wait for a key's holders to change (`WA-7`). Further ones get `busy`.
+    pub max_watchers: u32,
     /// If set, all client connections require TLS (`TR-2`).
     pub tls: Option<ServerTls>,
     /// Additional listen addresses, each with its protocol. All protocols share the same locks and fencing
@@ -115,6 +117,7 @@ impl ServerConfig {
             credentials: None,
             is_base_only: false,
             limits: Limits::default(),
+            max_watchers: DEFAULT_MAX_WATCHERS,
             tls: None,
             listen: Vec::new(),
             wires: Wires::default(),
@@ -182,7 +185,8 @@ impl ServerConfig {
 
     /// Splits the configuration for use by an adapter and generates a random seed for key hashing.
     ///
-    /// The adapter first takes `credentials` and reads `is_base_only`, and applies both to its hub.
+    /// The adapter first takes `credentials` and reads `is_base_only` and `max_watchers`, and applies them to
+    /// its hub.
     ///
     /// # Errors
     /// Fails if `credentials` was not taken, or the OS random source is unavailable.
@@ -220,6 +224,7 @@ impl fmt::Debug for ServerConfig {
             .field("credentials", &self.credentials)
             .field("is_base_only", &self.is_base_only)
             .field("limits", &self.limits)
+            .field("max_watchers", &self.max_watchers)
             .field("tls", &self.tls)
             .field("listen", &self.listen)
             .field("wires", &self.wires)

@@ -54,6 +54,7 @@ impl Server {
         let is_base_only = config.is_base_only;
         let (secret, credentials) = (config.secret.clone(), config.credentials.take());
         let invalid = |what: &dyn fmt::Display| io::Error::new(io::ErrorKind::InvalidInput, what.to_string());
+        let max_watchers = config.max_watchers;
         let Parts { core: config, listen, wires, is_overseen, mut recorder } = config.into_parts()?;
         let connections = config.limits.connections;
         let clock = Clock(Instant::now());
@@ -63,6 +64,7 @@ impl Server {
         let now = clock.now();
         core.change(now, |hub| {
             hub.set_wires(wires);
+            hub.with(now, |locks| locks.limit_watchers(max_watchers));
             hub.offer_extension(!is_base_only);
             hub.set_credentials(secret, credentials);
             recorder.as_mut().map_or(Ok(()), |recorder| recorder.recall(now, hub, &Log::new()))

@@ -68,7 +68,7 @@ use self::live::Live;
 
 pub use cluster::{Asked, Change, Cluster, Clustered, Member, NodeStatus, NodeView, NotDone, Order};
 pub use diagnostics::{Diagnosed, Diagnostics};
-pub use labeled::{Labeled, LabeledDetails, LabeledLocks};
+pub use labeled::{KeyDetails, Labeled, LabeledDetails, LabeledLocks, ReservedKey, Sharing};
 pub use locks::LockService;
 pub use page::Page as MetricsPage;
 pub(crate) use process::record_start_time;

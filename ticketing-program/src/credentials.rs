@@ -32,6 +32,8 @@ pub struct Credentials {
     pub(crate) named: Option<PathBuf>,
     /// Whether handshakes offer only the base protocol. It is here because `Settings` is exhaustive.
     pub(crate) is_base_protocol: bool,
+    /// The value of `--max-watchers`, which is here for the same reason.
+    pub(crate) max_watchers: Option<u32>,
     at_startup: Access,
 }
 

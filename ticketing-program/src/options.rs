@@ -72,6 +72,7 @@ pub(crate) struct Draft {
     pub(crate) secret_file: Option<PathBuf>,
     pub(crate) credentials_file: Option<PathBuf>,
     pub(crate) is_base_protocol: bool,
+    pub(crate) max_watchers: Option<u32>,
     pub(crate) tls_cert: Option<PathBuf>,
     pub(crate) tls_key: Option<PathBuf>,
     pub(crate) admin_token_file: Option<PathBuf>,
@@ -236,7 +237,7 @@ pub const OPTIONS: &[ServerOption] = &[
         earlier_name: None,
         group: "Limits",
         summary: "Held keys",
-        help: "Limit on held keys. When usage reaches 90% of the limit, acquires of new keys fail with \
+        help: "Limit on held keys, where a shared key counts once for each hold. When usage reaches 90% of the limit, acquires of new keys fail with \
                `busy` until usage drops below 75%. The same thresholds apply to --max-acquires and \
                --max-waiters",
         kind: ValueKind::Limit(|limits| &mut limits.keys),
@@ -277,6 +278,18 @@ pub const OPTIONS: &[ServerOption] = &[
         help: "Limit on acquires in flight on one connection",
         kind: ValueKind::Limit(|limits| &mut limits.acquires_per_connection),
         default: None,
+    },
+    ServerOption {
+        name: "max-watchers",
+        earlier_name: None,
+        group: "Limits",
+        summary: "Watchers in total",
+        help: "Limit on watches that are waiting for a key's holders to change, across all keys",
+        kind: ValueKind::Number(|draft, text| {
+            draft.max_watchers = Some(limit(text)?.get());
+            Ok(())
+        }),
+        default: Some("100000"),
     },
     ServerOption {
         name: "admin",
@@ -494,7 +507,8 @@ mod tests {
             let Some(default) = option.default() else { continue };
             let mut draft = Draft::default();
             option.set(&mut draft, default.as_ref()).expect("the default is valid");
-            let Draft { mut settings, listen, .. } = draft;
+            let Draft { mut settings, listen, max_watchers, .. } = draft;
+            assert!(max_watchers.is_none_or(|limit| limit == ticketing_proto::lock::DEFAULT_MAX_WATCHERS));
             if option.name == "listen" {
                 settings.listen = listen;
             }

@@ -312,6 +312,7 @@ impl Settings {
         config.credentials = self.credentials.access().named().cloned();
         config.is_base_only = self.is_base_protocol();
         config.limits = self.limits;
+        config.max_watchers = self.credentials.max_watchers.unwrap_or(config.max_watchers);
         config.is_overseen = self.admin.is_some();
         config.tls = self.loaded.tls.clone();
         config.listen.clone_from(&self.listen_over);

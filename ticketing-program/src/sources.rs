@@ -87,6 +87,7 @@ pub fn resolve(
     settings.credentials.secret_variable = secret_variable;
     settings.credentials.named = draft.credentials_file;
     settings.credentials.is_base_protocol = draft.is_base_protocol;
+    settings.credentials.max_watchers = draft.max_watchers;
     settings.loaded = settings.credentials.load()?;
     settings.check()
 }

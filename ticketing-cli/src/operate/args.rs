@@ -39,6 +39,10 @@ pub(crate) struct RecentArgs {
 }
 
 /// List held locks.
+///
+/// Prints one row for each hold. The HOLD column has SLOT/LIMIT for a hold that can share its key, `renews` if
+/// it has been renewed, and `blocks` if the waiters are blocked by this one of several holds. A `(reserved)` key
+/// is free, but its first waiter also needs other keys.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXIT_CODES)]
 pub(crate) struct ListArgs {
@@ -54,7 +58,7 @@ pub(crate) struct ListArgs {
     #[arg(short, long, help_heading = "Selection")]
     pub(crate) order: Option<Order>,
 
-    /// Maximum number of locks, 1 to 1000
+    /// Maximum number of keys, 1 to 1000
     #[arg(short = 'n', long, value_name = "N", default_value = "100", value_parser = clap::value_parser!(u16).range(1..=1000), help_heading = "Selection")]
     pub(crate) limit: u16,
 
@@ -62,11 +66,11 @@ pub(crate) struct ListArgs {
     #[arg(short, long, conflicts_with_all = ["limit", "order"], help_heading = "Selection")]
     pub(crate) all: bool,
 
-    /// Show the LABEL column even if the output is not a terminal
+    /// Show the HOLD and LABEL columns even in a pipe or file
     #[arg(short, long)]
     pub(crate) labels: bool,
 
-    /// Print one JSON object per lock, in the admin API's format
+    /// Print one JSON object per hold, in the admin API's format
     #[arg(long)]
     pub(crate) json: bool,
 
@@ -110,7 +114,7 @@ pub(crate) struct KeyArgs {
     pub(crate) literal: bool,
 }
 
-/// Show a lock's holder and waiters.
+/// Show a lock's holders and waiters.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXIT_CODES)]
 pub(crate) struct ShowArgs {
@@ -136,7 +140,7 @@ pub(crate) struct BreakArgs {
     #[command(flatten)]
     pub(crate) key: KeyArgs,
 
-    /// Fencing token of the hold to revoke [default: the current hold]
+    /// Fencing token of the hold to revoke [default: the only hold]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), help_heading = "Selection")]
     pub(crate) token: Option<u64>,
 

@@ -1,9 +1,9 @@
-//! Resolves keys and prefixes that contain `\u{HEX}`.
+//! Looks up keys, and resolves keys and prefixes that contain `\u{HEX}`.
 //!
 //! Such text is either an exact key, as scripts pass it, or the form that `locks list` prints. The exact
 //! reading wins if it matches a held lock.
 
-use ticketing_program::admin::{LabeledDetails, LabeledLocks};
+use ticketing_program::admin::{Labeled, LabeledDetails, LabeledLocks, Lock};
 use ticketing_program::unescape_key;
 
 use super::args::KeyArgs;
@@ -12,6 +12,34 @@ use crate::exit::{Failure, NOT_ACQUIRED, USAGE};
 
 pub(super) fn find(endpoint: &AdminClient, key: &str) -> Result<LabeledDetails, Failure> {
     endpoint.fetch(&format!("/api/locks/{}", encoded(key)))
+}
+
+/// Completes `holds`, the oldest holds of one key, with the ones that the server left out.
+pub(super) fn with_remaining(
+    endpoint: &AdminClient,
+    mut holds: Vec<Labeled<Lock>>,
+) -> Result<Vec<Labeled<Lock>>, Failure> {
+    while let Some(Labeled { inner: last, sharing: Some(sharing), .. }) = holds.last_mut()
+        && std::mem::take(&mut sharing.has_more)
+    {
+        let path = format!("/api/lock?limit=1000&after={}&key={}", last.token, encoded(&last.key));
+        match endpoint.fetch::<LabeledDetails>(&path) {
+            Ok(found) => holds.extend(found.holders),
+            // The last hold has ended meanwhile.
+            Err(Failure { code: NOT_ACQUIRED, .. }) => {}
+            Err(failure) => return Err(failure),
+        }
+    }
+    Ok(holds)
+}
+
+/// Returns every hold of a key, oldest first.
+pub(super) fn all_holds(
+    endpoint: &AdminClient,
+    found: &LabeledDetails,
+) -> Result<Vec<Labeled<Lock>>, Failure> {
+    let first = if found.holders.is_empty() { vec![found.lock.clone()] } else { found.holders.clone() };
+    with_remaining(endpoint, first)
 }
 
 /// Returns the key that `args` names. With a `token`, the exact key wins only if that token holds it.
@@ -24,7 +52,10 @@ pub(super) fn resolve_key(
     let is_exact = args.literal
         || decoded == args.key
         || match find(endpoint, &args.key) {
-            Ok(found) => token.is_none_or(|token| token == found.lock.inner.token),
+            Ok(found) => {
+                token.is_none()
+                    || all_holds(endpoint, &found)?.iter().any(|hold| Some(hold.inner.token) == token)
+            }
             // The text is not held, or is too long to be a key.
             Err(Failure { code: NOT_ACQUIRED | USAGE, .. }) => false,
             Err(failure) => return Err(failure),

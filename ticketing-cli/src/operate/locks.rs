@@ -4,16 +4,16 @@ use std::io::{self, IsTerminal as _};
 
 use serde::Serialize;
 use serde_json::ser::{Formatter, Serializer};
-use ticketing_program::admin::{Break, Broken, EndedHolds, Labeled, LabeledDetails, LabeledLocks, Lock};
-use ticketing_program::{Escaped, EscapedKey, Json, output, try_report, unless_closed};
+use ticketing_program::admin::{Break, Broken, EndedHolds, KeyDetails, Labeled, LabeledLocks, Lock};
+use ticketing_program::{EscapedKey, Json, output, try_report, unless_closed};
 
 use super::args::{BreakArgs, ListArgs, LocksArgs, LocksCommand, RecentArgs, ShowArgs};
 use super::confirm::{is_confirmed, operator};
+use super::details;
 use super::endpoint::{AdminClient, encoded};
-use super::keys::{find, resolve_key, resolve_prefix};
-use super::table::{self, peer};
+use super::keys::{all_holds, find, resolve_key, resolve_prefix, with_remaining};
+use super::table;
 use crate::exit::{Failure, NOT_ACQUIRED, UNSUPPORTED, say};
-use crate::values::span;
 
 /// The admin API's maximum page size.
 const PAGE: u16 = 1000;
@@ -35,25 +35,32 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
     let limit = if args.all { PAGE } else { args.limit };
     let prefix = resolve_prefix(&endpoint, &args.prefix)?;
     // Labels contain spaces, so they would move the fields that scripts read.
-    let has_labels = args.labels || io::stdout().is_terminal();
+    let is_wide = args.labels || io::stdout().is_terminal();
     let label = args.label.as_deref().map(|label| format!("&label={}", encoded(label))).unwrap_or_default();
     let mut from = Some(0);
     let mut is_headed = args.json;
+    let query = format!("holds=all&limit={limit}&prefix={}{order}{label}", encoded(&prefix));
     while let Some(place) = from {
-        let path = format!("/api/locks?limit={limit}&from={place}&prefix={}{order}{label}", encoded(&prefix));
-        let LabeledLocks { locks, next, behind, .. } = endpoint.fetch(&path)?;
+        let LabeledLocks { locks, next, behind, reserved, .. } =
+            endpoint.fetch(&format!("/api/locks?from={place}&{query}"))?;
         if !locks.iter().all(|lock| may_match(lock, args)) {
             return Err(Failure::new(UNSUPPORTED, "the server cannot search by label; upgrade it"));
         }
         let mut text = String::new();
-        if !is_headed && !locks.is_empty() {
-            text = format!("{}\n", table::head(has_labels));
+        if !is_headed && locks.len() + reserved.len() > 0 {
+            text = format!("{}\n", table::head(is_wide));
             is_headed = true;
         }
-        for lock in &locks {
-            text += &if args.json { json(lock)? } else { table::line(lock, has_labels) };
-            text.push('\n');
+        for holds in locks.chunk_by(|one, next| one.inner.key == next.inner.key) {
+            for hold in with_remaining(&endpoint, holds.to_vec())?.iter().filter(|it| may_match(it, args)) {
+                text += &if args.json { json(hold)? } else { table::line(hold, is_wide) };
+                text.push('\n');
+            }
         }
+        // Readers of the JSON lines expect each to have a token.
+        text.extend(
+            reserved.iter().filter(|_| !args.json).map(|key| table::reserved_line(key, is_wide) + "\n"),
+        );
         if !unless_closed(try_report(format_args!("{text}")))? {
             break;
         }
@@ -87,11 +94,26 @@ fn may_match(lock: &Labeled<Lock>, args: &ListArgs) -> bool {
 
 fn show(args: &ShowArgs) -> Result<(), Failure> {
     let endpoint = AdminClient::new(&args.endpoint)?;
-    let found = find(&endpoint, &resolve_key(&endpoint, &args.key, None)?)?;
-    if args.json {
-        return output(format_args!("{}\n", json(&found)?));
+    let key = resolve_key(&endpoint, &args.key, None)?;
+    // In JSON, a reserved key would look like a hold without a token.
+    let scope = if args.json { "" } else { "?holds=all" };
+    match endpoint.fetch(&format!("/api/locks/{}{scope}", encoded(&key)))? {
+        KeyDetails::Held(mut found) if args.json => {
+            found.holders = with_remaining(&endpoint, std::mem::take(&mut found.holders))?;
+            output(format_args!("{}\n", json(&found)?))
+        }
+        KeyDetails::Held(found) => {
+            output(format_args!("{}", details::held(&found, &all_holds(&endpoint, &found)?)))
+        }
+        KeyDetails::Reserved(found) => {
+            output(format_args!("{}", details::reserved(&found)))?;
+            let key = EscapedKey(&key);
+            Err(Failure::new(
+                NOT_ACQUIRED,
+                format_args!("{key} is not held, but is reserved for a multi-key acquire"),
+            ))
+        }
     }
-    output(format_args!("{}", render(&found)))
 }
 
 fn recent(args: &RecentArgs) -> Result<(), Failure> {
@@ -114,14 +136,7 @@ fn break_lock(args: &BreakArgs) -> Result<(), Failure> {
     let key = resolve_key(&endpoint, &args.key, args.token)?;
     let token = match (args.token, args.yes) {
         (Some(token), true) => token,
-        (given, _) => {
-            let found = find(&endpoint, &key)?;
-            let question = || format!("{}The holder may still be working. Break the lock?", render(&found));
-            if !args.yes && !is_confirmed(&question(), "pass --yes to break the lock")? {
-                return Err(Failure::new(NOT_ACQUIRED, "cancelled; the lock was not broken"));
-            }
-            given.unwrap_or(found.lock.inner.token)
-        }
+        _ => confirmed_token(&endpoint, &key, args)?,
     };
     let path = format!("/api/locks/{}/break", encoded(&key));
     let what = Break { token, by: operator(), reason: args.reason.clone() };
@@ -133,31 +148,28 @@ fn break_lock(args: &BreakArgs) -> Result<(), Failure> {
     output(format_args!("{text}"))
 }
 
-fn render(found: &LabeledDetails) -> String {
-    let Lock {
-        key, token, others, held_since, held_seconds, lease_left_seconds, waiters, connection, ..
-    } = &found.lock.inner;
-    let label = found.lock.label.as_ref().map(|label| format!("  label    {}\n", Escaped(label)));
-    let label = label.unwrap_or_default();
-    let with = |other: &String| format!("  with     {} (released together)\n", EscapedKey(other));
-    let with: String = others.iter().map(with).collect();
-    let mut text = format!(
-        "{}\n  token    {token}\n  held     for {}, since {held_since}\n  left     {} at most\n  by       {}\n{label}{with}  waiting  {waiters}\n",
-        EscapedKey(key),
-        span(*held_seconds),
-        span(*lease_left_seconds),
-        peer(found.lock.inner.peer.as_deref(), found.lock.via.as_deref(), *connection),
-    );
-    for Labeled { inner: waiter, label, via, .. } in &found.queue {
-        let left = waiter
-            .wait_left_seconds
-            .map_or_else(|| "no timeout".to_owned(), |left| format!("times out in {}", span(left)));
-        let from = peer(waiter.peer.as_deref(), via.as_deref(), Some(waiter.connection));
-        text += &format!("           {from} waiting for {}, {left}", span(waiter.waited_seconds));
-        text.extend(label.as_ref().map(|label| format!(": {}", Escaped(label))));
-        text.push('\n');
+/// Selects the hold to break, and has the operator confirm it unless `--yes` is given.
+fn confirmed_token(endpoint: &AdminClient, key: &str, args: &BreakArgs) -> Result<u64, Failure> {
+    let found = find(endpoint, key)?;
+    let mut holds = all_holds(endpoint, &found)?;
+    holds.retain(|hold| args.token.is_none_or(|token| token == hold.inner.token));
+    let key = EscapedKey(key);
+    let token = match &holds[..] {
+        [hold] => hold.inner.token,
+        [] => return Err(Failure::new(NOT_ACQUIRED, format_args!("this token no longer holds {key}"))),
+        _ => {
+            return Err(Failure::usage(format_args!(
+                "{key} has {} holders; choose one with --token, from `ticketing locks show`",
+                holds.len()
+            )));
+        }
+    };
+    let question =
+        format!("{}The holder may still be working. Break the lock?", details::held(&found, &holds));
+    if !args.yes && !is_confirmed(&question, "pass --yes to break the lock")? {
+        return Err(Failure::new(NOT_ACQUIRED, "cancelled; the lock was not broken"));
     }
-    text
+    Ok(token)
 }
 
 /// Returns one line of JSON that is safe to show on a terminal.

@@ -1,8 +1,9 @@
 //! Renders the screen of `ticketing top`.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
-use ticketing_program::admin::{Labeled, Lock, Status, Totals};
+use ticketing_program::admin::{Labeled, Lock, ReservedKey, Status, Totals};
 
 use super::args::Order;
 use super::status::{node_local, readiness};
@@ -22,6 +23,7 @@ pub(super) struct View<'a> {
     pub(super) before: Option<(Duration, &'a Totals)>,
     pub(super) order: Order,
     pub(super) locks: &'a [Labeled<Lock>],
+    pub(super) reserved: &'a [ReservedKey],
 }
 
 /// Returns the screen's lines, truncated to `columns`.
@@ -53,7 +55,7 @@ pub(super) fn lines(view: &View<'_>, columns: u16, rows: u16) -> Vec<String> {
     });
     lines.push(table::SHORT_HEAD.to_owned());
     let room = usize::from(rows.saturating_sub(RESERVED_ROWS));
-    lines.extend(view.locks.iter().take(room).map(table::short_line));
+    lines.extend(lock_rows(view).into_iter().take(room));
     lines.resize(usize::from(rows.saturating_sub(1)), String::new());
     let marked =
         |order, text: &str| if view.order == order { format!("[{text}]") } else { format!(" {text} ") };
@@ -67,6 +69,23 @@ pub(super) fn lines(view: &View<'_>, columns: u16, rows: u16) -> Vec<String> {
         *line = line.chars().take(columns.into()).collect();
     }
     lines
+}
+
+/// Returns a row for each hold and reserved key, in the view's order.
+fn lock_rows(view: &View<'_>) -> Vec<String> {
+    let mut rows = Vec::new();
+    for hold in view.locks {
+        rows.push((hold.inner.waiters, table::short_line(hold)));
+        if let Some(sharing) = hold.sharing.as_ref().filter(|sharing| sharing.has_more) {
+            let more = format!("{:37}... {} holders; see `locks show`", "", sharing.holder_count);
+            rows.push((hold.inner.waiters, more));
+        }
+    }
+    rows.extend(view.reserved.iter().map(|key| (key.waiters, table::short_reserved_line(key))));
+    if view.order == Order::Queue {
+        rows.sort_by_key(|&(waiters, _)| Reverse(waiters));
+    }
+    rows.into_iter().map(|(_, row)| row).collect()
 }
 
 /// Formats the per-second rates since the previous sample.
@@ -138,6 +157,7 @@ mod tests {
             before: Some((Duration::from_secs(2), &before)),
             order: Order::Queue,
             locks: &locks,
+            reserved: &[],
         };
         let lines = lines(&view, 80, 24);
         assert!(lines.len() == 24 && lines.iter().all(|line| line.chars().count() <= 80), "{lines:#?}");

@@ -1,29 +1,37 @@
 //! Locks as table rows. In `locks list`, the key is the last field, where scripts expect it.
 
-use ticketing_program::admin::{EndedHold, Labeled, Lock};
+use ticketing_program::admin::{EndedHold, Labeled, Lock, ReservedKey};
 use ticketing_program::{Escaped, EscapedKey};
 
-use crate::values::span;
+use crate::values::{limit_name, span};
 
-pub(super) fn head(has_labels: bool) -> String {
-    let label = label_cell("LABEL", has_labels);
-    format!("    HELD     LEFT  WAITING   OLDEST  TOKEN             FROM                   {label}KEY")
+pub(super) fn head(is_wide: bool) -> String {
+    let wide = wide_cells("HOLD", "LABEL", is_wide);
+    format!("    HELD     LEFT  WAITING   OLDEST  TOKEN             FROM                   {wide}KEY")
 }
 
 /// The compact header that `top` uses.
 pub(super) const SHORT_HEAD: &str = "    HELD     LEFT  WAITING   OLDEST  KEY                  LABEL";
 
 /// Formats a row for [`head`].
-pub(super) fn line(Labeled { inner: lock, label, via, .. }: &Labeled<Lock>, has_labels: bool) -> String {
-    let label = label_cell(label.as_deref().unwrap_or_default(), has_labels);
+pub(super) fn line(hold: &Labeled<Lock>, is_wide: bool) -> String {
+    let Labeled { inner: lock, label, via, .. } = hold;
+    let wide = wide_cells(&notes(hold), label.as_deref().unwrap_or_default(), is_wide);
     let from = peer(lock.peer.as_deref(), via.as_deref(), lock.connection);
-    format!("{}  {:<17} {from:<22} {label}{}", times(lock), lock.token, EscapedKey(&lock.key))
+    format!("{}  {:<17} {from:<22} {wide}{}", times(lock), lock.token, EscapedKey(&lock.key))
+}
+
+/// Formats a reserved key for [`head`].
+pub(super) fn reserved_line(reserved: &ReservedKey, is_wide: bool) -> String {
+    let (times, wide) = (reserved_times(reserved), wide_cells("", "", is_wide));
+    format!("{times}  {:<17} {:<22} {wide}{}", "-", "(reserved)", EscapedKey(&reserved.key))
 }
 
 /// Formats a row for [`SHORT_HEAD`].
-pub(super) fn short_line(Labeled { inner: lock, label, .. }: &Labeled<Lock>) -> String {
-    let key = EscapedKey(&lock.key).to_string();
-    format!("{}  {key:<20} {}", times(lock), Escaped(label.as_deref().unwrap_or_default()))
+pub(super) fn short_line(hold: &Labeled<Lock>) -> String {
+    let (key, notes) = (EscapedKey(&hold.inner.key).to_string(), notes(hold));
+    let notes = if notes.is_empty() { notes } else { format!("[{notes}] ") };
+    format!("{}  {key:<20} {notes}{}", times(&hold.inner), Escaped(hold.label.as_deref().unwrap_or_default()))
 }
 
 /// The header of `locks recent`.
@@ -40,14 +48,37 @@ pub(super) fn ended_line(
     format!("{ended_at:<21} {cause:<8} {held:>8}  {token:<17} {keys:<20} {label}").trim_end().to_owned()
 }
 
-fn label_cell(label: &str, is_shown: bool) -> String {
-    if is_shown { format!("{:<24} ", Escaped(label).to_string()) } else { String::new() }
+/// Formats a reserved key for [`SHORT_HEAD`].
+pub(super) fn short_reserved_line(reserved: &ReservedKey) -> String {
+    format!("{}  {:<20} (reserved)", reserved_times(reserved), EscapedKey(&reserved.key).to_string())
+}
+
+/// Lists the facts that set a hold apart from a plain lock, such as `blocks, 1/3, renews`.
+pub(super) fn notes(hold: &Labeled<Lock>) -> String {
+    let Some(sharing) = &hold.sharing else { return String::new() };
+    let notes = [
+        (sharing.blocks_queue && sharing.holder_count > 1).then(|| "blocks".to_owned()),
+        (sharing.limit > 1).then(|| format!("{}/{}", sharing.slot, limit_name(sharing.limit))),
+        sharing.renews.then(|| "renews".to_owned()),
+    ];
+    notes.into_iter().flatten().collect::<Vec<_>>().join(", ")
+}
+
+fn wide_cells(notes: &str, label: &str, is_shown: bool) -> String {
+    if is_shown { format!("{notes:<19} {:<24} ", Escaped(label).to_string()) } else { String::new() }
 }
 
 fn times(lock: &Lock) -> String {
-    let oldest = lock.oldest_wait_seconds.map(span).unwrap_or_default();
     let (held, left) = (span(lock.held_seconds), span(lock.lease_left_seconds));
-    format!("{held:>8} {left:>8} {:>8} {oldest:>8}", lock.waiters)
+    format!("{held:>8} {left:>8} {}", queue_cells(lock.waiters, lock.oldest_wait_seconds))
+}
+
+fn reserved_times(reserved: &ReservedKey) -> String {
+    format!("{0:>8} {0:>8} {1}", "-", queue_cells(reserved.waiters, reserved.oldest_wait_seconds))
+}
+
+fn queue_cells(waiters: u32, oldest_wait: Option<f64>) -> String {
+    format!("{waiters:>8} {:>8}", oldest_wait.map(span).unwrap_or_default())
 }
 
 /// Formats a client's address, or a placeholder if there is none.

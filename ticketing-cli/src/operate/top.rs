@@ -16,7 +16,7 @@ use crossterm::terminal::{
 };
 use crossterm::{execute, queue};
 use signal_hook::consts::{SIGHUP, SIGTERM};
-use ticketing_program::admin::{Labeled, LabeledLocks, Lock, Status, Totals};
+use ticketing_program::admin::{Labeled, LabeledLocks, Lock, ReservedKey, Status, Totals};
 
 use super::args::{Order, TopArgs};
 use super::endpoint::AdminClient;
@@ -38,6 +38,7 @@ struct Sample {
     at: Instant,
     status: Status,
     locks: Vec<Labeled<Lock>>,
+    reserved: Vec<ReservedKey>,
 }
 
 /// Shows live server activity until the user quits, and returns the exit code.
@@ -66,9 +67,9 @@ pub(crate) fn top(args: &TopArgs) -> Result<u8, Failure> {
         if needs_redraw {
             let (columns, rows) = size().map_err(failed)?;
             let since = before.as_ref().map(|(then, totals)| (sample.at - *then, totals));
-            let Sample { status, locks, .. } = &sample;
+            let Sample { status, locks, reserved, .. } = &sample;
             let error = error.as_deref();
-            let view = View { address: &address, error, status, before: since, order, locks };
+            let view = View { address: &address, error, status, before: since, order, locks, reserved };
             terminal.draw(&lines(&view, columns, rows)).map_err(failed)?;
             needs_redraw = false;
         }
@@ -117,9 +118,9 @@ fn spawn_poller(endpoint: AdminClient) -> (Sender<Query>, Receiver<Result<Sample
 fn fetch(endpoint: &AdminClient, (order, limit): Query) -> Result<Sample, Failure> {
     let status = endpoint.fetch("/api/status")?;
     let at = Instant::now();
-    let LabeledLocks { locks, .. } =
-        endpoint.fetch(&format!("/api/locks?limit={limit}&order={}", order.as_str()))?;
-    Ok(Sample { at, status, locks })
+    let LabeledLocks { locks, reserved, .. } =
+        endpoint.fetch(&format!("/api/locks?holds=all&limit={limit}&order={}", order.as_str()))?;
+    Ok(Sample { at, status, locks, reserved })
 }
 
 /// The action bound to a key.

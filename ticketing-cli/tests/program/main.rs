@@ -12,6 +12,7 @@ mod descendants;
 mod frames;
 mod habits;
 mod help;
+mod holders;
 mod http;
 mod input;
 mod labels;

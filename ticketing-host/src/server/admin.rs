@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use ticketing_proto::id::{ConnectionId, Token};
-use ticketing_proto::key::KeyRef;
+use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::label::Label;
-use ticketing_proto::lock::{HoldView, Locks, LostHold, Oversight, Usage, WaiterView};
+use ticketing_proto::lock::{HoldView, Locks, LostHold, Oversight, ReservedView, Usage, WaiterView};
 use ticketing_proto::server::{Hub, NotReady, Statistics};
+use ticketing_proto::sharing::{Holder, Limit};
 use ticketing_proto::time::Instant;
 
 use super::addresses::Addresses;
@@ -49,6 +50,35 @@ pub trait Overseen: Send + Sync {
     ) -> Option<(Labeled<HoldView>, Vec<Labeled<WaiterView>>)> {
         let (hold, waiters) = self.inspect(key, at_most)?;
         Some(((hold, None), waiters.into_iter().map(|waiter| (waiter, None)).collect()))
+    }
+
+    /// Like [`list_labeled`](Self::list_labeled), with the shared and the reserved keys. The default
+    /// implementation reports neither.
+    #[must_use]
+    fn page(&self, from: u32, prefix: &[u8]) -> Page {
+        let mut page = Page::default();
+        page.next = self.list_labeled(from, prefix, &mut page.holds);
+        page
+    }
+
+    /// Returns the selected holds and waiters of `key`, or `None` if it has neither. The default
+    /// implementation reports only the hold of [`inspect_labeled`](Self::inspect_labeled), as exclusive.
+    #[must_use]
+    fn describe(&self, key: KeyRef<'_>, selection: Selection) -> Option<KeyView> {
+        let ((hold, label), waiters) = self.inspect_labeled(key, selection.waiters)?;
+        let mut holder = Holder::new(hold.token);
+        holder.label = label.unwrap_or_default();
+        let hold = (hold, holder);
+        let is_selected = hold.0.token.value() > selection.after && selection.holds > 0;
+        Some(KeyView {
+            holder_count: 1,
+            waiting: hold.0.waiters,
+            blocker: (hold.0.waiters > 0).then(|| hold.clone()),
+            holds: is_selected.then(|| hold.clone()).into_iter().collect(),
+            oldest: Some(hold),
+            waiters: waiters.into_iter().map(|waiter| (waiter, Limit::EXCLUSIVE)).collect(),
+            needs: Vec::new(),
+        })
     }
 
     /// Returns the number of waiters for a key that is not held. See [`Oversight::kept_for`].
@@ -108,6 +138,88 @@ fn labeled(locks: &impl Oversight, hold: HoldView) -> Labeled<HoldView> {
     (hold, label)
 }
 
+/// One step of a listing of keys.
+#[derive(Clone, Default, Debug)]
+#[non_exhaustive]
+pub struct Page {
+    /// The oldest hold of each held key.
+    pub holds: Vec<Labeled<HoldView>>,
+    /// The places of those keys that have further holds, in ascending order.
+    pub shared: Vec<u32>,
+    /// The free keys that have waiters.
+    pub reserved: Vec<ReservedView>,
+    /// The cursor of the next step, if there is one.
+    pub next: Option<u32>,
+}
+
+impl Page {
+    /// Implements [`Overseen::page`], for adapters.
+    #[must_use]
+    pub fn new(locks: &impl Oversight, now: Instant, from: u32, prefix: &[u8]) -> Self {
+        let (mut holds, mut reserved) = (Vec::new(), Vec::new());
+        let next = list_labeled(locks, now, from, prefix, &mut holds);
+        locks.list_reserved(now, from, prefix, &mut reserved);
+        let shared = holds.iter().filter(|(hold, _)| locks.holder_count(hold.key.as_key_ref()) > 1);
+        Self { shared: shared.map(|(hold, _)| hold.place).collect(), holds, reserved, next }
+    }
+}
+
+/// The part of a key's state to [describe](Overseen::describe). The work is linear in both counts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Selection {
+    /// Selects only holds with a higher token.
+    pub after: u64,
+    /// The maximum number of holds.
+    pub holds: usize,
+    /// The maximum number of waiters.
+    pub waiters: usize,
+}
+
+/// A snapshot of one key.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct KeyView {
+    /// The number of holds.
+    pub holder_count: u16,
+    /// The oldest hold, unless the key is free.
+    pub oldest: Option<(HoldView, Holder)>,
+    /// The selected holds, oldest first.
+    pub holds: Vec<(HoldView, Holder)>,
+    /// The hold that blocks the waiters, if there are any (`SH-13`).
+    pub blocker: Option<(HoldView, Holder)>,
+    /// The number of waiters.
+    pub waiting: u32,
+    /// The first waiters, with their limits.
+    pub waiters: Vec<(Labeled<WaiterView>, Limit)>,
+    /// The other keys that the first waiter is waiting for.
+    pub needs: Vec<Key>,
+}
+
+impl KeyView {
+    /// Implements [`Overseen::describe`], for adapters.
+    #[must_use]
+    pub fn new(locks: &impl Oversight, now: Instant, key: KeyRef<'_>, selection: Selection) -> Option<Self> {
+        let (cause, waiters) = locks.queue(now, key, selection.waiters)?;
+        let labels = locks.waiter_labels(key, selection.waiters).into_iter().chain(std::iter::repeat(None));
+        let first_after = |token| locks.holders(now, key, token, 1).pop();
+        let blocker = cause.holder.filter(|_| cause.waiting > 0).and_then(|holder| {
+            first_after(holder.token.value() - 1).filter(|(hold, _)| hold.token == holder.token)
+        });
+        let waiters =
+            waiters.into_iter().zip(labels).map(|((waiter, limit), label)| ((waiter, label), limit));
+        let view = Self {
+            holder_count: cause.holder_count,
+            oldest: first_after(0),
+            holds: locks.holders(now, key, selection.after, selection.holds),
+            blocker,
+            waiting: cause.waiting,
+            waiters: waiters.collect(),
+            needs: locks.needs(key),
+        };
+        (view.oldest.is_some() || view.waiting > 0).then_some(view)
+    }
+}
+
 /// A snapshot of a server's status.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -116,6 +228,8 @@ pub struct Overview {
     pub readiness: Result<(), NotReady>,
     /// The lock table's usage.
     pub usage: Usage,
+    /// The number of queries that wait for a key's holders to change.
+    pub watchers: usize,
     /// The number of connections.
     pub connections: usize,
     /// The number of connections that have not authenticated.
@@ -138,6 +252,7 @@ impl Overview {
         Self {
             readiness,
             usage: hub.usage(),
+            watchers: hub.locks().watchers(),
             connections: hub.connections(),
             unauthenticated: hub.unauthenticated(),
             oldest_wait: hub.locks().oldest_wait(now),
@@ -184,6 +299,14 @@ impl<L: Locks + Oversight + Send> Overseen for Shared<L> {
         at_most: usize,
     ) -> Option<(Labeled<HoldView>, Vec<Labeled<WaiterView>>)> {
         self.read(|hub| inspect_labeled(hub.locks(), self.clock.now(), key, at_most))
+    }
+
+    fn page(&self, from: u32, prefix: &[u8]) -> Page {
+        self.read(|hub| Page::new(hub.locks(), self.clock.now(), from, prefix))
+    }
+
+    fn describe(&self, key: KeyRef<'_>, selection: Selection) -> Option<KeyView> {
+        self.read(|hub| KeyView::new(hub.locks(), self.clock.now(), key, selection))
     }
 
     fn lost_holds(&self) -> Option<Vec<LostHold>> {

@@ -46,11 +46,14 @@ impl<R: Runtime> Server<R> {
     /// unavailable.
     pub async fn bind(addresses: impl ToSocketAddrs, mut config: ServerConfig) -> io::Result<Self> {
         let (credentials, is_base_only) = (config.credentials.take(), config.is_base_only);
-        let parts = config.into_parts()?;
+        let (max_watchers, parts) = (config.max_watchers, config.into_parts()?);
         let mut recorder = parts.recorder.clone();
         let low_water = if recorder.is_some() { ServerConfig::LOW_TOKENS } else { 0 };
         let mut server = Self::listen(addresses, low_water, credentials, parts, Hub::new)?;
-        server.shared.call(|hub| hub.offer_extension(!is_base_only));
+        server.shared.call(|hub| {
+            hub.offer_extension(!is_base_only);
+            hub.with(server.shared.clock.now(), |locks| locks.limit_watchers(max_watchers));
+        });
         if let Some(recorder) = &mut recorder {
             let Shared { clock, log, .. } = &*server.shared;
             server.shared.call(|hub| recorder.recall(clock.now(), hub, log))?;
@@ -75,10 +78,11 @@ impl<R: Runtime> Server<R, Leader> {
         mut config: ServerConfig,
         address: &str,
     ) -> io::Result<(Self, LeadHandle)> {
-        let is_base_only = config.is_base_only;
+        let (is_base_only, max_watchers) = (config.is_base_only, config.max_watchers);
         let server =
             Self::listen(addresses, 0, config.credentials.take(), config.into_parts()?, |now, config| {
-                let locks = Leader::new(now, config.table());
+                let mut locks = Leader::new(now, config.table());
+                locks.limit_watchers(max_watchers);
                 let mut hub = Hub::with_locks(now, config, locks)?;
                 hub.set_address(address.into());
                 hub.set_role(now, Role::NoLeader);

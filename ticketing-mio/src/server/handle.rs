@@ -6,7 +6,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
 
 use mio::Waker;
-use ticketing_host::server::{Addresses, Labeled, Overseen, Overview, inspect_labeled, list_labeled};
+use ticketing_host::server::{
+    Addresses, KeyView, Labeled, Overseen, Overview, Page, Selection, inspect_labeled, list_labeled,
+};
 use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::lock::{HoldView, Left, Locks as _, LostHold, Oversight, Usage, WaiterView};
@@ -219,6 +221,14 @@ impl Overseen for Shared {
         at_most: usize,
     ) -> Option<(Labeled<HoldView>, Vec<Labeled<WaiterView>>)> {
         self.with_core(|core| inspect_labeled(core.hub().locks(), self.clock.now(), key, at_most))
+    }
+
+    fn page(&self, from: u32, prefix: &[u8]) -> Page {
+        self.with_core(|core| Page::new(core.hub().locks(), self.clock.now(), from, prefix))
+    }
+
+    fn describe(&self, key: KeyRef<'_>, selection: Selection) -> Option<KeyView> {
+        self.with_core(|core| KeyView::new(core.hub().locks(), self.clock.now(), key, selection))
     }
 
     fn lost_holds(&self) -> Option<Vec<LostHold>> {

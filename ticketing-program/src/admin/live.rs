@@ -17,7 +17,7 @@ use super::State;
 use super::exchange::Exchange;
 use super::forward::LockTable;
 use super::history::History;
-use super::labeled::LabeledDetails;
+use super::labeled::KeyDetails;
 use super::locks::{LockRequest, to_json};
 use super::schema::{Recent, Status};
 use super::view;
@@ -40,7 +40,7 @@ struct Event {
     /// This process's activity in the last five minutes, or since the server started.
     recent: Recent,
     /// The longest queues, each with its first waiters.
-    queues: Vec<LabeledDetails>,
+    queues: Vec<KeyDetails>,
 }
 
 /// The broadcast channel shared by all event streams.
@@ -121,9 +121,9 @@ pub(super) async fn run(state: Arc<State>) {
 /// The result of the latest scan for the longest queues.
 #[derive(Default)]
 struct Queues {
-    longest: Vec<LabeledDetails>,
+    longest: Vec<KeyDetails>,
     /// The scan in progress. It returns the queues and its own duration.
-    search: Option<JoinHandle<(Vec<LabeledDetails>, Duration)>>,
+    search: Option<JoinHandle<(Vec<KeyDetails>, Duration)>>,
     next: Option<Instant>,
 }
 

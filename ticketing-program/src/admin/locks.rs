@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
-use ticketing_host::server::Overseen;
+use ticketing_host::server::{Overseen, Selection};
 use ticketing_proto::id::Token;
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::server::NotReady;
@@ -15,8 +15,8 @@ use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use super::error::{ApiError, Result, bad_request, internal, unavailable};
-use super::labeled::{LabeledDetails, LabeledLocks};
-use super::scan::{self, Filter, Order};
+use super::labeled::{KeyDetails, LabeledLocks, ReservedKey};
+use super::scan::{self, Entry, Filter, Order};
 use super::schema::{Break, Broken, EndedHolds};
 use super::view::{self, names};
 use crate::escape::EscapedKey;
@@ -25,6 +25,9 @@ use crate::escape::EscapedKey;
 const MAX_SCANS: usize = 2;
 /// The maximum number of waiters in a lock's details.
 const MAX_WAITERS: usize = 100;
+/// The maximum number of holds that a listing has for one key, and for all keys together.
+const LISTED_HOLDS_PER_KEY: usize = 20;
+const LISTED_HOLDS: usize = 2000;
 /// The number of queues in the web UI's summary, and the number of waiters shown for each.
 const SUMMARY_QUEUES: usize = 6;
 const SUMMARY_WAITERS: usize = 5;
@@ -36,7 +39,7 @@ const MAX_LOGGED_CHARS: usize = 200;
 #[serde(rename_all = "lowercase")]
 pub(super) enum LockRequest {
     List(Listing),
-    Show { key: String },
+    Show(Showing),
     Break { key: String, what: Break, operator: SocketAddr },
     Usage,
     Queues,
@@ -51,6 +54,17 @@ pub(super) struct Listing {
     pub(super) order: Option<Order>,
     pub(super) after: Option<String>,
     pub(super) from: u32,
+    pub(super) limit: usize,
+}
+
+/// The parameters of `GET /api/locks/KEY`.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Showing {
+    pub(super) key: String,
+    /// Whether to describe a reserved key instead of reporting that it is not held.
+    pub(super) has_all: bool,
+    /// The token after which the page of holds starts.
+    pub(super) after: u64,
     pub(super) limit: usize,
 }
 
@@ -105,9 +119,12 @@ impl LockService {
                 Ok(to_json(&EndedHolds { ended }))
             }
             LockRequest::Usage => Ok(to_json(&view::usage(&server.overview()))),
-            LockRequest::Show { key } => {
+            LockRequest::Show(Showing { key, has_all, after, limit }) => {
                 let name = parse_key(&key)?;
-                Ok(to_json(&view::details(server, name, MAX_WAITERS).ok_or_else(|| not_held(server, name))?))
+                let found =
+                    view::details(server, name, Selection { after, holds: limit, waiters: MAX_WAITERS });
+                let found = found.filter(|found| has_all || matches!(found, KeyDetails::Held(_)));
+                Ok(to_json(&found.ok_or_else(|| not_held(server, name))?))
             }
             LockRequest::Break { key, what, operator } => {
                 Ok(to_json(&break_hold(server, key, what, operator)?))
@@ -135,7 +152,7 @@ fn list(server: &dyn Overseen, Listing { filter, order, after, from, limit }: &L
     let (found, next, rest) = match *order {
         Some(order) => {
             let found = scan::first(server, filter, order, after.as_deref(), *limit);
-            (found.holds, None, Some((found.before as u64, found.behind as u64)))
+            (found.entries, None, Some((found.before as u64, found.behind as u64)))
         }
         None => {
             let (found, next) = scan::page(server, filter, *from, *limit);
@@ -143,18 +160,36 @@ fn list(server: &dyn Overseen, Listing { filter, order, after, from, limit }: &L
         }
     };
     let (before, behind) = rest.unzip();
-    LabeledLocks {
-        locks: found.iter().map(|hold| view::lock_view(server, hold)).collect(),
-        next,
-        before,
-        behind,
+    let last_key = found.last().filter(|_| filter.has_all && *order == Some(Order::Key));
+    let last_key = last_key.map(|last| last.key().as_str().to_owned());
+    let mut page = LabeledLocks { locks: Vec::new(), next, before, behind, reserved: Vec::new(), last_key };
+    let per_key = (LISTED_HOLDS / found.len().max(1)).clamp(1, LISTED_HOLDS_PER_KEY);
+    // One further hold shows whether there are more.
+    let (shown, wanted) = if filter.has_all { (per_key, per_key + 1) } else { (1, 1) };
+    for entry in &found {
+        let current = scan::holds_of(server, filter, entry.key().as_key_ref(), wanted);
+        match (entry, current) {
+            (_, Some(key)) if !key.holds.is_empty() => page.locks.extend(view::holds(server, &key, shown)),
+            // The hold has ended since the scan.
+            (Entry::Held((hold, label)), _) => page.locks.push(view::lock_view(server, hold, label.as_ref())),
+            (Entry::Reserved(reserved), current) => page.reserved.push(ReservedKey {
+                key: reserved.key.as_str().to_owned(),
+                waiters: reserved.waiters,
+                oldest_wait_seconds: reserved.oldest_wait.map(view::seconds),
+                needs: current.map(|key| names(&key.needs)).unwrap_or_default(),
+                queue: Vec::new(),
+            }),
+        }
     }
+    page
 }
 
-fn longest_queues(server: &dyn Overseen) -> Vec<LabeledDetails> {
-    let found = scan::first(server, &Filter::default(), Order::Queue, None, SUMMARY_QUEUES).holds;
-    let queued = found.iter().map(|(hold, _)| hold).filter(|hold| hold.waiters > 0);
-    queued.filter_map(|hold| view::details(server, hold.key.as_key_ref(), SUMMARY_WAITERS)).collect()
+fn longest_queues(server: &dyn Overseen) -> Vec<KeyDetails> {
+    let all = Filter::new(String::new(), "", true);
+    let found = scan::first(server, &all, Order::Queue, None, SUMMARY_QUEUES).entries;
+    let selection = Selection { after: 0, holds: 0, waiters: SUMMARY_WAITERS };
+    let queued = found.iter().filter(|entry| entry.queue().0 > 0);
+    queued.filter_map(|entry| view::details(server, entry.key().as_key_ref(), selection)).collect()
 }
 
 fn break_hold(server: &dyn Overseen, key: String, what: Break, peer: SocketAddr) -> Result<Broken> {
@@ -165,14 +200,16 @@ fn break_hold(server: &dyn Overseen, key: String, what: Break, peer: SocketAddr)
     let found = server.inspect(name, 0).filter(|(hold, _)| hold.token == seen);
     let others = found.map(|(hold, _)| names(&hold.others)).unwrap_or_default();
     if !server.break_hold(name, seen).map_err(|error| unavailable(&error))? {
-        return Err(match server.inspect(name, 0) {
-            None => not_held(server, name),
-            Some((hold, _)) => {
-                let why =
-                    format!("token {token} no longer holds the lock; the current token is {}", hold.token);
-                ApiError(StatusCode::CONFLICT, why)
-            }
-        });
+        let found = server.describe(name, Selection { after: 0, holds: 0, waiters: 0 });
+        let current = match found.and_then(|key| Some((key.oldest?.0.token, key.holder_count))) {
+            None => return Err(not_held(server, name)),
+            Some((token, 1)) => format!("the current token is {token}"),
+            Some((_, count)) => format!("it has {count} other holders"),
+        };
+        return Err(ApiError(
+            StatusCode::CONFLICT,
+            format!("token {token} no longer holds the lock; {current}"),
+        ));
     }
     let (by, reason) = (truncated(by), truncated(reason));
     // Keys contain no spaces.

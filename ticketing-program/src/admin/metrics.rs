@@ -102,8 +102,10 @@ fn locks(page: &mut Page, overview: &Overview) {
     let help = "Wait time of acquires that were granted after queueing.";
     page.histogram("ticketing_wait_seconds", help, &stats.waits);
     page.histogram("ticketing_hold_seconds", "Time for which locks were held.", &stats.holds);
-    page.gauge("ticketing_locks_held", "Keys held, or reserved for a multi-key waiter.", keys.used);
+    let help = "Keys held, counted once for each hold, or reserved for a multi-key waiter.";
+    page.gauge("ticketing_locks_held", help, keys.used);
     page.gauge("ticketing_waiters", "Acquires waiting in a queue.", waiters.used);
+    page.gauge("ticketing_watchers", "Watches waiting for a key's holders to change.", overview.watchers);
     page.gauge("ticketing_acquires_in_flight", "Acquires whose response is pending.", acquires.used);
     let oldest = overview.oldest_wait.unwrap_or_default().as_secs_f64();
     page.gauge("ticketing_oldest_wait_seconds", "Current wait time of the oldest waiter.", oldest);

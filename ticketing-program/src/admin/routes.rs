@@ -25,7 +25,7 @@ use super::error::{ApiError, Result, bad_request};
 use super::exchange::Exchange;
 use super::gate::{check_host, check_page, check_token};
 use super::live::MAX_STREAMS;
-use super::locks::{Listing, LockRequest, to_json, truncated};
+use super::locks::{Listing, LockRequest, Showing, to_json, truncated};
 use super::scan::{Filter, Order};
 use super::schema::{Connection, Connections, Fault, FullStatus};
 use super::view::{self, peer_of};
@@ -120,7 +120,7 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
         "/api/locks" => ask(state, LockRequest::List(listing(query)?)).await?,
         "/api/recent" => ask(state, LockRequest::Recent).await?,
         "/api/connections" => json(StatusCode::OK, &connections(&*state.server, query)?),
-        _ => ask(state, LockRequest::Show { key: named_key(path, "", query)? }).await?,
+        _ => ask(state, LockRequest::Show(showing(path, query)?)).await?,
     })
 }
 
@@ -136,8 +136,13 @@ fn listing(query: Query<'_>) -> Result<Listing> {
     if after.is_some() && order != Some(Order::Key) {
         return Err(bad_request("`after` requires order=key"));
     }
-    let filter = Filter::new(prefix, &query.text("label").unwrap_or_default());
+    let filter = Filter::new(prefix, &query.text("label").unwrap_or_default(), query.has_all()?);
     Ok(Listing { filter, order, after, from, limit })
+}
+
+fn showing(path: &str, query: Query<'_>) -> Result<Showing> {
+    let (key, after) = (named_key(path, "", query)?, query.value("after")?.unwrap_or(0));
+    Ok(Showing { key, has_all: query.has_all()?, after, limit: query.limit()? })
 }
 
 fn connections(server: &dyn Overseen, query: Query<'_>) -> Result<Connections> {
@@ -198,6 +203,14 @@ impl<'a> Query<'a> {
             text.parse().map_err(|error: T::Err| bad_request(&format!("{name}: {}", error.to_string())))
         };
         self.text(name).map(parse).transpose()
+    }
+
+    fn has_all(self) -> Result<bool> {
+        match self.text("holds").as_deref() {
+            None => Ok(false),
+            Some("all") => Ok(true),
+            Some(other) => Err(bad_request(&format!("holds: `{other}` is not valid; use `all` or omit it"))),
+        }
     }
 
     fn limit(self) -> Result<usize> {

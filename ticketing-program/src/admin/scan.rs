@@ -6,11 +6,43 @@ use std::thread;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use ticketing_host::server::Overseen;
+use ticketing_host::server::{KeyView, Labeled, Overseen, Selection};
+use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::label::Label;
-use ticketing_proto::lock::HoldView;
+use ticketing_proto::lock::{HoldView, ReservedView};
 
-pub(super) type Hold = (HoldView, Option<Label>);
+/// A key in a listing.
+pub(super) enum Entry {
+    /// The key's oldest hold that matches the filter.
+    Held(Labeled<HoldView>),
+    Reserved(ReservedView),
+}
+
+impl Entry {
+    pub(super) const fn key(&self) -> &Key {
+        match self {
+            Self::Held((HoldView { key, .. }, _)) | Self::Reserved(ReservedView { key, .. }) => key,
+        }
+    }
+
+    const fn place(&self) -> u32 {
+        match self {
+            Self::Held((HoldView { place, .. }, _)) | Self::Reserved(ReservedView { place, .. }) => *place,
+        }
+    }
+
+    /// Returns the number of waiters, and how long the first one has waited.
+    pub(super) const fn queue(&self) -> (u32, Option<Duration>) {
+        match self {
+            Self::Held((HoldView { waiters, oldest_wait, .. }, _))
+            | Self::Reserved(ReservedView { waiters, oldest_wait, .. }) => (*waiters, *oldest_wait),
+        }
+    }
+
+    const fn hold(&self) -> Option<&HoldView> {
+        if let Self::Held((hold, _)) = self { Some(hold) } else { None }
+    }
+}
 
 /// The maximum number of holds in a batch.
 const BATCH: usize = 1024;
@@ -18,19 +50,22 @@ const BATCH: usize = 1024;
 /// most of the time.
 const PAUSE: Duration = Duration::from_micros(100);
 
-/// Selects the locks of a listing. The default selects all.
-#[derive(Default, Serialize, Deserialize)]
+/// Selects the locks of a listing.
+#[derive(Serialize, Deserialize)]
 pub(super) struct Filter {
     /// The start of the key.
     pub(super) prefix: String,
     /// A part of the holder's label, in lower case.
     #[serde(default)]
     label: String,
+    /// Whether to list reserved keys, and every hold of a key.
+    #[serde(default)]
+    pub(super) has_all: bool,
 }
 
 impl Filter {
-    pub(super) fn new(prefix: String, label: &str) -> Self {
-        Self { prefix, label: lower_case(label) }
+    pub(super) fn new(prefix: String, label: &str, has_all: bool) -> Self {
+        Self { prefix, label: lower_case(label), has_all }
     }
 
     fn accepts(&self, label: Option<&Label>) -> bool {
@@ -72,17 +107,22 @@ impl FromStr for Order {
 }
 
 impl Order {
-    fn compare(self, (one, _): &Hold, (other, _): &Hold) -> Ordering {
+    /// Compares two keys. A reserved key has neither age nor lease, and comes last in those orders.
+    fn compare(self, one: &Entry, other: &Entry) -> Ordering {
         let order = match self {
-            Self::Key => one.key.cmp(&other.key),
-            Self::Age => other.held_for.cmp(&one.held_for),
-            Self::Queue => {
-                let rank = |hold: &HoldView| Reverse((hold.waiters, hold.oldest_wait));
+            Self::Key => one.key().cmp(other.key()),
+            Self::Age => {
+                let rank = |entry: &Entry| Reverse(entry.hold().map(|hold| hold.held_for));
                 rank(one).cmp(&rank(other))
             }
-            Self::Lease => one.lease_left.cmp(&other.lease_left),
+            Self::Queue => other.queue().cmp(&one.queue()),
+            Self::Lease => {
+                let rank = |entry: &Entry| entry.hold().map_or(Duration::MAX, |hold| hold.lease_left);
+                rank(one).cmp(&rank(other))
+            }
         };
-        order.then(one.token.cmp(&other.token))
+        let identity = |entry: &Entry| (entry.hold().map(|hold| hold.token), entry.place());
+        order.then_with(|| identity(one).cmp(&identity(other)))
     }
 }
 
@@ -93,14 +133,14 @@ pub(super) fn page(
     filter: &Filter,
     from: u32,
     limit: usize,
-) -> (Vec<Hold>, Option<u32>) {
+) -> (Vec<Entry>, Option<u32>) {
     let (mut found, mut next) = (Vec::new(), Some(from));
     while let Some(place) = next.filter(|_| found.len() < limit) {
         next = read_batch(server, filter, place, &mut found);
     }
     if found.len() > limit {
         found.truncate(limit);
-        next = found.last().map(|(last, _)| last.place + 1);
+        next = found.last().map(|last| last.place() + 1);
     }
     (found, next)
 }
@@ -108,7 +148,7 @@ pub(super) fn page(
 /// One page of a sorted listing.
 #[derive(Default)]
 pub(super) struct Found {
-    pub(super) holds: Vec<Hold>,
+    pub(super) entries: Vec<Entry>,
     /// The number of locks skipped because their keys are not greater than `after`.
     pub(super) before: usize,
     /// The number of locks that follow this page.
@@ -128,31 +168,66 @@ pub(super) fn first(
     while let Some(place) = next {
         next = read_batch(server, filter, place, &mut fresh);
         let seen = fresh.len();
-        fresh.retain(|(hold, _)| after.is_none_or(|after| hold.key.as_bytes() > after.as_bytes()));
+        fresh.retain(|entry| after.is_none_or(|after| entry.key().as_bytes() > after.as_bytes()));
         found.before += seen - fresh.len();
-        found.holds.append(&mut fresh);
-        if found.holds.len() > limit + BATCH {
-            found.holds.select_nth_unstable_by(limit, |one, other| order.compare(one, other));
+        found.entries.append(&mut fresh);
+        if found.entries.len() > limit + BATCH {
+            found.entries.select_nth_unstable_by(limit, |one, other| order.compare(one, other));
             found.truncate(limit);
         }
     }
-    found.holds.sort_unstable_by(|one, other| order.compare(one, other));
+    found.entries.sort_unstable_by(|one, other| order.compare(one, other));
     found.truncate(limit);
     found
 }
 
 impl Found {
     fn truncate(&mut self, limit: usize) {
-        self.behind += self.holds.len().saturating_sub(limit);
-        self.holds.truncate(limit);
+        self.behind += self.entries.len().saturating_sub(limit);
+        self.entries.truncate(limit);
     }
 }
 
-fn read_batch(server: &dyn Overseen, filter: &Filter, from: u32, found: &mut Vec<Hold>) -> Option<u32> {
-    // Allocate before taking the server's mutex.
-    let mut batch = Vec::with_capacity(BATCH);
-    let next = server.list_labeled(from, filter.prefix.as_bytes(), &mut batch);
-    found.extend(batch.into_iter().filter(|(_, label)| filter.accepts(label.as_ref())));
+fn read_batch(server: &dyn Overseen, filter: &Filter, from: u32, found: &mut Vec<Entry>) -> Option<u32> {
+    let (page, start) = (server.page(from, filter.prefix.as_bytes()), found.len());
     thread::sleep(PAUSE);
-    next
+    for (hold, label) in page.holds {
+        if filter.accepts(label.as_ref()) {
+            found.push(Entry::Held((hold, label)));
+        } else if page.shared.binary_search(&hold.place).is_ok() {
+            let matches =
+                holds_of(server, filter, hold.key.as_key_ref(), 1).into_iter().flat_map(|it| it.holds);
+            found.extend(matches.map(|(hold, holder)| Entry::Held((hold, Some(holder.label)))));
+        }
+    }
+    if filter.has_all && filter.label.is_empty() {
+        found.extend(page.reserved.into_iter().map(Entry::Reserved));
+        found[start..].sort_by_key(Entry::place);
+    }
+    page.next
+}
+
+/// Describes `key` with its oldest `at_most` holds that match `filter`. Blocks while it searches them.
+pub(super) fn holds_of(
+    server: &dyn Overseen,
+    filter: &Filter,
+    key: KeyRef<'_>,
+    at_most: usize,
+) -> Option<KeyView> {
+    let batch = if filter.label.is_empty() { at_most } else { BATCH };
+    let (mut matches, mut after) = (Vec::new(), 0);
+    // New holds arrive during the search, so only the number of batches ends it for certain.
+    for left in (0..=usize::from(u16::MAX) / BATCH + 1).rev() {
+        let mut view = server.describe(key, Selection { after, holds: batch, waiters: 0 })?;
+        let is_last = view.holds.len() < batch || left == 0;
+        after = view.holds.last().map_or(after, |(hold, _)| hold.token.value());
+        matches.extend(view.holds.drain(..).filter(|(_, holder)| filter.accepts(Some(&holder.label))));
+        if is_last || matches.len() >= at_most {
+            matches.truncate(at_most);
+            view.holds = matches;
+            return Some(view);
+        }
+        thread::sleep(PAUSE);
+    }
+    None
 }

@@ -75,7 +75,7 @@ pub struct Waiter {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Break {
-    /// The token of the hold to break. The request fails if another token holds the lock.
+    /// The token of the hold to break. The request fails if this token does not hold the lock.
     pub token: u64,
     /// The operator's name, which the server logs.
     #[serde(default)]

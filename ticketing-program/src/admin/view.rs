@@ -3,22 +3,22 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ticketing_host::calendar::Second;
-use ticketing_host::server::{Overseen, Overview, Via};
+use ticketing_host::server::{KeyView, Overseen, Overview, Selection, Via};
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::label::Label;
-use ticketing_proto::lock::{GateUsage, LostHold, WaiterView};
+use ticketing_proto::lock::{GateUsage, HoldView, LostHold, WaiterView};
+use ticketing_proto::sharing::Holder;
 
 use super::cluster::{NodeView, readiness};
-use super::labeled::{Labeled, LabeledDetails};
-use super::scan::Hold;
+use super::labeled::{KeyDetails, Labeled, LabeledDetails, ReservedKey, Sharing};
 use super::schema::{EndedHold, Gate, Lock, Status, Totals, Usage, Waiter};
 
 pub(super) fn names(keys: &[Key]) -> Vec<String> {
     keys.iter().map(|key| key.as_str().to_owned()).collect()
 }
 
-pub(super) fn lock_view(server: &dyn Overseen, (hold, label): &Hold) -> Labeled<Lock> {
+pub(super) fn lock_view(server: &dyn Overseen, hold: &HoldView, label: Option<&Label>) -> Labeled<Lock> {
     let lock = Lock {
         key: hold.key.as_str().to_owned(),
         token: hold.token.value(),
@@ -31,24 +31,65 @@ pub(super) fn lock_view(server: &dyn Overseen, (hold, label): &Hold) -> Labeled<
         connection: hold.connection.map(ConnectionId::value),
         peer: hold.connection.and_then(|id| peer_of(server, id)),
     };
-    labeled(lock, label.as_ref(), hold.connection.and_then(|id| via_of(server, id)))
+    labeled(lock, label, hold.connection.and_then(|id| via_of(server, id)))
 }
 
 fn labeled<T>(inner: T, label: Option<&Label>, via: Option<String>) -> Labeled<T> {
-    Labeled { inner, label: label_text(label), via }
+    Labeled { via, ..Labeled::new(inner, label_text(label)) }
 }
 
 fn label_text(label: Option<&Label>) -> Option<String> {
     label.filter(|label| !label.is_empty()).map(|label| label.as_str().to_owned())
 }
 
-/// Returns the hold on `key` and its first `at_most` waiters.
-pub(super) fn details(server: &dyn Overseen, key: KeyRef<'_>, at_most: usize) -> Option<LabeledDetails> {
-    let (hold, queue) = server.inspect_labeled(key, at_most)?;
-    let queue = queue.iter().map(|(waiter, label)| {
-        labeled(waiter_view(server, waiter), label.as_ref(), via_of(server, waiter.connection))
-    });
-    Some(LabeledDetails { lock: lock_view(server, &hold), queue: queue.collect() })
+/// Converts one of the holds of `key`.
+fn shared_view(server: &dyn Overseen, key: &KeyView, (hold, holder): &(HoldView, Holder)) -> Labeled<Lock> {
+    let sharing = Sharing {
+        slot: holder.slot,
+        limit: holder.limit.get(),
+        renews: holder.renews,
+        holder_count: key.holder_count,
+        blocks_queue: key.blocker.as_ref().is_some_and(|(blocker, _)| blocker.token == hold.token),
+        has_more: false,
+    };
+    Labeled { sharing: Some(sharing), ..lock_view(server, hold, Some(&holder.label)) }
+}
+
+/// Converts the first `at_most` selected holds of `key`, and marks the last one if more were selected.
+pub(super) fn holds(server: &dyn Overseen, key: &KeyView, at_most: usize) -> Vec<Labeled<Lock>> {
+    let mut holds: Vec<_> = key.holds.iter().take(at_most).map(|it| shared_view(server, key, it)).collect();
+    if let Some(sharing) = holds.last_mut().and_then(|last| last.sharing.as_mut()) {
+        sharing.has_more = key.holds.len() > at_most;
+    }
+    holds
+}
+
+/// Returns the selected holds and waiters of `key`, or `None` if it has neither.
+pub(super) fn details(server: &dyn Overseen, key: KeyRef<'_>, selection: Selection) -> Option<KeyDetails> {
+    let found = server.describe(key, Selection { holds: selection.holds + 1, ..selection })?;
+    let queue: Vec<_> = (found.waiters.iter())
+        .map(|((waiter, label), limit)| Labeled {
+            requested_limit: (!limit.is_exclusive()).then_some(limit.get()),
+            ..labeled(waiter_view(server, waiter), label.as_ref(), via_of(server, waiter.connection))
+        })
+        .collect();
+    let Some(oldest) = &found.oldest else {
+        return Some(KeyDetails::Reserved(ReservedKey {
+            key: key.as_str().to_owned(),
+            waiters: found.waiting,
+            oldest_wait_seconds: queue.first().map(|first| first.inner.waited_seconds),
+            needs: names(&found.needs),
+            queue,
+        }));
+    };
+    let is_shared = found.holder_count > 1;
+    let has_page = is_shared || selection.after > 0;
+    Some(KeyDetails::Held(Box::new(LabeledDetails {
+        lock: shared_view(server, &found, oldest),
+        holders: if has_page { holds(server, &found, selection.holds) } else { Vec::new() },
+        blocker: found.blocker.as_ref().filter(|_| is_shared).map(|hold| shared_view(server, &found, hold)),
+        queue,
+    })))
 }
 
 fn waiter_view(server: &dyn Overseen, waiter: &WaiterView) -> Waiter {

@@ -1,4 +1,7 @@
-//! The credentials file: one `NAME SECRET PREFIX...` per line.
+//! The credentials file: one `NAME [read-only] SECRET PREFIX...` per line.
+//!
+//! The marker stands where releases without it expect the secret. They refuse it as too short, instead of granting
+//! write access.
 //!
 //! It is not TOML, because the minimal binary has no TOML parser. Errors give line numbers and never quote the
 //! file, since a misplaced secret can be in any column.
@@ -14,7 +17,8 @@ use super::mistakes;
 use crate::escape::{Escaped, EscapedKey, classify, unescape_key};
 use crate::failure::Failure;
 
-const FORMAT: &str = "expected `NAME SECRET PREFIX...`, where the prefix `*` covers all keys";
+const READ_ONLY: &str = "read-only";
+const FORMAT: &str = "expected `NAME [read-only] SECRET PREFIX...`, where the prefix `*` covers all keys";
 
 /// The contents of the file.
 #[derive(Debug)]
@@ -93,8 +97,9 @@ fn parse_line(number: usize, line: &str) -> Result<Option<Line<'_>>, String> {
     if line.contains('\r') {
         return Err("stray carriage return; use LF or CRLF line endings".to_owned());
     }
-    let mut fields = line.split_ascii_whitespace();
+    let mut fields = line.split_ascii_whitespace().peekable();
     let Some(name) = fields.next().filter(|name| !name.starts_with('#')) else { return Ok(None) };
+    let is_read_only = fields.next_if_eq(&READ_ONLY).is_some();
     let (name, written) = (visible(name)?, visible(fields.next().ok_or(FORMAT)?)?);
     let fields: Vec<_> =
         fields.take_while(|field| !field.starts_with('#')).map(visible).collect::<Result<_, _>>()?;
@@ -109,21 +114,31 @@ fn parse_line(number: usize, line: &str) -> Result<Option<Line<'_>>, String> {
     let prefixes = fields.iter().map(|field| unescape_key(field.strip_suffix('*').unwrap_or(field)));
     // This bounds the number of fields for the next check.
     let credential = Credential::new(name, secret, prefixes).map_err(|error| error.to_string())?;
-    mistakes::check_prefixes(&fields)?;
-    Ok(Some(Line { number, credential, fields }))
+    let credential = if is_read_only { credential.read_only() } else { credential };
+    let line = Line { number, credential, fields };
+    mistakes::check_prefixes(&line.fields, line.first_field())?;
+    Ok(Some(line))
 }
 
 impl Line<'_> {
+    /// Returns the number of the field with the first prefix.
+    fn first_field(&self) -> usize {
+        3 + usize::from(self.credential.is_read_only())
+    }
+
     fn describe(&self) -> String {
         let show = |(at, prefix): (usize, &str)| match prefix {
             "" => "all keys".to_owned(),
-            _ if mistakes::may_be_secret(&self.fields, at) => format!("(field {} is hidden)", at + 3),
+            _ if mistakes::may_be_secret(&self.fields, at) => {
+                format!("(field {} is hidden)", at + self.first_field())
+            }
             _ => EscapedKey(prefix).to_string().replace('*', r"\u{2a}"),
         };
         let prefixes: Vec<_> = self.credential.prefixes().enumerate().map(show).collect();
         let name = self.credential.name();
         let name = if mistakes::name_may_be_secret(name) { "with a hidden name" } else { name };
-        format!("credential {} (line {}) covers {}", Escaped(name), self.number, prefixes.join(" "))
+        let right = if self.credential.is_read_only() { "is read-only and covers" } else { "covers" };
+        format!("credential {} (line {}) {right} {}", Escaped(name), self.number, prefixes.join(" "))
     }
 
     /// Describes each field that is valid, but may have been meant as something else.
@@ -131,10 +146,19 @@ impl Line<'_> {
         let secret = String::from_utf8_lossy(self.credential.secret().expose());
         let identity = mistakes::identity_warning(self.credential.name(), &secret).map(str::to_owned);
         let prefixes = (0..self.fields.len()).filter_map(|at| {
-            let (field, suspicion) = (at + 3, mistakes::suspicion(&self.fields, at)?);
+            let (field, suspicion) = (at + self.first_field(), mistakes::suspicion(&self.fields, at)?);
             Some(format!("field {field} counts as a prefix but may be {suspicion}; append `*` to confirm it"))
         });
-        identity.into_iter().chain(prefixes).map(|warning| format!("line {}: {warning}", self.number))
+        let mut others = self.fields.iter().copied().chain([self.credential.name()]);
+        let marker =
+            (!self.credential.is_read_only() && others.any(mistakes::may_mean_read_only)).then(|| {
+                format!("the credential can take locks; to prevent that, put `{READ_ONLY}` before the secret")
+            });
+        identity
+            .into_iter()
+            .chain(marker)
+            .chain(prefixes)
+            .map(|warning| format!("line {}: {warning}", self.number))
     }
 }
 
@@ -283,6 +307,28 @@ mod tests {
             assert!(warning.map_or(warnings.is_empty(), |it| warnings.concat().contains(it)), "{line}");
             let printed = [listing, warnings].concat().concat();
             assert!(!["hunter2", HEX, BASE64].iter().any(|secret| printed.contains(secret)), "{printed}");
+        }
+    }
+
+    #[test]
+    fn only_the_marker_before_the_secret_makes_a_credential_read_only() {
+        let Parsed { credentials, listing, warnings } = second_line("b read-only SECRET b/").expect("valid");
+        assert!(credentials.as_slice()[0].is_read_only() && warnings.is_empty());
+        assert_eq!(listing, ["credential b (line 2) is read-only and covers b/"]);
+        for (line, cause) in [
+            ("b readonly SECRET b/", "[read-only]"),
+            ("read-only b SECRET b/", "[read-only]"),
+            ("b read-only b/", "[read-only]"),
+            ("b read-only SECRET", "[read-only]"),
+            ("b read-only SECRET b/,c/", "field 4 contains a comma"),
+        ] {
+            assert!(second_line(line).expect_err(line).contains(cause), "{line}");
+        }
+        for line in ["b SECRET read-only b/", "b SECRET b/ READONLY", "b SECRET ro b/", "read-only SECRET b/"]
+        {
+            let Parsed { credentials, warnings, .. } = second_line(line).expect(line);
+            assert!(!credentials.as_slice()[0].is_read_only(), "{line}");
+            assert!(warnings[0].contains("can take locks"), "{line}: {warnings:?}");
         }
     }
 

@@ -75,11 +75,17 @@ pub(super) fn name_may_be_secret(name: &str) -> bool {
     name.len() >= MIN_SECRET && looks_random(name)
 }
 
-/// Checks the prefixes, which start at field 3.
-pub(super) fn check_prefixes(fields: &[&str]) -> Result<(), String> {
+/// Returns whether a name or prefix may have been meant as the marker of a read-only credential.
+pub(super) fn may_mean_read_only(field: &str) -> bool {
+    let letters = field.trim_matches(['[', ']', '(', ')']).replace(['-', '_'], "");
+    ["readonly", "ro"].iter().any(|word| letters.eq_ignore_ascii_case(word))
+}
+
+/// Checks the prefixes, which start at field `first`.
+pub(super) fn check_prefixes(fields: &[&str], first: usize) -> Result<(), String> {
     for at in 0..fields.len() {
         if let Some(mistake) = mistake(fields, at) {
-            return Err(format!("field {} {mistake}", at + 3));
+            return Err(format!("field {} {mistake}", at + first));
         }
     }
     if fields.len() > 1 && fields.contains(&"*") {

@@ -1,12 +1,13 @@
 //! Describes a key's holders and queue, for queries, timeouts and the admin API (`SH-13`, `WA-1`).
 
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::journal::Journal;
 use super::leases::Leases;
 use super::record::{KeyId, Record};
 use super::waiting::Waiting;
-use crate::key::KeyRef;
+use crate::key::{Key, KeyRef};
 use crate::sharing::{Blocker, Holder, KeyState};
 use crate::time::Instant;
 
@@ -37,16 +38,21 @@ impl<J: Journal> Describer<'_, J> {
     pub(super) fn key_state(&self, key: KeyRef<'_>) -> KeyState {
         let holds = &self.leases.holds;
         let Some(key) = holds.look_up(key).id() else { return KeyState::default() };
-        let needs = self.head(key).into_iter().flat_map(|head| {
-            self.waiting.keys_of(head).filter(move |&other| other != key && self.blocks(other, Some(head)))
-        });
         KeyState {
             version: holds.version(key),
             holders: holds.holders(key).take(MAX_LISTED).map(|hold| self.holder(hold)).collect(),
             holder_count: holds.holder_count(key),
             waiting: self.leases.queue(key).len(),
-            needs: needs.map(|other| holds.key(other).clone()).collect(),
+            needs: self.needs(key),
         }
+    }
+
+    /// Returns the other keys that the first waiter for `key` is waiting for.
+    pub(super) fn needs(&self, key: KeyId) -> Vec<Key> {
+        let needs = self.head(key).into_iter().flat_map(|head| {
+            self.waiting.keys_of(head).filter(move |&other| other != key && self.blocks(other, Some(head)))
+        });
+        needs.map(|other| self.leases.holds.key(other).clone()).collect()
     }
 
     /// Returns the reason why an acquire of `keys` is not granted. `waiter` is the acquire, if it is queued.

@@ -3,6 +3,7 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::ops::Bound;
 use core::slice;
 use core::time::Duration;
 
@@ -270,9 +271,15 @@ impl<X: Default> Holds<X> {
 
     /// Returns the holds on `key`, oldest first.
     pub(super) fn holders(&self, key: KeyId) -> impl Iterator<Item = Record> {
-        let members = self.groups.get(&key).into_iter().flat_map(|group| group.members.values());
-        let exclusive = self.holder(key).filter(|_| !self.is_shared(key));
-        exclusive.into_iter().chain(members.map(|member| self.record(member.id)))
+        self.holders_after(key, None)
+    }
+
+    /// Returns the holds on `key` that are newer than `after`, oldest first.
+    pub(super) fn holders_after(&self, key: KeyId, after: Option<Token>) -> impl Iterator<Item = Record> {
+        let newer = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let members = self.groups.get(&key).into_iter().flat_map(move |group| group.members.range(newer));
+        let exclusive = self.holder(key).filter(|hold| !self.is_shared(key) && Some(hold.token) > after);
+        exclusive.into_iter().chain(members.map(|(_, member)| self.record(member.id)))
     }
 
     pub(super) fn holder_count(&self, key: KeyId) -> u16 {

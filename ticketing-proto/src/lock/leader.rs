@@ -13,7 +13,7 @@ use super::results::{Pending, Reply, Results};
 use super::table::{LockStatistics, Table, TableConfig, Usage};
 use super::{
     Acquire, Answer, Asked, GateUsage, Grant, HoldView, Keys, LostHold, Notice, Outcome, Oversight, Release,
-    WaiterView,
+    ReservedView, WaiterView,
 };
 use crate::id::{ConnectionId, Token};
 use crate::key::{Key, KeyRef};
@@ -416,8 +416,8 @@ impl Oversight for Leader {
         if self.is_leading { self.table.inspect(now, key, at_most) } else { None }
     }
 
-    fn holders(&self, now: Instant, key: KeyRef<'_>, at_most: usize) -> Vec<(HoldView, Holder)> {
-        if self.is_leading { self.table.holders(now, key, at_most) } else { Vec::new() }
+    fn holders(&self, now: Instant, key: KeyRef<'_>, after: u64, at_most: usize) -> Vec<(HoldView, Holder)> {
+        if self.is_leading { self.table.holders(now, key, after, at_most) } else { Vec::new() }
     }
 
     fn queue(
@@ -429,10 +429,18 @@ impl Oversight for Leader {
         if self.is_leading { self.table.queue(now, key, at_most) } else { None }
     }
 
-    fn list_reserved(&self, from: u32, prefix: &[u8], out: &mut Vec<Key>) {
+    fn needs(&self, key: KeyRef<'_>) -> Vec<Key> {
+        if self.is_leading { self.table.needs(key) } else { Vec::new() }
+    }
+
+    fn list_reserved(&self, now: Instant, from: u32, prefix: &[u8], out: &mut Vec<ReservedView>) {
         if self.is_leading {
-            self.table.list_reserved(from, prefix, out);
+            self.table.list_reserved(now, from, prefix, out);
         }
+    }
+
+    fn holder_count(&self, key: KeyRef<'_>) -> u16 {
+        if self.is_leading { self.table.holder_count(key) } else { 0 }
     }
 
     fn hold_label(&self, hold: &HoldView) -> Option<Label> {

@@ -135,7 +135,7 @@ pub use leases::Inheritance;
 pub use locks::{Left, Locks};
 pub use notice::{Event, Notice};
 pub use operation::{Caller, Cancelled, Completion, Detail, Operation, OperationKind, Resumable, Status};
-pub use oversight::{HoldView, LostHold, Oversight, WaiterView};
+pub use oversight::{HoldView, LostHold, Oversight, ReservedView, WaiterView};
 pub use table::{LockStatistics, RESUME_PERIOD, Table, TableConfig, Usage};
 pub use tokens::TokenRange;
 pub use tombstones::{FINISHED_RETENTION, MAX_REPLICATED_FINISHED};

@@ -45,6 +45,20 @@ pub struct WaiterView {
     pub lease: LeaseSecs,
 }
 
+/// A snapshot of a free key that has waiters, for the admin API.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct ReservedView {
+    /// The index of the key's entry, as in [`HoldView::place`].
+    pub place: u32,
+    /// The key.
+    pub key: Key,
+    /// The number of waiters.
+    pub waiters: u32,
+    /// How long the first waiter has waited.
+    pub oldest_wait: Option<Duration>,
+}
+
 /// A hold that expired or was broken, for the admin API.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -88,10 +102,11 @@ pub trait Oversight {
     #[must_use]
     fn inspect(&self, now: Instant, key: KeyRef<'_>, at_most: usize) -> Option<(HoldView, Vec<WaiterView>)>;
 
-    /// Returns the first `at_most` holds on `key`, oldest first. The default implementation returns none.
+    /// Returns the first `at_most` holds on `key` whose tokens are above `after`, oldest first. The default
+    /// implementation returns none.
     #[must_use]
-    fn holders(&self, now: Instant, key: KeyRef<'_>, at_most: usize) -> Vec<(HoldView, Holder)> {
-        let _ = (now, key, at_most);
+    fn holders(&self, now: Instant, key: KeyRef<'_>, after: u64, at_most: usize) -> Vec<(HoldView, Holder)> {
+        let _ = (now, key, after, at_most);
         Vec::new()
     }
 
@@ -108,9 +123,23 @@ pub trait Oversight {
         None
     }
 
+    /// Returns the other keys that a key set at the head of the queue of `key` is waiting for (`WA-1`).
+    #[must_use]
+    fn needs(&self, key: KeyRef<'_>) -> Vec<Key> {
+        let _ = key;
+        Vec::new()
+    }
+
     /// Appends the free keys with waiters among the entries that [`list`](Self::list) visits from this cursor.
-    fn list_reserved(&self, from: u32, prefix: &[u8], out: &mut Vec<Key>) {
-        let _ = (from, prefix, out);
+    fn list_reserved(&self, now: Instant, from: u32, prefix: &[u8], out: &mut Vec<ReservedView>) {
+        let _ = (now, from, prefix, out);
+    }
+
+    /// Returns the number of holds on `key`. The default implementation returns 0.
+    #[must_use]
+    fn holder_count(&self, key: KeyRef<'_>) -> u16 {
+        let _ = key;
+        0
     }
 
     /// Returns the label of `hold` (`XA-8`), or `None` if it has none or has ended.

@@ -25,6 +25,23 @@ let nextRefresh = 0;
 let typing = null;
 /** The last known state of the lock in the details dialog. */
 let opened = null;
+/** The token after which the dialog's page of holders starts. */
+let holdersAfter = 0;
+/** The hold that the break form refers to. */
+let target = null;
+
+/** Returns whether a lock has no hold, and is reserved for a multi-key acquire. */
+export const isReserved = (lock) => lock.token === undefined;
+const isShared = (lock) => lock.holder_count > 1;
+
+/** Describes what a reserved key is waiting for. */
+export const reservation = ({ needs }) => `reserved for a multi-key acquire${needs.length > 0 ? ` that needs ${needs.map(plain).join(", ")}` : ""}`;
+
+/** Returns the facts that set a hold apart from a plain lock. */
+function notes(hold) {
+  const slot = hold.limit === 65535 ? `slot ${hold.slot}, shared` : `slot ${hold.slot}, limit ${hold.limit}`;
+  return [hold.limit > 1 && slot, hold.renews && "renews", isShared(hold) && hold.blocks_queue && "blocks the queue"].filter(Boolean);
+}
 
 /** Reloads the table if a refresh is due or the user requested one. */
 export async function refreshLocks(isRequested = false) {
@@ -32,7 +49,7 @@ export async function refreshLocks(isRequested = false) {
   if (!isRequested && start < nextRefresh) return;
   const requestId = ++latestRequest;
   nextRefresh = Infinity;
-  const query = new URLSearchParams({ limit: PAGE, prefix: unescapeKey(find("prefix").value), order: find("order").value });
+  const query = new URLSearchParams({ holds: "all", limit: PAGE, prefix: unescapeKey(find("prefix").value), order: find("order").value });
   query.set("label", unescapeKey(find("label").value));
   if (cursors.length > 0) query.set("after", cursors.at(-1));
   let summary;
@@ -55,27 +72,36 @@ export async function refreshLocks(isRequested = false) {
   nextRefresh = end + Math.max(900, BACKOFF_FACTOR * (end - start));
 }
 
-function showLocks({ locks, before, behind }) {
+function showLocks({ locks, before, behind, reserved = [], last_key }) {
   const name = (lock) => `${lock.token} ${lock.key}`;
-  renderList(find("locks"), locks, name, createRow, (row, lock) => {
-    const texts = [duration(lock.held_seconds), duration(lock.lease_left_seconds), count(lock.waiters), displayName(lock)];
-    fillCells([...row.children].slice(1), texts);
+  renderList(find("locks"), [...locks, ...reserved], name, createRow, (row, lock) => {
+    const cells = [...row.children].slice(1);
     row.classList.toggle("queued", lock.waiters > 0);
+    if (isReserved(lock)) return fillCells(cells, ["–", "–", count(lock.waiters), reservation(lock)]);
+    const more = lock.has_more && `open the key for all ${count(lock.holder_count)} holders`;
+    const holder = [displayName(lock), ...notes(lock), more].filter(Boolean).join(" · ");
+    fillCells(cells, [duration(lock.held_seconds), duration(lock.lease_left_seconds), count(lock.waiters), holder]);
   });
-  lastKey = locks.at(-1)?.key ?? null;
+  lastKey = last_key ?? null;
   const isPaged = find("order").value === "key";
   find("previous").disabled = cursors.length === 0;
   find("next").disabled = !isPaged || behind === 0;
-  if (locks.length === 0) return find("prefix").value || find("label").value ? "No held locks match this search." : "No locks are held.";
-  return `${count(before + 1)} to ${count(before + locks.length)} of ${count(before + locks.length + behind)}`;
+  const keys = new Set([...locks, ...reserved].map((lock) => lock.key)).size;
+  if (keys === 0) return find("prefix").value || find("label").value ? "No held locks match this search." : "No locks are held.";
+  return `${count(before + 1)} to ${count(before + keys)} of ${count(before + keys + behind)}`;
 }
 
 function createRow(lock) {
-  const button = make("button", { type: "button", className: "danger", onclick: () => open(lock, true) }, "Break …");
-  button.setAttribute("aria-label", `Break ${plain(lock.key)} …`);
   const cells = ["figure", "figure more", "figure", "more holder"].map((className) => make("td", { className }));
   const head = make("th", { scope: "row" }, keyButton(lock));
-  return make("tr", {}, head, ...cells, make("td", { className: "more" }, button));
+  const actions = isReserved(lock) ? [] : [breakButton(lock, () => open(lock, true))];
+  return make("tr", {}, head, ...cells, make("td", { className: "more" }, ...actions));
+}
+
+function breakButton(hold, onclick) {
+  const button = make("button", { type: "button", className: "danger", onclick }, "Break …");
+  button.setAttribute("aria-label", `Break ${plain(hold.key)}${hold.limit > 1 ? `, slot ${hold.slot}` : ""} …`);
+  return button;
 }
 
 /** Creates a button that shows a lock's key and opens its details. */
@@ -85,13 +111,14 @@ export function keyButton(lock) {
 
 function open(lock, isToBreak) {
   opened = lock;
+  holdersAfter = 0;
   showMessage(find("done"), null);
   showMessage(find("lock-over"), null);
   showOpened({ ...lock, queue: lock.queue ?? [] });
-  askToBreak(false);
+  askToBreak(null);
   find("lock").showModal();
   reloadOpened();
-  if (isToBreak) askToBreak(true);
+  if (isToBreak) askToBreak(lock);
 }
 
 /** Refreshes the details dialog, unless the user is confirming a break. */
@@ -102,9 +129,9 @@ export function refreshOpened() {
 async function reloadOpened() {
   const { key } = opened;
   try {
-    const lock = await getJson(`api/lock?key=${encodeURIComponent(key)}`);
+    const lock = await getJson(`api/lock?holds=all&after=${holdersAfter}&key=${encodeURIComponent(key)}`);
     if (opened.key !== key) return;
-    if (!find("break").hidden && lock.token !== opened.token) {
+    if (target && lock.holder_count === 1 && lock.token !== target.token) {
       showMessage(find("break-fault"), `The lock has a new holder (token ${lock.token}), which this request will not affect.`);
       return;
     }
@@ -118,8 +145,9 @@ async function reloadOpened() {
   find("ask-break").disabled = !find("lock-over").hidden;
 }
 
-function showOpened(lock) {
-  write(find("lock-key"), plain(lock.key));
+function factsOf(lock) {
+  if (isReserved(lock)) return [["State", `Free, but ${reservation(lock)}`]];
+  if (isShared(lock)) return lock.blocker ? [["Queue blocked by", `${displayName(lock.blocker)} (token ${lock.blocker.token})`]] : [];
   const facts = [
     ["Held by", addressOf(lock)],
     ["Since", `${timeOfDay(lock.held_since)}, for ${duration(lock.held_seconds)}`],
@@ -127,7 +155,37 @@ function showOpened(lock) {
     ["Token", lock.token],
   ];
   if (lock.label) facts.unshift(["Label", displayName(lock)]);
+  if (notes(lock).length > 0) facts.push(["Hold", notes(lock).join(" · ")]);
   if (lock.others?.length > 0) facts.push(["Held together with", lock.others.map(plain).join(", ")]);
+  return facts;
+}
+
+function showHolders(lock) {
+  const holders = lock.holders ?? [];
+  find("lock-shared").hidden = !isShared(lock);
+  write(find("lock-holding"), plural(lock.holder_count ?? 0, "holder", "holders"));
+  find("first-holders").disabled = holdersAfter === 0;
+  find("next-holders").disabled = !holders.at(-1)?.has_more;
+  find("holder-pages").hidden = find("first-holders").disabled && find("next-holders").disabled;
+  const row = (hold) => {
+    const cells = ["", "figure more", "figure more"].map((className) => make("td", { className }));
+    return make("tr", {}, make("th", { scope: "row" }), ...cells, make("td", {}, breakButton(hold, () => askToBreak(hold))));
+  };
+  renderList(find("lock-holders"), holders, (hold) => hold.token, row, (line, hold) => {
+    fillCells(line.children, [displayName(hold), notes(hold).join(" · "), duration(hold.held_seconds), duration(hold.lease_left_seconds)]);
+  });
+}
+
+function pageHolders(after) {
+  holdersAfter = after;
+  reloadOpened();
+}
+
+function showOpened(lock) {
+  write(find("lock-key"), plain(lock.key));
+  const facts = factsOf(lock);
+  find("ask-break").hidden = isReserved(lock) || isShared(lock);
+  showHolders(lock);
   const term = ([name]) => make("div", {}, make("dt", {}, name), make("dd"));
   renderList(find("lock-facts"), facts, ([name]) => name, term, (line, [, value]) => write(line.lastChild, value));
   const shown = lock.queue.length < lock.waiters ? ` (first ${lock.queue.length} shown)` : "";
@@ -142,11 +200,14 @@ function showOpened(lock) {
   });
 }
 
-function askToBreak(isAsked) {
-  find("break").hidden = !isAsked;
-  find("lock-buttons").hidden = isAsked;
+/** Shows the break form for `hold`, or hides it. */
+function askToBreak(hold) {
+  target = hold;
+  find("break").hidden = !hold;
+  find("lock-buttons").hidden = Boolean(hold);
   showMessage(find("break-fault"), null);
-  if (!isAsked) return;
+  if (!hold) return;
+  write(find("break-target"), `This ends only the hold of ${displayName(hold)}, with token ${hold.token}.`);
   find("by").value ||= sessionStorage.getItem(OPERATOR) ?? "";
   find("reason").value = "";
   (find("by").value ? find("reason") : find("by")).focus();
@@ -154,7 +215,7 @@ function askToBreak(isAsked) {
 
 async function breakOpened(event) {
   event.preventDefault();
-  const { key, token } = opened;
+  const { key, token } = target;
   const [by, reason] = [find("by").value, find("reason").value];
   try {
     await request(`api/lock/break?key=${encodeURIComponent(key)}`, { method: "POST", body: JSON.stringify({ token, by, reason }) });
@@ -202,10 +263,12 @@ find("previous").addEventListener("click", () => {
   refreshLocks(true);
 });
 find("close").addEventListener("click", () => find("lock").close());
-find("ask-break").addEventListener("click", () => askToBreak(true));
+find("ask-break").addEventListener("click", () => askToBreak(opened));
+find("first-holders").addEventListener("click", () => pageHolders(0));
+find("next-holders").addEventListener("click", () => pageHolders(opened.holders.at(-1).token));
 find("change-token").addEventListener("click", () => {
   forgetToken();
   location.reload();
 });
-find("leave-it").addEventListener("click", () => askToBreak(false));
+find("leave-it").addEventListener("click", () => askToBreak(null));
 find("break").addEventListener("submit", breakOpened);

@@ -4,7 +4,7 @@ import {
   count, displayName, draw, duration, fillCells, find, make,
   plural, renderList, showMessage, timeOfDay, write,
 } from "./elements.js";
-import { keyButton, refreshLocks, refreshOpened } from "./locks.js";
+import { isReserved, keyButton, refreshLocks, refreshOpened, reservation } from "./locks.js";
 import { refreshRecent } from "./recent.js";
 import { ApiError, events, getJson, hasToken, useToken, whenVisible } from "./server.js";
 
@@ -90,13 +90,20 @@ function elsewhere({ leader }) {
   return `This node cannot get the locks from the leader, node ${leader}. Try that node's web UI.`;
 }
 
+/** Describes what a lock's queue is waiting for. */
+function cause(lock) {
+  if (isReserved(lock)) return reservation(lock);
+  const hold = lock.blocker ?? lock;
+  const relation = lock.blocker ? `${count(lock.holder_count)} holders · blocked by` : "held by";
+  return `${relation} ${displayName(hold)} for ${duration(hold.held_seconds)}`;
+}
+
 function showQueues(queues) {
   find("no-queues").hidden = queues.length > 0;
   const create = (lock) => make("li", {}, make("h3", {}, keyButton(lock)), make("p"), make("ul"));
   renderList(find("queues"), queues, (lock) => lock.key, create, (item, lock) => {
     const [, summary, waiters] = item.children;
-    const holder = `held by ${displayName(lock)} for ${duration(lock.held_seconds)}`;
-    write(summary, `${plural(lock.waiters, "waiter", "waiters")} · ${holder}`);
+    write(summary, `${plural(lock.waiters, "waiter", "waiters")} · ${cause(lock)}`);
     const line = () => make("li", {}, make("span"), make("span"), make("span"));
     renderList(waiters, [...lock.queue.entries()], ([at]) => at, line, (element, [, waiter]) => {
       fillCells(element.children, [displayName(waiter), `since ${timeOfDay(waiter.waiting_since)}`, duration(waiter.waited_seconds)]);

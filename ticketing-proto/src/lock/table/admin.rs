@@ -9,22 +9,27 @@ use crate::id::Token;
 use crate::key::{Key, KeyRef};
 use crate::label::Label;
 use crate::lock::record::{KeyId, Record};
-use crate::lock::{Grant, HoldView, Journal, LostHold, Oversight, WaiterView};
+use crate::lock::{Grant, HoldView, Journal, LostHold, Oversight, ReservedView, WaiterView};
 use crate::sharing::{Blocker, Holder, Limit};
 use crate::time::Instant;
 
+/// The most overdue holds of one key that a view skips. Further ones are shown until they are swept.
+const MAX_SKIPPED: usize = 16;
+
 impl<J: Journal> Table<J> {
-    /// Returns the holds on `key` that are not overdue. The entry of a group's member has none.
-    fn live_holds(&self, now: Instant, key: KeyId) -> impl Iterator<Item = Record> {
-        let holds = &self.leases.holds;
-        holds
-            .holders(key)
-            .filter(move |&hold| self.leases.deadline(hold) > now && holds.keys(&hold).contains(&key))
+    /// Returns the holds on `key` after `after` that are not overdue. The entry of a group's member has none.
+    fn live_holds(&self, now: Instant, key: KeyId, after: u64) -> impl Iterator<Item = Record> {
+        let (holds, mut overdue) = (&self.leases.holds, 0);
+        holds.holders_after(key, Token::new(after)).filter(move |&hold| {
+            let is_live = self.leases.deadline(hold) > now;
+            overdue += usize::from(!is_live);
+            (is_live || overdue > MAX_SKIPPED) && holds.keys(&hold).contains(&key)
+        })
     }
 
     /// Returns the oldest hold on `key` that is not overdue.
     fn view(&self, now: Instant, key: KeyId) -> Option<HoldView> {
-        Some(self.view_hold(now, key, self.live_holds(now, key).next()?))
+        Some(self.view_hold(now, key, self.live_holds(now, key, 0).next()?))
     }
 
     fn view_hold(&self, now: Instant, key: KeyId, hold: Record) -> HoldView {
@@ -38,7 +43,7 @@ impl<J: Journal> Table<J> {
             held_for: Duration::from_nanos(self.leases.held_for(now, hold)),
             lease_left: self.leases.deadline(hold).saturating_since(now),
             waiters: self.leases.queue(key).len(),
-            oldest_wait: self.waiters_for(key).next().map(|first| self.view_waiter(now, first).waited),
+            oldest_wait: self.first_wait(now, key),
             connection: self.connections.as_ref().and_then(|connections| connections.get(hold.id.0)),
         }
     }
@@ -54,6 +59,10 @@ impl<J: Journal> Table<J> {
             wait_left: deadline.map(|deadline| deadline.saturating_since(now)),
             lease: self.waiting.lease_of(waiter),
         }
+    }
+
+    fn first_wait(&self, now: Instant, key: KeyId) -> Option<Duration> {
+        self.waiters_for(key).next().map(|first| self.view_waiter(now, first).waited)
     }
 
     fn waiters_for(&self, key: KeyId) -> impl Iterator<Item = u32> {
@@ -88,12 +97,12 @@ impl<J: Journal> Oversight for Table<J> {
         Some((self.view(now, key)?, waiters.collect()))
     }
 
-    fn holders(&self, now: Instant, key: KeyRef<'_>, at_most: usize) -> Vec<(HoldView, Holder)> {
+    fn holders(&self, now: Instant, key: KeyRef<'_>, after: u64, at_most: usize) -> Vec<(HoldView, Holder)> {
         let (now, Some(key)) = (self.clamped(now), self.leases.holds.look_up(key).id()) else {
             return Vec::new();
         };
         let view = |hold| (self.view_hold(now, key, hold), self.describe(now).holder(hold));
-        self.live_holds(now, key).take(at_most).map(view).collect()
+        self.live_holds(now, key, after).take(at_most).map(view).collect()
     }
 
     fn queue(
@@ -110,13 +119,28 @@ impl<J: Journal> Oversight for Table<J> {
         Some((self.describe(now).blocker([key].into_iter(), None)?, waiters.collect()))
     }
 
-    fn list_reserved(&self, from: u32, prefix: &[u8], out: &mut Vec<Key>) {
-        let holds = &self.leases.holds;
+    fn needs(&self, key: KeyRef<'_>) -> Vec<Key> {
+        let key = self.leases.holds.look_up(key).id();
+        key.map(|key| self.describe(self.leases.now()).needs(key)).unwrap_or_default()
+    }
+
+    fn list_reserved(&self, now: Instant, from: u32, prefix: &[u8], out: &mut Vec<ReservedView>) {
+        let (now, holds) = (self.clamped(now), &self.leases.holds);
         let reserved = holds.entries.iter_chunk(from).filter(|&(index, entry)| {
             let is_awaited = !self.leases.queue(KeyId(index)).is_empty();
             is_awaited && !holds.is_held(KeyId(index)) && entry.key.as_bytes().starts_with(prefix)
         });
-        out.extend(reserved.map(|(_, entry)| entry.key.clone()));
+        out.extend(reserved.map(|(place, entry)| ReservedView {
+            place,
+            key: entry.key.clone(),
+            waiters: self.leases.queue(KeyId(place)).len(),
+            oldest_wait: self.first_wait(now, KeyId(place)),
+        }));
+    }
+
+    fn holder_count(&self, key: KeyRef<'_>) -> u16 {
+        let holds = &self.leases.holds;
+        holds.look_up(key).id().map_or(0, |key| holds.holder_count(key))
     }
 
     fn hold_label(&self, hold: &HoldView) -> Option<Label> {

@@ -1,0 +1,97 @@
+//! Keys with several holds or none, as shown by the admin API and `ticketing locks`.
+
+use serde_json::{Value, json};
+use ticketing_program::admin::{LockDetails, Locks};
+
+use crate::input::assert_exit;
+use crate::operate::AdminServer;
+use crate::sharing::{acquire, call, queue, release};
+use crate::support::stdout;
+
+/// Runs an admin subcommand that prints one JSON object per line.
+fn objects(fixture: &AdminServer, arguments: &[&str]) -> Vec<Value> {
+    stdout(&fixture.run(arguments)).lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
+}
+
+fn column(rows: &[Value], name: &str) -> Value {
+    rows.iter().map(|row| row[name].clone()).collect()
+}
+
+#[test]
+fn every_hold_is_shown_and_the_blocking_one_can_be_broken_alone() {
+    let fixture = AdminServer::start(&[]);
+    let holds = [("3", "lenient"), ("2", "strict")]
+        .map(|(limit, label)| acquire(&fixture.server, &["--limit", limit, "--label", label, "gpu"]));
+    let mut waiter = queue(&fixture.server, "gpu", &["--limit", "3"]);
+
+    let (page, details) = (fixture.json("/api/locks"), fixture.json("/api/locks/gpu"));
+    assert_eq!((&details["blocker"]["label"], &details["holder_count"]), (&json!("strict"), &json!(2)));
+    let page: Locks = serde_json::from_value(page).expect("the released type");
+    let details: LockDetails = serde_json::from_value(details).expect("the released type");
+    let reported: Vec<_> = page.locks.iter().chain([&details.lock]).map(|lock| json!(lock.token)).collect();
+    assert_eq!(reported, [holds[0]["token"].clone(), holds[0]["token"].clone()], "only the oldest hold");
+
+    let rows = objects(&fixture, &["locks", "list", "--json"]);
+    let columns = ["token", "slot", "limit", "blocks_queue"].map(|name| column(&rows, name));
+    assert_eq!(columns, [column(&holds, "token"), json!([0, 1]), json!([3, 2]), json!([false, true])]);
+    assert!(stdout(&fixture.run(&["locks", "list", "--labels"])).contains(" blocks, 1/2 "));
+    let text = stdout(&fixture.run(&["locks", "show", "gpu"]));
+    assert!(
+        text.contains("lenient") && text.contains("slot     1, limit 2\n  blocks   the queue\n"),
+        "{text}"
+    );
+
+    assert_exit(&fixture.run(&["locks", "break", "gpu", "--yes"]), 64, "choose one with --token");
+    let strict = ["locks", "break", "gpu", "--yes", "--token", &holds[1]["token"].to_string()];
+    assert_exit(&fixture.run(&strict), 0, "");
+    assert_eq!(waiter.code(), Some(0));
+    assert_exit(&fixture.run(&strict), 75, "no longer holds the lock");
+    release(&fixture.server, &holds[0]);
+}
+
+#[test]
+fn holds_beyond_a_page_are_fetched() {
+    let fixture = AdminServer::start(&[]);
+    let holds: Vec<_> = (0..25).map(|_| acquire(&fixture.server, &["--shared", "k"])).collect();
+    let page = fixture.json("/api/locks?holds=all");
+    assert_eq!((&page["locks"][19]["has_more"], &page["locks"][20]), (&json!(true), &Value::Null));
+    let rows = objects(&fixture, &["locks", "list", "--json"]);
+    assert_eq!(column(&rows, "token"), column(&holds, "token"));
+    assert!(rows.iter().all(|row| row.get("has_more").is_none()));
+    let page = fixture.json(&format!("/api/locks/k?limit=2&after={}", holds[2]["token"]));
+    assert_eq!(column(page["holders"].as_array().expect("a list"), "token"), column(&holds[3..5], "token"));
+}
+
+#[test]
+fn waiters_on_a_reserved_key_are_listed() {
+    let fixture = AdminServer::start(&[]);
+    acquire(&fixture.server, &["users"]);
+    let _set = queue(&fixture.server, "orders", &["--key", "users", "--label", "migration"]);
+    assert_eq!((fixture.get("/api/locks/orders").0, fixture.json("/api/locks").get("reserved")), (404, None));
+    for order in ["", "&order=queue"] {
+        let reserved = &fixture.json(&format!("/api/locks?holds=all{order}"))["reserved"][0];
+        assert_eq!(
+            json!([reserved["key"], reserved["waiters"], reserved["needs"]]),
+            json!(["orders", 1, ["users"]])
+        );
+    }
+    let text = stdout(&fixture.run(&["locks", "list"]));
+    assert!(text.lines().any(|line| line.contains("(reserved)") && line.ends_with(" orders")), "{text}");
+    assert!(!stdout(&fixture.run(&["locks", "list", "--prefix", "u"])).contains("orders"));
+    let shown = fixture.run(&["locks", "show", "orders"]);
+    assert_exit(&shown, 75, "is reserved for a multi-key acquire");
+    assert!(
+        stdout(&shown).contains("needs    users") && stdout(&shown).ends_with(": migration\n"),
+        "{shown:?}"
+    );
+}
+
+#[test]
+fn a_renewed_hold_is_marked() {
+    let fixture = AdminServer::start(&[]);
+    let file = fixture.evidence.write("lock", acquire(&fixture.server, &["--renewable", "k"]).to_string());
+    assert_eq!(fixture.json("/api/locks/k")["renews"], false);
+    assert_exit(&call(&fixture.server, "renew", &["--token-file", &file, "k"]), 0, "");
+    assert!(stdout(&fixture.run(&["locks", "list", "--labels"])).contains(" renews "));
+    assert!(stdout(&fixture.run(&["locks", "show", "k"])).contains("  renews   yes\n"));
+}
