@@ -139,8 +139,9 @@ pub const OPTIONS: &[ServerOption] = &[
         earlier_name: None,
         group: "Security",
         summary: "File with secrets limited to key prefixes",
-        help: "File with one `NAME SECRET PREFIX...` per line. A client with that secret can use only keys \
-               that start with one of the prefixes; `*` covers all keys. Repeat a name to rotate its secret. \
+        help: "File with one `NAME [read-only] SECRET PREFIX...` per line. A client with that secret can use \
+               only keys that start with one of the prefixes; `*` covers all keys. A read-only client can only \
+               watch them. Repeat a name to rotate its secret. \
                The shared secret, if set, stays valid for all keys",
         kind: ValueKind::Path("FILE", |draft| &mut draft.credentials_file),
         default: None,

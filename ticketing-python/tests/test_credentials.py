@@ -105,6 +105,17 @@ class Credentials(ServerTest):
             self.assertRaisesRegex(Unconfirmed, "authentication failed", ticket.renew)
             self.assertIs(ticket.release(), Released.UNCONFIRMED)
 
+    def test_read_only_credential_watches_but_takes_no_lock(self) -> None:
+        self.reload(f"team read-only {OLD} a/")
+        client = self.scoped()
+        with client.watch("a/k") as watch:
+            self.assertFalse(next(watch))
+            self.assertRaisesRegex(Forbidden, "read-only", client.acquire, "a/k", **TERMS)
+            with self.client(self.address).acquire("a/k", **TERMS) as ticket:
+                self.assertRaises(Forbidden, client.release, "a/k", ticket.token)
+                self.assertEqual(next(watch).holders[0].token, ticket.token)
+        self.assertRaises(Forbidden, client.holders, "b/k")
+
     def test_forbidden_key_in_a_set_is_not_blamed_on_the_allowed_one(self) -> None:
         client = self.scoped()
         self.assertRaisesRegex(Forbidden, "cover 'c/k';", client.acquire, "c/k", **TERMS)

@@ -162,6 +162,21 @@ class Timeouts(ServerTest):
                     self.assertTrue(self.blocker(client, "k").is_own)
                 self.assertFalse(self.blocker(client, "k").is_own)
 
+    @mock.patch("ticketing_client._resuming.EXPLAIN_LEAD", 3)
+    def test_restart_keeps_slots_and_the_explanation_of_a_resumed_waiter(self) -> None:
+        options, address = ("--state-dir", str(self.files / "state")), self.dead_address()
+        holder, waiter = self.client(self.serve(*options, address=address)), self.client(address)
+        first, second = (holder.acquire("k", limit=2, label=label, **TERMS) for label in "ab")
+        first.release()
+        with ThreadPoolExecutor() as threads, second:
+            blocker = threads.submit(self.blocker, waiter, "k", wait=8, response_grace=10)
+            until(lambda: holder.holders("k").waiting)
+            self.server.stop()
+            self.serve(*options, address=address)
+            blocking = blocker.result().holder
+            self.assertEqual((blocking.token, blocking.slot, blocking.limit, blocking.label), (second.token, 1, 2, "b"))
+            self.assertGreater(second.renew(), 0)
+
     def test_reserved_key(self) -> None:
         client = self.client(self.serve())
         with ThreadPoolExecutor() as threads, client.acquire("b", **TERMS):

@@ -40,7 +40,8 @@ impl Response {
             }
             Self::Forbidden => {
                 let why = format!(
-                    "the secret is valid, but does not cover the key {}; pass one of its prefixes as --key-prefix",
+                    "the secret is valid, but is read-only or does not cover the key {}; pass one of its prefixes as \
+                     --key-prefix, or check a read-only secret with `ticketing who`",
                     key.as_str()
                 );
                 return Failed(Step::Authorize, why);

@@ -1,5 +1,6 @@
 //! Scoped credentials, their rotation, and the read-only admin token.
 
+use std::fs::File;
 use std::thread;
 
 use nix::sys::signal::Signal;
@@ -9,7 +10,8 @@ use crate::frames::{Frames, field};
 use crate::input::{assert_exit, check_config};
 use crate::operate::AdminServer;
 use crate::serve::single_node;
-use crate::support::{Evidence, Wire, eventually, stderr, stdout, ticketing};
+use crate::sharing::client;
+use crate::support::{Evidence, Running, Wire, eventually, stderr, stdout, ticketing};
 
 pub(crate) const OLD: &str = "hunter2-the-old-one";
 pub(crate) const NEW: &str = "hunter2-the-new-one";
@@ -105,6 +107,67 @@ fn every_tcp_protocol_enforces_the_prefixes() {
     let keys: Vec<_> = page["locks"].as_array().expect("locks").iter().map(|lock| &lock["key"]).collect();
     assert_eq!(keys, ["a/base", "a/extended", "a/set", "a/t2", "a/v3", "b/held", "b/set"]);
     eventually("the log names the credential", || fixture.evidence.read("log").contains("team-a"));
+}
+
+#[test]
+fn a_read_only_credential_watches_but_changes_nothing_in_any_protocol() {
+    let fixture = scoped(&["--listen-v3", "127.0.0.1:0", "--listen-t2", "127.0.0.1:0"]);
+    let [main, v3, t2] = fixture.server.addresses[..] else { panic!("three listeners") };
+    let both = format!("team-a {OLD} a/\nviewer read-only {NEW} a/\n");
+    reload(&fixture, "credentials", &both, "credentials reloaded");
+    let held = &Frames::extended(main, OLD).acquire(&[1; 16], 0, "leader", &["a/held"]).1[..8];
+    let token = u64::from_be_bytes(held.try_into().expect("8 bytes"));
+    let viewer = |subcommand: &str, key: &str| {
+        let mut command = client(&fixture.server, subcommand, &[key]);
+        command.env("TICKETING_SECRET", NEW).output().expect("it starts")
+    };
+    assert!(stdout(&viewer("who", "a/held")).ends_with(" leader\n"));
+    assert_exit(&viewer("who", "b/held"), 77, "does not cover");
+    assert_exit(&viewer("acquire", "a/free"), 77, "read-only");
+
+    let mut extended = Frames::sharing(main, NEW);
+    for reply in [
+        extended.call(b'R', &[held, &field("a/held")]),
+        extended.call(b'K', &[&[1; 16], held, &[250], &field("a/held")]),
+        extended.call(b'C', &[&[1; 16]]),
+    ] {
+        assert_eq!(reply, (b'E', b"forbidden".to_vec()));
+    }
+    let (mut base, mut t2) = (connect(&fixture, NEW), Wire::connect(&t2.to_string(), NEW.as_bytes()));
+    base.acquire(0, 250, 1, "a/free");
+    t2.peer.send(&[&[b'A', 0, 0, 0, 250][..], &[7; 8], b"a/free\n"].concat());
+    assert_eq!([base.acquired("a/free").0, t2.acquired("a/free").0], *b"BT");
+    for client in [&mut base, &mut t2] {
+        assert_eq!(client.peer.release(token, "a/held"), Received::not_held(token, "a/held"));
+    }
+    let mut v3 = Frames::v3(v3, NEW);
+    for reply in [v3.call(b'A', &[&[0, 250], b"a/free"]), v3.call(b'R', &[held, b"a/held"])] {
+        assert_eq!(reply, (b'E', vec![1]));
+    }
+    assert_eq!(fixture.json("/api/status")["keys"]["used"], 1);
+}
+
+#[test]
+fn a_reload_that_makes_a_credential_read_only_ends_its_waiters_but_not_its_watchers() {
+    let fixture = scoped(&[]);
+    let start = |subcommand: &str, arguments: &[&str]| {
+        let mut command = client(&fixture.server, subcommand, arguments);
+        command
+            .env("TICKETING_SECRET", OLD)
+            .stdout(File::create(fixture.evidence.path(subcommand)).expect("created"));
+        Running::spawn(command)
+    };
+    assert_eq!(start("acquire", &["a/k"]).code(), Some(0));
+    let (mut waiter, _watch) = (start("acquire", &["-w", "200", "a/k"]), start("who", &["--watch", "a/k"]));
+    let has = |sample: &str| fixture.get("/metrics").1.contains(sample);
+    eventually("both wait", || has("\nticketing_waiters 1\n") && has("\nticketing_watchers 1\n"));
+    reload(&fixture, "credentials", &format!("team-a read-only {OLD} a/\n"), "credentials reloaded");
+    assert_eq!(waiter.code(), Some(77));
+    assert_exit(&fixture.run(&["locks", "break", "a/k", "--yes"]), 0, "");
+    eventually("the vacancy", || fixture.evidence.read("who").contains("a/k: free, 0 waiting"));
+
+    reload(&fixture, "credentials", &format!("team-a {OLD} a/\n"), "credentials reloaded");
+    assert_eq!(start("acquire", &["a/k"]).code(), Some(0));
 }
 
 /// Runs `change` while new connections with `secret` keep taking a lock.

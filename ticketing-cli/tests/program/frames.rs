@@ -15,9 +15,17 @@ pub(crate) struct Frames {
 
 impl Frames {
     pub(crate) fn extended(address: SocketAddr, secret: &str) -> Self {
+        Self::selecting(address, secret, b" AB\n")
+    }
+
+    pub(crate) fn sharing(address: SocketAddr, secret: &str) -> Self {
+        Self::selecting(address, secret, b" AF\n")
+    }
+
+    fn selecting(address: SocketAddr, secret: &str, features: &[u8]) -> Self {
         let mut peer = Peer::connect(address);
         let response = respond(&Secret::new(secret.as_bytes()), &peer.challenge());
-        peer.send(&[&response[..], b" AB\n"].concat());
+        peer.send(&[&response[..], features].concat());
         Self { peer, last_id: 0 }
     }
 
@@ -51,6 +59,14 @@ impl Frames {
             b'A',
             &[&[0; 4], request, &[0, attempt, 0, 250, 250], &field(label), &[keys.len() as u8], &set],
         )
+    }
+
+    /// Acquires `key` as a reader for 250 s, and returns the token.
+    pub(crate) fn share(&mut self, request: u128, label: &str, key: &str) -> u64 {
+        let terms = [&[0xff, 0xff, 0, 0, 0, 0][..], &request.to_be_bytes(), &[0, 0, 0, 0, 250]].concat();
+        let (op, fields) = self.call(b'G', &[&terms, &field(label), &[1], &field(key)]);
+        assert!(matches!(op, b'A' | b'G'), "{op}: {fields:?}");
+        u64::from_be_bytes(fields[..8].try_into().expect("8 bytes"))
     }
 
     fn read(&mut self, len: usize) -> Vec<u8> {

@@ -3,15 +3,12 @@
 use serde_json::{Value, json};
 use ticketing_program::admin::{LockDetails, Locks};
 
+use crate::cluster::Cluster;
+use crate::frames::Frames;
 use crate::input::assert_exit;
 use crate::operate::AdminServer;
 use crate::sharing::{acquire, call, queue, release};
-use crate::support::stdout;
-
-/// Runs an admin subcommand that prints one JSON object per line.
-fn objects(fixture: &AdminServer, arguments: &[&str]) -> Vec<Value> {
-    stdout(&fixture.run(arguments)).lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
-}
+use crate::support::{Running, eventually, stdout, ticketing};
 
 fn column(rows: &[Value], name: &str) -> Value {
     rows.iter().map(|row| row[name].clone()).collect()
@@ -31,7 +28,7 @@ fn every_hold_is_shown_and_the_blocking_one_can_be_broken_alone() {
     let reported: Vec<_> = page.locks.iter().chain([&details.lock]).map(|lock| json!(lock.token)).collect();
     assert_eq!(reported, [holds[0]["token"].clone(), holds[0]["token"].clone()], "only the oldest hold");
 
-    let rows = objects(&fixture, &["locks", "list", "--json"]);
+    let rows = fixture.objects(&["locks", "list", "--json"]);
     let columns = ["token", "slot", "limit", "blocks_queue"].map(|name| column(&rows, name));
     assert_eq!(columns, [column(&holds, "token"), json!([0, 1]), json!([3, 2]), json!([false, true])]);
     assert!(stdout(&fixture.run(&["locks", "list", "--labels"])).contains(" blocks, 1/2 "));
@@ -40,6 +37,7 @@ fn every_hold_is_shown_and_the_blocking_one_can_be_broken_alone() {
         text.contains("lenient") && text.contains("slot     1, limit 2\n  blocks   the queue\n"),
         "{text}"
     );
+    assert!(text.contains(", limit 3: "), "the waiter's limit: {text}");
 
     assert_exit(&fixture.run(&["locks", "break", "gpu", "--yes"]), 64, "choose one with --token");
     let strict = ["locks", "break", "gpu", "--yes", "--token", &holds[1]["token"].to_string()];
@@ -52,14 +50,29 @@ fn every_hold_is_shown_and_the_blocking_one_can_be_broken_alone() {
 #[test]
 fn holds_beyond_a_page_are_fetched() {
     let fixture = AdminServer::start(&[]);
-    let holds: Vec<_> = (0..25).map(|_| acquire(&fixture.server, &["--shared", "k"])).collect();
+    let mut client = Frames::sharing(fixture.server.addresses[0], "");
+    let holds: Vec<_> =
+        (1..=2100).map(|id| json!({"token": client.share(id, &format!("host-{id}."), "k")})).collect();
     let page = fixture.json("/api/locks?holds=all");
     assert_eq!((&page["locks"][19]["has_more"], &page["locks"][20]), (&json!(true), &Value::Null));
-    let rows = objects(&fixture, &["locks", "list", "--json"]);
+    let rows = fixture.objects(&["locks", "list", "--json"]);
     assert_eq!(column(&rows, "token"), column(&holds, "token"));
     assert!(rows.iter().all(|row| row.get("has_more").is_none()));
     let page = fixture.json(&format!("/api/locks/k?limit=2&after={}", holds[2]["token"]));
     assert_eq!(column(page["holders"].as_array().expect("a list"), "token"), column(&holds[3..5], "token"));
+
+    // The search reads the holds of a key in batches.
+    for order in [&[][..], &["--order", "age"]] {
+        let rows = fixture.objects(&[&["locks", "list", "--json", "--label", "HOST-2099."], order].concat());
+        assert_eq!(column(&rows, "token"), json!([holds[2098]["token"]]));
+    }
+    assert_eq!(fixture.objects(&["locks", "list", "--json", "--label", "00."]).len(), 21);
+    assert_eq!(
+        column(fixture.json("/api/locks?label=00.")["locks"].as_array().expect("a list"), "label"),
+        json!(["host-100."])
+    );
+    assert_eq!(fixture.json("/api/locks?label=nobody")["locks"], json!([]));
+    assert_eq!(fixture.get("/api/locks?holds=some").0, 400);
 }
 
 #[test]
@@ -94,4 +107,50 @@ fn a_renewed_hold_is_marked() {
     assert_exit(&call(&fixture.server, "renew", &["--token-file", &file, "k"]), 0, "");
     assert!(stdout(&fixture.run(&["locks", "list", "--labels"])).contains(" renews "));
     assert!(stdout(&fixture.run(&["locks", "show", "k"])).contains("  renews   yes\n"));
+}
+
+#[test]
+fn pages_list_each_held_and_reserved_key_once() {
+    let fixture = AdminServer::start(&[]);
+    acquire(&fixture.server, &["b"]);
+    let _set = queue(&fixture.server, "a", &["--key", "b", "--key", "c"]);
+    acquire(&fixture.server, &["d"]);
+    for (order, parameter, cursor) in [("", "from", "next"), ("&order=key", "after", "last_key")] {
+        let (mut keys, mut query) = (Vec::new(), Some(String::new()));
+        while let Some(rest) = query {
+            let page = fixture.json(&format!("/api/locks?holds=all&limit=1{order}{rest}"));
+            let rows = ["locks", "reserved"].into_iter().filter_map(|name| page[name].as_array()).flatten();
+            keys.extend(rows.map(|row| row["key"].as_str().expect("a key").to_owned()));
+            let next = (!page[cursor].is_null()).then(|| page[cursor].to_string().replace('"', ""));
+            query = next.map(|next| format!("&{parameter}={next}"));
+        }
+        keys.sort();
+        assert_eq!(keys, ["a", "b", "c", "d"], "{parameter}");
+    }
+}
+
+#[test]
+fn a_follower_shows_every_hold_and_breaks_one() {
+    let cluster = Cluster::start();
+    let endpoint = cluster.endpoint((cluster.leader() + 1) % 3 + 1);
+    let locks = |line: &str| {
+        ticketing("locks").args(line.split(' ')).args(["--admin", &endpoint]).output().expect("it starts")
+    };
+    let tokens = ["first", "second"].map(|label| {
+        let output = cluster.ask("acquire", &["-w", "60", "--limit", "2", "--label", label, "gpu"]);
+        stdout(&output).split(' ').next().expect("a token").to_owned()
+    });
+    let mut set = ticketing("acquire");
+    set.args(["-s", &cluster.addresses().join(","), "-w", "200", "--label", "set", "spare", "--key", "gpu"]);
+    let _set = Running::spawn(set);
+    eventually("the reserved key", || stdout(&locks("list")).contains("(reserved)"));
+    assert!(stdout(&locks("show spare")).ends_with(": set\n"));
+    let text = stdout(&locks("list --labels"));
+    assert!(text.contains(" blocks, 0/2 ") && tokens.iter().all(|token| text.contains(token)), "{text}");
+    let text = stdout(&locks("list --label second"));
+    assert!(text.contains(&tokens[1]) && !text.contains(&tokens[0]), "{text}");
+
+    assert_exit(&locks(&format!("break gpu --yes --token {}", tokens[1])), 0, "");
+    let text = stdout(&cluster.ask("who", &["gpu"]));
+    assert!(text.starts_with("gpu: 1 holder, 1 waiting") && text.contains(&tokens[0]), "{text}");
 }

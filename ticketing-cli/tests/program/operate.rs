@@ -94,13 +94,18 @@ fn each_response_matches_its_schema() {
     eventually("it waits", || fixture.json("/api/status")["waiters"]["used"] == 1);
 
     let lock = [
+        "blocks_queue",
         "connection",
         "held_seconds",
         "held_since",
+        "holder_count",
         "key",
         "lease_left_seconds",
+        "limit",
         "oldest_wait_seconds",
         "peer",
+        "renews",
+        "slot",
         "token",
         "waiters",
     ];

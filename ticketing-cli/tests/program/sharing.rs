@@ -4,9 +4,12 @@ use std::fs::File;
 use std::net::TcpListener;
 use std::process::{Command, Output};
 
-use serde_json::Value;
+use nix::sys::signal::Signal;
+use serde_json::{Value, json};
+use ticketing_testkit::port::Port;
 
 use crate::input::assert_exit;
+use crate::restarts::end;
 use crate::support::{Evidence, Running, Server, eventually, stderr, stdout, ticketing};
 
 /// Returns a client command that uses `server`.
@@ -163,4 +166,41 @@ fn verbose_progress_names_the_blocking_key() {
     eventually("the cause", || {
         files.read("log").contains("waiting for orders: users is held by backup for ")
     });
+}
+
+/// Stops `server` gracefully, and starts another on its address and state directory.
+fn restart(server: Server, state: &str) -> Server {
+    let address = server.address();
+    end(server, Signal::SIGTERM);
+    Server::at(&address, &["--state-dir", state])
+}
+
+#[test]
+fn slots_limits_and_labels_survive_a_graceful_restart() {
+    let (files, port) = (Evidence::new(), Port::reserve());
+    let server = Server::at(&port.address().to_string(), &["--state-dir", &files.text("state")]);
+    let holds = [("5", "a"), ("5", "b"), ("3", "c")]
+        .map(|(limit, label)| acquire(&server, &["--limit", limit, "--label", label, "k"]));
+    release(&server, &holds[1]);
+    let server = restart(server, &files.text("state"));
+
+    let state: Value = serde_json::from_slice(&call(&server, "who", &["--json", "k"]).stdout).expect("JSON");
+    let facts = |hold: &Value| json!([hold["token"], hold["slot"], hold["limit"], hold["label"]]);
+    let expected = [json!([holds[0]["token"], 0, 5, "a"]), json!([holds[2]["token"], 2, 3, "c"])];
+    assert_eq!(state["holders"].as_array().expect("a list").iter().map(facts).collect::<Vec<_>>(), expected);
+    assert_eq!(acquire(&server, &["--limit", "5", "k"])["slot"], 1);
+    assert_exit(&call(&server, "acquire", &["-nv", "--limit", "5", "k"]), 75, r#"3 holders, including "c""#);
+}
+
+#[test]
+fn a_timeout_is_explained_after_its_acquire_has_resumed() {
+    let (files, port) = (Evidence::new(), Port::reserve());
+    let server = Server::at(&port.address().to_string(), &["--state-dir", &files.text("state")]);
+    acquire(&server, &["--label", "backup", "k"]);
+    let mut waiter = Running::spawn_piped(&mut client(&server, "acquire", &["-w", "10", "k"]));
+    eventually("it waits", || stdout(&call(&server, "who", &["k"])).contains(", 1 waiting"));
+    let _server = restart(server, &files.text("state"));
+    assert_eq!(waiter.code(), Some(75));
+    let text = waiter.stderr();
+    assert!(text.contains(r#"key "k" is held by "backup""#), "{text}");
 }

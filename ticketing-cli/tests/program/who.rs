@@ -9,7 +9,10 @@ use serde_json::{Value, json};
 use ticketing_testkit::port::Port;
 
 use crate::credentials::{OLD, scoped};
+use crate::frames::{Frames, field};
 use crate::input::assert_exit;
+use crate::operate::AdminServer;
+use crate::serve::single_node;
 use crate::sharing::{acquire, call, client, queue, release};
 use crate::support::{Evidence, Running, Server, eventually, stdout, ticketing};
 
@@ -106,4 +109,26 @@ fn failures_are_not_mistaken_for_a_free_key() {
     let closed = Port::reserve();
     let output = ticketing("who").args(["-s", &closed.address().to_string(), "k"]).output();
     assert_exit(&output.expect("it starts"), 69, "no server could be reached");
+}
+
+#[test]
+fn watchers_are_counted_and_limited_on_a_standalone_server_and_a_cluster_node() {
+    let cluster = single_node();
+    let (file, state) = (cluster.evidence.text("cluster.toml"), cluster.evidence.text("1"));
+    for options in [&[][..], &["--cluster", &file, "--node", "1", "--state-dir", &state]] {
+        let fixture = AdminServer::start(&[options, &["--max-watchers", "1"]].concat());
+        eventually("ready", || fixture.get("/readyz").0 == 200);
+        let has_watchers =
+            |count| fixture.get("/metrics").1.contains(&format!("\nticketing_watchers {count}\n"));
+        let mut command = client(&fixture.server, "who", &["--watch", "k"]);
+        command.stdout(Stdio::null());
+        let first = Running::spawn(command);
+        eventually("a watcher", || has_watchers(1));
+
+        let mut second = Frames::sharing(fixture.server.addresses[0], "");
+        let mut query = |wait: u8| second.call(b'O', &[&[0, wait], &field("k"), &[0; 16]]).0;
+        assert_eq!([query(200), query(0)], *b"BO", "only a query that waits is limited");
+        drop(first);
+        eventually("no watcher", || has_watchers(0));
+    }
 }

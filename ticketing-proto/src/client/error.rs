@@ -75,7 +75,7 @@ pub enum AcquireError {
     )]
     Unsupported,
     /// The client's credential does not cover every key (`XF-2`).
-    #[error("the credential does not cover every requested key; nothing is held")]
+    #[error("the credential does not cover every requested key, or is read-only; nothing is held")]
     Forbidden,
     /// The label is too long. Nothing was sent.
     #[error("the label has {len} bytes; use at most 128")]
@@ -251,7 +251,7 @@ pub enum ReleaseError {
     #[error("the release was not confirmed within 5 s; the lock may stay held until its lease expires")]
     Unconfirmed,
     /// The client's credential does not cover every key of the hold (`XF-2`).
-    #[error("the credential does not cover every key of the lock; it was not released")]
+    #[error("the credential does not cover every key of the lock, or is read-only; it was not released")]
     Forbidden,
     /// The server rejected the release for another reason.
     #[error("the server refused the release; check the server's log")]
@@ -292,7 +292,7 @@ pub enum CallError {
     )]
     Unsupported,
     /// The client's credential does not cover every key involved (`XF-2`).
-    #[error("the credential does not cover every key of the lock")]
+    #[error("the credential does not cover every key of the lock, or is read-only")]
     Forbidden,
     /// The server rejected the request for another reason.
     #[error("the server refused the request; check the server's log")]

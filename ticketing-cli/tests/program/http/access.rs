@@ -55,6 +55,35 @@ fn scopes_apply_to_every_operation_and_secrets_stay_out_of_the_log() {
 }
 
 #[test]
+fn a_read_only_token_only_watches_until_a_reload_widens_it() {
+    let files = Evidence::new();
+    let named = files.write("named", format!("team {OLD} k\nviewer read-only {NEW} k"));
+    let (server, api) = Api::start(&["--credentials-file", &named]);
+    let (team, viewer) = (api.with_secret(OLD), api.with_secret(NEW));
+    let token = &team.queue(Some(ID)).ok()["token"];
+    let state = viewer.send("watch", json!({"key": "k"})).ok();
+    assert_eq!(&state["holders"][0]["token"], token);
+    for (operation, body) in [
+        ("watch", json!({"key": "other"})),
+        ("acquire", json!({"key": "k2", "shared": true})),
+        ("renew", json!({"key": "k", "token": token, "request_id": ID})),
+        ("release", json!({"key": "k", "token": token})),
+        ("cancel", json!({"request_id": ID})),
+    ] {
+        viewer.send(operation, body).problem(403, "forbidden");
+    }
+
+    let pending = viewer.send("watch", json!({"key": "k", "version": state["version"], "wait": 600}));
+    api.await_metric("ticketing_watchers 1");
+    files.write("named", format!("team read-only {OLD} k\nviewer {NEW} k"));
+    server.signal(Signal::SIGHUP);
+    eventually("the reload", || viewer.send("release", json!({"key": "k", "token": token})).json().0 == 200);
+    assert_eq!(pending.ok()["holders"], json!([]));
+    team.queue(None).problem(403, "forbidden");
+    viewer.take("k");
+}
+
+#[test]
 fn rejected_callers_are_counted_once_and_logged_at_a_limited_rate() {
     let files = Evidence::new();
     let named = files.write("named", format!("all {SHARED} *\nteam {OLD} a/"));
