@@ -284,6 +284,21 @@ fn help_version_and_check_config_succeed_without_warnings() {
     );
 }
 
+/// `WA-7`
+#[test]
+fn a_watcher_over_the_limit_is_refused() {
+    let server = Server::start(&["--max-watchers", "1"]);
+    let mut peer = TcpStream::connect(&server.address).expect("connected");
+    peer.set_read_timeout(Some(Duration::from_secs(60))).expect("TCP");
+    let mut replies = BufReader::new(peer.try_clone().expect("a socket"));
+    replies.read_line(&mut String::new()).expect("the challenge");
+    let query = |id: u64| [&b"O\0\x1c"[..], &id.to_be_bytes(), b"\0\xff\x01k", &[0; 16]].concat();
+    peer.write_all(&[&[b'A'; 43][..], b" AF\n", &query(1), &query(2)].concat()).expect("written");
+    let mut reply = [0; 11];
+    replies.read_exact(&mut reply).expect("a reply");
+    assert_eq!(&reply, b"B\0\x08\0\0\0\0\0\0\0\x02");
+}
+
 /// `FI-8`
 #[test]
 fn lock_is_granted_after_a_crash_only_when_the_old_lease_has_expired() {

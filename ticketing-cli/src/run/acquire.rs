@@ -137,8 +137,7 @@ impl Acquisition<'_> {
         let waited = seconds(waited);
         match missed {
             NotAcquired::Definite(why) => {
-                let own = why.blocker().and_then(|blocker| blocker::own_holder(blocker, self.request));
-                let own = own.map(|holder| format!("; the holder is {holder}, and locks are not reentrant"));
+                let own = why.blocker().and_then(|blocker| blocker::own_hold(blocker, self.request));
                 let (why_text, own) = (why.to_string(), own.unwrap_or_default());
                 let text = format!("{key} not acquired after {waited}: {}{own}", Escaped(&why_text));
                 // With `--no-wait`, a held lock is expected, and the exit code is enough to report it.

@@ -46,9 +46,20 @@ pub(super) fn summary(blocker: &Blocker, request: &Request) -> String {
 }
 
 /// Names the blocking holder if it is the caller, which would wait for itself.
-pub(super) fn own_holder(blocker: &Blocker, request: &Request) -> Option<&'static str> {
+fn own_holder(blocker: &Blocker, request: &Request) -> Option<&'static str> {
     let holder = blocker.holder.as_ref()?;
     let is_inherited = env::var("TICKETING_FENCE").is_ok_and(|fence| fence == holder.token.to_string());
     let has_own_label = request.default_label.as_deref() == Some(holder.label.as_str());
     (is_inherited || has_own_label).then_some("this job itself")
+}
+
+/// Returns a sentence for a timeout if the caller is one of the key's holders. The server names only one of them.
+pub(super) fn own_hold(blocker: &Blocker, request: &Request) -> Option<String> {
+    let is_enclosed = env::var("TICKETING_KEY").is_ok_and(|key| key == blocker.key.as_str());
+    let who = match own_holder(blocker, request) {
+        Some(own) => format!("the holder is {own}"),
+        None if is_enclosed && blocker.holder_count > 1 => "one of the holders is this job itself".to_owned(),
+        None => return None,
+    };
+    Some(format!("; {who}, and locks are not reentrant"))
 }

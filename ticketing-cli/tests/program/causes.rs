@@ -18,7 +18,7 @@ fn keys_outside_the_prefixes_are_reported_as_such() {
         command.args(["-s", &fixture.server.address()]).args(arguments).env("TICKETING_SECRET", OLD);
         command.output().expect("it starts")
     };
-    assert_exit(&call("ping", &[]), 77, "the secret is valid, but does not cover the key");
+    assert_exit(&call("ping", &[]), 77, "the secret is valid, but is read-only or does not cover the key");
     assert_exit(&call("ping", &["--key-prefix", "a/"]), 0, "");
     let set = call("acquire", &["a/allowed", "--key", "b/forbidden"]);
     assert_exit(&set, 77, "a/allowed, b/forbidden not acquired");

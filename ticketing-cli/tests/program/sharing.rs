@@ -152,6 +152,9 @@ fn waiting_for_ones_own_lock_is_reported() {
         75,
         "the holder is this job itself",
     );
+    acquire(&server, &["--shared", "--label", "an older reader", "k"]);
+    let upgrade = server.run_to_end(&[&["--shared", "k", "--"], &inner[..]].concat());
+    assert_exit(&upgrade, 75, "one of the holders is this job itself");
     acquire(&server, &["l"]);
     assert_exit(&call(&server, "acquire", &["-nv", "l"]), 75, "the holder is this job itself");
 }

@@ -245,8 +245,7 @@ impl Acquires {
                 if let AcquireError::Timeout { unreached: None } = error
                     && let Some(blocker) = acquire.copies.as_mut().and_then(|copies| copies.blocker.take())
                 {
-                    let own = blocker.holder.as_ref().and_then(|it| cx.tickets.find(&blocker.key, it.token));
-                    error = AcquireError::Blocked { is_own: own.is_some(), blocker };
+                    error = AcquireError::Blocked { is_own: cx.tickets.blocks(&blocker), blocker };
                 }
                 if acquire.stage == Stage::Done {
                     self.requests.remove(&owner);

@@ -118,12 +118,12 @@ pub enum AcquireError {
     InvalidLimit(#[from] InvalidLimit),
     /// A [`Timeout`](Self::Timeout) with its cause (`SH-13`). Only an acquire with
     /// [`explain_timeout`](super::LockOptions::explain_timeout) fails this way.
-    #[error("timed out: {blocker}{}", if *is_own { "; the holder is this client's own ticket" } else { "" })]
+    #[error("timed out: {blocker}{}", if *is_own { "; this client is waiting for its own lock" } else { "" })]
     #[non_exhaustive]
     Blocked {
         /// The key that was not available, its holder and its queue.
         blocker: Box<Blocker>,
-        /// Whether the blocking holder is a ticket of the client that waited.
+        /// Whether the client that waited is one of the key's holders.
         is_own: bool,
     },
 }

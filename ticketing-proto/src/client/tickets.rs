@@ -14,6 +14,7 @@ use super::timers::Timers;
 use crate::id::{ConnectionId, Owner, RequestId, Token};
 use crate::key::Key;
 use crate::limits::Lease;
+use crate::sharing::Blocker;
 use crate::time::Instant;
 
 /// The maximum number of automatic renewals in flight. It bounds the retries during an outage, and keeps a
@@ -59,6 +60,8 @@ pub(super) struct Ticket {
     calls: Vec<CallId>,
     /// Whether one of `calls` is automatic.
     is_renewing: bool,
+    /// Whether the hold's limit is above 1.
+    is_shared: bool,
     /// The latest refusal since the last confirmed renewal.
     refusal: Option<CallError>,
     timer: Option<Instant>,
@@ -109,6 +112,8 @@ pub(super) struct Tickets {
     /// Tickets that wait for a slot in the window, soonest to expire first.
     due: BTreeSet<(Instant, TicketId)>,
     renewing: usize,
+    /// The number of tickets with a limit above 1, by key.
+    shared: BTreeMap<Key, usize>,
     /// The number of tickets at which to remove the expired ones that have no timer.
     sweep_at: usize,
     pub(super) timers: Timers<TicketId>,
@@ -129,6 +134,12 @@ impl Tickets {
 
     pub(super) fn find(&self, key: &Key, token: Token) -> Option<(TicketId, &Ticket)> {
         self.with_token(token).find(|(_, ticket)| ticket.has_key(key))
+    }
+
+    /// Returns whether a ticket is among the holds that `blocker` describes. The server names only one of them.
+    pub(super) fn blocks(&self, Blocker { key, holder, holder_count, .. }: &Blocker) -> bool {
+        holder.as_ref().is_some_and(|holder| self.find(key, holder.token).is_some())
+            || *holder_count > 1 && self.shared.contains_key(key)
     }
 
     /// Like [`find`](Self::find), for a ticket whose loss will be reported.
@@ -178,9 +189,13 @@ impl Tickets {
             }),
             calls: Vec::new(),
             is_renewing: false,
+            is_shared: terms.sharing_limit().is_some(),
             refusal: None,
             timer: None,
         };
+        if ticket.is_shared {
+            *self.shared.entry(grant.key.clone()).or_default() += 1;
+        }
         self.tickets.insert((grant.token, owner), ticket);
         if request.is_some() {
             self.schedule((grant.token, owner), now);
@@ -208,6 +223,14 @@ impl Tickets {
     /// Forgets a ticket and stops its renewals.
     fn remove(&mut self, id: TicketId, calls: &mut Calls, links: &mut Links) -> Option<Ticket> {
         let mut ticket = self.tickets.remove(&id)?;
+        if ticket.is_shared
+            && let Some(count) = self.shared.get_mut(&ticket.key)
+        {
+            *count -= 1;
+            if *count == 0 {
+                self.shared.remove(&ticket.key);
+            }
+        }
         self.due.remove(&(ticket.valid_until, id));
         self.timers.set(&mut ticket.timer, id, None);
         ticket.calls.iter().for_each(|&call| calls.end(call, Err(CallError::NotHeld), links));

@@ -167,7 +167,7 @@ fn an_explained_timeout_names_the_key_the_holder_and_the_waiters() {
         ),
         (
             held("k", 9, "me"),
-            r#""k" is held by "me" for 12.3 s, with no other waiter; the holder is this client's own ticket"#,
+            r#""k" is held by "me" for 12.3 s, with no other waiter; this client is waiting for its own lock"#,
         ),
     ] {
         let id = rig.broker.acquire_with(rig.now, &["k", "users"], &options(0).explain_timeout()).unwrap();
@@ -177,6 +177,24 @@ fn an_explained_timeout_names_the_key_the_holder_and_the_waiters() {
         assert_eq!((error.to_string(), error.blocker()), (format!("timed out: key {text}"), Some(&blocker)));
         assert!(error.is_timeout() && error.is_certain());
         assert_eq!(rig.ops(a), "", "the explanation needs no request");
+    }
+}
+
+#[test]
+fn a_reader_waits_for_its_own_lock_even_if_an_older_reader_is_named() {
+    let (mut rig, [a, ..]) = Rig::sharing_cluster();
+    let id = rig.lock(&options(0).shared());
+    let copy = rig.only(a, 'G');
+    rig.answer(a, Reply::acquired(copy.id, token(9), 0, 1));
+    let own = rig.ticket(id);
+    let mut readers = held("k", 7, "older");
+    readers.holder_count = 2;
+    for expected in [true, false] {
+        let (id, copy) = rig.lock_on(a, &options(0).explain_timeout());
+        rig.block(a, &copy, &readers);
+        assert!(matches!(rig.error(id), AcquireError::Blocked { is_own, .. } if is_own == expected));
+        rig.broker.release(rig.now, own.key.as_key_ref(), own.token).unwrap();
+        rig.frames(a);
     }
 }
 

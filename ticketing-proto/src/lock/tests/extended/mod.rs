@@ -1,5 +1,6 @@
 //! Scenarios for the extended protocol. `tests/lock_model` covers random sequences.
 
+mod admin;
 mod encoding;
 mod failover;
 mod finishing;
