@@ -42,8 +42,14 @@ impl Frames {
         self.last_id += 1;
         let body = [&self.last_id.to_be_bytes()[..], &fields.concat()].concat();
         self.peer.send(&[&[op][..], &(body.len() as u16).to_be_bytes(), &body].concat());
-        let head = self.read(3);
-        (head[0], self.read(u16::from_be_bytes([head[1], head[2]]).into()).split_off(8))
+        loop {
+            let head = self.read(3);
+            let mut body = self.read(u16::from_be_bytes([head[1], head[2]]).into());
+            // A cluster node also announces its leader.
+            if head[0] != b'L' {
+                return (head[0], body.split_off(8));
+            }
+        }
     }
 
     /// Sends an extended acquire with a wait and a lease of 250 s.

@@ -77,7 +77,8 @@ fn a_read_only_token_only_watches_until_a_reload_widens_it() {
     api.await_metric("ticketing_watchers 1");
     files.write("named", format!("team read-only {OLD} k\nviewer {NEW} k"));
     server.signal(Signal::SIGHUP);
-    eventually("the reload", || viewer.send("release", json!({"key": "k", "token": token})).json().0 == 200);
+    let release = || viewer.send("release", json!({"key": "k", "token": token})).text();
+    eventually("the reload", || release().contains(r#""released":true"#));
     assert_eq!(pending.ok()["holders"], json!([]));
     team.queue(None).problem(403, "forbidden");
     viewer.take("k");

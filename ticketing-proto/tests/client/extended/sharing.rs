@@ -193,7 +193,7 @@ fn a_reader_waits_for_its_own_lock_even_if_an_older_reader_is_named() {
         let (id, copy) = rig.lock_on(a, &options(0).explain_timeout());
         rig.block(a, &copy, &readers);
         assert!(matches!(rig.error(id), AcquireError::Blocked { is_own, .. } if is_own == expected));
-        rig.broker.release(rig.now, own.key.as_key_ref(), own.token).unwrap();
+        rig.release(&own);
         rig.frames(a);
     }
 }
