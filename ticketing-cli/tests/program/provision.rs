@@ -1,12 +1,13 @@
 //! `ticketing cluster init`, `issue`, `renew` and `demo`.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
+use std::time::Duration;
+use std::{fs, thread};
 
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
@@ -62,13 +63,18 @@ fn start(files: &Evidence, id: usize) -> Server {
     Server::spawn(serve)
 }
 
+/// Generates and starts three nodes whose certificates expire in 10 days.
+fn start_cluster(files: &Evidence) -> Vec<Option<Server>> {
+    let addresses = Cluster::empty(3).addresses();
+    let hosts: Vec<&str> = addresses[..3].iter().map(String::as_str).collect();
+    succeeded(&cluster(files, &[&["init", "--out", "out", "--days", "10"], &hosts[..]].concat()));
+    (1..=3).map(|id| Some(move_and_start(files, id))).collect()
+}
+
 #[test]
 fn a_generated_cluster_survives_a_renewal_and_the_replacement_of_a_node() {
-    let addresses = Cluster::empty(3).addresses();
     let files = Evidence::new();
-    let hosts: Vec<&str> = addresses[..3].iter().map(String::as_str).collect();
-    succeeded(&cluster(&files, &[&["init", "--out", "out", "--days", "10"], &hosts[..]].concat()));
-    let mut nodes: Vec<_> = (1..=3).map(|id| Some(move_and_start(&files, id))).collect();
+    let mut nodes = start_cluster(&files);
     let env = files.path("out/client/env");
     let client = |script: &str| with_env("sh", &env, script);
     let wait_for_status = |text: &str| {
@@ -103,6 +109,42 @@ fn a_generated_cluster_survives_a_renewal_and_the_replacement_of_a_node() {
     nodes[1] = None;
     succeeded(&client("ticketing run -w 60 k true"));
     assert!(stdout(&client("ticketing cluster status")).contains("GONE"));
+}
+
+#[test]
+fn the_documented_rolling_restart_waits_for_health_and_stops_at_wrong_credentials() {
+    let (_, section) = include_str!("../../../docs/cluster.md").split_once("## Rolling restart").unwrap();
+    let (script, _) = section.split_once("```sh\n").unwrap().1.split_once("```").unwrap();
+    let files = Evidence::new();
+    let mut nodes = start_cluster(&files);
+    let env = files.path("out/client/env");
+    let restart =
+        |setup: &str| with_env("sh", &env, &format!("systemctl() {{ echo $@; }}; {setup}; {script}"));
+    succeeded(&with_env("sh", &env, "ticketing run -w 60 k true"));
+
+    succeeded(&cluster(&files, &["init", "--out", "other", "a"]));
+    for mistake in [
+        "unset TICKETING_TLS_CA".to_owned(),
+        "unset TICKETING_ADMIN_TOKEN_FILE".to_owned(),
+        format!("TICKETING_TLS_CA='{}'", files.text("other/client/ca.pem")),
+        format!("TICKETING_ADMIN_TOKEN_FILE='{}'", files.text("other/client/admin.token")),
+    ] {
+        let output = restart(&format!("sleep() {{ exit 99; }}; {mistake}"));
+        assert_eq!((output.status.code(), &*stdout(&output)), (Some(1), ""), "{mistake}: {output:?}");
+    }
+
+    nodes[2] = None;
+    let printed = thread::scope(|scope| {
+        let waiting = scope.spawn(|| restart(&format!("sleep() {{ : >'{}'; }}", files.text("retried"))));
+        while !files.path("retried").exists() && !waiting.is_finished() {
+            thread::sleep(Duration::from_millis(10));
+        }
+        nodes[2] = Some(start(&files, 3));
+        succeeded(&waiting.join().unwrap())
+    });
+    let (before, last) = printed.rsplit_once("locks: node").expect("a status with a leader");
+    assert!(before.contains("GONE") && !last.contains("GONE"), "{printed}");
+    assert!(last.ends_with("\nrestart ticketing\n"), "{printed}");
 }
 
 #[test]
