@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 /// Options of other tools' lock commands, and the advice for `run` and `acquire`.
-const LOCK_OPTIONS: [(&[&str], &str); 4] = [
+const LOCK_OPTIONS: [(&[&str], &str); 6] = [
     // Not an alias: etcdctl renews its lease, while `--lease` alone stops the command when it expires.
     (
         &["--ttl"],
@@ -13,6 +13,11 @@ const LOCK_OPTIONS: [(&[&str], &str); 4] = [
     ),
     (&["-x", "-e", "--exclusive"], "omit it; a lock is exclusive unless you pass --shared or --limit"),
     (&["-c", "--command"], "use `ticketing run KEY -- sh -c COMMAND`"),
+    (&["-o", "--close"], "omit it; the command never inherits the lock"),
+    (
+        &["-F", "--no-fork"],
+        "omit it; `run` stays to release the lock. In a script, use `ticketing acquire KEY`",
+    ),
     (&["-u", "--unlock"], "use `ticketing release KEY`"),
 ];
 

@@ -174,7 +174,8 @@ impl Turn {
     pub fn greeting_error(&self, now: Instant) -> Option<io::Error> {
         let Greeting { timeout, .. } = self.greeting.filter(|greeting| greeting.deadline <= now)?;
         let message = format!(
-            "{} sent nothing for {timeout:?}; check whether the server is frozen or requires TLS",
+            "{} sent nothing for {timeout:?}; check whether the server is frozen or requires TLS, and that \
+             this is not its HTTP or admin port",
             self.address
         );
         Some(io::Error::new(io::ErrorKind::TimedOut, message))

@@ -230,7 +230,8 @@ impl AdminClient {
 
     fn unexpected_response(&self, error: &serde_json::Error) -> Failure {
         Failure::internal(format_args!(
-            "unexpected response from {}: {error}; check --admin and the server's version",
+            "unexpected response from {}: {error}; check that --admin is the admin port and not the HTTP \
+             API's, and check the server's version",
             self.address
         ))
     }

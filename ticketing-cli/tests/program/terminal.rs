@@ -364,6 +364,19 @@ fn top_outlives_its_server_and_leaves_the_terminal_as_it_was() {
 }
 
 #[test]
+fn top_shows_every_hold_and_reserved_keys() {
+    let AdminServer { server, admin, .. } = AdminServer::start(&[]);
+    for (limit, label) in [("3", "lenient"), ("2", "strict")] {
+        crate::sharing::acquire(&server, &["--limit", limit, "--label", label, "gpu"]);
+    }
+    let _set = crate::sharing::queue(&server, "spare", &["--key", "gpu"]);
+    let session = Session::start(&[env!("CARGO_BIN_EXE_ticketing"), "top", "--admin", &admin], &server);
+    for text in ["[0/3] lenient", "[blocks, 1/2] strict", "(reserved)"] {
+        session.wait_for(text);
+    }
+}
+
+#[test]
 fn the_wait_shows_a_status_line_that_is_then_cleared() {
     let server = Server::start();
     let mut holder = Wire::connect(&server.address(), b"");

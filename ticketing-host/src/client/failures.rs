@@ -31,7 +31,10 @@ impl Shared {
             let cause = match self.connect_error() {
                 Some(error) => error.to_string(),
                 None if is_timeout || failure == Failure::Stalled => {
-                    format!("{address}: {failure}; if the server requires TLS, enable it")
+                    format!(
+                        "{address}: {failure}; if the server requires TLS, enable it; if this is its HTTP or admin \
+                         port, use its client port"
+                    )
                 }
                 None => format!("{address}: {failure}"),
             };

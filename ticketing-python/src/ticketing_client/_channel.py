@@ -16,7 +16,10 @@ from ._wire import ProtocolError, response, take_line
 UNREACHED = 30.0
 FIRST_BYTE_TIMEOUT = 0.5  # CC-4
 MAX_BATCH = 16384  # buffered bytes at which an extended connection stops accepting frames
-NO_CHALLENGE = "connected but received no challenge; if the server requires TLS, set tls or tls_ca"
+NO_CHALLENGE = (
+    "connected but received no challenge; if the server requires TLS, set tls or tls_ca; "
+    "if this is its HTTP or admin port, use its client port"
+)
 
 
 class State(enum.Enum):
