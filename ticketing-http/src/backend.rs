@@ -2,7 +2,9 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::pin::Pin;
+use std::time::Duration;
 
 use ticketing_host::server::{RejectedBy, Rejection};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -27,6 +29,15 @@ pub trait Backend: Send + Sync + 'static {
     /// # Errors
     /// Returns the reason if it should not.
     fn readiness(&self) -> Result<(), String>;
+
+    /// Returns bounds on the time by other hosts' clocks, from any origin. A cluster node must implement this,
+    /// because its own clock may be wrong while it is not the leader.
+    ///
+    /// The time between two calls must be at least the later lower bound minus the earlier upper bound. The default,
+    /// `None`, means that this host's clock also times the leases.
+    fn peer_time(&self) -> Option<RangeInclusive<Duration>> {
+        None
+    }
 
     /// Reports a rejected caller, for the server's log and metrics. The default implementation does nothing.
     ///

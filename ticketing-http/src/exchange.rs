@@ -3,24 +3,29 @@
 //! The broker resends the request and knows whether a failure is definite. An exchange adds the long poll, and the
 //! rules for a caller that has gone. The cluster simulation runs this code as the server does.
 
+use std::mem;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use ticketing_proto::client::{AcquireId, Broker, CallId, Cancelled, Event, ReleaseId, Released};
 use ticketing_proto::key::Key;
+use ticketing_proto::limits::Lease;
 use ticketing_proto::sharing::{Holder, KeyState};
 use ticketing_proto::time::Instant;
 
-use crate::limits::{LEADER_TIMEOUT, PROMPT_GRANT, RETRY_WINDOW};
+use crate::deadline::{Arrival, PeerTime};
+use crate::limits::{LEADER_TIMEOUT, PROMPT_GRANT, RETRY_WINDOW, UNCOLLECTED_LEASE};
 use crate::problem::Problem;
 use crate::request::{AcquireTerms, Kind, Request};
 
 /// A request in flight. Call [`poll`](Self::poll) until it returns a response, or else [`abandon`](Self::abandon).
 #[derive(Debug)]
 pub struct Exchange {
-    /// When the request's headers arrived.
-    received: Instant,
+    arrival: Arrival,
     pending: Pending,
+    /// When a long poller may have gone unnoticed, so that it must repeat the request to collect a grant.
+    in_doubt_from: Option<Instant>,
+    is_lease_shortened: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +38,8 @@ enum Pending {
 }
 
 impl Exchange {
-    /// Passes a request, whose headers arrived at `received`, to the broker.
+    /// Passes a request, whose headers arrived at `received`, to the broker. `peer_time` is the
+    /// [backend's](crate::Backend::peer_time), read after `received`.
     ///
     /// # Errors
     /// Returns the response if the broker rejects an acquire.
@@ -42,6 +48,7 @@ impl Exchange {
         broker: &mut Broker,
         request: &Request,
         received: Instant,
+        peer_time: PeerTime,
     ) -> Result<Self, Problem> {
         let pending = match &request.0 {
             Kind::Acquire { keys, options, terms } => {
@@ -59,7 +66,19 @@ impl Exchange {
                 Pending::Watch(broker.query(now, key.as_str(), *version, *wait))
             }
         };
-        Ok(Self { received, pending })
+        let in_doubt_from = match pending {
+            // A short lease bounds an uncollected grant by itself, and could expire before the repeat.
+            Pending::Acquire(_, terms) if terms.lease > RETRY_WINDOW => {
+                terms.poll.map(|poll| now + PROMPT_GRANT.min(poll / 2))
+            }
+            _ => None,
+        };
+        Ok(Self {
+            arrival: Arrival { at: received, peer_time },
+            pending,
+            in_doubt_from,
+            is_lease_shortened: false,
+        })
     }
 
     /// Returns the broker event after which to poll again.
@@ -74,22 +93,46 @@ impl Exchange {
         }
     }
 
-    /// Returns when to poll again even without that event: at the end of a long poll.
+    /// Returns when to call [`handle_timeout`](Self::handle_timeout) and poll again, even without that event.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
-        let Pending::Acquire(_, terms) = self.pending else { return None };
-        terms.poll.filter(|&poll| poll < terms.wait).map(|poll| self.received + poll)
+        self.in_doubt_from.filter(|_| !self.is_lease_shortened).into_iter().chain(self.poll_ends_at()).min()
     }
 
-    /// Returns the response, once there is one.
-    pub fn poll(&self, now: Instant, broker: &mut Broker) -> Option<Result<Value, Problem>> {
+    /// Shortens the lease of a long poll that is no longer prompt. The repeat that collects its grant renews the
+    /// hold with the full lease (`XA-2`).
+    pub fn handle_timeout(&mut self, now: Instant, broker: &mut Broker) {
+        if let Pending::Acquire(id, _) = self.pending
+            && self.is_in_doubt(now)
+            && !mem::replace(&mut self.is_lease_shortened, true)
+        {
+            broker.shorten_lease(now, id, Lease::new(UNCOLLECTED_LEASE).expect("the lease is in range"));
+        }
+    }
+
+    fn is_in_doubt(&self, at: Instant) -> bool {
+        self.in_doubt_from.is_some_and(|from| from <= at)
+    }
+
+    fn poll_ends_at(&self) -> Option<Instant> {
+        let Pending::Acquire(_, terms) = self.pending else { return None };
+        terms.poll.filter(|&poll| poll < terms.wait).map(|poll| self.arrival.at + poll)
+    }
+
+    /// Returns the response, once there is one. `peer_time` is the backend's, read before `now`.
+    pub fn poll(
+        &self,
+        now: Instant,
+        peer_time: &PeerTime,
+        broker: &mut Broker,
+    ) -> Option<Result<Value, Problem>> {
         Some(match self.pending {
-            Pending::Acquire(id, terms) => {
-                self.poll_acquire(now, broker, id, terms)?.map_err(|it| it.with_request_id(terms.request_id))
-            }
+            Pending::Acquire(id, terms) => self
+                .poll_acquire(now, peer_time, broker, id, terms)?
+                .map_err(|it| it.with_request_id(terms.request_id)),
             Pending::Renew(id, lease) => broker
                 .claim_renew(id)?
-                .map(|until| renewed_validity(self.received, now, until, lease))
+                .map(|until| self.arrival.renewed(now, until, lease))
                 .map_err(Problem::from),
             Pending::Release(id) => match broker.claim_release(id)? {
                 Ok(released) => Ok(json!({ "released": released == Released::Released })),
@@ -110,22 +153,22 @@ impl Exchange {
     fn poll_acquire(
         &self,
         now: Instant,
+        peer_time: &PeerTime,
         broker: &mut Broker,
         id: AcquireId,
         terms: AcquireTerms,
     ) -> Option<Result<Value, Problem>> {
         // A proxy can hide the caller's disconnect, so end the poll instead of returning a late grant. A
-        // caller that is still connected repeats the request and receives the grant then. A short lease
-        // gives the same bound by itself, and could expire before the repeat.
-        let is_caller_in_doubt = terms.poll.is_some() && now > self.received + PROMPT_GRANT;
-        if is_caller_in_doubt && terms.lease > RETRY_WINDOW && broker.is_granted_from_queue(id) {
+        // caller that is still connected repeats the request and receives the grant then.
+        let sent_at = broker.granted_copy_sent_at(id).unwrap_or(self.arrival.at);
+        if self.is_in_doubt(if broker.is_granted_from_queue(id) { now } else { sent_at }) {
             return Some(Err(self.end_poll(now, broker, id, terms)));
         }
         match broker.claim(now, id) {
             Some(Ok(grant)) => {
                 let slot = broker.slot(&grant.key, grant.token);
                 broker.detach(now, &grant.key, grant.token);
-                let mut reply = validity(self.received, now, grant.valid_until);
+                let mut reply = self.arrival.granted(sent_at, now, peer_time, grant.valid_until);
                 reply["token"] = grant.token.value().into();
                 reply["slot"] = slot.into();
                 reply["request_id"] = terms.request_id.expose_uuid().into();
@@ -133,14 +176,14 @@ impl Exchange {
             }
             Some(Err(error)) => Some(Err(error.into())),
             None => self
-                .poll_timeout()
+                .poll_ends_at()
                 .filter(|&at| at <= now)
                 .map(|_| Err(self.end_poll(now, broker, id, terms))),
         }
     }
 
     fn end_poll(&self, now: Instant, broker: &mut Broker, id: AcquireId, terms: AcquireTerms) -> Problem {
-        let left = (self.received + terms.wait).saturating_since(now).as_secs_f64().ceil() as u64;
+        let left = (self.arrival.at + terms.wait).saturating_since(now).as_secs_f64().ceil() as u64;
         let position = broker.position(id).or(terms.position);
         // Each repeated request restarts the leader timeout, so short polls would keep a caller on a
         // partitioned node. A 503 cannot carry `position`, so report a changed position before failing.
@@ -185,42 +228,4 @@ fn key_state(state: &KeyState) -> Value {
         "needs": state.needs.iter().map(Key::as_str).collect::<Value>(),
         "version": state.version.to_string(),
     })
-}
-
-/// Splits the time from `received` to `valid_until` into the part that has passed and the part that remains.
-///
-/// The caller sent the request before `received`, so its send time plus both parts is a safe deadline. Each part
-/// is rounded down, after deducting 0.1% for drift between the caller's clock and the gateway's (`CD-3`).
-fn validity(received: Instant, now: Instant, valid_until: Instant) -> Value {
-    let seconds = |span: Duration| (span - span / 1000).as_millis() as f64 / 1000.0;
-    json!({
-        "waited": seconds(now.min(valid_until).saturating_since(received)),
-        "valid_for": seconds(valid_until.saturating_since(now)),
-    })
-}
-
-/// Like [`validity`], but promises at most one lease from `received`.
-///
-/// Only this node's clock measures the time before a resend, and a fast clock would overstate it.
-fn renewed_validity(received: Instant, now: Instant, valid_until: Instant, lease: Duration) -> Value {
-    validity(received, now, valid_until.min(received + lease))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_resent_renewal_promises_one_lease_from_its_arrival() {
-        let at = |seconds| Instant::from_origin(Duration::from_secs(seconds));
-        let reported = renewed_validity(at(5), at(9), at(19), Duration::from_secs(10));
-        assert_eq!(reported, json!({"waited": 3.996, "valid_for": 5.994}));
-    }
-
-    #[test]
-    fn reported_validity_ends_before_the_hold_even_if_the_gateway_pauses() {
-        let at = |seconds| Instant::from_origin(Duration::from_secs(seconds));
-        assert_eq!(validity(at(5), at(1005), at(1015)), json!({"waited": 999.0, "valid_for": 9.99}));
-        assert_eq!(validity(at(5), at(60), at(15)), json!({"waited": 9.99, "valid_for": 0.0}));
-    }
 }

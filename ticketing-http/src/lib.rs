@@ -12,6 +12,7 @@
 mod access;
 mod backend;
 mod connection;
+mod deadline;
 mod exchange;
 mod fields;
 mod gateway;
@@ -33,6 +34,7 @@ pub use ticketing_host::server::{RejectedBy, Rejection};
 /// The sans-IO request handling, for the cluster simulation. It is not a stable API.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::deadline::PeerTime;
     pub use crate::exchange::Exchange;
     pub use crate::problem::Problem;
     pub use crate::request::{Operation, Request};

@@ -13,9 +13,12 @@ pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 /// How long an interrupted acquire keeps its queue position or grant for a retry.
 pub(crate) const RETRY_WINDOW: Duration = Duration::from_secs(3);
-/// A long poll returns a grant from the queue only within this time of the request's arrival. After that, the
-/// caller may have disconnected, and must repeat the request to receive the grant.
+/// A long poll returns a grant from the queue only within this time, or within half of the poll if that is less.
+/// After that, the caller may have disconnected, and must repeat the request to receive the grant.
 pub(crate) const PROMPT_GRANT: Duration = Duration::from_secs(1);
+/// The longest lease of a grant that a long poller has yet to collect. It bounds the hold if this node cannot
+/// withdraw it, and leaves a caller time to repeat the request across an election.
+pub(crate) const UNCOLLECTED_LEASE: Duration = Duration::from_secs(10);
 /// How long an acquire stays pending without a reply from a leader. This is longer than an election, and far
 /// shorter than the time for which the cluster remembers finished request ids (`XA-4`).
 pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(8);

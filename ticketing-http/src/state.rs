@@ -27,7 +27,6 @@ impl State {
         Self {
             // A client keeps an interrupted acquire for a retry only while it uses less than half of this
             // limit.
-            // limit.
             pool: Pool::new(Arc::clone(&backend), (max_connections as usize).saturating_mul(4)),
             backend,
             access: watch::Sender::new(access),

@@ -2,7 +2,8 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::time::Duration;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -123,4 +124,43 @@ fn a_follower_without_peers_fails_acquires_long_before_their_wait_ends() {
     for reply in [queued(), fresh()] {
         assert!(reply["code"] == "unavailable" && reply["definite"] == false, "{reply}");
     }
+}
+
+#[test]
+#[ignore = "kills a node: .ci/full faults"]
+fn an_uncollected_grant_ends_long_before_its_lease_if_its_node_or_the_leader_dies() {
+    for kills_leader in [false, true] {
+        let (mut cluster, gateways) = Gateways::start();
+        let leader = cluster.leader();
+        let [gateway, survivor] = others(leader);
+        let hold = gateways.take(leader, "k", 1);
+        let poll = json!({"key": "k", "wait": 600, "poll": 300, "lease": 250, "request_id": request_id(2)});
+        let waiting = gateways.send(gateway, "acquire", &poll);
+        wait_until("the request is queued", || cluster.lock("k")["waiters"] == 1);
+        sleep(Duration::from_secs(3));
+        gateways.call(leader, "release", &hold);
+        assert_eq!(waiting()["code"], "still_waiting");
+        cluster.stop(if kills_leader { leader } else { gateway }, Signal::SIGKILL);
+        let next =
+            gateways.call(survivor, "acquire", &json!({"key": "k", "wait": 40, "request_id": request_id(3)}));
+        assert!(next["token"].is_u64(), "{next}");
+    }
+}
+
+#[test]
+#[ignore = "kills a node: .ci/full faults"]
+fn a_wait_at_an_earlier_leader_does_not_use_up_the_lease() {
+    let (mut cluster, gateways) = Gateways::start();
+    let leader = cluster.leader();
+    let [gateway, survivor] = others(leader);
+    let hold = gateways.take(leader, "k", 1);
+    let sent = Instant::now();
+    let waiting = gateways.send(gateway, "acquire", &json!({"key": "k", "wait": 600, "lease": 10}));
+    sleep(Duration::from_secs(15));
+    cluster.stop(leader, Signal::SIGKILL);
+    cluster.leader_among(&others(leader));
+    gateways.call(survivor, "release", &hold);
+    let held = waiting();
+    let waited = held["waited"].as_f64().unwrap_or_default();
+    assert!((10.0..sent.elapsed().as_secs_f64()).contains(&waited), "{held}");
 }

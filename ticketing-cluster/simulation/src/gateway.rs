@@ -86,6 +86,7 @@ impl Gateway {
                     &mut self.broker,
                     &request.expect("callers send valid bodies"),
                     now,
+                    self.node.peer_time(),
                 ) {
                     Ok(exchange) => self.exchanges.push((exchange, Some(respond))),
                     Err(problem) => drop(respond.send(problem.to_json())),
@@ -101,10 +102,12 @@ impl Gateway {
     /// Completes the exchanges that have a response or no caller, then carries out the broker's events and output.
     fn advance(&mut self) {
         let (now, broker) = (self.clock.now(), &mut self.broker);
+        let peer_time = self.node.peer_time();
         self.exchanges.retain_mut(|(exchange, respond)| {
+            exchange.handle_timeout(now, broker);
             if respond.take_if(|respond| respond.is_closed()).is_some() {
                 exchange.abandon(now, broker);
-            } else if let Some(response) = exchange.poll(now, broker) {
+            } else if let Some(response) = exchange.poll(now, &peer_time, broker) {
                 let body = response.unwrap_or_else(|problem: Problem| problem.to_json());
                 drop(respond.take().map(|respond| respond.send(body)));
             }

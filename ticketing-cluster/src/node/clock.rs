@@ -41,12 +41,13 @@ impl NodeContext {
 
     /// Compares this node's clock with a peer's, and discounts what it has gained on the leader's.
     pub(super) async fn compare_clocks(&self, id: u64, link: &Link, is_leader: bool) {
-        let sent = Instant::now();
+        let query = self.peer_time().start_query();
         let Ok(Response::Clock(reading)) = link.call(Request::Clock).await else { return };
+        self.peer_time().record(id, query, reading);
         let mut drifts = self.drifts.lock();
         let drift = drifts.entry(id).or_insert_with(|| Drift::new(reading));
         let had_warning = drift.warning(id).is_some();
-        let gain = drift.record(sent, reading);
+        let gain = drift.record(query.sent, reading);
         if is_leader && !gain.is_zero() {
             self.state.ages().discount(gain);
         }

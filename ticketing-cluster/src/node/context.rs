@@ -1,7 +1,7 @@
 //! The state shared by a node's background tasks and handles.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use openraft::Raft;
@@ -10,6 +10,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::drift::Drifts;
+use super::peer_time::PeerTime;
 use super::proposals::Proposals;
 use super::role::Role;
 use super::timers::Timing;
@@ -34,8 +35,9 @@ pub(super) struct NodeContext {
     pub(super) log: Log,
     pub(super) timing: Timing,
     pub(super) drifts: Drifts,
+    pub(super) peer_time: Mutex<PeerTime>,
     /// The warning about a leader that this node cannot connect to.
-    pub(super) connect_failure: std::sync::Mutex<Option<String>>,
+    pub(super) connect_failure: Mutex<Option<String>>,
     pub(super) certificates: watch::Sender<CertificateExpiry>,
     /// Cancelled once the role is final.
     pub(super) stopped: CancellationToken,
@@ -45,6 +47,10 @@ pub(super) struct NodeContext {
 }
 
 impl NodeContext {
+    pub(super) fn peer_time(&self) -> MutexGuard<'_, PeerTime> {
+        self.peer_time.lock().expect("not poisoned")
+    }
+
     /// Returns the time allowed for connecting to a peer and receiving its report.
     pub(super) fn query_timeout(&self) -> Duration {
         REPORT_TIMEOUT + (CONNECT_ROUND_TRIPS + 1) * self.connector.longest_round_trip()

@@ -1,6 +1,8 @@
 //! The public handle to a running node.
 
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use tokio::sync::watch;
 
@@ -33,6 +35,16 @@ impl NodeHandle {
     #[must_use]
     pub fn status(&self) -> Option<Status> {
         self.context().map(|context| context.status())
+    }
+
+    /// Returns bounds on the time by the other members' clocks, which this node reads once per second.
+    ///
+    /// The time between two calls is at least the later lower bound minus the earlier upper bound, even if this
+    /// node's clock runs fast or jumps. Returns `None` if the node knows no other member.
+    #[must_use]
+    pub fn peer_time(&self) -> Option<RangeInclusive<Duration>> {
+        // A stopped node confirms nothing.
+        self.context().map_or(Some(Duration::ZERO..=Duration::MAX), |context| context.peer_time().bounds())
     }
 
     /// Collects the status of all members through the leader, or directly if the leader is unreachable.

@@ -12,6 +12,7 @@ mod handle;
 mod leadership;
 mod members;
 mod monitor;
+mod peer_time;
 mod proposals;
 mod reachability;
 mod retention;
@@ -182,6 +183,7 @@ impl Node {
             stopped: CancellationToken::new(),
             leaders_seen: Arc::clone(&leaders_seen),
             drifts: Default::default(),
+            peer_time: Default::default(),
             connect_failure: Default::default(),
             certificates: watch::Sender::default(),
             membership_lock: tokio::sync::Mutex::new(()),

@@ -38,6 +38,7 @@ impl NodeContext {
                 (id, Probe { link, warned: probes.get(&id).and_then(|probe| probe.warned) })
             });
             probes = renewed.collect();
+            self.peer_time().has_peers = !probes.is_empty();
             self.state.ages().retain_members(|id| probes.contains_key(&id));
             let probing = async {
                 join_all(probes.iter_mut().map(|(&id, probe)| self.probe(id, probe))).await;

@@ -24,7 +24,10 @@ use crate::request::Request;
 const LEADER: &str = "leader.invalid:1";
 
 /// A client with one credential. Dropping it closes its connections gracefully.
-pub(crate) struct Client(Arc<Shared>);
+pub(crate) struct Client {
+    shared: Arc<Shared>,
+    backend: Arc<dyn Backend>,
+}
 
 impl Client {
     /// Returns the client, and the task that drives it.
@@ -35,8 +38,12 @@ impl Client {
     ) -> io::Result<(Self, impl Future<Output = ()> + Send + 'static)> {
         let config = BrokerConfig { secret, max_in_flight, ..BrokerConfig::new([LEADER], 0) };
         let shared = start_extended(config).map_err(io::Error::other)?;
-        let driver = drive::<Tokio, _>(Arc::clone(&shared), vec![LEADER.into()], BackendConnector(backend));
-        Ok((Self(shared), driver))
+        let driver = drive::<Tokio, _>(
+            Arc::clone(&shared),
+            vec![LEADER.into()],
+            BackendConnector(Arc::clone(&backend)),
+        );
+        Ok((Self { shared, backend }, driver))
     }
 
     /// Starts a request. `interruptions` counts it if it is dropped before its response.
@@ -46,20 +53,24 @@ impl Client {
         received: Instant,
         interruptions: Option<&'a Counter>,
     ) -> Result<Pending<'a>, Problem> {
-        let exchange = self.0.call(|broker, now| Exchange::start(now, broker, request, received))?;
-        Ok(Pending { shared: &self.0, exchange, is_complete: false, interruptions })
+        let (shared, backend) = (&*self.shared, &*self.backend);
+        let peer_time = backend.peer_time();
+        let exchange =
+            shared.call(|broker, now| Exchange::start(now, broker, request, received, peer_time))?;
+        Ok(Pending { shared, backend, exchange, is_complete: false, interruptions })
     }
 }
 
 impl Drop for Client {
     fn drop(&mut self) {
-        self.0.close();
+        self.shared.close();
     }
 }
 
 /// An exchange that is abandoned when dropped, unless it has completed.
 pub(crate) struct Pending<'a> {
     shared: &'a Shared,
+    backend: &'a dyn Backend,
     exchange: Exchange,
     is_complete: bool,
     interruptions: Option<&'a Counter>,
@@ -67,22 +78,26 @@ pub(crate) struct Pending<'a> {
 
 impl Pending<'_> {
     pub(crate) async fn response(&mut self) -> Result<Value, Problem> {
-        let Self { shared, exchange, .. } = &*self;
+        let Self { shared, backend, exchange, .. } = self;
         let event = exchange.awaited_event();
         let response = loop {
-            let poll_ends = async {
-                match exchange.poll_timeout() {
+            let due = exchange.poll_timeout();
+            let timeout = async {
+                match due {
                     Some(at) => sleep(at.saturating_since(clock::now())).await,
                     None => pending().await,
                 }
             };
-            let polled =
-                poll_fn(|cx| shared.poll_request(cx, event, |broker, now| exchange.poll(now, broker)));
+            let polled = poll_fn(|cx| {
+                let peer_time = backend.peer_time();
+                shared.poll_request(cx, event, |broker, now| exchange.poll(now, &peer_time, broker))
+            });
             tokio::select! {
                 biased;
                 response = polled => break response,
-                () = poll_ends => {}
+                () = timeout => {}
             }
+            shared.call(|broker, now| exchange.handle_timeout(now, broker));
         };
         self.is_complete = true;
         response

@@ -12,7 +12,7 @@ use super::links::Links;
 use super::terms::{Grant, Terms, less_drift};
 use crate::id::{ConnectionId, Owner};
 use crate::key::{Key, Keys};
-use crate::limits::{Wait, whole_secs_up};
+use crate::limits::{Lease, Wait, whole_secs_up};
 use crate::time::Instant;
 use crate::wire::{self, extended};
 
@@ -36,6 +36,8 @@ pub(super) struct Acquire {
     /// The number of consecutive retries that reached no serving node.
     pub(super) pauses: u32,
     pub(super) timer: Option<Instant>,
+    /// The lease that replaces the one in `terms` when the next copy is sent.
+    pub(super) next_lease: Option<Lease>,
     /// The time of the call, or the latest time at which a leader was known to have the acquire.
     confirmed_at: Instant,
     /// When to check the leader timeout next, if the acquire has one.
@@ -134,6 +136,7 @@ impl Acquire {
             copies: None,
             pauses: 0,
             timer: None,
+            next_lease: None,
             sessions_before,
             has_waited_for_leader: false,
         }

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use super::error::AcquireError;
 use crate::id::{Position, RequestId, Token};
 use crate::sharing::Blocker;
+use crate::time::Instant;
 
 #[derive(Debug)]
 pub(super) struct Copies {
@@ -24,6 +25,8 @@ pub(super) struct Copies {
     pub(super) blocker: Option<Box<Blocker>>,
     /// Whether the copy that received the latest grant had been waiting.
     pub(super) is_granted_from_queue: bool,
+    /// When that copy was sent.
+    pub(super) granted_copy_sent_at: Option<Instant>,
     /// Why the acquire is withdrawing or cancelling.
     pub(super) ending: Ending,
 }
@@ -58,6 +61,7 @@ impl Copies {
             slot: 0,
             blocker: None,
             is_granted_from_queue: false,
+            granted_copy_sent_at: None,
             ending: Ending::Timeout,
         }
     }

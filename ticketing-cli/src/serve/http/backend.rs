@@ -1,6 +1,8 @@
 //! Connects the gateway to the leader: in process, or through a tunnel over the peer protocol.
 
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use ticketing_cluster::NodeHandle;
 use ticketing_http::{Backend, Connecting, RejectedBy, Rejection, Transport};
@@ -35,6 +37,10 @@ impl Backend for LocalBackend {
             };
             Ok(stream)
         })
+    }
+
+    fn peer_time(&self) -> Option<RangeInclusive<Duration>> {
+        self.node.as_ref()?.peer_time()
     }
 
     fn report(&self, peer: SocketAddr, rejection: Rejection<'_>, by: RejectedBy) {

@@ -101,6 +101,32 @@ fn a_late_grant_to_a_poll_is_withdrawn_unless_a_repeat_collects_it() {
 }
 
 #[test]
+fn a_late_grant_has_a_short_lease_until_it_is_collected() {
+    let (_server, api) = Api::start(&[]);
+    let holder = api.take("k");
+    let poll = json!({"key": "k", "wait": 600, "poll": 300, "lease": 250, "request_id": ID});
+    let waiting = api.send("acquire", &poll);
+    api.await_metric("ticketing_resumes_total{found=\"waiter\"} 1");
+    api.release("k", &holder);
+    waiting.problem(409, "still_waiting");
+    let lease_left = || api.admin("/api/locks/k").ok()["lease_left_seconds"].as_f64().unwrap();
+    assert!(lease_left() <= 10.0);
+    assert!(api.send("acquire", &poll).ok()["valid_for"].as_f64() > Some(200.0));
+    assert!(lease_left() > 200.0);
+}
+
+#[test]
+fn a_queued_poll_ends_with_locked_when_its_wait_does() {
+    let (_server, api) = Api::start(&[]);
+    api.take("k");
+    let poll =
+        |(id, wait)| api.send("acquire", json!({"key": "k", "wait": wait, "poll": 9, "request_id": id}));
+    for waiting in [(ID, 1), (OTHER_ID, 2)].map(poll) {
+        assert_eq!(waiting.problem(409, "locked")["definite"], true);
+    }
+}
+
+#[test]
 fn a_late_grant_is_returned_at_once_if_it_could_expire_before_a_repeat() {
     let (_server, api) = Api::start(&[]);
     let holder = api.take("k");

@@ -51,6 +51,9 @@ impl Acquires {
                 if acquire.stage == Stage::CopySent(number) || copies.position.is_none() {
                     copies.position = Some(position);
                 }
+                if acquire.next_lease.is_some() {
+                    self.requeue(self.copies[&number], cx);
+                }
             }
             Reply::Acquired { token, queued_ms, .. } => {
                 self.handle_grant(number, token, 0, sent_at, queued_ms, cx);
@@ -154,7 +157,7 @@ impl Acquires {
             return self.settle(owner, cx);
         }
         (copies.token, copies.is_granted_from_queue) = (Some(token), copy.is_queued);
-        copies.slot = slot;
+        (copies.slot, copies.granted_copy_sent_at) = (slot, Some(sent_at));
         if is_late {
             self.unwanted_count += 1;
             return self.give_up(owner, Ending::Timeout, cx);

@@ -86,7 +86,11 @@ impl Acquires {
         {
             return self.enter(owner, Stage::Pending);
         }
-        let Some(Acquire { copies: Some(copies), terms, .. }) = self.requests.get_mut(&owner) else { return };
+        let Some(Acquire { copies: Some(copies), terms, next_lease, .. }) = self.requests.get_mut(&owner)
+        else {
+            return;
+        };
+        terms.lease = next_lease.take().unwrap_or(terms.lease);
         self.resumes += u64::from(copies.is_in_doubt || copies.position.is_some());
         self.last_copy += 1;
         let number = self.last_copy;

@@ -79,6 +79,24 @@ impl Broker {
         self.state.acquires.is_granted_from_queue(id)
     }
 
+    /// Returns when the copy that received an acquire's unclaimed grant was sent. The grant's validity counts
+    /// from then (`XA-6`), and only this host's clock has measured the time before.
+    #[must_use]
+    pub fn granted_copy_sent_at(&self, id: AcquireId) -> Option<Instant> {
+        self.state.acquires.granted_copy_sent_at(id)
+    }
+
+    /// Makes the further copies of a pending acquire ask for at most `lease`. If the acquire is queued, now or
+    /// later, such a copy takes over its position (`XA-2`), unless its wait is about to end.
+    ///
+    /// A gateway uses this to bound a hold whose caller may have gone.
+    pub fn shorten_lease(&mut self, now: Instant, id: AcquireId, lease: Lease) {
+        let now = self.advance(now);
+        let (acquires, mut cx) = self.state.acquires(now);
+        acquires.shorten_lease(id, lease, &mut cx);
+        self.state.dispatch(now);
+    }
+
     /// Like [`cancel`](Self::cancel), for an acquire whose caller may repeat it with the same [request
     /// ID](LockOptions::request_id). Its waiter or unclaimed grant is withdrawn only after `delay`, unless a
     /// repeat has taken it over (`XA-5`). No further copy is sent.
