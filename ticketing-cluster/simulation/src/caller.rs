@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::time::{sleep, timeout};
 
-use super::client::{CONNECT_TIMEOUT, LEASES, SHORTEST_LEASE, Service};
+use super::client::{CONNECT_TIMEOUT, LEASES, SHORTEST_LEASE, Service, slot_name};
+use super::model::Share;
 use super::network::{CLIENTS, Net};
 use super::pipe::Pipe;
 use super::random::Random;
@@ -35,6 +36,7 @@ struct Acquire {
     number: usize,
     key: String,
     lease: u64,
+    limit: u16,
     request_id: String,
     began: Duration,
 }
@@ -47,15 +49,19 @@ pub(crate) async fn run(number: u64, service: Service, random: Random) {
         let is_last = caller.is_calm();
         let key = format!("key-{}", caller.random.below(caller.service.keys));
         let lease = SHORTEST_LEASE + number + count % LEASES * caller.service.clients;
+        if !caller.service.limits.is_empty() {
+            caller.query(&key).await;
+        }
         let acquire = Acquire {
             number: oracle::with(|oracle| oracle.start_http_acquire(number, &key, lease as u16)),
             key,
             lease,
+            limit: caller.service.pick_limit(&mut caller.random),
             request_id: format!("{:016x}{:016x}", caller.random.next(), caller.random.next() | 1),
             began: caller.time(),
         };
-        let Some((token, valid_until)) = caller.acquire(&acquire, is_last).await else { continue };
-        caller.hold(&acquire, token, valid_until, is_last).await;
+        let Some((share, valid_until)) = caller.acquire(&acquire, is_last).await else { continue };
+        caller.hold(&acquire, share, valid_until, is_last).await;
         if is_last {
             return;
         }
@@ -118,19 +124,31 @@ impl Caller {
         (response, deadline.map(|deadline| self.service.clock.time_of_core(deadline)))
     }
 
+    async fn query(&mut self, key: &str) {
+        let since = oracle::with(|oracle| oracle.start_query());
+        let response = self.send("watch", &json!({"key": key})).await;
+        let Some(holders) = response["holders"].as_array() else { return };
+        let limit = |holder: &Value| holder["limit"].as_u64().expect("a limit") as u16;
+        let seen: Vec<Share> = holders.iter().filter_map(|holder| share(holder, limit(holder))).collect();
+        oracle::with(|oracle| oracle.queried(self.number, key, since, &seen));
+    }
+
     /// Repeats an acquire until it is granted, fails definitely or is cancelled.
-    async fn acquire(&mut self, acquire: &Acquire, is_last: bool) -> Option<(u64, Duration)> {
-        let Acquire { number, key, lease, request_id, began } = acquire;
+    async fn acquire(&mut self, acquire: &Acquire, is_last: bool) -> Option<(Share, Duration)> {
+        let Acquire { number, key, lease, limit, request_id, began } = acquire;
         let wait = Duration::from_secs(if is_last { 200 } else { self.random.pick(&[0, 1, 3, 10]) });
         let mut body =
             json!({"key": key, "lease": lease, "label": number.to_string(), "request_id": request_id});
+        if *limit > 1 {
+            body["limit"] = (*limit).into();
+        }
         if is_last || self.random.chance(60) {
             body["poll"] = self.random.pick(&[1, 2, 5]).into();
         }
         let refusal = loop {
             body["wait"] = (*began + wait).saturating_sub(self.time()).as_secs_f64().ceil().into();
             let (response, deadline) = self.send_for_lease("acquire", &body).await;
-            if let Some(granted) = response["token"].as_u64().zip(deadline) {
+            if let Some(granted) = share(&response, *limit).zip(deadline) {
                 return Some(granted);
             }
             if FINAL_ERRORS.iter().any(|&code| response["code"] == code) && response["definite"] == true {
@@ -153,12 +171,13 @@ impl Caller {
     }
 
     /// Uses a lock, renews it a few times, and releases it.
-    async fn hold(&mut self, acquire: &Acquire, token: u64, mut valid_until: Duration, is_last: bool) {
+    async fn hold(&mut self, acquire: &Acquire, share: Share, mut valid_until: Duration, is_last: bool) {
         let Acquire { key, lease, request_id, began, .. } = acquire;
-        self.record(key, *began, Outcome::Granted { lease: *lease, token });
+        let (token, slot) = (share.token, slot_name(key, share.slot));
+        self.record(&slot, *began, Outcome::Granted { lease: *lease, token });
         oracle::with(|oracle| oracle.tally.http_tickets += 1);
         if valid_until > self.time() {
-            oracle::with(|oracle| oracle.ticket(self.number, key, token, valid_until));
+            oracle::with(|oracle| oracle.ticket(self.number, key, share, valid_until));
         }
         let mut body = json!({"keys": [key], "token": token, "request_id": request_id});
         for _ in 0..if is_last { 0 } else { self.random.below(3) } {
@@ -180,7 +199,7 @@ impl Caller {
         // A duplicate may have released the hold, so `false` proves nothing.
         let is_released = self.send("release", &release).await["released"] == true;
         self.record(
-            key,
+            &slot,
             began,
             if is_released { Outcome::Released { token } } else { Outcome::Unconfirmed { token } },
         );
@@ -191,6 +210,11 @@ impl Caller {
         let operation = Operation { client: self.number, key: key.to_owned(), began, ended, outcome };
         oracle::with(|oracle| oracle.history.push(operation));
     }
+}
+
+/// Reads the token and slot of a grant or a holder.
+fn share(body: &Value, limit: u16) -> Option<Share> {
+    Some(Share { token: body["token"].as_u64()?, slot: body["slot"].as_u64()? as u16, limit })
 }
 
 /// Delivers one copy of a request after `delay`, and returns its response.

@@ -1,4 +1,7 @@
-//! A simulated client: the real `Broker` on simulated connections, and an application that takes locks.
+//! A simulated client: the real `Broker` on simulated connections, and an application that takes locks or
+//! watches a key.
+
+mod watcher;
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -16,8 +19,10 @@ use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::Key;
 use tokio::time::{sleep, timeout};
 
+pub(crate) use self::watcher::Watcher;
 use super::clock::Clock;
 use super::job::{Job, Timeline};
+use super::model::Share;
 use super::network::{CLIENTS, Net};
 use super::oracle;
 use super::pipe::Pipe;
@@ -33,6 +38,8 @@ pub(crate) const LEASES: u64 = 6;
 /// The longest time that a random client keeps renewing.
 const LONGEST_JOB: Duration = Duration::from_secs(12);
 pub(crate) const SHORTEST_LEASE: u64 = 2;
+/// The time within which a job's acquire reaches the leader.
+const ORDER_MARGIN: Duration = Duration::from_millis(100);
 
 /// The settings shared by all clients of a run.
 #[derive(Clone)]
@@ -47,10 +54,30 @@ pub(crate) struct Service {
     pub(crate) clients: u64,
     pub(crate) extended_clients: u64,
     pub(crate) keys: u64,
+    pub(crate) limits: Vec<u16>,
     pub(crate) abandon_percent: u64,
     pub(crate) is_patient: bool,
     /// After this time no faults occur. Each client then acquires and releases one last lock, and exits.
     pub(crate) calm_from: Duration,
+}
+
+impl Service {
+    pub(crate) fn pick_limit(&self, random: &mut Random) -> u16 {
+        if self.limits.is_empty() { 1 } else { random.pick(&self.limits) }
+    }
+}
+
+/// Returns the name of a key's slot in the history. Each slot is an exclusive lock (`SH-4`).
+pub(crate) fn slot_name(key: &str, slot: u16) -> String {
+    if slot == 0 { key.to_owned() } else { format!("{key}, slot {slot}") }
+}
+
+/// What a client does.
+pub(crate) enum Task {
+    /// Takes random locks.
+    Contend,
+    Job(Job),
+    Watch(Watcher),
 }
 
 struct Client {
@@ -59,6 +86,9 @@ struct Client {
     is_extended: bool,
     /// Whether the current lock is renewed automatically.
     renews: bool,
+    /// The limit and the slot of the current lock.
+    limit: u16,
+    slot: u16,
     service: Service,
     random: Random,
     broker: Broker,
@@ -73,29 +103,37 @@ struct Client {
 /// The state of the application.
 enum State {
     Pausing { until: Duration },
-    Acquiring { acquire: usize, key: String, lease: u64, began: Duration, is_last: bool },
+    Acquiring { id: AcquireId, acquire: usize, key: String, lease: u64, began: Duration, is_last: bool },
     Holding { key: Key, token: u64, until: Duration, releases: bool, is_last: bool },
     Releasing { key: Key, token: u64, began: Duration, is_last: bool },
+    Watching(Watcher),
     Done,
 }
 
-/// Runs a client until it has finished with its last lock.
-pub(crate) async fn run(number: u64, job: Option<Job>, service: Service, mut random: Random) {
+/// Runs a client until it has finished with its last lock. A watcher runs forever.
+pub(crate) async fn run(number: u64, task: Task, service: Service, mut random: Random) {
     let config = BrokerConfig {
         response_grace: Duration::from_millis(random.pick(&[0, 1000, 1000])),
         ..BrokerConfig::new(service.addresses.iter().map(|address| &**address), random.next())
     };
-    let is_extended = job.is_some() || number < service.extended_clients;
+    let is_extended = !matches!(task, Task::Contend) || number < service.extended_clients;
     let broker = match is_extended {
         true => Broker::with_extension(service.clock.now(), config, [(); 32].map(|()| random.next() as u8)),
         false => Broker::new(service.clock.now(), config),
     };
-    let until = job.as_ref().map_or(Duration::from_millis(random.below(3000)), |job| job.starts);
+    let until = Duration::from_millis(random.below(3000));
+    let (state, job) = match task {
+        Task::Contend => (State::Pausing { until }, None),
+        Task::Job(job) => (State::Pausing { until: job.starts }, Some(job)),
+        Task::Watch(watcher) => (State::Watching(watcher), None),
+    };
     let mut client = Client {
         number,
         job,
         is_extended,
         renews: false,
+        limit: 1,
+        slot: 0,
         service,
         random,
         broker: broker.expect("the addresses are valid"),
@@ -103,7 +141,7 @@ pub(crate) async fn run(number: u64, job: Option<Job>, service: Service, mut ran
         silenced: Vec::new(),
         dialling: FuturesUnordered::new(),
         acquires: 0,
-        state: State::Pausing { until },
+        state,
     };
     client.run().await;
     oracle::with(|oracle| oracle.tally.resumes += client.broker.stats().resumes);
@@ -121,11 +159,11 @@ impl Client {
             let Self { broker, pipes, dialling, service, state, .. } = self;
             let core = service.clock.now();
             let acts = match state {
-                State::Pausing { until } | State::Holding { until, .. } => {
-                    Some(until.saturating_sub(service.clock.time()) + Duration::from_micros(1))
-                }
+                State::Pausing { until } | State::Holding { until, .. } => Some(*until),
+                State::Watching(watcher) => watcher.next_query,
                 _ => None,
             };
+            let acts = acts.map(|at| at.saturating_sub(service.clock.time()) + Duration::from_micros(1));
             let due = broker.poll_timeout().map(|due| due.saturating_since(core));
             let next = acts.into_iter().chain(due).min().unwrap_or(LONG_WAIT);
             tokio::select! {
@@ -213,6 +251,11 @@ impl Client {
             Event::Disconnect { connection, .. } => drop(self.pipes.remove(&connection)),
             Event::AcquireEnded(id) => self.claim(id),
             Event::ReleaseEnded(id) => self.claim_release(id),
+            Event::QueryEnded(id) => {
+                if let State::Watching(watcher) = &mut self.state {
+                    watcher.claim(self.number, id, &mut self.broker, self.service.clock);
+                }
+            }
             Event::Renewed { token, valid_until, .. } if self.holds(token) => {
                 let clock = self.service.clock;
                 oracle::with(|oracle| oracle.renewed(token.value(), clock.time_of_core(valid_until)));
@@ -232,6 +275,13 @@ impl Client {
     /// Takes the application's next step if it is due.
     fn act(&mut self) {
         let time = self.service.clock.time();
+        match &mut self.state {
+            State::Watching(watcher) => watcher.act(self.number, &mut self.broker, self.service.clock),
+            &mut State::Acquiring { id, acquire, .. } if self.broker.position(id).is_some() => {
+                oracle::with(|oracle| oracle.queued(acquire, time));
+            }
+            _ => {}
+        }
         match std::mem::replace(&mut self.state, State::Done) {
             State::Pausing { until } if until <= time => self.acquire(time),
             State::Holding { key, token, until, releases, is_last } if until <= time => {
@@ -293,14 +343,33 @@ impl Client {
             .label_if_supported(acquire.to_string());
         self.renews = self.job.is_some() || (self.is_extended && !is_last && self.random.chance(60));
         let options = if self.renews { options.auto_renew() } else { options };
-        self.broker.acquire_with(self.service.clock.now(), &[&key], &options).expect("the options are valid");
-        self.state = State::Acquiring { acquire, key, lease, began: time, is_last };
+        self.limit = match &self.job {
+            Some(job) => {
+                oracle::with(|oracle| oracle.queued(acquire, time + ORDER_MARGIN));
+                job.limit
+            }
+            None if self.is_extended => self.service.pick_limit(&mut self.random),
+            None => 1,
+        };
+        let options = if self.limit > 1 { options.limit(self.limit.into()) } else { options };
+        let started = self.broker.acquire_with(self.service.clock.now(), &[&key], &options);
+        (self.slot, self.state) = (
+            0,
+            State::Acquiring {
+                id: started.expect("the options are valid"),
+                acquire,
+                key,
+                lease,
+                began: time,
+                is_last,
+            },
+        );
     }
 
     fn claim(&mut self, ended: AcquireId) {
         let now = self.service.clock.now();
         let Some(outcome) = self.broker.claim(now, ended) else { return };
-        let State::Acquiring { acquire, key, lease, began, is_last } =
+        let State::Acquiring { acquire, key, lease, began, is_last, .. } =
             std::mem::replace(&mut self.state, State::Done)
         else {
             return;
@@ -311,12 +380,18 @@ impl Client {
             Ok(grant) => {
                 let (token, valid_until) =
                     (grant.token.value(), self.service.clock.time_of_core(grant.valid_until));
+                self.slot = self.broker.slot(&grant.key, grant.token).unwrap_or_default();
                 self.record(&key, began, Outcome::Granted { lease, token });
-                oracle::with(|oracle| oracle.ticket(self.number, &key, token, valid_until));
-                self.timeline(|timeline| timeline.granted = Some(time));
+                let share = Share { token, slot: self.slot, limit: self.limit };
+                oracle::with(|oracle| oracle.ticket(self.number, &key, share, valid_until));
+                self.timeline(|timeline| (timeline.granted, timeline.slot) = (Some(time), share.slot));
                 let (releases, used) = self.plan_hold(valid_until.saturating_sub(time), is_last);
                 let until = time + used;
                 self.state = State::Holding { key: grant.key, token, until, releases, is_last };
+            }
+            // The history needs the slot, which only a ticket has.
+            Err(AcquireError::InsufficientLease { granted: Some(_), .. }) if self.limit > 1 => {
+                self.pause(is_last)
             }
             Err(AcquireError::InsufficientLease { granted: Some(token), .. }) => {
                 let token = token.value();
@@ -366,7 +441,8 @@ impl Client {
 
     fn record(&self, key: &str, began: Duration, outcome: Outcome) {
         let [began, ended] = [began, self.service.clock.time()].map(|at| at.as_nanos() as u64);
-        let operation = Operation { client: self.number, key: key.to_owned(), began, ended, outcome };
+        let operation =
+            Operation { client: self.number, key: slot_name(key, self.slot), began, ended, outcome };
         oracle::with(|oracle| oracle.history.push(operation));
     }
 }

@@ -99,7 +99,7 @@ fn add_stale_expiries(entry: Vec<u8>) -> Vec<u8> {
             let Change::Renew { key, token, .. } = change else { continue };
             let keys = Keys::one(key);
             oracle.stale_expiries -= 1;
-            match oracle.last_renewal(key.as_bytes()) {
+            match oracle.last_renewal(key.as_bytes(), token) {
                 Some(renewal) => Change::Expire { keys, token, renewal }.write(&mut stale),
                 None => Command::Expire { keys, token }.write(&mut stale),
             }

@@ -7,6 +7,7 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub struct Job {
     pub key: &'static str,
+    pub limit: u16,
     pub starts: Duration,
     /// In seconds.
     pub lease: u64,
@@ -22,6 +23,7 @@ pub struct Job {
 #[derive(Clone, Default, Debug)]
 pub struct Timeline {
     pub granted: Option<Duration>,
+    pub slot: u16,
     pub renewed: Vec<Duration>,
     pub lost: Option<Duration>,
 }

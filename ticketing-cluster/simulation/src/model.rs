@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ticketing_cluster::inject::{Change, Content, Record};
 use ticketing_proto::key::KeyRef;
+use ticketing_proto::label::Label;
 use ticketing_proto::lock::{self, Command, Holds, Keys};
 
 /// The replicated state.
@@ -13,7 +14,8 @@ pub(crate) struct Model {
     leadership: (u64, u64),
     /// The last value taken from the token counter.
     last_token: u64,
-    pub(crate) holds: BTreeMap<Vec<u8>, Hold>,
+    /// The holds by key and token.
+    pub(crate) holds: BTreeMap<(Vec<u8>, u64), Hold>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -23,6 +25,16 @@ pub(crate) struct Hold {
     pub(crate) lease: u16,
     /// The number that the last renewal took from the token counter.
     pub(crate) renewal: Option<u64>,
+    pub(crate) slot: u16,
+    pub(crate) limit: u16,
+}
+
+/// What clients can see of a hold.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Share {
+    pub(crate) token: u64,
+    pub(crate) slot: u16,
+    pub(crate) limit: u16,
 }
 
 impl Hold {
@@ -40,6 +52,7 @@ pub(crate) enum Effect {
         key: Vec<u8>,
         token: u64,
         lease: u16,
+        limit: u16,
         acquire: Option<usize>,
     },
     Renewed(Hold),
@@ -81,20 +94,22 @@ impl Model {
     fn execute(&mut self, change: lock::Change<'_>) -> Option<Effect> {
         let first = |keys: Keys<'_>| keys.as_slice()[0].as_bytes().to_vec();
         match change {
-            lock::Change::Base(Command::Grant { keys, lease }) => self.grant(first(keys), lease.secs(), None),
-            lock::Change::Grant { keys, lease, label, .. } => {
-                self.grant(first(keys), lease.secs(), label.and_then(|label| label.as_str().parse().ok()))
+            lock::Change::Base(Command::Grant { keys, lease }) => {
+                self.grant(first(keys), lease.secs(), 1, None)
+            }
+            lock::Change::Grant { keys, lease, label, .. } => self.grant(first(keys), lease.secs(), 1, label),
+            lock::Change::Share { key, lease, label, limit, .. } => {
+                self.grant(key.as_bytes().to_vec(), lease.secs(), limit.get(), label)
             }
             lock::Change::Renew { key, token, lease, .. } => {
-                let hold = self.holds.get_mut(key.as_bytes()).filter(|hold| hold.token == token.value())?;
+                let hold = self.holds.get_mut(&(key.as_bytes().to_vec(), token.value()))?;
                 self.last_token += 1;
                 (hold.lease, hold.renewal) = (lease.secs(), Some(self.last_token));
                 Some(Effect::Renewed(*hold))
             }
             lock::Change::Base(Command::Release { keys, token }) => {
                 let (key, token) = (first(keys), token.value());
-                self.holds.get(&key).filter(|hold| hold.token == token)?;
-                self.holds.remove(&key);
+                self.holds.remove(&(key.clone(), token))?;
                 Some(Effect::Released { key, token })
             }
             lock::Change::Base(Command::Expire { keys, token }) => {
@@ -108,31 +123,49 @@ impl Model {
         }
     }
 
-    fn grant(&mut self, key: Vec<u8>, lease: u16, acquire: Option<usize>) -> Option<Effect> {
-        if self.holds.contains_key(&key) {
+    fn grant(&mut self, key: Vec<u8>, lease: u16, limit: u16, label: Option<Label>) -> Option<Effect> {
+        let others: Vec<Share> = self.shares(&key);
+        if others.len() >= others.iter().map(|other| other.limit).fold(limit, u16::min).into() {
             return None;
         }
+        let slot = (0..limit).find(|&slot| others.iter().all(|other| other.slot != slot))?;
         self.last_token += 1;
-        self.holds.insert(key.clone(), Hold { token: self.last_token, lease, renewal: None });
-        Some(Effect::Granted { key, token: self.last_token, lease, acquire })
+        let token = self.last_token;
+        self.holds.insert((key.clone(), token), Hold { token, lease, renewal: None, slot, limit });
+        let acquire = label.and_then(|label| label.as_str().parse().ok());
+        Some(Effect::Granted { key, token, lease, limit, acquire })
     }
 
     fn expire(&mut self, key: Vec<u8>, token: u64, renewal: Option<u64>) -> Option<Effect> {
-        self.holds.get(&key).filter(|hold| (hold.token, hold.renewal) == (token, renewal))?;
-        self.holds.remove(&key).map(|hold| Effect::Expired { key, hold })
+        let id = (key, token);
+        self.holds.get(&id).filter(|hold| hold.renewal == renewal)?;
+        self.holds.remove(&id).map(|hold| Effect::Expired { key: id.0, hold })
+    }
+
+    /// Returns the holds of `key`, oldest first.
+    fn holds_of(&self, key: &[u8]) -> impl Iterator<Item = Hold> {
+        self.holds.range((key.to_vec(), 0)..=(key.to_vec(), u64::MAX)).map(|(_, &hold)| hold)
+    }
+
+    /// Returns what a query for `key` shows.
+    pub(crate) fn shares(&self, key: &[u8]) -> Vec<Share> {
+        self.holds_of(key).map(|Hold { token, slot, limit, .. }| Share { token, slot, limit }).collect()
     }
 
     /// Returns whether a node's state equals the model.
     pub(crate) fn matches(&self, node: &Holds) -> bool {
-        let is_equal = |(key, &expected): (&Vec<u8>, &Hold)| {
-            let key = KeyRef::new(key).expect("the key is from a command");
-            let renewal = node.last_renewal(key).map(|number| number.value());
-            node.hold(key).is_some_and(|hold| {
-                Hold { token: hold.token.value(), lease: hold.lease.secs(), renewal } == expected
-            })
+        let is_equal = |(key, _): &(Vec<u8>, u64)| {
+            let shares = node.shares(KeyRef::new(key).expect("the key is from a command"));
+            self.holds_of(key).eq(shares.map(|(hold, slot, limit, renewal)| Hold {
+                token: hold.token.value(),
+                lease: hold.lease.secs(),
+                renewal: renewal.map(|number| number.value()),
+                slot,
+                limit: limit.get(),
+            }))
         };
         self.last_token == node.last_given()
             && self.holds.len() == node.len()
-            && self.holds.iter().all(is_equal)
+            && self.holds.keys().all(is_equal)
     }
 }

@@ -2,6 +2,7 @@
 //! clients receive.
 
 mod extension;
+mod sharing;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -11,9 +12,10 @@ use std::time::Duration;
 use ticketing_cluster::inject::{Change, Content, Place, Probe, Record};
 use ticketing_proto::lock::Holds;
 
+use self::sharing::Watch;
 use super::clock::Clock;
 use super::job::Timeline;
-use super::model::{Effect, Hold, Model};
+use super::model::{Effect, Hold, Model, Share};
 use super::tally::Tally;
 use crate::history::Operation;
 
@@ -60,10 +62,13 @@ pub(crate) struct Oracle {
     /// Each applied entry and the state after it, by index.
     log: BTreeMap<u64, (Record, Model)>,
     acquires: Vec<Acquire>,
-    tickets: BTreeMap<String, Ticket>,
+    /// The tickets by token.
+    tickets: BTreeMap<u64, Ticket>,
+    /// The continuous watches by client.
+    watches: BTreeMap<u64, Watch>,
     /// When each host learned of each grant or renewal.
     learned: BTreeMap<(u64, u64), Duration>,
-    /// When each key last became free: at its release, or at the latest permitted end of its lease.
+    /// When a hold of each key last ended: at its release, or at the latest permitted end of its lease.
     free_since: BTreeMap<Vec<u8>, Duration>,
     /// When each token's lease ends, counted from when its last grant or renewal was first applied.
     deadlines: BTreeMap<u64, Duration>,
@@ -99,6 +104,8 @@ struct Acquire {
     key: Vec<u8>,
     lease: u16,
     began: Duration,
+    /// From when no new acquire may overtake this one, if the plan keeps the order.
+    queued_from: Option<Duration>,
     token: Option<u64>,
     /// Whether the grant was extended. It can then be revoked or cancelled, and a resumed acquire granted
     /// again.
@@ -112,7 +119,8 @@ struct Acquire {
 /// A hold that a client relies on.
 struct Ticket {
     client: u64,
-    token: u64,
+    key: String,
+    share: Share,
     until: Duration,
 }
 
@@ -178,6 +186,7 @@ impl Oracle {
             self.tally.leaderships +=
                 u64::from(matches!(record.content, Content::Change(Change::Lead { .. })));
             effects.into_iter().for_each(|effect| self.check_effect(now, effect));
+            self.mark_outdated_watches(now);
         }
         let Some((_, model)) = self.log.get(&index) else { return };
         for hold in model.holds.values() {
@@ -211,6 +220,7 @@ impl Oracle {
         self.tally.snapshots += 1;
         match self.log.get(&place.index) {
             Some((_, model)) if model.matches(holds) => {
+                self.tally.restored_slots += model.holds.values().filter(|hold| hold.slot > 0).count() as u64;
                 for hold in model.holds.values() {
                     self.learned.insert((host, hold.since()), now);
                 }
@@ -222,7 +232,8 @@ impl Oracle {
     /// Checks the effect of a committed command.
     fn check_effect(&mut self, now: Duration, effect: Effect) {
         match effect {
-            Effect::Granted { key, token, lease, acquire: labelled } => {
+            Effect::Granted { key, token, lease, limit, acquire: labelled } => {
+                self.tally.shared_grants += u64::from(limit > 1);
                 self.tally.grants += 1;
                 self.deadlines.insert(token, now + Duration::from_secs(lease.into()));
                 let is_match = |acquire: &Acquire| acquire.key == key && acquire.lease == lease;
@@ -250,7 +261,8 @@ impl Oracle {
                     ));
                 }
                 let free = self.free_since.get(&key).copied().unwrap_or_default();
-                if let Some(calm) = self.calm_since.filter(|_| !is_proxied) {
+                // A shared acquire may also be granted because the waiter ahead of it has left.
+                if let Some(calm) = self.calm_since.filter(|_| !is_proxied && limit == 1) {
                     let due = free.max(began).max(calm + MAX_RECONNECT_TIME) + MAX_GRANT_DELAY;
                     if now > due + self.slack {
                         let late = (now - due + MAX_GRANT_DELAY).as_secs_f64();
@@ -276,14 +288,15 @@ impl Oracle {
                 let learned =
                     self.learned.iter().filter(|&(&(_, of), _)| of == hold.since()).map(|(_, &at)| at).max();
                 let over = learned.map_or(now, |at| at + Duration::from_secs(lease.into()));
-                self.free_since.insert(key, over.min(now));
+                let free_since = self.free_since.entry(key).or_default();
+                *free_since = over.min(now).max(*free_since);
                 self.check_reliance(now, token);
             }
         }
     }
 
     fn check_reliance(&mut self, now: Duration, ended: u64) {
-        let relied_on = self.tickets.values().find(|ticket| ticket.token == ended && ticket.until > now);
+        let relied_on = self.tickets.get(&ended).filter(|ticket| ticket.until > now);
         if let Some(&Ticket { client, until, .. }) = relied_on {
             self.fail(format_args!("token {ended} ended, but client {client} relies on it until {until:?}"));
         }
@@ -297,6 +310,7 @@ impl Oracle {
             key,
             lease,
             began,
+            queued_from: None,
             token: None,
             is_extended: false,
             is_proxied: false,
@@ -322,26 +336,26 @@ impl Oracle {
     }
 
     /// Records that a client relies on a hold until `until`.
-    pub(crate) fn ticket(&mut self, client: u64, key: &str, token: u64, until: Duration) {
-        let now = self.now();
+    pub(crate) fn ticket(&mut self, client: u64, key: &str, share: Share, until: Duration) {
         self.tally.tickets += 1;
-        self.check_validity(token, until);
-        let other = self.tickets.insert(key.to_owned(), Ticket { client, token, until });
-        if let Some(other) = other.filter(|other| other.until > now) {
-            let Ticket { client: holder, token: held, until } = other;
-            self.fail(format_args!(
-                "client {client} gets key {key:?} with token {token}, but client {holder} holds it with {held} until {until:?}"
-            ));
-        }
+        self.check_validity(share.token, until);
+        let ticket = Ticket { client, key: key.to_owned(), share, until };
+        self.check_sharing(&ticket);
+        self.tickets.insert(share.token, ticket);
     }
 
     /// Records that a client has stopped relying on a hold.
     pub(crate) fn drop_ticket(&mut self, token: u64) {
-        self.tickets.retain(|_, ticket| ticket.token != token);
+        self.tickets.remove(&token);
+    }
+
+    /// Returns the committed state.
+    fn model(&self) -> Option<&Model> {
+        self.log.last_key_value().map(|(_, (_, model))| model)
     }
 
     /// Returns whether no key is held.
     pub(crate) fn is_free(&self) -> bool {
-        self.log.last_key_value().is_none_or(|(_, (_, model))| model.holds.is_empty())
+        self.model().is_none_or(|model| model.holds.is_empty())
     }
 }

@@ -17,6 +17,12 @@ pub struct Plan {
     pub extended_clients: u64,
     /// The number of additional clients that use the HTTP API.
     pub http_callers: u64,
+    /// The number of additional clients that watch a key continuously.
+    pub watchers: u64,
+    /// Whether each initial member has a client that knows no other node and keeps sending it new queries.
+    pub has_pollers: bool,
+    /// The limits from which extended clients and HTTP callers choose. If empty, all acquires are exclusive.
+    pub limits: Vec<u16>,
     /// If not empty, these replace the random clients.
     pub jobs: Vec<Job>,
     /// Whether waiters can always resume promptly, so that grants must follow the order of the acquires
@@ -131,6 +137,9 @@ impl Plan {
             clients: 3,
             extended_clients: 0,
             http_callers: 0,
+            watchers: 0,
+            has_pollers: false,
+            limits: Vec::new(),
             jobs: Vec::new(),
             keeps_order: false,
             keys: 8,
@@ -151,6 +160,52 @@ impl Plan {
     #[must_use]
     pub fn with_http(seed: u64) -> Self {
         Self { clients: 1, http_callers: 4, ..Self::new(seed) }
+    }
+
+    /// Like [`new`](Self::new), with mixed limits and watchers. One client uses the base protocol.
+    #[must_use]
+    pub fn with_sharing(seed: u64) -> Self {
+        let plan = Self::new(seed);
+        Self {
+            clients: 6,
+            extended_clients: 5,
+            http_callers: seed % 3,
+            keys: plan.keys.div_ceil(2),
+            watchers: 2,
+            has_pollers: true,
+            limits: vec![1, 2, 3, 3, 5, u16::MAX, u16::MAX, u16::MAX],
+            snapshot_after: 1500,
+            ..plan
+        }
+    }
+
+    /// Returns a plan in which readers and a few writers contend for one key, while one leader after another is
+    /// killed, frozen, partitioned or replaced. No acquire may overtake a waiter.
+    #[must_use]
+    pub fn with_failovers(seed: u64) -> Self {
+        let random = &mut Random::new(seed);
+        let faults = (0..3).flat_map(|round| {
+            let (node, lasts) = (random.between(1, 3), Duration::from_millis(random.between(2500, 4000)));
+            let failure = random.pick(&[
+                Fault::Crash { node, has_power: true, lasts },
+                Fault::Freeze { node, lasts },
+                Fault::Partition { side: vec![node], lasts },
+            ]);
+            let at = Duration::from_millis(3000 + 8000 * round + random.below(500));
+            [(at, Fault::Transfer { to: node }), (at + Duration::from_secs(2), failure)]
+        });
+        Self {
+            seed,
+            clients: 8,
+            extended_clients: 8,
+            keys: 1,
+            watchers: 2,
+            has_pollers: true,
+            limits: vec![1, 3, u16::MAX, u16::MAX, u16::MAX, u16::MAX],
+            keeps_order: true,
+            faults: faults.collect(),
+            ..Self::quiet(Duration::from_secs(26))
+        }
     }
 
     /// Generates a random plan from a seed.

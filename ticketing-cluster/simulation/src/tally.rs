@@ -9,6 +9,14 @@ pub struct Tally {
     pub entries: u64,
     /// Committed grants.
     pub grants: u64,
+    /// Committed grants with a limit above 1.
+    pub shared_grants: u64,
+    /// Tickets that were issued while another client relied on the same key.
+    pub concurrent_tickets: u64,
+    /// Holds with a slot above 0 that nodes loaded from snapshots.
+    pub restored_slots: u64,
+    /// Replies to queries.
+    pub queries: u64,
     /// Committed renewals, including holds found by a resumed acquire.
     pub renewals: u64,
     /// Acquires that clients sent again.
@@ -47,6 +55,10 @@ impl AddAssign for Tally {
     fn add_assign(&mut self, other: Self) {
         self.entries += other.entries;
         self.grants += other.grants;
+        self.shared_grants += other.shared_grants;
+        self.concurrent_tickets += other.concurrent_tickets;
+        self.restored_slots += other.restored_slots;
+        self.queries += other.queries;
         self.renewals += other.renewals;
         self.resumes += other.resumes;
         self.expiries += other.expiries;

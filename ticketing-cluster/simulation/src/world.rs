@@ -6,6 +6,7 @@ use std::time::Duration;
 use ticketing_cluster::Role;
 use tokio::sync::oneshot;
 
+use super::client::{Task, Watcher};
 use super::disk::Disk;
 use super::host::Host;
 use super::job::Timeline;
@@ -137,6 +138,7 @@ impl World {
             clients: self.plan.clients + self.plan.http_callers,
             extended_clients: self.plan.extended_clients,
             keys: self.plan.keys,
+            limits: self.plan.limits.clone(),
             abandon_percent: self.plan.abandon_percent,
             is_patient: self.plan.is_patient,
             calm_from: self.plan.calm_from + Duration::from_secs(1),
@@ -144,8 +146,8 @@ impl World {
         let count = if self.plan.jobs.is_empty() { self.plan.clients } else { self.plan.jobs.len() as u64 };
         let mut tasks: Vec<_> = (0..count)
             .map(|number| {
-                let job = self.plan.jobs.get(number as usize).cloned();
-                let client = client::run(number, job, service.clone(), self.random.split());
+                let task = self.plan.jobs.get(number as usize).cloned().map_or(Task::Contend, Task::Job);
+                let client = client::run(number, task, service.clone(), self.random.split());
                 clients.inside(|runtime| runtime.spawn(client))
             })
             .collect();
@@ -153,6 +155,7 @@ impl World {
             let caller = caller::run(number, service.clone(), self.random.split());
             tasks.push(clients.inside(|runtime| runtime.spawn(caller)));
         }
+        self.start_watchers(&clients, &service, tasks.len() as u64);
         let mut faults = self.plan.faults.clone().into_iter().peekable();
         let mut is_calm = false;
         while oracle::with(|oracle| oracle.violation.is_none()) {
@@ -169,10 +172,11 @@ impl World {
             self.operate();
             clients.run(self.now + STEP);
             self.now += STEP;
+            clients.inside(|_| oracle::with(|oracle| oracle.check_watches(self.now)));
             self.run_nodes();
             if is_calm
                 && tasks.iter().all(|task| task.is_finished())
-                && oracle::with(|oracle| oracle.is_free())
+                && oracle::with(|oracle| oracle.is_free() && oracle.are_watches_current())
             {
                 break;
             }
@@ -186,6 +190,21 @@ impl World {
                     })
                 });
             }
+        }
+    }
+
+    /// Starts the watchers and the pollers, as clients from number `first` on.
+    fn start_watchers(&mut self, clients: &Host, service: &client::Service, first: u64) {
+        let watchers = (0..self.plan.watchers).map(|_| (service.addresses.clone(), false));
+        let polled = if self.plan.has_pollers { 1..self.plan.nodes + 1 } else { 0..0 };
+        let pollers = polled.map(|id| (vec![node::addresses(id).client], true));
+        for (number, (addresses, polls)) in (first..).zip(watchers.chain(pollers)) {
+            let any = format!("key-{}", number % self.plan.keys);
+            let key = self.plan.jobs.first().map_or(any, |job| job.key.to_owned());
+            let service = client::Service { addresses, ..service.clone() };
+            let client =
+                client::run(number, Task::Watch(Watcher::new(key, polls)), service, self.random.split());
+            clients.inside(|runtime| drop(runtime.spawn(client)));
         }
     }
 

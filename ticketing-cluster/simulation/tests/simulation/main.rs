@@ -4,7 +4,7 @@
 //!
 //! | Variable | Effect |
 //! | --- | --- |
-//! | `SIM_SEEDS` | Number of seeds that `many_seeds` runs (default 60, and 30 in `http`) |
+//! | `SIM_SEEDS` | Number of seeds that `many_seeds` runs (default 60, and 30 in `http` and `sharing`) |
 //! | `SIM_SEED` | First seed of `many_seeds`, and the seed that `chosen_seed` traces (default 0) |
 //! | `SIM_LOG` | Makes `chosen_seed` and the scenarios print the nodes' logs too |
 
@@ -14,6 +14,7 @@ mod extension;
 mod http;
 mod mutants;
 mod scenarios;
+mod sharing;
 
 // The core's mutants are shared with the core's own simulation.
 #[path = "../../../../ticketing-proto/planted/src/bugs.rs"]
@@ -38,7 +39,15 @@ const fn ms(millis: u64) -> Duration {
 
 /// `lease` is in seconds, and the other times are in milliseconds.
 fn job(starts: u64, lease: u64, lasts: u64) -> Job {
-    Job { key: "job", starts: ms(starts), lease, lasts: ms(lasts), releases: true, outage: ms(0)..ms(0) }
+    Job {
+        key: "job",
+        limit: 1,
+        starts: ms(starts),
+        lease,
+        lasts: ms(lasts),
+        releases: true,
+        outage: ms(0)..ms(0),
+    }
 }
 
 fn number(variable: &str) -> Option<u64> {

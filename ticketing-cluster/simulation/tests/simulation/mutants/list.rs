@@ -5,6 +5,7 @@ use crate::planting::{Edit, edit};
 
 const SEEDS: &str = "many_seeds";
 const HTTP_SEEDS: &str = "http::many_seeds";
+const SHARING_SEEDS: &str = "sharing::many_seeds";
 const RESTARTS: &str = "scenarios::leases_expire_on_time_while_a_node_restarts_every_2_s";
 const RENEWED: &str = "extension::a_new_leader_times_each_lease_from_its_last_renewal";
 
@@ -32,8 +33,8 @@ const fn in_core(name: &'static str, test: &'static str, edits: &'static [Edit])
     Mutant { name, test, package: "ticketing-proto", edits }
 }
 
-const fn in_gateway(name: &'static str, edits: &'static [Edit]) -> Mutant {
-    Mutant { name, test: HTTP_SEEDS, package: "ticketing-http", edits }
+const fn in_gateway(name: &'static str, test: &'static str, edits: &'static [Edit]) -> Mutant {
+    Mutant { name, test, package: "ticketing-http", edits }
 }
 
 const CLUSTER: &[Mutant] = &[
@@ -208,10 +209,37 @@ const CLUSTER: &[Mutant] = &[
     ),
     in_gateway(
         "the gateway counts a grant's validity from its response",
+        HTTP_SEEDS,
         &[edit(
             "exchange.rs",
-            "validity(self.received, now, grant.valid_until)",
-            "validity(self.received, now, if PLANTED { grant.valid_until + now.saturating_since(self.received) } else { grant.valid_until })",
+            "peer_time, grant.valid_until)",
+            "peer_time, if PLANTED { grant.valid_until + now.saturating_since(self.arrival.at) } else { grant.valid_until })",
+        )],
+    ),
+    in_gateway(
+        "the gateway trusts its own clock for the time before a resend",
+        "http::a_fast_clock_does_not_extend_the_deadline_of_a_resent_acquire",
+        &[edit(
+            "deadline.rs",
+            "(None, None) => elapsed,",
+            "_ if PLANTED => elapsed, (None, None) => elapsed,",
+        )],
+    ),
+    in_core(
+        "WA-3: a query shows uncommitted holds",
+        SHARING_SEEDS,
+        &[edit("lock/leader.rs", "Status::Holders => true,", "Status::Holders => !PLANTED,")],
+    ),
+    in_core(
+        "WA-3: a deposed leader answers a query without a commit",
+        SHARING_SEEDS,
+        &[edit(
+            "lock/leader.rs",
+            "let pending = Pending::new(caller, operation, status);",
+            "if PLANTED && status == Status::Holders && self.entries_under_way() == 0 && !self.has_entry() {
+                return Some(status);
+            }
+            let pending = Pending::new(caller, operation, status);",
         )],
     ),
     mutant(
