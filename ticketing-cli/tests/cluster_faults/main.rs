@@ -16,4 +16,5 @@ mod network;
 mod relay;
 mod restarts;
 mod secrets;
+mod sharing;
 mod upgrade;

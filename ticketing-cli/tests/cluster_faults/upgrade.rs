@@ -2,11 +2,14 @@
 
 use std::path::Path;
 use std::process::Stdio;
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use ticketing_testkit::peer::Received;
 use ticketing_testkit::process::Process;
+use ticketing_tokio::{AcquireError, CallError, ClientBuilder, LockOptions, Ticket};
+use tokio::runtime::Runtime;
 
 use crate::cluster::{Cluster, IDS, current, released, signal, wait_until};
 use crate::jobs::{Holder, run_jobs};
@@ -105,4 +108,62 @@ fn renewed_jobs_survive_an_upgrade_from_b4c5df6_and_a_rollback() {
         assert_eq!(cluster.lock(key)["token"], holder.token);
         holder.finish();
     }
+}
+
+/// `SH-6`, `SH-10`
+#[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn a_b4c5df6_cluster_gains_sharing_without_downtime() {
+    let released = released("b4c5df6");
+    let mut cluster = Cluster::new("election-timeout = 3");
+    cluster.start_all(&released);
+    let old_holder = Holder::start_with(&cluster, &released, "--lease 15 old");
+    let jobs = ["jobs", "jobs"].map(|key| run_jobs(&cluster, "--wait 30", key));
+    // One client lives through the upgrade, so some of its connections predate the new level.
+    let runtime = Runtime::new().unwrap();
+    let addresses = IDS.map(|id| cluster.node(id).client.address().to_string());
+    let client = runtime.block_on(async { ClientBuilder::new().addresses(addresses).build().unwrap() });
+    let shared = LockOptions::new(Duration::ZERO)
+        .wait(Duration::from_secs(30))
+        .lease(Duration::from_secs(250))
+        .shared();
+    let share = || runtime.block_on(client.acquire_with(&["pool"], &shared));
+
+    // The leader is the release at first, and then an upgraded node that has an older peer.
+    for id in IDS {
+        let refused = share();
+        assert!(matches!(refused, Err(AcquireError::Unsupported)), "{refused:?}");
+        assert_eq!(runtime.block_on(client.holders("pool")), Err(CallError::Unsupported));
+        for arguments in ["acquire --wait 30 --limit 2 pool", "who pool", "who --watch pool"] {
+            let refused = cluster.client(arguments).output().unwrap();
+            assert_eq!(refused.status.code(), Some(78), "{refused:?}");
+        }
+        assert!(cluster.lock("pool").is_null() && !level_has_risen(&cluster));
+        switch(&mut cluster, id, &current());
+    }
+    wait_until("the feature level rises", || level_has_risen(&cluster));
+    let holders = |key| runtime.block_on(client.holders(key));
+    wait_until("the client finds the feature", || holders("old").is_ok());
+    assert_eq!(holders("old").unwrap().holders[0].token.value(), old_holder.token);
+
+    // The released client waits for both readers, and a later reader waits for it.
+    let readers = [share().unwrap(), share().unwrap()];
+    assert_eq!(readers.each_ref().map(Ticket::slot), [0, 1]);
+    let mut command = cluster.client_of(&released, "run --wait 60 pool -- printenv TICKETING_FENCE");
+    command.stdout(Stdio::piped());
+    let mut writer = Process::start(command);
+    let await_waiters =
+        |count| wait_until("the waiters are queued", || holders("pool").unwrap().waiting == count);
+    await_waiters(1);
+    let late_reader = runtime.spawn(client.acquire_with(&["pool"], &shared));
+    for reader in readers {
+        await_waiters(2);
+        runtime.block_on(reader.release()).unwrap();
+    }
+    assert!(writer.0.wait().unwrap().success());
+    let token: u64 = writer.lines().next().unwrap().unwrap().parse().unwrap();
+    assert!(runtime.block_on(late_reader).unwrap().unwrap().token().value() > token);
+
+    jobs.into_iter().for_each(|finish| finish());
+    old_holder.finish();
 }
