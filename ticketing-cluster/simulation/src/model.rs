@@ -16,6 +16,8 @@ pub(crate) struct Model {
     last_token: u64,
     /// The holds by key and token.
     pub(crate) holds: BTreeMap<(Vec<u8>, u64), Hold>,
+    /// The states of keys after each grant and each end of a hold in the latest entry.
+    pub(crate) steps: Vec<(Vec<u8>, Vec<Share>)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -69,6 +71,7 @@ pub(crate) enum Effect {
 impl Model {
     pub(crate) fn apply(&mut self, Record { place, content }: &Record) -> Vec<Effect> {
         let mut effects = Vec::new();
+        self.steps.clear();
         match content {
             Content::Change(Change::Lead { first_token, least_token }) => {
                 if self.leadership.0 == 0 {
@@ -83,7 +86,16 @@ impl Model {
                 self.leadership.1 += 1;
                 let mut rest = &commands[..];
                 while let Ok(change) = lock::Change::read(&mut rest) {
-                    effects.extend(self.execute(change));
+                    let effect = self.execute(change);
+                    if let Some(
+                        Effect::Granted { key, .. }
+                        | Effect::Released { key, .. }
+                        | Effect::Expired { key, .. },
+                    ) = &effect
+                    {
+                        self.steps.push((key.clone(), self.shares(key)));
+                    }
+                    effects.extend(effect);
                 }
             }
             _ => {}

@@ -46,8 +46,12 @@ impl Oracle {
     /// at a time therefore never goes back.
     pub(crate) fn queried(&mut self, client: u64, key: &str, since: u64, seen: &[Share]) {
         self.tally.queries += 1;
-        let shown = self.log.iter().rfind(|(_, (_, model))| model.shares(key.as_bytes()) == seen);
-        match shown.map(|(&index, _)| index) {
+        // An entry is a batch, and a reply may show a state between two of its commands.
+        let shown = self.log.iter().rev().find_map(|(&index, (_, model))| {
+            let is_step = model.steps.iter().any(|(of, shares)| of == key.as_bytes() && shares == seen);
+            if model.shares(key.as_bytes()) == seen { Some(index) } else { is_step.then(|| index - 1) }
+        });
+        match shown {
             Some(index) if index >= since => {}
             Some(index) => self.fail(format_args!(
                 "client {client} queried {key:?} after entry {since}, but sees the holds of entry {index}: {seen:?}"
