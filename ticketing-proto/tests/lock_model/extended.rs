@@ -200,7 +200,7 @@ impl Run {
                 // A cancel names no token, so any hold on the request's keys may end.
                 let copies = self.copies.values().filter(|copy| copy.request == Some(number));
                 let now = self.clock();
-                let holds = copies.flat_map(|copy| self.leader.holders(now, key(copy.keys), usize::MAX));
+                let holds = copies.flat_map(|copy| self.leader.holders(now, key(copy.keys), 0, usize::MAX));
                 self.given_up.extend(holds.map(|(hold, _)| hold.token.value()));
                 self.deciding.insert(id, number);
                 let expected = Status::Cancelled(self.model.cancel(number));
@@ -489,7 +489,7 @@ impl Run {
             assert!(is_current && self.now < query.deadline, "a watcher was not woken");
         }
         for bit in [1, 2, 4] {
-            let real = self.leader.holders(self.clock(), key(bit), usize::MAX);
+            let real = self.leader.holders(self.clock(), key(bit), 0, usize::MAX);
             let real = real
                 .iter()
                 .map(|(hold, _)| (hold.token, self.now + hold.lease_left, self.leader.hold_label(hold)));

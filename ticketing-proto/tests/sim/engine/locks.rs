@@ -195,7 +195,7 @@ impl ServerLocks {
         let key = KeyRef::new(key.as_bytes()).expect("a valid key");
         match &self.kind {
             Kind::Table(table) => {
-                table.holders(now, key, usize::MAX).iter().map(|it| it.0.token.value()).collect()
+                table.holders(now, key, 0, usize::MAX).iter().map(|it| it.0.token.value()).collect()
             }
             Kind::Leader(_) => {
                 cluster.iter().flat_map(|it| it.holds.shares(key)).map(|it| it.0.token.value()).collect()
