@@ -114,7 +114,7 @@ impl Holds {
             let (lease, keys) = (input.lease()?, input.keys()?);
             let terms = match format {
                 Format::Base => Terms::new(lease, Owner::Anonymous),
-                _ => holds.read_terms(&mut input, token, lease)?,
+                _ => holds.read_terms(&mut input, format, token, lease)?,
             };
             ids.clear();
             for &key in keys.as_slice() {
@@ -154,11 +154,18 @@ impl Holds {
         other.map_or(Ok(key), |hold| Err(Malformed::Twice { first: hold.token, second: token }))
     }
 
-    /// Reads the version 2 fields of a hold.
-    fn read_terms(&self, input: &mut Input<'_>, token: Token, lease: LeaseSecs) -> Result<Terms, Malformed> {
+    /// Reads the fields of a hold that follow its keys.
+    fn read_terms(
+        &self,
+        input: &mut Input<'_>,
+        format: Format,
+        token: Token,
+        lease: LeaseSecs,
+    ) -> Result<Terms, Malformed> {
         let is_shared = match input.array()? {
             [0] => return Ok(Terms::new(lease, Owner::Anonymous)),
-            [kind @ (1 | 2)] => kind == 2,
+            [1] => false,
+            [2] if format >= Format::Sharing => true,
             _ => return Err(Malformed::HoldKind),
         };
         let (request, renewal) = (input.request()?, input.number()?);

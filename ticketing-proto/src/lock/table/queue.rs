@@ -224,7 +224,10 @@ impl<J: Journal> Table<J> {
     fn unblock(&mut self, key: KeyId) {
         self.free_if_unused(key);
         // Promotion is deferred, because the next waiter may belong to a connection that is closing too.
-        if self.leases.holds.admits(key, Limit::SHARED) && !self.leases.queue(key).is_empty() {
+        if !self.is_draining
+            && self.leases.holds.admits(key, Limit::SHARED)
+            && !self.leases.queue(key).is_empty()
+        {
             self.unblocked.push_back(key);
         }
     }

@@ -1,10 +1,11 @@
-//! Formats 2 and 3 of commands and holds.
+//! Formats 2 to 4 of commands and holds.
 
 use alloc::format;
 
 use sha2::{Digest as _, Sha256};
 
 use super::*;
+use crate::sharing::Limit;
 
 fn changes() -> [Change<'static>; 4] {
     [
@@ -95,6 +96,39 @@ fn finished_ids_use_format_3() {
     assert_eq!(encoded(&Holds::read(&with_ids(&[9, 8]), [5, 6]).unwrap()), with_ids(&[9, 8]));
     assert_eq!(Holds::read(&with_ids(&[9, 9]), [5, 6]).err(), Some(Malformed::RequestId));
     assert_eq!(Holds::read(&with_ids(&[]), [5, 6]).err(), Some(Malformed::HoldKind));
+}
+
+#[test]
+fn shared_holds_use_format_4() {
+    let share = |number, limit| {
+        let limit = Limit::new(limit).unwrap();
+        Change::Share { key: key("k"), lease: lease(9), request: id(number), label: None, limit }
+    };
+    let mut bytes = Vec::new();
+    share(7, 3).write(&mut bytes);
+    assert_eq!(bytes, [&b"\x04S\x01k\0\x09"[..], &id(7).expose(), b"\0\0\x03"].concat());
+    assert_eq!(Change::read(&mut &bytes[..]), Ok(share(7, 3)));
+
+    let mut holds = Holds::new(token(1), [1, 2]);
+    let effects = [share(1, 3), share(2, 3), share(3, 3), share(4, 9)].map(|it| holds.apply_change(&it));
+    assert_eq!(effects[2..], [Effect::Granted(token(3)), Effect::Held(token(1))]);
+    holds.apply(&Command::Release { keys: keys(&["k"]), token: token(1) });
+    // The limit and slot of the holds with tokens 2 and 3.
+    let with_shares = |shares: [[u8; 2]; 2]| {
+        let mut content = [&[4][..], &3_u64.to_be_bytes(), &2_u64.to_be_bytes()].concat();
+        for (number, [limit, slot]) in (2_u64..).zip(shares) {
+            content
+                .extend([&number.to_be_bytes()[..], b"\0\x09\x01\x01k\x02", &id(number).expose()].concat());
+            content.extend([&[0; 8][..], b"\0\0\0\0\x23\x28\0", &[0, limit, 0, slot]].concat());
+        }
+        sealed(&[content, [0; 8].to_vec()].concat())
+    };
+    let valid = with_shares([[3, 1], [3, 2]]);
+    assert_eq!(encoded(&holds), valid);
+    assert_eq!(encoded(&Holds::read(&valid, [3, 4]).unwrap()), valid);
+    for invalid in [[[3, 1], [3, 1]], [[3, 1], [3, 3]], [[3, 1], [1, 0]], [[0, 0], [3, 1]]] {
+        assert_eq!(Holds::read(&with_shares(invalid), [3, 4]).err(), Some(Malformed::Share), "{invalid:?}");
+    }
 }
 
 #[test]
