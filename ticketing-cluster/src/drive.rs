@@ -58,7 +58,15 @@ pub async fn drive_frontend(
     }
 }
 
-/// Lets the server use what the cluster's feature level allows.
+/// Lets the server offer what the cluster's feature level allows.
+///
+/// [`drive`] keeps the offer up to date. Call this before the server starts, because it may accept a connection
+/// before `drive` first runs.
+pub fn offer_features(node: &Node, server: &LeadHandle) {
+    enable_features(node, server);
+}
+
+/// Runs [`offer_features`] with any [`Frontend`].
 fn enable_features(node: &Node, server: &impl Frontend) {
     server.allow_format(node.lock_format());
     server.offer_extension(node.offers_extension());

@@ -142,7 +142,7 @@ mod store;
 pub use self::config::{
     ClusterConfig, ClusterConfigError, NodeAddresses, NodeConfig, Security, SecurityFiles, Storage,
 };
-pub use self::drive::drive;
+pub use self::drive::{drive, offer_features};
 pub use self::node::{
     Leadership, MAX_ENTRY, MAX_LAG, MemberStatus, Node, NodeHandle, Proposal, Role, StartError, Status,
 };

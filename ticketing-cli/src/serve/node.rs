@@ -8,7 +8,7 @@ use std::convert::identity;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ticketing_cluster::{CertificateExpiry, Node, Role, Security, drive};
+use ticketing_cluster::{CertificateExpiry, Node, Role, Security, drive, offer_features};
 use ticketing_program::admin::LockService;
 use ticketing_program::{HttpSettings, Loaded, LogHandle, Settings, ready_line};
 use ticketing_tokio::{ClusterServer, Wire};
@@ -70,7 +70,7 @@ pub(super) async fn serve(
     let node = runtime.spawn(Node::start(config)).await.map_err(Failure::internal)?;
     let node = node.map_err(start_failure)?;
     // The server may accept a connection before `drive` first runs.
-    lead.offer_extension(node.offers_extension());
+    offer_features(&node, &lead);
     if let Some(path) = reloaded_file {
         let node = node.handle();
         hooks.peer_secrets = Some(Box::new(move || secrets::reload(&path, &node)));

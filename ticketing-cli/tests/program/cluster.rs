@@ -1,14 +1,18 @@
 //! A three-node cluster survives the loss of any one node (`CL-1`, `CL-11`).
 
-use std::net::Ipv4Addr;
+use std::io::{BufRead as _, BufReader};
+use std::net::{Ipv4Addr, TcpStream};
 use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::thread;
+use std::time::Instant;
 
 use nix::sys::signal::Signal;
 
 use crate::input::assert_exit;
-use crate::support::{Evidence, Server, eventually, quiet_serve, stderr, stdout, ticketing};
+use crate::support::{
+    Evidence, Running, Server, TEST_TIMEOUT, eventually, quiet_serve, stderr, stdout, ticketing,
+};
 
 /// The maximum number of nodes.
 const MAX_NODES: u8 = 5;
@@ -236,6 +240,30 @@ fn a_follower_is_ready_and_forwards_or_redirects_clients() {
     let remedy = format!("leader {}; add that address to --server", cluster.address(leader));
     assert!(stderr(&redirected).contains(&remedy), "{redirected:?}");
     assert!(stdout(&ask(follower, "status", &[])).contains("\nfeature level "));
+}
+
+/// `SH-10`. The connection waits in the backlog, so the server accepts it as soon as it runs.
+#[test]
+fn a_starting_node_offers_sharing_to_its_first_connection() {
+    let cluster = Cluster::empty(3);
+    for _ in 0..5 {
+        let mut command = cluster.command(1);
+        command.stdout(Stdio::null());
+        let (node, start) = (Running::spawn(command), Instant::now());
+        let stream = loop {
+            match TcpStream::connect(cluster.address(1)) {
+                Ok(stream) => break stream,
+                Err(error) => assert!(start.elapsed() < TEST_TIMEOUT, "{error}"),
+            }
+            thread::yield_now();
+        };
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("TCP");
+        let mut challenge = String::new();
+        BufReader::new(stream).read_line(&mut challenge).expect("a challenge");
+        assert!(challenge.contains(" Tkt-Ext_AF"), "{challenge}");
+        drop(node);
+        std::fs::remove_dir_all(cluster.evidence.path("1")).expect("the state directory");
+    }
 }
 
 #[test]
