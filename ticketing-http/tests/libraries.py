@@ -60,7 +60,8 @@ def install_java(project: Path) -> Programs:
     (dependency,) = re.findall("<dependency>.*</dependency>", (CLIENTS / "java/README.md").read_text(), re.DOTALL)
     (project / "pom.xml").write_text(POM.format(dependency=dependency))
     run(project, *maven, "compile")
-    (jar,) = (CLIENTS / "java/target").glob("*.jar")
+    (version,) = re.findall("<version>(.*)</version>", dependency)
+    jar = CLIENTS / f"java/target/ticketing-client-{version}.jar"
     classes = [project / "target/classes", shutil.copy(jar, project), "/usr/share/java/gson.jar"]
     classes.append(CLIENTS / "java/target/test-classes")
     java = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", ":".join(map(str, classes))]
