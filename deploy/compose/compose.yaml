@@ -1,27 +1,28 @@
-# A three-node cluster with TLS on one machine. Build the image with `../image`, then run in this directory:
+# A three-node cluster on one machine, without TLS. Build the image with `../image`, then run in this directory:
 #
-#   ticketing cluster init --out cluster --alias 127.0.0.1 node1 node2 node3
-#   echo "NODE_USER=$(id -u):$(id -g)" > .env
+#   mkdir -m 700 secrets && head -c 32 /dev/urandom | base64 > secrets/peers && chmod 644 secrets/peers
 #   docker compose up -d
 #
 # To upgrade, rebuild the image and replace one node at a time with `docker compose up -d node1`. Before each node, wait until
 # `docker compose exec node1 ticketing cluster status` exits 0.
+#
+# tls.yaml runs a cluster with TLS and a client secret.
 
 x-node: &node
   image: ${TICKETING_IMAGE:-ticketing}
-  command: [serve, --config, /node/serve.toml]
-  # The owner of the generated files, which are private. A node keeps its state beside them.
-  user: ${NODE_USER:?see the top of compose.yaml, or use -f plaintext.yaml for a cluster that has secrets/peers}
   restart: unless-stopped
   # A graceful shutdown transfers leadership first.
   stop_grace_period: 20s
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  # For admin commands inside the container.
+  secrets: [peers]
   environment:
-    TICKETING_TLS_CA: /node/ca.pem
-    TICKETING_ADMIN_TOKEN_FILE: /node/admin.token
+    TICKETING_STATE_DIR: /var/lib/ticketing
+    # Ports are published only on the host's loopback address.
+    TICKETING_LISTEN: 0.0.0.0:5225
+    TICKETING_ALLOW_NO_SECRET: "true"
+    TICKETING_ADMIN: 127.0.0.1:5226
   healthcheck:
     # Healthy means that this node or the leader can grant a lock.
     test: [CMD, ticketing, status]
@@ -32,13 +33,33 @@ x-node: &node
 services:
   node1:
     <<: *node
-    ports: ["127.0.0.1:5311:5225", "127.0.0.1:5321:5226"]
-    volumes: [{type: bind, source: ./cluster/node1, target: /node}]
+    command: [serve, --cluster, /etc/ticketing/cluster.toml, --node, "1"]
+    ports: ["127.0.0.1:5311:5225"]
+    volumes: ["./cluster.toml:/etc/ticketing/cluster.toml:ro", "node1:/var/lib/ticketing"]
+    networks: {clients: {}, peers: {aliases: [peer1]}}
   node2:
     <<: *node
-    ports: ["127.0.0.1:5312:5225", "127.0.0.1:5322:5226"]
-    volumes: [{type: bind, source: ./cluster/node2, target: /node}]
+    command: [serve, --cluster, /etc/ticketing/cluster.toml, --node, "2"]
+    ports: ["127.0.0.1:5312:5225"]
+    volumes: ["./cluster.toml:/etc/ticketing/cluster.toml:ro", "node2:/var/lib/ticketing"]
+    networks: {clients: {}, peers: {aliases: [peer2]}}
   node3:
     <<: *node
-    ports: ["127.0.0.1:5313:5225", "127.0.0.1:5323:5226"]
-    volumes: [{type: bind, source: ./cluster/node3, target: /node}]
+    command: [serve, --cluster, /etc/ticketing/cluster.toml, --node, "3"]
+    ports: ["127.0.0.1:5313:5225"]
+    volumes: ["./cluster.toml:/etc/ticketing/cluster.toml:ro", "node3:/var/lib/ticketing"]
+    networks: {clients: {}, peers: {aliases: [peer3]}}
+
+networks:
+  clients:
+  peers:
+    internal: true
+
+volumes:
+  node1:
+  node2:
+  node3:
+
+secrets:
+  peers:
+    file: ./secrets/peers

@@ -36,6 +36,14 @@ const SUBCOMMANDS: [(&[&str], &str); 4] = [
 pub(crate) fn advise(error: &mut clap::Error, arguments: &[OsString]) {
     let subcommand = arguments.get(1).and_then(|word| word.to_str()).unwrap_or_default();
     let (context, known) = match (error.kind(), subcommand) {
+        // flock's `-s` takes no value, so ours consumes the key.
+        (ErrorKind::MissingRequiredArgument, "run" | "acquire")
+            if arguments.iter().any(|word| word == "-s") =>
+        {
+            let advice = "-s is short for --server; for a shared lock, use --shared";
+            error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![advice.into()]));
+            return;
+        }
         (ErrorKind::UnknownArgument, "run" | "acquire") => {
             (ContextKind::InvalidArg, [&LOCK_OPTIONS[..], &CLIENT_OPTIONS].concat())
         }

@@ -2,7 +2,7 @@
 
 #![deny(unsafe_code)]
 
-#[cfg(not(unix))]
+#[cfg(not(any(target_os = "linux", target_os = "macos")))]
 compile_error!("the `ticketing` CLI requires Linux or macOS; the library crates are portable");
 
 mod acquire;

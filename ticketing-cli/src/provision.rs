@@ -45,7 +45,7 @@ pub(crate) fn init(args: &InitArgs) -> Result<(), Failure> {
     let ca = [ca_cert.clone(), File::secret(CA_KEY, authority.key()), inventory_file(&inventory)];
     let mut directories = vec![(CA_DIR.to_owned(), [&ca[..], &secrets].concat())];
     for node in &inventory.nodes {
-        let files = node_files(&inventory, node, &authority, &secrets, args.validity.days)?;
+        let files = node_files(&inventory, node, &authority, &secrets, args.validity.days, "")?;
         directories.push((node.directory(), files));
     }
     let for_clients = secrets.iter().filter(|file| [CLIENT_SECRET, ADMIN_TOKEN].contains(&file.name));
@@ -76,7 +76,7 @@ pub(crate) fn issue(args: &IssueArgs) -> Result<(), Failure> {
     let node = inventory.add(host.expect("clap requires a host or --replace").clone())?;
     let secrets = SECRETS.iter().map(|name| Ok(File::secret(name, files::read(&ca.join(name))?)));
     let secrets: Vec<File> = secrets.collect::<Result<_, Failure>>()?;
-    let files = node_files(&inventory, &node, &authority, &secrets, args.validity.days)?;
+    let files = node_files(&inventory, &node, &authority, &secrets, args.validity.days, layout::JOIN_ONLY)?;
     files::create(&args.dir, &[(node.directory(), files)])?;
     files::replace(&ca, &inventory_file(&inventory))?;
     let client = args.dir.join(CLIENT_DIR);
@@ -103,7 +103,7 @@ pub(crate) fn renew(args: &RenewArgs) -> Result<(), Failure> {
     for node in inventory.nodes.iter().filter(|node| args.ids.is_empty() || args.ids.contains(&node.id)) {
         let directory = args.dir.join(node.directory());
         let key_path = directory.join(NODE_KEY);
-        // With the old key, a renewal is one public file. The directory may have been moved to its host.
+        // The directory may have been moved to its host.
         let has_key = key_path.symlink_metadata().is_ok();
         let key = if has_key { files::read(&key_path)? } else { new_key()? };
         let certificate = certify(&inventory, node, &authority, &key, args.validity.days)?;
@@ -113,7 +113,11 @@ pub(crate) fn renew(args: &RenewArgs) -> Result<(), Failure> {
     let mut text = "Copy these files to their nodes, then restart the nodes one at a time:\n".to_owned();
     for (directory, file) in &renewed {
         files::replace(directory, file)?;
-        text += &format!("  {}\n", quoted(&directory.join(file.name)));
+        // An earlier renewal may have written a key that the node does not have yet.
+        if file.name == NODE_CERT {
+            text +=
+                &format!("  {} {}\n", quoted(&directory.join(NODE_CERT)), quoted(&directory.join(NODE_KEY)));
+        }
     }
     output(format_args!("{text}"))
 }
@@ -145,12 +149,14 @@ fn open(ca: &Path) -> Result<(Inventory, Authority), Failure> {
     Ok((inventory, Authority::read(&ca.join(CA_CERT), &ca.join(CA_KEY))?))
 }
 
+/// Returns the contents of a node's directory. `settings` go into its cluster file.
 fn node_files(
     inventory: &Inventory,
     node: &Node,
     authority: &Authority,
     secrets: &[File],
     days: u16,
+    settings: &str,
 ) -> Result<Vec<File>, Failure> {
     let key = new_key()?;
     let own = [
@@ -158,7 +164,10 @@ fn node_files(
         File::secret(NODE_KEY, key),
         File::public(CA_CERT, authority.certificate()),
         File::public(layout::SERVE, layout::serve(inventory, node)),
-        File::public(layout::CLUSTER, layout::cluster(inventory, &layout::peer_tls())),
+        File::public(
+            layout::CLUSTER,
+            layout::cluster(inventory, &format!("{settings}{}", layout::peer_tls())),
+        ),
     ];
     Ok([&own[..], secrets].concat())
 }

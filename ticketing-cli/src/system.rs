@@ -1,7 +1,7 @@
 //! The operating system facilities that POSIX lacks.
 //!
-//! The rest of the crate uses only POSIX. There are two implementations: `linux`, and `portable` for macOS
-//! and other Unix systems. Building with `TICKETING_PORTABLE=1` selects the portable one on Linux, for tests.
+//! The rest of the crate uses only POSIX. There are two implementations: `linux`, and `portable` for macOS.
+//! Building with `TICKETING_PORTABLE=1` selects the portable one on Linux, for tests.
 
 #[cfg(not(portable))]
 mod linux;

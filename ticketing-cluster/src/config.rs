@@ -74,6 +74,9 @@ pub struct ClusterConfig {
     pub extra_secrets: Vec<Secret>,
     /// The files that `extra_secrets` were loaded from.
     pub extra_secret_files: Vec<PathBuf>,
+    /// Whether a node without state may take part in a bootstrap. Otherwise it waits to be added to an existing
+    /// cluster. Defaults to `true`.
+    pub bootstrap: bool,
 }
 
 /// The paths of the peer credentials.
@@ -159,6 +162,7 @@ struct File {
     #[serde(default)]
     unencrypted_network: bool,
     tls: Option<TlsFiles>,
+    bootstrap: Option<bool>,
     election_timeout: Option<Seconds>,
     #[serde(default)]
     node: Vec<NodeAddresses>,
@@ -187,6 +191,7 @@ impl ClusterConfig {
             security_files,
             extra_secrets: Vec::new(),
             extra_secret_files: Vec::new(),
+            bootstrap: true,
         }
     }
 
@@ -242,6 +247,7 @@ impl ClusterConfig {
         };
         let mut config = Self::new(file.cluster, file.node, security);
         (config.unencrypted_network, config.security_files) = (file.unencrypted_network, security_files);
+        config.bootstrap = file.bootstrap.unwrap_or(config.bootstrap);
         for path in &file.extra_secret_files {
             let path = resolve(directory, "extra-secret-files", path)?;
             config.extra_secrets.push(secret(&path)?);

@@ -3,6 +3,8 @@
 use std::ffi::OsString;
 use std::path::Path;
 
+use ticketing_host::input::{MAX_CONFIG_FILE, read_text};
+
 use crate::credentials::Credentials;
 use crate::failure::Failure;
 use crate::options::{Draft, HTTP_OPTIONS, HttpSettings, OPTIONS, SECRET_FILE, ServerOption};
@@ -79,6 +81,8 @@ pub fn resolve(
     let is_argument = ServerOption::find(SECRET_FILE).is_some_and(|option| arguments.has(option));
     let named = secret_file.as_deref();
     let (flag, configured): (Option<&Path>, _) = if is_argument { (named, None) } else { (None, named) };
+    let overrides =
+        [SECRET_FILE, "admin-token-file"].map(|name| override_warning(name, arguments, &variable, file));
     let variables = SecretVariables::from_lookup(variable);
     let secret_variable = variables.name().filter(|_| flag.is_none());
     let secret = secret_source(flag, variables, configured)?;
@@ -89,7 +93,27 @@ pub fn resolve(
     settings.credentials.is_base_protocol = draft.is_base_protocol;
     settings.credentials.max_watchers = draft.max_watchers;
     settings.loaded = settings.credentials.load()?;
+    settings.loaded.warnings.extend(overrides.into_iter().flatten());
     settings.check()
+}
+
+/// Returns a warning if a variable replaces a configured credential file with another credential. Clients read the
+/// same variables, so a shell may have them for another cluster.
+fn override_warning(
+    name: &str,
+    arguments: &Source,
+    variable: &dyn Fn(&str) -> Option<OsString>,
+    file: &Source,
+) -> Option<String> {
+    let option = ServerOption::find(name).filter(|option| !arguments.has(option))?;
+    let (used, variable) = option.variables().find_map(|name| Some((variable(&name)?, name)))?;
+    // A pipe can be read only once.
+    let read = |path: &OsString| {
+        Path::new(path).is_file().then(|| read_text(Path::new(path), MAX_CONFIG_FILE).ok())?
+    };
+    let differs = read(&used)?.trim() != read(&file.of(option).next()?.text)?.trim();
+    differs
+        .then(|| format!("{variable} overrides {name} in the configuration file with a different credential"))
 }
 
 /// Merges the [`HTTP_OPTIONS`] with the same precedence as [`resolve`].

@@ -41,8 +41,10 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
     let mut is_headed = args.json;
     let query = format!("holds=all&limit={limit}&prefix={}{order}{label}", encoded(&prefix));
     while let Some(place) = from {
-        let LabeledLocks { locks, next, behind, reserved, .. } =
+        let LabeledLocks { locks, next, behind, mut reserved, .. } =
             endpoint.fetch(&format!("/api/locks?from={place}&{query}"))?;
+        // Scripts take every line for a hold.
+        reserved.retain(|_| is_wide && !args.json);
         if !locks.iter().all(|lock| may_match(lock, args)) {
             return Err(Failure::new(UNSUPPORTED, "the server cannot search by label; upgrade it"));
         }
@@ -57,10 +59,7 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
                 text.push('\n');
             }
         }
-        // Readers of the JSON lines expect each to have a token.
-        text.extend(
-            reserved.iter().filter(|_| !args.json).map(|key| table::reserved_line(key, is_wide) + "\n"),
-        );
+        text.extend(reserved.iter().map(|key| table::reserved_line(key) + "\n"));
         if !unless_closed(try_report(format_args!("{text}")))? {
             break;
         }
@@ -117,7 +116,15 @@ fn show(args: &ShowArgs) -> Result<(), Failure> {
 }
 
 fn recent(args: &RecentArgs) -> Result<(), Failure> {
-    let EndedHolds { ended, .. } = AdminClient::new(&args.endpoint)?.fetch("/api/recent")?;
+    let EndedHolds { ended, .. } =
+        AdminClient::new(&args.endpoint)?.fetch("/api/recent").map_err(|failure| {
+            let is_unknown_path = failure.code == NOT_ACQUIRED;
+            if is_unknown_path {
+                Failure::new(UNSUPPORTED, "the server does not list recent holds; upgrade it")
+            } else {
+                failure
+            }
+        })?;
     let mut text = String::new();
     if !args.json && ended.is_empty() {
         say(format_args!("no hold has expired or been broken recently"));

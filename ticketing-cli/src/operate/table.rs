@@ -22,8 +22,8 @@ pub(super) fn line(hold: &Labeled<Lock>, is_wide: bool) -> String {
 }
 
 /// Formats a reserved key for [`head`].
-pub(super) fn reserved_line(reserved: &ReservedKey, is_wide: bool) -> String {
-    let (times, wide) = (reserved_times(reserved), wide_cells("", "", is_wide));
+pub(super) fn reserved_line(reserved: &ReservedKey) -> String {
+    let (times, wide) = (reserved_times(reserved), wide_cells("", "", true));
     format!("{times}  {:<17} {:<22} {wide}{}", "-", "(reserved)", EscapedKey(&reserved.key))
 }
 

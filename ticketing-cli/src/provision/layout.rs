@@ -19,6 +19,10 @@ const READ_TOKEN: &str = "monitoring.token";
 /// The secrets that all nodes share.
 pub(super) const SECRETS: [&str; 3] = [CLIENT_SECRET, ADMIN_TOKEN, READ_TOKEN];
 
+/// The cluster file's setting for a node that is issued later. Such nodes must never form a second cluster.
+pub(super) const JOIN_ONLY: &str =
+    "# This node joins the existing cluster. Keep this line.\nbootstrap = false\n";
+
 /// Returns a node's configuration file.
 pub(super) fn serve(inventory: &Inventory, node: &Node) -> String {
     // A name can resolve to loopback on its own host, so it is not a usable bind address.
@@ -49,9 +53,9 @@ pub(super) fn peer_tls() -> String {
     format!("\n[tls]\ncert = \"{NODE_CERT}\"\nkey = \"{NODE_KEY}\"\nca = \"{CA_CERT}\"")
 }
 
-/// Returns the cluster file. `security` is its settings for peer authentication.
-pub(crate) fn cluster(inventory: &Inventory, security: &str) -> String {
-    let mut text = format!("cluster = {:?}\n{security}\n", inventory.cluster);
+/// Returns the cluster file. `settings` must configure peer authentication.
+pub(crate) fn cluster(inventory: &Inventory, settings: &str) -> String {
+    let mut text = format!("cluster = {:?}\n{settings}\n", inventory.cluster);
     for Node { id, host } in &inventory.nodes {
         text += &format!("\n[[node]]\nid = {id}\npeer = {:?}\nclient = {:?}\n", host.peer(), host.client());
     }

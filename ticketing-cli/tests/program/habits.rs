@@ -17,6 +17,7 @@ fn the_wait_options_of_flock_are_accepted() {
 fn other_habits_get_their_equivalent_as_the_only_tip() {
     for (line, advice) in [
         ("run --ttl 10 k true", "use --lease"),
+        ("run -s k -- true", "-s is short for --server"),
         ("acquire k --ttl=10", "use --lease"),
         ("run -x k true", "a lock is exclusive"),
         ("run --close k true", "never inherits the lock"),

@@ -88,9 +88,10 @@ fn waiters_on_a_reserved_key_are_listed() {
             json!(["orders", 1, ["users"]])
         );
     }
-    let text = stdout(&fixture.run(&["locks", "list"]));
-    assert!(text.lines().any(|line| line.contains("(reserved)") && line.ends_with(" orders")), "{text}");
-    assert!(!stdout(&fixture.run(&["locks", "list", "--prefix", "u"])).contains("orders"));
+    let text = stdout(&fixture.run(&["locks", "list", "--labels"]));
+    assert!(text.lines().any(|line| line.contains("(reserved)") && line.contains(" orders")), "{text}");
+    assert!(!stdout(&fixture.run(&["locks", "list"])).contains("orders"), "scripts see only holds");
+    assert!(!stdout(&fixture.run(&["locks", "list", "--labels", "--prefix", "u"])).contains("orders"));
     let shown = fixture.run(&["locks", "show", "orders"]);
     assert_exit(&shown, 75, "is reserved for a multi-key acquire");
     assert!(
@@ -143,7 +144,7 @@ fn a_follower_shows_every_hold_and_breaks_one() {
     let mut set = ticketing("acquire");
     set.args(["-s", &cluster.addresses().join(","), "-w", "200", "--label", "set", "spare", "--key", "gpu"]);
     let _set = Running::spawn(set);
-    eventually("the reserved key", || stdout(&locks("list")).contains("(reserved)"));
+    eventually("the reserved key", || stdout(&locks("list --labels")).contains("(reserved)"));
     assert!(stdout(&locks("show spare")).ends_with(": set\n"));
     let text = stdout(&locks("list --labels"));
     assert!(text.contains(" blocks, 0/2 ") && tokens.iter().all(|token| text.contains(token)), "{text}");

@@ -219,6 +219,43 @@ fn a_renewal_replaces_only_the_certificates() {
 }
 
 #[test]
+fn a_repeated_renewal_lists_the_key_that_an_earlier_one_wrote() {
+    let files = Evidence::new();
+    succeeded(&cluster(&files, &["init", "--out", "out", "a"]));
+    fs::rename(files.path("out/node1"), files.path("host")).expect("moved");
+    for _ in 0..2 {
+        assert!(succeeded(&cluster(&files, &["renew", "--dir", "out"])).contains("out/node1/node.key"));
+    }
+}
+
+#[test]
+fn issued_nodes_never_form_a_second_cluster() {
+    let (files, addresses) = (Evidence::new(), Cluster::empty(1).addresses());
+    succeeded(&cluster(&files, &["init", "--out", "out", &addresses[0]]));
+    succeeded(&cluster(&files, &["issue", "--dir", "out", "--replace", "1"]));
+    let mut serve = ticketing("serve");
+    serve.args(["--config", &files.text("out/node2/serve.toml")]);
+    serve.stderr(fs::File::create(files.path("log")).expect("created"));
+    let _node = Running::spawn(serve);
+    eventually("the refusal", || files.read("log").contains("has `bootstrap = false`"));
+}
+
+#[test]
+fn a_node_warns_about_the_client_environment_of_another_cluster() {
+    let files = Evidence::new();
+    let [own, other] = ["own", "other"].map(|name| {
+        succeeded(&cluster(&files, &["init", "--out", name, "127.0.0.1:7000"]));
+        let check =
+            format!("ticketing serve --check-config --config '{}'", files.text("own/node1/serve.toml"));
+        stderr(&with_env("sh", &files.path(&format!("{name}/client/env")), &check))
+    });
+    assert!(!own.contains("overrides"), "{own}");
+    for variable in ["TICKETING_SECRET_FILE", "TICKETING_ADMIN_TOKEN_FILE"] {
+        assert!(other.contains(&format!("{variable} overrides")), "{other}");
+    }
+}
+
+#[test]
 fn the_client_environment_follows_its_directory() {
     let files = Evidence::new();
     succeeded(&cluster(&files, &["init", "--out", "out", "a", "::2"]));

@@ -202,6 +202,7 @@ impl Node {
                 first_token: config.first_token.map_or(0, Token::value),
             },
             initial_members: bootstrap::initial_members(&config.cluster.nodes),
+            may_bootstrap: config.cluster.bootstrap,
             started: Instant::now(),
             earlier_leases: config.earlier_leases,
             founding_delay: config.founding_delay,

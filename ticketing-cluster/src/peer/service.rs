@@ -92,6 +92,8 @@ pub(crate) struct Candidate {
     pub(crate) member: Member,
     /// The initial members in the cluster file, as id, peer address and client address.
     pub(crate) initial_members: Vec<(u64, String, String)>,
+    /// Whether the cluster file lets this node take part in a bootstrap.
+    pub(crate) may_bootstrap: bool,
     pub(crate) started: Instant,
     /// When migrating from a standalone server, how long after `started` that server's leases may remain
     /// valid.
@@ -118,6 +120,12 @@ pub(crate) trait AdminHandler: Send + Sync {
 impl Candidate {
     /// Fails with the reason if this node cannot bootstrap a cluster yet.
     pub(crate) fn check_bootstrap(&self) -> Result<(), String> {
+        if !self.may_bootstrap {
+            return Err(
+                "its cluster file has `bootstrap = false`, so it can only be added to an existing cluster"
+                    .to_owned(),
+            );
+        }
         if self.member.first_token == 0 {
             return Err(
                 "the node cannot choose a first fencing token because its clock is wrong; set the clock \

@@ -278,7 +278,15 @@ fn a_node_without_a_first_token_cannot_bootstrap() {
         let member = Member { first_token, ..Member::default() };
         let (initial_members, started) = (Vec::new(), Instant::now());
         let founding_delay = Duration::ZERO;
-        Candidate { member, initial_members, started, earlier_leases: None, founding_delay }.check_bootstrap()
+        Candidate {
+            member,
+            initial_members,
+            may_bootstrap: true,
+            started,
+            earlier_leases: None,
+            founding_delay,
+        }
+        .check_bootstrap()
     };
     assert_eq!(check(1), Ok(()));
     assert!(check(0).unwrap_err().contains("its clock is wrong"));
