@@ -331,11 +331,19 @@ impl Calls {
                     self.schedule(id, Some(now + RENEGOTIATION_POLL));
                 }
                 Route::Wait => return,
-                Route::Unsupported if call.can_fail_early() => {
-                    self.end(id, Err(CallError::Unsupported), links);
-                }
-                Route::Unsupported => self.schedule(id, Some(now + RECHECK)),
+                Route::Unsupported => self.handle_unsupported(now, id, links),
             }
+        }
+    }
+
+    fn handle_unsupported(&mut self, now: Instant, id: CallId, links: &mut Links) {
+        let Some(call) = self.calls.get_mut(&id) else { return };
+        let is_tolerated =
+            if let Op::Query(query) = &mut call.op { query.outlasts_unsupported(now) } else { false };
+        if call.can_fail_early() && !is_tolerated {
+            self.end(id, Err(CallError::Unsupported), links);
+        } else {
+            self.schedule(id, Some(now + RECHECK));
         }
     }
 
@@ -347,7 +355,8 @@ impl Calls {
         let is_query = call.is_query();
         call.may_be_done |= evicted.is_some() && !is_query;
         call.attempts.push(number);
-        if let Op::Query(query) = &call.op {
+        if let Op::Query(query) = &mut call.op {
+            query.unsupported_since = None;
             call.deadline = call.deadline.max(query.wait_until + CALL_TIMEOUT);
         }
         let retry_at = now + call.retry_after(now);

@@ -12,6 +12,8 @@ use crate::wire::extended::Request;
 const ROUND: Duration = Duration::from_secs(300);
 /// How long before the end of its wait a query accepts an unchanged reply. The server's clock may run faster.
 const CLOCK_SLACK: Duration = Duration::from_millis(250);
+/// How long an established watch tolerates nodes without sharing, such as one that is still replaying its log.
+const UNSUPPORTED_GRACE: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) struct Query {
@@ -20,13 +22,21 @@ pub(super) struct Query {
     pub(super) wait_until: Instant,
     /// Whether the query starts another round when its wait ends or no server answers.
     pub(super) is_endless: bool,
+    /// Since when no connection has supported the query.
+    pub(super) unsupported_since: Option<Instant>,
 }
 
 impl Query {
     /// Creates a query that waits for a version other than `known`, without a limit if `wait` is `None`.
     pub(super) fn new(now: Instant, key: Key, known: Option<Version>, wait: Option<Duration>) -> Self {
         let wait_until = if known.is_some() { now + wait.unwrap_or(ROUND) } else { now };
-        Self { key, known, wait_until, is_endless: wait.is_none() }
+        Self { key, known, wait_until, is_endless: wait.is_none(), unsupported_since: None }
+    }
+
+    /// Records that no connection supports the query, and returns whether to keep trying.
+    pub(super) fn outlasts_unsupported(&mut self, now: Instant) -> bool {
+        let since = *self.unsupported_since.get_or_insert(now);
+        self.is_endless && self.known.is_some() && now < since + UNSUPPORTED_GRACE
     }
 
     /// Starts a new wait, if the query is endless.

@@ -285,7 +285,9 @@ impl Run {
         let history = &self.histories[bit.ilog2() as usize];
         let version = history.recent_version(back);
         let queue = (wait.is_zero() || !history.is_current(version)).then(|| self.model.queue(bit));
-        let (deadline, since) = (self.now + wait, history.latest());
+        let tick = if wait.is_zero() { 1 } else { 250 };
+        let deadline = Duration::from_millis(((self.now + wait).as_millis() as u64).next_multiple_of(tick));
+        let since = history.latest();
         self.queries.insert(self.last_id, Query { connection, key: bit, version, deadline, since, queue });
         self.execute(
             connection,

@@ -8,7 +8,7 @@ use ticketing_proto::wire::auth::Secret;
 
 use crate::extended_leader::{commit, lead, step_down};
 use crate::messages::*;
-use crate::rig::{Id, Rig, START, config, secs, token};
+use crate::rig::{Id, Rig, START, config, millis, secs, token};
 use crate::sharing::{SHARED, share};
 
 const FREE: &str = "version=00000000000000000000000000000000 holds=0 waiters=0 needs= holders=";
@@ -141,6 +141,22 @@ fn one_commit_confirms_every_watcher_of_a_change() {
     assert_eq!(rig.replies(a), "");
     rig.change(|hub| hub.with(START, |leader| leader.take_entry().map(|_| leader.handle_committed(START))));
     assert_eq!(rig.replies(a).matches(FREE).count(), 1000);
+}
+
+#[test]
+fn idle_watchers_cause_at_most_four_commits_per_second() {
+    let (mut rig, a) = start_leader();
+    let mut commits = 0;
+    for step in 0..300 {
+        if step < 100 {
+            rig.send(a, &query(step + 2, "k", Some(Version::of(token(1), 1)), 1));
+        }
+        rig.advance(millis(10));
+        let now = rig.now;
+        let commit = |leader: &mut Leader| leader.take_entry().map(|_| leader.handle_committed(now));
+        commits += rig.change(|hub| hub.with(now, commit)).iter().len();
+    }
+    assert_eq!((rig.replies(a).matches("holders id=").count(), commits), (100, 5));
 }
 
 /// etcd-io/etcd#18163

@@ -15,6 +15,9 @@ use crate::lock::{Caller, Cancelled, Completion, Detail, Journal, OperationKind,
 use crate::sharing::Version;
 use crate::time::Instant;
 
+/// Waits end at multiples of this, so that the replies to unchanged queries share commits (`WA-3`).
+const TICK_NANOS: u64 = 250_000_000;
+
 impl<J: Journal> Table<J> {
     /// Sets the limit on waiting queries, which is [`DEFAULT_MAX_WATCHERS`](crate::lock::DEFAULT_MAX_WATCHERS)
     /// at first.
@@ -51,7 +54,9 @@ impl<J: Journal> Table<J> {
         {
             return Some(Status::Busy);
         }
-        self.watchers.insert(Watcher { connection, id, key: key.to_key(), deadline: now + wait });
+        let ticks = (now + wait).nanos_since(Instant::ORIGIN).div_ceil(TICK_NANOS);
+        let deadline = Instant::from_origin(Duration::from_nanos(ticks.saturating_mul(TICK_NANOS)));
+        self.watchers.insert(Watcher { connection, id, key: key.to_key(), deadline });
         None
     }
 

@@ -51,6 +51,21 @@ fn invalid_and_unsupported_queries_send_nothing() {
 }
 
 #[test]
+fn an_established_watch_tolerates_a_node_without_sharing_for_10_s() {
+    let (mut rig, mut connection) = Rig::standalone();
+    let (id, start) = (rig.broker.query_change(rig.now, "k", Some(held_by(7).version)), rig.now);
+    let outcome = (0..100).find_map(|_| {
+        rig.pass(millis(250));
+        if rig.newest(0) != connection {
+            connection = rig.offer(rig.newest(0));
+        }
+        rig.broker.claim_query(id)
+    });
+    assert_eq!(outcome, Some(Err(CallError::Unsupported)));
+    assert!((secs(10)..secs(12)).contains(&rig.now.saturating_since(start)));
+}
+
+#[test]
 fn a_query_notices_an_upgrade_and_does_not_delay_a_renewal() {
     let (mut rig, [a, b, _]) = Rig::cluster();
     let grant = rig.hold(a, &options(0), 7);
