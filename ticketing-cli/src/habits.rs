@@ -47,7 +47,10 @@ pub(crate) fn advise(error: &mut clap::Error, arguments: &[OsString]) {
         (ErrorKind::UnknownArgument, "run" | "acquire") => {
             (ContextKind::InvalidArg, [&LOCK_OPTIONS[..], &CLIENT_OPTIONS].concat())
         }
-        (ErrorKind::UnknownArgument, "renew" | "release" | "who" | "ping") => {
+        (ErrorKind::UnknownArgument, "renew") => {
+            (ContextKind::InvalidArg, [&[(&["--ttl"][..], "use --lease")][..], &CLIENT_OPTIONS].concat())
+        }
+        (ErrorKind::UnknownArgument, "release" | "who" | "ping") => {
             (ContextKind::InvalidArg, CLIENT_OPTIONS.to_vec())
         }
         (ErrorKind::InvalidSubcommand, _) => (ContextKind::InvalidSubcommand, SUBCOMMANDS.to_vec()),

@@ -100,7 +100,7 @@ fn ping_one(
             NOT_FORWARDED => Failed(Step::Acquire, why),
             _ if why.starts_with(NO_RESPONSE) || why == CLOSED => {
                 let mistake = wrong_port::explain(&[address.to_owned()], tls);
-                Failed(Step::Authenticate, mistake.unwrap_or(why))
+                mistake.map_or(Failed(Step::Authenticate, why), |mistake| Failed(Step::Connect, mistake))
             }
             _ => Failed(Step::Authenticate, why),
         })?;

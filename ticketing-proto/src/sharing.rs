@@ -198,7 +198,8 @@ impl fmt::Display for Blocker {
         match &self.holder {
             Some(holder) => {
                 match self.holder_count {
-                    0 | 1 => f.write_str("is held by ")?,
+                    0 | 1 if holder.limit.is_exclusive() => f.write_str("is held by ")?,
+                    0 | 1 => f.write_str("has a shared hold by ")?,
                     count => write!(f, "has {count} holders, including ")?,
                 }
                 match holder.label.as_str() {
@@ -218,10 +219,12 @@ impl fmt::Display for Blocker {
             None => f.write_str("has no holder, but the server is not granting it yet")?,
         }
         match self.waiting {
-            0 => f.write_str(", with no other waiter"),
-            1 => f.write_str(", with 1 other waiter"),
-            count => write!(f, ", with {count} other waiters"),
+            0 => return f.write_str(", with no other waiter"),
+            1 => f.write_str(", with 1 other waiter")?,
+            count => write!(f, ", with {count} other waiters")?,
         }
+        let has_room = self.holder.as_ref().is_some_and(|holder| holder.limit.get() > self.holder_count);
+        if has_room { f.write_str(" (no request overtakes an earlier one)") } else { Ok(()) }
     }
 }
 
@@ -230,6 +233,18 @@ mod tests {
     use alloc::string::ToString;
 
     use super::*;
+
+    #[test]
+    fn a_blocker_explains_why_a_reader_waits_for_a_shared_key() {
+        let holder = Holder { limit: Limit::SHARED, ..Holder::new(Token::new(1).expect("not 0")) };
+        let key = Key::new(b"k").expect("a key");
+        let blocker = Blocker { key, holder_count: 1, waiting: 1, reserved: false, holder: Some(holder) };
+        assert_eq!(
+            blocker.to_string(),
+            "key \"k\" has a shared hold by a client without a label for 0.0 s, with 1 other waiter (no request \
+             overtakes an earlier one)"
+        );
+    }
 
     #[test]
     fn a_version_parses_from_its_text_only() {

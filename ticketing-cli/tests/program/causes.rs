@@ -52,7 +52,7 @@ fn a_client_aimed_at_an_http_port_says_so() {
     let mut clients = Vec::new();
     for address in [fixture.admin.clone(), http.address().to_string()] {
         for (line, code) in
-            [("run -w 1 k true", 69), ("acquire k", 69), ("who k", 69), ("ping --timeout 1", 77)]
+            [("run -w 1 k true", 69), ("acquire k", 69), ("who k", 69), ("ping --timeout 1", 69)]
         {
             let (subcommand, rest) = line.split_once(' ').expect("two words");
             let client =

@@ -19,6 +19,7 @@ fn other_habits_get_their_equivalent_as_the_only_tip() {
         ("run --ttl 10 k true", "use --lease"),
         ("run -s k -- true", "-s is short for --server"),
         ("acquire k --ttl=10", "use --lease"),
+        ("renew --ttl 5 k", "use --lease"),
         ("run -x k true", "a lock is exclusive"),
         ("run --close k true", "never inherits the lock"),
         ("run k -c true", "sh -c COMMAND"),

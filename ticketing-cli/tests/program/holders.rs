@@ -8,7 +8,7 @@ use crate::frames::Frames;
 use crate::input::assert_exit;
 use crate::operate::AdminServer;
 use crate::sharing::{acquire, call, queue, release};
-use crate::support::{Running, eventually, stdout, ticketing};
+use crate::support::{Evidence, Running, eventually, stdout, ticketing};
 
 fn column(rows: &[Value], name: &str) -> Value {
     rows.iter().map(|row| row[name].clone()).collect()
@@ -154,4 +154,19 @@ fn a_follower_shows_every_hold_and_breaks_one() {
     assert_exit(&locks(&format!("break gpu --yes --token {}", tokens[1])), 0, "");
     let text = stdout(&cluster.ask("who", &["gpu"]));
     assert!(text.starts_with("gpu: 1 holder, 1 waiting") && text.contains(&tokens[0]), "{text}");
+}
+
+#[test]
+fn a_server_in_quarantine_does_not_report_its_keys_as_free() {
+    let state = Evidence::new();
+    let start = || AdminServer::start(&["--state-dir", &state.text("")]);
+    let crashed = start();
+    assert_exit(&crashed.server.run_to_end(&["k", "--", "true"]), 0, "");
+    drop(crashed);
+    let restarted = start();
+    for line in
+        [&["locks", "list"][..], &["locks", "show", "k"], &["locks", "break", "--yes", "--token", "1", "k"]]
+    {
+        assert_exit(&restarted.run(line), 69, "the holders are unknown");
+    }
 }

@@ -86,7 +86,8 @@ pub(super) fn lost_state_message(connector: &PeerConnector) -> String {
     format!(
         "node {me} of cluster {cluster:?} does not have the state with which it joined; check the state \
          directory. If the state is lost, give the node a new id in the cluster file, start it with that \
-         id and an empty state directory, and run `ticketing cluster replace {me} NEW-ID`"
+         id and an empty state directory, and run `ticketing cluster replace {me} NEW-ID`. For a cluster \
+         from `cluster init`, `ticketing cluster issue --replace {me}` writes the new files"
     )
 }
 

@@ -124,7 +124,7 @@ impl Log {
     pub(super) fn forbidden_from(&self, peer: &dyn fmt::Display, credential: Option<&Credential>) {
         if let Some(suppressed) = self.forbidden.admit(Instant::now()) {
             let credential = credential.map_or("", Credential::name);
-            warn!(%peer, credential, suppressed, "request rejected: the key is outside the credential's prefixes");
+            warn!(%peer, credential, suppressed, "request rejected: the key is outside the credential's prefixes, or the credential is read-only");
         }
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::StatusCode;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::cluster::{Clustered, NotDone};
 use super::error::{ApiError, Result, internal, unavailable};
@@ -13,6 +13,9 @@ use super::schema::{Status, Usage};
 
 /// How long a follower's status waits for the leader's figures. Status must work during an outage too.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a follower retries a request that no leader has executed, which covers an election.
+const RETRY_PERIOD: Duration = Duration::from_secs(3);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The lock table of this server, or of its cluster's leader.
 #[derive(Clone)]
@@ -24,6 +27,21 @@ pub(super) struct LockTable {
 impl LockTable {
     /// Executes `request` and returns the JSON response.
     pub(super) async fn ask(&self, request: LockRequest) -> Result<String> {
+        let last_attempt = Instant::now() + RETRY_PERIOD;
+        loop {
+            let may_retry = self.node.is_some() && self.local.why_elsewhere().is_some();
+            match self.ask_once(request.clone()).await {
+                Err(ApiError(StatusCode::SERVICE_UNAVAILABLE, _))
+                    if may_retry && Instant::now() < last_attempt =>
+                {
+                    sleep(RETRY_INTERVAL).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn ask_once(&self, request: LockRequest) -> Result<String> {
         let Some(why) = self.local.why_elsewhere() else { return self.local.execute(request).await };
         let no_state = |why: &str| unavailable(&format!("lock state is unavailable on this node: {why}"));
         let asked = self.node.as_ref().and_then(|node| node.ask_leader(to_json(&request).into_bytes()));
@@ -46,7 +64,7 @@ impl LockTable {
         if self.local.why_elsewhere().is_none() {
             return Some(true);
         }
-        let usage = timeout(USAGE_TIMEOUT, self.ask(LockRequest::Usage)).await.ok().and_then(Result::ok);
+        let usage = timeout(USAGE_TIMEOUT, self.ask_once(LockRequest::Usage)).await.ok().and_then(Result::ok);
         let Some(usage) = usage.and_then(|usage| serde_json::from_str::<Usage>(&usage).ok()) else {
             return Some(false);
         };

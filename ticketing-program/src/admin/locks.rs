@@ -35,7 +35,7 @@ const SUMMARY_WAITERS: usize = 5;
 const MAX_LOGGED_CHARS: usize = 200;
 
 /// A request for the lock table. Followers send it to the leader as JSON, so keep it compatible with releases.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum LockRequest {
     List(Listing),
@@ -47,7 +47,7 @@ pub(super) enum LockRequest {
 }
 
 /// The parameters of `GET /api/locks`.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Listing {
     #[serde(flatten)]
     pub(super) filter: Filter,
@@ -58,7 +58,7 @@ pub(super) struct Listing {
 }
 
 /// The parameters of `GET /api/locks/KEY`.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Showing {
     pub(super) key: String,
     /// Whether to describe a reserved key instead of reporting that it is not held.
@@ -109,6 +109,11 @@ impl LockService {
     /// Executes `request` on this server, and returns the JSON response.
     pub(super) async fn execute(&self, request: LockRequest) -> Result<String> {
         let server = &*self.server;
+        if matches!(request, LockRequest::List(_) | LockRequest::Show(_) | LockRequest::Break { .. })
+            && let Err(why @ NotReady::Quarantined { .. }) = server.overview().readiness
+        {
+            return Err(unavailable(&format!("the holders are unknown; the server is {why}")));
+        }
         match request {
             LockRequest::List(listing) => self.scan(move |server| to_json(&list(server, &listing))).await,
             LockRequest::Queues => self.scan(|server| to_json(&longest_queues(server))).await,

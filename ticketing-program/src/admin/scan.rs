@@ -51,7 +51,7 @@ const BATCH: usize = 1024;
 const PAUSE: Duration = Duration::from_micros(100);
 
 /// Selects the locks of a listing.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Filter {
     /// The start of the key.
     pub(super) prefix: String,

@@ -182,6 +182,7 @@ Ctrl-C stops them and deletes their files.
 
 In another terminal, take a lock:
 
+  unset TICKETING_TLS_CA TICKETING_SECRET_FILE TICKETING_ADMIN_TOKEN_FILE
   export TICKETING_SERVERS={servers}
   export TICKETING_ADMIN_SERVERS={admin}
   ticketing run --renew --lease 15 demo -- sh -c 'while sleep 1; do echo token $TICKETING_FENCE; done'
