@@ -43,9 +43,7 @@ func (c *Client) Close() error {
 	c.close()
 	c.mutex.Unlock()
 	c.pending.Wait()
-	if pool, ok := c.transport.http.(interface{ CloseIdleConnections() }); ok {
-		pool.CloseIdleConnections()
-	}
+	c.transport.http.CloseIdleConnections()
 	return nil
 }
 

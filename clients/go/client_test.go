@@ -153,6 +153,20 @@ func TestRenewalSurvivesErrorsAndASlowNode(t *testing.T) {
 	})
 }
 
+func TestRenewalSurvivesDeadIdleConnections(t *testing.T) {
+	for _, resetting := range []bool{false, true} {
+		simulate(t, Config{}, func(m *mock) {
+			ticket := m.hold(Options{})
+			m.mutex.Lock()
+			m.deadConnections, m.resetting = 100, resetting
+			m.mutex.Unlock()
+			m.expect("renew").grant(7, 0)
+			synctest.Wait()
+			m.equal(ticket.Remaining(), "29.95s")
+		})
+	}
+}
+
 func TestTicketExpiresBeforeTheLease(t *testing.T) {
 	simulate(t, Config{}, func(m *mock) {
 		ticket := m.hold(Options{})
@@ -197,6 +211,9 @@ func TestReleaseOutlivesItsContextAndHappensOnce(t *testing.T) {
 		m.is(ticket.Release(ctx), context.Canceled)
 		m.expect("release").respond(200, `{"released": false}`)
 		m.is(ticket.Release(m.Context()), ErrNotHeld)
+		for range 50 {
+			m.is(ticket.Release(ctx), ErrNotHeld)
+		}
 		m.is(ticket.Err(), ErrReleased)
 		m.expectSilence()
 	})

@@ -1,12 +1,14 @@
 package ticketing
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"io"
 	"log/slog"
 	"net/url"
 	"os"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -48,8 +50,11 @@ func (c Config) baseURLs() ([]string, error) {
 		// The text stays out of the message because it may contain a password.
 		u, err := url.Parse(text)
 		isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
-		if !isHTTP || u.Host == "" || strings.ContainsAny(text, "@?#") {
+		if !isHTTP || u.Hostname() == "" || strings.ContainsAny(text, "@?#") {
 			return nil, invalid("URL %d must have the form http[s]://HOST[:PORT][/PATH]", i+1)
+		}
+		if _, err := strconv.ParseUint(cmp.Or(u.Port(), "0"), 10, 16); err != nil {
+			return nil, invalid("the port of %s is out of range", text)
 		}
 		if c.CAFile != "" && u.Scheme != "https" {
 			return nil, invalid("a CA file is set, but %s does not use https", text)

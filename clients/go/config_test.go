@@ -19,6 +19,8 @@ func TestInvalidConfigIsRefusedWithoutShowingSecrets(t *testing.T) {
 	for _, config := range []Config{
 		{URLs: []string{"127.0.0.1:5280"}},
 		{URLs: []string{"http://user:hunter2@127.0.0.1:1"}},
+		{URLs: []string{"http://127.0.0.1:65536"}},
+		{URLs: []string{"http://:1"}},
 		{Secret: "hunter2\n"},
 		{Secret: "hunter2", SecretFile: "go.mod"},
 		{SecretFile: os.DevNull},

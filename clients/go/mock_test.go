@@ -34,6 +34,9 @@ type mock struct {
 	mutex     sync.Mutex
 	refusing  bool
 	suspended time.Duration
+	// Each of these idle connections fails one request, with a reset or by never responding.
+	deadConnections int
+	resetting       bool
 }
 
 func simulate(t *testing.T, config Config, test func(*mock)) {
@@ -62,6 +65,12 @@ func (m *mock) RoundTrip(request *http.Request) (*http.Response, error) {
 		return nil, errors.New("connection refused")
 	}
 	httptrace.ContextClientTrace(request.Context()).GotConn(httptrace.GotConnInfo{})
+	if m.takeDeadConnection() {
+		if !m.resetting {
+			<-request.Context().Done()
+		}
+		return nil, errors.New("connection reset")
+	}
 	e := exchange{
 		node: request.URL.Host, operation: strings.TrimPrefix(request.URL.Path, "/v1/"),
 		authorization: request.Header.Get("Authorization"), response: make(chan *http.Response, 1),
@@ -78,6 +87,19 @@ func (m *mock) RoundTrip(request *http.Request) (*http.Response, error) {
 	case <-request.Context().Done():
 		return nil, request.Context().Err()
 	}
+}
+
+func (m *mock) takeDeadConnection() bool {
+	m.mutex.Lock()
+	defer m.mutex.Unlock()
+	m.deadConnections--
+	return m.deadConnections >= 0
+}
+
+func (m *mock) CloseIdleConnections() {
+	m.mutex.Lock()
+	defer m.mutex.Unlock()
+	m.deadConnections = 0
 }
 
 func (m *mock) expect(operation string) exchange {

@@ -87,8 +87,12 @@ func (t *Ticket) Release(ctx context.Context) error {
 	})
 	select {
 	case <-t.released:
-		return t.releaseErr
 	case <-ctx.Done():
+	}
+	select {
+	case <-t.released:
+		return t.releaseErr
+	default:
 		return ctx.Err()
 	}
 }

@@ -58,11 +58,19 @@ type attempt struct {
 	rotated bool // The server refused a secret that has since been replaced.
 }
 
+// A pool is the part of [http.Transport] that the client uses. If one connection has died silently, as in a
+// load balancer's failover, the idle ones may have too. Trying them one by one could use up a lease, so a
+// copy without a response closes them.
+type pool interface {
+	http.RoundTripper
+	CloseIdleConnections()
+}
+
 // A transport sends requests to whichever node responds.
 type transport struct {
 	config      Config
 	urls        []string
-	http        http.RoundTripper
+	http        pool
 	now         func() time.Duration
 	secret      atomic.Pointer[string]
 	preferred   atomic.Int64
@@ -130,6 +138,7 @@ func (t *transport) call(ctx context.Context, r request) (_ *reply, inDoubt bool
 			case <-timer.C:
 				if due = true; !failed {
 					lastErr = fmt.Errorf("%s did not respond", t.urls[node])
+					t.http.CloseIdleConnections()
 				}
 			case a := <-results:
 				pending--
@@ -170,6 +179,9 @@ func (t *transport) send(ctx context.Context, a *attempt, r request, body fields
 	switch {
 	case status == 0:
 		a.err, a.inDoubt = err, connected.Load()
+		if a.inDoubt && ctx.Err() == nil {
+			t.http.CloseIdleConnections()
+		}
 	case err == nil && status == http.StatusOK && result.Code == "" && r.isComplete(result):
 		a.reply = result
 	case err != nil || status < http.StatusBadRequest || result.Code == "":
