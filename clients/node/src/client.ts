@@ -56,6 +56,7 @@ export class Client implements AsyncDisposable {
     try {
       return await this.acquire(key, { ...options, waitMs: 0 });
     } catch (error) {
+      if (error === options.signal?.reason) throw error;
       if (error instanceof TicketingError && error.code === "locked") return undefined;
       throw error;
     }
@@ -95,7 +96,8 @@ export class Client implements AsyncDisposable {
         });
       } catch (error) {
         if (term?.signal.reason instanceof LockLostError) continue;
-        if (term || !(error instanceof TicketingError && TRANSIENT.includes(error.code))) throw error;
+        if (term || error === options.signal?.reason) throw error;
+        if (!(error instanceof TicketingError && TRANSIENT.includes(error.code))) throw error;
         this.#session.transport.warn("campaign", error.message);
         await withSignal([options.signal, this.#session.closed], Infinity, (signal) => sleep(1000, signal));
       }

@@ -33,6 +33,15 @@ export function configFromEnv(env: Record<string, string | undefined> = process.
   };
 }
 
+/** @internal A misspelled setting would silently select the default server, or no secret. */
+export function checkNames(config: Config): void {
+  check(typeof config === "object" && config !== null, "the configuration must be an object");
+  for (const name of Object.keys(config)) {
+    const isKnown = ["urls", "secret", "secretFile", "caFile", "pollMs", "onWarning"].includes(name);
+    check(isKnown, `unknown setting ${name}`);
+  }
+}
+
 /** @internal */
 export function baseUrls({ urls = ["http://127.0.0.1:5280"], caFile }: Config): string[] {
   check(Array.isArray(urls) && urls.length > 0, "urls must be an array of at least one URL");

@@ -58,6 +58,10 @@ export function normalize(key: string | readonly string[], options: LockOptions)
   );
   check(isText(label), "the label must be at most 128 bytes of UTF-8");
   check(Number.isInteger(limit) && isWithin(limit, 1, 65_535), `limit must be from 1 to 65535, not ${limit}`);
+  check(
+    signal === undefined || typeof signal?.throwIfAborted === "function",
+    "signal must be an AbortSignal",
+  );
   check(typeof shared === "boolean", "shared must be a boolean");
   check(!shared || options.limit === undefined, "set either limit or shared, not both");
   check(

@@ -1,5 +1,5 @@
 import { setMaxListeners } from "node:events";
-import type { Config } from "./config.js";
+import { type Config, checkNames } from "./config.js";
 import { check, TicketingError } from "./errors.js";
 import { seconds } from "./time.js";
 import { Transport } from "./transport.js";
@@ -14,6 +14,7 @@ export class Session {
   readonly #pending = new Set<Promise<unknown>>();
 
   constructor(config: Config) {
+    checkNames(config);
     const { pollMs = 10_000 } = config;
     check(pollMs > 0 && pollMs <= 20_000, `pollMs must be from 1 to 20000, not ${pollMs}`);
     this.poll = seconds(pollMs);

@@ -72,8 +72,10 @@ export class Transport {
       let timer: NodeJS.Timeout | undefined;
 
       const drop = (copy?: Copy) => {
-        inDoubt ||= copy?.inDoubt ?? false;
-        copy?.pending?.destroy();
+        if (!copy) return;
+        inDoubt ||= copy.inDoubt;
+        copy.pending?.destroy();
+        copy.pending = undefined;
       };
       const finish = (reply?: Reply) => {
         isDone = true;
@@ -85,11 +87,13 @@ export class Transport {
       const abort = () => finish();
       const launch = (node: number) => {
         const [body, timeoutMs] = request.build(++count > 1);
-        const [url, copy] = [this.#urls[node], { inDoubt: false }];
-        const retryAfter = (ms: number, failure: string) => {
+        const url = this.#urls[node];
+        const copy: Copy = { inDoubt: false };
+        const retryAfter = (ms: number, failure?: string) => {
           clearTimeout(timer);
           timer = setTimeout(() => {
-            lastFailure = `${url}: ${failure}`;
+            if (failure === undefined) this.closeIdleConnections();
+            lastFailure = `${url}: ${failure ?? "no response"}`;
             const next = (node + 1) % this.#urls.length;
             if (this.#preferred === node) this.#preferred = next;
             launch(next);
@@ -97,10 +101,12 @@ export class Transport {
           }, ms);
         };
         if (copies.push(copy) > MAX_COPIES) drop(copies.shift());
-        retryAfter(timeoutMs, "no response");
+        retryAfter(timeoutMs);
         this.#send(`${url}/v1/${request.operation}`, request, body, copy).then((result) => {
           if (isDone) return;
           if (typeof result !== "string") {
+            // An abort before this point discards the reply, so the copy stays in doubt until now.
+            copy.inDoubt = false;
             this.#preferred = node;
             finish(result);
           } else if (copy === copies.at(-1)) {
@@ -135,6 +141,10 @@ export class Transport {
     onWarning(`retrying ${operation}: ${failure}`);
   }
 
+  /**
+   * If one connection has died silently, as in a load balancer's failover, the idle ones may have too. Trying
+   * them one by one could use up a lease.
+   */
   closeIdleConnections(): void {
     for (const socket of [this.#http, this.#https]
       .flatMap((agent) => Object.values(agent.freeSockets))
@@ -147,17 +157,17 @@ export class Transport {
   async #send(url: string, request: Request, body: object, copy: Copy): Promise<Reply | string> {
     const [secret, sent] = [this.#secret, now()];
     const response = await this.#post(url, secret, JSON.stringify(body), copy).catch((error: Error) => error);
-    if (response instanceof Error) return response.message || String((response as { code?: string }).code);
+    if (response instanceof Error) {
+      if (copy.inDoubt && copy.pending) this.closeIdleConnections();
+      return response.message || String((response as { code?: string }).code);
+    }
     const { status, text } = response;
     const reply = parseReply(text, sent);
     const isProblem = status >= 400 && typeof reply?.code === "string" && reply.code !== "";
     if (!reply || !(isProblem || (status === 200 && !reply.code && request.isComplete(reply)))) {
       return `unexpected response with HTTP status ${status}`;
     }
-    if (!reply.code || (reply.code === "still_waiting" && request.operation === "acquire")) {
-      copy.inDoubt = false;
-      return reply;
-    }
+    if (!reply.code || (reply.code === "still_waiting" && request.operation === "acquire")) return reply;
     copy.inDoubt = reply.definite !== true;
     const isRotated = status === 401 && this.#reloadSecret() !== secret;
     return !copy.inDoubt && !isRotated && request.isFinal(reply.code) ? reply : toError(reply).message;

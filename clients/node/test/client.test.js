@@ -1,11 +1,12 @@
 import assert from "node:assert/strict";
+import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import os from "node:os";
 import { join } from "node:path";
 import { mock, test } from "node:test";
 import { inspect } from "node:util";
-import { Client, configFromEnv } from "ticketing-client";
+import { Client, configFromEnv, TicketingError } from "ticketing-client";
 import { start } from "./mock.js";
 
 // A suspension advances the wall clock and the uptime, but not the monotonic clock.
@@ -31,6 +32,8 @@ test("invalid settings are refused without showing secrets", () => {
     { secretFile: os.devNull },
     { urls: ["https://127.0.0.1:1"], caFile: "package.json" },
     { pollMs: 60_000 },
+    { url: "http://127.0.0.1:1" },
+    "http://user:hunter2@127.0.0.1:1",
   ]) {
     assert.throws(() => new Client(config), { code: "invalid", message: /^(?!.*hunter2)/ });
   }
@@ -52,6 +55,7 @@ test("invalid arguments send nothing", async (t) => {
     { maxHoldMs: 0 },
     { label: "é".repeat(65) },
     { limit: 1.5 },
+    { signal: new AbortController() },
     { limit: 2, shared: true },
   ]) {
     await assert.rejects(client.acquire("k", options), { code: "invalid" });
@@ -105,6 +109,51 @@ test("an aborted acquire rejects with the reason and is withdrawn", async (t) =>
   const cancel = await expect("cancel");
   assert.equal(cancel.body.request_id, body.request_id);
   cancel.respond(200, { cancelled: "waiter" });
+});
+
+test("an acquire that is aborted as its grant is parsed is withdrawn", async (t) => {
+  const { client, expect } = await start(t);
+  for (let microtasks = 0, ticket; !ticket; microtasks++) {
+    const controller = new AbortController();
+    const abortLater = async () => {
+      for (let turn = 0; turn < microtasks; turn++) await undefined;
+      controller.abort();
+    };
+    const onResponse = ({ request, response }) =>
+      request.path.endsWith("/acquire") && response.on("end", abortLater);
+    subscribe("http.client.response.finish", onResponse);
+    const pending = client.acquire("k", { signal: controller.signal }).catch(() => {});
+    (await expect("acquire")).grant();
+    ticket = await pending;
+    unsubscribe("http.client.response.finish", onResponse);
+    if (!ticket) (await expect("cancel")).respond(200, { cancelled: "hold" });
+  }
+});
+
+test("a signal's reason is not mistaken for the result of an acquire", async (t) => {
+  const { client, expectSilence } = await start(t);
+  const reason = new TicketingError("locked", "another task failed");
+  const signal = AbortSignal.abort(reason);
+  await assert.rejects(client.tryAcquire("k", { signal }), reason);
+  await assert.rejects(client.campaign("k", { signal }, assert.fail), reason);
+  await expectSilence();
+});
+
+test("after a request gets no response, no idle connection is used", async (t) => {
+  for (const fail of [() => {}, (socket) => socket.resetAndDestroy()]) {
+    const { client, expect } = await start(t);
+    const free = { version: "1", holders: [] };
+    const queries = [1, 2, 3].map(() => client.holders("k"));
+    const requests = [await expect("watch"), await expect("watch"), await expect("watch")];
+    for (const request of requests) request.respond(200, free);
+    await Promise.all(queries);
+    const pending = client.watch("k").next();
+    fail((await expect("watch")).socket);
+    const retry = await expect("watch");
+    retry.respond(200, free);
+    await pending;
+    assert.ok(requests.every(({ socket }) => socket !== retry.socket));
+  }
 });
 
 test("an acquire is indeterminate if its cancel is refused", async (t) => {

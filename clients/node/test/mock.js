@@ -30,7 +30,8 @@ export async function start(t, config = {}) {
         200,
         `{"token": ${token}, "request_id": "${body.request_id}", "waited": 0, "valid_for": ${validFor}}`,
       );
-    return { node, body, authorization: request.headers.authorization, send, respond, refuse, grant };
+    const { socket, headers } = request;
+    return { node, body, socket, authorization: headers.authorization, send, respond, refuse, grant };
   }
 
   async function hold(options) {
