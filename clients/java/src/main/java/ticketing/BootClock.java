@@ -7,21 +7,40 @@ import java.util.function.LongSupplier;
 
 /** Monotonic milliseconds, including the time for which the host was suspended. */
 final class BootClock implements LongSupplier {
-    private final long origin = System.nanoTime();
-    private final long uptimeAtOrigin = uptime();
-    private long wallOffset = System.currentTimeMillis();
+    private final LongSupplier monotonic;
+    private final LongSupplier wall;
+    private final LongSupplier uptime;
+    private long wallOffset;
+    private long uptimeOffset;
     private long suspended;
+
+    BootClock() {
+        this(() -> System.nanoTime() / 1_000_000, System::currentTimeMillis, BootClock::uptime);
+    }
+
+    BootClock(LongSupplier monotonic, LongSupplier wall, LongSupplier uptime) {
+        this.monotonic = monotonic;
+        this.wall = wall;
+        this.uptime = uptime;
+        wallOffset = offsetOf(wall);
+        uptimeOffset = offsetOf(uptime);
+    }
 
     @Override
     public synchronized long getAsLong() {
-        long monotonic = (System.nanoTime() - origin) / 1_000_000;
-        long offset = System.currentTimeMillis() - monotonic;
+        long offset = offsetOf(wall);
         // The wall clock jumps when it is set and when the host resumes. The uptime jumps only on resuming.
         if (Math.abs(offset - wallOffset) > 100) {
+            long previous = uptimeOffset;
             wallOffset = offset;
-            suspended = Math.max(suspended, uptime() - uptimeAtOrigin - monotonic);
+            uptimeOffset = offsetOf(uptime);
+            suspended += Math.max(uptimeOffset - previous, 0);
         }
-        return monotonic + suspended;
+        return monotonic.getAsLong() + suspended;
+    }
+
+    private long offsetOf(LongSupplier clock) {
+        return clock.getAsLong() - monotonic.getAsLong();
     }
 
     /** Without /proc, every forward jump of the wall clock counts as a suspension. */

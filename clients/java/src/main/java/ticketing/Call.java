@@ -46,7 +46,9 @@ final class Call {
     private final Request request;
     private final BlockingQueue<Result> results = new LinkedBlockingQueue<>();
     private volatile boolean isAborted;
+    /** Guarded by this object, like the next field. */
     private int copiesInDoubt;
+    private boolean hasReturned;
 
     Call(Transport transport, Request request) {
         this.transport = transport;
@@ -64,7 +66,7 @@ final class Call {
     }
 
     /** Returns true if a copy without a reply may have been executed. */
-    boolean inDoubt() {
+    synchronized boolean inDoubt() {
         return copiesInDoubt > 0;
     }
 
@@ -85,7 +87,7 @@ final class Call {
                     inFlight.remove().cancel(true);
                 }
                 long due = transport.now() + copy.timeoutMs();
-                String failure = "no response";
+                String failure = null;
                 for (Result result = await(due, deadline); result != null; result = await(due, deadline)) {
                     String outcome = failureOf(result.response());
                     if (outcome == null) {
@@ -103,8 +105,11 @@ final class Call {
                         }
                     }
                 }
-                lastFailure = transport.urls.get(node) + ": " + failure;
+                lastFailure = transport.urls.get(node) + ": " + (failure == null ? "no response" : failure);
                 if (!isAborted) {
+                    if (failure == null && transport.now() >= due) {
+                        transport.discardIdleConnections();
+                    }
                     int next = (node + 1) % transport.urls.size();
                     transport.preferred.compareAndSet(node, next);
                     node = next;
@@ -115,14 +120,22 @@ final class Call {
             }
             return null;
         } finally {
+            synchronized (this) {
+                hasReturned = true;
+            }
             inFlight.forEach(copy -> copy.cancel(true));
         }
     }
 
     private Future<?> launch(int number, int node, Copy copy) {
-        copiesInDoubt++;
-        return transport.threads.submit(() -> results.add(
-                new Result(number, node, transport.post(node, request.operation(), copy.body()))));
+        return transport.threads.submit(() -> results.add(new Result(
+                number, node, transport.post(node, request.operation(), copy.body(), this::startSending))));
+    }
+
+    /** Counts a copy as sent, or returns false if the caller has already been told what is in doubt. */
+    private synchronized boolean startSending() {
+        copiesInDoubt += hasReturned ? 0 : 1;
+        return !hasReturned;
     }
 
     /** Returns null when the time is up. It reads the clock every second, as timers ignore a suspension. */
@@ -136,10 +149,9 @@ final class Call {
     }
 
     /** Describes why a response does not end the request, or returns null if it does. */
-    private String failureOf(Transport.Response response) {
+    private synchronized String failureOf(Transport.Response response) {
         Reply reply = response.reply();
         if (reply == null) {
-            copiesInDoubt -= response.wasSent() ? 0 : 1;
             return response.failure();
         }
         boolean isAnswer = reply.code == null ? request.isComplete().test(reply)

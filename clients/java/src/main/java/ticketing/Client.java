@@ -4,7 +4,6 @@ import java.time.Duration;
 import java.util.Collection;
 import java.util.List;
 import java.util.Optional;
-import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.LongSupplier;
 
 /**
@@ -72,13 +71,14 @@ public final class Client implements AutoCloseable {
     }
 
     /**
-     * Runs {@code leader} on this thread whenever this process is the leader for a key. It ignores the wait
+     * Runs {@code leader} on a new thread whenever this process is the leader for a key. It ignores the wait
      * in the options. Followers can learn the leader's label from {@link #watch}.
      *
      * <p>If the lock is lost, this method interrupts {@code leader}, and queues again once it has finished.
      * Otherwise it releases the lock and returns or throws as {@code leader} did. It retries during an
-     * outage, and throws errors that a retry would not fix. An interruption that coincides with a loss is
-     * consumed, so close the client to stop a campaign reliably.
+     * outage, and throws errors that a retry would not fix.
+     *
+     * @throws InterruptedException if interrupted, once {@code leader} has been interrupted and has finished
      */
     public void campaign(String key, LockOptions options, Leader leader) throws InterruptedException {
         while (true) {
@@ -91,36 +91,9 @@ public final class Client implements AutoCloseable {
                 Thread.sleep(1000);
                 continue;
             }
-            try {
-                serveTerm(ticket, leader);
-                if (ticket.loss().isEmpty()) {
-                    return;
-                }
-            } catch (InterruptedException | RuntimeException e) {
-                if (ticket.loss().isEmpty()) {
-                    throw e;
-                }
+            if (Term.serve(ticket, leader)) {
+                return;
             }
-        }
-    }
-
-    private static void serveTerm(Ticket ticket, Leader leader) throws InterruptedException {
-        // The monitor keeps the interruption from arriving after the term.
-        var running = new AtomicReference<>(Thread.currentThread());
-        ticket.lost().thenRun(() -> {
-            synchronized (running) {
-                Optional.ofNullable(running.getAndSet(null)).ifPresent(Thread::interrupt);
-            }
-        });
-        try {
-            leader.lead(ticket);
-        } finally {
-            synchronized (running) {
-                if (running.getAndSet(null) == null) {
-                    Thread.interrupted();
-                }
-            }
-            ticket.release();
         }
     }
 

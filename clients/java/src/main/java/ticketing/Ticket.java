@@ -19,6 +19,8 @@ public final class Ticket implements AutoCloseable {
         UNCONFIRMED
     }
 
+    /** Completes as soon as the ticket is lost. Unlike {@link #lost}, no callback can delay it. */
+    final CompletableFuture<Void> deposed = new CompletableFuture<>();
     private final Session session;
     private final String key;
     private final long token;
@@ -161,6 +163,9 @@ public final class Ticket implements AutoCloseable {
             if (renewing != null) {
                 renewing.abort();
             }
+        }
+        if (reason != null) {
+            deposed.complete(null);
         }
         // The application's callbacks may block, so they run neither under the mutex nor on the timer.
         session.transport.threads.execute(

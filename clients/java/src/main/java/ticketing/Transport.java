@@ -3,11 +3,11 @@ package ticketing;
 import com.google.gson.Gson;
 import com.google.gson.JsonParseException;
 import java.io.IOException;
-import java.net.ConnectException;
+import java.io.UncheckedIOException;
 import java.net.URI;
 import java.net.http.HttpClient;
-import java.net.http.HttpConnectTimeoutException;
 import java.net.http.HttpRequest;
+import java.net.http.HttpRequest.BodyPublishers;
 import java.net.http.HttpResponse;
 import java.nio.file.Files;
 import java.time.Duration;
@@ -15,10 +15,11 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.BooleanSupplier;
 import java.util.function.LongSupplier;
-import javax.net.ssl.SSLHandshakeException;
 
 /** Posts single requests, and holds the state that all calls of a client share. */
 final class Transport {
@@ -32,19 +33,21 @@ final class Transport {
     final ExecutorService threads = Executors.newCachedThreadPool(Transport::daemon);
     private final Config config;
     private final LongSupplier clock;
-    private final HttpClient http;
+    private final HttpClient.Builder builder;
     private final AtomicLong nextWarning = new AtomicLong(Long.MIN_VALUE);
     private volatile String secret;
+    private volatile HttpClient http;
+    private volatile boolean mayHaveIdleConnections;
+    private long nextDiscard = Long.MIN_VALUE;
 
     /**
      * The result of one copy of a request.
      *
      * @param reply the body of a 200 or of an error from the API, or null
      * @param failure a description, if there is no reply
-     * @param wasSent false if no connection was established
      * @param isRotated true if the server refused a secret that has since been replaced
      */
-    record Response(Reply reply, String failure, boolean wasSent, boolean isRotated) { }
+    record Response(Reply reply, String failure, boolean isRotated) { }
 
     Transport(Config config, LongSupplier clock) {
         this.config = config;
@@ -53,7 +56,7 @@ final class Transport {
         secret = config.readSecret();
         // With HTTP/1.1, a second copy uses another connection, which a load balancer can route to another
         // node.
-        var builder = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).executor(threads)
+        builder = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).executor(threads)
                 .proxy(HttpClient.Builder.NO_PROXY).connectTimeout(Duration.ofSeconds(5));
         http = (config.caFile == null ? builder : builder.sslContext(config.sslContext())).build();
     }
@@ -69,11 +72,21 @@ final class Transport {
         return clock.getAsLong();
     }
 
-    Response post(int node, String operation, Map<String, Object> body) throws InterruptedException {
+    /**
+     * Posts one copy. Once there is a connection, it asks {@code maySend} before it sends the body, without
+     * which the server cannot execute the request.
+     */
+    Response post(int node, String operation, Map<String, Object> body, BooleanSupplier maySend)
+            throws InterruptedException {
         String used = secret;
+        var content = BodyPublishers.ofString(GSON.toJson(body));
+        var isConnected = new AtomicBoolean();
+        var guarded = BodyPublishers.fromPublisher(subscriber -> {
+            isConnected.set(true);
+            (maySend.getAsBoolean() ? content : BodyPublishers.noBody()).subscribe(subscriber);
+        }, content.contentLength());
         var request = HttpRequest.newBuilder(URI.create(urls.get(node) + "/v1/" + operation))
-                .header("Content-Type", "application/json")
-                .POST(HttpRequest.BodyPublishers.ofString(GSON.toJson(body)));
+                .header("Content-Type", "application/json").POST(guarded);
         if (!used.isEmpty()) {
             request.header("Authorization", "Bearer " + used);
         }
@@ -82,18 +95,37 @@ final class Transport {
             // sendAsync would deliver the response through the common pool, which the application may
             // saturate.
             var response = http.send(request.build(), HttpResponse.BodyHandlers.ofString());
+            mayHaveIdleConnections = true;
             int status = response.statusCode();
             Reply reply = parse(response.body());
             if (reply == null || (reply.code == null ? status != 200 : status < 400)) {
-                return new Response(null, "unexpected response with HTTP status " + status, true, false);
+                return new Response(null, "unexpected response with HTTP status " + status, false);
             }
             reply.sent = sent;
-            return new Response(reply, null, true, status == 401 && !reloadSecret().equals(used));
-        } catch (ConnectException | HttpConnectTimeoutException | SSLHandshakeException e) {
-            return new Response(null, e.toString(), false, false);
+            return new Response(reply, null, status == 401 && !reloadSecret().equals(used));
         } catch (IOException | IllegalArgumentException e) {
             // HttpClient reports some malformed responses with the second exception.
-            return new Response(null, e.toString(), true, false);
+            if (isConnected.get()) {
+                discardIdleConnections();
+            }
+            return new Response(null, e.toString(), false);
+        }
+    }
+
+    /**
+     * If one connection has died silently, as in a load balancer's failover, the idle ones may have too.
+     * Trying them one by one could use up a lease. Only a new HttpClient has a new pool, and the old one
+     * keeps a thread until it is garbage collected, so this happens at most every 5 s.
+     */
+    synchronized void discardIdleConnections() {
+        if (mayHaveIdleConnections && now() >= nextDiscard) {
+            nextDiscard = now() + 5000;
+            try {
+                http = builder.build();
+                mayHaveIdleConnections = false;
+            } catch (UncheckedIOException | InternalError e) {
+                // The process has no file descriptor left, so the old pool is the only one that can work.
+            }
         }
     }
 

@@ -9,6 +9,8 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -16,6 +18,8 @@ import java.util.List;
 import java.util.Optional;
 import java.util.OptionalLong;
 import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
@@ -155,6 +159,54 @@ class ClientTest {
     }
 
     @Test
+    void acquireThatIsStillConnectingIsNotInDoubt() throws Exception {
+        try (var frozen = new ServerSocket(0, 1, InetAddress.getByName("127.0.0.1"))) {
+            client = new Client(new Config().urls("https://127.0.0.1:" + frozen.getLocalPort()), clock::get);
+            var pending = call(() -> client.acquire("k", DEFAULTS));
+            try (var connection = frozen.accept()) {
+                assertTrue(connection.getInputStream().read() >= 0);
+                while (!pending.isDone()) {
+                    clock.addAndGet(5000);
+                    Thread.sleep(10);
+                }
+                failure(TicketingException.Unavailable.class, pending);
+            }
+        }
+    }
+
+    @Test
+    void noIdleConnectionIsUsedAfterARequestGetsNoResponse() throws Exception {
+        String free = "{'version': '1', 'holders': []}";
+        var threads = Executors.newCachedThreadPool();
+        for (boolean isFrozen : List.of(true, false)) {
+            client = new Client(server.config(), clock::get);
+            Callable<KeyState> query = () -> client.watch("k").next();
+            var queries = List.of(threads.submit(query), threads.submit(query), threads.submit(query));
+            var idle = new ArrayList<Integer>();
+            var requests = List.of(server.expect("watch"), server.expect("watch"), server.expect("watch"));
+            for (var request : requests) {
+                idle.add(request.port());
+                request.respond(200, free);
+            }
+            for (var finished : queries) {
+                finished.get();
+            }
+            var pending = threads.submit(query);
+            var unanswered = server.expect("watch");
+            if (isFrozen) {
+                clock.addAndGet(2000);
+            } else {
+                unanswered.http().close();
+            }
+            var retry = server.expect("watch");
+            assertFalse(idle.contains(retry.port()));
+            retry.respond(200, free);
+            pending.get();
+        }
+        threads.shutdown();
+    }
+
+    @Test
     void refusedSecretIsReadAgain(@TempDir Path directory) throws Exception {
         Path file = Files.writeString(directory.resolve("secret"), "old\n");
         client = new Client(server.config().secretFile(file), clock::get);
@@ -269,5 +321,55 @@ class ClientTest {
         server.expect("acquire").grant("9", 30);
         confirmRelease();
         assertEquals(List.of(7L, 9L), campaign.get());
+    }
+
+    @Test
+    void interruptionEndsACampaignWhileADeposedLeaderStops() throws Exception {
+        var deposed = new CountDownLatch(1);
+        var mayStop = new CompletableFuture<Void>();
+        var campaign = call(() -> {
+            client.campaign("k", DEFAULTS, ticket -> {
+                try {
+                    Thread.sleep(Long.MAX_VALUE);
+                } finally {
+                    deposed.countDown();
+                    mayStop.join();
+                }
+            });
+            return null;
+        });
+        server.expect("acquire").grant("7", 19);
+        server.expect("renew").refuse(409, "not_held");
+        deposed.await();
+        caller.shutdownNow();
+        mayStop.complete(null);
+        confirmRelease();
+        failure(InterruptedException.class, campaign);
+    }
+
+    @Test
+    void blockedCallbackDoesNotDelayTheInterruptionOfALeader() throws Exception {
+        var leading = new CountDownLatch(1);
+        var stopped = new CompletableFuture<Void>();
+        var failure = new IllegalStateException("the second term failed");
+        var campaign = call(() -> {
+            client.campaign("k", DEFAULTS, ticket -> {
+                if (ticket.token() == 9) {
+                    throw failure;
+                }
+                ticket.lost().thenRun(stopped::join);
+                leading.countDown();
+                Thread.sleep(Long.MAX_VALUE);
+            });
+            return null;
+        });
+        server.expect("acquire").grant("7", 30);
+        leading.await();
+        clock.addAndGet(30_000);
+        confirmRelease();
+        stopped.complete(null);
+        server.expect("acquire").grant("9", 30);
+        confirmRelease();
+        assertEquals(failure, failure(IllegalStateException.class, campaign));
     }
 }

@@ -18,6 +18,11 @@ final class MockServer implements AutoCloseable {
             return body.get(name).getAsString();
         }
 
+        /** Identifies the connection. */
+        int port() {
+            return http.getRemoteAddress().getPort();
+        }
+
         /** Responds with JSON in which single quotes stand for double quotes. */
         void respond(int status, String json) throws IOException {
             byte[] content = json.replace('\'', '"').getBytes(StandardCharsets.UTF_8);
