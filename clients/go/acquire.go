@@ -68,12 +68,7 @@ func (a *acquisition) run(caller context.Context) (*Ticket, error) {
 	c := a.client
 	ctx, stop := c.untilClose(caller)
 	defer stop()
-	grant, err := a.awaitGrant(ctx)
-	var ticket *Ticket
-	if err == nil {
-		ticket = newTicket(c, a.keys[0], a.id, a.options.Lease, grant)
-		err = ticket.ensureBudget(ctx, a.options.MinWorkBudget)
-	}
+	ticket, err := a.awaitTicket(ctx)
 	if interruption := c.interruption(caller); interruption != nil {
 		err = interruption
 	}
@@ -84,9 +79,26 @@ func (a *acquisition) run(caller context.Context) (*Ticket, error) {
 	return ticket, nil
 }
 
+// awaitTicket queues again if a grant expires before it arrives, as when the process is paused.
+func (a *acquisition) awaitTicket(ctx context.Context) (*Ticket, error) {
+	now := a.client.transport.now
+	a.waitUntil = now() + a.options.Wait
+	for {
+		a.inDoubt, a.id, a.position = false, newRequestID(), ""
+		grant, err := a.awaitGrant(ctx)
+		if err != nil {
+			return nil, err
+		}
+		ticket := newTicket(a.client, a.keys[0], a.id, a.options.Lease, grant)
+		isGone, err := ticket.ensureBudget(ctx, a.options.MinWorkBudget)
+		if !isGone || now() >= a.waitUntil {
+			return ticket, err
+		}
+	}
+}
+
 func (a *acquisition) awaitGrant(ctx context.Context) (*reply, error) {
-	a.id, a.waitUntil = newRequestID(), a.client.transport.now()+a.options.Wait
-	ctx, cancel := context.WithTimeout(ctx, a.options.Wait+settleTimeout)
+	ctx, cancel := context.WithTimeout(ctx, a.waitUntil-a.client.transport.now()+settleTimeout)
 	defer cancel()
 	for {
 		id := a.id
@@ -97,7 +109,7 @@ func (a *acquisition) awaitGrant(ctx context.Context) (*reply, error) {
 		r, inDoubt, err := a.client.transport.call(ctx, request{"acquire", a.build, isGrant, anyCode})
 		a.inDoubt = a.inDoubt || inDoubt
 		if err != nil {
-			return nil, failure(ErrUnavailable, err)
+			return nil, a.client.transport.unavailable(err)
 		}
 		switch r.Code {
 		case "":

@@ -23,6 +23,8 @@ func TestInvalidArgumentsSendNothing(t *testing.T) {
 			{Wait: -1},
 			{Wait: MaxWait + 1},
 			{Lease: -1},
+			{Lease: second - 1},
+			{MinWorkBudget: 30 * second},
 			{Lease: 250*second + 1},
 			{MinWorkBudget: 31 * second},
 			{MaxHold: -1},
@@ -239,13 +241,105 @@ func TestRefusedSecretIsReadAgain(t *testing.T) {
 	simulate(t, Config{SecretFile: path}, func(m *mock) {
 		m.is(os.WriteFile(path, []byte("new\n"), 0o600), nil)
 		result := m.acquire(Options{})
-		for _, want := range []string{"Bearer old", "Bearer new"} {
+		for _, want := range []string{"Bearer old", "Bearer new", "Bearer new"} {
 			e := m.expect("acquire")
 			m.equal(e.authorization, want)
 			e.refuse(401, "unauthorized")
 		}
+		e := m.expect("acquire")
+		e.grant(7, 0)
 		_, err := result()
-		m.is(err, ErrAuth)
+		m.is(err, nil)
+	})
+}
+
+func TestOnlyAnAcceptedSecretIsRetriedAndOnlyForAWhile(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		go func() {
+			m.expect("watch").refuse(401, "unauthorized")
+			m.expect("watch").respond(200, `{"version": "1", "holders": []}`)
+			for {
+				select {
+				case e := <-m.requests:
+					e.refuse(401, "unauthorized")
+				case <-m.Context().Done():
+					return
+				}
+			}
+		}()
+		// The third query ends at its own timeout, and the fourth with the grace period.
+		for _, step := range []struct {
+			err error
+			end time.Duration
+		}{{ErrAuth, 0}, {nil, 0}, {ErrAuth, 5 * second}, {ErrAuth, 10 * second}, {ErrAuth, 10 * second}} {
+			_, err := m.client.Holders(m.Context(), "k")
+			m.is(err, step.err)
+			m.equal(m.now(), step.end)
+		}
+	})
+}
+
+func TestExpiredGrantQueuesAgainWhileTheWaitLasts(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		result := m.acquire(Options{Wait: time.Minute})
+		var ids []any
+		for range 2 {
+			e := m.expect("acquire")
+			ids = append(ids, e.body["request_id"])
+			m.mutex.Lock()
+			m.suspended += 40 * second
+			m.mutex.Unlock()
+			e.grant(7, 0)
+			m.expect("renew").refuse(409, "not_held")
+		}
+		m.expect("cancel").respond(200, `{"cancelled": "nothing"}`)
+		_, err := result()
+		m.equal(err, "insufficient lease: the grant expired before it arrived")
+		m.equal(ids[0] == ids[1], false)
+	})
+}
+
+func TestReleaseAcceptsTheContextOfItsTicket(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		ticket := m.hold(Options{})
+		ctx, cancel := context.WithTimeout(ticket.Context(), time.Minute)
+		defer cancel()
+		go func() { m.expect("release").respond(200, `{"released": true}`) }()
+		m.is(ticket.Release(ctx), nil)
+	})
+}
+
+func TestCampaignQueuesAgainIfTheReleaseRevealsALoss(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		result := spawn(func() (terms int, _ error) {
+			lead := func(context.Context, *Ticket) error { terms++; return nil }
+			err := m.client.Campaign(m.Context(), "k", Options{}, lead)
+			return terms, err
+		})
+		m.expect("acquire").grant(7, 0)
+		m.expect("release").respond(200, `{"released": false}`)
+		m.expect("acquire").grant(9, 0)
+		m.expect("release").respond(502, "<html>")
+		m.expect("release").respond(200, `{"released": false}`)
+		terms, err := result()
+		m.is(err, nil)
+		m.equal(terms, 2)
+	})
+}
+
+func TestErrorsHintAtTheURLOnlyUntilAServerResponds(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		for _, hasHint := range []bool{true, false} {
+			m.refusing = true
+			_, err := m.acquire(Options{})()
+			m.equal(strings.Contains(err.Error(), "listen-http"), hasHint)
+			m.refusing = false
+			result := m.acquire(Options{})
+			m.expect("acquire").respond(409,
+				`{"code": "locked", "definite": true, "detail": "held; retry with a new request_id"}`)
+			_, err = result()
+			m.equal(err, "locked: held")
+		}
 	})
 }
 

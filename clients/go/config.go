@@ -43,6 +43,10 @@ func ConfigFromEnv() Config {
 
 func (c Config) baseURLs() ([]string, error) {
 	if len(c.URLs) == 0 {
+		if c.CAFile != "" {
+			return nil, invalid("a CA file is set, but the default URL http://127.0.0.1:5280 does not use " +
+				"https; set TICKETING_URL to the https URL of each server's listen-http address")
+		}
 		c.URLs = []string{"http://127.0.0.1:5280"}
 	}
 	var urls []string

@@ -59,3 +59,10 @@ func TestEnvironmentConfiguresTLSAndTheSecret(t *testing.T) {
 		t.Fatalf("got %+v, %v", state, err)
 	}
 }
+
+func TestCAFileWithoutURLsNamesTheVariable(t *testing.T) {
+	_, err := Config{CAFile: "ca.pem"}.baseURLs()
+	if err == nil || !strings.Contains(err.Error(), "TICKETING_URL") {
+		t.Fatalf("got %v", err)
+	}
+}

@@ -12,9 +12,9 @@ type Leader func(ctx context.Context, ticket *Ticket) error
 // Campaign calls lead whenever this process is the leader for key. It ignores options.Wait. Followers can
 // learn the leader's options.Label from [Client.Watch].
 //
-// The context passed to lead ends when the lock is lost or ctx ends, and lead must then return. After a loss,
-// Campaign queues again. Otherwise it releases the lock and returns the result of lead. It retries during an
-// outage, and returns errors that a retry would not fix.
+// The context passed to lead ends when the lock is lost or ctx ends, and lead must then return. Campaign
+// releases the lock. It queues again after a loss, even one that only the release reveals, and otherwise
+// returns the result of lead. It retries during an outage, and returns errors that a retry would not fix.
 func (c *Client) Campaign(ctx context.Context, key string, options Options, lead Leader) error {
 	options.Wait = MaxWait
 	for {
@@ -35,11 +35,13 @@ func (c *Client) Campaign(ctx context.Context, key string, options Options, lead
 }
 
 func serveTerm(ctx context.Context, ticket *Ticket, lead Leader) (lost bool, _ error) {
-	// If the release fails, the lock expires with its lease.
-	defer func() { _ = ticket.Release(context.WithoutCancel(ctx)) }()
+	defer func() {
+		// If the release is not confirmed, the lock expires with its lease.
+		err := ticket.Release(context.WithoutCancel(ctx))
+		lost = errors.Is(err, ErrLost) || errors.Is(ticket.Err(), ErrLost)
+	}()
 	term, cancel := context.WithCancel(ticket.Context())
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
-	err := lead(term, ticket)
-	return errors.Is(ticket.Err(), ErrLost), err
+	return false, lead(term, ticket)
 }

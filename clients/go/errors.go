@@ -25,7 +25,7 @@ var (
 	ErrUnsupported = errors.New("server does not support the request")
 	// ErrRejected means that the server refused the request for another reason.
 	ErrRejected = errors.New("request rejected")
-	// ErrInsufficientLease means that a grant left less than [Options.MinWorkBudget].
+	// ErrInsufficientLease means that a grant had expired or left less than [Options.MinWorkBudget].
 	ErrInsufficientLease = errors.New("insufficient lease")
 	// ErrClosed means that the client is closed.
 	ErrClosed = errors.New("client closed")

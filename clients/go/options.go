@@ -40,15 +40,17 @@ func checkKey(key string) error {
 // normalize checks the options, and applies defaults and rounding.
 func (o *Options) normalize(keys []string) error {
 	o.Lease = cmp.Or(o.Lease, 30*time.Second)
+	// The server deducts 0.2% for clock drift.
+	usable := roundUp(o.Lease)/1000*998 - timerMargin
 	switch {
 	case len(keys) < 1 || len(keys) > 16:
 		return invalid("a lock needs 1 to 16 keys, not %d", len(keys))
 	case o.Wait < 0 || o.Wait > MaxWait:
 		return invalid("the wait must be from 0 to 65,535 s, not %v", o.Wait)
-	case o.Lease < 0 || o.Lease > 250*time.Second:
+	case o.Lease < time.Second || o.Lease > 250*time.Second:
 		return invalid("the lease must be from 1 to 250 s, not %v", o.Lease)
-	case o.MinWorkBudget < 0 || o.MinWorkBudget > roundUp(o.Lease):
-		return invalid("the work budget must be from 0 to the lease, not %v", o.MinWorkBudget)
+	case o.MinWorkBudget < 0 || o.MinWorkBudget >= usable:
+		return invalid("this lease needs a work budget from 0 to below %v, not %v", usable, o.MinWorkBudget)
 	case o.MaxHold != 0 && o.MaxHold < o.MinWorkBudget:
 		return invalid("the maximum hold must be positive and cover the work budget, not %v", o.MaxHold)
 	case len(o.Label) > 128 || !utf8.ValidString(o.Label):

@@ -1,6 +1,15 @@
 package ticketing
 
-import "time"
+import (
+	"regexp"
+	"time"
+)
+
+// timerMargin leaves time for the loss timer to fire before the server can grant the key again.
+const timerMargin = 50 * time.Millisecond
+
+// requestIDAdvice matches advice that the client itself follows.
+var requestIDAdvice = regexp.MustCompile(`; [a-z ]+ a new request_id$`)
 
 // A reply has the fields of every response of the HTTP API. Pointers mark the required ones.
 type reply struct {
@@ -36,14 +45,12 @@ func (r *reply) isCancel() bool    { return r.Cancelled != "" }
 func (r *reply) isRelease() bool   { return r.Released != nil }
 func (r *reply) isState() bool     { return r.Version != "" && r.Holders != nil }
 
-// validUntil leaves time for the loss timer to fire before the server can grant the key again.
 func (r *reply) validUntil() time.Duration {
-	const timerMargin = 50 * time.Millisecond
 	return r.sent + duration(*r.Waited+*r.ValidFor) - timerMargin
 }
 
 func (r *reply) err() error {
-	err := &ServerError{Code: r.Code, Detail: r.Detail}
+	err := &ServerError{Code: r.Code, Detail: requestIDAdvice.ReplaceAllString(r.Detail, "")}
 	if r.Blocker != nil {
 		err.Blocker = &r.Blocker.Blocker
 		err.Blocker.Age = duration(r.Blocker.Age)

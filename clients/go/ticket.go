@@ -2,6 +2,7 @@ package ticketing
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"sync"
@@ -67,7 +68,8 @@ func (t *Ticket) String() string { return fmt.Sprintf("%s (token %d)", t.key, t.
 // Release stops renewal and frees the lock, within 5 s. It returns [ErrNotHeld] if the hold had already
 // ended, and [ErrIndeterminate] if no node confirmed the release. Later calls return the same result.
 //
-// If ctx ends first, Release returns ctx.Err() and continues in the background.
+// If ctx ends first, Release returns ctx.Err() and continues in the background. The end of
+// [Ticket.Context] does not count, so ctx may be that context or derive from it.
 func (t *Ticket) Release(ctx context.Context) error {
 	t.releaseOnce.Do(func() {
 		t.Remaining()
@@ -88,6 +90,9 @@ func (t *Ticket) Release(ctx context.Context) error {
 	select {
 	case <-t.released:
 	case <-ctx.Done():
+		if errors.Is(context.Cause(ctx), context.Cause(t.ctx)) {
+			<-t.released
+		}
 	}
 	select {
 	case <-t.released:
@@ -98,21 +103,25 @@ func (t *Ticket) Release(ctx context.Context) error {
 }
 
 // ensureBudget renews a grant that arrived with too little validity, as it can after a proxy resent the
-// request.
-func (t *Ticket) ensureBudget(ctx context.Context, budget time.Duration) error {
+// request. isGone reports that the server no longer has the hold.
+func (t *Ticket) ensureBudget(ctx context.Context, budget time.Duration) (isGone bool, _ error) {
 	now := t.client.transport.now
 	if t.validUntil-now() > budget {
-		return nil
+		return false, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
-	if r, err := t.sendRenewal(ctx); err == nil && r.Code == "" {
+	r, err := t.sendRenewal(ctx)
+	if isGone = err == nil && r.Code != ""; err == nil && !isGone {
 		t.validUntil = max(t.validUntil, r.validUntil())
 	}
-	if left := t.validUntil - now(); left <= budget {
-		return fmt.Errorf("%w: %v remains, but the work needs %v", ErrInsufficientLease, max(left, 0), budget)
+	switch left := t.validUntil - now(); {
+	case left <= 0 || isGone:
+		return isGone, fmt.Errorf("%w: the grant expired before it arrived", ErrInsufficientLease)
+	case left <= budget:
+		return false, fmt.Errorf("%w: %v remains, but the work needs %v", ErrInsufficientLease, left, budget)
 	}
-	return nil
+	return false, nil
 }
 
 func (t *Ticket) start(values context.Context, maxHold time.Duration) {

@@ -14,13 +14,15 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"os"
+	"sync"
 	"sync/atomic"
 	"time"
 )
 
 const (
-	responseTimeout = 2 * time.Second // from when a response is due
-	settleTimeout   = 5 * time.Second // for a release or cancel, and for an acquire after its wait
+	responseTimeout = 2 * time.Second  // from when a response is due
+	settleTimeout   = 5 * time.Second  // for a release or cancel, and for an acquire after its wait
+	rotationGrace   = 10 * time.Second // for all nodes to load a new secret
 	minBackoff      = 50 * time.Millisecond
 	maxBackoff      = 500 * time.Millisecond
 	maxCopies       = 4 // of one request in flight
@@ -50,12 +52,12 @@ func onlyNotHeld(code string) bool { return code == "not_held" }
 
 // An attempt is one copy of a request.
 type attempt struct {
-	node    int
-	abort   context.CancelFunc
-	reply   *reply
-	err     error
-	inDoubt bool // The copy may have been executed, and its result is unknown.
-	rotated bool // The server refused a secret that has since been replaced.
+	node     int
+	abort    context.CancelFunc
+	reply    *reply
+	err      error
+	inDoubt  bool // The copy may have been executed, and its result is unknown.
+	rotating bool // The server refused the secret, but a rotation may be in progress.
 }
 
 // A pool is the part of [http.Transport] that the client uses. If one connection has died silently, as in a
@@ -75,6 +77,11 @@ type transport struct {
 	secret      atomic.Pointer[string]
 	preferred   atomic.Int64
 	nextWarning atomic.Int64
+	reached     atomic.Bool // The API has responded at least once.
+
+	accepted   atomic.Bool // A server has accepted the secret since the last refusal.
+	mutex      sync.Mutex  // guards graceUntil
+	graceUntil time.Duration
 }
 
 func newTransport(config Config) (*transport, error) {
@@ -100,7 +107,8 @@ func newTransport(config Config) (*transport, error) {
 
 // call repeats a request until it gets a 200, still_waiting or a final error. A copy that times out stays in
 // flight beside the next one, so neither a frozen node nor a slow cluster defeats the request. If ctx ends
-// first, call returns the last failure. inDoubt reports whether any other copy may have been executed.
+// first, call returns a 401 that it was retrying, or else the last failure. inDoubt reports whether any other
+// copy may have been executed.
 func (t *transport) call(ctx context.Context, r request) (_ *reply, inDoubt bool, _ error) {
 	var copies []*attempt
 	results, pending := make(chan *attempt), 0
@@ -115,6 +123,13 @@ func (t *transport) call(ctx context.Context, r request) (_ *reply, inDoubt bool
 	}()
 	start, node, backoff := t.now(), int(t.preferred.Load()), minBackoff
 	lastErr := errors.New("no response")
+	var refusal *reply
+	giveUp := func() (*reply, bool, error) {
+		if refusal != nil {
+			return refusal, inDoubt, nil
+		}
+		return nil, inDoubt, lastErr
+	}
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for count := 1; ctx.Err() == nil; count++ {
@@ -134,7 +149,7 @@ func (t *transport) call(ctx context.Context, r request) (_ *reply, inDoubt bool
 		for failed, due := false, false; !due; {
 			select {
 			case <-ctx.Done():
-				return nil, inDoubt, lastErr
+				return giveUp()
 			case <-timer.C:
 				if due = true; !failed {
 					lastErr = fmt.Errorf("%s did not respond", t.urls[node])
@@ -143,9 +158,12 @@ func (t *transport) call(ctx context.Context, r request) (_ *reply, inDoubt bool
 			case a := <-results:
 				pending--
 				inDoubt = inDoubt || a.inDoubt
-				if a.err == nil || a.reply != nil && !a.rotated && r.isFinal(a.reply.Code) {
-					t.preferred.Store(int64(a.node))
-					return a.reply, inDoubt, nil
+				if a.err == nil || a.reply != nil && r.isFinal(a.reply.Code) {
+					if !a.rotating {
+						t.preferred.Store(int64(a.node))
+						return a.reply, inDoubt, nil
+					}
+					refusal = a.reply
 				}
 				// An earlier copy fails when the latest supersedes it, which is no reason to send another.
 				if a != latest || ctx.Err() != nil {
@@ -165,7 +183,15 @@ func (t *transport) call(ctx context.Context, r request) (_ *reply, inDoubt bool
 			t.warn(r.operation, lastErr)
 		}
 	}
-	return nil, inDoubt, lastErr
+	return giveUp()
+}
+
+// unavailable returns the error for a request that got no final response.
+func (t *transport) unavailable(cause error) error {
+	if !t.reached.Load() {
+		cause = fmt.Errorf("%w (check the URL's scheme and port against the server's listen-http)", cause)
+	}
+	return failure(ErrUnavailable, cause)
 }
 
 // send posts one copy and records its outcome in a. A definite error sets both a.reply and a.err.
@@ -182,18 +208,35 @@ func (t *transport) send(ctx context.Context, a *attempt, r request, body fields
 		if a.inDoubt && ctx.Err() == nil {
 			t.http.CloseIdleConnections()
 		}
+		return
 	case err == nil && status == http.StatusOK && result.Code == "" && r.isComplete(result):
 		a.reply = result
 	case err != nil || status < http.StatusBadRequest || result.Code == "":
 		a.err, a.inDoubt = fmt.Errorf("unexpected response with HTTP status %d", status), true
+		return
 	case result.Code == "still_waiting" && r.operation == "acquire":
 		a.reply = result
 	case result.Definite:
 		a.reply, a.err = result, result.err()
-		a.rotated = status == http.StatusUnauthorized && t.reloadSecret() != secret
+		a.rotating = status == http.StatusUnauthorized && t.mayBeRotating(secret)
 	default:
 		a.err, a.inDoubt = result.err(), true
 	}
+	t.reached.Store(true)
+	if a.err == nil {
+		t.accepted.Store(true)
+	}
+}
+
+// mayBeRotating reports whether to retry after a server refused a secret. Nodes load a new secret one by one,
+// so a secret that has worked or has just changed gets a grace period.
+func (t *transport) mayBeRotating(refused string) bool {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	if isChanged := t.reloadSecret() != refused; t.accepted.Swap(false) || isChanged {
+		t.graceUntil = t.now() + rotationGrace
+	}
+	return t.now() < t.graceUntil
 }
 
 func (t *transport) post(ctx context.Context, url, secret string, body fields, into *reply) (int, error) {

@@ -67,10 +67,10 @@ func (c *Client) query(
 	}
 	r, _, err := c.transport.call(ctx, request{"watch", build, (*reply).isState, unlessBusy})
 	if err != nil {
-		return KeyState{}, "", cmp.Or(c.interruption(caller), failure(ErrUnavailable, err))
+		return KeyState{}, "", cmp.Or(c.interruption(caller), c.transport.unavailable(err))
 	}
 	if r.Code != "" {
-		return KeyState{}, "", r.err()
+		return KeyState{}, "", cmp.Or(c.interruption(caller), r.err())
 	}
 	state := KeyState{HolderCount: r.HolderCount, Waiting: r.Waiting, Needs: r.Needs}
 	for _, holder := range r.Holders {

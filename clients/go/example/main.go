@@ -35,7 +35,13 @@ func run(ctx context.Context, key string, wait, work time.Duration, limit int) e
 		case <-time.After(200 * time.Millisecond):
 		}
 	}
-	return ticket.Err()
+	if err := ticket.Err(); err != nil {
+		return err
+	}
+	if err := ticket.Release(ctx); errors.Is(err, ticketing.ErrLost) {
+		return err
+	}
+	return nil
 }
 
 func main() {

@@ -29,15 +29,11 @@ export class Acquisition implements Request {
   }
 
   async run(): Promise<Ticket> {
-    const { key, fields, waitMs, minWorkBudgetMs, maxHoldMs, signal: caller } = this.#options;
+    const { maxHoldMs, signal: caller } = this.#options;
     const { closed } = this.#session;
     try {
       return await withSignal([caller, closed], Infinity, async (signal) => {
-        const grant = await withSignal([signal], waitMs + SETTLE_TIMEOUT_MS, (signal) =>
-          this.#awaitGrant(signal),
-        );
-        const ticket = new Ticket(this.#session, key, this.#id, fields.lease, grant);
-        await ticket.ensureBudget(minWorkBudgetMs, signal);
+        const ticket = await this.#awaitTicket(signal);
         signal.throwIfAborted();
         ticket.start(maxHoldMs);
         return ticket;
@@ -74,11 +70,34 @@ export class Acquisition implements Request {
     return true;
   }
 
+  /** Queues again if a grant expires before it arrives, as when the process is paused. */
+  async #awaitTicket(signal: AbortSignal): Promise<Ticket> {
+    const { key, fields, minWorkBudgetMs: budgetMs } = this.#options;
+    for (;;) {
+      const timeoutMs = Math.max(this.#waitUntil - now(), 0) + SETTLE_TIMEOUT_MS;
+      const grant = await withSignal([signal], timeoutMs, (signal) => this.#awaitGrant(signal));
+      const ticket = new Ticket(this.#session, key, this.#id, fields.lease, grant);
+      const left = await ticket.renewIfBelow(budgetMs, signal);
+      if (left !== undefined && left > budgetMs) return ticket;
+      if (left !== undefined || now() >= this.#waitUntil) {
+        const cause = left
+          ? `${left.toFixed()} ms remain, but the work budget is ${budgetMs} ms`
+          : "the grant expired before it arrived";
+        throw new TicketingError("insufficient_lease", `insufficient lease: ${cause}`);
+      }
+      this.#restart();
+    }
+  }
+
+  #restart(): void {
+    [this.#inDoubt, this.#id, this.#position] = [false, newRequestId(), undefined];
+  }
+
   async #awaitGrant(signal: AbortSignal): Promise<Reply> {
     for (;;) {
       const { reply, inDoubt, lastFailure } = await this.#session.transport.call(this, signal);
       this.#inDoubt ||= inDoubt;
-      if (!reply) throw new TicketingError("unavailable", `lock service unavailable: ${lastFailure}`);
+      if (!reply) throw this.#session.transport.unavailable(lastFailure);
       if (!reply.code) {
         this.#inDoubt = true;
         return reply;
@@ -88,7 +107,7 @@ export class Acquisition implements Request {
         this.#position = reply.position ?? this.#position;
       } else if (reply.code === "request_finished") {
         // A reply was lost, or the grant expired before the client collected it.
-        [this.#inDoubt, this.#id, this.#position] = [false, newRequestId(), undefined];
+        this.#restart();
         await sleep(MIN_BACKOFF_MS, signal);
       } else {
         if (["locked", "busy", "storage_failed"].includes(reply.code)) this.#inDoubt = false;

@@ -1,7 +1,7 @@
 import { Acquisition } from "./acquire.js";
 import type { Config } from "./config.js";
-import { type ErrorCode, LockLostError, TicketingError } from "./errors.js";
-import { checkKey, type LockOptions, MAX_WAIT_MS } from "./options.js";
+import { check, type ErrorCode, LockLostError, TicketingError } from "./errors.js";
+import { checkKey, checkOptions, type LockOptions, MAX_WAIT_MS } from "./options.js";
 import { toError } from "./reply.js";
 import { Session } from "./session.js";
 import type { Ticket } from "./ticket.js";
@@ -53,6 +53,7 @@ export class Client implements AsyncDisposable {
 
   /** Makes one attempt, and returns undefined if the lock is held. */
   async tryAcquire(key: Keys, options: Omit<LockOptions, "waitMs"> = {}): Promise<Ticket | undefined> {
+    checkOptions(options);
     try {
       return await this.acquire(key, { ...options, waitMs: 0 });
     } catch (error) {
@@ -64,13 +65,13 @@ export class Client implements AsyncDisposable {
 
   /** Runs `work` under a lock, and then releases it. Rejects with a `LockLostError` if the lock was lost. */
   async withLock<T>(key: Keys, options: LockOptions, work: (ticket: Ticket) => T | Promise<T>): Promise<T> {
+    check(typeof work === "function", "withLock takes a key, options and a function");
     const ticket = await this.acquire(key, options);
     try {
       return await work(ticket);
     } finally {
-      await ticket.release();
-      // The loss replaces the result, or the error that it caused in `work`.
-      if (ticket.signal.reason instanceof LockLostError) ticket.signal.throwIfAborted();
+      // A loss replaces the result, or the error that it caused in `work`.
+      await ticket[Symbol.asyncDispose]();
     }
   }
 
@@ -79,14 +80,17 @@ export class Client implements AsyncDisposable {
    * {@link watch}.
    *
    * The signal passed to `lead` aborts when the lock is lost or `options.signal` aborts, and `lead` must then
-   * finish. After a loss, `campaign` queues again. Otherwise it releases the lock and returns the result of
-   * `lead`. It retries during an outage, and rejects with errors that a retry would not fix.
+   * finish. `campaign` releases the lock. It queues again after a loss, even one that only the release
+   * reveals, and otherwise returns the result of `lead`. It retries during an outage, and rejects with errors
+   * that a retry would not fix.
    */
   async campaign<T>(
     key: string,
     options: Omit<LockOptions, "waitMs">,
     lead: (signal: AbortSignal, ticket: Ticket) => T | Promise<T>,
   ): Promise<T> {
+    checkOptions(options);
+    check(typeof lead === "function", "campaign takes a key, options and a function");
     for (;;) {
       let term: Ticket | undefined;
       try {
@@ -95,7 +99,7 @@ export class Client implements AsyncDisposable {
           return withSignal([ticket.signal, options.signal], Infinity, (signal) => lead(signal, ticket));
         });
       } catch (error) {
-        if (term?.signal.reason instanceof LockLostError) continue;
+        if (term?.signal.reason instanceof LockLostError || (await term?.release()) === "not_held") continue;
         if (term || error === options.signal?.reason) throw error;
         if (!(error instanceof TicketingError && TRANSIENT.includes(error.code))) throw error;
         this.#session.transport.warn("campaign", error.message);
@@ -106,7 +110,7 @@ export class Client implements AsyncDisposable {
 
   /** Returns the current state of a key, or rejects with `unavailable` after 5 s. */
   async holders(key: string, options: { signal?: AbortSignal } = {}): Promise<KeyState> {
-    return (await this.#query(key, undefined, SETTLE_TIMEOUT_MS, options.signal)).state;
+    return (await this.#query(key, undefined, SETTLE_TIMEOUT_MS, options)).state;
   }
 
   /**
@@ -115,7 +119,7 @@ export class Client implements AsyncDisposable {
    */
   async *watch(key: string, options: { signal?: AbortSignal } = {}): AsyncGenerator<KeyState, void> {
     for (let known: string | undefined; ; ) {
-      const { state, version } = await this.#query(key, known, Infinity, options.signal);
+      const { state, version } = await this.#query(key, known, Infinity, options);
       if (version !== known) yield state;
       known = version;
     }
@@ -134,8 +138,15 @@ export class Client implements AsyncDisposable {
     return this.close();
   }
 
-  async #query(key: string, version: string | undefined, timeoutMs: number, caller?: AbortSignal) {
+  async #query(
+    key: string,
+    version: string | undefined,
+    timeoutMs: number,
+    options: { signal?: AbortSignal },
+  ) {
     checkKey(key);
+    checkOptions(options);
+    const caller = options.signal;
     const { transport, poll, closed } = this.#session;
     const wait = version ? poll : undefined;
     const request: Request = {
@@ -148,7 +159,7 @@ export class Client implements AsyncDisposable {
     const { reply, lastFailure } = await withSignal([caller, closed], timeoutMs, call);
     caller?.throwIfAborted();
     closed.throwIfAborted();
-    if (!reply) throw new TicketingError("unavailable", `lock service unavailable: ${lastFailure}`);
+    if (!reply) throw transport.unavailable(lastFailure);
     if (reply.code) throw toError(reply);
     const holders = reply.holders.map(({ token, slot, limit, label = "", age, renews }) => {
       return { token, slot, limit, label, ageMs: age * 1000, renews };

@@ -2,6 +2,8 @@ import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { check, TicketingError } from "./errors.js";
 
+const DEFAULT_URL = "http://127.0.0.1:5280";
+
 /** The settings of a client. */
 export interface Config {
   /**
@@ -43,7 +45,15 @@ export function checkNames(config: Config): void {
 }
 
 /** @internal */
-export function baseUrls({ urls = ["http://127.0.0.1:5280"], caFile }: Config): string[] {
+export function baseUrls({ urls, caFile }: Config): string[] {
+  if (urls === undefined) {
+    check(
+      !caFile,
+      `a CA file is set, but the default URL ${DEFAULT_URL} does not use https; ` +
+        "set TICKETING_URL to the https URL of each server's listen-http address",
+    );
+    return [DEFAULT_URL];
+  }
   check(Array.isArray(urls) && urls.length > 0, "urls must be an array of at least one URL");
   return urls.map((text, index) => {
     // The text stays out of the message because it may contain a password.

@@ -16,7 +16,7 @@ export type ErrorCode =
   | "unsupported"
   /** The server refused the request for another reason. */
   | "rejected"
-  /** A grant left less than `minWorkBudgetMs`. */
+  /** A grant had expired or left less than `minWorkBudgetMs`. */
   | "insufficient_lease"
   /** The client is closed. */
   | "closed"

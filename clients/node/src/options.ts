@@ -1,4 +1,5 @@
 import { check } from "./errors.js";
+import { TIMER_MARGIN_MS } from "./reply.js";
 
 /** The longest `waitMs`. */
 export const MAX_WAIT_MS = 65_535_000;
@@ -27,8 +28,8 @@ function isText(value: unknown): value is string {
   return typeof value === "string" && Buffer.byteLength(value) <= 128 && !/\p{Surrogate}/u.test(value);
 }
 
-function isWithin(value: unknown, min: number, max: number): boolean {
-  return typeof value === "number" && value >= min && value <= max;
+function isWithin(value: number, min: number, max: number): boolean {
+  return value >= min && value <= max;
 }
 
 /** @internal */
@@ -37,20 +38,44 @@ export function checkKey(key: unknown): void {
   check(isValid, `key "${String(key)}" must be 1 to 128 bytes of UTF-8 without space, CR or LF`);
 }
 
+/** @internal */
+export function checkNumber(name: string, value: unknown): void {
+  check(typeof value === "number", `${name} must be a number, but its type is ${typeof value}`);
+}
+
+/** @internal Checks what the options of all operations have in common. */
+export function checkOptions(options: { signal?: AbortSignal }): void {
+  check(typeof options === "object" && options !== null, "the options must be an object");
+  const { signal } = options;
+  check(
+    signal === undefined || typeof signal?.throwIfAborted === "function",
+    "signal must be an AbortSignal",
+  );
+}
+
 /** @internal Checks the arguments of an acquire, and applies defaults and rounding. */
 export function normalize(key: string | readonly string[], options: LockOptions) {
+  checkOptions(options);
   const keys: string[] = Array.isArray(key) ? [...key] : [key];
   const { waitMs = 0, leaseMs = 30_000, minWorkBudgetMs = 0, maxHoldMs = Infinity } = options;
   const { label = "", limit = 1, shared = false, signal, ...rest } = options;
   for (const name of Object.keys(rest)) {
     check(["waitMs", "leaseMs", "minWorkBudgetMs", "maxHoldMs"].includes(name), `unknown option ${name}`);
   }
+  for (const [name, value] of Object.entries({ waitMs, leaseMs, minWorkBudgetMs, maxHoldMs, limit })) {
+    checkNumber(name, value);
+  }
   const [wait, lease] = [Math.ceil(waitMs / 1000), Math.ceil(leaseMs / 1000)];
   check(isWithin(keys.length, 1, 16), `a lock needs 1 to 16 keys, not ${keys.length}`);
   keys.forEach(checkKey);
   check(isWithin(waitMs, 0, MAX_WAIT_MS), `waitMs must be from 0 to ${MAX_WAIT_MS}, not ${waitMs}`);
-  check(isWithin(leaseMs, 1, 250_000), `leaseMs must be from 1 to 250000, not ${leaseMs}`);
-  check(isWithin(minWorkBudgetMs, 0, lease * 1000), "minWorkBudgetMs must be from 0 to the lease");
+  check(isWithin(leaseMs, 1000, 250_000), `leaseMs must be from 1000 to 250000, not ${leaseMs}`);
+  // The server deducts 0.2% for clock drift.
+  const usableMs = lease * 998 - TIMER_MARGIN_MS;
+  check(
+    minWorkBudgetMs >= 0 && minWorkBudgetMs < usableMs,
+    `this lease needs a minWorkBudgetMs from 0 to below ${usableMs}, not ${minWorkBudgetMs}`,
+  );
   const minHoldMs = Math.max(minWorkBudgetMs, 1);
   check(
     isWithin(maxHoldMs, minHoldMs, Infinity),
@@ -58,10 +83,6 @@ export function normalize(key: string | readonly string[], options: LockOptions)
   );
   check(isText(label), "the label must be at most 128 bytes of UTF-8");
   check(Number.isInteger(limit) && isWithin(limit, 1, 65_535), `limit must be from 1 to 65535, not ${limit}`);
-  check(
-    signal === undefined || typeof signal?.throwIfAborted === "function",
-    "signal must be an AbortSignal",
-  );
   check(typeof shared === "boolean", "shared must be a boolean");
   check(!shared || options.limit === undefined, "set either limit or shared, not both");
   check(

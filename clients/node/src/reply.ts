@@ -43,7 +43,7 @@ export function hasValidity(reply: Reply): boolean {
 }
 
 /** Leaves time for the loss timer to fire before the server can grant the key again. */
-const TIMER_MARGIN_MS = 50;
+export const TIMER_MARGIN_MS = 50;
 
 export function validUntil(reply: Reply): number {
   return reply.sent + (reply.waited + reply.valid_for) * 1000 - TIMER_MARGIN_MS;
@@ -65,5 +65,7 @@ export function toError({ code, detail, blocker }: Reply): TicketingError {
     const { age, ...rest } = blocker;
     explanation = age === undefined ? rest : { ...rest, ageMs: age * 1000 };
   }
-  return new TicketingError(CODES.get(code) ?? "rejected", `${code}: ${detail}`, explanation);
+  // The client itself follows the advice on request ids.
+  const message = `${code}: ${detail}`.replace(/; [a-z ]+ a new request_id$/, "");
+  return new TicketingError(CODES.get(code) ?? "rejected", message, explanation);
 }

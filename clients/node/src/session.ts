@@ -1,6 +1,7 @@
 import { setMaxListeners } from "node:events";
 import { type Config, checkNames } from "./config.js";
 import { check, TicketingError } from "./errors.js";
+import { checkNumber } from "./options.js";
 import { seconds } from "./time.js";
 import { Transport } from "./transport.js";
 
@@ -16,6 +17,7 @@ export class Session {
   constructor(config: Config) {
     checkNames(config);
     const { pollMs = 10_000 } = config;
+    checkNumber("pollMs", pollMs);
     check(pollMs > 0 && pollMs <= 20_000, `pollMs must be from 1 to 20000, not ${pollMs}`);
     this.poll = seconds(pollMs);
     this.transport = new Transport(config);

@@ -1,5 +1,5 @@
 /// <reference lib="esnext.disposable" preserve="true" />
-import { LockLostError, type LossReason, TicketingError } from "./errors.js";
+import { LockLostError, type LossReason } from "./errors.js";
 import { hasValidity, type Reply, validUntil } from "./reply.js";
 import type { Session } from "./session.js";
 import { now, withSignal } from "./time.js";
@@ -65,24 +65,25 @@ export class Ticket implements AsyncDisposable {
     return this.#release;
   }
 
-  /** Releases the lock at the end of an `await using` block. */
+  /** Releases the lock at the end of an `await using` block. Rejects if the lock was lost before that. */
   async [Symbol.asyncDispose](): Promise<void> {
-    await this.release();
+    const result = await this.release();
+    if (this.signal.reason instanceof LockLostError) throw this.signal.reason;
+    if (result === "not_held") throw new LockLostError(result);
   }
 
   /**
    * @internal Renews a grant that arrived with too little validity, as it can after a proxy resent the
-   * request.
+   * request. Returns the validity, or undefined if the server no longer has the hold.
    */
-  async ensureBudget(budgetMs: number, signal: AbortSignal): Promise<void> {
-    if (this.#validUntil - now() > budgetMs) return;
+  async renewIfBelow(budgetMs: number, signal: AbortSignal): Promise<number | undefined> {
+    const left = this.#validUntil - now();
+    if (left > budgetMs) return left;
     const renew = (signal: AbortSignal) => this.#session.transport.call(this.#renewal, signal);
     const { reply } = await withSignal([signal], SETTLE_TIMEOUT_MS, renew);
-    if (reply && !reply.code) this.#validUntil = Math.max(this.#validUntil, validUntil(reply));
-    const left = this.#validUntil - now();
-    if (left > budgetMs) return;
-    const message = `insufficient lease: ${Math.max(left, 0).toFixed()} ms remain, but the work budget is ${budgetMs} ms`;
-    throw new TicketingError("insufficient_lease", message);
+    if (reply?.code) return undefined;
+    if (reply) this.#validUntil = Math.max(this.#validUntil, validUntil(reply));
+    return Math.max(this.#validUntil - now(), 0);
   }
 
   /** @internal */

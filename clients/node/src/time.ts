@@ -27,6 +27,24 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   return delay(ms, undefined, { signal }).catch(() => {});
 }
 
+/** Tasks share one listener per signal, because Node warns of a leak when a signal has more than 10. */
+const subscribers = new WeakMap<EventTarget, Set<() => void>>();
+
+function notify(event: Event): void {
+  for (const subscriber of subscribers.get(event.target as EventTarget) ?? []) subscriber();
+}
+
+/** Calls `subscriber` when the signal aborts. Returns a function that unsubscribes. */
+function subscribe(signal: AbortSignal, subscriber: () => void): () => void {
+  const all = subscribers.get(signal) ?? new Set();
+  subscribers.set(signal, all.add(subscriber));
+  if (all.size === 1) signal.addEventListener("abort", notify);
+  return () => {
+    all.delete(subscriber);
+    if (all.size === 0) signal.removeEventListener("abort", notify);
+  };
+}
+
 /** Runs `task` with a signal that aborts with any of `parents`, or after `timeoutMs`. */
 export async function withSignal<T>(
   parents: (AbortSignal | undefined)[],
@@ -36,14 +54,12 @@ export async function withSignal<T>(
   const controller = new AbortController();
   const abort = () => controller.abort(parents.find((parent) => parent?.aborted)?.reason);
   const timer = Number.isFinite(timeoutMs) ? setTimeout(abort, timeoutMs) : undefined;
-  for (const parent of parents) {
-    if (parent?.aborted) abort();
-    parent?.addEventListener("abort", abort);
-  }
+  if (parents.some((parent) => parent?.aborted)) abort();
+  const subscriptions = parents.map((parent) => parent && subscribe(parent, abort));
   try {
     return await task(controller.signal);
   } finally {
     clearTimeout(timer);
-    for (const parent of parents) parent?.removeEventListener("abort", abort);
+    for (const unsubscribe of subscriptions) unsubscribe?.();
   }
 }

@@ -2,6 +2,7 @@ import { statSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
 import { baseUrls, type Config, readCa, readSecret } from "./config.js";
+import { TicketingError } from "./errors.js";
 import { parseReply, type Reply, toError } from "./reply.js";
 import { now, withSignal } from "./time.js";
 
@@ -11,6 +12,8 @@ export const RESPONSE_TIMEOUT_MS = 2000;
 export const SETTLE_TIMEOUT_MS = 5000;
 export const MIN_BACKOFF_MS = 60;
 const MAX_BACKOFF_MS = 500;
+/** For all nodes to load a new secret. */
+const ROTATION_GRACE_MS = 10_000;
 const MAX_COPIES = 4;
 const MAX_RESPONSE_LENGTH = 4 << 20;
 
@@ -26,7 +29,7 @@ export interface Request {
 }
 
 export interface Outcome {
-  /** A 200, `still_waiting` or a final error. It is absent if the signal aborted first. */
+  /** A 200, `still_waiting` or a final error. If the signal aborted first, a 401 that was being retried. */
   reply?: Reply;
   lastFailure: string;
   /** Another copy may have been executed. */
@@ -37,6 +40,8 @@ interface Copy {
   /** The copy may have been sent, and has no definite result. */
   inDoubt: boolean;
   pending?: http.ClientRequest;
+  /** A 401 that would be final if no rotation could be in progress. */
+  refusal?: Reply;
 }
 
 /** Sends requests to whichever node responds. */
@@ -48,6 +53,11 @@ export class Transport {
   #secret: string;
   #preferred = 0;
   #nextWarning = 0;
+  /** The API has responded at least once. */
+  #isReached = false;
+  /** A server has accepted the secret since the last refusal. */
+  #isAccepted = false;
+  #graceUntil = 0;
 
   constructor(config: Config) {
     this.#config = { ...config };
@@ -70,6 +80,7 @@ export class Transport {
       let [count, backoff, lastFailure] = [0, MIN_BACKOFF_MS, "no response"];
       let [inDoubt, isDone] = [false, false];
       let timer: NodeJS.Timeout | undefined;
+      let refusal: Reply | undefined;
 
       const drop = (copy?: Copy) => {
         if (!copy) return;
@@ -84,7 +95,7 @@ export class Transport {
         copies.forEach(drop);
         resolve({ reply, lastFailure, inDoubt });
       };
-      const abort = () => finish();
+      const abort = () => finish(refusal);
       const launch = (node: number) => {
         const [body, timeoutMs] = request.build(++count > 1);
         const url = this.#urls[node];
@@ -104,6 +115,7 @@ export class Transport {
         retryAfter(timeoutMs);
         this.#send(`${url}/v1/${request.operation}`, request, body, copy).then((result) => {
           if (isDone) return;
+          refusal = copy.refusal ?? refusal;
           if (typeof result !== "string") {
             // An abort before this point discards the reply, so the copy stays in doubt until now.
             copy.inDoubt = false;
@@ -132,6 +144,12 @@ export class Transport {
     const outcome = await withSignal([], SETTLE_TIMEOUT_MS, (signal) => this.call(request, signal));
     const { reply, inDoubt } = outcome;
     return reply?.code ? { inDoubt, lastFailure: toError(reply).message } : outcome;
+  }
+
+  /** Returns the error for a request that got no final response. */
+  unavailable(failure: string): TicketingError {
+    const hint = this.#isReached ? "" : " (check the URL's scheme and port against the server's listen-http)";
+    return new TicketingError("unavailable", `lock service unavailable: ${failure}${hint}`);
   }
 
   warn(operation: string, failure: string): void {
@@ -167,10 +185,28 @@ export class Transport {
     if (!reply || !(isProblem || (status === 200 && !reply.code && request.isComplete(reply)))) {
       return `unexpected response with HTTP status ${status}`;
     }
-    if (!reply.code || (reply.code === "still_waiting" && request.operation === "acquire")) return reply;
+    this.#isReached = true;
+    if (!reply.code || (reply.code === "still_waiting" && request.operation === "acquire")) {
+      this.#isAccepted = true;
+      return reply;
+    }
     copy.inDoubt = reply.definite !== true;
-    const isRotated = status === 401 && this.#reloadSecret() !== secret;
-    return !copy.inDoubt && !isRotated && request.isFinal(reply.code) ? reply : toError(reply).message;
+    const isRotating = status === 401 && this.#mayBeRotating(secret);
+    if (!copy.inDoubt && request.isFinal(reply.code)) {
+      if (!isRotating) return reply;
+      copy.refusal = reply;
+    }
+    return toError(reply).message;
+  }
+
+  /**
+   * Returns true to retry after a server refused a secret. Nodes load a new secret one by one, so a secret
+   * that has worked or has just changed gets a grace period.
+   */
+  #mayBeRotating(refused: string): boolean {
+    if (this.#reloadSecret() !== refused || this.#isAccepted) this.#graceUntil = now() + ROTATION_GRACE_MS;
+    this.#isAccepted = false;
+    return now() < this.#graceUntil;
   }
 
   #post(url: string, secret: string, body: string, copy: Copy): Promise<{ status: number; text: string }> {

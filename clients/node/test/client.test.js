@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { subscribe, unsubscribe } from "node:diagnostics_channel";
-import { once } from "node:events";
+import { getEventListeners, once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import os from "node:os";
 import { join } from "node:path";
@@ -32,6 +32,7 @@ test("invalid settings are refused without showing secrets", () => {
     { secretFile: os.devNull },
     { urls: ["https://127.0.0.1:1"], caFile: "package.json" },
     { pollMs: 60_000 },
+    { pollMs: "1000" },
     { url: "http://127.0.0.1:1" },
     "http://user:hunter2@127.0.0.1:1",
   ]) {
@@ -51,7 +52,8 @@ test("invalid arguments send nothing", async (t) => {
     { waitMs: Number.NaN },
     { wait: 10 },
     { leaseMs: 250_001 },
-    { minWorkBudgetMs: 30_001 },
+    { leaseMs: 999 },
+    { minWorkBudgetMs: 30_000 },
     { maxHoldMs: 0 },
     { label: "é".repeat(65) },
     { limit: 1.5 },
@@ -64,6 +66,35 @@ test("invalid arguments send nothing", async (t) => {
     await assert.rejects(client.acquire(key, { shared: true }), { code: "invalid" });
   }
   await expectSilence();
+});
+
+test("misplaced arguments are invalid", { timeout: 30_000 }, async (t) => {
+  const { client, expectSilence } = await start(t);
+  for (const options of [5000, null, () => {}]) {
+    for (const method of ["acquire", "tryAcquire", "withLock", "campaign", "holders"]) {
+      await assert.rejects(client[method]("k", options, assert.fail), { code: "invalid" });
+    }
+    await assert.rejects(client.watch("k", options).next(), { code: "invalid" });
+  }
+  await assert.rejects(client.withLock("k", {}), { code: "invalid" });
+  await assert.rejects(client.campaign("k", {}), { code: "invalid" });
+  await assert.rejects(client.acquire("k", { waitMs: "5" }), { message: /must be a number.*string/ });
+  await expectSilence();
+});
+
+test("a CA file without URLs names the variable", () => {
+  assert.throws(() => new Client({ caFile: "ca.pem" }), { message: /default.*TICKETING_URL/ });
+});
+
+test("concurrent acquires add one listener to a shared signal", async (t) => {
+  const { client } = await start(t);
+  const controller = new AbortController();
+  const { signal } = controller;
+  const pending = Array.from({ length: 25 }, () => client.acquire("k", { signal }).catch((error) => error));
+  const count = getEventListeners(signal, "abort").length;
+  controller.abort("stop");
+  assert.deepEqual(await Promise.all(pending), Array(25).fill("stop"));
+  assert.deepEqual([count, getEventListeners(signal, "abort").length], [1, 0]);
 });
 
 test("an acquire resumes on another node with its id and position", async (t) => {
@@ -90,9 +121,11 @@ test("locked names the blocker, and tryAcquire returns undefined", async (t) => 
   const blocker = { key: "k", holders: 1, waiting: 2, label: "job", reserved: false };
   const failed = assert.rejects(client.acquire("k"), {
     code: "locked",
+    message: "locked: held",
     blocker: { ...blocker, token: 7n, ageMs: 1500 },
   });
-  (await expect("acquire")).refuse(409, "locked", { blocker: { ...blocker, token: 7, age: 1.5 } });
+  const detail = "held; retry with a new request_id";
+  (await expect("acquire")).refuse(409, "locked", { detail, blocker: { ...blocker, token: 7, age: 1.5 } });
   await failed;
   const attempt = client.tryAcquire("k");
   (await expect("acquire")).refuse(409, "locked");
@@ -173,12 +206,69 @@ test("a refused secret is read again", async (t) => {
   const { client, expect } = await start(t, { secretFile });
   writeFileSync(secretFile, "new\n");
   const failed = assert.rejects(client.acquire("k"), { code: "auth" });
-  for (const secret of ["old", "new"]) {
+  for (const secret of ["old", "new", "new"]) {
     const request = await expect("acquire");
     assert.equal(request.authorization, `Bearer ${secret}`);
     request.refuse(401, "unauthorized");
   }
+  const last = await expect("acquire");
+  suspend(11_000);
+  last.refuse(401, "unauthorized");
   await failed;
+});
+
+test("only an accepted secret is retried, and only for a while", async (t) => {
+  const { client, expect, expectSilence } = await start(t);
+  for (const isAccepted of [false, true]) {
+    const failed = assert.rejects(client.watch("k").next(), { code: "auth" });
+    (await expect("watch")).refuse(401, "unauthorized");
+    if (isAccepted) {
+      const retry = await expect("watch");
+      suspend(11_000);
+      retry.refuse(401, "unauthorized");
+    }
+    await failed;
+    await expectSilence();
+  }
+});
+
+test("an expired grant queues again while the wait lasts", async (t) => {
+  const { client, expect } = await start(t);
+  const message = "insufficient lease: the grant expired before it arrived";
+  const failed = assert.rejects(client.acquire("k", { waitMs: 600_000 }), { message });
+  const ids = new Set();
+  for (let turn = 0; turn < 2; turn++) {
+    const request = await expect("acquire");
+    ids.add(request.body.request_id);
+    suspend(400_000);
+    request.grant();
+    (await expect("renew")).refuse(409, "not_held");
+  }
+  (await expect("cancel")).respond(200, { cancelled: "nothing" });
+  await failed;
+  assert.equal(ids.size, 2);
+});
+
+test("a release reveals a loss unless an earlier copy may have succeeded", async (t) => {
+  const { client, expect, hold } = await start(t);
+  const notHeld = async () => (await expect("release")).respond(200, { released: false });
+  const loss = { code: "lost", reason: "not_held" };
+  await Promise.all([assert.rejects((await hold())[Symbol.asyncDispose](), loss), notHeld()]);
+  const failed = assert.rejects(client.withLock("k", {}, String), loss);
+  (await expect("acquire")).grant();
+  await Promise.all([failed, notHeld()]);
+  const campaign = client.campaign("k", {}, (_, { token }) => token);
+  (await expect("acquire")).grant(7n);
+  await notHeld();
+  (await expect("acquire")).grant(9n);
+  (await expect("release")).send(502, "<html>");
+  await notHeld();
+  assert.equal(await campaign, 9n);
+});
+
+test("an error hints at the URL if no server has responded", async (t) => {
+  const { client } = await start(t);
+  await assert.rejects(client.holders("k"), { code: "unavailable", message: /listen-http/ });
 });
 
 test("validity counts from the send time, and a short grant is renewed first", async (t) => {

@@ -5,6 +5,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.Set;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
@@ -35,15 +36,10 @@ final class Acquisition {
     Ticket run() throws InterruptedException {
         var finished = session.track(new CompletableFuture<Void>());
         try {
-            Reply grant = awaitGrant();
-            var ticket = new Ticket(session, key, id, options.leaseSeconds, grant);
-            Duration left = ticket.renewIfBelow(options.minWorkBudget);
+            Ticket ticket = awaitTicket();
             session.checkOpen();
             if (Thread.interrupted()) {
                 throw new InterruptedException();
-            }
-            if (left.compareTo(options.minWorkBudget) <= 0) {
-                throw new TicketingException.InsufficientLease(left, options.minWorkBudget);
             }
             ticket.start(options.maxHold);
             return ticket;
@@ -59,6 +55,30 @@ final class Acquisition {
         }
     }
 
+    /** Queues again if a grant expires before it arrives, as when the process is paused. */
+    private Ticket awaitTicket() throws InterruptedException {
+        while (true) {
+            Reply grant = awaitGrant();
+            var ticket = new Ticket(session, key, id, options.leaseSeconds, grant);
+            Optional<Duration> validity = ticket.renewIfBelow(options.minWorkBudget);
+            Duration left = validity.orElse(Duration.ZERO);
+            if (left.compareTo(options.minWorkBudget) > 0) {
+                return ticket;
+            }
+            session.checkOpen();
+            if (validity.isPresent() || session.transport.now() >= waitUntil) {
+                throw new TicketingException.InsufficientLease(left, options.minWorkBudget);
+            }
+            restart();
+        }
+    }
+
+    private void restart() {
+        inDoubt = false;
+        id = newRequestId();
+        position = null;
+    }
+
     private Reply awaitGrant() throws InterruptedException {
         var request = new Call.Request("acquire", this::build, this::isGrant, code -> true);
         while (true) {
@@ -71,7 +91,7 @@ final class Acquisition {
             }
             if (reply == null) {
                 session.checkOpen();
-                throw new TicketingException.Unavailable(call.lastFailure);
+                throw session.transport.unavailable(call.lastFailure);
             } else if (reply.code == null) {
                 inDoubt = true;
                 return reply;
@@ -81,9 +101,7 @@ final class Acquisition {
                 position = reply.position == null ? position : reply.position;
             } else if (reply.code.equals("request_finished")) {
                 // A reply was lost, or the grant expired before the client collected it.
-                inDoubt = false;
-                id = newRequestId();
-                position = null;
+                restart();
                 Thread.sleep(Call.MIN_BACKOFF_MS);
             } else {
                 inDoubt &= !Set.of("locked", "busy", "storage_failed").contains(reply.code);

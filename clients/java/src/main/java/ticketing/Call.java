@@ -46,6 +46,8 @@ final class Call {
     private final Request request;
     private final BlockingQueue<Result> results = new LinkedBlockingQueue<>();
     private volatile boolean isAborted;
+    /** A 401 that would be final if no rotation could be in progress. */
+    private Reply refusal;
     /** Guarded by this object, like the next field. */
     private int copiesInDoubt;
     private boolean hasReturned;
@@ -70,7 +72,10 @@ final class Call {
         return copiesInDoubt > 0;
     }
 
-    /** Returns a 200, still_waiting or a final error, or null at the deadline or after an abort. */
+    /**
+     * Returns a 200, still_waiting or a final error. At the deadline, it returns a 401 that it was retrying,
+     * or null. After an abort, it returns null.
+     */
     Reply run(long deadline) throws InterruptedException {
         var inFlight = new ArrayDeque<Future<?>>();
         long start = transport.now();
@@ -118,7 +123,7 @@ final class Call {
                     }
                 }
             }
-            return null;
+            return isAborted ? null : refusal;
         } finally {
             synchronized (this) {
                 hasReturned = true;
@@ -158,8 +163,11 @@ final class Call {
                 : reply.code.equals("still_waiting") && request.operation().equals("acquire");
         boolean isRefusal = reply.code != null && reply.definite;
         copiesInDoubt -= isAnswer || isRefusal ? 1 : 0;
-        if (isAnswer || isRefusal && !response.isRotated() && request.isFinal().test(reply.code)) {
-            return null;
+        if (isAnswer || isRefusal && request.isFinal().test(reply.code)) {
+            if (!response.isRotating()) {
+                return null;
+            }
+            refusal = reply;
         }
         return reply.code == null ? "incomplete response" : reply.message();
     }

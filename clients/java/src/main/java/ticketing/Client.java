@@ -57,6 +57,7 @@ public final class Client implements AutoCloseable {
 
     /** Returns a {@link java.util.concurrent.locks.Lock} for a key. It ignores the wait in the options. */
     public DistributedLock lock(String key, LockOptions options) {
+        options.fields(List.of(key)); // Checks the arguments.
         return new DistributedLock(wait -> new Acquisition(session, List.of(key), options.waitFor(wait)));
     }
 
@@ -75,8 +76,8 @@ public final class Client implements AutoCloseable {
      * in the options. Followers can learn the leader's label from {@link #watch}.
      *
      * <p>If the lock is lost, this method interrupts {@code leader}, and queues again once it has finished.
-     * Otherwise it releases the lock and returns or throws as {@code leader} did. It retries during an
-     * outage, and throws errors that a retry would not fix.
+     * It also queues again if the release reveals a loss. Otherwise it returns or throws as {@code leader}
+     * did. It retries during an outage, and throws errors that a retry would not fix.
      *
      * @throws InterruptedException if interrupted, once {@code leader} has been interrupted and has finished
      */

@@ -23,7 +23,10 @@ import javax.net.ssl.TrustManagerFactory;
 
 /** The settings of a {@link Client}. Each method returns a modified copy. */
 public final class Config {
-    List<String> urls = List.of("http://127.0.0.1:5280");
+    private static final String DEFAULT_URL = "http://127.0.0.1:5280";
+
+    /** Null selects the default. */
+    List<String> urls;
     String secret = "";
     Path secretFile;
     Path caFile;
@@ -87,6 +90,11 @@ public final class Config {
     }
 
     List<String> baseUrls() {
+        if (urls == null) {
+            check(caFile == null, "a CA file is set, but the default URL " + DEFAULT_URL + " does not use "
+                    + "https; set TICKETING_URL to the https URL of each server's listen-http address");
+            return List.of(DEFAULT_URL);
+        }
         check(!urls.isEmpty(), "set at least one URL");
         var bases = new ArrayList<String>();
         for (String url : urls) {

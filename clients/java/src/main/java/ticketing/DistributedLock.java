@@ -9,7 +9,8 @@ import java.util.function.Function;
 
 /**
  * A reentrant {@link Lock} on a key. Each thread takes its own ticket. Unlike a local lock, it can be lost,
- * and its methods throw a {@link TicketingException} if the service fails.
+ * and its methods throw a {@link TicketingException} if the service fails. Reentrancy is per object: a thread
+ * that locks two objects for one key waits for itself.
  */
 public final class DistributedLock implements Lock {
     private record Hold(Ticket ticket, Hold outer) { }

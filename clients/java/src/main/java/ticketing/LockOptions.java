@@ -31,6 +31,7 @@ public final class LockOptions {
 
     /** Sets how long the lock outlives a holder that stops renewing: 1 to 250 s, and by default 30 s. */
     public LockOptions lease(Duration value) {
+        check(value.getSeconds() >= 1, "the lease must be from 1 to 250 s, not " + value);
         return with(copy -> copy.leaseSeconds = seconds("lease", value, 1, 250));
     }
 
@@ -80,8 +81,10 @@ public final class LockOptions {
     Map<String, Object> fields(List<String> keys) {
         check(!keys.isEmpty() && keys.size() <= 16, "a lock needs 1 to 16 keys, not " + keys.size());
         keys.forEach(LockOptions::checkKey);
-        check(minWorkBudget.compareTo(Duration.ofSeconds(leaseSeconds)) <= 0,
-                "the work budget exceeds the lease");
+        // The server deducts 0.2% for clock drift.
+        long usableMs = leaseSeconds * 998 - Reply.TIMER_MARGIN_MS;
+        check(minWorkBudget.compareTo(Duration.ofMillis(usableMs)) < 0,
+                "this lease needs a work budget below " + usableMs + " ms, not " + minWorkBudget);
         check(minWorkBudget.compareTo(maxHold) <= 0, "the work budget exceeds the maximum hold");
         check(limit == 0 || !shared, "set either a limit or shared, not both");
         check(keys.size() == 1 || limit <= 1 && !shared,

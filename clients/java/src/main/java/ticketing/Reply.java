@@ -9,7 +9,7 @@ import java.util.OptionalLong;
 /** The fields of every response of the HTTP API. Each request checks those that it requires. */
 final class Reply {
     /** Leaves time for the loss timer to fire before the server can grant the key again. */
-    private static final long TIMER_MARGIN_MS = 50;
+    static final long TIMER_MARGIN_MS = 50;
 
     /** When the copy that got this reply was sent. */
     transient long sent;
@@ -76,7 +76,8 @@ final class Reply {
     }
 
     String message() {
-        return code + ": " + detail;
+        // The client itself follows the advice on request ids.
+        return (code + ": " + detail).replaceFirst("; [a-z ]+ a new request_id$", "");
     }
 
     TicketingException exception() {

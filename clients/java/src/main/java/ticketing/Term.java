@@ -14,10 +14,11 @@ final class Term {
     /** Runs the leader and releases the lock. Returns true if it resigned, and false if it was deposed. */
     static boolean serve(Ticket ticket, Client.Leader leader) throws InterruptedException {
         Throwable failure;
+        boolean isDeposed;
         try {
             failure = run(ticket, leader);
         } finally {
-            ticket.release();
+            isDeposed = ticket.releaseAndGetLoss().isPresent();
         }
         if (failure instanceof Error error) {
             throw error;
@@ -29,7 +30,6 @@ final class Term {
             }
             throw interruption;
         }
-        boolean isDeposed = ticket.loss().isPresent();
         if (isDeposed || failure == null) {
             return !isDeposed;
         }

@@ -113,30 +113,38 @@ public final class Ticket implements AutoCloseable {
     /**
      * Releases the lock.
      *
-     * @throws TicketingException.Lost if the lock was lost before this call
+     * @throws TicketingException.Lost if the lock was lost before this call, even if only the release
+     *     reveals it
      */
     @Override
     public void close() {
-        release();
-        loss().ifPresent(reason -> {
+        releaseAndGetLoss().ifPresent(reason -> {
             throw new TicketingException.Lost(reason);
         });
     }
 
+    Optional<Loss> releaseAndGetLoss() {
+        boolean wasHeld = release() != Release.NOT_HELD;
+        return loss().or(() -> wasHeld ? Optional.empty() : Optional.of(Loss.NOT_HELD));
+    }
+
     /**
-     * Renews a grant that arrived with too little validity, as after a proxy's retry. Returns the validity.
+     * Renews a grant that arrived with too little validity, as after a proxy's retry. Returns the validity,
+     * or nothing if the server no longer has the hold.
      */
-    Duration renewIfBelow(Duration budget) throws InterruptedException {
+    Optional<Duration> renewIfBelow(Duration budget) throws InterruptedException {
         Transport transport = session.transport;
         long left = validUntil - transport.now();
         if (left <= budget.toMillis()) {
             Reply reply = session.run(new Call(transport, renewal), transport.now() + Call.SETTLE_TIMEOUT_MS);
-            if (reply != null && reply.code == null) {
+            if (reply != null && reply.code != null) {
+                return Optional.empty();
+            } else if (reply != null) {
                 validUntil = Math.max(validUntil, reply.validUntil());
             }
             left = validUntil - transport.now();
         }
-        return Duration.ofMillis(Math.max(left, 0));
+        return Optional.of(Duration.ofMillis(Math.max(left, 0)));
     }
 
     void start(Duration maxHold) {

@@ -82,11 +82,11 @@ public abstract class TicketingException extends RuntimeException {
         }
     }
 
-    /** A grant left less than the {@linkplain LockOptions#minWorkBudget work budget}. */
+    /** A grant had expired or left less than the {@linkplain LockOptions#minWorkBudget work budget}. */
     public static final class InsufficientLease extends TicketingException {
         InsufficientLease(Duration left, Duration budget) {
-            super("insufficient lease: " + left.toMillis() + " ms remain, but the work budget is "
-                    + budget.toMillis() + " ms");
+            super("insufficient lease: " + (left.isZero() ? "the grant expired before it arrived"
+                    : left.toMillis() + " ms remain, but the work budget is " + budget.toMillis() + " ms"));
         }
     }
 

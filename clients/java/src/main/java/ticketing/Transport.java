@@ -25,6 +25,8 @@ import java.util.function.LongSupplier;
 final class Transport {
     private static final Gson GSON = new Gson();
     private static final System.Logger LOG = System.getLogger("ticketing");
+    /** For all nodes to load a new secret. */
+    private static final long ROTATION_GRACE_MS = 10_000;
 
     final List<String> urls;
     /** The index of the node that last responded. */
@@ -38,6 +40,11 @@ final class Transport {
     private volatile String secret;
     private volatile HttpClient http;
     private volatile boolean mayHaveIdleConnections;
+    /** The API has responded at least once. */
+    private volatile boolean isReached;
+    /** A server has accepted the secret since the last refusal. */
+    private volatile boolean isAccepted;
+    private long graceUntil = Long.MIN_VALUE;
     private long nextDiscard = Long.MIN_VALUE;
 
     /**
@@ -45,9 +52,9 @@ final class Transport {
      *
      * @param reply the body of a 200 or of an error from the API, or null
      * @param failure a description, if there is no reply
-     * @param isRotated true if the server refused a secret that has since been replaced
+     * @param isRotating true if the server refused the secret, but a rotation may be in progress
      */
-    record Response(Reply reply, String failure, boolean isRotated) { }
+    record Response(Reply reply, String failure, boolean isRotating) { }
 
     Transport(Config config, LongSupplier clock) {
         this.config = config;
@@ -102,7 +109,11 @@ final class Transport {
                 return new Response(null, "unexpected response with HTTP status " + status, false);
             }
             reply.sent = sent;
-            return new Response(reply, null, status == 401 && !reloadSecret().equals(used));
+            isReached = true;
+            if (reply.code == null || reply.code.equals("still_waiting")) {
+                isAccepted = true;
+            }
+            return new Response(reply, null, status == 401 && mayBeRotating(used));
         } catch (IOException | IllegalArgumentException e) {
             // HttpClient reports some malformed responses with the second exception.
             if (isConnected.get()) {
@@ -129,6 +140,12 @@ final class Transport {
         }
     }
 
+    /** Returns the error for a request that got no final response. */
+    TicketingException unavailable(String failure) {
+        String hint = isReached ? "" : " (check the URL's scheme and port against the server's listen-http)";
+        return new TicketingException.Unavailable(failure + hint);
+    }
+
     void warn(String operation, String failure) {
         long next = nextWarning.get();
         if (now() >= next && nextWarning.compareAndSet(next, now() + 60_000)) {
@@ -142,6 +159,18 @@ final class Transport {
         } catch (JsonParseException | NumberFormatException e) {
             return null;
         }
+    }
+
+    /**
+     * Returns true to retry after a server refused a secret. Nodes load a new secret one by one, so a secret
+     * that has worked or has just changed gets a grace period.
+     */
+    private synchronized boolean mayBeRotating(String refused) {
+        if (!reloadSecret().equals(refused) || isAccepted) {
+            graceUntil = now() + ROTATION_GRACE_MS;
+        }
+        isAccepted = false;
+        return now() < graceUntil;
     }
 
     /** Returns the current secret. A pipe can be read only once. */

@@ -32,7 +32,7 @@ public final class Watch {
             Reply reply = session.run(call, deadline);
             session.checkOpen();
             if (reply == null) {
-                throw new TicketingException.Unavailable(call.lastFailure);
+                throw session.transport.unavailable(call.lastFailure);
             }
             if (reply.code != null) {
                 throw reply.exception();

@@ -5,6 +5,7 @@ import static java.time.Duration.ofSeconds;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -85,6 +86,9 @@ class ClientTest {
                 () -> DEFAULTS.lease(ofMillis(250_001)),
                 () -> DEFAULTS.label("é".repeat(65)),
                 () -> DEFAULTS.limit(0),
+                () -> DEFAULTS.lease(ofMillis(999)),
+                () -> client.lock("a b", DEFAULTS),
+                () -> client.lock("k", DEFAULTS.minWorkBudget(ofSeconds(30))),
                 () -> client.acquire("a b", DEFAULTS),
                 () -> client.acquire("\ud800", DEFAULTS),
                 () -> client.acquire(List.of(), DEFAULTS),
@@ -122,11 +126,13 @@ class ClientTest {
     void lockedNamesTheBlocker() throws Exception {
         var pending = call(() -> client.acquire("k", DEFAULTS));
         server.expect("acquire").respond(409, "{'code': 'locked', 'definite': true,"
+                + "'detail': 'held; retry with a new request_id',"
                 + "'blocker': {'key': 'k', 'holders': 1, 'waiting': 2, 'token': 7, 'label': 'job',"
                 + "'age': 1.5}}");
         var blocker = new TicketingException.Blocker(
                 "k", 1, 2, OptionalLong.of(7), "job", ofMillis(1500), false);
         assertEquals(Optional.of(blocker), failure(TicketingException.Locked.class, pending).blocker());
+        assertEquals("locked: held", failure(TicketingException.Locked.class, pending).getMessage());
         expectSilence();
     }
 
@@ -169,7 +175,8 @@ class ClientTest {
                     clock.addAndGet(5000);
                     Thread.sleep(10);
                 }
-                failure(TicketingException.Unavailable.class, pending);
+                String message = failure(TicketingException.Unavailable.class, pending).getMessage();
+                assertTrue(message.contains("listen-http"));
             }
         }
     }
@@ -209,15 +216,68 @@ class ClientTest {
     @Test
     void refusedSecretIsReadAgain(@TempDir Path directory) throws Exception {
         Path file = Files.writeString(directory.resolve("secret"), "old\n");
-        client = new Client(server.config().secretFile(file), clock::get);
+        // With four addresses, no retry waits for the clock.
+        String url = server.config().urls.get(0);
+        client = new Client(new Config().urls(url, url, url, url).secretFile(file), clock::get);
         Files.writeString(file, "new\n");
         var pending = call(() -> client.acquire("k", DEFAULTS));
-        for (String secret : List.of("old", "new")) {
+        for (String secret : List.of("old", "new", "new")) {
             var request = server.expect("acquire");
             assertEquals("Bearer " + secret, request.http().getRequestHeaders().getFirst("Authorization"));
             request.refuse(401, "unauthorized");
         }
-        failure(TicketingException.Auth.class, pending);
+        server.expect("acquire").grant("7", 30);
+        assertEquals(7, pending.get().token());
+    }
+
+    @Test
+    void onlyAnAcceptedSecretIsRetriedAndOnlyForAWhile() throws Exception {
+        for (boolean isAccepted : List.of(false, true)) {
+            var pending = call(() -> client.watch("k").next());
+            server.expect("watch").refuse(401, "unauthorized");
+            if (isAccepted) {
+                server.expect("watch");
+                clock.addAndGet(10_000);
+                server.expect("watch").refuse(401, "unauthorized");
+            }
+            failure(TicketingException.Auth.class, pending);
+            expectSilence();
+        }
+    }
+
+    @Test
+    void expiredGrantQueuesAgainWhileTheWaitLasts() throws Exception {
+        var pending = call(() -> client.acquire("k", DEFAULTS.waitFor(ofSeconds(2))));
+        var ids = new ArrayList<String>();
+        for (int turn = 0; turn < 2; turn++) {
+            var request = server.expect("acquire");
+            ids.add(request.field("request_id"));
+            clock.addAndGet(1000);
+            request.grant("7", 1);
+            server.expect("renew").refuse(409, "not_held");
+        }
+        server.expect("cancel").respond(200, "{'cancelled': 'nothing'}");
+        assertEquals("insufficient lease: the grant expired before it arrived",
+                failure(TicketingException.InsufficientLease.class, pending).getMessage());
+        assertNotEquals(ids.get(0), ids.get(1));
+    }
+
+    @Test
+    void releaseRevealsALossUnlessAnEarlierCopyMayHaveSucceeded() throws Exception {
+        var closed = caller.submit(hold(DEFAULTS)::close);
+        server.expect("release").respond(200, "{'released': false}");
+        assertEquals(Loss.NOT_HELD, failure(TicketingException.Lost.class, closed).reason());
+        var campaign = call(() -> {
+            var terms = new ArrayList<Long>();
+            client.campaign("k", DEFAULTS, ticket -> terms.add(ticket.token()));
+            return terms;
+        });
+        server.expect("acquire").grant("7", 30);
+        server.expect("release").respond(200, "{'released': false}");
+        server.expect("acquire").grant("9", 30);
+        server.expect("release").respond(502, "<html>");
+        server.expect("release").respond(200, "{'released': false}");
+        assertEquals(List.of(7L, 9L), campaign.get());
     }
 
     @Test

@@ -3,6 +3,7 @@ package ticketing;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.nio.file.Path;
 import java.util.List;
@@ -24,6 +25,13 @@ class ConfigTest {
             var error = assertThrows(IllegalArgumentException.class, () -> new Client(config));
             assertFalse(error.getMessage().contains("hunter2"));
         }
+    }
+
+    @Test
+    void caFileWithoutUrlsNamesTheVariable() {
+        var config = new Config().caFile(Path.of("ca.pem"));
+        var error = assertThrows(IllegalArgumentException.class, config::baseUrls);
+        assertTrue(error.getMessage().contains("TICKETING_URL"));
     }
 
     @Test
