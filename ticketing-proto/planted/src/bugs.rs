@@ -308,8 +308,8 @@ edit("lock/table/queue.rs", "self.grant_to_waiter(now, waiter, &keys,", "let key
         50,
         &[edit(
             "lock/table/queue.rs",
-            "&& !self.leases.queue(key).is_empty() {",
-            "&& !self.leases.queue(key).is_empty() && (!PLANTED || self.unblocked.is_empty()) {",
+            "if !self.is_draining",
+            "if (!PLANTED || self.unblocked.is_empty()) && !self.is_draining",
         )],
     ),
     bug(
