@@ -1,14 +1,12 @@
 //! Storage for the replicated state: keys, holds and the token counter.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use core::ops::Bound;
 use core::slice;
 use core::time::Duration;
 
 use super::encoding::Millis;
-use super::group::{Group, Member};
+use super::group::Groups;
 use super::index::{Found, HashHints, Index, RequestHasher};
 use super::record::{Extension, HoldId, KeyId, Owner, Record, Terms};
 use super::siphash::SipHasher;
@@ -20,7 +18,7 @@ use crate::label::Label;
 use crate::limits::LeaseSecs;
 use crate::sharing::{Limit, Version};
 
-/// In place of the details in a key's entry: the key's holds form a [`Group`].
+/// In place of the details in a key's entry: the key's holds form a [group](Groups).
 const GROUP: u32 = NONE - 1;
 
 /// A lock that is held.
@@ -49,7 +47,7 @@ pub struct Holds<X = ()> {
     details: Slab<Details>,
     key_sets: Slab<Box<[KeyId]>>,
     labels: Slab<Label>,
-    pub(super) groups: BTreeMap<KeyId, Group>,
+    pub(super) groups: Groups,
     /// The extended holds.
     by_request: Index,
     request_hasher: RequestHasher,
@@ -61,7 +59,7 @@ pub struct Holds<X = ()> {
 }
 
 /// A key and its hold, in one cache line. The hold of a key set is stored with its first key. A member
-/// of a [`Group`] is stored in a further entry, which is not indexed.
+/// of a [group](Groups) is stored in a further entry, which is not indexed.
 #[derive(Debug)]
 #[repr(align(64))]
 pub(super) struct KeyEntry<X> {
@@ -122,7 +120,7 @@ impl<X: Default> Holds<X> {
             details: Slab::new(),
             key_sets: Slab::new(),
             labels: Slab::new(),
-            groups: BTreeMap::new(),
+            groups: Groups::new(hash_seed),
             by_request: Index::new(),
             request_hasher: RequestHasher::new(hash_seed),
             tombstones: Tombstones::new(hash_seed),
@@ -247,7 +245,7 @@ impl<X: Default> Holds<X> {
         self.entries[key.0].hold.is_some()
     }
 
-    /// Returns whether `key` is held by a [`Group`].
+    /// Returns whether `key` is held by a [group](Groups).
     #[inline(always)]
     pub(super) fn is_shared(&self, key: KeyId) -> bool {
         self.entries[key.0].hold.is_some_and(|hold| hold.details == GROUP)
@@ -256,12 +254,7 @@ impl<X: Default> Holds<X> {
     /// Returns whether a further hold of `key` with this limit would exceed no limit (`SH-2`).
     #[inline(always)]
     pub(super) fn admits(&self, key: KeyId, limit: Limit) -> bool {
-        !self.is_held(key) || !limit.is_exclusive() && self.is_shared(key) && self.group_admits(key, limit)
-    }
-
-    #[inline(never)]
-    fn group_admits(&self, key: KeyId, limit: Limit) -> bool {
-        self.groups[&key].admits(limit)
+        !self.is_held(key) || !limit.is_exclusive() && self.is_shared(key) && self.groups.admits(key, limit)
     }
 
     /// Returns the oldest hold on `key`.
@@ -280,9 +273,8 @@ impl<X: Default> Holds<X> {
     /// Returns the member of a key's group that has this token, or with `None` the oldest.
     #[inline(never)]
     fn member(&self, key: KeyId, token: Option<u64>) -> Option<HoldId> {
-        let members = &self.groups[&key].members;
-        let member = token.map_or(members.values().next(), |token| members.get(&Token::new(token)?))?;
-        Some(member.id)
+        let oldest = || self.groups.after(key, None).next();
+        Some(token.map_or_else(oldest, |token| self.groups.get(key, Token::new(token)?))?.id)
     }
 
     /// Returns the holds on `key`, oldest first.
@@ -292,29 +284,27 @@ impl<X: Default> Holds<X> {
 
     /// Returns the holds on `key` that are newer than `after`, oldest first.
     pub(super) fn holders_after(&self, key: KeyId, after: Option<Token>) -> impl Iterator<Item = Record> {
-        let newer = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let members = self.groups.get(&key).into_iter().flat_map(move |group| group.members.range(newer));
         let exclusive = self.holder(key).filter(|hold| !self.is_shared(key) && Some(hold.token) > after);
-        exclusive.into_iter().chain(members.map(|(_, member)| self.record(member.id)))
+        exclusive.into_iter().chain(self.groups.after(key, after).map(|member| self.record(member.id)))
     }
 
     pub(super) fn holder_count(&self, key: KeyId) -> u16 {
-        self.groups.get(&key).map_or(self.is_held(key).into(), Group::len)
+        self.groups.len(key).unwrap_or(self.is_held(key).into())
     }
 
     /// Returns the hold on `key` to name as the cause of a wait (`SH-13`).
     pub(super) fn blocking_holder(&self, key: KeyId) -> Option<Record> {
-        self.groups.get(&key).map_or_else(|| self.holder(key), |group| Some(self.record(group.blocker()?)))
+        self.groups.blocker(key).map(|member| self.record(member.id)).or_else(|| self.holder(key))
     }
 
     /// Returns the name of the set of holds on `key` (`WA-5`).
     pub(super) fn version(&self, key: KeyId) -> Version {
-        let member = self.groups.get(&key).and_then(|group| group.members.keys().next_back().copied());
+        let member = self.groups.newest(key).map(|member| member.token);
         let newest = member.or_else(|| Some(self.holder(key)?.token));
         newest.map(|token| Version::of(token, self.holder_count(key))).unwrap_or_default()
     }
 
-    /// Returns the key of a hold that is a member of a [`Group`].
+    /// Returns the key of a hold that is a member of a [group](Groups).
     #[inline(always)]
     pub(super) fn shared_key(&self, hold: Record) -> Option<KeyId> {
         if let &[key] = self.key_set(hold)? { Some(key) } else { None }
@@ -322,7 +312,7 @@ impl<X: Default> Holds<X> {
 
     /// Returns the slot and limit of a hold.
     pub(super) fn share(&self, hold: Record) -> (u16, Limit) {
-        let member = self.shared_key(hold).map(|key| self.groups[&key].members[&hold.token]);
+        let member = self.shared_key(hold).and_then(|key| self.groups.get(key, hold.token));
         member.map_or((0, Limit::EXCLUSIVE), |member| (member.slot, member.limit))
     }
 
@@ -375,7 +365,7 @@ impl<X: Default> Holds<X> {
         self.key_set(*hold).unwrap_or(slice::from_ref(&hold.key))
     }
 
-    /// Returns the keys of a hold that has more than one, or is a member of a [`Group`].
+    /// Returns the keys of a hold that has more than one, or is a member of a [group](Groups).
     #[inline(always)]
     pub(super) fn key_set(&self, hold: Record) -> Option<&[KeyId]> {
         let keys = self.details(hold)?.keys;
@@ -447,18 +437,14 @@ impl<X: Default> Holds<X> {
         let entry = KeyEntry { key: self.key(key).clone(), hold: None, local: X::default() };
         let id = HoldId(self.entries.insert(entry));
         self.entries[key.0].hold = Some(Stored { token, lease: LeaseSecs::MIN, details: GROUP });
-        let group = self.groups.entry(key).or_default();
-        group.insert(token, Member { id, slot: slot.unwrap_or_else(|| group.lowest_free_slot()), limit });
+        self.groups.insert(key, token, id, limit, slot);
         id
     }
 
     #[inline(never)]
     fn remove_member(&mut self, key: KeyId, hold: Record) {
         self.entries.remove(hold.id.0);
-        let group = self.groups.get_mut(&key).expect("a member has a group");
-        group.remove(hold.token);
-        if group.members.is_empty() {
-            self.groups.remove(&key);
+        if self.groups.remove(key, hold.token) {
             self.entries[key.0].hold = None;
         }
     }
@@ -504,12 +490,15 @@ impl<X: Default> Holds<X> {
 
     /// Frees excess memory in one shard of the indexes, and returns whether there was any.
     pub(super) fn shrink(&mut self, shard: usize) -> bool {
-        self.by_key.shrink(shard) | self.by_request.shrink(shard)
+        self.by_key.shrink(shard) | self.by_request.shrink(shard) | self.groups.shrink(shard)
     }
 
     /// Returns whether there are no entries and nothing to shrink.
     pub(super) fn is_small(&self) -> bool {
-        self.entries.is_empty() && self.by_key.is_small() && self.by_request.is_small()
+        self.entries.is_empty()
+            && self.by_key.is_small()
+            && self.by_request.is_small()
+            && self.groups.is_small()
     }
 
     #[inline]

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use hashbrown::HashTable;
 
 use super::siphash::SipHasher;
-use crate::id::RequestId;
+use crate::id::{RequestId, Token};
 
 const SHARD_BITS: u32 = 6;
 pub(super) const SHARDS: usize = 1 << SHARD_BITS;
@@ -148,11 +148,21 @@ impl RequestHasher {
 
     #[inline(always)]
     pub(super) fn hash(&self, request: RequestId) -> u32 {
+        self.hash_bits(u128::from_le_bytes(request.expose()))
+    }
+
+    /// Hashes a token. Clients cannot choose tokens, but they choose which ones to keep.
+    #[inline(always)]
+    pub(super) fn hash_token(&self, token: Token) -> u32 {
+        self.hash_bits(token.value().into())
+    }
+
+    #[inline(always)]
+    fn hash_bits(&self, bits: u128) -> u32 {
         let fold = |left: u64, right: u64| {
             let product = u128::from(left) * u128::from(right);
             product as u64 ^ (product >> 64) as u64
         };
-        let bits = u128::from_le_bytes(request.expose());
         let [low, high, last] = self.0;
         fold(fold(bits as u64 ^ low, (bits >> 64) as u64 ^ high), last | 1) as u32
     }

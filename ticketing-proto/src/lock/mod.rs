@@ -76,7 +76,7 @@
 //! # Sharing and watching
 //!
 //! Every acquire has a limit, and the head of a queue is granted if it *fits* (`SH-2`). A hold with a limit
-//! above 1 has an entry of its own, and its key's entry refers to a `Group` of such holds. Deadlines, renewals
+//! above 1 has an entry of its own, and its key's entry refers to a group of such holds. Deadlines, renewals
 //! and request ids belong to the hold, so they work as for an exclusive one.
 //!
 //! A grant or the end of a hold wakes the key's watchers. They are answered with the next deadlines, from one

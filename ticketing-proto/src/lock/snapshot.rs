@@ -121,7 +121,7 @@ impl Holds {
                 ids.push(holds.add_key_for(key, token, terms.limit)?);
             }
             if let Some(slot) = terms.slot {
-                let is_free = holds.groups.get(&ids[0]).is_none_or(|group| group.is_free(slot));
+                let is_free = holds.groups.is_free(ids[0], slot);
                 if ids.len() > 1 || slot >= terms.limit.get() || !is_free {
                     return Err(Malformed::Share);
                 }
