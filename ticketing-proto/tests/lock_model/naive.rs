@@ -153,11 +153,11 @@ impl Naive {
             return Reply::Busy;
         }
         let (keys, deadline, arrival) = (keys.to_vec(), request.wait.map(|wait| now + wait), self.arrive());
-        let waiter = Waiter { request, keys, method, is_linked, deadline, arrival };
-        self.waiters.push(waiter.clone());
+        let first_key = keys[0].clone();
+        self.waiters.push(Waiter { request, keys, method, is_linked, deadline, arrival });
         self.waiting.change(1);
         self.recount();
-        self.try_grant(now, &waiter);
+        self.promote(now, &first_key);
         Reply::Queued
     }
 
@@ -398,7 +398,7 @@ impl Naive {
         self.waiters.retain(|other| other.arrival != waiter.arrival);
         self.waiting.change(-1);
         self.recount();
-        if waiter.is_linked {
+        if !self.is_draining {
             let is_left = |key: &&Key| self.hold_on(key).is_none() && self.is_used(key);
             let left: Vec<Key> = waiter.keys.iter().filter(is_left).cloned().collect();
             self.unblocked.extend(left);
