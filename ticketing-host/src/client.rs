@@ -24,6 +24,7 @@ mod reload;
 mod shared;
 mod ticket;
 mod transport;
+mod wakers;
 mod warnings;
 mod watch;
 

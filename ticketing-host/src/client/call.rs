@@ -8,7 +8,8 @@ use std::task::{Context, Poll};
 use ticketing_proto::client::{Broker, CallError, CallId};
 use ticketing_proto::time::Instant;
 
-use super::shared::{Claim, Handle, Wait};
+use super::shared::{Claim, Handle};
+use super::wakers::Wait;
 
 /// A pending renewal, cancel, ping or query. It starts without being polled, and completes within 5 s plus the
 /// wait of a query.

@@ -9,7 +9,8 @@ use std::{fmt, thread};
 use ticketing_proto::client::Loss;
 
 use super::leases::TicketId;
-use super::shared::{Shared, Wait};
+use super::shared::Shared;
+use super::wakers::Wait;
 
 /// How often the fallback timer checks for new watchers.
 const RESCAN: Duration = Duration::from_millis(20);

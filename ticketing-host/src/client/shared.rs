@@ -1,8 +1,7 @@
 //! The mutex-guarded broker, and the wakers of the futures that wait on it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::mem;
-use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, PoisonError};
 use std::task::{Context, Poll, Waker};
@@ -17,6 +16,7 @@ use tracing::warn;
 
 use super::leases::{KeySet, Leases, TicketId};
 use super::reload::SecretLoader;
+use super::wakers::{Wait, Wakers};
 use super::warnings::Warnings;
 use crate::clock;
 use crate::sync::{AtomicBool, Mutex, MutexGuard};
@@ -45,7 +45,7 @@ struct State {
     broker: Broker,
     leases: Leases,
     has_fallback_timer: bool,
-    wakers: BTreeMap<Wait, Waker>,
+    wakers: Wakers,
     next_number: u64,
     /// The events that the driver must handle, in order.
     driver_events: VecDeque<Event>,
@@ -61,46 +61,13 @@ enum Driver {
     Stopped,
 }
 
-/// The condition that a future waits for.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Wait {
-    /// The outcome of an acquire.
-    Acquire(AcquireId),
-    /// The outcome of a release.
-    Release(ReleaseId),
-    /// The result of a renewal, cancel or ping.
-    Call(CallId),
-    /// The loss of a ticket. The number comes from [`Shared::next_wait_number`].
-    Loss(TicketId, u64),
-    /// A usable connection. The number comes from [`Shared::next_wait_number`].
-    Ready(u64),
-    /// The exit of the driver. The number comes from [`Shared::next_wait_number`].
-    End(u64),
-}
-
-impl Wait {
-    const READY: RangeInclusive<Self> = Self::Ready(0)..=Self::Ready(u64::MAX);
-
-    /// Returns the wait that `event` ends, if the event announces the result of a request.
-    const fn ended_by(event: Event) -> Option<Self> {
-        match event {
-            Event::AcquireEnded(id) => Some(Self::Acquire(id)),
-            Event::ReleaseEnded(id) => Some(Self::Release(id)),
-            Event::RenewEnded(id) | Event::CancelEnded(id) | Event::PingEnded(id) | Event::QueryEnded(id) => {
-                Some(Self::Call(id))
-            }
-            _ => None,
-        }
-    }
-}
-
 impl Shared {
     pub(super) fn new(broker: Broker) -> Self {
         let state = State {
             broker,
             leases: Leases::default(),
             has_fallback_timer: false,
-            wakers: BTreeMap::new(),
+            wakers: Wakers::default(),
             next_number: 0,
             driver_events: VecDeque::new(),
             driver: Driver::Starting,
@@ -134,7 +101,8 @@ impl Shared {
             Driver::Starting | Driver::Running(_) | Driver::Stopped => None,
         };
         drop(state);
-        woken.into_iter().chain(driver).for_each(Waker::wake);
+        woken.into_iter().for_each(Waker::wake);
+        driver.into_iter().for_each(Waker::wake);
         result
     }
 
@@ -196,8 +164,7 @@ impl Shared {
     /// Expires the watched tickets with at most `margin` left, and returns the time until the next expiry.
     pub(super) fn expire_watched(&self, margin: Duration) -> Option<Duration> {
         self.with_state(|state, now| {
-            let left = state.wakers.keys().filter_map(|&wait| {
-                let Wait::Loss(ticket, _) = wait else { return None };
+            let left = state.wakers.watched_tickets().filter_map(|ticket| {
                 let left = state.leases.get(ticket)?.expires_at.saturating_since(now);
                 if left <= margin {
                     state.leases.lose(now, ticket, Loss::Expired);
@@ -237,7 +204,8 @@ impl Shared {
         set: &KeySet,
     ) -> Poll<Result<(Grant, u16), AcquireError>> {
         self.poll(cx, Wait::Acquire(id), |state, now| {
-            let timeout = state.broker.poll_timeout();
+            // A driver that is already notified will read the timers after this call.
+            let timeout = (!self.is_notified.load(Ordering::Acquire)).then(|| state.broker.poll_timeout());
             let outcome = state.broker.claim(now, id).map(|outcome| {
                 let grant = outcome?;
                 state.leases.insert(id, &grant, set.clone());
@@ -245,8 +213,9 @@ impl Shared {
                 Ok((grant, slot))
             });
             // A refused grant must be released, and a ticket may have set an earlier timer.
-            let has_earlier_timer =
-                state.broker.poll_timeout().is_some_and(|next| timeout.is_none_or(|before| next < before));
+            let has_earlier_timer = timeout.is_some_and(|before| {
+                state.broker.poll_timeout().is_some_and(|next| before.is_none_or(|before| next < before))
+            });
             let wakes_driver = has_earlier_timer || matches!(&outcome, Some(Err(_)));
             let outcome =
                 outcome.or_else(|| state.is_driver_stopped().then_some(Err(AcquireError::Indeterminate)));
@@ -310,7 +279,7 @@ impl Shared {
     pub fn abandon_request(&self, event: Event, abandon: impl FnOnce(&mut Broker, Instant)) {
         let _waker = self.with_state(|state, now| {
             abandon(&mut state.broker, now);
-            (Wait::ended_by(event).and_then(|wait| state.wakers.remove(&wait)), true)
+            (Wait::ended_by(event).and_then(|wait| state.wakers.remove(wait)), true)
         });
     }
 
@@ -344,7 +313,7 @@ impl Shared {
         let (outcome, _old) = self.with_state(|state, now| {
             let (outcome, wakes_driver) = claim(state, now);
             let old = match outcome {
-                Some(_) => state.wakers.remove(&wait),
+                Some(_) => state.wakers.remove(wait),
                 None => state.wakers.insert(wait, waker),
             };
             ((outcome, old), wakes_driver)
@@ -361,7 +330,7 @@ impl Shared {
                 Wait::Call(id) => state.broker.forget_call(now, id),
                 Wait::Loss(..) | Wait::Ready(_) | Wait::End(_) => {}
             }
-            (state.wakers.remove(&wait), matches!(wait, Wait::Acquire(_) | Wait::Call(_)))
+            (state.wakers.remove(wait), matches!(wait, Wait::Acquire(_) | Wait::Call(_)))
         });
     }
 
@@ -432,7 +401,7 @@ impl Shared {
                 "client stopped while holding locks; they cannot be renewed or released, and will expire"
             );
         }
-        wakers.into_values().for_each(Waker::wake);
+        wakers.wake_all();
     }
 }
 
@@ -457,7 +426,7 @@ impl State {
         let mut wakes_ready_waiters = self.is_closed;
         while let Some(event) = self.broker.poll_event() {
             if let Some(wait) = Wait::ended_by(event) {
-                woken.extend(self.wakers.remove(&wait));
+                woken.extend(self.wakers.remove(wait));
                 continue;
             }
             match event {
@@ -475,18 +444,12 @@ impl State {
             }
         }
         if wakes_ready_waiters {
-            self.take_wakers(&Wait::READY, &mut woken);
+            self.wakers.take_ready(&mut woken);
         }
         while let Some(ticket) = self.leases.ended.pop() {
-            self.take_wakers(&(Wait::Loss(ticket, 0)..=Wait::Loss(ticket, u64::MAX)), &mut woken);
+            self.wakers.take_losses(ticket, &mut woken);
         }
         woken
-    }
-
-    fn take_wakers(&mut self, range: &RangeInclusive<Wait>, woken: &mut Vec<Waker>) {
-        while let Some((&wait, _)) = self.wakers.range(range.clone()).next() {
-            woken.extend(self.wakers.remove(&wait));
-        }
     }
 }
 
@@ -551,7 +514,7 @@ mod tests {
         assert_eq!(shared.lock().wakers.len(), 2);
         shared.cancel_wait(Wait::Ready(1));
         shared.close();
-        assert!(shared.lock().wakers.is_empty(), "closing wakes the remaining future");
+        assert_eq!(shared.lock().wakers.len(), 0, "closing wakes the remaining future");
         assert_eq!(shared.poll_ready(&cx, 2), Poll::Ready(false));
     }
 }

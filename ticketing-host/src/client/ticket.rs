@@ -16,7 +16,8 @@ use ticketing_proto::time::Instant;
 use super::call::Call;
 use super::leases::{KeySet, TicketId};
 use super::loss::LossWatch;
-use super::shared::{Handle, Wait};
+use super::shared::Handle;
+use super::wakers::Wait;
 use crate::clock;
 
 /// A granted lock, held at least until [`expires_at`](Self::expires_at).

@@ -4,7 +4,8 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use super::shared::{Handle, Shared, Wait};
+use super::shared::{Handle, Shared};
+use super::wakers::Wait;
 
 /// The client was closed, or its runtime or event loop has stopped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]

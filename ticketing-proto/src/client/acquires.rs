@@ -3,13 +3,14 @@
 //! Admission, deadlines and claims are the same for all acquires. The connection decides the retry rule:
 //! `once` never resends an acquire that may have been executed, and `resume` resends it under one request ID.
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
 use super::acquire::{Acquire, Caller, Stage};
 use super::calls::{BACKGROUND_TIMEOUT, Calls};
+use super::collections::{IdMap, RisingSet};
 use super::copies::Ending;
 use super::error::{AcquireError, CallError};
 use super::event::{AcquireId, Event};
@@ -42,13 +43,13 @@ pub(super) struct Context<'a> {
 
 #[derive(Default, Debug)]
 pub(super) struct Acquires {
-    requests: BTreeMap<Owner, Acquire>,
+    requests: IdMap<Owner, Acquire>,
     stages: StageIndex,
     pub(super) timers: Timers<Owner>,
     next_owner: Option<Owner>,
     max_in_flight: usize,
     /// The acquire of each unanswered copy.
-    copies: BTreeMap<u64, Owner>,
+    copies: IdMap<u64, Owner>,
     last_copy: u64,
     pub(super) request_ids: RequestIds,
     /// Grants that wait to be released. They count as in flight, which bounds their number.
@@ -67,16 +68,16 @@ struct StageIndex {
     /// Includes abandoned acquires, so that `max_in_flight` bounds them too (`CC-5`).
     in_flight: usize,
     resumable_in_flight: usize,
-    held_back: BTreeSet<Owner>,
+    held_back: RisingSet<Owner>,
     /// Acquires that can use any connection.
-    pending: BTreeSet<Owner>,
+    pending: RisingSet<Owner>,
     /// Acquires that need an extended connection.
-    pending_copies: BTreeSet<Owner>,
-    awaiting_leader: BTreeSet<Owner>,
+    pending_copies: RisingSet<Owner>,
+    awaiting_leader: RisingSet<Owner>,
 }
 
 impl StageIndex {
-    fn queue(&mut self, acquire: &Acquire) -> Option<&mut BTreeSet<Owner>> {
+    fn queue(&mut self, acquire: &Acquire) -> Option<&mut RisingSet<Owner>> {
         match acquire.stage {
             Stage::HeldBack => Some(&mut self.held_back),
             Stage::Pending if acquire.copies.is_some() => Some(&mut self.pending_copies),
@@ -89,13 +90,13 @@ impl StageIndex {
     fn insert(&mut self, owner: Owner, acquire: &Acquire) {
         self.in_flight += usize::from(acquire.stage.is_in_flight());
         self.resumable_in_flight += usize::from(acquire.stage.is_in_flight() && acquire.copies.is_some());
-        self.queue(acquire).map(|queue| queue.insert(owner));
+        self.queue(acquire).into_iter().for_each(|queue| queue.insert(owner));
     }
 
     fn remove(&mut self, owner: Owner, acquire: &Acquire) {
         self.in_flight -= usize::from(acquire.stage.is_in_flight());
         self.resumable_in_flight -= usize::from(acquire.stage.is_in_flight() && acquire.copies.is_some());
-        self.queue(acquire).map(|queue| queue.remove(&owner));
+        self.queue(acquire).into_iter().for_each(|queue| queue.remove(owner));
     }
 }
 
@@ -124,7 +125,7 @@ impl Acquires {
 
     /// Returns whether no acquire has an unclaimed grant or can still get one.
     pub(super) fn hold_nothing(&self) -> bool {
-        self.requests.values().all(|acquire| matches!(acquire.stage, Stage::Claimed { .. } | Stage::Done))
+        !self.requests.any(|acquire| !matches!(acquire.stage, Stage::Claimed { .. } | Stage::Done))
     }
 
     pub(super) fn poll_event(&mut self) -> Option<Event> {
@@ -139,7 +140,7 @@ impl Acquires {
     }
 
     fn select(&self, filter: impl Fn(&Acquire) -> bool) -> Vec<Owner> {
-        self.requests.iter().filter(|(_, acquire)| filter(acquire)).map(|(&owner, _)| owner).collect()
+        self.requests.select(filter)
     }
 
     /// Starts an acquire. At the in-flight limit it queues (`CC-5`), unless `fails_if_full` is set.
@@ -338,7 +339,8 @@ impl Acquires {
     pub(super) fn close(&mut self, cx: &mut Context<'_>) {
         let claim_by = cx.now + CLAIM_TIMEOUT;
         for owner in self.select(|_| true) {
-            match self.requests[&owner].stage {
+            let Some(acquire) = self.requests.get(&owner) else { continue };
+            match acquire.stage {
                 Stage::Granted => {
                     self.update(owner, |acquire| acquire.deadline = acquire.deadline.min(claim_by));
                 }
@@ -353,16 +355,26 @@ impl Acquires {
     }
 
     /// Admits acquires up to the in-flight limit (`CC-5`), and sends those that have a connection.
+    #[inline]
     pub(super) fn dispatch(&mut self, cx: &mut Context<'_>) {
+        if !(self.stages.pending.is_empty()
+            && self.stages.pending_copies.is_empty()
+            && self.stages.held_back.is_empty())
+        {
+            self.dispatch_queued(cx);
+        }
+    }
+
+    fn dispatch_queued(&mut self, cx: &mut Context<'_>) {
         loop {
             self.dispatch_copies(cx);
             while !self.are_full()
-                && let Some(&owner) = self.stages.held_back.first()
+                && let Some(owner) = self.stages.held_back.first()
             {
                 self.enter(owner, Stage::Pending);
             }
             let blocked = self.stages.pending_copies.len();
-            while let Some(&owner) = self.stages.pending.first()
+            while let Some(owner) = self.stages.pending.first()
                 && let Some(link) = cx.links.route()
             {
                 self.start(owner, link, cx);
@@ -390,7 +402,7 @@ impl Acquires {
 
     /// Stops waiting for the connection to the leader, because that connection or the leader has changed.
     pub(super) fn end_waits_for_leader(&mut self) {
-        while let Some(&owner) = self.stages.awaiting_leader.first() {
+        while let Some(owner) = self.stages.awaiting_leader.first() {
             self.enter(owner, Stage::Pending);
         }
     }

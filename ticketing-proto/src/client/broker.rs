@@ -203,7 +203,10 @@ impl Broker {
         let now = self.advance(now);
         let (acquires, mut cx) = self.state.acquires(now);
         let outcome = acquires.claim(id, &mut cx)?;
-        self.state.dispatch(now);
+        // A new ticket leaves nothing to send.
+        if outcome.is_err() || self.state.is_closed() {
+            self.state.dispatch(now);
+        }
         Some(outcome)
     }
 

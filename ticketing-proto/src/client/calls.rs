@@ -1,11 +1,14 @@
 //! Sends and retries the idempotent requests: renew, cancel, withdraw, ping and query.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
+use smallvec::SmallVec;
+
+use super::collections::{IdMap, RisingSet};
 use super::error::{CallError, ProtocolError};
 use super::event::{CallId, TicketId};
 use super::frame_id::FrameId;
@@ -91,7 +94,7 @@ struct Call {
     origin: Origin,
     deadline: Instant,
     /// The numbers of its unanswered frames, oldest first.
-    attempts: Vec<u64>,
+    attempts: SmallVec<[u64; 1]>,
     pauses: u32,
     /// Whether a frame that is no longer tracked may have been executed.
     may_be_done: bool,
@@ -117,7 +120,7 @@ impl Call {
     }
 
     /// Returns whether the application waits for the call, and no server can have executed it.
-    const fn can_fail_early(&self) -> bool {
+    fn can_fail_early(&self) -> bool {
         matches!(self.origin, Origin::Application | Origin::ManualRenewal(_))
             && self.attempts.is_empty()
             && !self.may_be_done
@@ -126,11 +129,13 @@ impl Call {
 
 #[derive(Default, Debug)]
 pub(super) struct Calls {
-    calls: BTreeMap<CallId, Call>,
+    calls: IdMap<CallId, Call>,
+    /// The number of calls that are [retried](Call::is_retried).
+    retried: usize,
     /// The call and the link of each unanswered frame.
-    frames: BTreeMap<u64, (CallId, usize)>,
+    frames: IdMap<u64, (CallId, usize)>,
     /// Calls to send as soon as a connection is available.
-    pending: BTreeSet<CallId>,
+    pending: RisingSet<CallId>,
     /// The number and the link of each query frame that was given up and may still wait at its server.
     abandoned: Vec<(u64, usize)>,
     ended: VecDeque<(CallId, Origin, Outcome)>,
@@ -144,12 +149,16 @@ impl Calls {
     }
 
     /// Returns whether a closing client has no call to wait for.
-    pub(super) fn are_settled(&self) -> bool {
-        !self.calls.values().any(Call::is_retried)
+    pub(super) const fn are_settled(&self) -> bool {
+        self.retried == 0
     }
 
     pub(super) fn has_pending(&self) -> bool {
         !self.pending.is_empty()
+    }
+
+    pub(super) fn needs_dispatch(&self) -> bool {
+        self.has_pending() || self.has_ended() || !self.abandoned.is_empty()
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -167,8 +176,16 @@ impl Calls {
 
     pub(super) fn begin(&mut self, op: Op, origin: Origin, deadline: Instant) -> CallId {
         let id = self.next_id();
-        let call =
-            Call { op, origin, deadline, attempts: Vec::new(), pauses: 0, may_be_done: false, timer: None };
+        let call = Call {
+            op,
+            origin,
+            deadline,
+            attempts: SmallVec::new(),
+            pauses: 0,
+            may_be_done: false,
+            timer: None,
+        };
+        self.retried += usize::from(call.is_retried());
         self.calls.insert(id, call);
         self.schedule(id, None);
         id
@@ -217,16 +234,17 @@ impl Calls {
     fn schedule(&mut self, id: CallId, at: Option<Instant>) {
         let Some(call) = self.calls.get_mut(&id) else { return };
         match at {
-            Some(_) => self.pending.remove(&id),
+            Some(_) => self.pending.remove(id),
             None => self.pending.insert(id),
-        };
+        }
         self.timers.set(&mut call.timer, id, Some(at.map_or(call.deadline, |at| at.min(call.deadline))));
     }
 
     /// Ends a call. Its unsent frames are dropped, and replies to the others are ignored.
     pub(super) fn end(&mut self, id: CallId, outcome: Outcome, links: &mut Links) {
         let Some(mut call) = self.calls.remove(&id) else { return };
-        self.pending.remove(&id);
+        self.retried -= usize::from(call.is_retried());
+        self.pending.remove(id);
         self.timers.set(&mut call.timer, id, None);
         call.attempts.iter().for_each(|&number| self.abandon_frame(number, call.is_query(), links));
         self.ended.push_back((id, call.origin, outcome));
@@ -249,12 +267,8 @@ impl Calls {
         }
     }
 
-    fn select(&self, filter: impl Fn(&Call) -> bool) -> Vec<CallId> {
-        self.calls.iter().filter(|(_, call)| filter(call)).map(|(&id, _)| id).collect()
-    }
-
     fn fail_where(&mut self, error: CallError, links: &mut Links, filter: impl Fn(&Call) -> bool) {
-        self.select(filter).into_iter().for_each(|id| self.end(id, Err(error), links));
+        self.calls.select(filter).into_iter().for_each(|id| self.end(id, Err(error), links));
     }
 
     pub(super) fn fail_unauthenticated(&mut self, links: &mut Links) {
@@ -303,7 +317,7 @@ impl Calls {
 
     /// Resends the calls that wait at a node other than the leader.
     pub(super) fn reroute(&mut self, links: &Links) {
-        let displaced = self.select(|call| {
+        let displaced = self.calls.select(|call| {
             call.is_retried() && self.last_link(call).is_some_and(|link| links.is_displaced(link))
         });
         displaced.into_iter().for_each(|id| self.schedule(id, None));
@@ -316,7 +330,9 @@ impl Calls {
                 self.send(now, id, link, links);
             }
         }
-        while let Some((&id, call)) = self.pending.first().and_then(|id| self.calls.get_key_value(id)) {
+        while let Some(id) = self.pending.first()
+            && let Some(call) = self.calls.get(&id)
+        {
             // After a redirect, return to the leader even if it has not answered an earlier attempt.
             let silent = self.last_link(call).filter(|_| call.pauses == 0);
             let route = if call.is_query() {
@@ -397,7 +413,7 @@ impl Calls {
         reply: Reply<'_>,
         links: &mut Links,
     ) -> Result<(), ProtocolError> {
-        let Some((&id, call)) = self.frames.get(&number).and_then(|(id, _)| self.calls.get_key_value(id))
+        let Some((id, call)) = self.frames.get(&number).and_then(|&(id, _)| Some((id, self.calls.get(&id)?)))
         else {
             return if number <= self.last_number { Ok(()) } else { Err(ProtocolError::UnknownAnswer) };
         };
@@ -452,7 +468,7 @@ impl Calls {
         self.forget_frame(number, links);
         let Some(call) = self.calls.get_mut(&id) else { return };
         let was_latest = call.attempts.last() == Some(&number);
-        call.attempts.retain(|&attempt| attempt != number);
+        call.attempts.retain(|attempt| *attempt != number);
         if call.is_query() && call.attempts.is_empty() {
             call.deadline = call.deadline.min(now + CALL_TIMEOUT);
         }

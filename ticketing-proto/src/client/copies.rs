@@ -1,7 +1,8 @@
 //! The copies of one resumable acquire (`XA-2`).
 
 use alloc::boxed::Box;
-use alloc::vec::Vec;
+
+use smallvec::SmallVec;
 
 use super::error::AcquireError;
 use crate::id::{Position, RequestId, Token};
@@ -12,7 +13,7 @@ use crate::time::Instant;
 pub(super) struct Copies {
     pub(super) request: RequestId,
     /// The copies without a final reply, oldest first.
-    pub(super) sent: Vec<SentCopy>,
+    pub(super) sent: SmallVec<[SentCopy; 1]>,
     pub(super) next_attempt: u16,
     pub(super) position: Option<Position>,
     /// Whether a copy that is not in `sent` may have been granted, or may still be (`XA-4`).
@@ -50,10 +51,10 @@ pub(super) enum Ending {
 }
 
 impl Copies {
-    pub(super) const fn new(request: RequestId, position: Option<Position>) -> Self {
+    pub(super) fn new(request: RequestId, position: Option<Position>) -> Self {
         Self {
             request,
-            sent: Vec::new(),
+            sent: SmallVec::new(),
             next_attempt: 0,
             position,
             is_in_doubt: false,
@@ -67,7 +68,7 @@ impl Copies {
     }
 
     /// Returns whether no copy holds the lock or can be granted later (`XA-4`).
-    pub(super) const fn hold_nothing(&self) -> bool {
+    pub(super) fn hold_nothing(&self) -> bool {
         self.sent.is_empty() && !self.is_in_doubt
     }
 

@@ -98,6 +98,7 @@ mod broker;
 mod call_results;
 mod calls;
 mod codec;
+mod collections;
 mod config;
 mod copies;
 mod error;
@@ -114,6 +115,7 @@ mod send_outcome;
 mod sender;
 mod state;
 mod terms;
+mod ticket_map;
 mod tickets;
 mod timers;
 

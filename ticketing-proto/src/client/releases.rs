@@ -1,15 +1,18 @@
 //! Sends and retries releases (`CR`). A *compensation* is a background release that no caller waits for.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use smallvec::SmallVec;
+
+use super::collections::{IdMap, RisingSet};
 use super::error::{Failure, ProtocolError, ReleaseError, Released};
 use super::event::{Event, ReleaseId};
 use super::link::retry_delay;
 use super::links::Links;
 use super::sender::Item;
-use super::timers::Timers;
+use super::timers::{Timers, earlier};
 use crate::id::{ConnectionId, Token};
 use crate::key::{Key, KeyRef};
 use crate::time::Instant;
@@ -31,17 +34,18 @@ pub(super) type Outcome = Result<Released, ReleaseError>;
 /// All releases of a client. Concurrent releases of one token share a request (`CR-2`).
 #[derive(Default, Debug)]
 pub(super) struct Releases {
-    requests: BTreeMap<Token, Release>,
-    claims: BTreeMap<ReleaseId, Claim>,
+    requests: IdMap<Token, Release>,
+    claims: IdMap<ReleaseId, Claim>,
     /// The releases that need a connection, oldest first.
-    pending: BTreeMap<u64, Token>,
+    pending: RisingSet<(u64, Token)>,
     compensations: usize,
     /// The number of pending releases of extended holds, which do not count as compensations.
     extended: usize,
     /// The token of each release that was given to an extended connection, by its number.
-    numbers: BTreeMap<u64, Token>,
+    numbers: IdMap<u64, Token>,
     latest_number: u64,
-    pub(super) timers: Timers<Timer>,
+    claim_timers: Timers<ReleaseId>,
+    timers: Timers<Token>,
     events: VecDeque<Event>,
     /// Whether the client has closed, so that nothing more is sent (`CC-6`).
     is_closed: bool,
@@ -71,11 +75,11 @@ struct Release {
     from: Option<ConnectionId>,
     state: State,
     /// The unanswered attempts on connections that are still open.
-    attempts: Vec<Attempt>,
+    attempts: SmallVec<[Attempt; 1]>,
     deadline: Instant,
     timer: Option<Instant>,
     /// The callers that wait for the result. Empty for a compensation.
-    claims: Vec<ReleaseId>,
+    claims: SmallVec<[ReleaseId; 1]>,
     is_compensation: bool,
     /// Whether an attempt that got no definite reply may have been executed.
     may_be_executed: bool,
@@ -95,6 +99,15 @@ enum State {
     Ambiguous,
     /// Has a result. The entry is kept to match late replies, and to detect connections that never reply.
     Complete,
+}
+
+/// The origin of a new release.
+#[derive(Clone, Copy)]
+enum Requester {
+    Caller(ReleaseId),
+    Compensation,
+    /// The end of an extended ticket. A caller may wait for the result too.
+    Extended,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -157,11 +170,21 @@ impl Release {
 impl Releases {
     /// Returns the number of releases without a result.
     pub(super) fn len(&self) -> usize {
-        self.requests.values().filter(|release| !release.is_complete()).count()
+        self.requests.count(|release| !release.is_complete())
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.extended == 0 && self.requests.values().all(Release::is_complete)
+        self.extended == 0 && !self.requests.any(|release| !release.is_complete())
+    }
+
+    #[inline]
+    pub(super) fn first_timer(&self) -> Option<(Instant, Timer)> {
+        let claim = self.claim_timers.first().map(|(at, id)| (at, Timer::Claim(id)));
+        earlier(claim, self.timers.first().map(|(at, token)| (at, Timer::Release(token))))
+    }
+
+    pub(super) fn timer_count(&self) -> usize {
+        self.claim_timers.len() + self.timers.len()
     }
 
     /// Returns whether the release of `token` is still pending.
@@ -181,11 +204,8 @@ impl Releases {
 
     /// Requeues the releases that had tried every connection. Call this when a new connection is ready.
     pub(super) fn retry_exhausted(&mut self) {
-        for (&token, release) in &mut self.requests {
-            if release.state == State::Exhausted {
-                release.state = State::Pending;
-                self.pending.insert(release.order, token);
-            }
+        for token in self.requests.select(|release| release.state == State::Exhausted) {
+            self.enter(token, State::Pending);
         }
     }
 
@@ -206,15 +226,15 @@ impl Releases {
             Some(release) if !release.is_complete() => {
                 release.deadline = release.deadline.max(deadline);
                 release.claims.push(id);
-                self.set_compensation(token, false);
+                self.compensations -= usize::from(core::mem::take(&mut release.is_compensation));
             }
             _ if self.is_closed => self.complete_claim(id, Err(ReleaseError::Unconfirmed)),
-            _ => self.enqueue(now, key.clone(), token, from, deadline, Some(id)),
+            _ => self.enqueue(now, key.clone(), token, from, deadline, Requester::Caller(id)),
         }
         if let Some(claim) = self.claims.get_mut(&id)
             && claim.outcome.is_none()
         {
-            self.timers.set(&mut claim.timer, Timer::Claim(id), Some(deadline));
+            self.claim_timers.set(&mut claim.timer, id, Some(deadline));
         }
         id
     }
@@ -243,14 +263,16 @@ impl Releases {
     /// Drops a caller's claim. A release without other claims continues as a compensation (`CR-3`).
     pub(super) fn forget(&mut self, id: ReleaseId) {
         let Some(mut claim) = self.claims.remove(&id) else { return };
-        self.timers.set(&mut claim.timer, Timer::Claim(id), None);
+        self.claim_timers.set(&mut claim.timer, id, None);
+        let has_capacity = self.has_capacity();
         let Some(release) = self.requests.get_mut(&claim.token) else { return };
         // A refused claim is not attached to the release, which may be for another lock with the same token.
         let Some(at) = release.claims.iter().position(|&waiting| waiting == id) else { return };
         release.claims.remove(at);
         // At the compensation limit, the release continues uncounted. Its deadline still bounds it.
-        if release.claims.is_empty() && !release.is_extended && self.has_capacity() {
-            self.set_compensation(claim.token, true);
+        if release.claims.is_empty() && !release.is_extended && has_capacity {
+            release.is_compensation = true;
+            self.compensations += 1;
         }
     }
 
@@ -269,7 +291,7 @@ impl Releases {
         if self.is_closed {
             self.expired += 1;
         } else if self.has_capacity() {
-            self.enqueue(now, key, token, from, now + RELEASE_TIMEOUT, None);
+            self.enqueue(now, key, token, from, now + RELEASE_TIMEOUT, Requester::Compensation);
         } else {
             self.overflowed += 1;
         }
@@ -282,54 +304,45 @@ impl Releases {
         token: Token,
         from: Option<ConnectionId>,
         deadline: Instant,
-        claim: Option<ReleaseId>,
+        requester: Requester,
     ) {
         let order = self.number();
         // A completed release of this token may have unanswered attempts. Their replies also count for this
         // one.
         let (attempts, timer, number) = match self.requests.remove(&token) {
             Some(previous) => (previous.attempts, previous.timer, previous.number),
-            None => (Vec::new(), None, order),
+            None => (SmallVec::new(), None, order),
         };
         let mut release = Release {
             key,
             order,
             number,
-            is_extended: false,
+            is_extended: matches!(requester, Requester::Extended),
             from,
             state: State::Pending,
             attempts,
             deadline,
             timer,
-            claims: claim.into_iter().collect(),
-            is_compensation: false,
+            claims: if let Requester::Caller(id) = requester {
+                SmallVec::from_buf([id])
+            } else {
+                SmallVec::new()
+            },
+            is_compensation: matches!(requester, Requester::Compensation),
             may_be_executed: false,
             retries: 0,
         };
         // Dispatch normally follows and sets this same timer. If it cannot, the early wake-up is harmless.
-        self.timers.set(&mut release.timer, Timer::Release(token), Some(now + HEDGE_DELAY));
+        self.timers.set(&mut release.timer, token, Some(now + HEDGE_DELAY));
+        self.extended += usize::from(release.is_extended);
+        self.compensations += usize::from(release.is_compensation);
         self.requests.insert(token, release);
-        self.pending.insert(order, token);
-        self.set_compensation(token, claim.is_none());
+        self.pending.insert((order, token));
     }
 
     const fn number(&mut self) -> u64 {
         self.latest_number += 1;
         self.latest_number
-    }
-
-    /// Adds the release to the compensation count, or removes it.
-    fn set_compensation(&mut self, token: Token, is_compensation: bool) {
-        if let Some(release) = self.requests.get_mut(&token)
-            && release.is_compensation != is_compensation
-        {
-            release.is_compensation = is_compensation;
-            if is_compensation {
-                self.compensations += 1;
-            } else {
-                self.compensations -= 1;
-            }
-        }
     }
 
     /// Sets a release's state, and updates the queue and its timer. Removes a completed release that has no
@@ -338,12 +351,12 @@ impl Releases {
         let Some(release) = self.requests.get_mut(&token) else { return };
         release.state = state;
         if state == State::Pending {
-            self.pending.insert(release.order, token);
+            self.pending.insert((release.order, token));
         } else {
-            self.pending.remove(&release.order);
+            self.pending.remove((release.order, token));
         }
         let next_timeout = release.next_timeout();
-        self.timers.set(&mut release.timer, Timer::Release(token), next_timeout);
+        self.timers.set(&mut release.timer, token, next_timeout);
         if next_timeout.is_none() {
             self.numbers.remove(&release.number);
             self.requests.remove(&token);
@@ -383,8 +396,15 @@ impl Releases {
     }
 
     /// Assigns pending releases to connections.
+    #[inline]
     pub(super) fn dispatch(&mut self, now: Instant, links: &mut Links) {
-        while let Some((_, &token)) = self.pending.first_key_value() {
+        if !self.pending.is_empty() {
+            self.dispatch_pending(now, links);
+        }
+    }
+
+    fn dispatch_pending(&mut self, now: Instant, links: &mut Links) {
+        while let Some((_, token)) = self.pending.first() {
             let Some(release) = self.requests.get_mut(&token) else { return };
             if let Some(link) = release.route(links) {
                 if links.is_extended(link) {
@@ -489,8 +509,7 @@ impl Releases {
     /// Completes all releases and stops sending, because the client has closed (`CC-6`).
     pub(super) fn close(&mut self, links: &mut Links) {
         self.is_closed = true;
-        let tokens: Vec<_> = self.requests.keys().copied().collect();
-        tokens.into_iter().for_each(|token| self.end_unanswered(token, links));
+        self.requests.select(|_| true).into_iter().for_each(|token| self.end_unanswered(token, links));
     }
 
     /// Completes a release without waiting for further replies.
@@ -503,8 +522,8 @@ impl Releases {
 
     /// Completes a release, unless it has a result: withdraws its unsent attempts and notifies its callers.
     fn end(&mut self, token: Token, outcome: Outcome, links: &mut Links) {
-        self.set_compensation(token, false);
         let Some(release) = self.requests.get_mut(&token) else { return };
+        self.compensations -= usize::from(core::mem::take(&mut release.is_compensation));
         self.extended -= usize::from(core::mem::take(&mut release.is_extended));
         if !release.is_complete() {
             release.withdraw(token, links);
@@ -519,7 +538,7 @@ impl Releases {
             && claim.outcome.is_none()
         {
             claim.outcome = Some(outcome);
-            self.timers.set(&mut claim.timer, Timer::Claim(id), None);
+            self.claim_timers.set(&mut claim.timer, id, None);
             self.events.push_back(Event::ReleaseEnded(id));
         }
     }

@@ -1,15 +1,16 @@
 //! Queues the output of one connection, and tracks which requests may have been sent (`CA-3`).
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::fmt;
 
+use super::collections::IdMap;
 use crate::id::{Owner, Token};
 use crate::limits::MAX_BATCH;
 use crate::time::Instant;
 
 /// A request, identified by the value that its reply carries.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(super) enum Item {
     Release(Token),
     Acquire(Owner),
@@ -48,7 +49,9 @@ pub(super) struct Sender {
     offered: VecDeque<Offered>,
     offered_at: Instant,
     /// The unanswered requests, each with the time of the poll that sent it (`CD-3`).
-    sent: BTreeMap<Item, Instant>,
+    sent: IdMap<Item, Instant>,
+    /// The number of base acquires in `sent`.
+    sent_acquires: usize,
     is_shut: bool,
 }
 
@@ -65,7 +68,7 @@ impl fmt::Debug for Sender {
 }
 
 impl Sender {
-    pub(super) const fn new(now: Instant) -> Self {
+    pub(super) fn new(now: Instant) -> Self {
         Self {
             head: Vec::new(),
             urgent: VecDeque::new(),
@@ -73,7 +76,8 @@ impl Sender {
             offered_bytes: Vec::new(),
             offered: VecDeque::new(),
             offered_at: now,
-            sent: BTreeMap::new(),
+            sent: IdMap::default(),
+            sent_acquires: 0,
             is_shut: false,
         }
     }
@@ -153,9 +157,7 @@ impl Sender {
         let mut begun_until = len.max(old_head);
         while start < len {
             let Some(Offered { item, end }) = self.offered.pop_front() else { break };
-            if let Some(item) = item {
-                self.sent.insert(item, self.offered_at);
-            }
+            item.into_iter().for_each(|item| self.mark_sent(item));
             start = end;
             begun_until = end;
         }
@@ -170,13 +172,16 @@ impl Sender {
         requeued
     }
 
+    fn mark_sent(&mut self, item: Item) {
+        let is_new = self.sent.insert(item, self.offered_at).is_none();
+        self.sent_acquires += usize::from(is_new && matches!(item, Item::Acquire(_)));
+    }
+
     /// Stops sending, and returns the unsent requests. Offered requests count as sent.
     pub(super) fn shut(&mut self) -> impl Iterator<Item = Item> + use<> {
         self.is_shut = true;
-        for offered in self.offered.drain(..) {
-            if let Some(item) = offered.item {
-                self.sent.insert(item, self.offered_at);
-            }
+        for offered in core::mem::take(&mut self.offered) {
+            offered.item.into_iter().for_each(|item| self.mark_sent(item));
         }
         self.head = Vec::new();
         self.offered_bytes = Vec::new();
@@ -186,12 +191,14 @@ impl Sender {
     /// Removes and returns the unanswered requests that may have been sent. Call this after
     /// [`shut`](Self::shut).
     pub(super) fn take_sent(&mut self) -> impl Iterator<Item = Item> + use<> {
-        core::mem::take(&mut self.sent).into_keys()
+        self.sent_acquires = 0;
+        core::mem::take(&mut self.sent).select(|_| true).into_iter()
     }
 
     /// Marks a request as answered. Returns its send time, or `None` if it was not sent on this connection.
     pub(super) fn answered(&mut self, item: Item) -> Option<Instant> {
         if let Some(at) = self.sent.remove(&item) {
+            self.sent_acquires -= usize::from(matches!(item, Item::Acquire(_)));
             return Some(at);
         }
         let offered = self.offered.iter_mut().find(|offered| offered.item == Some(item))?;
@@ -201,7 +208,8 @@ impl Sender {
 
     /// Returns the unanswered request, if there is exactly one (`ER`).
     pub(super) fn only_unanswered(&self) -> Option<Item> {
-        let mut unanswered = self.sent.keys().copied().chain(self.offered.iter().filter_map(|it| it.item));
+        let mut unanswered =
+            self.sent.select(|_| true).into_iter().chain(self.offered.iter().filter_map(|it| it.item));
         let first = unanswered.next()?;
         if unanswered.next().is_none() { Some(first) } else { None }
     }
@@ -214,9 +222,8 @@ impl Sender {
 
     /// Returns whether any acquire is queued or unanswered.
     pub(super) fn has_acquires(&self) -> bool {
-        // Acquires sort after releases.
         !self.acquires.is_empty()
-            || matches!(self.sent.last_key_value(), Some((Item::Acquire(_), _)))
+            || self.sent_acquires > 0
             || self.offered.iter().any(|offered| matches!(offered.item, Some(Item::Acquire(_))))
     }
 

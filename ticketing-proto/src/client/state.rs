@@ -98,7 +98,7 @@ impl BrokerState {
     #[inline]
     pub(super) fn next_timer(&self) -> Option<(Instant, Timer)> {
         let acquire = self.acquires.timers.first().map(|(at, owner)| (at, Timer::Acquire(owner)));
-        let release = self.releases.timers.first().map(|(at, timer)| (at, Timer::Release(timer)));
+        let release = self.releases.first_timer().map(|(at, timer)| (at, Timer::Release(timer)));
         let link = self.links.timers.first().map(|(at, link)| (at, Timer::Link(link)));
         let probe = self.links.probe_deadlines().min().map(|(at, link)| (at, Timer::Probe(link)));
         let close = match self.lifecycle {
@@ -117,7 +117,7 @@ impl BrokerState {
         // After a long pause, one request passes through up to four timers.
         let requests = 4 * (self.acquires.timers.len() + self.tickets.timers.len() + self.calls.timers.len());
         let others =
-            self.releases.timers.len() + self.links.timers.len() + self.links.probe_deadlines().count();
+            self.releases.timer_count() + self.links.timers.len() + self.links.probe_deadlines().count();
         for _ in 0..requests + others + 2 {
             let Some((_, timer)) = self.next_timer().filter(|&(at, _)| at <= now) else { break };
             match timer {

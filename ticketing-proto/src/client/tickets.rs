@@ -1,15 +1,18 @@
 //! Owns all tickets: tracks their validity, renews them and reports their loss (`XR-4`, `XR-5`).
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::time::Duration;
 
+use smallvec::SmallVec;
+
 use super::calls::{Answer, CALL_TIMEOUT, Calls, Op, Origin, Outcome};
+use super::collections::RisingSet;
 use super::error::{CallError, Loss};
 use super::event::{AcquireId, CallId, Event, TicketId};
 use super::links::Links;
 use super::terms::{Extras, Grant, Terms, less_drift};
+use super::ticket_map::TicketMap;
 use super::timers::Timers;
 use crate::id::{ConnectionId, Owner, RequestId, Token};
 use crate::key::Key;
@@ -57,7 +60,7 @@ pub(super) struct Ticket {
     /// `None` for a base ticket, which can only expire.
     pub(super) renewal: Option<Renewal>,
     /// The renewals in flight.
-    calls: Vec<CallId>,
+    calls: SmallVec<[CallId; 1]>,
     /// Whether one of `calls` is automatic.
     is_renewing: bool,
     /// Whether the hold's limit is above 1.
@@ -96,6 +99,12 @@ impl Ticket {
         ))
     }
 
+    /// Sets the timer for the next renewal, no sooner than `earliest`, or else for the end of validity.
+    fn schedule(&mut self, id: TicketId, earliest: Instant, timers: &mut Timers<TicketId>) {
+        let at = self.renews_at().map_or(self.valid_until, |at| at.max(earliest).min(self.valid_until));
+        timers.set(&mut self.timer, id, Some(at));
+    }
+
     /// Returns a renewal that reaches the limit but does not keep the lock much longer.
     fn op(&self, now: Instant, token: Token, lease: Option<Lease>) -> Option<Op> {
         let renewal = self.renewal?;
@@ -108,9 +117,9 @@ impl Ticket {
 
 #[derive(Default, Debug)]
 pub(super) struct Tickets {
-    tickets: BTreeMap<TicketId, Ticket>,
+    tickets: TicketMap<Ticket>,
     /// Tickets that wait for a slot in the window, soonest to expire first.
-    due: BTreeSet<(Instant, TicketId)>,
+    due: RisingSet<(Instant, TicketId)>,
     renewing: usize,
     /// The number of tickets with a limit above 1, by key.
     shared: BTreeMap<Key, usize>,
@@ -122,18 +131,17 @@ pub(super) struct Tickets {
 }
 
 impl Tickets {
-    pub(super) fn is_empty(&self) -> bool {
-        self.tickets.is_empty()
+    pub(super) const fn is_empty(&self) -> bool {
+        self.tickets.len() == 0
     }
 
-    /// Returns the tickets with this token, newest first.
-    fn with_token(&self, token: Token) -> impl Iterator<Item = (TicketId, &Ticket)> {
-        let newest = (token, Owner::new(u64::MAX).expect("not 0"));
-        self.tickets.range((token, Owner::FIRST)..=newest).rev().map(|(&id, ticket)| (id, ticket))
+    /// Returns whether an automatic renewal waits to be started.
+    pub(super) fn has_due(&self) -> bool {
+        !self.due.is_empty()
     }
 
     pub(super) fn find(&self, key: &Key, token: Token) -> Option<(TicketId, &Ticket)> {
-        self.with_token(token).find(|(_, ticket)| ticket.has_key(key))
+        self.tickets.with_token(token).find(|(_, ticket)| ticket.has_key(key))
     }
 
     /// Returns whether a ticket is among the holds that `blocker` describes. The server names only one of them.
@@ -149,7 +157,10 @@ impl Tickets {
 
     /// Returns the key of the newest base ticket with this token.
     pub(super) fn base_key(&self, token: Token) -> Option<&Key> {
-        self.with_token(token).find(|(_, ticket)| ticket.renewal.is_none()).map(|(_, ticket)| &ticket.key)
+        self.tickets
+            .with_token(token)
+            .find(|(_, ticket)| ticket.renewal.is_none())
+            .map(|(_, ticket)| &ticket.key)
     }
 
     pub(super) fn is_valid(&self, now: Instant, id: TicketId) -> bool {
@@ -168,13 +179,15 @@ impl Tickets {
         terms: &Terms,
     ) -> Grant {
         if self.tickets.len() >= self.sweep_at.max(MIN_SWEEP) {
-            self.tickets.retain(|_, ticket| ticket.watch == Watch::Watched || ticket.valid_until > now);
+            let leaked =
+                self.tickets.select(|ticket| ticket.watch != Watch::Watched && ticket.valid_until <= now);
+            leaked.iter().for_each(|id| drop(self.tickets.remove(id)));
             self.sweep_at = 2 * self.tickets.len();
         }
         let is_automatic = terms.extras.as_ref().is_some_and(|extras| extras.is_auto_renewed);
         let limit = terms.limit(now);
         let valid_until = limit.map_or(grant.valid_until, |limit| grant.valid_until.min(limit));
-        let ticket = Ticket {
+        let mut ticket = Ticket {
             key: grant.key.clone(),
             set: terms.extras.as_ref().filter(|extras| !extras.more_keys.is_empty()).cloned(),
             valid_until,
@@ -187,7 +200,7 @@ impl Tickets {
                 is_automatic,
                 limit,
             }),
-            calls: Vec::new(),
+            calls: SmallVec::new(),
             is_renewing: false,
             is_shared: terms.sharing_limit().is_some(),
             refusal: None,
@@ -196,10 +209,10 @@ impl Tickets {
         if ticket.is_shared {
             *self.shared.entry(grant.key.clone()).or_default() += 1;
         }
-        self.tickets.insert((grant.token, owner), ticket);
         if request.is_some() {
-            self.schedule((grant.token, owner), now);
+            ticket.schedule((grant.token, owner), now, &mut self.timers);
         }
+        self.tickets.insert((grant.token, owner), ticket);
         Grant { valid_until, ..grant }
     }
 
@@ -209,15 +222,8 @@ impl Tickets {
             && let Some(ticket) = self.tickets.get_mut(&id).filter(|ticket| ticket.watch == Watch::Unwatched)
         {
             ticket.watch = Watch::Watched;
-            self.schedule(id, now);
+            ticket.schedule(id, now, &mut self.timers);
         }
-    }
-
-    /// Sets the timer for the next renewal, no sooner than `earliest`, or else for the end of validity.
-    fn schedule(&mut self, id: TicketId, earliest: Instant) {
-        let Some(ticket) = self.tickets.get_mut(&id) else { return };
-        let at = ticket.renews_at().map_or(ticket.valid_until, |at| at.max(earliest).min(ticket.valid_until));
-        self.timers.set(&mut ticket.timer, id, Some(at));
     }
 
     /// Forgets a ticket and stops its renewals.
@@ -231,7 +237,7 @@ impl Tickets {
                 self.shared.remove(&ticket.key);
             }
         }
-        self.due.remove(&(ticket.valid_until, id));
+        self.due.remove((ticket.valid_until, id));
         self.timers.set(&mut ticket.timer, id, None);
         ticket.calls.iter().for_each(|&call| calls.end(call, Err(CallError::NotHeld), links));
         Some(ticket)
@@ -265,9 +271,7 @@ impl Tickets {
 
     /// Reports the loss of the tickets whose request ID is being cancelled.
     pub(super) fn cancel(&mut self, request: RequestId, calls: &mut Calls, links: &mut Links) {
-        let matching =
-            self.tickets.iter().filter(|(_, ticket)| ticket.renewal.is_some_and(|it| it.request == request));
-        let ids: Vec<_> = matching.map(|(&id, _)| id).collect();
+        let ids = self.tickets.select(|ticket| ticket.renewal.is_some_and(|it| it.request == request));
         ids.into_iter().for_each(|id| self.lose(id, Loss::NotHeld, calls, links));
     }
 
@@ -296,8 +300,9 @@ impl Tickets {
     /// Starts the automatic renewals that are due and fit in the window.
     pub(super) fn dispatch(&mut self, now: Instant, calls: &mut Calls) {
         while self.renewing < WINDOW
-            && let Some((_, id)) = self.due.pop_first()
+            && let Some(due @ (_, id)) = self.due.first()
         {
+            self.due.remove(due);
             if let Some(ticket) = self.tickets.get_mut(&id)
                 && let Some(op) = ticket.op(now, id.0, None)
             {
@@ -328,11 +333,12 @@ impl Tickets {
 
     /// Records that no automatic renewal can be sent, because the secret is refused.
     pub(super) fn note_locked_out(&mut self) {
-        let automatic = self
-            .tickets
-            .iter_mut()
-            .filter(|(_, ticket)| ticket.renewal.is_some_and(|it| it.is_automatic) && !ticket.is_at_limit());
-        self.events.extend(automatic.filter_map(|(&id, ticket)| ticket.refuse(id, CallError::Auth)));
+        let is_automatic =
+            |ticket: &Ticket| ticket.renewal.is_some_and(|it| it.is_automatic) && !ticket.is_at_limit();
+        for id in self.tickets.select(is_automatic) {
+            self.events
+                .extend(self.tickets.get_mut(&id).and_then(|ticket| ticket.refuse(id, CallError::Auth)));
+        }
     }
 
     /// Frees an automatic renewal's slot in the window.
@@ -359,15 +365,15 @@ impl Tickets {
             self.lose(id, Loss::NotHeld, calls, links);
         }
         let ticket = self.tickets.get_mut(&id).ok_or(CallError::NotHeld)?;
-        ticket.calls.retain(|&other| other != call);
-        self.due.remove(&(ticket.valid_until, id));
+        ticket.calls.retain(|other| *other != call);
+        self.due.remove((ticket.valid_until, id));
         let Ok(Answer::ValidUntil(confirmed)) = outcome else {
             if let Err(error) = outcome
                 && !matches!(error, CallError::Unconfirmed | CallError::Closed)
             {
                 self.events.extend(ticket.refuse(id, error));
             }
-            self.schedule(id, now + REFUSAL_PAUSE);
+            ticket.schedule(id, now + REFUSAL_PAUSE, &mut self.timers);
             return outcome;
         };
         let valid_until =
@@ -376,7 +382,7 @@ impl Tickets {
             (ticket.valid_until, ticket.refusal) = (valid_until, None);
             self.events.push_back(Event::Renewed { ticket: AcquireId(id.1), token: id.0, valid_until });
         }
-        self.schedule(id, now);
+        ticket.schedule(id, now, &mut self.timers);
         Ok(Answer::ValidUntil(valid_until))
     }
 }

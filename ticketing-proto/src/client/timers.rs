@@ -1,25 +1,25 @@
-use alloc::collections::BTreeSet;
-
+use super::collections::RisingSet;
 use crate::time::Instant;
 
 /// The deadlines of one component, at most one per key. Ordered by time, then by key.
 #[derive(Debug)]
-pub(super) struct Timers<K>(BTreeSet<(Instant, K)>);
+pub(super) struct Timers<K>(RisingSet<(Instant, K)>);
 
 impl<K> Default for Timers<K> {
     fn default() -> Self {
-        Self(BTreeSet::new())
+        Self(RisingSet::default())
     }
 }
 
 impl<K: Copy + Ord> Timers<K> {
     /// Sets or clears the deadline of `key`. `slot` stores the key's current deadline.
+    #[inline]
     pub(super) fn set(&mut self, slot: &mut Option<Instant>, key: K, at: Option<Instant>) {
         if *slot == at {
             return;
         }
         if let Some(old) = slot.take() {
-            self.0.remove(&(old, key));
+            self.0.remove((old, key));
         }
         if let Some(new) = at {
             self.0.insert((new, key));
@@ -31,8 +31,9 @@ impl<K: Copy + Ord> Timers<K> {
         self.0.len()
     }
 
+    #[inline]
     pub(super) fn first(&self) -> Option<(Instant, K)> {
-        self.0.first().copied()
+        self.0.first()
     }
 }
 

@@ -145,6 +145,6 @@ impl Acquires {
     /// Returns whether a base ticket or an unclaimed grant has this token (`CA-13`).
     fn is_in_use(&self, token: Token, cx: &Context<'_>) -> bool {
         let is_granted = |acquire: &Acquire| matches!(&acquire.caller, Caller::Granted { grant, .. } if grant.token == token);
-        cx.tickets.base_key(token).is_some() || self.requests.values().any(is_granted)
+        cx.tickets.base_key(token).is_some() || self.requests.any(is_granted)
     }
 }

@@ -22,7 +22,9 @@ impl Acquires {
         reply: Reply<'_>,
         cx: &mut Context<'_>,
     ) -> Result<(), ProtocolError> {
-        let Some(acquire) = self.copies.get(&number).and_then(|owner| self.requests.get_mut(owner)) else {
+        let owner = self.copies.get(&number).copied();
+        let Some((owner, acquire)) = owner.and_then(|owner| Some((owner, self.requests.get_mut(&owner)?)))
+        else {
             return if number <= self.last_copy { Ok(()) } else { Err(ProtocolError::UnknownAnswer) };
         };
         let sent_at =
@@ -52,7 +54,7 @@ impl Acquires {
                     copies.position = Some(position);
                 }
                 if acquire.next_lease.is_some() {
-                    self.requeue(self.copies[&number], cx);
+                    self.requeue(owner, cx);
                 }
             }
             Reply::Acquired { token, queued_ms, .. } => {
@@ -166,8 +168,10 @@ impl Acquires {
             // The next copy finds the hold, which renews it.
             return self.send_copy(owner, copy.link, cx.links);
         };
-        self.drop_unsent(owner, cx.links);
-        self.withdraw_copies(owner, cx);
+        if !copies.sent.is_empty() {
+            self.drop_unsent(owner, cx.links);
+            self.withdraw_copies(owner, cx);
+        }
         self.grant(owner, Grant { key, token, valid_until }, from);
     }
 }

@@ -45,11 +45,13 @@ impl Acquires {
 
     /// Assigns a request ID, and sends the first copy.
     pub(super) fn start_resumable(&mut self, owner: Owner, link: usize, links: &mut Links) {
-        let Some(acquire) = self.requests.get(&owner) else { return };
+        let Some(acquire) = self.requests.get_mut(&owner) else { return };
         let request = acquire.terms.request().unwrap_or_else(|| self.request_ids.next());
-        let copies = Some(Copies::new(request, acquire.terms.position()));
-        self.update(owner, |acquire| (acquire.copies, acquire.pauses) = (copies, 0));
-        self.send_copy(owner, link, links);
+        // `Done` is in no queue or count. Sending enters the next stage, which is cheaper than two updates.
+        self.stages.remove(owner, acquire);
+        acquire.copies = Some(Copies::new(request, acquire.terms.position()));
+        (acquire.stage, acquire.pauses) = (Stage::Done, 0);
+        self.send_next_copy(owner, link, links);
     }
 
     /// Stops tracking a copy, and returns it with its acquire.
@@ -80,16 +82,17 @@ impl Acquires {
     /// Sends a new copy on `link`, or on the next available connection if `link` cannot carry it.
     pub(super) fn send_copy(&mut self, owner: Owner, link: usize, links: &mut Links) {
         self.drop_unsent(owner, links);
-        let needs_sharing = |acquire: &Acquire| acquire.terms.sharing_limit().is_some();
-        if !links.carries_extended(link)
-            || !links.has_sharing(link) && self.requests.get(&owner).is_some_and(needs_sharing)
-        {
-            return self.enter(owner, Stage::Pending);
-        }
+        self.send_next_copy(owner, link, links);
+    }
+
+    fn send_next_copy(&mut self, owner: Owner, link: usize, links: &mut Links) {
         let Some(Acquire { copies: Some(copies), terms, next_lease, .. }) = self.requests.get_mut(&owner)
         else {
             return;
         };
+        if !links.carries_extended(link) || !links.has_sharing(link) && terms.sharing_limit().is_some() {
+            return self.enter(owner, Stage::Pending);
+        }
         terms.lease = next_lease.take().unwrap_or(terms.lease);
         self.resumes += u64::from(copies.is_in_doubt || copies.position.is_some());
         self.last_copy += 1;
@@ -108,8 +111,8 @@ impl Acquires {
     }
 
     pub(super) fn dispatch_copies(&mut self, cx: &mut Context<'_>) {
-        while let Some((&owner, acquire)) =
-            self.stages.pending_copies.first().and_then(|owner| self.requests.get_key_value(owner))
+        while let Some(owner) = self.stages.pending_copies.first()
+            && let Some(acquire) = self.requests.get(&owner)
         {
             let route = match acquire.terms.sharing_limit() {
                 Some(_) => cx.links.route_sharing(cx.now, None),

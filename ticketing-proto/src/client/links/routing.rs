@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use super::Links;
 use crate::client::error::Failure;
-use crate::client::link::{Link, Phase, Role};
+use crate::client::link::{Link, Phase, Renegotiation, Role};
 use crate::time::Instant;
 
 /// How long a base handshake counts as evidence that the server lacks the extension (`XN-3`).
@@ -126,19 +126,33 @@ impl Links {
         avoids: impl Fn(usize) -> bool,
         needs_extension: bool,
     ) -> Option<usize> {
-        let can_carry = |&link: &usize| {
-            let is_base = self.links[link].is_ready() && !self.is_extended(link);
-            (self.carries_extended(link) || is_base && !needs_extension) && !avoids(link)
-        };
-        let rank = |&link: &usize| {
-            let state = &self.links[link];
-            let is_serving = self.hint.is_some() && state.role == Role::Serving;
-            let is_retired = state.retired_at.is_some();
-            (!self.is_to_leader(link), is_retired, !is_serving, !state.may_serve(), state.is_forwarded)
-        };
         let count = self.links.len();
-        let best =
-            (0..count).map(|step| (self.round_robin + step) % count).filter(can_carry).min_by_key(rank)?;
+        let mut best = (u8::MAX, None);
+        let mut link = self.round_robin;
+        for _ in 0..count {
+            link = if link < count { link } else { 0 };
+            let state = &self.links[link];
+            let is_retired = state.retired_at.is_some();
+            if state.is_ready()
+                && (if state.is_extended { !is_retired } else { !needs_extension })
+                && !avoids(link)
+            {
+                let is_serving = self.hint.is_some() && state.role == Role::Serving;
+                let flaws = [
+                    !self.is_to_leader(link),
+                    is_retired,
+                    !is_serving,
+                    !state.may_serve(),
+                    state.is_forwarded,
+                ];
+                let rank = flaws.into_iter().fold(0, |rank, flaw| rank << 1 | u8::from(flaw));
+                if rank < best.0 {
+                    best = (rank, Some(link));
+                }
+            }
+            link += 1;
+        }
+        let best = best.1?;
         self.round_robin = best + 1;
         Some(best)
     }
@@ -179,6 +193,16 @@ impl Links {
         // Base waiters occupy every connection, and closing one would fail them.
         let is_occupied = |link: &Link| link.retired_at.is_some_and(|at| at + FRESH_FOR <= now);
         !is_connecting && self.links.iter().filter(|link| link.is_ready()).all(is_occupied)
+    }
+
+    /// Returns whether every connection is extended and usable, so that none needs to be opened or replaced.
+    pub(in crate::client) fn are_all_current(&self) -> bool {
+        self.links.iter().all(|link| {
+            link.is_extended
+                && link.is_ready()
+                && link.retired_at.is_none()
+                && link.renegotiation == Renegotiation::Never
+        })
     }
 
     /// Returns a connection to close and reopen, with the reason.

@@ -1,8 +1,6 @@
 //! Releases on extended connections, and releases of extended holds.
 
-use alloc::vec::Vec;
-
-use super::{Release, Releases, State};
+use super::{Release, Releases, Requester, State};
 use crate::client::calls::{BACKGROUND_TIMEOUT, MAX_BACKGROUND};
 use crate::client::error::{Failure, ProtocolError, ReleaseError, Released};
 use crate::client::frame_id::FrameId;
@@ -27,10 +25,7 @@ impl Releases {
         if self.is_closed || self.extended >= MAX_BACKGROUND || self.requests.contains_key(&token) {
             return false;
         }
-        self.enqueue(now, key.clone(), token, Some(from), now + BACKGROUND_TIMEOUT, None);
-        self.set_compensation(token, false);
-        self.requests.entry(token).and_modify(|release| release.is_extended = true);
-        self.extended += 1;
+        self.enqueue(now, key.clone(), token, Some(from), now + BACKGROUND_TIMEOUT, Requester::Extended);
         true
     }
 
@@ -53,9 +48,7 @@ impl Releases {
             State::Exhausted => true,
             State::Pending | State::Ambiguous | State::Complete => false,
         };
-        let displaced = self.requests.iter().filter(|(_, release)| is_displaced(release));
-        let tokens: Vec<_> = displaced.map(|(&token, _)| token).collect();
-        tokens.into_iter().for_each(|token| self.enter(token, State::Pending));
+        self.requests.select(is_displaced).into_iter().for_each(|token| self.enter(token, State::Pending));
     }
 
     pub(in crate::client) fn handle_extended_reply(

@@ -88,11 +88,16 @@ impl BrokerState {
                 self.releases.reroute(&self.links);
                 self.releases.dispatch(now, &mut self.links);
             }
-            self.dispatch_calls(now);
+            if self.calls.needs_dispatch() || self.tickets.has_due() || self.links.is_stopping() {
+                self.dispatch_calls(now);
+            }
             let Self { acquires, releases, links, calls, tickets, .. } = self;
             acquires.dispatch(&mut Context { now, links, calls, tickets });
             let is_blocked = (calls.has_pending() || acquires.has_pending_copies()) && links.is_any_ready();
             self.recheck_at = is_blocked.then(|| self.recheck_at.unwrap_or(now + RECHECK));
+            if links.are_all_current() {
+                return;
+            }
             if acquires.has_resumable_in_flight() || !calls.are_settled() || releases.has_extended() {
                 links.shorten_backoff(now);
             }
@@ -102,6 +107,7 @@ impl BrokerState {
     }
 
     /// Delivers the results of calls and sends new calls. Each can cause the other.
+    #[inline(never)]
     fn dispatch_calls(&mut self, now: Instant) {
         loop {
             self.deliver_results(now);

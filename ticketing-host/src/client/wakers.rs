@@ -1,0 +1,106 @@
+//! The wakers of the futures that wait on a client.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::RangeInclusive;
+use std::task::Waker;
+
+use foldhash::fast::RandomState;
+use ticketing_proto::client::{AcquireId, CallId, Event, ReleaseId};
+
+use super::leases::TicketId;
+
+/// The map of requests is not shrunk below this capacity.
+const MIN_CAPACITY: usize = 4096;
+
+/// The condition that a future waits for.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub(super) enum Wait {
+    /// The outcome of an acquire.
+    Acquire(AcquireId),
+    /// The outcome of a release.
+    Release(ReleaseId),
+    /// The result of a renewal, cancel or ping.
+    Call(CallId),
+    /// The loss of a ticket. The number comes from `Shared::next_wait_number`.
+    Loss(TicketId, u64),
+    /// A usable connection. The number comes from `Shared::next_wait_number`.
+    Ready(u64),
+    /// The exit of the driver. The number comes from `Shared::next_wait_number`.
+    End(u64),
+}
+
+impl Wait {
+    /// Returns the wait that `event` ends, if the event announces the result of a request.
+    pub(super) const fn ended_by(event: Event) -> Option<Self> {
+        match event {
+            Event::AcquireEnded(id) => Some(Self::Acquire(id)),
+            Event::ReleaseEnded(id) => Some(Self::Release(id)),
+            Event::RenewEnded(id) | Event::CancelEnded(id) | Event::PingEnded(id) | Event::QueryEnded(id) => {
+                Some(Self::Call(id))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// At most one waker per [`Wait`].
+#[derive(Default, Debug)]
+pub(super) struct Wakers {
+    /// Every operation passes through this map, so it is not ordered.
+    requests: HashMap<Wait, Waker, RandomState>,
+    /// The waits that are woken by range.
+    conditions: BTreeMap<Wait, Waker>,
+}
+
+impl Wakers {
+    pub(super) fn insert(&mut self, wait: Wait, waker: Waker) -> Option<Waker> {
+        match wait {
+            Wait::Acquire(_) | Wait::Release(_) | Wait::Call(_) => self.requests.insert(wait, waker),
+            Wait::Loss(..) | Wait::Ready(_) | Wait::End(_) => self.conditions.insert(wait, waker),
+        }
+    }
+
+    pub(super) fn remove(&mut self, wait: Wait) -> Option<Waker> {
+        if self.requests.capacity() > MIN_CAPACITY.max(8 * self.requests.len()) {
+            self.requests.shrink_to(2 * self.requests.len());
+        }
+        match wait {
+            Wait::Acquire(_) | Wait::Release(_) | Wait::Call(_) => self.requests.remove(&wait),
+            Wait::Loss(..) | Wait::Ready(_) | Wait::End(_) => self.conditions.remove(&wait),
+        }
+    }
+
+    /// Moves the wakers that wait for a usable connection to `woken`.
+    pub(super) fn take_ready(&mut self, woken: &mut Vec<Waker>) {
+        self.take_range(&(Wait::Ready(0)..=Wait::Ready(u64::MAX)), woken);
+    }
+
+    /// Moves the wakers that wait for the loss of `ticket` to `woken`.
+    pub(super) fn take_losses(&mut self, ticket: TicketId, woken: &mut Vec<Waker>) {
+        self.take_range(&(Wait::Loss(ticket, 0)..=Wait::Loss(ticket, u64::MAX)), woken);
+    }
+
+    fn take_range(&mut self, range: &RangeInclusive<Wait>, woken: &mut Vec<Waker>) {
+        while !self.conditions.is_empty()
+            && let Some((&wait, _)) = self.conditions.range(range.clone()).next()
+        {
+            woken.extend(self.conditions.remove(&wait));
+        }
+    }
+
+    /// Returns the ticket of each wait for a loss.
+    pub(super) fn watched_tickets(&self) -> impl Iterator<Item = TicketId> {
+        self.conditions
+            .keys()
+            .filter_map(|wait| if let Wait::Loss(ticket, _) = *wait { Some(ticket) } else { None })
+    }
+
+    pub(super) fn wake_all(self) {
+        self.requests.into_values().chain(self.conditions.into_values()).for_each(Waker::wake);
+    }
+
+    #[cfg(test)]
+    pub(super) fn len(&self) -> usize {
+        self.requests.len() + self.conditions.len()
+    }
+}
