@@ -52,11 +52,15 @@ impl Label {
     ///
     /// # Errors
     /// Returns [`InvalidLabel`] with the violated rule.
-    #[inline]
+    #[inline(always)]
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, InvalidLabel> {
         if bytes.is_empty() {
             return Ok(Self::EMPTY);
         }
+        Self::from_utf8(bytes)
+    }
+
+    fn from_utf8(bytes: &[u8]) -> Result<Self, InvalidLabel> {
         Self::new(str::from_utf8(bytes).map_err(|error| InvalidLabel::NotUtf8 { at: error.valid_up_to() })?)
     }
 

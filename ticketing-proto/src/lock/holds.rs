@@ -463,7 +463,7 @@ impl<X: Default> Holds<X> {
         if hold.details == NONE {
             return;
         }
-        let Details { ref owner, keys, label } = self.details[hold.details];
+        let Details { owner, keys, label } = self.details.remove(hold.details);
         if let Owner::Extended(extension) = owner {
             self.by_request.remove_index(self.request_hasher.hash(extension.request), hold.id.0);
             self.extended_len -= 1;
@@ -474,7 +474,6 @@ impl<X: Default> Holds<X> {
         if label != NONE {
             self.labels.remove(label);
         }
-        self.details.remove(hold.details);
     }
 
     /// Applies [`Change::Renew`](super::Change::Renew) to an extended hold. Returns `None` if the tokens are

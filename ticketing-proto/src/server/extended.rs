@@ -64,7 +64,6 @@ pub(super) const fn revocable(status: &Status) -> Option<Grant> {
 }
 
 /// Appends the reply for a result. `scope` is the connection's credential, if it is restricted.
-#[inline]
 pub(super) fn encode(
     id: u64,
     status: &Status,
@@ -90,8 +89,8 @@ fn encode_visible(id: u64, state: &KeyState, scope: Option<&Credential>, out: &m
     encode_holders(id, &state, out);
 }
 
-#[inline]
-fn reply(id: u64, status: &Status, slot: u16) -> Reply<'static> {
+#[inline(always)]
+pub(super) fn reply(id: u64, status: &Status, slot: u16) -> Reply<'static> {
     match *status {
         Status::Granted { grant, queued } => {
             let queued_ms = u32::try_from(queued.as_millis()).unwrap_or(u32::MAX);

@@ -14,7 +14,8 @@ use crate::server::exchange::WireRole;
 use crate::server::extended::{self, Session, Stamp};
 use crate::server::peers::Deferred;
 use crate::sharing::Limit;
-use crate::wire::extended::{Acquire, Reason, Refused, Reply, Request};
+use crate::wire::FromClient;
+use crate::wire::extended::{Acquire, Frame, Invalid, Reason, Refused, Reply, Request, parse_release};
 
 /// Executes all complete requests in `input`, and returns whether there were any.
 pub(super) fn serve<L: Locks>(
@@ -24,59 +25,30 @@ pub(super) fn serve<L: Locks>(
     delivery: &mut Delivery,
     scope: Option<&Credential>,
 ) -> Result<bool, CloseReason> {
-    let (mut is_any, terms) = (false, (session.is_local, session.decoder.has_sharing()));
-    while let Some(frame) = session.decoder.next(&mut input).map_err(CloseReason::MalformedExtended)? {
-        let request = Request::parse(frame).map_err(CloseReason::MalformedExtended)?;
+    let Session { decoder, stamp, is_local } = session;
+    let mut batch = Batch { stamp, is_local: *is_local, has_sharing: decoder.has_sharing(), delivery, scope };
+    let is_unrestricted = scope.is_none() && serving.is_serving() && !serving.is_shutting_down;
+    let mut is_any = false;
+    while let Some(frame) = decoder.next(&mut input).map_err(CloseReason::MalformedExtended)? {
+        // The common ops skip `Request`, which costs as much to build and copy as they do to parse.
+        match frame.op() {
+            b'A' if is_unrestricted => serving.serve_acquire(frame, &mut batch)?,
+            b'R' if is_unrestricted => serving.serve_release(frame, &mut batch)?,
+            _ => serving.serve_any(frame, &mut batch)?,
+        }
         is_any = true;
         serving.statistics.frames_in += 1;
-        let request = match request {
-            Ok(request) => request,
-            Err(Refused { id, reason }) => {
-                serving.reject(Reply::Error { id, reason }, delivery);
-                continue;
-            }
-        };
-        let id = request.id();
-        let operation = match request {
-            Request::Ping { .. } => {
-                delivery.push_frame(|out| Reply::Pong { id }.encode(out));
-                continue;
-            }
-            _ if !serving.accepts(&request) => Err(extended::redirect(id, serving.wire_role)),
-            _ if scope.is_some_and(|scope| !covers(scope, &request)) => {
-                Err(Reply::Error { id, reason: Reason::Forbidden })
-            }
-            // An empty node offers sharing before it knows the cluster's feature level (`SH-10`).
-            Request::AcquireLimited { .. } | Request::Query { .. } if !serving.locks.supports_sharing() => {
-                return Err(CloseReason::NotActive);
-            }
-            Request::Acquire(acquire) => {
-                serving.start_acquire(&mut session.stamp, terms, acquire, Limit::EXCLUSIVE, delivery)
-            }
-            Request::AcquireLimited { acquire, limit } => {
-                serving.start_acquire(&mut session.stamp, terms, acquire, limit, delivery)
-            }
-            Request::Release { token, key, .. } => Ok(Operation::Release { token, key }),
-            Request::Renew { request, token, lease, key, .. } => {
-                Ok(Operation::Renew { request, token, lease: lease.into(), key })
-            }
-            Request::Cancel { request, .. } => Ok(Operation::Cancel { request }),
-            Request::Withdraw { request, acquire, token, .. } => {
-                Ok(Operation::Withdraw { request, acquire, token: token.map_or(0, Token::value) })
-            }
-            Request::Query { wait, key, version, .. } => {
-                let limit = if session.is_local { u32::MAX } else { serving.limits.acquires_per_connection };
-                let wait = Duration::from_secs(wait.into());
-                Ok(Operation::Query { key, version, wait, connection_limit: limit })
-            }
-            Request::Stop { query, .. } => Ok(Operation::Stop { query }),
-        };
-        match &operation {
-            Ok(operation) => serving.execute(id, operation, delivery, scope),
-            Err(reply) => serving.reject(*reply, delivery),
-        }
     }
     Ok(is_any)
+}
+
+/// The state of the connection whose requests are being executed.
+struct Batch<'a> {
+    stamp: &'a mut Stamp,
+    is_local: bool,
+    has_sharing: bool,
+    delivery: &'a mut Delivery,
+    scope: Option<&'a Credential>,
 }
 
 /// Checks the keys in the frame. The lock table checks the other keys of the hold or waiter.
@@ -94,29 +66,126 @@ fn covers(scope: &Credential, request: &Request<'_>) -> bool {
 }
 
 impl<L: Locks> Serving<'_, L> {
+    #[inline(never)]
+    fn serve_acquire(
+        &mut self,
+        frame: Frame<'_, FromClient>,
+        batch: &mut Batch<'_>,
+    ) -> Result<(), CloseReason> {
+        match Acquire::parse(frame) {
+            Ok(acquire) => self.acquire(acquire, Limit::EXCLUSIVE, None, batch),
+            Err(invalid) => self.reject_invalid(invalid, batch.delivery)?,
+        }
+        Ok(())
+    }
+
+    #[inline(never)]
+    fn serve_release(
+        &mut self,
+        frame: Frame<'_, FromClient>,
+        batch: &mut Batch<'_>,
+    ) -> Result<(), CloseReason> {
+        match parse_release(frame) {
+            Ok((id, token, key)) => {
+                self.execute(id, &Operation::Release { token, key }, batch.delivery, None)
+            }
+            Err(invalid) => self.reject_invalid(invalid, batch.delivery)?,
+        }
+        Ok(())
+    }
+
+    #[inline(never)]
+    fn serve_any(&mut self, frame: Frame<'_, FromClient>, batch: &mut Batch<'_>) -> Result<(), CloseReason> {
+        let request = match Request::parse_any(frame) {
+            Ok(request) => request,
+            Err(invalid) => return self.reject_invalid(invalid, batch.delivery),
+        };
+        let id = request.id();
+        match request {
+            Request::Ping { .. } => batch.delivery.push_frame(|out| Reply::Pong { id }.encode(out)),
+            _ if !self.accepts(&request) => {
+                self.reject(extended::redirect(id, self.wire_role), batch.delivery)
+            }
+            _ if batch.scope.is_some_and(|scope| !covers(scope, &request)) => {
+                self.reject(Reply::Error { id, reason: Reason::Forbidden }, batch.delivery);
+            }
+            // An empty node offers sharing before it knows the cluster's feature level (`SH-10`).
+            Request::AcquireLimited { .. } | Request::Query { .. } if !self.locks.supports_sharing() => {
+                return Err(CloseReason::NotActive);
+            }
+            Request::Acquire(acquire) => self.acquire_any(acquire, Limit::EXCLUSIVE, batch),
+            Request::AcquireLimited { acquire, limit } => self.acquire_any(acquire, limit, batch),
+            Request::Release { token, key, .. } => {
+                self.execute_any(id, &Operation::Release { token, key }, batch)
+            }
+            Request::Renew { request, token, lease, key, .. } => {
+                self.execute_any(id, &Operation::Renew { request, token, lease: lease.into(), key }, batch);
+            }
+            Request::Cancel { request, .. } => self.execute_any(id, &Operation::Cancel { request }, batch),
+            Request::Withdraw { request, acquire, token, .. } => {
+                let token = token.map_or(0, Token::value);
+                self.execute_any(id, &Operation::Withdraw { request, acquire, token }, batch);
+            }
+            Request::Query { wait, key, version, .. } => {
+                let limit = if batch.is_local { u32::MAX } else { self.limits.acquires_per_connection };
+                let wait = Duration::from_secs(wait.into());
+                self.execute_any(
+                    id,
+                    &Operation::Query { key, version, wait, connection_limit: limit },
+                    batch,
+                );
+            }
+            Request::Stop { query, .. } => self.execute_any(id, &Operation::Stop { query }, batch),
+        }
+        Ok(())
+    }
+
+    #[inline(never)]
+    fn acquire_any(&mut self, acquire: Acquire<'_>, limit: Limit, batch: &mut Batch<'_>) {
+        self.acquire(acquire, limit, batch.scope, batch);
+    }
+
+    #[inline(never)]
+    fn execute_any(&mut self, id: u64, operation: &Operation<'_>, batch: &mut Batch<'_>) {
+        self.execute(id, operation, batch.delivery, batch.scope);
+    }
+
+    #[cold]
+    fn reject_invalid(&mut self, invalid: Invalid, delivery: &mut Delivery) -> Result<(), CloseReason> {
+        match invalid {
+            Invalid::Refused(Refused { id, reason }) => self.reject(Reply::Error { id, reason }, delivery),
+            Invalid::Malformed(malformed) => return Err(CloseReason::MalformedExtended(malformed)),
+        }
+        Ok(())
+    }
+
+    const fn is_serving(&self) -> bool {
+        matches!(self.wire_role, WireRole::Active) && self.extension.is_offered
+    }
+
     /// A server that is shutting down still executes everything but acquires (`TR-8`).
     #[inline]
     const fn accepts(&self, request: &Request<'_>) -> bool {
-        matches!(self.wire_role, WireRole::Active)
-            && self.extension.is_offered
+        self.is_serving()
             && !(self.is_shutting_down
                 && matches!(request, Request::Acquire(_) | Request::AcquireLimited { .. }))
     }
 
-    /// Checks the stamp of an acquire, and counts the acquire as in flight.
-    #[inline]
-    fn start_acquire<'a>(
-        &self,
-        latest: &mut Stamp,
-        (is_local, explains_timeout): (bool, bool),
-        acquire: Acquire<'a>,
+    /// Checks the stamp of an acquire, counts the acquire as in flight, and executes it.
+    #[inline(always)]
+    fn acquire(
+        &mut self,
+        acquire: Acquire<'_>,
         limit: Limit,
-        delivery: &mut Delivery,
-    ) -> Result<Operation<'a>, Reply<'static>> {
+        scope: Option<&Credential>,
+        batch: &mut Batch<'_>,
+    ) {
         let Acquire { id, stamp, request, attempt, wait, lease, label, keys, position } = acquire;
-        latest.check(stamp, self.locks.horizon()).map_err(|stamp| Reply::Stale { id, stamp })?;
-        delivery.acquire_received();
-        Ok(Operation::Acquire(Resumable {
+        if let Err(stamp) = batch.stamp.check(stamp, self.locks.horizon()) {
+            return self.reject(Reply::Stale { id, stamp }, batch.delivery);
+        }
+        batch.delivery.acquire_received();
+        let operation = Operation::Acquire(Resumable {
             request,
             keys,
             wait: Duration::from_secs(wait.into()),
@@ -124,10 +193,12 @@ impl<L: Locks> Serving<'_, L> {
             attempt,
             label: (!label.is_empty()).then_some(label),
             position,
-            is_over_limit: delivery.in_flight() > self.limits.acquires_per_connection && !is_local,
+            is_over_limit: batch.delivery.in_flight() > self.limits.acquires_per_connection
+                && !batch.is_local,
             limit,
-            explains_timeout,
-        }))
+            explains_timeout: batch.has_sharing,
+        });
+        self.execute(id, &operation, batch.delivery, scope);
     }
 
     #[cold]
@@ -140,7 +211,7 @@ impl<L: Locks> Serving<'_, L> {
         delivery.push_frame(|out| reply.encode(out));
     }
 
-    #[inline]
+    #[inline(always)]
     fn execute(
         &mut self,
         id: u64,
@@ -156,30 +227,68 @@ impl<L: Locks> Serving<'_, L> {
         let result = self.locks.execute(self.now, caller, operation);
         // The reply to a stopped query precedes the reply to the stop (`WA-6`).
         if kind == OperationKind::Stop {
-            self.route_completions(delivery, scope);
+            self.route_completions(None, delivery, scope);
         }
-        match &result {
+        match result {
             None if self.locks.watchers() > watchers => {}
             None => delivery.defer(extended::asked(kind)),
-            Some(status @ Status::Queued(_)) => {
-                delivery.defer(Asked::Waiter);
-                delivery.push_frame(|out| extended::encode(id, status, None, scope, out));
+            // The common results get their own arms, so that inlining removes later matches on them.
+            Some(Status::Granted { grant, queued }) => {
+                self.reply(id, kind, &Status::Granted { grant, queued }, delivery, scope);
             }
-            Some(status) => {
-                self.statistics.count_status(kind, status);
-                let detail = self.locks.take_detail(self.connection, id);
-                let frame =
-                    delivery.begin_immediate_answer(extended::asked(kind), extended::revocable(status));
-                extended::encode(id, status, detail.as_ref(), scope, frame.bytes);
-                frame.end();
-            }
+            Some(Status::Released) => self.reply(id, kind, &Status::Released, delivery, scope),
+            Some(status) => self.reply_any(id, kind, &status, delivery, scope),
         }
-        self.route_completions(delivery, scope);
+        if let Some(completion) = self.locks.poll_completion() {
+            self.route_completions(Some(completion), delivery, scope);
+        }
     }
 
-    #[inline]
-    fn route_completions(&mut self, delivery: &mut Delivery, scope: Option<&Credential>) {
-        while let Some(deferred) = Deferred::poll_extended(self.locks) {
+    #[inline(never)]
+    fn reply_any(
+        &mut self,
+        id: u64,
+        kind: OperationKind,
+        status: &Status,
+        delivery: &mut Delivery,
+        scope: Option<&Credential>,
+    ) {
+        if let Status::Queued(_) = status {
+            delivery.defer(Asked::Waiter);
+            delivery.push_frame(|out| extended::encode(id, status, None, scope, out));
+        } else {
+            self.reply(id, kind, status, delivery, scope);
+        }
+    }
+
+    #[inline(always)]
+    fn reply(
+        &mut self,
+        id: u64,
+        kind: OperationKind,
+        status: &Status,
+        delivery: &mut Delivery,
+        scope: Option<&Credential>,
+    ) {
+        self.statistics.count_status(kind, status);
+        let frame = delivery.begin_immediate_answer(extended::asked(kind), extended::revocable(status));
+        match self.locks.take_detail(self.connection, id) {
+            None => extended::reply(id, status, 0).encode(frame.bytes),
+            Some(detail) => extended::encode(id, status, Some(&detail), scope, frame.bytes),
+        }
+        frame.end();
+    }
+
+    /// Routes `first`, and then the other deferred replies that a request has produced.
+    #[inline(never)]
+    fn route_completions(
+        &mut self,
+        mut first: Option<Completion>,
+        delivery: &mut Delivery,
+        scope: Option<&Credential>,
+    ) {
+        while let Some(completion) = first.take().or_else(|| self.locks.poll_completion()) {
+            let deferred = Deferred::with_detail(self.locks, completion);
             match &deferred {
                 Deferred::Extended(Completion { connection, id, kind, status }, detail)
                     if *connection == self.connection =>

@@ -203,6 +203,7 @@ fn frame_len(bytes: &[u8], ops: &[u8], added: &[u8]) -> Result<Option<usize>, Ma
 }
 
 /// The unread part of a body.
+#[derive(Clone, Copy)]
 pub(super) struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
@@ -248,7 +249,12 @@ impl<'a> Fields<'a> {
     /// Reads a u8 length and that many bytes.
     #[inline]
     pub(super) fn prefixed(&mut self) -> Result<&'a [u8], Malformed> {
-        let len = usize::from(self.u8()?);
+        let len = self.u8()?;
+        self.slice(len.into())
+    }
+
+    #[inline]
+    pub(super) fn slice(&mut self, len: usize) -> Result<&'a [u8], Malformed> {
         self.0.split_off(..len).ok_or(Malformed::Length)
     }
 

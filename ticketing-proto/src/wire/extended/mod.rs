@@ -19,3 +19,4 @@ pub use negotiation::{Features, encode_selection, offer, offered, split_selectio
 pub use reason::Reason;
 pub use reply::{Cancelled, Reply};
 pub use request::{Acquire, Refused, Request};
+pub(crate) use request::{Invalid, parse_release};

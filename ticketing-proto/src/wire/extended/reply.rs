@@ -233,15 +233,15 @@ impl<'a> Reply<'a> {
     }
 
     /// Appends the frame. An address must satisfy [`is_address`].
-    #[inline]
+    #[inline(always)]
     pub fn encode(&self, out: &mut Vec<u8>) {
         match *self {
             Self::Acquired { id, token, queued_ms } => {
-                encode(
-                    out,
-                    b'A',
-                    [&id.to_be_bytes(), &token.value().to_be_bytes(), &queued_ms.to_be_bytes()],
-                );
+                let mut frame = [0; 23];
+                frame[..11].copy_from_slice(&head(b'A', 20, id));
+                frame[11..19].copy_from_slice(&token.value().to_be_bytes());
+                frame[19..].copy_from_slice(&queued_ms.to_be_bytes());
+                out.extend(frame);
             }
             Self::AcquiredSlot { id, token, queued_ms, slot } => {
                 let token = token.value().to_be_bytes();
@@ -255,20 +255,26 @@ impl<'a> Reply<'a> {
             Self::Moved { id, leader } => with_id(out, b'M', id, leader.as_bytes()),
             Self::Error { id, reason } => with_id(out, b'E', id, reason.as_str().as_bytes()),
             Self::LeaderChanged { leader } => encode(out, b'L', [leader.unwrap_or_default().as_bytes()]),
-            Self::TimedOut { id } => with_id(out, b'T', id, &[]),
-            Self::Busy { id } => with_id(out, b'B', id, &[]),
-            Self::Finished { id } => with_id(out, b'F', id, &[]),
-            Self::Superseded { id } => with_id(out, b'U', id, &[]),
-            Self::Released { id } => with_id(out, b'R', id, &[]),
-            Self::Renewed { id } => with_id(out, b'K', id, &[]),
-            Self::NotHeld { id } => with_id(out, b'N', id, &[]),
-            Self::Pong { id } => with_id(out, b'P', id, &[]),
-            Self::Unknown { id } => with_id(out, b'I', id, &[]),
+            Self::TimedOut { id } => out.extend(head(b'T', 8, id)),
+            Self::Busy { id } => out.extend(head(b'B', 8, id)),
+            Self::Finished { id } => out.extend(head(b'F', 8, id)),
+            Self::Superseded { id } => out.extend(head(b'U', 8, id)),
+            Self::Released { id } => out.extend(head(b'R', 8, id)),
+            Self::Renewed { id } => out.extend(head(b'K', 8, id)),
+            Self::NotHeld { id } => out.extend(head(b'N', 8, id)),
+            Self::Pong { id } => out.extend(head(b'P', 8, id)),
+            Self::Unknown { id } => out.extend(head(b'I', 8, id)),
         }
     }
 }
 
-#[inline]
+/// Returns the start of a frame whose body has `len` bytes. Appending one array is faster than appending fields.
+#[inline(always)]
+const fn head(op: u8, len: u8, id: u64) -> [u8; 11] {
+    let [a, b, c, d, e, f, g, h] = id.to_be_bytes();
+    [op, 0, len, a, b, c, d, e, f, g, h]
+}
+
 fn with_id(out: &mut Vec<u8>, op: u8, id: u64, rest: &[u8]) {
     encode(out, op, [&id.to_be_bytes(), rest]);
 }

@@ -6,8 +6,12 @@ use crate::id::{Position, RequestId, Token};
 use crate::key::{KeyRef, Keys};
 use crate::label::Label;
 use crate::limits::Lease;
+use crate::scan;
 use crate::sharing::{Limit, Version};
 use crate::wire::FromClient;
+
+/// The length of an acquire's stamp, request ID, attempt, wait and lease.
+const HEAD_LEN: usize = 25;
 
 /// A request from a client (`XF-1`).
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -120,34 +124,50 @@ pub struct Refused {
     pub reason: Reason,
 }
 
-/// The outer error is fatal. It takes precedence, so a parser reads every field before it reports an inner
-/// one.
-type Parsed<T> = Result<Result<T, Reason>, Malformed>;
+/// The reason why a frame is not a request. A malformed frame takes precedence, so a parser reads every field
+/// before it validates any.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Invalid {
+    Malformed(Malformed),
+    Refused(Refused),
+}
+
+impl From<Malformed> for Invalid {
+    fn from(malformed: Malformed) -> Self {
+        Self::Malformed(malformed)
+    }
+}
 
 impl<'a> Request<'a> {
     /// Parses a frame. An invalid field yields `Ok(Err(_))`.
     ///
     /// # Errors
     /// Returns [`Malformed`] for ID 0, or if the length does not match the fields.
-    #[inline]
     pub fn parse(frame: Frame<'a, FromClient>) -> Result<Result<Self, Refused>, Malformed> {
+        match Self::parse_any(frame) {
+            Ok(request) => Ok(Ok(request)),
+            Err(Invalid::Refused(refused)) => Ok(Err(refused)),
+            Err(Invalid::Malformed(malformed)) => Err(malformed),
+        }
+    }
+
+    /// Like [`parse`](Self::parse), with one level of errors.
+    #[inline(always)]
+    pub(crate) fn parse_any(frame: Frame<'a, FromClient>) -> Result<Self, Invalid> {
         let mut fields = frame.fields();
         let id = fields.id()?;
         let request = match frame.op() {
-            op @ (b'A' | b'G') => {
-                let limit = if op == b'G' { Some(fields.u16()?) } else { None };
-                acquire(id, &mut fields)?.and_then(|acquire| match limit.map(Limit::new) {
-                    None => Ok(Self::Acquire(acquire)),
-                    Some(Some(limit)) if limit.is_exclusive() || acquire.keys.as_slice().len() == 1 => {
-                        Ok(Self::AcquireLimited { acquire, limit })
-                    }
-                    Some(_) => Err(Reason::BadLimit),
-                })
+            b'A' => return Acquire::parse(frame).map(Self::Acquire),
+            b'G' => {
+                let limit = Limit::new(fields.u16()?);
+                let acquire = Acquire::from_fields(id, fields)?;
+                let limit = limit.filter(|limit| limit.is_exclusive() || acquire.keys.as_slice().len() == 1);
+                return Ok(Self::AcquireLimited {
+                    acquire,
+                    limit: limit.ok_or(refused(id, Reason::BadLimit))?,
+                });
             }
-            b'R' => {
-                let token = fields.u64()?;
-                key(&mut fields)?.map(|key| Self::Release { id, token, key })
-            }
+            b'R' => return parse_release(frame).map(|(id, token, key)| Self::Release { id, token, key }),
             b'K' => {
                 let (request, token) = (request_id(&mut fields)?, fields.u64()?);
                 let (lease, key) = (lease(&mut fields)?, key(&mut fields)?);
@@ -167,10 +187,10 @@ impl<'a> Request<'a> {
                 key.map(|key| Self::Query { id, wait, key, version })
             }
             b'X' => Ok(Self::Stop { id, query: fields.u64()? }),
-            op => return Err(Malformed::UnknownOp { op }),
+            op => return Err(Malformed::UnknownOp { op }.into()),
         };
         fields.finish()?;
-        Ok(request.map_err(|reason| Refused { id, reason }))
+        request.map_err(|reason| refused(id, reason))
     }
 
     /// Returns the frame ID.
@@ -220,7 +240,38 @@ impl<'a> Request<'a> {
     }
 }
 
-impl Acquire<'_> {
+impl<'a> Acquire<'a> {
+    /// Parses an `A` frame.
+    #[inline(always)]
+    pub(crate) fn parse(frame: Frame<'a, FromClient>) -> Result<Self, Invalid> {
+        let mut fields = frame.fields();
+        Self::from_fields(fields.id()?, fields)
+    }
+
+    #[inline(always)]
+    fn from_fields(id: u64, mut fields: Fields<'a>) -> Result<Self, Invalid> {
+        let mut head = Fields::new(fields.slice(HEAD_LEN)?);
+        let (stamp, request, attempt, wait) = (head.u32()?, head.array()?, head.u16()?, head.u16()?);
+        let (lease, label, count) = (head.u8()?, fields.prefixed()?, fields.u8()?);
+        let mut key_fields = fields;
+        for _ in 0..count {
+            fields.prefixed()?;
+        }
+        let position = if fields.is_empty() { None } else { Some(Position::from_bytes(fields.array()?)) };
+        fields.finish()?;
+
+        let Some(request) = RequestId::from_bytes(request) else {
+            return Err(refused(id, Reason::BadRequestId));
+        };
+        let Some(lease) = Lease::from_secs(lease) else { return Err(refused(id, Reason::BadLease)) };
+        let Ok(label) = Label::from_bytes(label) else { return Err(refused(id, Reason::BadLabel)) };
+        let keys = match count {
+            1 => Keys::one(valid_key(id, key_fields.prefixed()?)?),
+            _ => key_set(id, count, key_fields)?,
+        };
+        Ok(Self { id, stamp, request, attempt, wait, lease, label, keys, position })
+    }
+
     /// Appends the frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
         self.encode_as(b'A', [], out);
@@ -233,21 +284,19 @@ impl Acquire<'_> {
 
     fn encode_as<const N: usize>(&self, op: u8, limit: [u8; N], out: &mut Vec<u8>) {
         let (start, label, keys) = (out.len(), self.label.as_bytes(), self.keys.as_slice());
-        encode(
-            out,
-            op,
-            [
-                &self.id.to_be_bytes(),
-                &limit,
-                &self.stamp.to_be_bytes(),
-                &self.request.expose(),
-                &self.attempt.to_be_bytes(),
-                &self.wait.to_be_bytes(),
-                &[self.lease.secs(), label.len() as u8],
-                label,
-                &[keys.len() as u8],
-            ],
-        );
+        encode(out, op, [&self.id.to_be_bytes(), &limit]);
+        let mut head = [0; HEAD_LEN];
+        head[..4].copy_from_slice(&self.stamp.to_be_bytes());
+        head[4..20].copy_from_slice(&self.request.expose());
+        head[20..22].copy_from_slice(&self.attempt.to_be_bytes());
+        head[22..24].copy_from_slice(&self.wait.to_be_bytes());
+        head[24] = self.lease.secs();
+        out.extend_from_slice(&head);
+        out.push(label.len() as u8);
+        if !label.is_empty() {
+            out.extend_from_slice(label);
+        }
+        out.push(keys.len() as u8);
         for key in keys {
             push_prefixed(out, key.as_bytes());
         }
@@ -258,16 +307,33 @@ impl Acquire<'_> {
     }
 }
 
-#[inline]
-fn acquire<'a>(id: u64, fields: &mut Fields<'a>) -> Parsed<Acquire<'a>> {
-    let (stamp, request, attempt, wait) = (fields.u32()?, request_id(fields)?, fields.u16()?, fields.u16()?);
-    let (lease, label, keys) = (lease(fields)?, fields.prefixed()?, keys(fields)?);
-    let position = if fields.is_empty() { None } else { Some(Position::from_bytes(fields.array()?)) };
-    Ok(request.and_then(|request| {
-        let (lease, label) = (lease?, Label::from_bytes(label).map_err(|_| Reason::BadLabel)?);
-        Ok(Acquire { id, stamp, request, attempt, wait, lease, label, keys: keys?, position })
-    }))
+/// Parses an `R` frame into its ID, token and key.
+#[inline(always)]
+pub(crate) fn parse_release(frame: Frame<'_, FromClient>) -> Result<(u64, u64, KeyRef<'_>), Invalid> {
+    let mut fields = frame.fields();
+    let (id, token, key) = (fields.id()?, fields.u64()?, fields.prefixed()?);
+    fields.finish()?;
+    Ok((id, token, valid_key(id, key)?))
 }
+
+const fn refused(id: u64, reason: Reason) -> Invalid {
+    Invalid::Refused(Refused { id, reason })
+}
+
+#[inline(always)]
+fn valid_key(id: u64, bytes: &[u8]) -> Result<KeyRef<'_>, Invalid> {
+    KeyRef::new_scanned(bytes, scan::first_non_plain(bytes).is_none())
+        .map_err(|_| refused(id, Reason::BadKey))
+}
+
+#[inline(never)]
+fn key_set(id: u64, count: u8, mut fields: Fields<'_>) -> Result<Keys<'_>, Invalid> {
+    let keys = (0..count).map(|_| valid_key(id, fields.prefixed()?)).collect::<Result<_, _>>()?;
+    Keys::set(keys).map_err(|_| refused(id, Reason::BadKeys))
+}
+
+/// A field that was read, and is valid or not.
+type Parsed<T> = Result<Result<T, Reason>, Malformed>;
 
 #[inline]
 fn request_id(fields: &mut Fields<'_>) -> Parsed<RequestId> {
@@ -282,17 +348,4 @@ fn lease(fields: &mut Fields<'_>) -> Parsed<Lease> {
 #[inline]
 fn key<'a>(fields: &mut Fields<'a>) -> Parsed<KeyRef<'a>> {
     Ok(KeyRef::new(fields.prefixed()?).map_err(|_| Reason::BadKey))
-}
-
-#[inline]
-fn keys<'a>(fields: &mut Fields<'a>) -> Parsed<Keys<'a>> {
-    let count = usize::from(fields.u8()?);
-    if count == 1 {
-        return Ok(key(fields)?.map(Keys::one));
-    }
-    let mut valid = Vec::with_capacity(count);
-    for _ in 0..count {
-        valid.extend(key(fields)?);
-    }
-    Ok(if valid.len() < count { Err(Reason::BadKey) } else { Keys::set(valid).map_err(|_| Reason::BadKeys) })
 }
