@@ -241,17 +241,19 @@ impl Load {
 
     /// Handles a reply that was read at `now` or before.
     pub(super) fn reply(&mut self, connection: u32, reply: Reply<'_>, now: Instant) -> Result<(), Stop> {
+        let acquiring = |owner: Owner, key| {
+            self.acquiring(connection, owner.value()).and_then(|slot| self.with_key(slot, key))
+        };
         match reply {
-            Reply::Acquired { token, owner, key } => {
-                let slot = self.pending_slot(connection, owner, key)?;
-                self.granted(slot, token, now)
-            }
+            Reply::Acquired { token, owner, key } => self.granted(acquiring(owner, key)?, token, now),
             Reply::TimedOut { owner, key } => {
-                self.not_granted(connection, owner, key, FailureKind::TimedOut, now)
+                self.not_granted(acquiring(owner, key)?, FailureKind::TimedOut, now)
             }
-            Reply::Busy { owner, key } => self.not_granted(connection, owner, key, FailureKind::Busy, now),
-            Reply::Released { token, key } => self.released(connection, token, key, true, now),
-            Reply::NotHeld { token, key } => self.released(connection, token, key, false, now),
+            Reply::Busy { owner, key } => self.not_granted(acquiring(owner, key)?, FailureKind::Busy, now),
+            Reply::Released { token, key } | Reply::NotHeld { token, key } => {
+                let slot = self.take_release(connection, token)?;
+                self.released(self.with_key(slot, key)?, matches!(reply, Reply::Released { .. }), now)
+            }
             Reply::LeaderChanged { .. } => Ok(()),
             Reply::Moved { leader } => Err(Stop::Redirected(Some(leader.to_owned()))),
             Reply::Error(Reason::AuthFailed) => Err(Stop::Auth),
@@ -268,36 +270,45 @@ impl Load {
         answer: Answer,
         now: Instant,
     ) -> Result<(), Stop> {
-        let number = (id as u32).wrapping_sub(1);
-        let asked = self.slots.get(number as usize).filter(|slot| slot.id(number) == id);
-        let (Some(&Slot { key, token, .. }), Some(owner)) = (asked, Owner::new(id)) else {
-            return Err(Stop::Protocol("response matches no request".to_owned()));
-        };
-        let key = self.keys[key as usize].clone();
-        let key = key.as_key_ref();
-        let reply = match answer {
-            Answer::Acquired(token) => Reply::Acquired { token, owner, key },
-            Answer::TimedOut => Reply::TimedOut { owner, key },
-            Answer::Busy => Reply::Busy { owner, key },
-            Answer::Released => Reply::Released { token, key },
-            Answer::NotHeld => Reply::NotHeld { token, key },
-            Answer::Redirected => return Err(Stop::Redirected(None)),
+        match answer {
+            Answer::Acquired(token) => self.granted(self.acquiring(connection, id)?, token, now),
+            Answer::TimedOut => self.not_granted(self.acquiring(connection, id)?, FailureKind::TimedOut, now),
+            Answer::Busy => self.not_granted(self.acquiring(connection, id)?, FailureKind::Busy, now),
+            Answer::Released | Answer::NotHeld => {
+                let token = self.slot_of(connection, id)?.1.token;
+                let slot = self.take_release(connection, token)?;
+                self.released(slot, answer == Answer::Released, now)
+            }
+            Answer::Redirected => Err(Stop::Redirected(None)),
             // Treat this as a lost connection, which abandons acquires and resends releases.
-            Answer::Unknown => return Err(Stop::Lost("the outcome of a request is unknown".to_owned())),
-        };
-        self.reply(connection, reply, now)
+            Answer::Unknown => Err(Stop::Lost("the outcome of a request is unknown".to_owned())),
+        }
     }
 
-    /// Returns the slot of the pending acquire that a reply refers to.
-    fn pending_slot(&self, connection: u32, owner: Owner, key: KeyRef<'_>) -> Result<u32, Stop> {
-        let slot = (owner.value() as u32).wrapping_sub(1);
-        let fits = self.slots.get(slot as usize).is_some_and(|asked| {
-            asked.connection == connection
-                && matches!(asked.state, State::Acquiring(_))
-                && owner.value() >> 32 == u64::from(asked.turn)
-                && self.keys[asked.key as usize].as_bytes() == key.as_bytes()
-        });
-        if fits { Ok(slot) } else { Err(Stop::Protocol("response matches no acquire".to_owned())) }
+    /// Returns the slot that runs operation `id` on `connection`, with its index.
+    fn slot_of(&self, connection: u32, id: u64) -> Result<(u32, &Slot), Stop> {
+        let number = (id as u32).wrapping_sub(1);
+        let slot = self
+            .slots
+            .get(number as usize)
+            .filter(|slot| slot.id(number) == id && slot.connection == connection);
+        Ok((number, slot.ok_or_else(|| Stop::Protocol("response matches no request".to_owned()))?))
+    }
+
+    /// Returns the slot of the pending acquire `id`.
+    fn acquiring(&self, connection: u32, id: u64) -> Result<u32, Stop> {
+        match self.slot_of(connection, id) {
+            Ok((number, Slot { state: State::Acquiring(_), .. })) => Ok(number),
+            _ => Err(Stop::Protocol("response matches no acquire".to_owned())),
+        }
+    }
+
+    /// Returns `slot` if its operation is on `key`.
+    fn with_key(&self, slot: u32, key: KeyRef<'_>) -> Result<u32, Stop> {
+        let is_same = self.keys[self.slots[slot as usize].key as usize].as_bytes() == key.as_bytes();
+        is_same
+            .then_some(slot)
+            .ok_or_else(|| Stop::Protocol("response has a different key than the request".to_owned()))
     }
 
     fn granted(&mut self, number: u32, token: Token, now: Instant) -> Result<(), Stop> {
@@ -316,38 +327,25 @@ impl Load {
         Ok(())
     }
 
-    fn not_granted(
-        &mut self,
-        connection: u32,
-        owner: Owner,
-        key: KeyRef<'_>,
-        kind: FailureKind,
-        now: Instant,
-    ) -> Result<(), Stop> {
-        let slot = self.pending_slot(connection, owner, key)?;
+    fn not_granted(&mut self, slot: u32, kind: FailureKind, now: Instant) -> Result<(), Stop> {
         self.stats.error(kind);
         self.free_up(slot, now);
         Ok(())
     }
 
-    fn released(
-        &mut self,
-        connection: u32,
-        token: u64,
-        key: KeyRef<'_>,
-        was_held: bool,
-        now: Instant,
-    ) -> Result<(), Stop> {
+    /// Removes an unacknowledged release, and returns its slot.
+    fn take_release(&mut self, connection: u32, token: u64) -> Result<u32, Stop> {
         let releases = &mut self.outboxes[connection as usize].releases;
         // Replies usually arrive in order, so the search ends at the first entry.
         let found = releases.iter().position(|&(asked, _)| asked == token);
-        let Some((_, number)) = found.and_then(|at| releases.remove(at)) else {
-            return Err(Stop::Protocol("response matches no release".to_owned()));
-        };
+        let (_, slot) = found
+            .and_then(|at| releases.remove(at))
+            .ok_or_else(|| Stop::Protocol("response matches no release".to_owned()))?;
+        Ok(slot)
+    }
+
+    fn released(&mut self, number: u32, was_held: bool, now: Instant) -> Result<(), Stop> {
         let slot = &self.slots[number as usize];
-        if self.keys[slot.key as usize].as_bytes() != key.as_bytes() {
-            return Err(Stop::Protocol("response has a different key than the request".to_owned()));
-        }
         let State::Releasing(since) = slot.state else {
             return Err(Stop::Protocol("response matches no release".to_owned()));
         };

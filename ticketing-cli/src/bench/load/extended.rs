@@ -5,7 +5,7 @@ use std::time::Duration;
 use ticketing_proto::wire::extended::{Reason, Reply};
 use ticketing_tokio::Instant;
 
-use super::{Answer, Load, State, Stop};
+use super::{Answer, Load, Stop};
 
 impl Load {
     /// Handles a reply that was read at `now` or before.
@@ -48,16 +48,5 @@ impl Load {
             other => return Err(Stop::Protocol(format!("unexpected response {other:?}"))),
         };
         self.answer(connection, id, answer, now)
-    }
-
-    /// Returns the slot of the pending acquire `id`.
-    fn acquiring(&self, connection: u32, id: u64) -> Result<u32, Stop> {
-        let number = (id as u32).wrapping_sub(1);
-        let is_pending = self.slots.get(number as usize).is_some_and(|slot| {
-            slot.id(number) == id
-                && slot.connection == connection
-                && matches!(slot.state, State::Acquiring(_))
-        });
-        if is_pending { Ok(number) } else { Err(Stop::Protocol("response matches no acquire".to_owned())) }
     }
 }
