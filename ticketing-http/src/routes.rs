@@ -147,7 +147,9 @@ async fn execute(
     })??;
     slot.set_busy();
     let reply = call.execute(operation, body).await?;
-    Ok(response(JSON, format!("{reply}\n")))
+    let mut body = serde_json::to_vec(&reply).expect("a JSON value is serializable");
+    body.push(b'\n');
+    Ok(response(JSON, body))
 }
 
 /// Copies the body out of the connection's read buffers, which tiny chunks would otherwise keep alive.
