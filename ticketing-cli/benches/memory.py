@@ -49,7 +49,8 @@ def resident(server):
 
 
 def main():
-    command = [sys.argv[1], "serve", "--listen", "127.0.0.1:0", "--log-level", "error"]
+    subcommand = [] if sys.argv[1].endswith("ticketing-mio") else ["serve"]
+    command = [sys.argv[1], *subcommand, "--listen", "127.0.0.1:0", "--log-level", "error"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:
         port = int(server.stdout.readline().rsplit(":")[-1])
         before = start = resident(server)

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Runs the benchmarks and updates docs/performance.md and the README's headline figures.
 
-Builds release binaries as needed. The comparisons need etcd, Redis, PostgreSQL, Go and the Python package redis.
-A section whose program is missing is skipped and keeps its earlier results.
+Builds release binaries as needed. The comparisons need etcd, Redis, PostgreSQL, Go and the Python packages redis
+and hiredis. A section whose program is missing is skipped and keeps its earlier results.
 """
 
 from __future__ import annotations
@@ -15,10 +15,11 @@ from pathlib import Path
 from harness import page, programs, replicated, standalone
 from harness.lab import ROOT, Lab, built
 
-CLUSTER = [replicated.replication, replicated.etcd, replicated.go, replicated.failover]
+CLUSTER = [replicated.replication, replicated.etcd, replicated.go, replicated.renewals, replicated.failover]
 STANDALONE = [standalone.loads, standalone.settings, standalone.overhead, standalone.rust, standalone.databases]
-PROGRAMS = [programs.python, programs.http, programs.renewals, programs.sharing, programs.watchers, programs.memory]
-SECTIONS = {section.__name__: section for section in [*STANDALONE, *CLUSTER, *PROGRAMS]}
+PROGRAMS = [programs.python, programs.http, programs.sharing, programs.watchers]
+SIZES = [programs.memory, programs.allocations, programs.minimal]
+SECTIONS = {section.__name__: section for section in [*STANDALONE, *CLUSTER, *PROGRAMS, *SIZES]}
 
 
 def main(words: list[str]) -> None:

@@ -56,7 +56,7 @@ def retry(attempt: Callable[[], T], pause: float = 0.1) -> T:
 def built(target: str) -> str:
     """Builds a release target such as `--example=lock_load` and returns its path."""
     # Naming an example keeps dev-dependencies, and thus every crate's features, the same for all targets.
-    selection = ["--workspace", "--example=delay_relay", target]
+    selection = ["--workspace", "--features=ticketing-testkit/lock-load", "--example=delay_relay", target]
     lines = output("cargo", "build", "--release", "--message-format=json", *selection).splitlines()
     programs = {item["target"]["name"]: item["executable"] for item in map(json.loads, lines) if item.get("executable")}
     return str(programs[target.partition("=")[2]])
@@ -102,6 +102,6 @@ class Lab:
         return {"rate": report["operations_per_second"]} | {key: report["acquire"][key] / 1e6 for key in ("p50", "p99")}
 
     def lock_load(self, service: str, port: int, tasks: int, keys: int) -> Sample:
-        """Runs the load generator that Ticketing's Rust client and etcd share."""
+        """Runs the load generator that Ticketing's Rust client, etcd and the `redis` crate share."""
         program = built("--example=lock_load")
         return dict(json.loads(output(program, service, f"{HOST}:{port}", tasks, keys, self.seconds)))

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TypedDict
 
 from .lab import ROOT, Lab
-from .rounds import Results, rate
+from .rounds import Results, rate, table
 
 PAGE = ROOT / "docs/performance.md"
 RESULTS = PAGE.with_suffix(".json")
@@ -51,8 +51,15 @@ def save(sections: dict[str, Section]) -> None:
     for name, section in sections.items():
         exception = "" if section["conditions"] == usual else f"\n\n{section['conditions']}"
         fill(PAGE, name, section["report"] + exception)
-    if {"loads", "replication"} <= sections.keys():
-        alone = rate(sections["loads"]["results"]["1 \N{MULTIPLICATION SIGN} 512"])
-        cluster = rate(sections["replication"]["results"]["Disk, 512"])
-        headline = f"With 512 concurrent operations, a standalone server completes {alone} acquire/release pairs"
-        fill(ROOT / "README.md", "headline", f"{headline} per second,\nand a three-node cluster {cluster}.")
+    if {"rust", "etcd"} <= sections.keys():
+        fill(ROOT / "README.md", "headline", headline(sections["rust"]["results"], sections["etcd"]["results"]))
+
+
+def headline(rust: Results, etcd: Results) -> str:
+    """Reports the Rust client with default settings and 64 tasks."""
+    loads = {
+        "Standalone server": (rust["ticketing, 64"], "Redis", rust["redis, 64"]),
+        "Three nodes": (etcd["0 ms, 64, 64"], "etcd", etcd["0 ms, 64, 64: etcd"]),
+    }
+    rows = ([name, rate(ours), f"{other}: {rate(theirs)}"] for name, (ours, other, theirs) in loads.items())
+    return table(["Deployment", "Acquire/release pairs per second", "In the same run"], rows)

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import json
 from functools import partial
 
 from . import competitors
-from .lab import HOST, Lab, output
+from .lab import HOST, Lab, built, output
 from .rounds import Results, Sample, Subjects, interleave, latencies, median, rate, ratio, spread, table
 from .servers import Cluster, bare_replication
 
@@ -64,6 +65,23 @@ def go(lab: Lab) -> tuple[Results, str]:
         rows.append([str(tasks), f"{rate(ours)} / {rate(theirs)}", ratio(ours, theirs)])
     head = ["Tasks", "Operations/s", "Speed-up"]
     return results, f"Pairs are Ticketing / etcd {competitors.version('etcd')}.\n\n{table(head, rows)}"
+
+
+def renewals(lab: Lab) -> tuple[Results, str]:
+    command = ["env", f"TMPDIR={lab.disk}", built("--example=renewals"), lab.program]
+    results = {f"{holds:,} holds": [json.loads(output(*command, f"--holds={holds}"))] for holds in (10**5, 10**6)}
+    figures = {
+        "Renewals/s": "{rate:,.0f}",
+        "Peak memory of the leader / a follower (MB)": "{leader_mb:.0f} / {follower_mb:.0f}",
+        "The leader's state directory (MB)": "{disk_mb:.0f}",
+        "Lowest remaining lease (s)": "{margin_s:.1f}",
+        "Longest pause, including snapshots (ms)": "{pause_ms:,.0f}",
+        "From `kill -9` of the leader to the next grant (ms)": "{failover_ms:,.0f}",
+        "Lowest remaining lease after the kill (s)": "{failover_margin_s:.1f}",
+        "Holds lost": "{lost}",
+    }
+    rows = ([name, *(form.format_map(sample) for [sample] in results.values())] for name, form in figures.items())
+    return results, table(["Figure", *results], rows)
 
 
 def failover(lab: Lab) -> tuple[Results, str]:

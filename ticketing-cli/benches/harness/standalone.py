@@ -70,18 +70,21 @@ def overhead(lab: Lab) -> tuple[Results, str]:
 
 
 def rust(lab: Lab) -> tuple[Results, str]:
-    port, counts = standalone(lab), (1, 64, 512)
+    ours, counts = standalone(lab), (1, 64, 512)
+    ports = {"base": ours, "ticketing": ours, "redis": Redis(lab).port}
     subjects = {
         f"{service}, {tasks}": partial(lab.lock_load, service, port, tasks, tasks)
         for tasks in counts
-        for service in ("ticketing", "base")
+        for service, port in ports.items()
     }
     results = interleave(subjects, lab.rounds)
     rows = []
     for tasks in counts:
         samples = results[f"ticketing, {tasks}"]
-        rows.append([str(tasks), rate(samples), *latencies(samples), ratio(samples, results[f"base, {tasks}"])])
-    return results, table(["Tasks", "Operations/s", "p50 (ms)", "p99 (ms)", "Ratio to the base protocol"], rows)
+        ratios = (ratio(samples, results[f"{other}, {tasks}"]) for other in ("base", "redis"))
+        rows.append([str(tasks), rate(samples), *latencies(samples), *ratios])
+    head = ["Tasks", "Operations/s", "p50 (ms)", "p99 (ms)", "Ratio to the base protocol"]
+    return results, table([*head, f"Speed-up over Redis {version('redis-server')}"], rows)
 
 
 def databases(lab: Lab) -> tuple[Results, str]:

@@ -60,6 +60,7 @@ fn an_idle_connection_uses_at_most_20_kib_even_after_a_burst() {
         let costs = cost(versions, record);
         assert!(costs.iter().all(|&cost| cost <= 20.0 * 1024.0), "{costs:?}");
         let version = versions[0].version;
+        println!("an idle connection with {version:?} takes {:.0} bytes", costs[0]);
         assert_as_recorded(&format!("an idle connection of {version:?}"), costs[0], recorded[0]);
         assert_as_recorded(&format!("the same after a record of {record} bytes"), costs[1], recorded[1]);
     }

@@ -78,7 +78,7 @@ impl Locker for Session {
         Ok(key)
     }
 
-    async fn unlock(&mut self, key: Vec<u8>) -> Result<()> {
+    async fn unlock(&mut self, _: &str, key: Vec<u8>) -> Result<()> {
         call(self.channel.clone(), "v3lockpb.Lock/Unlock", UnlockRequest { key }).await
     }
 }

@@ -1,8 +1,9 @@
-//! One closed-loop load generator for Ticketing's tokio client and etcd's gRPC lock service.
+//! One closed-loop load generator for Ticketing's tokio client, etcd's gRPC lock service and the `redis` crate.
 //!
 //! Prints the operations per second and the acquire latency in milliseconds as JSON.
 
 mod etcd;
+mod redis;
 
 use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};
@@ -19,6 +20,7 @@ enum Service {
     /// Ticketing with the base protocol
     Base,
     Etcd,
+    Redis,
 }
 
 #[derive(Parser)]
@@ -40,7 +42,7 @@ trait Locker: Send + 'static {
 
     fn lock(&mut self, key: &str) -> impl Future<Output = Result<Self::Guard>> + Send;
 
-    fn unlock(&mut self, guard: Self::Guard) -> impl Future<Output = Result<()>> + Send;
+    fn unlock(&mut self, key: &str, guard: Self::Guard) -> impl Future<Output = Result<()>> + Send;
 }
 
 impl Locker for Client {
@@ -50,7 +52,7 @@ impl Locker for Client {
         Ok(self.acquire(key, AcquireOptions::new(Duration::ZERO).wait(Duration::from_secs(20))).await?)
     }
 
-    async fn unlock(&mut self, ticket: Ticket) -> Result<()> {
+    async fn unlock(&mut self, _: &str, ticket: Ticket) -> Result<()> {
         match ticket.release().await? {
             Released::NotHeld => Err("a lock was lost".into()),
             _ => Ok(()),
@@ -62,8 +64,12 @@ impl Locker for Client {
 async fn main() -> Result<()> {
     let arguments = Arguments::parse();
     let tasks = arguments.tasks.get();
-    if arguments.service == Service::Etcd {
-        return measure(etcd::sessions(&arguments.address, tasks).await?, &arguments).await;
+    match arguments.service {
+        Service::Etcd => return measure(etcd::sessions(&arguments.address, tasks).await?, &arguments).await,
+        Service::Redis => {
+            return measure(redis::sessions(&arguments.address, tasks).await?, &arguments).await;
+        }
+        Service::Ticketing | Service::Base => {}
     }
     let builder = ClientBuilder::new().address(&*arguments.address);
     let client = builder.base_protocol(arguments.service == Service::Base).build()?;
@@ -82,7 +88,7 @@ async fn measure(lockers: Vec<impl Locker>, arguments: &Arguments) -> Result<()>
             while let Some(requested) = Some(Instant::now()).filter(|&now| now < end) {
                 let guard = locker.lock(&key).await?;
                 latencies.push(requested.elapsed());
-                locker.unlock(guard).await?;
+                locker.unlock(&key, guard).await?;
             }
             Ok(latencies)
         });

@@ -14,10 +14,11 @@ use tokio::time::sleep;
 
 /// Dropping the cluster kills its nodes.
 pub(crate) struct LocalCluster {
-    nodes: Vec<Child>,
+    pub(crate) nodes: Vec<Child>,
     /// The client port and the peer port of each node.
     ports: [(Port, Port); 3],
-    directory: TempDir,
+    /// Contains each node's state directory, named by its id.
+    pub(crate) directory: TempDir,
 }
 
 impl LocalCluster {
@@ -50,10 +51,14 @@ impl LocalCluster {
         Ok(cluster)
     }
 
+    /// Returns the client address of each node.
+    pub(crate) fn addresses(&self) -> [String; 3] {
+        self.ports.each_ref().map(|(client, _)| client.address().to_string())
+    }
+
     /// Returns a new client that knows all nodes.
     pub(crate) fn connect(&self) -> Result<Client, Box<dyn Error>> {
-        let addresses = self.ports.each_ref().map(|(client, _)| client.address().to_string());
-        Ok(ClientBuilder::new().addresses(addresses).build()?)
+        Ok(ClientBuilder::new().addresses(self.addresses()).build()?)
     }
 }
 

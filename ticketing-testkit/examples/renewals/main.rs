@@ -1,0 +1,173 @@
+//! Keeps many holds renewed on a local three-node cluster, through snapshots and the kill of the leader. Prints
+//! memory, renewal margins and pauses as JSON. Linux only.
+//!
+//! ```console
+//! $ cargo run --release -p ticketing-testkit --example renewals -- target/release/ticketing
+//! ```
+//!
+//! A hold counts as kept only if its ticket stayed valid and the cluster confirms its release at the end.
+//! The program fails if any hold was not kept. The nodes store their logs under `TMPDIR`.
+
+#[path = "../support/local_cluster.rs"]
+mod local_cluster;
+mod probe;
+
+use std::error::Error;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant, SystemTime};
+
+use clap::{Parser, value_parser};
+use local_cluster::LocalCluster;
+use serde_json::json;
+use ticketing_tokio::{AcquireOptions, Client, ClientBuilder, LockOptions, Released, Ticket};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
+
+/// Concurrent acquires or releases during setup and verification.
+const WINDOW: usize = 1000;
+/// The number of tickets whose remaining lease is sampled. Reading all of them would delay their renewals.
+const SAMPLED: usize = 10_000;
+/// The longest wait for every node to take a snapshot.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
+
+#[derive(Parser)]
+struct Args {
+    /// Path of the `ticketing` binary
+    binary: PathBuf,
+    /// Number of holds
+    #[arg(long, default_value_t = 100_000)]
+    holds: usize,
+    /// Seconds between renewals; the lease is three times as long
+    #[arg(long, default_value_t = 10, value_parser = value_parser!(u64).range(1..=83))]
+    interval: u64,
+    /// Minimum time before the leader is killed; the kill also waits for a snapshot on every node
+    #[arg(long, default_value_t = 30)]
+    seconds: u64,
+    /// Number of clients that share the holds
+    #[arg(long, default_value_t = 10, value_parser = value_parser!(u16).range(1..))]
+    clients: u16,
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<()> {
+    let args = Args::parse();
+    let max_keys = (2 * args.holds + WINDOW).to_string();
+    let mut cluster = LocalCluster::start(&args.binary, &["--max-keys", &max_keys]).await?;
+    let clients = (0..args.clients).map(|_| cluster.connect()).collect::<Result<Vec<_>>>()?;
+    let renewals = || clients.iter().map(|client| client.stats().renewals).sum::<u64>();
+    let lease = Duration::from_secs(3 * args.interval);
+    let tickets = acquire_all(&clients, args.holds, lease).await?;
+
+    let cycles = probe::start(ClientBuilder::new().addresses(cluster.addresses()));
+    let (start, since, before, mut margin) = (Instant::now(), SystemTime::now(), renewals(), lease);
+    while start.elapsed().as_secs() < args.seconds || !have_snapshots(&cluster, since) {
+        if start.elapsed() > SNAPSHOT_TIMEOUT {
+            return Err("no snapshot became due; use more holds or a shorter interval".into());
+        }
+        margin = margin.min(sample_margin(&tickets).await);
+    }
+    let rate = (renewals() - before) as f64 / start.elapsed().as_secs_f64();
+    let leader = find_leader(&cluster).await?;
+    let pause = cycles.try_iter().map(|it| (it.granted - it.requested).max(it.released - it.granted)).max();
+    let follower = cluster.nodes[(leader + 1) % 3].id();
+    let memory = (megabytes(cluster.nodes[leader].id())?, megabytes(follower)?);
+    let disk = directory_len(&cluster.directory.path().join((leader + 1).to_string()))?;
+
+    let (killed, mut failover_margin) = (Instant::now(), lease);
+    cluster.nodes[leader].kill()?;
+    while killed.elapsed() < lease {
+        failover_margin = failover_margin.min(sample_margin(&tickets).await);
+    }
+    let next_grant = cycles.try_iter().find(|cycle| cycle.requested >= killed).map(|it| it.granted - killed);
+    drop(cycles);
+    let lost = release_all(tickets).await;
+
+    let report = json!({
+        "rate": rate,
+        "leader_mb": memory.0,
+        "follower_mb": memory.1,
+        "disk_mb": disk as f64 / 1e6,
+        "margin_s": margin.as_secs_f64(),
+        "pause_ms": pause.ok_or("the probe got no grant")?.as_secs_f64() * 1e3,
+        "failover_ms": next_grant.ok_or("the probe got no grant after the kill")?.as_secs_f64() * 1e3,
+        "failover_margin_s": failover_margin.as_secs_f64(),
+        "lost": lost,
+    });
+    println!("{report}");
+    if lost == 0 { Ok(()) } else { Err("some holds were lost".into()) }
+}
+
+async fn acquire_all(clients: &[Client], holds: usize, lease: Duration) -> Result<Vec<Ticket>> {
+    let options = LockOptions::new(Duration::ZERO).wait(Duration::from_secs(60)).lease(lease).auto_renew();
+    let mut tickets = Vec::with_capacity(holds);
+    while tickets.len() < holds {
+        let batch: Vec<_> = (tickets.len()..holds)
+            .take(WINDOW)
+            .map(|n| clients[n % clients.len()].acquire_with(&[format!("hold-{n:011}")], &options))
+            .collect();
+        for acquiring in batch {
+            tickets.push(acquiring.await?);
+        }
+    }
+    Ok(tickets)
+}
+
+/// Waits briefly, and returns the shortest remaining lease in an evenly spaced sample of the tickets.
+async fn sample_margin(tickets: &[Ticket]) -> Duration {
+    sleep(Duration::from_millis(250)).await;
+    // An odd step reaches every client.
+    let sample = tickets.iter().step_by((tickets.len() / SAMPLED) | 1);
+    sample.map(Ticket::remaining).min().unwrap_or_default()
+}
+
+/// Returns whether every node has completed a snapshot after `since`.
+fn have_snapshots(cluster: &LocalCluster, since: SystemTime) -> bool {
+    (1..=3).all(|node| {
+        let snapshot = cluster.directory.path().join(format!("{node}/snapshot"));
+        fs::metadata(snapshot).and_then(|file| file.modified()).is_ok_and(|at| at > since)
+    })
+}
+
+/// Returns the index of the node that grants a lock over the base protocol, which followers do not forward.
+async fn find_leader(cluster: &LocalCluster) -> Result<usize> {
+    let mut attempts = JoinSet::new();
+    for (node, address) in cluster.addresses().into_iter().enumerate() {
+        let client = ClientBuilder::new().address(address).base_protocol(true).build()?;
+        let acquiring = client.acquire("leader", AcquireOptions::new(Duration::ZERO));
+        attempts.spawn(async move { acquiring.await.map(|_| node) });
+    }
+    Ok(attempts.join_next().await.ok_or("the cluster has no nodes")???)
+}
+
+/// Returns the peak resident memory of a process.
+fn megabytes(process: u32) -> Result<f64> {
+    let status = fs::read_to_string(format!("/proc/{process}/status"))?;
+    let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
+    Ok(kib.ok_or("a node has exited")?.trim().parse::<f64>()? * 1024.0 / 1e6)
+}
+
+/// Returns the total size of the files under `path`.
+fn directory_len(path: &Path) -> Result<u64> {
+    let len = |entry: fs::DirEntry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => directory_len(&entry.path()),
+        // The node may have deleted the file.
+        metadata => Ok(metadata.map_or(0, |metadata| metadata.len())),
+    };
+    fs::read_dir(path)?.map(|entry| len(entry?)).sum()
+}
+
+/// Releases every hold, and returns how many were not confirmed as still held.
+async fn release_all(mut tickets: Vec<Ticket>) -> usize {
+    let mut lost = 0;
+    while !tickets.is_empty() {
+        let batch = tickets.drain(tickets.len().saturating_sub(WINDOW)..);
+        let batch: Vec<_> = batch.map(|ticket| (ticket.loss(), ticket.release())).collect();
+        for (loss, releasing) in batch {
+            lost += usize::from(releasing.await != Ok(Released::Released) || loss.is_some());
+        }
+    }
+    lost
+}
