@@ -51,7 +51,7 @@ def save(sections: dict[str, Section]) -> None:
     for name, section in sections.items():
         exception = "" if section["conditions"] == usual else f"\n\n{section['conditions']}"
         fill(PAGE, name, section["report"] + exception)
-    if {"rust", "etcd"} <= sections.keys():
+    if {"rust", "etcd"} <= sections.keys() and "redis, 64" in sections["rust"]["results"]:
         fill(ROOT / "README.md", "headline", headline(sections["rust"]["results"], sections["etcd"]["results"]))
 
 

@@ -251,7 +251,7 @@ impl Load {
             }
             Reply::Busy { owner, key } => self.not_granted(acquiring(owner, key)?, FailureKind::Busy, now),
             Reply::Released { token, key } | Reply::NotHeld { token, key } => {
-                let slot = self.take_release(connection, token)?;
+                let slot = self.take_release(connection, |(asked, _)| asked == token)?;
                 self.released(self.with_key(slot, key)?, matches!(reply, Reply::Released { .. }), now)
             }
             Reply::LeaderChanged { .. } => Ok(()),
@@ -270,14 +270,14 @@ impl Load {
         answer: Answer,
         now: Instant,
     ) -> Result<(), Stop> {
+        let (number, &Slot { token, .. }) = self.slot_of(connection, id)?;
         match answer {
             Answer::Acquired(token) => self.granted(self.acquiring(connection, id)?, token, now),
             Answer::TimedOut => self.not_granted(self.acquiring(connection, id)?, FailureKind::TimedOut, now),
             Answer::Busy => self.not_granted(self.acquiring(connection, id)?, FailureKind::Busy, now),
             Answer::Released | Answer::NotHeld => {
-                let token = self.slot_of(connection, id)?.1.token;
-                let slot = self.take_release(connection, token)?;
-                self.released(slot, answer == Answer::Released, now)
+                self.take_release(connection, |release| release == (token, number))?;
+                self.released(number, answer == Answer::Released, now)
             }
             Answer::Redirected => Err(Stop::Redirected(None)),
             // Treat this as a lost connection, which abandons acquires and resends releases.
@@ -333,11 +333,11 @@ impl Load {
         Ok(())
     }
 
-    /// Removes an unacknowledged release, and returns its slot.
-    fn take_release(&mut self, connection: u32, token: u64) -> Result<u32, Stop> {
+    /// Removes the first unacknowledged release whose token and slot match, and returns its slot.
+    fn take_release(&mut self, connection: u32, is_match: impl Fn((u64, u32)) -> bool) -> Result<u32, Stop> {
         let releases = &mut self.outboxes[connection as usize].releases;
         // Replies usually arrive in order, so the search ends at the first entry.
-        let found = releases.iter().position(|&(asked, _)| asked == token);
+        let found = releases.iter().position(|&release| is_match(release));
         let (_, slot) = found
             .and_then(|at| releases.remove(at))
             .ok_or_else(|| Stop::Protocol("response matches no release".to_owned()))?;

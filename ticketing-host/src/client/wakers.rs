@@ -9,8 +9,8 @@ use ticketing_proto::client::{AcquireId, CallId, Event, ReleaseId};
 
 use super::leases::TicketId;
 
-/// The map of requests is not shrunk below this capacity.
-const MIN_CAPACITY: usize = 4096;
+/// The map of requests is shrunk only if its capacity exceeds this.
+const SHRINK_ABOVE: usize = 4096;
 
 /// The condition that a future waits for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -61,7 +61,7 @@ impl Wakers {
     }
 
     pub(super) fn remove(&mut self, wait: Wait) -> Option<Waker> {
-        if self.requests.capacity() > MIN_CAPACITY.max(8 * self.requests.len()) {
+        if self.requests.capacity() > SHRINK_ABOVE.max(8 * self.requests.len()) {
             self.requests.shrink_to(2 * self.requests.len());
         }
         match wait {

@@ -125,7 +125,7 @@ impl Acquires {
 
     /// Returns whether no acquire has an unclaimed grant or can still get one.
     pub(super) fn hold_nothing(&self) -> bool {
-        !self.requests.any(|acquire| !matches!(acquire.stage, Stage::Claimed { .. } | Stage::Done))
+        self.requests.all(|acquire| matches!(acquire.stage, Stage::Claimed { .. } | Stage::Done))
     }
 
     pub(super) fn poll_event(&mut self) -> Option<Event> {

@@ -6,12 +6,12 @@ use core::hash::Hash;
 
 use hashbrown::HashMap;
 
-/// A map is not shrunk below this capacity.
-const MIN_CAPACITY: usize = 4096;
+/// A map with at most this capacity is not shrunk.
+const SHRINK_ABOVE: usize = 4096;
 /// The maximum length of a [`RisingSet`]'s queue, which bounds the cost of a removal from its middle.
 const QUEUE_LEN: usize = 1024;
 
-/// A hash map that frees its memory after a burst, and lists its keys only in ascending order. The client's
+/// A hash map that frees its memory after a burst, and returns keys only in ascending order. The client's
 /// behavior therefore never depends on the hash.
 #[derive(Debug)]
 pub(super) struct IdMap<K, V>(HashMap<K, V>);
@@ -60,7 +60,7 @@ impl<K: Copy + Ord + Hash, V> IdMap<K, V> {
 
     #[inline]
     pub(super) fn remove(&mut self, key: &K) -> Option<V> {
-        if self.0.capacity() > MIN_CAPACITY.max(8 * self.len()) {
+        if self.0.capacity() > SHRINK_ABOVE.max(8 * self.len()) {
             self.shrink();
         }
         self.0.remove(key)
@@ -73,6 +73,10 @@ impl<K: Copy + Ord + Hash, V> IdMap<K, V> {
 
     pub(super) fn any(&self, test: impl FnMut(&V) -> bool) -> bool {
         self.0.values().any(test)
+    }
+
+    pub(super) fn all(&self, test: impl FnMut(&V) -> bool) -> bool {
+        self.0.values().all(test)
     }
 
     pub(super) fn count(&self, mut filter: impl FnMut(&V) -> bool) -> usize {
@@ -204,6 +208,6 @@ mod tests {
         (0..100_000).for_each(|key| _ = map.insert(key, key));
         (10..100_000).for_each(|key| _ = map.remove(&key));
         assert_eq!(map.select(|value| value % 2 == 1), [1, 3, 5, 7, 9]);
-        assert!(map.0.capacity() <= MIN_CAPACITY);
+        assert!(map.0.capacity() <= SHRINK_ABOVE);
     }
 }

@@ -174,7 +174,7 @@ impl Releases {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.extended == 0 && !self.requests.any(|release| !release.is_complete())
+        self.extended == 0 && self.requests.all(Release::is_complete)
     }
 
     #[inline]

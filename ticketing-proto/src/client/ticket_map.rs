@@ -27,7 +27,7 @@ impl<T> TicketMap<T> {
 
     /// Returns the tickets with this token, newest first.
     #[inline]
-    pub(super) fn with_token(&self, token: Token) -> impl Iterator<Item = (TicketId, &T)> {
+    pub(super) fn with_token(&self, token: Token) -> impl DoubleEndedIterator<Item = (TicketId, &T)> {
         let tickets = self.by_token.get(&token).map_or(&[][..], Vec::as_slice);
         tickets.iter().rev().map(move |(owner, ticket)| ((token, *owner), ticket))
     }
@@ -60,10 +60,10 @@ impl<T> TicketMap<T> {
         removed
     }
 
-    /// Returns the tickets that match, in ascending order of their tokens.
+    /// Returns the tickets that match, in ascending order.
     pub(super) fn select(&self, filter: impl Fn(&T) -> bool) -> Vec<TicketId> {
         let tokens = self.by_token.select(|tickets| tickets.iter().any(|(_, ticket)| filter(ticket)));
-        let tickets = tokens.into_iter().flat_map(|token| self.with_token(token));
+        let tickets = tokens.into_iter().flat_map(|token| self.with_token(token).rev());
         tickets.filter(|(_, ticket)| filter(ticket)).map(|(id, _)| id).collect()
     }
 }

@@ -335,7 +335,9 @@ impl Tickets {
     pub(super) fn note_locked_out(&mut self) {
         let is_automatic =
             |ticket: &Ticket| ticket.renewal.is_some_and(|it| it.is_automatic) && !ticket.is_at_limit();
-        for id in self.tickets.select(is_automatic) {
+        for id in
+            self.tickets.select(|ticket| is_automatic(ticket) && ticket.refusal != Some(CallError::Auth))
+        {
             self.events
                 .extend(self.tickets.get_mut(&id).and_then(|ticket| ticket.refuse(id, CallError::Auth)));
         }

@@ -30,6 +30,9 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 const WINDOW: usize = 1000;
 /// The number of tickets whose remaining lease is sampled. Reading all of them would delay their renewals.
 const SAMPLED: usize = 10_000;
+/// The sample consists of runs of this many consecutive tickets.
+const SAMPLE_RUN: usize = 10;
+const SETTLING_TIME: Duration = Duration::from_secs(3);
 /// The longest wait for every node to take a snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -59,9 +62,12 @@ async fn main() -> Result<()> {
     let clients = (0..args.clients).map(|_| cluster.connect()).collect::<Result<Vec<_>>>()?;
     let renewals = || clients.iter().map(|client| client.stats().renewals).sum::<u64>();
     let lease = Duration::from_secs(3 * args.interval);
+    let began = Instant::now();
+    let report_step = |step: &str| eprintln!("{step} after {:.0?}", began.elapsed());
     let tickets = acquire_all(&clients, args.holds, lease).await?;
+    report_step("acquired the holds");
 
-    let cycles = probe::start(ClientBuilder::new().addresses(cluster.addresses()));
+    let grants = probe::start(ClientBuilder::new().addresses(cluster.addresses()));
     let (start, since, before, mut margin) = (Instant::now(), SystemTime::now(), renewals(), lease);
     while start.elapsed().as_secs() < args.seconds || !have_snapshots(&cluster, since) {
         if start.elapsed() > SNAPSHOT_TIMEOUT {
@@ -71,19 +77,22 @@ async fn main() -> Result<()> {
     }
     let rate = (renewals() - before) as f64 / start.elapsed().as_secs_f64();
     let leader = find_leader(&cluster).await?;
-    let pause = cycles.try_iter().map(|it| (it.granted - it.requested).max(it.released - it.granted)).max();
+    // A pause that follows the last snapshot must end before it can be counted.
+    sleep(SETTLING_TIME).await;
+    let pause = grants.try_iter().map(|grant| grant.granted - grant.requested).max();
     let follower = cluster.nodes[(leader + 1) % 3].id();
     let memory = (megabytes(cluster.nodes[leader].id())?, megabytes(follower)?);
     let disk = directory_len(&cluster.directory.path().join((leader + 1).to_string()))?;
 
     let (killed, mut failover_margin) = (Instant::now(), lease);
     cluster.nodes[leader].kill()?;
+    report_step("killed the leader");
     while killed.elapsed() < lease {
         failover_margin = failover_margin.min(sample_margin(&tickets).await);
     }
-    let next_grant = cycles.try_iter().find(|cycle| cycle.requested >= killed).map(|it| it.granted - killed);
-    drop(cycles);
+    let next_grant = grants.try_iter().find(|grant| grant.requested >= killed).map(|it| it.granted - killed);
     let lost = release_all(tickets).await;
+    report_step("released the holds");
 
     let report = json!({
         "rate": rate,
@@ -118,8 +127,8 @@ async fn acquire_all(clients: &[Client], holds: usize, lease: Duration) -> Resul
 /// Waits briefly, and returns the shortest remaining lease in an evenly spaced sample of the tickets.
 async fn sample_margin(tickets: &[Ticket]) -> Duration {
     sleep(Duration::from_millis(250)).await;
-    // An odd step reaches every client.
-    let sample = tickets.iter().step_by((tickets.len() / SAMPLED) | 1);
+    // Neighboring tickets belong to different clients.
+    let sample = tickets.chunks(SAMPLE_RUN).step_by((tickets.len() / SAMPLED).max(1)).flatten();
     sample.map(Ticket::remaining).min().unwrap_or_default()
 }
 

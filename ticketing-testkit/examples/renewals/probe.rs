@@ -6,32 +6,29 @@ use std::time::{Duration, Instant};
 
 use ticketing_tokio::{AcquireOptions, ClientBuilder};
 
-/// The pause between a release and the next acquire.
-const PAUSE: Duration = Duration::from_millis(5);
+/// The time between two acquires.
+const INTERVAL: Duration = Duration::from_millis(5);
 
-/// One acquire and its release.
-pub(crate) struct Cycle {
+pub(crate) struct Grant {
     pub(crate) requested: Instant,
     pub(crate) granted: Instant,
-    pub(crate) released: Instant,
 }
 
-/// Takes one new key after another until the receiver is dropped. The channel closes if an acquire fails.
-pub(crate) fn start(builder: ClientBuilder) -> Receiver<Cycle> {
-    let (cycles, receiver) = channel();
+/// Requests one new key after another, without waiting for the earlier grants, until the program exits.
+pub(crate) fn start(builder: ClientBuilder) -> Receiver<Grant> {
+    let (grants, receiver) = channel();
     let probe = async move {
         let client = builder.build()?;
         let options = AcquireOptions::new(Duration::ZERO).wait(Duration::from_secs(60));
         for number in 0_u64.. {
-            let requested = Instant::now();
-            let ticket = client.acquire(&format!("probe-{number}"), options).await?;
-            let granted = Instant::now();
-            // A release that the kill of the leader interrupts may stay unconfirmed.
-            _ = ticket.release().await;
-            if cycles.send(Cycle { requested, granted, released: Instant::now() }).is_err() {
-                break;
-            }
-            tokio::time::sleep(PAUSE).await;
+            let (requested, grants) = (Instant::now(), grants.clone());
+            let acquiring = client.acquire(&format!("probe-{number}"), options);
+            tokio::spawn(async move {
+                if acquiring.await.is_ok() {
+                    _ = grants.send(Grant { requested, granted: Instant::now() });
+                }
+            });
+            tokio::time::sleep(INTERVAL).await;
         }
         crate::Result::Ok(())
     };

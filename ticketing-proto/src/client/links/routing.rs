@@ -196,7 +196,7 @@ impl Links {
     }
 
     /// Returns whether every connection is extended and usable, so that none needs to be opened or replaced.
-    pub(in crate::client) fn are_all_current(&self) -> bool {
+    pub(in crate::client) fn are_all_extended_and_usable(&self) -> bool {
         self.links.iter().all(|link| {
             link.is_extended
                 && link.is_ready()

@@ -95,7 +95,7 @@ impl BrokerState {
             acquires.dispatch(&mut Context { now, links, calls, tickets });
             let is_blocked = (calls.has_pending() || acquires.has_pending_copies()) && links.is_any_ready();
             self.recheck_at = is_blocked.then(|| self.recheck_at.unwrap_or(now + RECHECK));
-            if links.are_all_current() {
+            if links.are_all_extended_and_usable() {
                 return;
             }
             if acquires.has_resumable_in_flight() || !calls.are_settled() || releases.has_extended() {

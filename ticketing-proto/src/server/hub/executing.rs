@@ -65,6 +65,7 @@ fn covers(scope: &Credential, request: &Request<'_>) -> bool {
     }
 }
 
+/// The `_any` methods are the general paths. They are not inlined, which keeps the specialized ones small.
 impl<L: Locks> Serving<'_, L> {
     #[inline(never)]
     fn serve_acquire(
@@ -111,6 +112,7 @@ impl<L: Locks> Serving<'_, L> {
             }
             // An empty node offers sharing before it knows the cluster's feature level (`SH-10`).
             Request::AcquireLimited { .. } | Request::Query { .. } if !self.locks.supports_sharing() => {
+                self.statistics.frames_in += 1;
                 return Err(CloseReason::NotActive);
             }
             Request::Acquire(acquire) => self.acquire_any(acquire, Limit::EXCLUSIVE, batch),
