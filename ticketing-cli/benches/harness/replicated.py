@@ -68,7 +68,7 @@ def go(lab: Lab) -> tuple[Results, str]:
 
 
 def renewals(lab: Lab) -> tuple[Results, str]:
-    command = ["env", f"TMPDIR={lab.disk}", built("--example=renewals"), lab.program]
+    command = ["env", f"TMPDIR={lab.disk}", built("--example=renewals"), lab.program, "--interval=20"]
     results = {f"{holds:,} holds": [json.loads(output(*command, f"--holds={holds}"))] for holds in (10**5, 10**6)}
     figures = {
         "Renewals/s": "{rate:,.0f}",

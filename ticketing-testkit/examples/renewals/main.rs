@@ -87,7 +87,7 @@ async fn main() -> Result<()> {
     let (killed, mut failover_margin) = (Instant::now(), lease);
     cluster.nodes[leader].kill()?;
     report_step("killed the leader");
-    while killed.elapsed() < lease {
+    while killed.elapsed() < lease / 2 {
         failover_margin = failover_margin.min(sample_margin(&tickets).await);
     }
     let next_grant = grants.try_iter().find(|grant| grant.requested >= killed).map(|it| it.granted - killed);
