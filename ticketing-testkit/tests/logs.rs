@@ -1,7 +1,7 @@
-//! Log contents, rate limits and redaction. The subscriber is global, so the tests run one at a time.
+//! Log contents, rate limits and redaction. The subscriber is global.
 
 use std::io;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError, RwLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -49,9 +49,11 @@ static LOG: LazyLock<Log> = LazyLock::new(|| {
     log
 });
 
-static TURN: Mutex<()> = Mutex::new(());
+/// Tests that only read the lines about their own address share the log. The others need it to themselves.
+static TURN: RwLock<()> = RwLock::new(());
 
 fn a_client_logs_once_why_no_server_is_available(adapter: Adapter) {
+    let _turn = TURN.read().unwrap_or_else(PoisonError::into_inner);
     let closed = Port::reserve();
     assert_logs_once(adapter, &closed.address().to_string(), "refused");
     // A TLS server also sends nothing until the client does.
@@ -60,15 +62,14 @@ fn a_client_logs_once_why_no_server_is_available(adapter: Adapter) {
 }
 
 fn assert_logs_once(adapter: Adapter, address: &str, cause: &str) {
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let earlier = LOG.0.lock().unwrap().len();
     let warnings = || {
-        let log = String::from_utf8_lossy(&LOG.0.lock().unwrap()).into_owned();
+        let log = String::from_utf8_lossy(&LOG.0.lock().unwrap()[earlier..]).into_owned();
         log.lines()
             .filter(|line| line.contains("WARN") && line.contains(address))
             .map(String::from)
             .collect::<Vec<_>>()
     };
-    LOG.0.lock().unwrap().clear();
     let client = Client::builder(adapter).address(address).build().unwrap();
     let _waiting = client.acquire_with(&["k"], &LockOptions::new(Duration::ZERO).wait(TEST_TIMEOUT));
     let wait_until = |is_done: &dyn Fn() -> bool| {
@@ -87,7 +88,7 @@ fn assert_logs_once(adapter: Adapter, address: &str, cause: &str) {
 
 /// A11, R12
 fn errors_are_logged_with_the_address_at_a_bounded_rate_and_without_secrets(adapter: Adapter) {
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let _turn = TURN.write().unwrap_or_else(PoisonError::into_inner);
     LOG.0.lock().unwrap().clear();
     let mut config = config();
     config.secret = Secret::new(SECRET.as_bytes());
