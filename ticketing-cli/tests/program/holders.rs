@@ -48,6 +48,7 @@ fn every_hold_is_shown_and_the_blocking_one_can_be_broken_alone() {
 }
 
 #[test]
+#[ignore = "lists 2,100 holds several times: .ci/full slow-tests"]
 fn holds_beyond_a_page_are_fetched() {
     let fixture = AdminServer::start(&[]);
     let mut client = Frames::sharing(fixture.server.addresses[0], "");

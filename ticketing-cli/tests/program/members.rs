@@ -202,6 +202,7 @@ fn failures_are_diagnosed_and_changes_that_lose_quorum_are_rejected() {
 
 /// `CL-18`
 #[test]
+#[ignore = "restarts several nodes: .ci/full slow-tests"]
 fn a_new_cluster_continues_standalone_tokens_after_the_leases_expire() {
     let cluster = Cluster::empty(2);
     let state = cluster.evidence.text("2");

@@ -145,6 +145,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    #[ignore = "simulates a long load: .ci/full slow-tests"]
     async fn lingering_barely_delays_independent_requests() {
         for interval in [1, 5, 15, 25, 35, 50, 200] {
             let mut means = Vec::new();

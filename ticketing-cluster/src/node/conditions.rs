@@ -190,6 +190,7 @@ impl Cluster {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "simulates a long load: .ci/full slow-tests"]
 async fn defaults_serve_at_a_round_trip_of_200_and_300_ms() {
     for round_trip in [200 * MS, 300 * MS] {
         let mut cluster = Cluster::start(round_trip, MS, SECOND).await;
@@ -242,6 +243,7 @@ async fn an_excessive_round_trip_is_reported_until_it_recovers() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "simulates a long load: .ci/full slow-tests"]
 async fn a_longer_election_timeout_allows_a_longer_round_trip() {
     let mut cluster = Cluster::start(SECOND, MS, 4 * SECOND).await;
     cluster.survives_transfer_and_failover(15 * SECOND).await;
@@ -284,6 +286,7 @@ async fn catches_up(entries: usize, grants_each: usize, bytes_per_second: u32, f
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "simulates a long load: .ci/full slow-tests"]
 async fn a_node_catches_up_from_the_log_at_4_mbit() {
     catches_up(100, 300, 500_000, false).await;
 }
@@ -294,6 +297,7 @@ async fn an_entry_may_take_longer_than_the_stall_timeout_to_arrive() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "simulates a long load: .ci/full slow-tests"]
 async fn a_node_catches_up_from_a_snapshot_on_a_slow_link() {
     catches_up(20, 300, 30_000, true).await;
 }

@@ -19,6 +19,7 @@ use ticketing_testkit::server::{Running, config, limited};
 
 on_each_adapter! {
     an_idle_connection_uses_at_most_1_kib_beyond_the_runtimes_overhead,
+    #[ignore = "floods the server: .ci/full slow-tests"]
     memory_stays_flat_under_a_flood,
     unread_replies_use_bounded_memory,
 }

@@ -41,6 +41,7 @@ async fn healthy_pipelines_do_not_delay_purges() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "simulates a long load: .ci/full slow-tests"]
 async fn the_log_is_bounded_despite_a_hung_or_slow_follower() {
     for is_hung in [true, false] {
         let cluster = with_learner().await;
@@ -56,6 +57,7 @@ async fn the_log_is_bounded_despite_a_hung_or_slow_follower() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "simulates a long load: .ci/full slow-tests"]
 async fn a_hung_follower_times_out_below_the_retention_limit() {
     let cluster = with_learner().await;
     cluster.is_hung.store(true, Ordering::Relaxed);
