@@ -88,7 +88,7 @@ impl<L: Locks> Serving<'_, L> {
     ) -> Result<(), CloseReason> {
         match parse_release(frame) {
             Ok((id, token, key)) => {
-                self.execute(id, &Operation::Release { token, key }, batch.delivery, None)
+                self.execute(id, &Operation::Release { token, key }, batch.delivery, None);
             }
             Err(invalid) => self.reject_invalid(invalid, batch.delivery)?,
         }
@@ -105,7 +105,7 @@ impl<L: Locks> Serving<'_, L> {
         match request {
             Request::Ping { .. } => batch.delivery.push_frame(|out| Reply::Pong { id }.encode(out)),
             _ if !self.accepts(&request) => {
-                self.reject(extended::redirect(id, self.wire_role), batch.delivery)
+                self.reject(extended::redirect(id, self.wire_role), batch.delivery);
             }
             _ if batch.scope.is_some_and(|scope| !covers(scope, &request)) => {
                 self.reject(Reply::Error { id, reason: Reason::Forbidden }, batch.delivery);
@@ -118,7 +118,7 @@ impl<L: Locks> Serving<'_, L> {
             Request::Acquire(acquire) => self.acquire_any(acquire, Limit::EXCLUSIVE, batch),
             Request::AcquireLimited { acquire, limit } => self.acquire_any(acquire, limit, batch),
             Request::Release { token, key, .. } => {
-                self.execute_any(id, &Operation::Release { token, key }, batch)
+                self.execute_any(id, &Operation::Release { token, key }, batch);
             }
             Request::Renew { request, token, lease, key, .. } => {
                 self.execute_any(id, &Operation::Renew { request, token, lease: lease.into(), key }, batch);
