@@ -1,6 +1,7 @@
 //! Loom models of the interleavings between a client's callers and its driver.
 
 use std::cell::Cell;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use ticketing_proto::client::{AcquireError, AcquireOptions, BrokerConfig, Event,
 use ticketing_proto::id::Token;
 use ticketing_proto::wire::{Acquire, Decoder, FromClient, Release, Reply, Request};
 
+use super::connect::TcpConnector;
 use super::driver::Driver;
 use super::shared::{Handle, Shared};
 use super::start;
@@ -23,12 +25,12 @@ fn shared() -> Arc<Shared> {
     start(BrokerConfig::new([ADDRESS], 0)).expect("valid configuration")
 }
 
-fn driver(shared: &Arc<Shared>) -> Driver<Model> {
+fn driver(shared: &Arc<Shared>) -> Driver<Model, TcpConnector<Model>> {
     let resolve = |address: &str| {
         let address = address.parse();
         Box::pin(async move { Ok(vec![address.expect("an address")]) }) as _
     };
-    Driver::new(Arc::clone(shared), vec![ADDRESS.into()], Arc::new(resolve))
+    Driver::new(Arc::clone(shared), vec![ADDRESS.into()], TcpConnector(Arc::new(resolve), PhantomData))
 }
 
 fn acquire(handle: &Arc<Handle>) -> Acquiring {
