@@ -28,6 +28,18 @@ pub fn command(module: &str, test: &str, adapter: Adapter, argument: &str) -> Co
     command
 }
 
+/// Runs `body` in a child process, for a test that needs global state to itself. The other arguments name the
+/// calling test, as for [`command`].
+pub fn isolate(module: &str, test: &str, adapter: Adapter, body: impl FnOnce()) {
+    if child_argument().is_some() {
+        return body();
+    }
+    let output = command(module, test, adapter, "").output().expect("the test binary starts");
+    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    // A misspelled name would select no test and succeed.
+    assert!(output.status.success() && stdout.contains("ok. 1 passed"), "{stdout}{stderr}");
+}
+
 /// A child process that is killed on drop.
 #[derive(Debug)]
 pub struct Process(pub Child);

@@ -47,12 +47,13 @@ impl StoreBuilder<TypeConfig, Log, StateMachine, TempDir> for OnDisk {
     }
 }
 
-#[tokio::test]
+// The suite sleeps after each purge, in case the store purges in the background.
+#[tokio::test(start_paused = true)]
 async fn the_memory_store_passes_the_openraft_suite() {
     Suite::test_all(InMemory).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_disk_store_passes_the_openraft_suite() {
     Suite::test_all(OnDisk).await.unwrap();
 }

@@ -14,6 +14,7 @@ mod dropping;
 mod embedded;
 mod extended;
 mod frozen;
+mod logs;
 mod real;
 mod runtimes;
 mod scripted;

@@ -45,28 +45,34 @@ pub(crate) fn tls_error(client: &Client) -> TlsError {
     }
 }
 
-#[test]
-fn each_wrong_certificate_is_refused_with_its_reason() {
-    let other = Authority::new("other");
-    let (elsewhere, expired) = (AUTHORITY.identity(&["locks.example"]), AUTHORITY.expired(&["127.0.0.1"]));
-    let wrong: [(&Identity, &(dyn Fn() -> ClientTls + Sync), TlsError); 4] = [
-        (&IDENTITY, &|| other.trust(system_time()), TlsError::UnknownIssuer),
-        (&elsewhere, &trust, TlsError::WrongName),
-        (
-            &IDENTITY,
-            &|| trust().server_name("locks.example").expect("a valid server name"),
-            TlsError::WrongName,
-        ),
-        (&expired, &trust, TlsError::Expired),
-    ];
+fn assert_refused(identity: &Identity, trust: impl Fn() -> ClientTls + Sync, reason: TlsError) {
     with_each(Pair::with(Security::has_tls), |pair| {
-        for (identity, trust, fault) in wrong {
-            let server = pair.server.start(Settings { identity: Some(identity), ..pair.security.settings() });
-            let client =
-                Client::connect(pair.client, server.address(), pair.security.secret(), Some(trust()));
-            assert_eq!(tls_error(&client), fault);
-        }
+        let server = pair.server.start(Settings { identity: Some(identity), ..pair.security.settings() });
+        let client = Client::connect(pair.client, server.address(), pair.security.secret(), Some(trust()));
+        assert_eq!(tls_error(&client), reason);
     });
+}
+
+#[test]
+fn a_certificate_from_another_ca_is_refused() {
+    let other = Authority::new("other");
+    assert_refused(&IDENTITY, || other.trust(system_time()), TlsError::UnknownIssuer);
+}
+
+#[test]
+fn a_certificate_for_another_host_is_refused() {
+    assert_refused(&AUTHORITY.identity(&["locks.example"]), trust, TlsError::WrongName);
+}
+
+#[test]
+fn a_certificate_without_the_overriding_name_is_refused() {
+    let trust = || trust().server_name("locks.example").expect("a valid server name");
+    assert_refused(&IDENTITY, trust, TlsError::WrongName);
+}
+
+#[test]
+fn an_expired_certificate_is_refused() {
+    assert_refused(&AUTHORITY.expired(&["127.0.0.1"]), trust, TlsError::Expired);
 }
 
 #[test]

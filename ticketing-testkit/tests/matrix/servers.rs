@@ -119,8 +119,8 @@ impl Server {
         self.address
     }
 
-    /// Waits until a binary's log contains `words`. Does nothing for a library, whose logging `tests/logs.rs`
-    /// covers.
+    /// Waits until a binary's log contains `words`. Does nothing for a library, whose logging
+    /// `tests/servers/logs.rs` covers.
     pub(crate) fn logs(&self, words: &str) {
         let Body::Process { files, .. } = &self.body else { return };
         let log = || fs::read_to_string(files.path().join("log")).expect("UTF-8");

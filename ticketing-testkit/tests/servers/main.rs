@@ -7,6 +7,7 @@ mod extended;
 mod handle;
 mod lifecycle;
 mod locks;
+mod logs;
 #[expect(dead_code, reason = "shared with other test binaries")]
 #[path = "../../../ticketing-proto/tests/support/extended.rs"]
 mod messages;
