@@ -78,8 +78,8 @@ impl Job {
             evidence.write(name, script);
         }
         let run = server.run(&[options, &["--grace", "2", "k", "--", "sh", "job"]].concat());
+        reset_signals();
         let mut command = Command::new("sh");
-        reset_signals(&mut command);
         command.args(["-c", &format!("{prelude}\nexec \"$@\""), "sh"]);
         command.arg(run.get_program()).args(run.get_args());
         command.current_dir(evidence.path("")).process_group(0).stdin(Stdio::piped());

@@ -13,7 +13,8 @@ use nix::sys::signal::Signal;
 use ticketing_conformance::wire::Message as _;
 
 use crate::support::{
-    Evidence, Reply, Running, Server, Wire, eventually, guard_of, reset_signals, stderr, stdout, ticketing,
+    Evidence, Reply, Running, Server, Wire, eventually, forked, guard_of, reset_signals, stderr, stdout,
+    ticketing,
 };
 
 /// Binds a listener for a fake server.
@@ -380,9 +381,9 @@ fn the_command_inherits_signal_dispositions() {
             env!("CARGO_BIN_EXE_ticketing"),
             server.address()
         );
+        reset_signals();
         let mut command = Command::new("sh");
-        reset_signals(&mut command);
-        let output = command.args(["-c", &script]).output().expect("it starts");
+        let output = forked(&mut command).args(["-c", &script]).output().expect("it starts");
         let text = stdout(&output);
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines.len(), 4, "{text}");

@@ -9,8 +9,8 @@ use nix::sys::signal::Signal;
 use ticketing_testkit::port::Port;
 
 use crate::support::{
-    Evidence, Reply, Running, Server, TEST_TIMEOUT, Wire, eventually, pid, reset_signals, stderr, stdout,
-    stop, ticketing,
+    Evidence, Reply, Running, Server, TEST_TIMEOUT, Wire, eventually, forked, pid, reset_signals, stderr,
+    stdout, stop, ticketing,
 };
 
 #[test]
@@ -425,10 +425,11 @@ fn the_command_inherits_no_extra_descriptors_or_signal_state() {
     let server = Server::start();
     // The command's descriptors and signal state are the same as without `run`.
     let script = "ls /proc/self/fd; grep -E '^Sig(Ign|Blk|Cgt)' /proc/self/status";
+    reset_signals();
     let mut direct = Command::new("sh");
-    reset_signals(&mut direct);
-    let direct = direct.args(["-c", script]).stdin(Stdio::null()).output().expect("it starts");
-    assert_eq!(stdout(&server.run_to_end(&["k", "--", "sh", "-c", script])), stdout(&direct));
+    let direct = forked(&mut direct).args(["-c", script]).stdin(Stdio::null()).output().expect("it starts");
+    let locked = forked(&mut server.run(&["k", "--", "sh", "-c", script])).output().expect("it starts");
+    assert_eq!(stdout(&locked), stdout(&direct));
 }
 
 #[test]

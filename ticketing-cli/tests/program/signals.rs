@@ -30,8 +30,8 @@ fn send(process: Pid, signal: i32) {
 /// Runs `script` under a lock, in the test's directory and without a terminal. `wrapper` starts `run`.
 fn start(server: &Server, evidence: &Evidence, wrapper: &[&str], script: &str) -> Running {
     let run = server.run(&["k", "--", "sh", "-c", script]);
+    reset_signals();
     let mut command = Command::new("setsid");
-    reset_signals(&mut command);
     command.args(wrapper).arg(run.get_program()).args(run.get_args()).current_dir(evidence.path(""));
     Running::spawn_piped(&mut command)
 }

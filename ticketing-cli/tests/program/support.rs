@@ -1,11 +1,13 @@
 //! Helpers that start and inspect processes, and a raw protocol peer.
 
+use std::ffi::c_int;
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::sync::Once;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -25,22 +27,32 @@ pub(crate) fn ticketing(subcommand: &str) -> Command {
         }
     }
     command.arg(subcommand).stdin(Stdio::null());
-    reset_signals(&mut command);
+    reset_signals();
     command
 }
 
-/// Resets SIGINT, SIGQUIT and SIGHUP to their defaults in the child. Tests that run in the background or
-/// under `nohup` ignore them, and children would inherit that.
-pub(crate) fn reset_signals(command: &mut Command) {
-    let reset = || {
+/// Makes children start with the default actions for SIGINT, SIGQUIT and SIGHUP. Tests that run in the
+/// background or under `nohup` ignore these signals. A child would inherit that, but not an empty handler.
+///
+/// `pre_exec` would make each spawn fork this large process, which is much slower.
+pub(crate) fn reset_signals() {
+    extern "C" fn ignore(_: c_int) {}
+    static RESET: Once = Once::new();
+    RESET.call_once(|| {
         for name in [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP] {
-            // SAFETY: this installs no handler, and the child does not need the previous one.
-            unsafe { signal(name, SigHandler::SigDfl) }?;
+            // SAFETY: this installs no handler, and the tests install none that it could replace.
+            if matches!(unsafe { signal(name, SigHandler::SigDfl) }, Ok(SigHandler::SigIgn)) {
+                // SAFETY: an empty handler is async-signal-safe.
+                unsafe { signal(name, SigHandler::Handler(ignore)) }.expect("a signal that can be handled");
+            }
         }
-        Ok(())
-    };
-    // SAFETY: the closure only calls `signal`, which is async-signal-safe.
-    unsafe { command.pre_exec(reset) };
+    });
+}
+
+/// Makes `command` start with `fork`, because `posix_spawn` leaves two signals of glibc ignored.
+pub(crate) fn forked(command: &mut Command) -> &mut Command {
+    // SAFETY: the closure does nothing.
+    unsafe { command.pre_exec(|| Ok(())) }
 }
 
 /// Returns a `ticketing serve` command whose log is discarded.

@@ -36,8 +36,8 @@ impl Session {
         let end = |what: &str| {
             pty.slave.try_clone().map(Stdio::from).unwrap_or_else(|error| panic!("{what}: {error}"))
         };
+        reset_signals();
         let mut command = Command::new("setsid");
-        reset_signals(&mut command);
         let child = command
             .arg("--ctty")
             .args(program)
