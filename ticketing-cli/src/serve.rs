@@ -7,8 +7,10 @@ mod tunnels;
 
 use std::cell::Cell;
 use std::env;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::io;
+use std::pin::pin;
+use std::task::Poll;
 
 use nix::sys::signal::Signal;
 use ticketing_program::{
@@ -97,7 +99,7 @@ async fn serve_standalone(
     mut hooks: Hooks,
 ) -> Result<u8, Failure> {
     let (config, life) = settings.server_config()?;
-    let has_started = Cell::new(false);
+    let (has_started, drained) = (Cell::new(false), Cell::new(None));
     let served = async {
         let server = Server::bind(settings.listen.as_slice(), config).await;
         let server = server.map_err(|error| Failure::new(exit::SYSTEM, error))?;
@@ -106,18 +108,17 @@ async fn serve_standalone(
         http::start(http, settings, LocalBackend::standalone(handle.clone()), &mut hooks)?;
         let serving = async {
             has_started.set(true);
-            server.serve().await
+            server.serve().await.inspect(|()| drained.set(Some(handle.clone())))
         };
-        let code = serve_until_shutdown(settings, log, &handle, hooks, &ready, serving, async || ()).await?;
-        Ok((code, handle))
+        serve_until_shutdown(settings, log, &handle, hooks, &ready, serving, async || ()).await
     };
     let served = served.await;
-    match &served {
-        Ok((0, handle)) => life.finish(|| handle.left())?,
-        Err(_) if !has_started.get() => life.not_begun(),
-        _ => {}
+    if let Some(handle) = drained.take() {
+        life.finish(|| handle.left())?;
+    } else if !has_started.get() {
+        life.not_begun();
     }
-    served.map(|(code, _)| code)
+    served
 }
 
 /// Serves until the server stops or a signal arrives. After a signal, awaits `before` and then shuts the
@@ -149,30 +150,46 @@ async fn serve_until_shutdown(
     let socket = hooks.reload_socket.as_deref().map(ReloadListener::bind).transpose()?;
     let gateway = hooks.gateway.take();
     let http = gateway.as_ref().map(|gateway| format!(", {} (http)", gateway.local_addr()));
+    // The first poll starts the server. A script that has read the ready line must find it running.
+    let mut serving = pin!(serving);
+    let first_poll = poll_fn(|context| Poll::Ready(serving.as_mut().poll(context))).await;
     print_line(format_args!("{ready}{}", http.unwrap_or_default()));
 
     let manager = Manager::find();
     tokio::spawn(hooks.reload_on(hangup, socket, settings.credentials.clone(), handle.clone(), manager));
     let (runtime, looked_at) = (Handle::current(), handle.clone());
-    manager.ready(move || sample(&runtime, &looked_at))?;
-    let mut serving = std::pin::pin!(serving);
+    let notified = manager.ready(move || sample(&runtime, &looked_at));
+    let mut serving = pin!(async {
+        match first_poll {
+            Poll::Ready(ended) => ended,
+            Poll::Pending => serving.await,
+        }
+    });
+    // Clients may hold locks already, so a failure to notify also shuts the server down gracefully.
+    let stop_requested = async {
+        if notified.is_ok() {
+            let signal = next_signal().await;
+            info!(%signal, "shutdown requested; a second signal exits immediately");
+        }
+    };
     let ended = tokio::select! {
-            ended = &mut serving => ended,
-            signal = next_signal() => {
-                info!(%signal, "shutdown requested; a second signal exits immediately");
-                manager.stopping();
-                let ending = async {
-                    if let Some(gateway) = gateway { gateway.shut_down().await; }
-    before().await;
-                    handle.shut_down();
-                };
-                tokio::select! {
-                    ended = async { tokio::join!(ending, &mut serving).1 } => ended,
-                    signal = next_signal() => return Ok(exit::by_signal(signal as i32)),
+        ended = &mut serving => ended,
+        () = stop_requested => {
+            manager.stopping();
+            let ending = async {
+                if let Some(gateway) = gateway {
+                    gateway.shut_down().await;
                 }
+                before().await;
+                handle.shut_down();
+            };
+            tokio::select! {
+                ended = async { tokio::join!(ending, &mut serving).1 } => ended,
+                signal = next_signal() => return Ok(exit::by_signal(signal as i32)),
             }
-        };
-    ended.map(|()| 0).map_err(Failure::internal)
+        }
+    };
+    notified.and(ended.map(|()| 0).map_err(Failure::internal))
 }
 
 /// Samples the server for the service manager's watchdog. The sample is taken on the server's runtime, so it

@@ -100,10 +100,20 @@ impl Server {
     /// # Errors
     /// Returns the OS error if setting up or polling the event loop fails.
     pub fn run(self) -> io::Result<()> {
+        self.run_with(|| ())
+    }
+
+    /// Like [`run`](Self::run), but calls `on_start` once the server is running. Use it to announce
+    /// readiness. No request is handled until `on_start` returns.
+    ///
+    /// # Errors
+    /// Returns the OS error if setting up or polling the event loop fails.
+    pub fn run_with(self, on_start: impl FnOnce()) -> io::Result<()> {
         let mut poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), Token(0))?);
         let mut server = self.embed(poll.registry(), 1..usize::MAX, waker)?;
         let mut events = Events::with_capacity(MAX_EVENTS);
+        on_start();
         loop {
             server.turn();
             if server.is_over() {

@@ -46,7 +46,7 @@ impl Manager {
 
     /// Sends `READY=1` and starts a thread that sends status updates and watchdog pings.
     ///
-    /// Call this as soon as the server listens, even if it is not granting locks yet. Otherwise the manager's
+    /// Call this once the server is running, even if it is not granting locks yet. Otherwise the manager's
     /// start timeout could restart the server, which would also restart its quarantine.
     ///
     /// The thread calls `look` every 5 s, or at half the watchdog timeout if that is shorter, until it

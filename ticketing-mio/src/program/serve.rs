@@ -4,7 +4,7 @@ use std::{env, process};
 
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2, SIGXFSZ};
 use signal_hook::iterator::Signals;
-use ticketing_mio::{Server, ServerConfig};
+use ticketing_mio::{Server, ServerConfig, ServerHandle};
 #[cfg(feature = "admin")]
 use ticketing_program::admin::Admin;
 use ticketing_program::{
@@ -50,29 +50,47 @@ fn serve(settings: &Settings) -> Result<(), Failure> {
     let signals = signals
         .map_err(|error| Failure::internal(format_args!("failed to install signal handlers: {error}")))?;
     let (config, life) = settings.server_config()?;
-    let server = match start(settings, &log, signals, config) {
-        Ok(server) => server,
+    let manager = Manager::find();
+    let (server, signal_handler) = match start(settings, &log, signals, manager, config) {
+        Ok(started) => started,
         Err(failure) => {
             life.not_begun();
             return Err(failure);
         }
     };
     let handle = server.handle();
-    let ended = server.run().map_err(Failure::internal).and_then(|()| life.finish(|| handle.left()));
+    let ready = ready_line("ticketing-mio", server.local_addrs(), server.other_addrs());
+    let mut announced = Ok(());
+    let served = server.run_with(|| {
+        // Handling a signal notifies the service manager, so signals stay queued until the announcement.
+        announced = announce(&ready, manager, handle.clone())
+            .and_then(|()| start_thread("signals", signal_handler))
+            .inspect_err(|_| handle.shut_down());
+    });
+    let ended = served.map_err(Failure::internal).and_then(|()| life.finish(|| handle.left()));
     log.flush();
-    ended
+    announced.and(ended)
 }
 
-/// Binds the server and starts the admin API, the signal handler and service manager notifications.
+/// Prints the ready line, and starts to notify the service manager.
+fn announce(ready: &str, manager: Manager, handle: ServerHandle) -> Result<(), Failure> {
+    print_line(format_args!("{ready}"));
+    manager.ready(move || {
+        Some(Look { readiness: handle.readiness(), usage: handle.usage(), connections: handle.connections() })
+    })
+}
+
+/// Binds the server and starts the admin API. Also returns the body of the thread that handles signals.
 fn start(
     settings: &Settings,
     log: &LogHandle,
     signals: Signals,
+    manager: Manager,
     config: ServerConfig,
-) -> Result<Server, Failure> {
+) -> Result<(Server, impl FnOnce() + Send + use<>), Failure> {
     let bound = Server::bind(settings.listen.as_slice(), config);
     let server = bound.map_err(|error| Failure::new(SYSTEM, error))?;
-    let (handle, status_handle) = (server.handle(), server.handle());
+    let handle = server.handle();
     #[cfg(feature = "admin")]
     let admin = settings.admin.map(|address| {
         Admin::start_with(address, &settings.loaded, settings.credentials.access(), handle.overseen(), None)
@@ -80,8 +98,7 @@ fn start(
     #[cfg(feature = "admin")]
     let admin = admin.transpose()?;
     let (credentials, signal_log) = (settings.credentials.clone(), log.clone());
-    let manager = Manager::find();
-    start_thread("signals", move || {
+    let signal_handler = move || {
         let reload = || {
             manager.reloading(|| {
                 credentials.reload(|loaded, access| {
@@ -98,14 +115,8 @@ fn start(
             handle.shut_down();
         };
         handle_signals(signals, shut_down, reload, &signal_log);
-    })?;
-    let ready = ready_line("ticketing-mio", server.local_addrs(), server.other_addrs());
-    print_line(format_args!("{ready}"));
-    manager.ready(move || {
-        let (readiness, usage) = (status_handle.readiness(), status_handle.usage());
-        Some(Look { readiness, usage, connections: status_handle.connections() })
-    })?;
-    Ok(server)
+    };
+    Ok((server, signal_handler))
 }
 
 /// Handles signals. The first SIGTERM or SIGINT starts a graceful shutdown, and the second exits immediately.

@@ -10,6 +10,7 @@ mod raw;
 mod refusals;
 mod reload;
 mod servers;
+mod startup;
 mod wrong_protocol;
 
 use std::io;
