@@ -9,6 +9,9 @@ use rustix::process::{Signal, kill_process};
 
 use crate::system::{Handle, TRACKS_DESCENDANTS};
 
+/// The kernel's flag in `/proc/PID/stat` for a process that has begun to exit.
+const PF_EXITING: u32 = 0x4;
+
 /// Returns the signals that are pending for `process`, with bit 0 for signal 1.
 pub(super) fn pending_signals(process: Pid) -> Option<u64> {
     ProcessTable::open()?;
@@ -24,6 +27,8 @@ pub(super) struct Process {
     pub(super) group: Pid,
     /// False for a zombie.
     pub(super) is_alive: bool,
+    /// The process has begun to exit, and adopts no more orphans.
+    pub(super) is_exiting: bool,
     /// Distinguishes processes that had the same pid.
     start_time: u64,
 }
@@ -34,13 +39,16 @@ impl Process {
         // The name precedes these fields in parentheses, and may contain any byte.
         let fields = str::from_utf8(stat.rsplit(|&byte| byte == b')').next()?).ok()?;
         let fields: Vec<&str> = fields.split_ascii_whitespace().collect();
-        let &[state, parent, group, .., threads, _, start_time] = fields.get(..20)? else { return None };
+        let &[state, parent, group, _, _, _, flags, .., threads, _, start_time] = fields.get(..20)? else {
+            return None;
+        };
         Some(Self {
             pid,
             parent: Pid::from_raw(parent.parse().ok()?),
             group: Pid::from_raw(group.parse().ok()?),
             // A process whose main thread has exited looks like a zombie while its other threads run.
             is_alive: !matches!((state, threads), ("Z" | "X", "0" | "1")),
+            is_exiting: flags.parse::<u32>().ok()? & PF_EXITING != 0,
             start_time: start_time.parse().ok()?,
         })
     }
@@ -118,6 +126,8 @@ mod tests {
     use std::os::unix::process::ExitStatusExt as _;
     use std::process::{Command, Stdio};
 
+    use nix::sys::wait::{Id, WaitPidFlag, waitid};
+
     use super::*;
     use crate::run::guard::pid;
 
@@ -133,6 +143,17 @@ mod tests {
         let child = Process::read(children[0]).expect("the subshell");
         assert_eq!((child.parent, child.is_alive), (pid(&shell), true));
         shell.wait().expect("it exits");
+    }
+
+    #[test]
+    fn a_process_is_exiting_only_after_it_was_killed() {
+        let mut child = Command::new("sleep").arg("600").spawn().expect("sleep");
+        let process = pid(&child);
+        assert!(!Process::read(process).expect("it exists").is_exiting);
+        child.kill().expect("it exists");
+        waitid(Id::Pid(process), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT).expect("it exits");
+        assert!(Process::read(process).expect("a zombie").is_exiting);
+        child.wait().expect("it has exited");
     }
 
     #[test]

@@ -117,8 +117,8 @@ impl Reaper {
 
     /// Returns the pids and process groups of `run` and of its children other than the guard.
     ///
-    /// While the guard lives, the command started none of them. They come from a script that ended with
-    /// `exec ticketing run`, or are orphans in a container.
+    /// Until the guard begins to exit, the command started none of them. They come from a script that ended
+    /// with `exec ticketing run`, or are orphans in a container.
     pub(super) fn unrelated(&self) -> Vec<Pid> {
         let children = self.other_children().into_iter();
         children.flat_map(|child| [Ok(child), getpgid(Some(child))]).flatten().chain([getpgrp()]).collect()

@@ -18,6 +18,7 @@ use super::dispositions::suspend;
 use super::guard::{Guard, State};
 use super::lease::{StopSchedule, StopSignal};
 use super::lock::Held;
+use super::processes::Process;
 use super::reaper::{Change, Reaper, change};
 use super::signals::{self, Hangup, SignalEvent, Signals};
 use super::target::{Scope, Target, is_gone};
@@ -77,7 +78,7 @@ pub(crate) struct Work<'a> {
     held: &'a Held,
     target: Target,
     watch: StopSchedule,
-    /// The last result of [`Reaper::unrelated`] from before the guard's death.
+    /// The last result of [`Reaper::unrelated`] from before the guard began to exit.
     unrelated: Vec<Pid>,
     /// The end of the last confirmed lease.
     valid_until: Instant,
@@ -124,13 +125,15 @@ impl<'a> Work<'a> {
         terminal: Option<Terminal>,
     ) -> Self {
         reaper.watch(command);
+        // The command has no descendants yet, and it stays below the guard until that has died.
+        let unrelated = Some(reaper.unrelated()).filter(|_| guard.state() != State::Dead);
         Self {
             target: Target::new(guard.pid(), command),
             guard,
             reaper,
             held,
             watch,
-            unrelated: vec![getpgrp()],
+            unrelated: unrelated.unwrap_or_else(|| vec![getpgrp()]),
             valid_until,
             terminal,
             int: None,
@@ -240,18 +243,33 @@ impl<'a> Work<'a> {
 
     /// Reads the guard's events and, if the guard is dead, takes over as the command's parent.
     fn observe(&mut self, signals: &mut Signals) -> State {
-        // The list is valid only if the guard is still alive afterwards.
-        let unrelated = self.reaper.unrelated();
+        self.update_unrelated();
         let state = self.guard.state();
         self.guard.read_events().into_iter().for_each(|signal| signals.relay(signal));
         if state == State::Dead {
             self.target.adopt(self.unrelated.clone());
             self.guard.observed.status = self.guard.observed.status.or(self.reaper.reap_all());
             self.guard.observed.is_childless = !self.target.has_adopted_children();
-        } else {
-            self.unrelated = unrelated;
         }
         state
+    }
+
+    /// Records which children of `run` the command did not start.
+    ///
+    /// The kernel passes the command's orphans to `run` as soon as the guard begins to exit, which is before
+    /// `run` can wait for it. New children are therefore recorded only if the guard is not exiting after they
+    /// were listed. If `hidepid` hides the guard, they count as the command's, which is safe for the lock.
+    fn update_unrelated(&mut self) {
+        let current = self.reaper.unrelated();
+        // Some sandboxes, such as gVisor, report no process flags.
+        if Process::read(self.guard.pid()).is_some_and(|guard| !guard.is_exiting)
+            && self.guard.state() != State::Dead
+        {
+            self.unrelated = current;
+        } else {
+            // The command may reuse the pids of unrelated processes that have exited.
+            self.unrelated.retain(|id| current.contains(id));
+        }
     }
 
     /// Checks whether the command has stopped, in place of a dead guard. Fails if it is not a child of `run`.

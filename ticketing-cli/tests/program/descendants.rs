@@ -217,6 +217,22 @@ fn a_failed_command_leaves_nothing_after_its_guard_was_killed_or_stopped() {
     }
 }
 
+/// A guard that is exiting adopts no orphans, so they reach `run` before it can wait for the guard. That
+/// interval is short, hence the repetition.
+#[test]
+fn a_command_that_fails_while_its_guard_exits_leaves_nothing() {
+    let server = Server::start();
+    for _ in 0..50 {
+        let evidence = Evidence::new();
+        let script = "setsid sh -c 'echo up > up; exec sleep 60' & read line; exit 3";
+        let mut run = start_script(&server, &evidence, &[], script);
+        kill(guard_of(&run.0), Signal::SIGKILL).expect("the guard exists");
+        drop(run.0.stdin.take());
+        assert_eq!(run.code(), Some(3));
+        assert!(!is_working(&evidence), "the work outlived `run`");
+    }
+}
+
 #[test]
 fn a_successful_command_may_leave_daemons() {
     for guard_signal in [None, Some(Signal::SIGKILL), Some(Signal::SIGSTOP)] {
