@@ -1,8 +1,8 @@
 //! Child processes that a test can pause and resume, including copies of the test binary.
 
-use std::env;
 use std::io::{BufRead as _, BufReader, Lines};
 use std::process::{Child, ChildStdout, Command, Stdio};
+use std::{env, thread};
 
 use crate::adapter::Adapter;
 
@@ -18,26 +18,34 @@ pub fn child_argument() -> Option<String> {
 /// [`on_each_adapter`](crate::on_each_adapter). In the child, [`child_argument`] returns `argument`.
 pub fn command(module: &str, test: &str, adapter: Adapter, argument: &str) -> Command {
     let (_, module) = module.split_once("::").expect("a path below the crate root");
+    command_for(&format!("{module}::on_{}::{test}", adapter.name().replace('-', "_")), argument)
+}
+
+fn command_for(test: &str, argument: &str) -> Command {
     let mut command = Command::new(env::current_exe().expect("the path of the test binary"));
-    command.args(["--exact", &format!("{module}::on_{}::{test}", adapter.name().replace('-', "_"))]);
     command
-        .args(["--nocapture", "--include-ignored"])
+        .args(["--exact", test, "--nocapture", "--include-ignored"])
         .env(ARGUMENT_VARIABLE, argument)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped());
     command
 }
 
-/// Runs `body` in a child process, for a test that needs global state to itself. The other arguments name the
-/// calling test, as for [`command`].
-pub fn isolate(module: &str, test: &str, adapter: Adapter, body: impl FnOnce()) {
+/// Runs the calling test in a child process, so that it has global state to itself. Returns `true` once the
+/// child has passed. Returns `false` in the child, which must continue with the test.
+#[must_use]
+pub fn passed_in_child() -> bool {
     if child_argument().is_some() {
-        return body();
+        return false;
     }
-    let output = command(module, test, adapter, "").output().expect("the test binary starts");
+    let thread = thread::current();
+    let test = thread.name().expect("the harness names each thread after its test");
+    let output = command_for(test, "").output().expect("the test binary starts");
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
-    // A misspelled name would select no test and succeed.
-    assert!(output.status.success() && stdout.contains("ok. 1 passed"), "{stdout}{stderr}");
+    print!("{stdout}{stderr}");
+    // A wrong name would select no test and succeed.
+    assert!(output.status.success() && stdout.contains("ok. 1 passed"), "{test} failed in its child process");
+    true
 }
 
 /// A child process that is killed on drop.

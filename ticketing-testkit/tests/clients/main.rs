@@ -3,6 +3,7 @@
 //!
 //! These tests use real time. To show that an event does not happen, they check which event comes next.
 
+mod absent_servers;
 mod addresses;
 mod automatic;
 mod backlog;
@@ -14,7 +15,6 @@ mod dropping;
 mod embedded;
 mod extended;
 mod frozen;
-mod logs;
 mod real;
 mod runtimes;
 mod scripted;

@@ -1,4 +1,5 @@
-//! Memory use of connections, measured by a counting global allocator.
+//! Memory use of connections, measured by a counting global allocator. Its counters cover the whole process,
+//! so each test has its own.
 #![cfg(target_os = "linux")]
 
 mod runtimes;
@@ -7,15 +8,14 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
 use ticketing_proto::wire::auth::Secret;
 use ticketing_testkit::adapter::Adapter;
-use ticketing_testkit::on_each_adapter;
 use ticketing_testkit::peer::{Peer, Received, response};
 use ticketing_testkit::server::{Running, config, limited};
+use ticketing_testkit::{on_each_adapter, process};
 
 on_each_adapter! {
     an_idle_connection_uses_at_most_1_kib_beyond_the_runtimes_overhead,
@@ -28,8 +28,6 @@ struct Counting;
 
 static LIVE: AtomicUsize = AtomicUsize::new(0);
 static PEAK: AtomicUsize = AtomicUsize::new(0);
-/// Serializes the tests, because the counters cover the whole process.
-static TURN: Mutex<()> = Mutex::new(());
 
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
@@ -49,10 +47,6 @@ unsafe impl GlobalAlloc for Counting {
         // `pointer`.
         unsafe { System.dealloc(pointer, layout) }
     }
-}
-
-fn turn() -> MutexGuard<'static, ()> {
-    TURN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn live() -> usize {
@@ -96,7 +90,9 @@ fn burst(client: &mut TcpStream) {
 
 /// PF-5
 fn an_idle_connection_uses_at_most_1_kib_beyond_the_runtimes_overhead(adapter: Adapter) {
-    let _turn = turn();
+    if process::passed_in_child() {
+        return;
+    }
     let own = runtimes::own(adapter);
     let server = Running::with(adapter, config());
     let mut holder = server.peer();
@@ -129,7 +125,9 @@ fn rise<R>(of: impl FnOnce() -> R) -> (usize, R) {
 
 /// F04, F09, A08
 fn memory_stays_flat_under_a_flood(adapter: Adapter) {
-    let _turn = turn();
+    if process::passed_in_child() {
+        return;
+    }
     let server = Running::with(adapter, config());
     let mut client = server.peer();
     client.sentinel("in");
@@ -161,7 +159,9 @@ fn memory_stays_flat_under_a_flood(adapter: Adapter) {
 
 /// R01, `AD-5`
 fn unread_replies_use_bounded_memory(adapter: Adapter) {
-    let _turn = turn();
+    if process::passed_in_child() {
+        return;
+    }
     let server = Running::with(adapter, limited(|limits| limits.acquires_per_connection = u32::MAX));
     let mut holder = server.peer();
     holder.acquire(0, 250, 1, "hold");

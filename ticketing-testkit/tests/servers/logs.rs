@@ -21,11 +21,9 @@ const SECRET: &str = "correct-horse-battery";
 
 /// A11, R12
 fn errors_are_logged_with_the_address_at_a_bounded_rate_and_without_secrets(adapter: Adapter) {
-    let test = "errors_are_logged_with_the_address_at_a_bounded_rate_and_without_secrets";
-    process::isolate(module_path!(), test, adapter, || check_log(adapter));
-}
-
-fn check_log(adapter: Adapter) {
+    if process::passed_in_child() {
+        return;
+    }
     let log = NamedTempFile::new().unwrap();
     let file = Mutex::new(log.reopen().unwrap());
     tracing_subscriber::fmt().with_max_level(LevelFilter::TRACE).with_ansi(false).with_writer(file).init();

@@ -1,4 +1,5 @@
-//! The client's warnings. The subscriber is global, so each test has its own process.
+//! A client's warnings while no server is available. The log subscriber is global, so each test has its own
+//! process.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -20,15 +21,16 @@ on_each_adapter! {
 }
 
 fn a_client_logs_once_why_no_server_is_available(adapter: Adapter) {
-    process::isolate(module_path!(), "a_client_logs_once_why_no_server_is_available", adapter, || {
-        let log = NamedTempFile::new().unwrap();
-        tracing_subscriber::fmt().with_ansi(false).with_writer(Mutex::new(log.reopen().unwrap())).init();
-        let closed = Port::reserve();
-        assert_logs_once(log.path(), adapter, &closed.address().to_string(), "refused");
-        // A TLS server also sends nothing until the client does.
-        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-        assert_logs_once(log.path(), adapter, &silent.local_addr().unwrap().to_string(), "requires TLS");
-    });
+    if process::passed_in_child() {
+        return;
+    }
+    let log = NamedTempFile::new().unwrap();
+    tracing_subscriber::fmt().with_ansi(false).with_writer(Mutex::new(log.reopen().unwrap())).init();
+    let closed = Port::reserve();
+    assert_logs_once(log.path(), adapter, &closed.address().to_string(), "refused");
+    // A TLS server also sends nothing until the client does.
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    assert_logs_once(log.path(), adapter, &silent.local_addr().unwrap().to_string(), "requires TLS");
 }
 
 fn assert_logs_once(log: &Path, adapter: Adapter, address: &str, cause: &str) {
