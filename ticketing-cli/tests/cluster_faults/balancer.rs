@@ -1,14 +1,15 @@
 //! Clients that only know the address of HAProxy, with the configuration from `docs/cluster.md`.
 
 use std::fs;
-use std::io::Read as _;
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use ticketing_proto::wire::extended::{Features, offered};
 use ticketing_testkit::certificates::Authority;
+use ticketing_testkit::peer::Peer;
 use ticketing_testkit::port::Port;
 use ticketing_testkit::process::Process;
 use ticketing_tokio::{ClientBuilder, LockOptions};
@@ -62,9 +63,7 @@ impl Balancer {
     }
 
     fn reaches_follower(&self) -> bool {
-        let mut challenge = [0; 17];
-        TcpStream::connect(self.port.address()).unwrap().read_exact(&mut challenge).unwrap();
-        challenge == *b"sha256 Tkt-Ext_AD"
+        offered(&Peer::connect(self.port.address()).challenge()).contains(Features::FORWARDED)
     }
 }
 
@@ -147,9 +146,13 @@ fn jobs_that_stick_to_one_node_survive_its_promotion_and_freeze() {
     let mut cluster = Cluster::running("");
     let balancer = Balancer::start(&cluster, "source", Checks::Documented);
     let lead_until = |cluster: &Cluster, is_follower| {
-        while balancer.reaches_follower() != is_follower {
-            transfer(cluster, others(cluster.leader())[0]);
-        }
+        wait_until("the balancer's node has the role", || {
+            let has_role = balancer.reaches_follower() == is_follower;
+            if !has_role {
+                transfer(cluster, others(cluster.leader())[0]);
+            }
+            has_role
+        });
     };
     lead_until(&cluster, true);
     let ping =

@@ -15,10 +15,15 @@ const STEPS: [&str; 3] = [
 ];
 
 fn configure(cluster: &Cluster, settings: &str) {
-    fs::write(cluster.path("next"), "the next secret,\nwhich has two lines\n").unwrap();
+    // A node that is starting must not read a partial file.
+    let replace = |name, text: &str| {
+        fs::write(cluster.path("new"), text).unwrap();
+        fs::rename(cluster.path("new"), cluster.path(name)).unwrap();
+    };
+    replace("next", "the next secret,\nwhich has two lines\n");
     let file = fs::read_to_string(cluster.path("cluster.toml")).unwrap();
     let rest: String = file.split_inclusive('\n').filter(|line| !line.contains("secret-file")).collect();
-    fs::write(cluster.path("cluster.toml"), format!("{settings}\n{rest}")).unwrap();
+    replace("cluster.toml", &format!("{settings}\n{rest}"));
 }
 
 fn reload(cluster: &mut Cluster, ids: &[usize], settings: &str, expected: &str) {
