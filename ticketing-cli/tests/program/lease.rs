@@ -199,6 +199,27 @@ fn the_guard_survives_a_kill_of_the_process_group_of_run() {
 }
 
 #[test]
+fn a_guard_killed_during_the_wait_prevents_the_command_and_frees_the_lock() {
+    let (server, evidence) = (Server::start(), Evidence::new());
+    let mut holder = Wire::connect(&server.address(), b"");
+    holder.acquire(0, 250, 1, "k");
+    let token = holder.acquired("k").1.expect("the key is free");
+    let mut run =
+        Running::spawn_piped(&mut server.run(&["-w", "200", "k", "--", "touch", &evidence.text("ran")]));
+    let guard = guard_of(&run.0);
+    kill(guard, Signal::SIGKILL).expect("the guard exists");
+    eventually("the guard exits", || process_state(guard) == Some('Z'));
+    holder.release(token, "k");
+    assert_eq!(holder.released("k"), b'R');
+
+    assert_eq!(run.code(), Some(70));
+    assert!(run.stderr().contains("the guard process failed"));
+    assert!(!evidence.path("ran").exists());
+    holder.acquire(0, 1, 2, "k");
+    assert_eq!(holder.acquired("k").0, b'A');
+}
+
+#[test]
 fn killing_a_waiter_frees_its_queue_slot() {
     // The queue holds one waiter, so a `busy` reply proves that another client is waiting (`AD-3`).
     let server = Server::with(&["--max-waiters-per-key", "1"]);
