@@ -7,14 +7,14 @@ use nix::unistd::getppid;
 
 use crate::arguments::ClientArgs;
 use crate::exit::{self, Failure};
+use crate::lock::acquire::{AcquireFailure, Acquisition, Verbosity};
+use crate::lock::client::{Client, Held, block_on};
+use crate::lock::plan::Plan;
+use crate::lock::report::ReportFields;
+use crate::lock::request::Request;
+use crate::lock::signals::Signals;
 use crate::receipt::{FormatArgs, Receipt};
-use crate::run::acquire::{AcquireFailure, Acquisition, Verbosity};
 use crate::run::args::LockArgs;
-use crate::run::lock::{Client, Held, block_on};
-use crate::run::plan::Plan;
-use crate::run::report::ReportFields;
-use crate::run::request::Request;
-use crate::run::signals::Signals;
 use crate::tls;
 use crate::values::seconds;
 

@@ -15,6 +15,7 @@ mod connection;
 mod environment;
 mod exit;
 mod habits;
+mod lock;
 mod operate;
 mod options;
 mod packaging;

@@ -5,8 +5,8 @@ use ticketing_tokio::Released;
 
 use crate::arguments::ClientArgs;
 use crate::exit::{Failure, say};
+use crate::lock::client::{Client, block_on};
 use crate::receipt::HeldArgs;
-use crate::run::lock::{Client, block_on};
 use crate::tls;
 
 /// Release a lock taken with `ticketing acquire`.

@@ -8,9 +8,9 @@ use ticketing_proto::limits::Lease;
 
 use crate::arguments::ClientArgs;
 use crate::exit::{Failure, say};
+use crate::lock::client::{Client, block_on};
+use crate::lock::plan::out_of_range;
 use crate::receipt::{FormatArgs, HeldArgs, Receipt};
-use crate::run::lock::{Client, block_on};
-use crate::run::plan::out_of_range;
 use crate::tls;
 use crate::values::seconds;
 

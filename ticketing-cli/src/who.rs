@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use crate::arguments::ClientArgs;
 use crate::exit::{self, Failure, say};
-use crate::run::lock::{Client, block_on};
+use crate::lock::client::{Client, block_on};
 use crate::tls;
 use crate::values::{limit_name, span};
 

@@ -9,7 +9,7 @@ use super::args::BenchArgs;
 use super::checker::Preserved;
 use super::wire::Wire;
 use crate::exit::Failure;
-use crate::run::plan::{out_of_range, seconds};
+use crate::lock::plan::{out_of_range, seconds};
 
 /// The limit on operations in flight, which bounds memory use.
 const MAX_SLOTS: u32 = 1_000_000;

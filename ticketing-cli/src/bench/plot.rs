@@ -6,7 +6,7 @@ use std::time::Duration;
 use plotters::prelude::*;
 
 use super::stats::{Latency, Second};
-use crate::run::plan::seconds;
+use crate::lock::plan::seconds;
 
 const SIZE: (u32, u32) = (1000, 700);
 const FONT: &str = "sans-serif";

@@ -8,13 +8,13 @@ use ticketing_tokio::now;
 
 use super::guard::Guard;
 use super::hold::{HoldEnd, MinimumHold};
-use super::lock::{Held, Outcome};
-use super::plan::seconds;
-use super::report::ReportFields;
-use super::signals::Signals;
 use super::work::{self, Leftovers};
 use super::{End, Run};
 use crate::exit;
+use crate::lock::client::{Held, Outcome};
+use crate::lock::plan::seconds;
+use crate::lock::report::ReportFields;
+use crate::lock::signals::Signals;
 
 /// The consequence of a minimum hold that ended early.
 const RERUN: &str = "another host may run the job again";

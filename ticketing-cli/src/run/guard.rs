@@ -33,11 +33,11 @@ use self::witness::Witness;
 use super::lease::{Deadlines, StopSchedule, StopSignal};
 use super::reaper::Change;
 use super::release::{ReleaseRequest, take};
-use super::signals::Hangup;
 use super::target::{Scope, Target};
 use super::terminal::Terminal;
 use super::{pipe, reaper, start};
 use crate::clock::from_argument;
+use crate::lock::signals::Hangup;
 use crate::system::{self, SignalQueue};
 
 /// The first argument that makes the program a guard.

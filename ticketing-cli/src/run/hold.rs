@@ -13,10 +13,10 @@ use ticketing_tokio::{CallError, Instant, now};
 use tokio::time::{sleep, timeout};
 
 use super::guard::Guard;
-use super::lock::Held;
-use super::plan::Plan;
-use super::signals::Signals;
 use crate::clock::sleep_interval;
+use crate::lock::client::Held;
+use crate::lock::plan::Plan;
+use crate::lock::signals::Signals;
 
 const MIN_LEASE: Duration = Duration::from_secs(1);
 /// The pause after a failed renewal.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use ticketing_tokio::Instant;
 
 use crate::clock::{before, sleep_interval};
+use crate::lock::plan::kill_ahead;
 
 /// How often to check on processes that were asked to exit.
 const TERM_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -14,12 +15,6 @@ const KILL_INTERVAL: Duration = Duration::from_millis(1);
 const EXIT_TIME: Duration = Duration::from_secs(1);
 /// How often SIGKILL is repeated after that time.
 const OVERDUE_KILL_INTERVAL: Duration = Duration::from_millis(200);
-
-/// Returns how long before lease expiry SIGKILL is sent. A busy host needs time to wake the guard and deliver
-/// the signal.
-pub(super) fn kill_ahead(lease: Duration) -> Duration {
-    (lease / 20).min(Duration::from_millis(100))
-}
 
 /// The signal deadlines derived from a lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -44,30 +44,21 @@
 //! stops its own job so that the shell notices. When Ctrl-C kills the command, `run` also dies by SIGINT,
 //! because a shell aborts its script only in that case.
 
-pub(crate) mod acquire;
 pub(crate) mod args;
-mod blocker;
 mod conclusion;
-mod dispositions;
+pub(crate) mod dispositions;
 pub(crate) mod guard;
 mod hold;
 mod lease;
-pub(crate) mod lock;
 mod mistakes;
 mod pipe;
-pub(crate) mod plan;
 mod processes;
-mod progress;
 mod reaper;
 mod release;
-pub(crate) mod report;
-pub(crate) mod request;
 mod search;
-pub(crate) mod signals;
 pub(crate) mod start;
 mod target;
 mod terminal;
-mod unusable;
 mod work;
 
 use std::ffi::OsString;
@@ -79,23 +70,23 @@ use nix::unistd::{Pid, getpgrp, getpid};
 use ticketing_program::Escaped;
 use ticketing_tokio::{Instant, Secret, now};
 
-use self::acquire::{AcquireFailure, Acquisition, Verbosity};
 use self::args::RunArgs;
 use self::guard::Guard;
 use self::hold::MinimumHold;
 use self::lease::{Deadlines, StopSchedule};
-use self::lock::{Client, Held, block_on};
-use self::plan::Plan;
 use self::processes::ProcessTable;
 use self::reaper::Reaper;
 use self::release::ReleaseRequest;
-use self::report::{Report, ReportFields};
-use self::request::Request;
-use self::signals::Signals;
 use self::start::LockInfo;
 use self::terminal::Terminal;
 use self::work::{Interrupt, Work};
 use crate::exit::{self, Failure};
+use crate::lock::acquire::{AcquireFailure, Acquisition, Verbosity};
+use crate::lock::client::{Client, Held, block_on};
+use crate::lock::plan::Plan;
+use crate::lock::report::{Report, ReportFields};
+use crate::lock::request::Request;
+use crate::lock::signals::{self, Signals};
 use crate::{system, tls};
 
 /// Runs the command and returns the exit code.

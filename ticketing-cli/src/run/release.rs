@@ -11,9 +11,9 @@ use std::path::{PathBuf, absolute};
 use ticketing_tokio::{Instant, Secret, Token};
 
 use super::args::RunArgs;
-use super::lock::{Client, block_on};
 use crate::arguments::TlsArgs;
 use crate::clock::{from_argument, to_argument};
+use crate::lock::client::{Client, block_on};
 use crate::tls;
 
 /// The size limit of a field, far above any real address, path or secret.

@@ -17,12 +17,12 @@ use tokio::time::sleep;
 use super::dispositions::suspend;
 use super::guard::{Guard, State};
 use super::lease::{StopSchedule, StopSignal};
-use super::lock::Held;
 use super::processes::Process;
 use super::reaper::{Change, Reaper, change};
-use super::signals::{self, Hangup, SignalEvent, Signals};
 use super::target::{Scope, Target, is_gone};
 use super::terminal::Terminal;
+use crate::lock::client::Held;
+use crate::lock::signals::{self, Hangup, SignalEvent, Signals};
 use crate::system;
 
 /// The delay before resuming a stopped command, which avoids a busy loop if `run`'s own job cannot be

@@ -8,7 +8,7 @@ use ticketing_tokio::now;
 use tokio::time::timeout;
 
 use super::blocker;
-use super::lock::{Client, Held, NotAcquired};
+use super::client::{Client, Held, NotAcquired};
 use super::plan::{Plan, seconds};
 use super::progress::{Progress, ProgressMode};
 use super::report::ReportFields;

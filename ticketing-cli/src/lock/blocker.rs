@@ -8,7 +8,7 @@ use ticketing_tokio::{Blocker, Key, KeyState};
 use super::request::Request;
 
 /// Derives the blocker of a queued acquire from the states of its keys, by the rules of `SH-13`.
-pub(super) fn among(states: &[(&str, KeyState)]) -> Option<Blocker> {
+pub(crate) fn among(states: &[(&str, KeyState)]) -> Option<Blocker> {
     let held = states.iter().find(|(_, state)| !state.is_free());
     // The acquire itself is one of the waiters.
     let (key, state) =
@@ -23,7 +23,7 @@ pub(super) fn among(states: &[(&str, KeyState)]) -> Option<Blocker> {
 }
 
 /// Describes a blocker for the status line, with the most important facts first.
-pub(super) fn summary(blocker: &Blocker, request: &Request) -> String {
+pub(crate) fn summary(blocker: &Blocker, request: &Request) -> String {
     let key = match request.keys.len() {
         1 => String::new(),
         _ => format!("{} is ", EscapedKey(blocker.key.as_str())),
@@ -54,7 +54,7 @@ fn own_holder(blocker: &Blocker, request: &Request) -> Option<&'static str> {
 }
 
 /// Returns a sentence for a timeout if the caller is one of the key's holders. The server names only one of them.
-pub(super) fn own_hold(blocker: &Blocker, request: &Request) -> Option<String> {
+pub(crate) fn own_hold(blocker: &Blocker, request: &Request) -> Option<String> {
     let is_enclosed = env::var("TICKETING_KEY").is_ok_and(|key| key == blocker.key.as_str());
     let who = match own_holder(blocker, request) {
         Some(own) => format!("the holder is {own}"),

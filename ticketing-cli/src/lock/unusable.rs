@@ -8,11 +8,11 @@ use ticketing_proto::client::Failure;
 use crate::exit::NO_SECRET;
 
 /// The address and last failure of each of a client's connections.
-pub(super) type Failures = [(Box<str>, Option<Failure>)];
+pub(crate) type Failures = [(Box<str>, Option<Failure>)];
 
 /// A server whose connections have all failed with a persistent error.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Unusable {
+pub(crate) struct Unusable {
     address: Box<str>,
     failure: Failure,
     has_secret: bool,
@@ -21,7 +21,7 @@ pub(super) struct Unusable {
 impl Unusable {
     /// Returns each unusable server once. Unreachable servers are excluded, because they may be about to
     /// start.
-    pub(super) fn among(failures: &Failures, has_secret: bool) -> Vec<Self> {
+    pub(crate) fn among(failures: &Failures, has_secret: bool) -> Vec<Self> {
         let mut found: Vec<Self> = Vec::new();
         for (address, failure) in failures {
             let all = failures
@@ -39,12 +39,12 @@ impl Unusable {
 }
 
 impl Unusable {
-    pub(super) const fn refuses_secret(&self) -> bool {
+    pub(crate) const fn refuses_secret(&self) -> bool {
         matches!(self.failure, Failure::Auth)
     }
 
     /// Returns whether the server rejected the secret, or the client rejected the server's certificate.
-    pub(super) const fn is_refusal(&self) -> bool {
+    pub(crate) const fn is_refusal(&self) -> bool {
         match self.failure {
             Failure::Auth => true,
             Failure::Tls(error) => error.is_about_certificate(),
@@ -64,7 +64,7 @@ impl fmt::Display for Unusable {
 }
 
 /// Returns whether every server's certificate was rejected, so that retrying would not help.
-pub(super) fn are_all_certificates_rejected(failures: &Failures) -> bool {
+pub(crate) fn are_all_certificates_rejected(failures: &Failures) -> bool {
     let is_refused = |failure| matches!(failure, Some(Failure::Tls(error)) if error.is_about_certificate());
     failures.iter().all(|&(_, failure)| is_refused(failure))
 }

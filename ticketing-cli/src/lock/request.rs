@@ -7,9 +7,9 @@ use ticketing_proto::key::{KeyRef, MAX_KEYS};
 use ticketing_proto::label::MAX_LABEL_LEN;
 use ticketing_tokio::LockOptions;
 
-use super::args::LockArgs;
 use super::plan::Plan;
 use crate::exit::Failure;
+use crate::run::args::LockArgs;
 
 /// How long to wait past the deadline for a reply, so that an ordinary timeout is definite (`CA-12`).
 const RESPONSE_GRACE: Duration = Duration::from_millis(4500);
@@ -18,14 +18,14 @@ const RESPONSE_GRACE: Duration = Duration::from_millis(4500);
 #[derive(Debug)]
 pub(crate) struct Request {
     /// The distinct keys, starting with the positional one. Never empty.
-    pub(super) keys: Vec<String>,
-    pub(super) options: LockOptions,
+    pub(crate) keys: Vec<String>,
+    pub(crate) options: LockOptions,
     /// A requested feature that the base protocol lacks.
-    pub(super) extended_feature: Option<&'static str>,
+    pub(crate) extended_feature: Option<&'static str>,
     /// The option that lets others hold the key too.
-    pub(super) sharing_option: Option<&'static str>,
+    pub(crate) sharing_option: Option<&'static str>,
     /// The label, unless the user chose one.
-    pub(super) default_label: Option<String>,
+    pub(crate) default_label: Option<String>,
 }
 
 impl Request {
@@ -83,7 +83,7 @@ impl Request {
         Ok(Self { keys, options: options.explain_timeout(), extended_feature, sharing_option, default_label })
     }
 
-    pub(super) const fn may_wait(&self) -> bool {
+    pub(crate) const fn may_wait(&self) -> bool {
         !self.options.acquire_options().wait.is_zero()
     }
 

@@ -18,8 +18,7 @@ use ticketing_tokio::{
 use tokio::time::sleep;
 
 use super::blocker;
-use super::lease::kill_ahead;
-use super::plan::{Plan, seconds};
+use super::plan::{Plan, kill_ahead, seconds};
 use super::request::Request;
 use super::unusable::{Unusable, are_all_certificates_rejected};
 use crate::exit::{self, Failure};
@@ -57,7 +56,7 @@ pub(crate) struct Client {
 pub(crate) struct Held {
     ticket: Ticket,
     client: ticketing_tokio::Client,
-    pub(super) since: Instant,
+    pub(crate) since: Instant,
 }
 
 /// The lock was not acquired.
@@ -144,7 +143,7 @@ impl Client {
     }
 
     /// Returns what keeps `request` waiting, if the server can tell.
-    pub(super) async fn blocker(&self, request: &Request) -> Option<Blocker> {
+    pub(crate) async fn blocker(&self, request: &Request) -> Option<Blocker> {
         if !self.inner.is_extended() || !self.has_queries.get() {
             return None;
         }

@@ -26,7 +26,7 @@ const CLEAR: &str = "\r\x1b[K";
 
 /// The kind of progress output.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum ProgressMode {
+pub(crate) enum ProgressMode {
     Nothing,
     /// Only the status line on a terminal.
     Count,
@@ -35,7 +35,7 @@ pub(super) enum ProgressMode {
 }
 
 /// The progress display of one wait. Dropping it clears the status line.
-pub(super) struct Progress<'a> {
+pub(crate) struct Progress<'a> {
     key: &'a str,
     wait: Duration,
     started: Instant,
@@ -43,13 +43,13 @@ pub(super) struct Progress<'a> {
 }
 
 impl<'a> Progress<'a> {
-    pub(super) fn new(key: &'a str, wait: Duration, mode: ProgressMode) -> Self {
+    pub(crate) fn new(key: &'a str, wait: Duration, mode: ProgressMode) -> Self {
         Self { key, wait, started: now(), mode }
     }
 
     /// Prints progress until cancelled. The status line is drawn only while the process is in the foreground.
     /// `cause` is called only for output that is shown, because it queries the server.
-    pub(super) async fn show(&self, is_reached: impl Fn() -> bool, cause: impl AsyncFn() -> Option<String>) {
+    pub(crate) async fn show(&self, is_reached: impl Fn() -> bool, cause: impl AsyncFn() -> Option<String>) {
         sleep(INITIAL_DELAY).await;
         let mut next_line = now();
         loop {
@@ -71,7 +71,7 @@ impl<'a> Progress<'a> {
     }
 
     /// Clears the status line and prints a message.
-    pub(super) fn interrupt(&self, text: &str) {
+    pub(crate) fn interrupt(&self, text: &str) {
         if self.shows_status_line() {
             write(CLEAR);
         }

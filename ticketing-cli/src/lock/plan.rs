@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use ticketing_proto::limits::{Lease, MAX_LEASE, UnsupportedDuration, Wait, WorkBudget};
 
-use super::args::{LockArgs, RunArgs};
-use super::lease::kill_ahead;
 use crate::exit::Failure;
+use crate::run::args::{LockArgs, RunArgs};
 
 /// The default `--budget`. Short leases reduce it.
 const DEFAULT_BUDGET: Duration = Duration::from_secs(10);
@@ -176,6 +175,12 @@ fn usable(lease: Duration) -> Duration {
 pub(crate) fn seconds(span: Duration) -> String {
     let text = format!("{:.3}", span.as_secs_f64());
     format!("{} s", text.trim_end_matches('0').trim_end_matches('.'))
+}
+
+/// Returns how long before lease expiry SIGKILL is sent. A busy host needs time to wake the guard and deliver
+/// the signal.
+pub(crate) fn kill_ahead(lease: Duration) -> Duration {
+    (lease / 20).min(Duration::from_millis(100))
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use nix::sys::signal::Signal as Name;
 use ticketing_tokio::{Instant, now};
 use tokio::signal::unix::{Signal as Stream, SignalKind, signal};
 
-use super::dispositions::{reset, was_ignored};
+use crate::run::dispositions::{reset, was_ignored};
 use crate::system;
 
 /// Forwarded signals that terminate a process by default. Before or after the command, they interrupt `run`.
@@ -46,15 +46,15 @@ const RELOAD_AFTER: Duration = Duration::from_secs(30);
 
 /// The time of the last forwarded SIGHUP.
 #[derive(Default, Debug)]
-pub(super) struct Hangup(Option<Instant>);
+pub(crate) struct Hangup(Option<Instant>);
 
 impl Hangup {
-    pub(super) const fn record(&mut self, now: Instant) {
+    pub(crate) const fn record(&mut self, now: Instant) {
         self.0 = Some(now);
     }
 
     /// Returns whether a command that exits at `now` counts as interrupted.
-    pub(super) fn explains_exit(&self, now: Instant) -> bool {
+    pub(crate) fn explains_exit(&self, now: Instant) -> bool {
         self.0.is_some_and(|at| now < at + RELOAD_AFTER)
     }
 }
@@ -64,15 +64,15 @@ impl Hangup {
 pub(crate) struct Signal(i32);
 
 impl Signal {
-    pub(super) const INT: Self = Self(Name::SIGINT as i32);
-    pub(super) const HUP: Self = Self(Name::SIGHUP as i32);
+    pub(crate) const INT: Self = Self(Name::SIGINT as i32);
+    pub(crate) const HUP: Self = Self(Name::SIGHUP as i32);
 
     pub(crate) const fn number(self) -> i32 {
         self.0
     }
 
     /// Returns whether the signal asks the command to exit. Many programs reload on SIGHUP instead.
-    pub(super) fn is_exit_request(self) -> bool {
+    pub(crate) fn is_exit_request(self) -> bool {
         matches!(Name::try_from(self.0), Ok(Name::SIGTERM | Name::SIGINT | Name::SIGQUIT))
     }
 }
@@ -134,9 +134,9 @@ pub(crate) struct Signals {
     relayed: VecDeque<Signal>,
     recent: Recent,
     /// A signal has requested an exit.
-    pub(super) has_exit_request: bool,
+    pub(crate) has_exit_request: bool,
     /// SIGINT arrived after the command exited, so it is meant for `run` itself.
-    pub(super) has_interrupt: bool,
+    pub(crate) has_interrupt: bool,
 }
 
 /// A received signal.
@@ -169,13 +169,13 @@ impl Signals {
     }
 
     /// Starts handling job control signals, so that they no longer stop `run`.
-    pub(super) fn handle_job_control(&mut self) -> io::Result<()> {
+    pub(crate) fn handle_job_control(&mut self) -> io::Result<()> {
         self.job_control = take(JOB_CONTROL)?;
         Ok(())
     }
 
     /// Restores the default action of the job control signals.
-    pub(super) fn restore_job_control(&mut self) {
+    pub(crate) fn restore_job_control(&mut self) {
         for (name, _) in self.job_control.drain(..) {
             match reset(name) {
                 Ok(_) | Err(_) => {}
@@ -216,7 +216,7 @@ impl Signals {
     }
 
     /// Records the signals that have already arrived.
-    pub(super) async fn note_pending(&mut self) {
+    pub(crate) async fn note_pending(&mut self) {
         loop {
             tokio::select! {
                 biased;
@@ -238,7 +238,7 @@ impl Signals {
     }
 
     /// Queues a signal that the guard received, if it is one that `run` forwards.
-    pub(super) fn relay(&mut self, number: i32) {
+    pub(crate) fn relay(&mut self, number: i32) {
         if self.forwarded.iter().any(|(signal, _)| signal.0 == number) {
             self.relayed.push_back(Signal(number));
         }

@@ -38,11 +38,11 @@ pub(crate) struct ReportFields {
 }
 
 /// The report file, which stays empty until the run ends.
-pub(super) struct Report(File);
+pub(crate) struct Report(File);
 
 impl Report {
     /// Creates or truncates the file. `-` means stdout.
-    pub(super) fn create(path: &Path) -> Result<Self, Failure> {
+    pub(crate) fn create(path: &Path) -> Result<Self, Failure> {
         let file = match path.as_os_str().as_bytes() {
             b"-" => io::stdout().as_fd().try_clone_to_owned().map(File::from),
             _ => File::create(path),
@@ -54,7 +54,7 @@ impl Report {
     }
 
     /// Writes the report with a single call, so that a reader never sees a partial report.
-    pub(super) fn write(mut self, key: &str, fields: &ReportFields, code: u8) -> io::Result<()> {
+    pub(crate) fn write(mut self, key: &str, fields: &ReportFields, code: u8) -> io::Result<()> {
         let line = line(key, fields, code);
         match self.0.write(line.as_bytes())? {
             len if len == line.len() => Ok(()),
