@@ -369,9 +369,12 @@ fn fixture(name: &str) -> tempfile::TempDir {
 
 #[test]
 fn released_state_files_keep_their_tokens_and_quarantine() {
-    for (name, quarantine) in
-        [("d60743c", secs(250)), ("741c9fa-crash", secs(200)), ("b4c5df6-crash", secs(240))]
-    {
+    for (name, quarantine) in [
+        ("d60743c", secs(250)),
+        ("741c9fa-crash", secs(200)),
+        ("b4c5df6-crash", secs(240)),
+        ("55d642a7-crash", secs(250)),
+    ] {
         let dir = fixture(name);
         let expected = (1000 + (1 << 20), quarantine);
         assert_eq!(check(dir.path(), None), Ok(()), "{name}");
@@ -415,6 +418,20 @@ fn released_extended_holds_are_restored_whole() {
     let mut encoded = Vec::new();
     holds.write(&mut encoded);
     assert_eq!(encoded, fs::read(dir.path().join(HOLDS)).expect("readable")[8..]);
+}
+
+#[test]
+fn released_shared_holds_and_finished_requests_are_restored_whole() {
+    for (name, format, last_token) in [("55d642a7-finished", 3, 1000), ("55d642a7-clean", 4, 1003)] {
+        let dir = fixture(name);
+        let state = StateDir::open(dir.path()).expect("opened");
+        let holds = state.holds().expect("saved holds");
+        assert_eq!((holds.last_given(), holds.finished_len()), (last_token, 1), "{name}");
+        let mut encoded = Vec::new();
+        holds.write(&mut encoded);
+        assert_eq!(encoded[0], format);
+        assert_eq!(encoded, fs::read(dir.path().join(HOLDS)).expect("readable")[8..]);
+    }
 }
 
 #[test]

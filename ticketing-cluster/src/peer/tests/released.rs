@@ -1,4 +1,4 @@
-//! Compatibility with peer messages captured from releases 741c9fa and b4c5df6.
+//! Compatibility with peer messages captured from releases.
 
 use bytes::BytesMut;
 use hmac::Mac as _;
@@ -18,6 +18,10 @@ fn captured(name: &str) -> [BytesMut; 2] {
 
 fn captured_b4c5df6(name: &str) -> [BytesMut; 2] {
     find(include_str!("b4c5df6.txt"), name)
+}
+
+fn captured_55d642a7(name: &str) -> [BytesMut; 2] {
+    find(include_str!("55d642a7.txt"), name)
 }
 
 fn find(capture: &str, name: &str) -> [BytesMut; 2] {
@@ -182,23 +186,43 @@ async fn the_release_is_accepted_until_the_feature_level_rises() {
     }
 }
 
-#[test]
-fn protocol_3_keeps_its_encoding() {
-    let exchange = |name| decoded_in(3, captured_b4c5df6(name));
-    let change = |name| match exchange(name) {
+fn appended(exchange: (Request, Response)) -> Content {
+    match exchange {
         (Request::Append { mut records, .. }, Response::Append(AppendResult::All)) => {
             records.remove(0).content
         }
         other => panic!("{other:?}"),
-    };
-    assert_eq!(change("level"), Content::Change(Change::Level { level: 3 }));
+    }
+}
+
+fn assert_commands_round_trip(exchange: (Request, Response)) {
+    let Content::Change(Change::Batch { commands, .. }) = appended(exchange) else { panic!("not a batch") };
+    let (mut rest, mut encoded) = (&commands[..], Vec::new());
+    while !rest.is_empty() {
+        lock::Change::read(&mut rest).unwrap().write(&mut encoded);
+    }
+    assert_eq!(encoded, commands);
+}
+
+#[test]
+fn protocol_5_keeps_its_encoding() {
+    let exchange = |name| decoded_in(5, captured_55d642a7(name));
+    for name in ["finish", "semaphore", "shared"] {
+        assert_commands_round_trip(exchange(name));
+    }
+    assert!(matches!(exchange("report"), (Request::Report, Response::Report(it)) if it.version == "0.1.3"));
+    assert!(matches!(exchange("survey"), (Request::Survey, Response::Survey(it)) if it.members.len() == 3));
+    assert!(matches!(exchange("clock"), (Request::Clock, Response::Clock(_))));
+    assert!(matches!(exchange("application"), (Request::Application(_), Response::Application(_))));
+    assert!(matches!(exchange("trunk"), (Request::Trunk, Response::Tunnel)));
+}
+
+#[test]
+fn protocol_3_keeps_its_encoding() {
+    let exchange = |name| decoded_in(3, captured_b4c5df6(name));
+    assert_eq!(appended(exchange("level")), Content::Change(Change::Level { level: 3 }));
     for name in ["grant", "renew", "expire"] {
-        let Content::Change(Change::Batch { commands, .. }) = change(name) else { panic!("{name}") };
-        let (mut rest, mut encoded) = (&commands[..], Vec::new());
-        while !rest.is_empty() {
-            lock::Change::read(&mut rest).unwrap().write(&mut encoded);
-        }
-        assert_eq!(encoded, commands);
+        assert_commands_round_trip(exchange(name));
     }
     let snapshot = include_bytes!("../../../tests/fixtures/b4c5df6/with-snapshot/snapshot");
     assert!(matches!(
@@ -212,20 +236,23 @@ fn protocol_3_keeps_its_encoding() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn b4c5df6_is_accepted_at_feature_level_3() {
-    let [hello, welcome] = captured_b4c5df6("hello");
-    assert_eq!(["dialler", "acceptor"].map(|role| proof(role, &hello, &welcome)), captured_b4c5df6("proof"));
-    // The captured greeting expects node 1 with this instance.
-    let instance = 0xf120_2ed4_c8b0_6967_125c_73fe_f547_701d;
-    let current =
-        HandshakeContext::new("fixture".to_owned(), Identity { id: 1, instance }, vec![Secret::new(SECRET)]);
-    current.require_level(3);
-    let (here, there) = duplex(4096);
-    let mut release = frames(Box::new(there));
-    let (accepted, ()) = tokio::join!(current.accept(Box::new(here)), async {
-        release.send(hello.clone().freeze()).await.unwrap();
-        let welcome = release.next().await.unwrap().unwrap();
-        release.send(proof("dialler", &hello, &welcome)).await.unwrap();
-    });
-    assert_eq!(accepted.unwrap().protocol, 3);
+async fn later_releases_are_accepted_at_their_feature_level() {
+    for (capture, level) in [(include_str!("b4c5df6.txt"), 3), (include_str!("55d642a7.txt"), 5)] {
+        let [hello, welcome] = find(capture, "hello");
+        assert_eq!(["dialler", "acceptor"].map(|role| proof(role, &hello, &welcome)), find(capture, "proof"));
+        // The captured greeting expects the identity in the captured response.
+        let (0, id, instance) = decode::<(u8, u64, u128)>(&welcome).unwrap() else { panic!("not a welcome") };
+        let current =
+            HandshakeContext::new("fixture".to_owned(), Identity { id, instance }, vec![Secret::new(SECRET)]);
+        current.require_level(level);
+        let (here, there) = duplex(4096);
+        let mut release = frames(Box::new(there));
+        let (accepted, ()) = tokio::join!(current.accept(Box::new(here)), async {
+            release.send(hello.clone().freeze()).await.unwrap();
+            let welcome = release.next().await.unwrap().unwrap();
+            release.send(proof("dialler", &hello, &welcome)).await.unwrap();
+        });
+        // Each of these releases has the same number for its protocol and its level.
+        assert_eq!(accepted.unwrap().protocol, level);
+    }
 }

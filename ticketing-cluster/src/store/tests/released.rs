@@ -62,7 +62,11 @@ fn assert_rewrites_identically(name: &str) {
     archive.add(vec![Record { place: applied, content: Content::Blank }], None);
     archive.update().unwrap();
     let rewritten = contents(directory.path());
-    assert!(released.iter().all(|(path, bytes)| rewritten[path] == *bytes));
+    for (path, bytes) in &released {
+        // Reopening brings the copy of the watermark in the second page up to date.
+        let compared = if path.ends_with("synced") { 4096 } else { usize::MAX };
+        assert!(rewritten[path].iter().take(compared).eq(bytes.iter().take(compared)), "{path:?}");
+    }
 
     let segment = &released[Path::new(FIRST_SEGMENT)];
     let (mut rest, mut encoded) = (&segment[..], Vec::new());
@@ -102,4 +106,37 @@ async fn opens_released_extended_holds() {
 #[test]
 fn level_3_is_written_in_the_released_format() {
     assert_rewrites_identically("b4c5df6/with-snapshot");
+}
+
+#[tokio::test]
+async fn opens_released_shared_holds_and_finished_requests() {
+    let cancelled = 0x1011_1213_1415_1617_1819_1a1b_1c1d_1e1f_u128.to_be_bytes();
+    for name in ["55d642a7/log-only", "55d642a7/with-snapshot"] {
+        let directory = fixture(name);
+        let mut opened = reopen(directory.path()).unwrap();
+        assert_eq!(opened.machine.view().level(), 5);
+        replay(&mut opened).await;
+        let holds = ["alpha", "gpu", "catalog"].map(|key| hold(&opened, key).unwrap());
+        assert_eq!(holds, [(1000, 250), (1001, 200), (1003, 240)]);
+        let mut encoded = Vec::new();
+        opened.machine.view().inspect(|holds, _| holds.write(&mut encoded));
+        for field in [&cancelled[..], b"gateway", b"first", b"second", b"reader"] {
+            assert!(encoded.windows(field.len()).any(|bytes| bytes == field), "{name}: {field:?}");
+        }
+    }
+}
+
+#[test]
+fn a_released_watermark_still_detects_lost_entries() {
+    let directory = fixture("55d642a7/log-only");
+    let segment = fs::OpenOptions::new().write(true).open(directory.path().join(FIRST_SEGMENT)).unwrap();
+    segment.set_len(segment.metadata().unwrap().len() / 2).unwrap();
+    let error = reopen(directory.path()).err().unwrap();
+    assert!(error.contains("synced"), "{error}");
+}
+
+/// A rollback to 55d642a7 depends on this.
+#[test]
+fn level_5_is_written_in_the_released_format() {
+    assert_rewrites_identically("55d642a7/with-snapshot");
 }
