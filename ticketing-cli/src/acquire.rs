@@ -6,6 +6,7 @@ use clap::Args;
 use nix::unistd::getppid;
 
 use crate::arguments::ClientArgs;
+use crate::destination::Destination;
 use crate::exit::{self, Failure};
 use crate::lock::acquire::{AcquireFailure, Acquisition, Verbosity};
 use crate::lock::client::{Client, Held, block_on};
@@ -15,7 +16,6 @@ use crate::lock::request::Request;
 use crate::lock::signals::Signals;
 use crate::receipt::{FormatArgs, Receipt};
 use crate::run::args::LockArgs;
-use crate::tls;
 use crate::values::seconds;
 
 /// Acquire a lock and print its fencing token.
@@ -104,19 +104,13 @@ fn acquired(args: &AcquireArgs) -> Result<u8, Failure> {
     // The calling script is the holder: this process is about to exit.
     let request = Request::new(args.key.as_deref(), &args.lock, plan, getppid())?;
     let verbosity = Verbosity::new(args.quiet, args.verbose);
-    let secret = args.client.secret(|warning| verbosity.detail(warning))?;
-    let tls = tls::client(&args.client.tls)?;
+    let (destination, origin) = Destination::resolve(&args.client, |warning| verbosity.detail(warning))?;
+    verbosity.detail(format_args!("{}", destination.describe(&origin)));
     let acquisition = Acquisition { request: &request, plan, verbosity, conflict: args.conflict_exit_code };
     block_on(async {
         let mut signals = Signals::install()
             .map_err(|error| Failure::internal(format_args!("cannot install signal handlers: {error}")))?;
-        let client = Client::new(
-            args.client.addresses(),
-            secret,
-            args.client.secret_path(),
-            tls,
-            args.lock.base_protocol,
-        )?;
+        let client = Client::new(&destination, args.lock.base_protocol)?;
         match acquisition.acquire(&client, &mut signals, &mut ReportFields::default(), |_| ()).await {
             Ok(held) => print_or_release(args, request.key(), held).await,
             Err(AcquireFailure::Code(code)) => Ok(code),

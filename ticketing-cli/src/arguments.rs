@@ -1,15 +1,11 @@
 //! The arguments of the `serve` and `ping` subcommands, and the connection options of all clients.
 
-use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use ticketing_program::{
-    ENDING, Escaped, Failure, NOTES, READY, SECRET, SecretSource, SecretVariables, secret_source, switch,
-};
-use ticketing_tokio::Secret;
+use ticketing_program::{ENDING, NOTES, READY, switch};
 
 use crate::options::Options;
 use crate::values::{List, ServerAddress, step_timeout};
@@ -146,7 +142,9 @@ Exit codes (for the first server that failed):
 pub(crate) struct ClientArgs {
     /// Server address as HOST:PORT [default: 127.0.0.1:5225]
     ///
-    /// For a cluster, list every node: repeat the option or separate the addresses with commas.
+    /// For a cluster, list every node: repeat the option or separate the addresses with commas. Without
+    /// this option, the connection settings come from /etc/ticketing/client.toml or
+    /// ~/.config/ticketing/client.toml, if one exists.
     #[arg(
         short,
         long = "server",
@@ -170,7 +168,7 @@ pub(crate) struct ClientArgs {
 }
 
 /// Client TLS options.
-#[derive(Args, Default, Debug)]
+#[derive(Args, Clone, Default, Debug)]
 pub(crate) struct TlsArgs {
     /// Connect over TLS, trusting the system's CAs
     ///
@@ -205,35 +203,4 @@ pub(crate) struct TlsArgs {
     /// This option has no environment variable.
     #[arg(long, conflicts_with = "tls_ca", help_heading = "TLS")]
     pub(crate) tls_dangerously_without_verification: bool,
-}
-
-impl ClientArgs {
-    /// Reads the secret. Calls `warn` if other users can read the secret file.
-    pub(crate) fn secret(&self, warn: impl FnOnce(fmt::Arguments<'_>)) -> Result<Secret, Failure> {
-        let source = secret_source(self.secret_file.as_deref(), SecretVariables::from_env(), None)?;
-        let secret = source.read(SECRET)?;
-        if let Some(warning) = source.warning(SECRET) {
-            warn(format_args!("warning: {}", Escaped(&warning)));
-        }
-        Ok(secret)
-    }
-
-    /// Returns the absolute path of the secret's file, to read it again after a rotation.
-    pub(crate) fn secret_path(&self) -> Option<PathBuf> {
-        match secret_source(self.secret_file.as_deref(), SecretVariables::from_env(), None) {
-            Ok(SecretSource::File(path)) => std::path::absolute(path).ok(),
-            _ => None,
-        }
-    }
-
-    /// Returns the server addresses, or the default address if none is given.
-    pub(crate) fn addresses(&self) -> Vec<String> {
-        let named: Vec<String> =
-            self.servers.iter().flat_map(|list| &list.0).map(|address| address.0.clone()).collect();
-        if named.is_empty() {
-            vec![format!("127.0.0.1:{}", ticketing_proto::limits::DEFAULT_PORT)]
-        } else {
-            named
-        }
-    }
 }

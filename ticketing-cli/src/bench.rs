@@ -34,6 +34,7 @@ use self::plan::Plan;
 use self::report::{Report, RunInfo};
 use self::stats::Second;
 use crate::connection::{Connection, Failed};
+use crate::destination::Destination;
 use crate::exit::{self, Failure, say};
 use crate::tls;
 
@@ -43,19 +44,13 @@ const CPU_BOUND: f64 = 0.9;
 /// Runs the benchmark, prints the report and returns the exit code.
 pub(crate) fn bench(args: &BenchArgs) -> Result<u8, Failure> {
     let plan = Plan::new(args)?;
-    let secret = args.client.secret(say)?;
-    let tls = tls::client(&args.client.tls)?;
+    let (Destination { addresses, secret, secret_path, tls }, _) = Destination::resolve(&args.client, say)?;
+    let tls = tls::client(&tls)?;
     // Create the file first, so that a bad path fails before the run.
     let plot = args.plot.as_deref().map(|path| Ok((path, create(path)?))).transpose()?;
 
-    let (addresses, has_secret) = (args.client.addresses(), !secret.is_empty());
-    let servers = Servers {
-        addresses: addresses.clone(),
-        tls,
-        secret,
-        secret_path: args.client.secret_path(),
-        wire: plan.wire,
-    };
+    let has_secret = !secret.is_empty();
+    let servers = Servers { addresses: addresses.clone(), tls, secret, secret_path, wire: plan.wire };
     let dialer = Dialer::start(servers, plan.connections).map_err(|error| {
         Failure::new(exit::SYSTEM, format_args!("cannot start connection threads: {error}"))
     })?;

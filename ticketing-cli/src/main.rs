@@ -12,6 +12,7 @@ mod cli;
 mod clock;
 mod config;
 mod connection;
+mod destination;
 mod environment;
 mod exit;
 mod habits;

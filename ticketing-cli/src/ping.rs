@@ -20,6 +20,7 @@ use self::response::Response;
 use crate::arguments::PingArgs;
 use crate::connection::transport::{CLOSED, NO_RESPONSE, StepTimeout};
 use crate::connection::{Connection, Failed, NOT_FORWARDED, Step, current_secret, first_responsive, resolve};
+use crate::destination::{Destination, Origin};
 use crate::exit::{Failure, WRONG_SECRET, say};
 use crate::{tls, wrong_port};
 
@@ -34,17 +35,21 @@ struct Pong {
 
 /// Pings each server and returns the exit code.
 pub(crate) fn ping(args: &PingArgs) -> Result<u8, Failure> {
-    let secret = args.client.secret(say)?;
-    let tls = tls::client(&args.client.tls)?;
+    let (destination, origin) = Destination::resolve(&args.client, say)?;
+    if args.verbose || origin != Origin::Flag {
+        say(format_args!("{}", destination.describe(&origin)));
+    }
+    let Destination { addresses, secret, secret_path, tls } = destination;
+    let tls = tls::client(&tls)?;
     let (mut code, mut has_granted) = (0, false);
-    for address in args.client.addresses() {
+    for address in addresses {
         let random = getrandom::u64().map_err(|error| {
             Failure::internal(format_args!("cannot get random bytes from the OS: {error}"))
         })?;
         let prefix = args.key_prefix.as_deref().unwrap_or_default();
         let key = Key::new(format!("{prefix}ticketing-ping-{random:016x}").as_bytes())
             .map_err(|error| Failure::usage(format_args!("--key-prefix makes an invalid key: {error}")))?;
-        let secret = current_secret(&secret, args.client.secret_path().as_deref());
+        let secret = current_secret(&secret, secret_path.as_deref());
         match ping_one(&address, tls.as_ref(), &secret, &key, args) {
             Ok(Pong { laps, leader, offers_extension }) => {
                 let mut parts: Vec<String> = laps

@@ -4,10 +4,10 @@ use clap::Args;
 use ticketing_tokio::Released;
 
 use crate::arguments::ClientArgs;
+use crate::destination::Destination;
 use crate::exit::{Failure, say};
 use crate::lock::client::{Client, block_on};
 use crate::receipt::HeldArgs;
-use crate::tls;
 
 /// Release a lock taken with `ticketing acquire`.
 ///
@@ -44,12 +44,10 @@ Exit codes:
 
 /// Releases the lock and returns the exit code.
 pub(crate) fn release(args: &ReleaseArgs) -> Result<u8, Failure> {
-    let secret = args.client.secret(say)?;
-    let tls = tls::client(&args.client.tls)?;
+    let (destination, _) = Destination::resolve(&args.client, say)?;
     let receipt = args.held.read()?;
     block_on(async {
-        let client =
-            Client::new(args.client.addresses(), secret, args.client.secret_path(), tls, args.base_protocol)?;
+        let client = Client::new(&destination, args.base_protocol)?;
         match client.release(&args.held.key, receipt.token).await? {
             Released::Released | Released::Over => Ok(0),
             Released::NotHeld => Err(args.held.not_held()),

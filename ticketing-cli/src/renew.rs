@@ -7,11 +7,11 @@ use ticketing_program::unless_closed;
 use ticketing_proto::limits::Lease;
 
 use crate::arguments::ClientArgs;
+use crate::destination::Destination;
 use crate::exit::{Failure, say};
 use crate::lock::client::{Client, block_on};
 use crate::lock::plan::out_of_range;
 use crate::receipt::{FormatArgs, HeldArgs, Receipt};
-use crate::tls;
 use crate::values::seconds;
 
 /// Renew a lock taken with `ticketing acquire --renewable`.
@@ -68,15 +68,14 @@ pub(crate) fn renew(args: &RenewArgs) -> Result<u8, Failure> {
 
 async fn renew_and_print(args: &RenewArgs) -> Result<u8, Failure> {
     Lease::new(args.lease).map_err(|error| Failure::usage(out_of_range("--lease", 1, error)))?;
-    let secret = args.client.secret(say)?;
-    let tls = tls::client(&args.client.tls)?;
+    let (destination, _) = Destination::resolve(&args.client, say)?;
     let Receipt { token, request_id } = args.held.read()?;
     let request_id = request_id.ok_or_else(|| {
         Failure::usage(
             "the input has no valid request id; pass the output of `ticketing acquire --renewable`",
         )
     })?;
-    let client = Client::new(args.client.addresses(), secret, args.client.secret_path(), tls, false)?;
+    let client = Client::new(&destination, false)?;
     let renewed = client.renew(&args.held.key, token, request_id, args.lease).await?;
     let valid_until = renewed.ok_or_else(|| args.held.not_held())?;
     let receipt = Receipt { token, request_id: None };

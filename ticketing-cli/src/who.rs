@@ -12,9 +12,9 @@ use ticketing_tokio::{Holder, KeyState};
 use tokio::time::sleep;
 
 use crate::arguments::ClientArgs;
+use crate::destination::Destination;
 use crate::exit::{self, Failure, say};
 use crate::lock::client::{Client, block_on};
-use crate::tls;
 use crate::values::{limit_name, span};
 
 /// How often a watch checks whether its output still has a reader.
@@ -68,11 +68,10 @@ Exit codes:
 /// Prints the key's holders and returns the exit code.
 pub(crate) fn who(args: &WhoArgs) -> Result<u8, Failure> {
     KeyRef::for_client(&args.key).map_err(Failure::usage)?;
-    let secret = args.client.secret(say)?;
-    let tls = tls::client(&args.client.tls)?;
+    let (destination, _) = Destination::resolve(&args.client, say)?;
     let render = |state: &KeyState| if args.json { json(&args.key, state) } else { text(&args.key, state) };
     block_on(async {
-        let client = Client::new(args.client.addresses(), secret, args.client.secret_path(), tls, false)?;
+        let client = Client::new(&destination, false)?;
         if !args.watch {
             let state = client.holders(&args.key).await?;
             output(format_args!("{}", render(&state)))?;

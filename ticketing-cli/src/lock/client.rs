@@ -3,7 +3,6 @@
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::fmt;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,8 +11,8 @@ use ticketing_program::input::reread_secret;
 use ticketing_proto::client::Unreached;
 use ticketing_proto::tls::ClientTls;
 use ticketing_tokio::{
-    AcquireError, Blocker, CallError, Instant, KeyState, Loss, ReleaseError, Released, RequestId, Secret,
-    Ticket, Token, now,
+    AcquireError, Blocker, CallError, Instant, KeyState, Loss, ReleaseError, Released, RequestId, Ticket,
+    Token, now,
 };
 use tokio::time::sleep;
 
@@ -21,8 +20,9 @@ use super::blocker;
 use super::plan::{Plan, kill_ahead, seconds};
 use super::request::Request;
 use super::unusable::{Unusable, are_all_certificates_rejected};
+use crate::destination::Destination;
 use crate::exit::{self, Failure};
-use crate::wrong_port;
+use crate::{tls, wrong_port};
 
 /// How long to retry a release while nodes respond but none is the leader.
 const ELECTION_LIMIT: Duration = Duration::from_secs(30);
@@ -95,14 +95,10 @@ pub(crate) enum Outcome {
 }
 
 impl Client {
-    /// Starts connecting. The secret is read again from `secret_path` if a server refuses it.
-    pub(crate) fn new(
-        addresses: Vec<String>,
-        secret: Secret,
-        secret_path: Option<PathBuf>,
-        tls: Option<ClientTls>,
-        base_protocol: bool,
-    ) -> Result<Self, Failure> {
+    /// Starts connecting. The secret is read again from its file if a server refuses it.
+    pub(crate) fn new(destination: &Destination, base_protocol: bool) -> Result<Self, Failure> {
+        let Destination { addresses, secret, secret_path, tls } = destination.clone();
+        let tls = tls::client(&tls)?;
         let has_secret = !secret.is_empty();
         let secret_advice = exit::secret_advice(&secret);
         let builder = ticketing_tokio::ClientBuilder::new()

@@ -183,12 +183,13 @@ pub(crate) struct TopArgs {
 }
 
 /// Options for connecting to the admin API.
-#[derive(Args, Default, Debug)]
+#[derive(Args, Clone, Default, Debug)]
 pub(crate) struct EndpointArgs {
     /// Admin API address [default: 127.0.0.1:5226]
     ///
     /// The address passed to `ticketing serve --admin`: HOST:PORT, a port on 127.0.0.1, or a URL. An https://
-    /// URL implies --tls.
+    /// URL implies --tls. If no flag or variable names a server, the connection settings come from
+    /// /etc/ticketing/client.toml or ~/.config/ticketing/client.toml, if one exists.
     #[arg(
         long,
         env = "TICKETING_ADMIN",

@@ -1,5 +1,6 @@
 //! An HTTP client for the admin API.
 
+use std::env;
 use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Full, Limited};
@@ -21,6 +22,8 @@ use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
+use crate::destination::SERVERS_VARIABLE;
+use crate::destination::file::ClientFile;
 use crate::exit::{AUTH, Failure, NO_SERVER, NOT_ACQUIRED, UNKNOWN};
 use crate::operate::args::EndpointArgs;
 use crate::tls;
@@ -46,6 +49,7 @@ pub(super) struct AdminClient {
 impl AdminClient {
     /// Creates a client for `--admin`, or for the best node in `--admin-servers`.
     pub(super) fn new(args: &EndpointArgs) -> Result<Self, Failure> {
+        let args = &with_client_file(args)?;
         let (None, Some(List(addresses))) = (&args.admin, &args.admin_servers) else {
             return Self::at(args.admin.as_deref().unwrap_or(DEFAULT_ADDRESS), args);
         };
@@ -235,6 +239,26 @@ impl AdminClient {
             self.address
         ))
     }
+}
+
+/// Completes `args` from the client configuration file, unless a flag or variable names a server.
+fn with_client_file(args: &EndpointArgs) -> Result<EndpointArgs, Failure> {
+    // With TICKETING_SERVERS, the file may describe another cluster than the one that the user means.
+    let is_named =
+        args.admin.is_some() || args.admin_servers.is_some() || env::var_os(SERVERS_VARIABLE).is_some();
+    let Some(file) = (if is_named { None } else { ClientFile::find()? }) else { return Ok(args.clone()) };
+    if file.admin_servers.is_empty() {
+        return Err(Failure::usage(format_args!(
+            "{} has no `admin-servers`; add that key, or pass --admin",
+            file.path.display()
+        )));
+    }
+    Ok(EndpointArgs {
+        admin: None,
+        tls: file.tls_overridden_by(&args.tls),
+        admin_servers: Some(List(file.admin_servers)),
+        admin_token_file: args.admin_token_file.clone().or(file.admin_token_file),
+    })
 }
 
 /// Percent-encodes a path segment or query value.

@@ -68,7 +68,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use nix::sys::signal::Signal;
 use nix::unistd::{Pid, getpgrp, getpid};
 use ticketing_program::Escaped;
-use ticketing_tokio::{Instant, Secret, now};
+use ticketing_tokio::{Instant, now};
 
 use self::args::RunArgs;
 use self::guard::Guard;
@@ -80,6 +80,7 @@ use self::release::ReleaseRequest;
 use self::start::LockInfo;
 use self::terminal::Terminal;
 use self::work::{Interrupt, Work};
+use crate::destination::Destination;
 use crate::exit::{self, Failure};
 use crate::lock::acquire::{AcquireFailure, Acquisition, Verbosity};
 use crate::lock::client::{Client, Held, block_on};
@@ -87,7 +88,7 @@ use crate::lock::plan::Plan;
 use crate::lock::report::{Report, ReportFields};
 use crate::lock::request::Request;
 use crate::lock::signals::{self, Signals};
-use crate::{system, tls};
+use crate::system;
 
 /// Runs the command and returns the exit code.
 pub(crate) fn run(args: &RunArgs) -> Result<u8, Failure> {
@@ -97,9 +98,9 @@ pub(crate) fn run(args: &RunArgs) -> Result<u8, Failure> {
     let verbosity = Verbosity::new(args.quiet, args.verbose);
     let (key, command) = args.key_and_command(|warning| verbosity.warn(warning))?;
     let request = Request::new(key, &args.lock, plan, getpid())?;
-    let secret = args.client.secret(|warning| verbosity.detail(warning))?;
-    let tls = tls::client(&args.client.tls)?;
-    let run = Run { args, request, command, plan, verbosity, secret: &secret };
+    let (destination, origin) = Destination::resolve(&args.client, |warning| verbosity.detail(warning))?;
+    verbosity.detail(format_args!("{}", destination.describe(&origin)));
+    let run = Run { args, request, command, plan, verbosity, destination: &destination };
     let mut fields = ReportFields {
         has_min_hold: !plan.hold_at_least.is_zero(),
         has_limit: args.lock.limit().is_some(),
@@ -108,13 +109,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<u8, Failure> {
     let end = block_on(async {
         let mut signals = Signals::install()
             .map_err(|error| Failure::internal(format_args!("cannot install signal handlers: {error}")))?;
-        let client = Client::new(
-            args.client.addresses(),
-            secret.clone(),
-            args.client.secret_path(),
-            tls,
-            args.lock.base_protocol,
-        )?;
+        let client = Client::new(&destination, args.lock.base_protocol)?;
         // Before the guard starts: older kernels apply this only to later children.
         let is_subreaper = system::adopt_orphans().is_ok();
         let (guard, launch) = io::pipe()
@@ -165,7 +160,7 @@ struct Run<'a> {
     command: Vec<OsString>,
     plan: Plan,
     verbosity: Verbosity,
-    secret: &'a Secret,
+    destination: &'a Destination,
 }
 
 impl Run<'_> {
@@ -218,8 +213,13 @@ impl Run<'_> {
     }
 
     fn release_request(&self, held: &Held) -> ReleaseRequest {
-        let (key, secret) = (self.request.key(), self.secret.clone());
-        ReleaseRequest::new(key, held.token(), held.valid_until(), self.args, secret)
+        ReleaseRequest {
+            key: self.request.key().to_owned(),
+            token: held.token(),
+            until: held.valid_until(),
+            destination: self.destination.clone(),
+            base_protocol: self.args.lock.base_protocol,
+        }
     }
 
     /// Runs the command. `valid_until` is the end of the lease as the guard knows it.

@@ -6,15 +6,13 @@
 use std::ffi::OsString;
 use std::io::Read;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
-use std::path::{PathBuf, absolute};
 
 use ticketing_tokio::{Instant, Secret, Token};
 
-use super::args::RunArgs;
 use crate::arguments::TlsArgs;
 use crate::clock::{from_argument, to_argument};
+use crate::destination::Destination;
 use crate::lock::client::{Client, block_on};
-use crate::tls;
 
 /// The size limit of a field, far above any real address, path or secret.
 const MAX_LEN: usize = 1 << 24;
@@ -25,43 +23,16 @@ pub(crate) struct ReleaseRequest {
     pub(crate) token: Token,
     /// The end of the last confirmed lease.
     pub(crate) until: Instant,
-    addresses: Vec<String>,
-    secret: Secret,
-    secret_path: Option<PathBuf>,
-    tls: TlsArgs,
-    base_protocol: bool,
+    pub(crate) destination: Destination,
+    pub(crate) base_protocol: bool,
 }
 
 impl ReleaseRequest {
-    /// Combines the lock with the connection options in `args`.
-    pub(crate) fn new(key: &str, token: Token, until: Instant, args: &RunArgs, secret: Secret) -> Self {
-        let (client, base_protocol) = (&args.client, args.lock.base_protocol);
-        // The guard changes its working directory, so the path must be absolute.
-        let tls_ca = client.tls.tls_ca.as_ref().map(|file| absolute(file).unwrap_or_else(|_| file.clone()));
-        let tls = TlsArgs { tls_ca, tls_name: client.tls.tls_name.clone(), ..client.tls };
-        Self {
-            key: key.to_owned(),
-            token,
-            until,
-            addresses: client.addresses(),
-            secret,
-            secret_path: client.secret_path(),
-            tls,
-            base_protocol,
-        }
-    }
-
     /// Releases the lock, blocking until that is confirmed or the client gives up.
     pub(crate) fn release(self) {
         // The guard has no stderr, and an unconfirmed release ends with the lease.
         drop(block_on(async {
-            let client = Client::new(
-                self.addresses,
-                self.secret,
-                self.secret_path,
-                tls::client(&self.tls)?,
-                self.base_protocol,
-            )?;
+            let client = Client::new(&self.destination, self.base_protocol)?;
             client.release_with_retries(&self.key, self.token, self.until).await;
             Ok(())
         }));
@@ -69,17 +40,18 @@ impl ReleaseRequest {
 
     /// Encodes the message for [`read`](Self::read).
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let TlsArgs { tls, tls_ca, tls_name, tls_dangerously_without_verification: unverified } = &self.tls;
+        let Destination { addresses, secret, secret_path, tls } = &self.destination;
+        let TlsArgs { tls, tls_ca, tls_name, tls_dangerously_without_verification: unverified } = tls;
         let token = self.token.value().to_be_bytes();
         let until = to_argument(self.until);
         let switches =
             [*tls == Some(true), *tls == Some(false), *unverified, self.base_protocol].map(u8::from);
-        let mut fields = vec![self.key.as_bytes(), &token, until.as_bytes(), self.secret.expose(), &switches];
+        let mut fields = vec![self.key.as_bytes(), &token, until.as_bytes(), secret.expose(), &switches];
         // An empty field means `None`, since paths and server names are never empty.
         fields.push(tls_ca.as_ref().map_or(&[], |file| file.as_os_str().as_bytes()));
         fields.push(tls_name.as_ref().map_or(&[], |name| name.as_bytes()));
-        fields.push(self.secret_path.as_ref().map_or(&[], |file| file.as_os_str().as_bytes()));
-        fields.extend(self.addresses.iter().map(String::as_bytes));
+        fields.push(secret_path.as_ref().map_or(&[], |file| file.as_os_str().as_bytes()));
+        fields.extend(addresses.iter().map(String::as_bytes));
         let mut bytes = Vec::new();
         for field in fields {
             put(&mut bytes, field);
@@ -113,7 +85,13 @@ impl ReleaseRequest {
         while !rest.is_empty() {
             addresses.push(text(take(&mut rest)?)?);
         }
-        Some(Self { key, token, until, addresses, secret, secret_path, tls, base_protocol })
+        Some(Self {
+            key,
+            token,
+            until,
+            destination: Destination { addresses, secret, secret_path, tls },
+            base_protocol,
+        })
     }
 }
 
@@ -154,20 +132,23 @@ mod tests {
             key: "schlüssel".to_owned(),
             token: Token::new(u64::MAX).expect("not 0"),
             until: Instant::from_origin(Duration::from_nanos(12_345)),
-            addresses: vec!["a:1".to_owned(), "[::1]:2".to_owned()],
-            secret: Secret::new(*b"\0\xff, any bytes"),
-            secret_path: Some("/etc/secret".into()),
-            tls,
+            destination: Destination {
+                addresses: vec!["a:1".to_owned(), "[::1]:2".to_owned()],
+                secret: Secret::new(*b"\0\xff, any bytes"),
+                secret_path: Some("/etc/secret".into()),
+                tls,
+            },
             base_protocol: true,
         };
         let bytes = sent.encode();
         let got = ReleaseRequest::read(&mut bytes.as_slice()).expect("what was sent");
         assert_eq!((&got.key, got.token, got.until), (&sent.key, sent.token, sent.until));
+        assert!(got.base_protocol);
+        let (got, sent) = (got.destination, sent.destination);
         assert_eq!((&got.addresses, &got.secret), (&sent.addresses, &sent.secret));
         assert_eq!((got.tls.tls, &got.tls.tls_ca), (None, &sent.tls.tls_ca));
         assert_eq!(got.tls.tls_name, sent.tls.tls_name);
         assert_eq!(got.secret_path, sent.secret_path);
-        assert!(got.base_protocol);
         for len in 0..bytes.len() {
             assert!(ReleaseRequest::read(&mut &bytes[..len]).is_none(), "{len} bytes");
         }
