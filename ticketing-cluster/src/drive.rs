@@ -67,7 +67,7 @@ pub fn offer_features(node: &Node, server: &LeadHandle) {
 }
 
 /// Runs [`offer_features`] with any [`Frontend`].
-fn enable_features(node: &Node, server: &impl Frontend) {
+pub fn enable_features(node: &Node, server: &impl Frontend) {
     server.allow_format(node.lock_format());
     server.offer_extension(node.offers_extension());
 }

@@ -6,58 +6,8 @@
 //! already executed. Each proposal is [committed](Proposal::Committed), [definitely not
 //! applied](Proposal::NotProposed) or [indeterminate](Proposal::Unknown).
 //!
-//! # Embedding a node
-//!
-//! [`drive`] connects a node to a server, here the one from `ticketing-tokio`. This example runs one node.
-//! For a larger cluster, start each node with the same cluster file and its own id.
-//!
-//! ```
-//! use std::time::Duration;
-//! use ticketing_cluster::{ClusterConfig, Node, NodeConfig, Storage, drive};
-//! use ticketing_tokio::{AcquireOptions, ClientBuilder, ClusterServer, Secret, ServerConfig, fresh_tokens};
-//! use tokio::sync::oneshot;
-//!
-//! # let directory = tempfile::tempdir()?;
-//! # let directory = directory.path();
-//! # let port = || std::net::TcpListener::bind("127.0.0.1:0");
-//! # let [peer, client] = [port()?, port()?].map(|port| port.local_addr().expect("it is bound"));
-//! # std::fs::write(directory.join("peers.secret"), "correct horse battery staple")?;
-//! # let file = format!(
-//! #     "cluster = 'shop'\nsecret-file = 'peers.secret'\nnode = [{{ id = 1, peer = '{peer}', client = '{client}' }}]"
-//! # );
-//! # std::fs::write(directory.join("cluster.toml"), file)?;
-//! let cluster = ClusterConfig::read(&directory.join("cluster.toml"))?;
-//! let address = cluster.node(1).expect("node 1 is configured").client.clone();
-//! let tokens = fresh_tokens()?;
-//! # tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-//! // An empty client secret lets any client connect.
-//! let config = ServerConfig::new(Secret::default(), tokens.clone());
-//! let (server, lead) = ClusterServer::bind_node(address.as_str(), config, &address).await?;
-//! let handle = server.handle();
-//! let serving = tokio::spawn(server.serve());
-//!
-//! let storage = Storage::Directory(directory.join("n1"));
-//! let node = Node::start(NodeConfig::new(cluster, 1, storage, tokens.next)).await?;
-//! let (leave, leaves) = oneshot::channel::<()>();
-//! let driving = tokio::spawn(async move {
-//!     let driven = drive(&node, &lead, async { drop(leaves.await) }).await;
-//!     node.stop().await;
-//!     driven
-//! });
-//!
-//! let client = ClientBuilder::new().address(address).build()?;
-//! let options = AcquireOptions::new(Duration::from_secs(5)).wait(Duration::from_secs(20));
-//! client.acquire("nightly-report", options).await?.release().await?;
-//!
-//! // Shut down gracefully. In a larger cluster, this transfers leadership first.
-//! drop(leave);
-//! driving.await??;
-//! handle.shut_down();
-//! serving.await??;
-//! # Ok::<(), Box<dyn std::error::Error>>(())
-//! # })?;
-//! # Ok::<(), Box<dyn std::error::Error>>(())
-//! ```
+//! To run a complete node in your program, use the `ticketing-server` crate. It connects a [`Node`] to the lock
+//! server with [`drive`], and adds forwarding and the HTTP and admin APIs.
 //!
 //! # Using the log directly
 //!

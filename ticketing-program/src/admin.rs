@@ -50,6 +50,7 @@ mod slots;
 mod view;
 mod web;
 
+use std::future::pending;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -57,6 +58,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use ticketing_host::server::{Overseen, Overview};
 use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::Secret;
+use tokio::sync::watch;
 use tracing::{error, info};
 
 use crate::credentials::{Access, Loaded};
@@ -78,10 +80,13 @@ pub use schema::{
 };
 pub use slots::{ConnectionSlots, Slot};
 
-/// A handle to the admin API, which runs until the process exits.
+/// A handle to the admin API, which runs until [`shut_down`](Self::shut_down), even if all handles are dropped.
 #[derive(Clone, Debug)]
 pub struct Admin {
     state: Arc<State>,
+    address: SocketAddr,
+    /// The API's thread holds the only receiver, and drops it last.
+    is_stopping: watch::Sender<bool>,
 }
 
 /// State shared by all admin requests.
@@ -152,16 +157,40 @@ impl Admin {
             .build()
             .map_err(failed)?;
         let serving = Arc::clone(&state);
+        let (is_stopping, mut stopping) = watch::channel(false);
         let serve = move || {
             runtime.spawn(live::run(Arc::clone(&serving)));
-            if let Err(error) = runtime.block_on(serve::serve(listener, serving)) {
-                error!(%error, "the admin API has stopped");
-            }
+            runtime.block_on(async {
+                let stopped = async {
+                    if stopping.changed().await.is_err() {
+                        pending::<()>().await;
+                    }
+                };
+                tokio::select! {
+                    served = serve::serve(listener, serving) => if let Err(error) = served {
+                        error!(%error, "the admin API has stopped");
+                    },
+                    () = stopped => {}
+                }
+            });
+            runtime.shutdown_background();
         };
         start_thread("admin", serve)?;
         // With port 0, scripts find the port by matching `serving operators address=`.
         info!(%address, "admin API serving operators");
-        Ok(Self { state })
+        Ok(Self { state, address, is_stopping })
+    }
+
+    /// Returns the bound address.
+    #[must_use]
+    pub const fn local_addr(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Closes the listener and all connections, and waits until they are closed.
+    pub async fn shut_down(&self) {
+        self.is_stopping.send_replace(true);
+        self.is_stopping.closed().await;
     }
 
     /// Replaces the certificate and admin token for new connections.

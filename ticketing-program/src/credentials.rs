@@ -201,7 +201,7 @@ impl Credentials {
         loaded.warnings.extend(self.secret.warning(SECRET));
         loaded.warnings.extend(self.admin_token.warning(ADMIN_TOKEN));
         loaded.warnings.extend(self.admin_read_token.warning(READ_TOKEN));
-        loaded.warnings.extend(self.secret.hint(&loaded.secret));
+        loaded.warnings.extend(self.secret.hint(&loaded.secret, self.secret_variable));
         loaded
             .warnings
             .extend(self.named.as_deref().and_then(|path| permission_warning(path, "credentials")));

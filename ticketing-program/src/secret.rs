@@ -67,7 +67,7 @@ pub enum SecretSource {
     /// No secret is configured.
     #[default]
     None,
-    /// The value of an environment variable, fixed at startup.
+    /// A value that is fixed at startup, such as that of an environment variable.
     Variable(Secret),
     /// A file, which is read again on reload.
     File(PathBuf),
@@ -110,14 +110,15 @@ impl SecretSource {
     pub(crate) fn describe(&self) -> String {
         match self {
             Self::File(path) => format!("the file {}", path.display()),
-            Self::None | Self::Variable(_) => "the environment".to_owned(),
+            Self::None | Self::Variable(_) => "the configuration".to_owned(),
         }
     }
 
     /// Returns a warning if `secret`, read from this source, has bytes that were probably added by accident.
-    pub(crate) fn hint(&self, secret: &Secret) -> Option<String> {
+    pub(crate) fn hint(&self, secret: &Secret, variable: Option<&str>) -> Option<String> {
         let hint = secret_hint(secret)?;
-        let source = if let Self::File(path) = self { path } else { Path::new(SECRET_VARIABLE) };
+        let fixed = Path::new(variable.unwrap_or("the configuration"));
+        let source = if let Self::File(path) = self { path } else { fixed };
         Some(format!("the secret in {} {hint}, which counts as part of it", source.display()))
     }
 

@@ -223,6 +223,12 @@ impl Settings {
         crate::admin::record_start_time();
         let (log, handle) = Log::to_stderr(self.log_format, self.log_level)?;
         tracing::subscriber::set_global_default(log).map_err(Failure::internal)?;
+        self.log_warnings();
+        Ok(handle)
+    }
+
+    /// Logs the configuration warnings, for a program that installs its own logger.
+    pub fn log_warnings(&self) {
         if let Some(refusal) = &self.loaded.refusal {
             error!(error = %refusal, "clients will reject this server's certificate");
         }
@@ -235,7 +241,6 @@ impl Settings {
         if let Some(admin) = self.admin.filter(|admin| !is_loopback(admin) && self.loaded.tls.is_none()) {
             warn!(%admin, "the admin token is sent unencrypted; set --tls-cert and --tls-key");
         }
-        Ok(handle)
     }
 
     /// Determines the first token for a node that bootstraps a cluster (`CL-18`).

@@ -4,17 +4,19 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use ticketing_host::input::{MAX_CONFIG_FILE, read_text};
+use ticketing_proto::wire::auth::Secret;
 
 use crate::credentials::Credentials;
 use crate::failure::Failure;
 use crate::options::{Draft, HTTP_OPTIONS, HttpSettings, OPTIONS, SECRET_FILE, ServerOption};
-use crate::secret::{SecretVariables, secret_source};
+use crate::secret::{SecretSource, SecretVariables, secret_source};
 use crate::settings::Settings;
 
 /// The option values from one source: the command line, the environment or a configuration file.
 #[derive(Clone, Default, Debug)]
 pub struct Source {
     values: Vec<Value>,
+    secret: Option<Secret>,
 }
 
 #[derive(Clone, Debug)]
@@ -32,6 +34,12 @@ impl Source {
     /// `name` is the spelling to use in errors, such as `--max-keys` or `TICKETING_MAX_KEYS`.
     pub fn add(&mut self, option: &'static ServerOption, text: impl Into<OsString>, name: impl Into<String>) {
         self.values.push(Value { option, text: text.into(), name: name.into() });
+    }
+
+    /// Sets the client secret itself, for the `arguments` of [`resolve`] that a program builds in code.
+    #[doc(hidden)]
+    pub fn set_secret(&mut self, secret: Secret) {
+        self.secret = Some(secret);
     }
 
     /// Returns whether this source sets `option`.
@@ -84,8 +92,13 @@ pub fn resolve(
     let overrides =
         [SECRET_FILE, "admin-token-file"].map(|name| override_warning(name, arguments, &variable, file));
     let variables = SecretVariables::from_lookup(variable);
-    let secret_variable = variables.name().filter(|_| flag.is_none());
-    let secret = secret_source(flag, variables, configured)?;
+    let secret_variable = variables.name().filter(|_| flag.is_none() && arguments.secret.is_none());
+    let secret = match &arguments.secret {
+        None => secret_source(flag, variables, configured)?,
+        Some(_) if is_argument => return Err(Failure::usage("set either the secret or --secret-file")),
+        Some(secret) if secret.is_empty() => return Err(Failure::usage("the secret is empty")),
+        Some(secret) => SecretSource::Variable(secret.clone()),
+    };
     settings.credentials = Credentials::new(secret, tls_cert, tls_key)?
         .with_admin_tokens(draft.admin_token_file, draft.admin_read_token_file)?;
     settings.credentials.secret_variable = secret_variable;

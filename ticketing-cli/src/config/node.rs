@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use serde::de::{DeserializeSeed, Deserializer, Error, Unexpected, Visitor};
+use ticketing_server::internal::{ClusterSource, Membership};
 
 use crate::arguments::ServeArgs;
 use crate::exit::Failure;
@@ -15,13 +16,6 @@ pub(crate) struct NodeOptions {
     cluster: Option<PathBuf>,
     node: Option<String>,
     listen_peers: Option<SocketAddr>,
-}
-
-/// The effective options of a cluster node.
-pub(crate) struct Membership {
-    pub(crate) cluster: PathBuf,
-    pub(crate) node: String,
-    pub(crate) listen_peers: Option<SocketAddr>,
 }
 
 impl NodeOptions {
@@ -36,7 +30,9 @@ impl NodeOptions {
             )))
         };
         match (args.cluster.clone().or(self.cluster), args.node.clone().or(self.node)) {
-            (Some(cluster), Some(node)) => Ok(Some(Membership { cluster, node, listen_peers })),
+            (Some(cluster), Some(node)) => {
+                Ok(Some(Membership::new(ClusterSource::File(cluster), node, listen_peers)))
+            }
             (Some(_), None) => missing("cluster", "node"),
             (None, Some(_)) => missing("node", "cluster"),
             (None, None) if listen_peers.is_some() => missing("listen-peers", "cluster"),

@@ -26,7 +26,7 @@ const MAX_HEADER_LEN: usize = 16 * 1024;
 /// The delay before retrying a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Accepts and serves connections until the process exits.
+/// Accepts and serves connections until the future is dropped.
 pub(super) async fn serve(listener: TcpListener, state: Arc<State>) -> io::Result<()> {
     let listener = tokio::net::TcpListener::from_std(listener)?;
     let slots = ConnectionSlots::new(CONNECTIONS);

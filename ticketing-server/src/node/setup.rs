@@ -1,20 +1,20 @@
 //! Reads and validates a node's configuration, for both startup and `--check-config`.
 
+use std::fmt;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use ticketing_cluster::{
     ClusterConfig, Node, NodeAddresses, NodeConfig, PeerTlsError, Security, SecurityFiles, StartError,
     Storage,
 };
-use ticketing_program::{HttpSettings, Loaded, Settings};
+use ticketing_program::{Failure, HttpSettings, Loaded, SYSTEM, Settings};
 use ticketing_tokio::{Token, Wire};
 use tracing::warn;
 
 use super::admin::{CLUSTER_REQUESTS, LOCK_REQUESTS};
 use super::secrets;
-use crate::exit::{self, Failure};
 
 /// Descriptors for Raft log segments and snapshots.
 const STORAGE_DESCRIPTORS: usize = 32;
@@ -25,11 +25,35 @@ const PEER_DESCRIPTORS: usize = 5;
 /// Descriptors for forwarding clients to a leader of an older release, which needs a connection for each.
 const FORWARDING_DESCRIPTORS: usize = 64;
 
+/// The source of a cluster's configuration.
+#[derive(Clone, Debug)]
+pub enum ClusterSource {
+    /// A cluster file.
+    File(PathBuf),
+    /// A configuration built in code.
+    Config(Box<ClusterConfig>),
+}
+
+/// The options that make a server a cluster node.
+pub struct Membership {
+    cluster: ClusterSource,
+    node: String,
+    listen_peers: Option<SocketAddr>,
+}
+
+impl Membership {
+    /// Selects `node` by its id or peer address. `listen_peers` overrides the bind address for peers.
+    #[must_use]
+    pub const fn new(cluster: ClusterSource, node: String, listen_peers: Option<SocketAddr>) -> Self {
+        Self { cluster, node, listen_peers }
+    }
+}
+
 /// The validated configuration of this node and its cluster.
-pub(in crate::serve) struct NodeSetup {
+pub(crate) struct NodeSetup {
     pub(super) cluster: ClusterConfig,
-    /// The cluster file.
-    pub(super) path: PathBuf,
+    /// The cluster file, if there is one.
+    pub(super) path: Option<PathBuf>,
     /// This node's entry in the cluster file.
     pub(super) node: NodeAddresses,
     /// Overrides the bind address for peer connections.
@@ -42,19 +66,25 @@ pub(in crate::serve) struct NodeSetup {
 }
 
 impl NodeSetup {
-    /// Reads the cluster file and finds `node` by its id or peer address. Adds warnings to `settings`. The
-    /// Raft log is stored in the state directory.
-    pub(in crate::serve) fn read(
-        path: &Path,
-        node: &str,
-        listen_peers: Option<SocketAddr>,
-        settings: &mut Settings,
-    ) -> Result<Self, Failure> {
-        let wrong = |error| Failure::usage(format_args!("--cluster {}: {error}", path.display()));
-        let cluster = ClusterConfig::read(path).map_err(|error| wrong(error.to_string()))?;
+    /// Reads the cluster's configuration and finds this node in it. Adds warnings to `settings`. The Raft log is
+    /// stored in the state directory.
+    pub(crate) fn read(membership: Membership, settings: &mut Settings) -> Result<Self, Failure> {
+        let Membership { cluster, node, listen_peers } = membership;
+        let (cluster, path) = match cluster {
+            ClusterSource::File(path) => (ClusterConfig::read(&path), Some(path)),
+            ClusterSource::Config(cluster) => (cluster.check().map(|()| *cluster), None),
+        };
+        let wrong = |error| match &path {
+            Some(path) => Failure::usage(format_args!("--cluster {}: {error}", path.display())),
+            None => Failure::usage(format_args!("invalid cluster configuration: {error}")),
+        };
+        let cluster = cluster.map_err(|error| wrong(error.to_string()))?;
         let is_named = |known: &&NodeAddresses| known.peer == node || node.parse() == Ok(known.id);
         let Some(node) = cluster.nodes.iter().find(is_named).cloned() else {
-            return Err(wrong(format!("--node {node:?} matches no `id` or `peer` in the file")));
+            return Err(wrong(match path {
+                Some(_) => format!("--node {node:?} matches no `id` or `peer` in the file"),
+                None => format!("no node has the id {node}"),
+            }));
         };
         check_protocols(&cluster, settings).map_err(wrong)?;
         let is_open = matches!(cluster.security, Security::Secret(_)) && !cluster.unencrypted_network;
@@ -86,11 +116,11 @@ impl NodeSetup {
             }
         }
         let storage = Storage::Directory(directory);
-        Ok(Self { cluster, path: path.to_owned(), node, listen_peers, storage, certificate_end, refusal })
+        Ok(Self { cluster, path, node, listen_peers, storage, certificate_end, refusal })
     }
 
     /// Returns the number of file descriptors to reserve for storage and peers.
-    pub(in crate::serve) fn descriptors(&self) -> u64 {
+    pub(crate) fn descriptors(&self) -> u64 {
         // Leave room for a replacement node that the file does not list yet.
         let nodes = self.cluster.nodes.len() + 1;
         // Every node forwards its status requests to the leader, which then connects to every member.
@@ -101,15 +131,20 @@ impl NodeSetup {
     }
 
     /// Performs the checks of `--check-config`, including that of the Raft log.
-    pub(in crate::serve) fn check(self, settings: &Settings, http: &HttpSettings) -> Result<(), Failure> {
+    pub(crate) fn check(
+        &self,
+        settings: &Settings,
+        http: &HttpSettings,
+        warn: impl FnOnce(fmt::Arguments<'_>),
+    ) -> Result<(), Failure> {
         if let Some(refusal) = &self.refusal {
             return Err(Failure::usage(refusal));
         }
         match self.listen(settings) {
             Ok(listen) => self.check_listen(settings, http, &listen)?,
             // The name may resolve only on the node's own host.
-            Err(error) => exit::say(format_args!(
-                "warning: the node cannot start on this host: failed to resolve {}: {error}",
+            Err(error) => warn(format_args!(
+                "the node cannot start on this host: failed to resolve {}: {error}",
                 self.node.client
             )),
         }
@@ -150,8 +185,8 @@ impl NodeSetup {
         }
     }
 
-    pub(super) fn config(self, first: Option<Token>) -> NodeConfig {
-        let mut config = NodeConfig::new(self.cluster, self.node.id, self.storage, first);
+    pub(super) fn config(&self, first: Option<Token>) -> NodeConfig {
+        let mut config = NodeConfig::new(self.cluster.clone(), self.node.id, self.storage.clone(), first);
         config.listen = self.listen_peers.map(|address| address.to_string());
         config
     }
@@ -163,7 +198,7 @@ pub(super) fn start_failure(error: StartError) -> Failure {
         StartError::Storage(storage) if storage.kind() == io::ErrorKind::InvalidInput => {
             Failure::usage(error)
         }
-        _ => Failure::new(exit::SYSTEM, error),
+        _ => Failure::new(SYSTEM, error),
     }
 }
 

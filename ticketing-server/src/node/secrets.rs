@@ -3,10 +3,8 @@
 use std::path::Path;
 
 use ticketing_cluster::{ClusterConfig, NodeHandle, SecurityFiles};
-use ticketing_program::{Credentials, Loaded, SecretSource};
+use ticketing_program::{Credentials, Failure, Loaded, SecretSource};
 use tracing::{error, info, warn};
-
-use crate::exit::Failure;
 
 /// Rereads the secrets named in the cluster file at `path`, and logs the result. Blocks on file I/O.
 pub(super) fn reload(path: &Path, node: &NodeHandle) -> Result<(), Failure> {

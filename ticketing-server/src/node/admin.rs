@@ -21,7 +21,7 @@ pub(super) fn accept_lock_requests(node: &NodeHandle, service: LockService) {
     node.accept_requests(move |request| {
         let service = service.clone();
         let answer = runtime.spawn(async move { service.answer(&request).await });
-        // The task fails only when the process exits.
+        // The task fails only when the server stops.
         async { answer.await.unwrap_or_default() }
     });
 }

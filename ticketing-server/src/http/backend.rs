@@ -4,32 +4,16 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use ticketing_cluster::NodeHandle;
 use ticketing_http::{Backend, Connecting, RejectedBy, Rejection, Transport};
-use ticketing_proto::server::NotReady;
-use ticketing_tokio::ServerHandle;
+use ticketing_tokio::NotReady;
 
-use crate::serve::tunnels::TokioStream;
+use crate::local::{Local, TokioStream};
 
-#[derive(Clone)]
-pub(crate) struct LocalBackend {
-    server: ServerHandle,
-    node: Option<NodeHandle>,
-}
-
-impl LocalBackend {
-    pub(crate) const fn standalone(server: ServerHandle) -> Self {
-        Self { server, node: None }
-    }
-
-    pub(crate) const fn for_node(server: ServerHandle, node: NodeHandle) -> Self {
-        Self { server, node: Some(node) }
-    }
-}
+pub(crate) struct LocalBackend(pub(crate) Local);
 
 impl Backend for LocalBackend {
     fn connect(&self) -> Connecting {
-        let Self { server, node } = self.clone();
+        let Local { server, node } = self.0.clone();
         Box::pin(async move {
             let stream: Box<dyn Transport> = match node {
                 Some(node) => Box::new(node.connect_to_leader().await?),
@@ -40,15 +24,15 @@ impl Backend for LocalBackend {
     }
 
     fn peer_time(&self) -> Option<RangeInclusive<Duration>> {
-        self.node.as_ref()?.peer_time()
+        self.0.node.as_ref()?.peer_time()
     }
 
     fn report(&self, peer: SocketAddr, rejection: Rejection<'_>, by: RejectedBy) {
-        self.server.report(peer, rejection, by);
+        self.0.server.report(peer, rejection, by);
     }
 
     fn readiness(&self) -> Result<(), String> {
-        match self.server.readiness() {
+        match self.0.server.readiness() {
             // A follower forwards, and a full server must still receive renewals and releases.
             Ok(()) | Err(NotReady::Moved | NotReady::TooManyAcquires | NotReady::TooManyKeys) => Ok(()),
             Err(reason) => Err(reason.to_string()),

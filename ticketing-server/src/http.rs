@@ -2,16 +2,16 @@
 
 mod backend;
 
+use std::net::SocketAddr;
 use std::num::NonZeroU32;
 
 use rustix::process::{Resource, getrlimit};
 use ticketing_http::{Access, BACKEND_CONNECTIONS, Gateway};
-use ticketing_program::{HttpSettings, Loaded, Settings};
+use ticketing_program::{Failure, HttpSettings, Loaded, SYSTEM, Settings};
 use tracing::info;
 
-pub(super) use self::backend::LocalBackend;
-use super::reload::Hooks;
-use crate::exit::{self, Failure};
+pub(crate) use self::backend::LocalBackend;
+use crate::hooks::Hooks;
 
 /// Descriptors for the listener and for a connection that waits for a slot.
 const LISTENER_DESCRIPTORS: u64 = 2;
@@ -20,7 +20,7 @@ const LISTENER_DESCRIPTORS: u64 = 2;
 const SERVER_DESCRIPTORS: u64 = 512;
 
 /// Validates the settings, for both startup and `--check-config`.
-pub(super) fn check(http: &HttpSettings, settings: &Settings, is_node: bool) -> Result<(), Failure> {
+pub(crate) fn check(http: &HttpSettings, settings: &Settings, is_node: bool) -> Result<(), Failure> {
     let Some(address) = http.listen else { return Ok(()) };
     if settings.is_base_protocol() {
         return Err(Failure::usage("--listen-http needs the extended protocol; remove --base-protocol"));
@@ -40,7 +40,7 @@ pub(super) fn check(http: &HttpSettings, settings: &Settings, is_node: bool) -> 
 }
 
 /// Returns the number of descriptors to reserve, after lowering the connection limit if it does not fit.
-pub(super) fn descriptors(http: &mut HttpSettings, settings: &mut Settings, is_node: bool) -> u64 {
+pub(crate) fn descriptors(http: &mut HttpSettings, settings: &mut Settings, is_node: bool) -> u64 {
     if http.listen.is_none() {
         return 0;
     }
@@ -59,24 +59,23 @@ pub(super) fn descriptors(http: &mut HttpSettings, settings: &mut Settings, is_n
     u64::from(http.max_connections) + LISTENER_DESCRIPTORS + tunnels
 }
 
-/// Starts the gateway if it is enabled, and registers it for reloads, metrics and shutdown.
-pub(super) fn start(
+/// Starts the gateway if it is enabled, and registers it for reloads, metrics and shutdown. Returns its address.
+pub(crate) fn start(
     http: &HttpSettings,
     settings: &Settings,
     backend: LocalBackend,
     hooks: &mut Hooks,
-) -> Result<(), Failure> {
-    let Some(address) = http.listen else { return Ok(()) };
+) -> Result<Option<SocketAddr>, Failure> {
+    let Some(address) = http.listen else { return Ok(None) };
     let max_connections = NonZeroU32::new(http.max_connections).unwrap_or(NonZeroU32::MIN);
     let initial = access(&settings.loaded, settings.credentials.access());
     let gateway = Gateway::start(address, max_connections, initial, backend)
-        .map_err(|error| Failure::new(exit::SYSTEM, format_args!("--listen-http: {error}")))?;
+        .map_err(|error| Failure::new(SYSTEM, format_args!("--listen-http: {error}")))?;
     info!(address = %gateway.local_addr(), tls = settings.loaded.tls.is_some(), "HTTP API started");
     let (reloaded, scraped) = (gateway.clone(), gateway.clone());
     hooks.on_credentials(move |loaded, named| reloaded.reload(access(loaded, named)));
     hooks.add_metrics(move |page| scraped.write_metrics(page));
-    hooks.gateway = Some(gateway);
-    Ok(())
+    Ok(Some(hooks.gateway.insert(gateway).local_addr()))
 }
 
 fn access(loaded: &Loaded, named: &ticketing_program::Access) -> Access {

@@ -1,0 +1,56 @@
+//! A server's complete configuration, from the builder or the CLI.
+
+use std::fmt;
+use std::num::NonZeroUsize;
+
+use ticketing_program::{Failure, HttpSettings, Settings};
+
+use crate::http;
+use crate::node::{Membership, NodeSetup};
+
+/// A validated configuration.
+pub struct Config {
+    /// The options that all servers have.
+    pub settings: Settings,
+    pub(crate) http: HttpSettings,
+    /// `None` for a standalone server.
+    pub(crate) node: Option<NodeSetup>,
+    /// `None` selects tokio's default.
+    pub(crate) worker_threads: Option<NonZeroUsize>,
+}
+
+impl Config {
+    /// Validates the options against each other, and reads a node's cluster file.
+    ///
+    /// # Errors
+    /// Fails if the options conflict or the cluster's configuration is invalid.
+    pub fn new(
+        mut settings: Settings,
+        http: HttpSettings,
+        membership: Option<Membership>,
+    ) -> Result<Self, Failure> {
+        http::check(&http, &settings, membership.is_some())?;
+        let node = membership.map(|membership| NodeSetup::read(membership, &mut settings)).transpose()?;
+        Ok(Self { settings, http, node, worker_threads: None })
+    }
+
+    /// Raises the process's open file limit, and lowers the connection limits if they still do not fit.
+    ///
+    /// # Errors
+    /// Fails if no descriptor would be left for clients.
+    pub fn reserve_descriptors(&mut self) -> Result<(), Failure> {
+        let http = http::descriptors(&mut self.http, &mut self.settings, self.node.is_some());
+        self.settings.reserve_descriptors(http + self.node.as_ref().map_or(0, NodeSetup::descriptors))
+    }
+
+    /// Runs the checks of `--check-config`, which change nothing.
+    ///
+    /// # Errors
+    /// Fails if the server would not start, or clients or peers would reject its certificate.
+    pub fn check(&self, warn: impl FnOnce(fmt::Arguments<'_>)) -> Result<(), Failure> {
+        match &self.node {
+            Some(node) => node.check(&self.settings, &self.http, warn),
+            None => self.settings.check_files(),
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Connects a server's optional components to the reload and the admin API.
+
+use std::mem;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use ticketing_http::Gateway;
+use ticketing_program::admin::{Admin, Clustered, MetricsPage};
+use ticketing_program::{Access, Credentials, Failure, Loaded, Settings};
+use ticketing_tokio::ServerHandle;
+
+type Reload = Box<dyn Fn(&Loaded, &Access) + Send + Sync>;
+type PeerReload = Box<dyn Fn() -> Result<(), Failure> + Send + Sync>;
+type Metrics = Box<dyn Fn(&mut MetricsPage) + Send>;
+
+/// The components that run beside the lock server.
+#[derive(Default)]
+pub(crate) struct Hooks {
+    pub(crate) node: Option<Arc<dyn Clustered>>,
+    pub(crate) gateway: Option<Gateway>,
+    pub(crate) admin: Option<Admin>,
+    reloads: Vec<Reload>,
+    /// Reloads a node's peer secrets, on a blocking thread.
+    pub(crate) peer_secrets: Option<PeerReload>,
+    metrics: Vec<Metrics>,
+}
+
+impl Hooks {
+    /// Calls `reload` on a blocking thread after each successful reload.
+    pub(crate) fn on_credentials(&mut self, reload: impl Fn(&Loaded, &Access) + Send + Sync + 'static) {
+        self.reloads.push(Box::new(reload));
+    }
+
+    /// Calls `write` on every scrape of the admin API.
+    pub(crate) fn add_metrics(&mut self, write: impl Fn(&mut MetricsPage) + Send + 'static) {
+        self.metrics.push(Box::new(write));
+    }
+
+    /// Starts the admin API if it is enabled, and returns its address.
+    pub(crate) fn start_admin(
+        &mut self,
+        settings: &Settings,
+        server: &ServerHandle,
+    ) -> Result<Option<SocketAddr>, Failure> {
+        let Some(address) = settings.admin else { return Ok(None) };
+        let access = settings.credentials.access();
+        let admin =
+            Admin::start_with(address, &settings.loaded, access, server.overseen(), self.node.take())?;
+        self.metrics.drain(..).for_each(|write| admin.add_metrics(write));
+        let reloaded = admin.clone();
+        self.on_credentials(move |loaded, access| reloaded.reload_with(loaded, access));
+        Ok(Some(self.admin.insert(admin).local_addr()))
+    }
+
+    /// Takes the registered reloads. Call this after all components have started.
+    pub(crate) fn reloader(&mut self, credentials: Credentials, server: ServerHandle) -> Reloader {
+        let (reloads, peer_secrets) = (mem::take(&mut self.reloads), self.peer_secrets.take());
+        Reloader { credentials, server, reloads, peer_secrets, turn: Mutex::default() }
+    }
+}
+
+/// Reloads the credentials of all components.
+pub(crate) struct Reloader {
+    credentials: Credentials,
+    server: ServerHandle,
+    reloads: Vec<Reload>,
+    peer_secrets: Option<PeerReload>,
+    /// Reloads run one at a time, so an older set of files never replaces a newer one.
+    turn: Mutex<()>,
+}
+
+impl Reloader {
+    /// Reloads and logs the result. Blocks on file I/O.
+    pub(crate) fn reload(&self) -> Result<(), String> {
+        let Self { credentials, server, reloads, peer_secrets, turn } = self;
+        let _turn = turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let for_clients = credentials.try_reload(|loaded, access| {
+            server.reload_credentials(loaded.tls.clone(), loaded.secret.clone(), access.named().cloned());
+            for reload in reloads {
+                reload(&loaded, &access);
+            }
+        });
+        // A failure to reload the client credentials does not prevent the peer reload, and vice versa.
+        let for_peers = peer_secrets.as_ref().map_or(Ok(()), |reload| reload());
+        let errors = [for_clients, for_peers].into_iter().filter_map(|result| Some(result.err()?.message));
+        errors.reduce(|first, second| format!("{first}; {second}")).map_or(Ok(()), Err)
+    }
+}
