@@ -13,15 +13,15 @@ use super::role::Role;
 use crate::network::Stream;
 use crate::peer::{CHUNK, Purpose};
 
-/// The shortest time that a forwarded client waits for its tunnel before it has to try another node. This
+/// The shortest time that a forwarded client waits for its stream before it has to try another node. This
 /// covers an ordinary election.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl NodeHandle {
     /// Sets the target of [`connect_to_leader`](Self::connect_to_leader) on this node.
     ///
-    /// `connect` must not block. It typically opens an in-process connection to the lock server. A node
-    /// accepts up to 512 tunnels from its peers, and closes them when it stops.
+    /// `connect` must not block. It typically opens an in-process connection to the lock server. The node
+    /// closes these connections when it stops.
     pub fn accept_tunnels(&self, connect: impl Fn() -> io::Result<Stream> + Send + Sync + 'static) {
         if let Some(context) = self.context() {
             context.connector.tunnels.set_target(Purpose::Gateway, Arc::new(connect));
@@ -46,7 +46,7 @@ impl NodeHandle {
     pub async fn forward_client(&self, mut client: Stream) {
         let opened = tokio::select! {
             biased;
-            opened = self.unless_stopped(async |admin| admin.context.open_client_tunnel().await) => opened,
+            opened = self.unless_stopped(async |admin| admin.context.open_client_stream().await) => opened,
             // A client sends nothing before the leader's challenge, so this one has left or is faulty.
             _ = client.read_u8() => return,
         };
@@ -57,21 +57,36 @@ impl NodeHandle {
 
     /// Waits until a leader is known, and connects to its [tunnel target](Self::accept_tunnels).
     ///
-    /// A stream to another node runs over an authenticated peer connection, and closes when this node learns
-    /// of a different leader.
+    /// All streams to another node share one authenticated peer connection, and close when this node learns of a
+    /// different leader. A leader older than 0.1.4 needs a connection for each, and accepts 512.
     ///
     /// # Errors
     /// Fails if this node has stopped, or the leader is unreachable or rejects the tunnel. The error kind is
     /// [`Unsupported`](io::ErrorKind::Unsupported) if the leader runs a release without tunnels.
     pub async fn connect_to_leader(&self) -> io::Result<Stream> {
-        self.unless_stopped(async |admin| admin.context.connect_to_leader(Purpose::Gateway).await)
+        self.connect(Purpose::Gateway).await
+    }
+
+    /// Like [`connect_to_leader`](Self::connect_to_leader), for a stream of renewals, releases and cancels.
+    ///
+    /// Such a stream must not queue for a peer connection of its own. If the leader would require one, the stream
+    /// goes to its [target for forwarded clients](Self::accept_forwarded) where possible.
+    ///
+    /// # Errors
+    /// Fails like [`connect_to_leader`](Self::connect_to_leader).
+    pub async fn connect_for_holders(&self) -> io::Result<Stream> {
+        self.connect(Purpose::Holders).await
+    }
+
+    async fn connect(&self, purpose: Purpose) -> io::Result<Stream> {
+        self.unless_stopped(async |admin| admin.context.connect_to_leader(purpose).await)
             .await
             .map_err(io::Error::other)?
     }
 }
 
 impl NodeContext {
-    async fn open_client_tunnel(&self) -> Option<Stream> {
+    async fn open_client_stream(&self) -> Option<Stream> {
         let open = self.connect_to_leader(Purpose::Client);
         // Opening a trunk takes five round trips, each of up to a third of the election timeout.
         let limit = FORWARD_TIMEOUT.max(3 * self.timing.lease());
@@ -88,16 +103,14 @@ impl NodeContext {
         let mut roles = self.role.clone();
         loop {
             let role = roles.borrow_and_update().clone();
-            let status = self.status();
+            let (status, changed) = (self.status(), || self.leader_changed(role.clone()));
             match (&role, status.members.iter().find(|member| Some(member.id) == status.leader)) {
                 (Role::Leading { .. }, _) => return self.connector.tunnels.connect_locally(purpose),
                 (Role::Following { .. }, Some(leader)) => tokio::select! {
                     biased;
                     // Do not wait for the handshake with a frozen leader to time out.
-                    () = self.leader_changed(role.clone()) => {}
-                    tunnel = self.connector.open_tunnel(leader.id, &leader.member, purpose, self.leader_changed(role.clone())) => {
-                        return tunnel;
-                    }
+                    () = changed() => {}
+                    stream = self.connector.open_stream(leader.id, &leader.member, purpose, changed) => return stream,
                 },
                 (Role::Following { .. }, None) => return Err(io::Error::other("the leader is changing")),
                 _ => roles.changed().await.map_err(|_| io::Error::other("the node has stopped"))?,

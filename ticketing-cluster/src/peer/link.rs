@@ -20,7 +20,7 @@ use super::message::{Numbered, Request, Response};
 use super::resignation::Resignation;
 use super::secrets::PeerSecret;
 use super::tls::PeerTls;
-use super::tunnel::{self, Purpose, Tunnels};
+use super::tunnel::{Purpose, Tunnels};
 use crate::network::{Network, Stream};
 use crate::record::{Member, Place};
 
@@ -183,23 +183,22 @@ impl PeerConnector {
         }
     }
 
-    /// Opens a tunnel to a member. The tunnel closes when `until` resolves.
-    pub(crate) async fn open_tunnel(
-        &self,
+    /// Opens a stream to a member's lock server. It closes when a future from `until` resolves.
+    pub(crate) async fn open_stream<U: Future<Output = ()> + Send + 'static>(
+        self: &Arc<Self>,
         id: u64,
         member: &Member,
         purpose: Purpose,
-        until: impl Future<Output = ()> + Send + 'static,
+        until: impl Fn() -> U,
     ) -> io::Result<Stream> {
         let expected = Some(Expected { id, instance: Some(member.instance) });
-        let connect = async {
-            let connected = self.connect(&member.peer_address, expected, STEP_TIMEOUT).await;
-            Ok(connected.map_err(io::Error::other)?.0)
+        let connect = || {
+            let (connector, address) = (Arc::clone(self), member.peer_address.clone());
+            async move {
+                Ok(connector.connect(&address, expected, STEP_TIMEOUT).await.map_err(io::Error::other)?.0)
+            }
         };
-        match purpose {
-            Purpose::Gateway => tunnel::open(connect.await?, id, until).await,
-            Purpose::Client => self.tunnels.open_for_client(connect, id, until).await,
-        }
+        self.tunnels.open(id, purpose, connect, until).await
     }
 
     /// Sends one request on a new connection to whichever node is at `address`. `within` starts once

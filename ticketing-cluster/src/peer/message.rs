@@ -56,7 +56,7 @@ pub(crate) enum Request {
     Ages,
     /// Turns the connection into a [tunnel](super::tunnel). Since protocol 3.
     Tunnel,
-    /// Turns the connection into a [trunk](super::trunk). Since protocol 4.
+    /// Turns the connection into a [trunk](super::trunk). Since protocol 4, and for gateways since protocol 6.
     Trunk,
     /// Requests a reading of the monotonic clock. Since protocol 4.
     Clock,

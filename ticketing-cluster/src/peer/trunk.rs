@@ -1,39 +1,46 @@
-//! Multiplexes a follower's forwarded clients over one peer connection to the leader.
+//! Multiplexes a follower's gateway and forwarded clients over one peer connection to the leader.
 //!
-//! All clients reconnect after a failover, and a peer handshake for each would take longer than their leases.
-//! Each stream has its own flow-control window, so a client that does not read delays no other.
+//! All of them reconnect after a failover, and a peer handshake for each would take longer than their leases.
+//! Each stream has its own flow-control window and a fair share of the link, so no stream delays another.
+
+mod schedule;
+mod stream;
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{Sink, SinkExt as _, StreamExt as _};
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex, split};
-use tokio::sync::Semaphore;
+use tokio::io::duplex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
+use self::schedule::Schedule;
+pub(crate) use self::stream::CHUNK;
+use self::stream::Endpoint;
 use super::handshake::Frames;
 use super::message::{decode, encode};
+use super::tunnel::{Purpose, refused};
 use crate::network::Stream;
 
-/// The bytes of one stream and direction that may be in transit. This also bounds the unbounded channels.
-const WINDOW: usize = 16 << 10;
-/// The size of each stream's read buffer.
-pub(crate) const CHUNK: usize = 2 << 10;
+/// The peer protocol from which a trunk carries gateways.
+const GATEWAY_PROTOCOL: u16 = 6;
 /// How long a side may be idle before it sends [`Message::Ping`].
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the other side may be silent before the trunk and all its streams close.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the result of an attempt that opened no trunk is reused, so that callers do not each make their own.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// A frame on the trunk. The follower numbers the streams and never reuses a number.
+/// A frame on the trunk. The follower numbers the streams from 1, and never reuses a number.
 #[derive(Serialize, Deserialize)]
 enum Message {
+    /// Opens a stream for a forwarded client.
     Open(u64),
     Data(u64, Bytes),
     /// The receiver has consumed another half of the window.
@@ -41,145 +48,211 @@ enum Message {
     /// Closes both directions, after the data that precedes it.
     Close(u64),
     Ping,
+    // Since protocol 6, and only for a gateway's streams:
+    /// Opens a stream, which the leader accepts or refuses.
+    OpenGateway(u64),
+    Accepted(u64),
+    Refused(u64, String),
+    /// Closes the sender's direction.
+    Shutdown(u64),
 }
 
+/// A new stream, or `None` if the leader is too old to carry it on a trunk.
+type Opened = io::Result<Option<Stream>>;
+type Openings = UnboundedReceiver<(Purpose, oneshot::Sender<Opened>)>;
+
 /// The follower's handle to a trunk.
-pub(super) struct Trunk(UnboundedSender<Stream>);
+pub(super) struct Trunk(UnboundedSender<(Purpose, oneshot::Sender<Opened>)>);
 
 impl Trunk {
     /// Runs the follower's side until it fails or `until` resolves.
-    pub(super) fn start(frames: Frames, until: impl Future<Output = ()> + Send + 'static) -> Self {
-        let (sender, opened) = unbounded_channel();
+    ///
+    /// `connect` returns the connection and its protocol, or `None` if the leader has no trunks. It runs in the
+    /// trunk's task, so a caller that gives up does not interrupt the handshake.
+    pub(super) fn start(
+        connect: impl Future<Output = io::Result<Option<(Frames, u16)>>> + Send + 'static,
+        until: impl Future<Output = ()> + Send + 'static,
+    ) -> Self {
+        let (sender, openings) = unbounded_channel();
+        let work = async move {
+            match connect.await {
+                Ok(Some((frames, protocol))) => {
+                    drop(run(frames, protocol, openings, |_| Err(ErrorKind::Unsupported.into())).await);
+                }
+                outcome => decline(openings, outcome.err()).await,
+            }
+        };
         tokio::spawn(async move {
             tokio::select! {
                 biased;
                 () = until => {}
-                _ = run(frames, opened, || Err(ErrorKind::Unsupported.into())) => {}
+                () = work => {}
             }
         });
         Self(sender)
     }
 
-    /// Opens a stream to the leader's target, or returns `None` if the trunk has closed.
-    pub(super) fn open(&self) -> Option<Stream> {
-        let (near, far) = duplex(CHUNK);
-        self.0.send(Box::new(far)).ok()?;
-        Some(Box::new(near))
+    pub(super) fn is_closed(&self) -> bool {
+        self.0.is_closed()
+    }
+
+    /// Opens a stream to the leader's target for `purpose`.
+    pub(super) fn open(&self, purpose: Purpose) -> impl Future<Output = Opened> + use<> {
+        let (reply, opened) = oneshot::channel();
+        drop(self.0.send((purpose, reply)));
+        let closed = |_| io::Error::new(ErrorKind::ConnectionReset, "the connection to the leader closed");
+        async move { opened.await.map_err(closed)? }
     }
 }
 
-/// Runs the leader's side, which attaches each new stream to the result of `connect`.
-pub(super) async fn serve(frames: Frames, connect: impl Fn() -> io::Result<Stream>) -> io::Result<()> {
-    run(frames, unbounded_channel().1, connect).await
+/// Answers the callers of a trunk that did not open.
+async fn decline(mut openings: Openings, error: Option<io::Error>) {
+    let answer = async |openings: &mut Openings| {
+        while let Some((_, reply)) = openings.recv().await {
+            let error = error.as_ref().map(|error| io::Error::new(error.kind(), error.to_string()));
+            drop(reply.send(error.map_or(Ok(None), Err)));
+        }
+    };
+    drop(timeout(RETRY_PAUSE, answer(&mut openings)).await);
+    openings.close();
+    answer(&mut openings).await;
 }
 
-/// The trunk's end of one stream.
-struct Endpoint {
-    inbox: UnboundedSender<Bytes>,
-    window: Arc<Semaphore>,
+/// Runs the leader's side, which attaches each new stream to the result of `connect`.
+pub(super) async fn serve(frames: Frames, connect: impl Fn(Purpose) -> io::Result<Stream>) -> io::Result<()> {
+    run(frames, GATEWAY_PROTOCOL, unbounded_channel().1, connect).await
 }
 
 async fn run(
     frames: Frames,
-    mut opened: UnboundedReceiver<Stream>,
-    connect: impl Fn() -> io::Result<Stream>,
+    protocol: u16,
+    mut openings: Openings,
+    connect: impl Fn(Purpose) -> io::Result<Stream>,
 ) -> io::Result<()> {
     let ((sink, mut frames), (outbox, outgoing)) = (frames.split(), unbounded_channel());
+    let send = |message| drop(outbox.send(message));
     let mut writer = pin!(write(sink, outgoing));
     let mut silence = pin!(sleep(SILENCE_TIMEOUT));
-    let (mut endpoints, mut streams, mut last_id) =
-        (BTreeMap::<u64, Endpoint>::new(), FuturesUnordered::new(), 0);
+    let (mut streams, mut last_id) = (Streams::default(), 0);
+    let mut copies = FuturesUnordered::new();
     loop {
-        let (id, local) = tokio::select! {
+        let (id, purpose, local) = tokio::select! {
             biased;
             result = &mut writer => return result,
-            Some(id) = streams.next() => {
-                if endpoints.remove(&id).is_some() {
-                    drop(outbox.send(Message::Close(id)));
+            Some(id) = copies.next() => {
+                if streams.endpoints.remove(&id).is_some() {
+                    send(Message::Close(id));
                 }
                 continue;
             }
-            Some(local) = opened.recv() => {
+            Some((purpose, reply)) = openings.recv() => {
+                let purpose = match purpose {
+                    _ if reply.is_closed() => continue,
+                    Purpose::Gateway | Purpose::Holders if protocol >= GATEWAY_PROTOCOL => Purpose::Gateway,
+                    Purpose::Client | Purpose::Holders => Purpose::Client,
+                    Purpose::Gateway => {
+                        drop(reply.send(Ok(None)));
+                        continue;
+                    }
+                };
                 last_id += 1;
-                drop(outbox.send(Message::Open(last_id)));
-                (last_id, local)
+                let (near, far) = duplex(stream::buffer_len(purpose));
+                if purpose == Purpose::Client {
+                    send(Message::Open(last_id));
+                    drop(reply.send(Ok(Some(Box::new(near)))));
+                } else {
+                    send(Message::OpenGateway(last_id));
+                    streams.unconfirmed.insert(last_id, (reply, Box::new(near)));
+                }
+                (last_id, purpose, Box::new(far) as Stream)
             }
             frame = frames.next() => {
                 let Some(frame) = frame.transpose()? else { return Ok(()) };
                 silence.as_mut().reset(Instant::now() + SILENCE_TIMEOUT);
-                let Some(id) = dispatch(&frame, &mut endpoints)? else { continue };
-                let Ok(local) = connect() else {
-                    drop(outbox.send(Message::Close(id)));
-                    continue;
-                };
-                (id, local)
+                let message = decode(&frame).map_err(io::Error::other)?;
+                let Some((id, purpose)) = streams.dispatch(message) else { continue };
+                let local = connect(purpose);
+                match (&local, purpose) {
+                    (Ok(_), Purpose::Client) => {}
+                    (Err(_), Purpose::Client) => send(Message::Close(id)),
+                    (Ok(_), _) => send(Message::Accepted(id)),
+                    (Err(error), _) => send(Message::Refused(id, error.to_string())),
+                }
+                let Ok(local) = local else { continue };
+                (id, purpose, local)
             }
             () = &mut silence => return Err(ErrorKind::TimedOut.into()),
         };
-        let ((inbox, incoming), window) = (unbounded_channel(), Arc::new(Semaphore::new(WINDOW)));
-        streams.push(carry(id, local, incoming, Arc::clone(&window), &outbox));
-        endpoints.insert(id, Endpoint { inbox, window });
+        let (endpoint, copy) = stream::attach(id, purpose, local, &outbox);
+        streams.endpoints.insert(id, endpoint);
+        copies.push(copy);
     }
 }
 
-/// Passes a frame to its stream, which may have closed meanwhile. Returns the number of a stream to open.
-fn dispatch(frame: &BytesMut, endpoints: &mut BTreeMap<u64, Endpoint>) -> io::Result<Option<u64>> {
-    match decode(frame).map_err(io::Error::other)? {
-        Message::Open(id) => return Ok(Some(id)),
-        Message::Data(id, bytes) => drop(endpoints.get(&id).map(|endpoint| endpoint.inbox.send(bytes))),
-        Message::Credit(id) => {
-            endpoints.get(&id).into_iter().for_each(|it| it.window.add_permits(WINDOW / 2));
+/// The open streams of a trunk, by number.
+#[derive(Default)]
+struct Streams {
+    endpoints: BTreeMap<u64, Endpoint>,
+    /// The streams that the leader has yet to accept, with their callers.
+    unconfirmed: BTreeMap<u64, (oneshot::Sender<Opened>, Stream)>,
+}
+
+impl Streams {
+    /// Passes a message to its stream, which may have closed meanwhile. Returns a stream to open.
+    fn dispatch(&mut self, message: Message) -> Option<(u64, Purpose)> {
+        match message {
+            Message::Open(id) => return Some((id, Purpose::Client)),
+            Message::OpenGateway(id) => return Some((id, Purpose::Gateway)),
+            Message::Accepted(id) => {
+                let (reply, stream) = self.unconfirmed.remove(&id)?;
+                drop(reply.send(Ok(Some(stream))));
+            }
+            Message::Refused(id, why) => {
+                self.endpoints.remove(&id);
+                let error = refused(format!("refused by the leader: {why}"));
+                drop(self.unconfirmed.remove(&id)?.0.send(Err(error)));
+            }
+            Message::Data(id, bytes) => self.endpoints.get(&id)?.receive(Some(bytes)),
+            Message::Shutdown(id) => self.endpoints.get(&id)?.receive(None),
+            Message::Credit(id) => self.endpoints.get(&id)?.credit(),
+            Message::Close(id) => drop(self.endpoints.remove(&id)),
+            Message::Ping => {}
         }
-        Message::Close(id) => drop(endpoints.remove(&id)),
-        Message::Ping => {}
+        None
     }
-    Ok(None)
 }
 
 async fn write(
     mut sink: impl Sink<Bytes, Error = io::Error> + Unpin,
     mut outgoing: UnboundedReceiver<Message>,
 ) -> io::Result<()> {
-    while let Some(message) = timeout(PING_INTERVAL, outgoing.recv()).await.unwrap_or(Some(Message::Ping)) {
-        sink.feed(encode(&message)).await?;
-        if outgoing.is_empty() {
-            sink.flush().await?;
+    let mut schedule = Schedule::default();
+    while let Some(first) = timeout(PING_INTERVAL, outgoing.recv()).await.unwrap_or(Some(Message::Ping)) {
+        schedule.push(first.sequence(), encode(&first));
+        loop {
+            while let Ok(message) = outgoing.try_recv() {
+                schedule.push(message.sequence(), encode(&message));
+            }
+            let Some(frame) = schedule.pop() else { break };
+            sink.feed(frame).await?;
         }
+        sink.flush().await?;
     }
     Ok(())
 }
 
-/// Copies one stream in both directions until either side closes it, and returns its number.
-async fn carry(
-    id: u64,
-    local: Stream,
-    mut incoming: UnboundedReceiver<Bytes>,
-    window: Arc<Semaphore>,
-    outbox: &UnboundedSender<Message>,
-) -> u64 {
-    let (mut reader, mut writer) = split(local);
-    let send = async {
-        let mut buffer = [0; CHUNK];
-        while let Ok(len @ 1..) = reader.read(&mut buffer).await {
-            window.acquire_many(len as u32).await.expect("the semaphore is never closed").forget();
-            drop(outbox.send(Message::Data(id, Bytes::copy_from_slice(&buffer[..len]))));
+impl Message {
+    /// Returns the stream whose earlier messages this one must follow, or 0 if there is none.
+    const fn sequence(&self) -> u64 {
+        match *self {
+            Self::Credit(_) | Self::Ping => 0,
+            Self::Open(id)
+            | Self::OpenGateway(id)
+            | Self::Accepted(id)
+            | Self::Refused(id, _)
+            | Self::Data(id, _)
+            | Self::Shutdown(id)
+            | Self::Close(id) => id,
         }
-    };
-    let receive = async {
-        let mut consumed = 0;
-        while let Some(bytes) = incoming.recv().await {
-            // If the local side has closed, `send` still has to pass on its last bytes.
-            drop(writer.write_all(&bytes).await);
-            consumed += bytes.len();
-            if consumed >= WINDOW / 2 {
-                consumed -= WINDOW / 2;
-                drop(outbox.send(Message::Credit(id)));
-            }
-        }
-    };
-    tokio::select! {
-        biased;
-        () = receive => id,
-        () = send => id,
     }
 }

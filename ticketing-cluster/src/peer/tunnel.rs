@@ -1,7 +1,7 @@
-//! Byte tunnels, which let a gateway or a forwarded client on any node reach the leader's lock server.
+//! Byte streams from any node to the leader's lock server, for gateways and forwarded clients.
 //!
-//! After [`Request::Tunnel`] and its response, the peer connection carries raw bytes in both directions.
-//! Forwarded clients share one [trunk](super::trunk) instead, if the leader supports that.
+//! They share one [trunk](super::trunk). To and from older peers, a stream may need a *tunnel*: a peer connection
+//! of its own, which carries raw bytes after [`Request::Tunnel`] and its response.
 
 use std::io::{self, ErrorKind};
 use std::pin::pin;
@@ -20,27 +20,36 @@ use super::message::{Numbered, Request, Response, encode};
 use super::trunk::{self, Trunk};
 use crate::network::Stream;
 
-/// The maximum number of incoming tunnels. The lock server's connection limit bounds the streams of a trunk.
+/// The maximum number of incoming tunnels.
 const MAX_TUNNELS: usize = 512;
 /// The maximum number of clients forwarded to a leader without trunks, where they take the gateways' tunnels.
 const MAX_BORROWED: usize = MAX_TUNNELS / 8;
-/// How long a client waits while another one connects to the leader.
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How many tunnels are opened concurrently. All followers together must stay below the leader's limit on
+/// unauthenticated connections, or their handshakes evict each other.
+const MAX_OPENING: usize = 7;
 /// The buffer size for each direction of an outgoing tunnel, in bytes.
 const BUFFER: usize = 64 << 10;
-/// How long a tunnel may stay half-closed.
+/// How long a stream may stay half-closed.
 const LINGER: Duration = Duration::from_secs(5);
 
 type Connect = Arc<dyn Fn() -> io::Result<Stream> + Send + Sync>;
 
-/// The user of a tunnel.
+/// The user of a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Purpose {
     Gateway,
+    /// A gateway that sends only renewals, releases and cancels. It passes for a forwarded client where that saves
+    /// it a tunnel.
+    Holders,
     Client,
 }
 
 impl Purpose {
+    const fn target(self) -> usize {
+        matches!(self, Self::Client) as usize
+    }
+
+    /// Returns the user of the first stream that `request` can carry, if it opens a tunnel or a trunk.
     pub(super) const fn of(request: &Request) -> Option<Self> {
         match request {
             Request::Tunnel => Some(Self::Gateway),
@@ -50,14 +59,15 @@ impl Purpose {
     }
 }
 
-/// The destinations and limits of a node's tunnels.
+/// The destinations and limits of a node's streams.
 pub(crate) struct Tunnels {
-    /// By [`Purpose`].
+    /// By [`Purpose::target`].
     targets: Mutex<[Option<Connect>; 2]>,
     slots: Semaphore,
     borrowed: Arc<Semaphore>,
+    opening: Semaphore,
     /// The outgoing trunk, with the id of its leader.
-    trunk: tokio::sync::Mutex<Option<(u64, Trunk)>>,
+    trunk: Mutex<Option<(u64, Trunk)>>,
     pub(crate) warnings: Limiter<1>,
 }
 
@@ -67,17 +77,18 @@ impl Tunnels {
             targets: Mutex::default(),
             slots: Semaphore::new(MAX_TUNNELS),
             borrowed: Arc::new(Semaphore::new(MAX_BORROWED)),
-            trunk: tokio::sync::Mutex::default(),
+            opening: Semaphore::new(MAX_OPENING),
+            trunk: Mutex::default(),
             warnings: Limiter::default(),
         }
     }
 
     pub(crate) fn set_target(&self, purpose: Purpose, connect: Connect) {
-        self.targets.lock().expect("not poisoned")[purpose as usize] = Some(connect);
+        self.targets.lock().expect("not poisoned")[purpose.target()] = Some(connect);
     }
 
     pub(crate) fn connect_locally(&self, purpose: Purpose) -> io::Result<Stream> {
-        let connect = self.targets.lock().expect("not poisoned")[purpose as usize].clone();
+        let connect = self.targets.lock().expect("not poisoned")[purpose.target()].clone();
         connect.ok_or_else(|| refused("the node does not accept tunnels"))?()
     }
 
@@ -86,14 +97,15 @@ impl Tunnels {
         let accepted = encode(&Numbered { number, body: Response::Tunnel });
         if purpose == Purpose::Client {
             frames.send(accepted).await?;
-            return trunk::serve(frames, || self.connect_locally(purpose)).await;
+            return trunk::serve(frames, |purpose| self.connect_locally(purpose)).await;
         }
         let slot = self.slots.try_acquire();
         let slot = slot.map_err(|_| refused(format!("the limit of {MAX_TUNNELS} tunnels is reached")));
         match slot.and_then(|slot| Ok((slot, self.connect_locally(purpose)?))) {
             Ok((_slot, local)) => {
                 frames.send(accepted).await?;
-                splice(frames, local).await
+                splice(frames, local).await;
+                Ok(())
             }
             Err(error) => {
                 frames.send(encode(&Numbered { number, body: Response::Refused(error.to_string()) })).await
@@ -101,37 +113,55 @@ impl Tunnels {
         }
     }
 
-    /// Opens a stream on the trunk to node `id`. `connect` and `until` are only used if there is none yet.
-    pub(super) async fn open_for_client(
+    /// Opens a stream to node `id`. It closes when a future from `until` resolves.
+    pub(super) async fn open<C, U>(
         &self,
-        connect: impl Future<Output = io::Result<Connection>>,
         id: u64,
-        until: impl Future<Output = ()> + Send + 'static,
-    ) -> io::Result<Stream> {
-        let mut current = timeout(QUEUE_TIMEOUT, self.trunk.lock()).await?;
-        if let Some(stream) = current.as_ref().filter(|(to, _)| *to == id).and_then(|(_, trunk)| trunk.open())
-        {
+        purpose: Purpose,
+        connect: impl Fn() -> C,
+        until: impl Fn() -> U,
+    ) -> io::Result<Stream>
+    where
+        C: Future<Output = io::Result<Connection>> + Send + 'static,
+        U: Future<Output = ()> + Send + 'static,
+    {
+        let opened = {
+            let mut current = self.trunk.lock().expect("not poisoned");
+            current.take_if(|(to, trunk)| *to != id || trunk.is_closed());
+            let start = || (id, Trunk::start(open_trunk(connect(), id), until()));
+            current.get_or_insert_with(start).1.open(purpose)
+        };
+        if let Some(stream) = opened.await? {
             return Ok(stream);
         }
         let full =
             |_| refused(format!("node {id} accepts only {MAX_BORROWED} forwarded clients; upgrade it"));
-        let permit = Arc::clone(&self.borrowed).try_acquire_owned().map_err(full)?;
-        let connection = connect.await?;
-        if connection.protocol < Request::Trunk.protocol() {
-            let until = async move {
-                until.await;
-                drop(permit);
-            };
-            return open(connection, id, until).await;
-        }
-        let frames = request(connection, id, Request::Trunk).await?;
-        let (_, trunk) = current.insert((id, Trunk::start(frames, until)));
-        trunk.open().ok_or_else(|| ErrorKind::ConnectionReset.into())
+        let borrow = || Arc::clone(&self.borrowed).try_acquire_owned().map_err(full);
+        let (borrowed, until) = ((purpose == Purpose::Client).then(borrow).transpose()?, until());
+        let _turn = self.opening.acquire().await.expect("the semaphore is never closed");
+        let until = async move {
+            until.await;
+            drop(borrowed);
+        };
+        open_tunnel(connect().await?, id, until).await
     }
 }
 
+/// Turns a new connection to node `id` into a trunk, unless the node is too old.
+async fn open_trunk(
+    connect: impl Future<Output = io::Result<Connection>>,
+    id: u64,
+) -> io::Result<Option<(Frames, u16)>> {
+    let connection = connect.await?;
+    let protocol = connection.protocol;
+    if protocol < Request::Trunk.protocol() {
+        return Ok(None);
+    }
+    Ok(Some((request(connection, id, Request::Trunk).await?, protocol)))
+}
+
 /// Turns a new connection to node `id` into a tunnel.
-pub(super) async fn open(
+async fn open_tunnel(
     connection: Connection,
     id: u64,
     until: impl Future<Output = ()> + Send + 'static,
@@ -145,7 +175,7 @@ pub(super) async fn open(
     tokio::spawn(async move {
         tokio::select! {
             biased;
-            _ = splice(frames, Box::new(far)) => {}
+            () = splice(frames, Box::new(far)) => {}
             () = until => {}
         }
     });
@@ -161,24 +191,46 @@ async fn request(mut connection: Connection, id: u64, request: Request) -> io::R
     }
 }
 
-async fn splice(frames: Frames, local: Stream) -> io::Result<()> {
+async fn splice(frames: Frames, local: Stream) {
     let parts = frames.into_parts();
     let ((from_peer, to_peer), (from_local, to_local)) = (split(parts.io), split(local));
     // The codec may have read past the last frame.
-    let mut inbound = pin!(forward(parts.read_buf[..].chain(from_peer), to_local));
-    let mut outbound = pin!(forward(from_local, to_peer));
+    let inbound = forward(parts.read_buf[..].chain(from_peer), to_local);
+    both_directions(inbound, forward(from_local, to_peer)).await;
+}
+
+async fn forward(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> bool {
+    drop(copy(&mut from, &mut to).await);
+    drop(to.shutdown().await);
+    true
+}
+
+/// Runs both directions of a stream. Each returns whether the other may continue for a while.
+pub(super) async fn both_directions(
+    inbound: impl Future<Output = bool>,
+    outbound: impl Future<Output = bool>,
+) {
+    let (mut inbound, mut outbound) = (pin!(inbound), pin!(outbound));
     tokio::select! {
         biased;
-        _ = &mut inbound => timeout(LINGER, outbound).await?,
-        _ = &mut outbound => timeout(LINGER, inbound).await?,
+        lingers = &mut inbound => if lingers {
+            drop(timeout(LINGER, outbound).await);
+        },
+        lingers = &mut outbound => if lingers {
+            drop(timeout(LINGER, inbound).await);
+        },
     }
 }
 
-async fn forward(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
-    let copied = copy(&mut from, &mut to).await;
-    copied.and(to.shutdown().await)
+pub(super) fn refused(why: impl Into<String>) -> io::Error {
+    io::Error::new(ErrorKind::ConnectionRefused, why.into())
 }
 
-fn refused(why: impl Into<String>) -> io::Error {
-    io::Error::new(ErrorKind::ConnectionRefused, why.into())
+#[cfg(test)]
+impl super::PeerConnector {
+    /// Opens a tunnel as the gateway of an older follower does.
+    pub(crate) async fn open_tunnel(&self, id: u64, address: &str) -> io::Result<Stream> {
+        let (connection, _) = self.connect(address, None, LINGER).await.map_err(io::Error::other)?;
+        open_tunnel(connection, id, std::future::pending()).await
+    }
 }

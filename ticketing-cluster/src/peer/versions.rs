@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::record::{BASE_LEVEL, MAX_LEVEL};
 
 pub(super) const MIN_PROTOCOL: u16 = 1;
-pub(super) const MAX_PROTOCOL: u16 = 5;
+pub(super) const MAX_PROTOCOL: u16 = 6;
 /// The protocol of the first release that supports the extension.
 pub(super) const EXTENSION_PROTOCOL: u16 = 3;
 
@@ -68,8 +68,8 @@ mod tests {
             let newer = Versions { min_protocol, max_protocol: 9, level, max_level: 9 };
             Versions::at_level(2).negotiate(1, 2, &encode(&(newer, "a later field")))
         };
-        assert_eq!(negotiate(2, 2), Ok(5));
-        assert!(negotiate(6, 2).unwrap_err().ends_with("requires at least 6; upgrade node 1"));
+        assert_eq!(negotiate(2, 2), Ok(6));
+        assert!(negotiate(7, 2).unwrap_err().ends_with("requires at least 7; upgrade node 1"));
         assert!(negotiate(2, 9).unwrap_err().ends_with("is at level 9; upgrade node 1"));
         assert!(Versions::at_level(1).negotiate(1, 2, &[1]).unwrap_err().contains("malformed"));
     }

@@ -29,6 +29,7 @@ struct State {
     /// A source, and the bytes per second of each of its connections.
     slow_source: Option<(String, u32)>,
     relays: JoinSet<()>,
+    connections: usize,
 }
 
 struct Bottleneck {
@@ -66,6 +67,11 @@ impl SlowNetwork {
 
     pub(super) fn sent_to(&self, to: &str) -> u32 {
         self.state().bottlenecks[to].sent
+    }
+
+    /// Returns the number of connections opened so far.
+    pub(super) fn connections(&self) -> usize {
+        self.state().connections
     }
 
     pub(super) fn isolate(&self, address: String) {
@@ -133,6 +139,7 @@ impl Network for Host {
             let ((client, near), (server, far)) = (duplex(BUFFER), duplex(BUFFER));
             let (near, far) = (split(near), split(far));
             let mut state = network.state();
+            state.connections += 1;
             let listener = state.listeners.get(address).ok_or(ErrorKind::ConnectionRefused)?;
             listener.send((Box::new(server), source.clone())).map_err(|_| ErrorKind::ConnectionRefused)?;
             state.relays.spawn(network.clone().relay([source.clone(), address.to_owned()], near.0, far.1));

@@ -111,19 +111,60 @@ async fn every_node_reaches_the_current_leader() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tunnels_need_a_target_and_are_bounded() {
+async fn a_refused_stream_reports_the_leaders_reason() {
     let cluster = Cluster::start(2 * MS, MS, SECOND).await;
-    let refusal = async || cluster.nodes[&3].handle().connect_to_leader().await.unwrap_err().kind();
-    assert_eq!(refusal().await, ErrorKind::ConnectionRefused);
+    let refusal = async || cluster.nodes[&3].handle().connect_to_leader().await.unwrap_err();
+    assert_eq!(refusal().await.kind(), ErrorKind::ConnectionRefused);
+    cluster.leader().await.0.handle().accept_tunnels(|| Err(std::io::Error::other("out of order")));
+    assert_eq!(refusal().await.to_string(), "refused by the leader: out of order");
     cluster.echo();
+    cluster.tunnel(3).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn tunnels_from_older_followers_are_carried_and_bounded() {
+    let cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    cluster.echo();
+    let leader = cluster.leader().await.0.status().id;
+    let connector = &cluster.nodes[&(leader % 3 + 1)].context.connector;
     let mut open = Vec::new();
     for _ in 0..512 {
-        open.push(cluster.tunnel(3).await);
+        let mut tunnel = connector.open_tunnel(leader, &peer(leader)).await.unwrap();
+        assert_eq!(tunnel.read_u64().await.unwrap(), leader);
+        open.push(tunnel);
     }
-    assert_eq!(refusal().await, ErrorKind::ConnectionRefused);
+    let refusal = connector.open_tunnel(leader, &peer(leader)).await.unwrap_err();
+    assert_eq!(refusal.kind(), ErrorKind::ConnectionRefused);
+    cluster.tunnel(leader % 3 + 1).await;
     open.pop();
     sleep(SECOND).await;
-    cluster.tunnel(3).await;
+    connector.open_tunnel(leader, &peer(leader)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn impatient_gateways_and_clients_share_one_peer_handshake() {
+    let cluster = Cluster::start(200 * MS, MS, 2 * SECOND).await;
+    cluster.echo();
+    let leader = cluster.leader().await.0.status().id;
+    let (follower, before) = (leader % 3 + 1, cluster.network.connections());
+    let mut gateways = JoinSet::new();
+    for _ in 0..1024 {
+        let node = cluster.nodes[&follower].handle();
+        gateways.spawn(async move {
+            // The handshake takes longer than a broker waits for its second connection.
+            for _ in 0..10 {
+                if let Ok(stream) = tokio::time::timeout(500 * MS, node.connect_to_leader()).await {
+                    return stream.unwrap().read_u64().await.unwrap();
+                }
+            }
+            panic!("the leader was not reached");
+        });
+    }
+    assert_eq!(cluster.forward(follower).read_u64().await.unwrap(), leader);
+    assert_eq!(gateways.join_all().await, [leader; 1024]);
+    // Replication and the followers' reachability checks also connect.
+    let opened = cluster.network.connections() - before;
+    assert!(opened < 10, "{opened} connections were opened");
 }
 
 #[tokio::test(start_paused = true)]
