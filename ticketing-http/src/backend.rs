@@ -24,6 +24,13 @@ pub trait Backend: Send + Sync + 'static {
     /// The stream should close when another node becomes the leader. The gateway then connects again.
     fn connect(&self) -> Connecting;
 
+    /// Like [`connect`](Self::connect), for a stream that carries only renewals, releases and cancels.
+    ///
+    /// Implement this if other streams can delay such a stream. The default implementation calls `connect`.
+    fn connect_for_holders(&self) -> Connecting {
+        self.connect()
+    }
+
     /// Checks whether a load balancer should send requests to this gateway.
     ///
     /// # Errors

@@ -71,13 +71,13 @@ impl Gateway {
 
     /// Appends the gateway's Prometheus metrics to `page`.
     pub fn write_metrics(&self, page: &mut MetricsPage) {
-        let State { connections, waiting, metrics, .. } = &*self.state;
+        let State { connections, capacity, metrics, .. } = &*self.state;
         page.gauge("ticketing_http_connections", "Open HTTP API connections.", connections.used());
         page.gauge("ticketing_http_connections_limit", "Limit on HTTP API connections.", connections.limit());
         page.gauge(
             "ticketing_http_waiting_requests",
             "Pending HTTP acquires and watches with a wait.",
-            waiting.used(),
+            capacity.waiting.used(),
         );
         metrics.write(page);
     }

@@ -26,8 +26,10 @@ pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(8);
 pub(crate) const RESPONSE_GRACE: Duration = Duration::from_secs(3);
 /// The maximum duration of a graceful shutdown.
 pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(6);
-/// The maximum number of credentials with requests in flight.
-pub(crate) const ACTIVE_CREDENTIALS: usize = 64;
-/// The number of [`Backend`](crate::Backend) connections to budget for: two for each credential in use, and a
-/// margin for those that are closing.
-pub const BACKEND_CONNECTIONS: usize = 2 * ACTIVE_CREDENTIALS + 16;
+/// The number of clients in a lane from which idle ones are closed.
+pub(crate) const KEPT_CLIENTS: usize = 64;
+/// The number of file descriptors to reserve for [`Backend`](crate::Backend) connections to another host, if they
+/// do not share a socket.
+///
+/// The gateway opens up to four connections for each credential in use, so it can exceed this number.
+pub const BACKEND_CONNECTIONS: usize = 2 * KEPT_CLIENTS + 16;

@@ -9,7 +9,7 @@ use ticketing_proto::wire::auth::Secret;
 use crate::problem::Problem;
 use crate::request::{Kind, Operation, Request};
 use crate::state::State;
-use crate::upstream::Client;
+use crate::upstream::{Client, Lane};
 
 /// An authenticated request.
 pub(crate) struct Call<'a> {
@@ -30,9 +30,7 @@ impl Call<'_> {
     async fn forward(&self, request: &Request) -> Result<Value, Problem> {
         let state = self.state;
         let client = self.client(request)?;
-        let full =
-            || Problem::unavailable("this node has too many waiting requests (--http-max-connections)");
-        let _slot = request.may_wait().then(|| state.waiting.try_take().ok_or_else(full)).transpose()?;
+        let _permits = state.capacity.admit(request)?;
         let is_acquire = matches!(request.0, Kind::Acquire { .. });
         let mut pending =
             client.start(request, self.received, is_acquire.then_some(&state.metrics.interrupted))?;
@@ -61,7 +59,7 @@ impl Call<'_> {
         // The borrow keeps a reload from revoking the secret before its client is in the pool.
         let access = self.state.access.borrow();
         access.authorize(&self.secret, Some(request))?;
-        self.state.pool.client(&self.secret)
+        self.state.pool.client(&self.secret, if request.is_for_hold() { Lane::Holds } else { Lane::Other })
     }
 }
 

@@ -176,6 +176,14 @@ impl Problem {
         Self { request_id: (!self.is_definite).then_some(request_id), ..self }
     }
 
+    /// Adds the reason that the leader cannot be reached, if that is what failed the request.
+    pub(crate) fn with_cause(mut self, cause: &str) -> Self {
+        if self.code == Code::Unavailable {
+            self.detail = format!("cannot reach the leader ({cause}); {}", self.detail);
+        }
+        self
+    }
+
     /// Marks a request that was abandoned after it had been forwarded.
     pub(crate) fn indeterminate(self) -> Self {
         Self { is_definite: false, ..self }

@@ -106,6 +106,11 @@ impl Request {
         }
     }
 
+    /// Returns whether the request keeps or ends a hold, and therefore must get through under any load.
+    pub(crate) const fn is_for_hold(&self) -> bool {
+        matches!(self.0, Kind::Renew { .. } | Kind::Release { .. } | Kind::Cancel(_))
+    }
+
     /// Returns whether the request can stay pending for more than a few seconds.
     pub(crate) const fn may_wait(&self) -> bool {
         match &self.0 {

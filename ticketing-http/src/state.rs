@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use ticketing_program::admin::ConnectionSlots;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::watch;
 
 use crate::access::Access;
 use crate::backend::Backend;
+use crate::capacity::Capacity;
 use crate::metrics::Metrics;
 use crate::upstream::Pool;
 
@@ -16,9 +17,7 @@ pub(crate) struct State {
     pub(crate) access: watch::Sender<Access>,
     pub(crate) is_stopping: watch::Sender<bool>,
     pub(crate) connections: ConnectionSlots,
-    /// Slots for acquires that may wait. There are fewer slots than connections, so that holders can still
-    /// renew and release.
-    pub(crate) waiting: Slots,
+    pub(crate) capacity: Capacity,
     pub(crate) metrics: Metrics,
 }
 
@@ -32,7 +31,7 @@ impl State {
             access: watch::Sender::new(access),
             is_stopping: watch::Sender::new(false),
             connections: ConnectionSlots::new(max_connections as usize),
-            waiting: Slots::new((max_connections - max_connections.div_ceil(10)).max(1)),
+            capacity: Capacity::new(max_connections),
             metrics: Metrics::default(),
         }
     }
@@ -41,26 +40,5 @@ impl State {
     pub(crate) async fn stopping(&self) {
         // This cannot fail, because `self` owns the sender.
         let _ = self.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await;
-    }
-}
-
-/// A semaphore that knows its limit.
-pub(crate) struct Slots {
-    pub(crate) limit: u32,
-    free: Arc<Semaphore>,
-}
-
-impl Slots {
-    fn new(limit: u32) -> Self {
-        let limit = limit.min(Semaphore::MAX_PERMITS.try_into().unwrap_or(u32::MAX));
-        Self { limit, free: Arc::new(Semaphore::new(limit as usize)) }
-    }
-
-    pub(crate) fn used(&self) -> usize {
-        self.limit as usize - self.free.available_permits()
-    }
-
-    pub(crate) fn try_take(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.free).try_acquire_owned().ok()
     }
 }

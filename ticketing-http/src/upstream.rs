@@ -1,4 +1,4 @@
-//! The clients through which the gateway reaches the leader: one for each credential in use.
+//! The clients through which the gateway reaches the leader: one for each credential and lane in use.
 
 mod client;
 mod pool;
@@ -6,3 +6,12 @@ mod stream;
 
 pub(crate) use client::Client;
 pub(crate) use pool::Pool;
+
+/// The requests that share a client, and with it the connections to the leader and their flow control.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lane {
+    /// Renewals, releases and cancels.
+    Holds,
+    /// Acquires and watches, whose replies can fill a connection for seconds.
+    Other,
+}

@@ -1,63 +1,31 @@
-//! Definite results of the HTTP API across partitions and leader changes.
+//! The HTTP API across partitions and leader changes.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
-use ticketing_testkit::port::Port;
 
 use crate::cluster::{Cluster, IDS, current, others, signal, wait_until};
+use crate::gateways::{Gateways, credentials, request_id};
 
-fn request_id(number: usize) -> String {
-    format!("7d444840-9dc0-41d1-b245-{number:012}")
-}
-
-struct Gateways([Port; 3]);
-
-impl Gateways {
-    fn start() -> (Cluster, Self) {
-        let (mut cluster, ports) = (Cluster::new(""), IDS.map(|_| Port::reserve()));
-        for (id, port) in IDS.into_iter().zip(&ports) {
-            cluster.start_with(id, &current(), &["--listen-http", &port.address().to_string()]);
-        }
-        cluster.wait_until_healthy();
-        (cluster, Self(ports))
-    }
-
-    /// Sends a request to node `id`, and returns a function that reads the response.
-    fn send(&self, id: usize, operation: &str, body: &Value) -> impl FnOnce() -> Value + use<> {
-        let (mut stream, body) = (TcpStream::connect(self.0[id - 1].address()).unwrap(), body.to_string());
-        stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-        let headers = format!("Host: localhost\r\nConnection: close\r\nContent-Length: {}", body.len());
-        stream
-            .write_all(format!("POST /v1/{operation} HTTP/1.1\r\n{headers}\r\n\r\n{body}").as_bytes())
-            .unwrap();
-        move || {
-            let mut response = String::new();
-            stream.read_to_string(&mut response).expect("a response");
-            serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap()
-        }
-    }
-
-    /// Repeats a request until its result is definite.
-    fn call(&self, id: usize, operation: &str, body: &Value) -> Value {
-        let mut reply = Value::Null;
-        wait_until("the result is definite", || {
-            reply = self.send(id, operation, body)();
-            reply["definite"] != false
-        });
-        reply
-    }
-
-    /// Acquires a free key, and returns the body that releases it.
-    fn take(&self, id: usize, key: &str, number: usize) -> Value {
-        let held =
-            self.call(id, "acquire", &json!({"key": key, "lease": 250, "request_id": request_id(number)}));
-        assert!(held["token"].is_u64(), "{held}");
-        json!({"key": key, "token": held["token"]})
+#[test]
+#[ignore = "outlasts a lease on slow links: .ci/full faults"]
+fn the_holders_of_all_credentials_survive_a_leadership_transfer_on_slow_links() {
+    let mut cluster = Cluster::new("election-timeout = 3");
+    let credentials = credentials(&mut cluster, 256);
+    let gateways = Gateways::start_in(&mut cluster, &current(), &[credentials]);
+    let leader = cluster.leader();
+    let [follower, successor] = others(leader);
+    // Neither gateway is on the next leader.
+    let holders = gateways.hold(&[leader, follower], 256, 20);
+    cluster.set_round_trip(200);
+    let transfer = cluster.admin(leader, &format!("cluster transfer --yes {successor}"));
+    assert!(transfer.status.success(), "{transfer:?}");
+    sleep(Duration::from_secs(25));
+    holders.finish();
+    for log in IDS.map(|id| cluster.log(id)) {
+        assert!(!log.contains("too many unauthenticated") && !log.contains("firewall"));
     }
 }
 

@@ -1,6 +1,6 @@
 //! Three real server processes on slow links and disks, and upgrades from releases.
 //!
-//! Run them with `.ci/full faults`. `TICKETING_RELEASE_741C9FA` and `TICKETING_RELEASE_B4C5DF6` name the
+//! Run them with `.ci/full faults`. `TICKETING_RELEASE_741C9FA`, `_B4C5DF6` and `_55D642A7` name the
 //! released binaries. `TICKETING_UNDER_TEST` replaces the current binary, for example to confirm that a test
 //! fails without its fix.
 //!
@@ -10,6 +10,7 @@ mod balancer;
 mod cluster;
 mod disks;
 mod failover;
+mod gateways;
 mod http;
 mod jobs;
 mod network;

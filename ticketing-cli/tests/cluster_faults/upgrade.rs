@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::process::Stdio;
+use std::thread::sleep;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
@@ -11,15 +12,20 @@ use ticketing_testkit::process::Process;
 use ticketing_tokio::{AcquireError, CallError, ClientBuilder, LockOptions, Ticket};
 use tokio::runtime::Runtime;
 
-use crate::cluster::{Cluster, IDS, current, released, signal, wait_until};
+use crate::cluster::{Cluster, IDS, current, others, released, signal, wait_until};
+use crate::gateways::{Gateways, credentials};
 use crate::jobs::{Holder, run_jobs};
 
 /// Restarts a node with `program`, and checks that it works first as a follower and then as the leader.
 fn switch(cluster: &mut Cluster, id: usize, program: &Path) {
+    switch_with(cluster, id, program, &[]);
+}
+
+fn switch_with(cluster: &mut Cluster, id: usize, program: &Path, options: &[&str]) {
     cluster.stop(id, Signal::SIGTERM);
     let job = cluster.client("run --wait 10 job -- true").output().unwrap();
     assert!(job.status.success(), "{job:?}");
-    cluster.start(id, program);
+    cluster.start_with(id, program, options);
     cluster.wait_until_healthy();
     let transfer = cluster.admin(id, &format!("cluster transfer {id} --yes"));
     assert!(transfer.status.success(), "{transfer:?}");
@@ -27,8 +33,12 @@ fn switch(cluster: &mut Cluster, id: usize, program: &Path) {
     assert_eq!(cluster.leader(), id);
 }
 
+fn level_rises(cluster: &Cluster) -> usize {
+    IDS.map(|id| cluster.log(id)).concat().matches("raised the cluster's feature level").count()
+}
+
 fn level_has_risen(cluster: &Cluster) -> bool {
-    IDS.iter().any(|&id| cluster.log(id).contains("raised the cluster's feature level"))
+    level_rises(cluster) > 0
 }
 
 #[test]
@@ -80,9 +90,20 @@ fn a_741c9fa_cluster_is_upgraded_and_rolled_back_under_load() {
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
 fn renewed_jobs_survive_an_upgrade_from_b4c5df6_and_a_rollback() {
-    let released = released("b4c5df6");
+    renewed_jobs_survive_an_upgrade_and_a_rollback("b4c5df6", true);
+}
+
+#[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn renewed_jobs_survive_an_upgrade_from_55d642a7_and_a_rollback() {
+    renewed_jobs_survive_an_upgrade_and_a_rollback("55d642a7", false);
+}
+
+fn renewed_jobs_survive_an_upgrade_and_a_rollback(release: &str, raises_level: bool) {
+    let released = released(release);
     let mut cluster = Cluster::new("election-timeout = 3");
     cluster.start_all(&released);
+    let rises_before = level_rises(&cluster);
     let holders = [(&released, "old-client"), (&current(), "new-client")]
         .map(|(program, key)| (key, Holder::start_with(&cluster, program, &format!("--lease 15 {key}"))));
     let jobs = ["shared", "shared"].map(|key| run_jobs(&cluster, "--wait 30", key));
@@ -93,11 +114,15 @@ fn renewed_jobs_survive_an_upgrade_from_b4c5df6_and_a_rollback() {
             switch(&mut cluster, id, program);
         }
     }
-    assert!(!level_has_risen(&cluster));
+    assert_eq!(level_rises(&cluster), rises_before);
     for id in IDS {
         switch(&mut cluster, id, &current());
     }
-    wait_until("the feature level rises", || level_has_risen(&cluster));
+    if raises_level {
+        wait_until("the feature level rises", || level_rises(&cluster) > rises_before);
+    } else {
+        IDS.into_iter().for_each(|id| switch(&mut cluster, id, &released));
+    }
     for finish in jobs {
         finish();
     }
@@ -108,6 +133,46 @@ fn renewed_jobs_survive_an_upgrade_from_b4c5df6_and_a_rollback() {
         assert_eq!(cluster.lock(key)["token"], holder.token);
         holder.finish();
     }
+}
+
+#[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn http_holders_and_forwarded_clients_survive_an_upgrade_from_55d642a7() {
+    const LEASE: u64 = 15;
+    let (released, mut cluster) = (released("55d642a7"), Cluster::new("election-timeout = 3"));
+    let credentials = credentials(&mut cluster, 6);
+    let gateways = Gateways::start_in(&mut cluster, &released, &[credentials]);
+    let http_holders = gateways.hold(&IDS, 6, LEASE);
+    // A client with one address is forwarded whenever its node follows.
+    let mut forwarded = Vec::new();
+    for (program, name) in [(&released, "old"), (&current(), "new")] {
+        for id in IDS {
+            let arguments =
+                format!("--server {} --lease {LEASE} {name}-{id}", cluster.node(id).client.address());
+            forwarded.push(Holder::start_with(&cluster, program, &arguments));
+        }
+    }
+
+    // Each mixed cluster outlasts a lease: with old followers of a new leader, and then the reverse.
+    let upgrade = |cluster: &mut Cluster, id| {
+        switch_with(cluster, id, &current(), &[credentials, &gateways.option(id)]);
+    };
+    let serve_through = |nodes: [usize; 2], number| {
+        for id in nodes {
+            let hold = gateways.take(id, "probe", number + id);
+            assert_eq!(gateways.call(id, "release", &hold)["released"], true);
+        }
+        sleep(Duration::from_secs(LEASE + 1));
+    };
+    upgrade(&mut cluster, 1);
+    serve_through(others(1), 0);
+    upgrade(&mut cluster, 2);
+    assert!(cluster.admin(3, "cluster transfer 3 --yes").status.success());
+    serve_through(others(3), 10);
+    upgrade(&mut cluster, 3);
+    serve_through(others(3), 20);
+    http_holders.finish();
+    forwarded.into_iter().for_each(Holder::finish);
 }
 
 /// `SH-6`, `SH-10`

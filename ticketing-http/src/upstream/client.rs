@@ -2,7 +2,7 @@
 
 use std::future::{pending, poll_fn};
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use serde_json::Value;
 use ticketing_host::client::internal::{Shared, drive, start_extended};
@@ -13,9 +13,11 @@ use ticketing_proto::wire::auth::Secret;
 use ticketing_tokio::runtime::Tokio;
 use tokio::time::sleep;
 
+use super::Lane;
 use super::stream::BackendConnector;
 use crate::backend::Backend;
 use crate::exchange::Exchange;
+use crate::limits::RETRY_WINDOW;
 use crate::metrics::Counter;
 use crate::problem::Problem;
 use crate::request::Request;
@@ -27,6 +29,8 @@ const LEADER: &str = "leader.invalid:1";
 pub(crate) struct Client {
     shared: Arc<Shared>,
     backend: Arc<dyn Backend>,
+    /// When the last request ended.
+    used_at: Mutex<Instant>,
 }
 
 impl Client {
@@ -34,6 +38,7 @@ impl Client {
     pub(super) fn new(
         backend: Arc<dyn Backend>,
         secret: Secret,
+        lane: Lane,
         max_in_flight: usize,
     ) -> io::Result<(Self, impl Future<Output = ()> + Send + 'static)> {
         let config = BrokerConfig { secret, max_in_flight, ..BrokerConfig::new([LEADER], 0) };
@@ -41,9 +46,14 @@ impl Client {
         let driver = drive::<Tokio, _>(
             Arc::clone(&shared),
             vec![LEADER.into()],
-            BackendConnector(Arc::clone(&backend)),
+            BackendConnector(Arc::clone(&backend), lane),
         );
-        Ok((Self { shared, backend }, driver))
+        Ok((Self { shared, backend, used_at: Mutex::new(clock::now()) }, driver))
+    }
+
+    /// Returns whether the client may still keep an acquire for a caller that repeats its request.
+    pub(super) fn was_used_recently(&self) -> bool {
+        clock::now() <= *self.used_at.lock().unwrap_or_else(PoisonError::into_inner) + RETRY_WINDOW
     }
 
     /// Starts a request. `interruptions` counts it if it is dropped before its response.
@@ -53,11 +63,10 @@ impl Client {
         received: Instant,
         interruptions: Option<&'a Counter>,
     ) -> Result<Pending<'a>, Problem> {
-        let (shared, backend) = (&*self.shared, &*self.backend);
-        let peer_time = backend.peer_time();
+        let peer_time = self.backend.peer_time();
         let exchange =
-            shared.call(|broker, now| Exchange::start(now, broker, request, received, peer_time))?;
-        Ok(Pending { shared, backend, exchange, is_complete: false, interruptions })
+            self.shared.call(|broker, now| Exchange::start(now, broker, request, received, peer_time))?;
+        Ok(Pending { client: self, exchange, is_complete: false, interruptions })
     }
 }
 
@@ -69,8 +78,7 @@ impl Drop for Client {
 
 /// An exchange that is abandoned when dropped, unless it has completed.
 pub(crate) struct Pending<'a> {
-    shared: &'a Shared,
-    backend: &'a dyn Backend,
+    client: &'a Client,
     exchange: Exchange,
     is_complete: bool,
     interruptions: Option<&'a Counter>,
@@ -78,7 +86,7 @@ pub(crate) struct Pending<'a> {
 
 impl Pending<'_> {
     pub(crate) async fn response(&mut self) -> Result<Value, Problem> {
-        let Self { shared, backend, exchange, .. } = self;
+        let Self { client: Client { shared, backend, .. }, exchange, .. } = self;
         let event = exchange.awaited_event();
         let response = loop {
             let due = exchange.poll_timeout();
@@ -100,13 +108,16 @@ impl Pending<'_> {
             shared.call(|broker, now| exchange.handle_timeout(now, broker));
         };
         self.is_complete = true;
-        response
+        response.map_err(|problem| match shared.connect_error() {
+            Some(error) => problem.with_cause(error.trim_start_matches(LEADER).trim_start_matches(": ")),
+            None => problem,
+        })
     }
 
     /// Withdraws an acquire immediately, without time for a repeat.
     pub(crate) fn withdraw(mut self) {
         if let event @ Event::AcquireEnded(id) = self.exchange.awaited_event() {
-            self.shared.abandon_request(event, |broker, now| broker.cancel(now, id));
+            self.client.shared.abandon_request(event, |broker, now| broker.cancel(now, id));
             self.is_complete = true;
         }
     }
@@ -114,10 +125,12 @@ impl Pending<'_> {
 
 impl Drop for Pending<'_> {
     fn drop(&mut self) {
+        *self.client.used_at.lock().unwrap_or_else(PoisonError::into_inner) = clock::now();
         if !self.is_complete {
             self.interruptions.into_iter().for_each(Counter::increment);
             let exchange = &self.exchange;
-            self.shared
+            self.client
+                .shared
                 .abandon_request(exchange.awaited_event(), |broker, now| exchange.abandon(now, broker));
         }
     }

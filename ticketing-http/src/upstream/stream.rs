@@ -10,9 +10,10 @@ use ticketing_host::names::Turns;
 use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
 use tracing::debug;
 
+use super::Lane;
 use crate::backend::{self, Backend};
 
-pub(super) struct BackendConnector(pub(super) Arc<dyn Backend>);
+pub(super) struct BackendConnector(pub(super) Arc<dyn Backend>, pub(super) Lane);
 
 impl Connector for BackendConnector {
     type Transport = Stream;
@@ -21,7 +22,7 @@ impl Connector for BackendConnector {
     const LOGS_FAILURES: bool = false;
 
     fn connect(&self, _: &str, _: &Turns) -> Connecting<Stream> {
-        let connecting = self.0.connect();
+        let connecting = if self.1 == Lane::Holds { self.0.connect_for_holders() } else { self.0.connect() };
         Box::pin(async move {
             let inner = connecting.await;
             let inner =

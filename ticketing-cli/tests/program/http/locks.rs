@@ -196,8 +196,8 @@ fn a_grant_to_a_disconnected_caller_is_revoked() {
 fn waiters_bypass_the_limit_per_connection_but_leave_connections_for_the_holder() {
     let (_server, api) = Api::start(&["--http-max-connections=10", "--max-acquires-per-connection=2"]);
     let holder = api.take("k");
-    let _waiting: Vec<_> = (0..9).map(|_| api.queue(None)).collect();
-    api.await_waiters(9);
+    let _waiting: Vec<_> = (0..8).map(|_| api.queue(None)).collect();
+    api.await_waiters(8);
     api.queue(None).problem(503, "unavailable");
     assert!(api.release("k", &holder));
 }
@@ -258,7 +258,6 @@ fn three_gateways() -> (Cluster, [Api; 3], usize) {
     (cluster, apis, (leader + 1) % 3)
 }
 
-/// `XF-5`
 #[test]
 fn the_waiters_of_a_frozen_follower_leave_and_those_of_a_live_one_stay() {
     let (cluster, [leader, frozen, live], frozen_index) = three_gateways();
@@ -268,7 +267,7 @@ fn the_waiters_of_a_frozen_follower_leave_and_those_of_a_live_one_stay() {
     let waiting = live.queue(None);
     leader.await_waiters(13);
     cluster.nodes[frozen_index].as_ref().unwrap().signal(Signal::SIGSTOP);
-    leader.await_metric("ticketing_silent_waiters_total 12");
+    leader.await_waiters(1);
     assert!(leader.release("k", &holder));
     waiting.ok();
 }
