@@ -9,6 +9,7 @@ mod in_memory;
 use std::time::{Duration, Instant as Clock};
 
 use in_memory::InMemoryServer;
+use ticketing_proto::wire::extended::Features;
 
 /// The number of keys acquired and released per round.
 const KEYS: usize = 4096;
@@ -31,7 +32,7 @@ fn main() {
 
 /// Returns the nanoseconds per acquire and per release.
 fn round(depth: usize) -> [f64; 2] {
-    let mut server = InMemoryServer::new();
+    let mut server = InMemoryServer::new(Features::NONE);
     let (mut acquiring, mut releasing) = (Duration::ZERO, Duration::ZERO);
     for first in (0..KEYS).step_by(depth) {
         acquiring += time(&mut server, &in_memory::acquires(first, depth));

@@ -5,6 +5,7 @@ use ticketing_proto::lock::TokenRange;
 use ticketing_proto::server::{Connection, Hub, ServerConfig};
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::auth::{self, Secret};
+use ticketing_proto::wire::extended::{Features, encode_selection};
 
 const NOW: Instant = Instant::ORIGIN;
 const KEY_LEN: usize = 16;
@@ -16,20 +17,25 @@ pub(crate) struct InMemoryServer {
     hub: Hub,
     connection: Connection,
     /// The output of the last `serve` call.
-    out: Vec<u8>,
+    pub(crate) out: Vec<u8>,
 }
 
 impl InMemoryServer {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(features: Features) -> Self {
         let token = |value| Token::new(value).expect("not 0");
         let tokens = TokenRange { next: token(1), last: token(u64::MAX) };
         let config = ServerConfig::new(Secret::default(), tokens, [1, 2]);
         let mut hub = Hub::new(NOW, config).expect("no limit is 0");
+        hub.offer_extension(features != Features::NONE);
         let connection = hub.accept(NOW, [7; auth::NONCE_LEN]).expect("below the connection limit");
         let mut server = Self { hub, connection, out: Vec::new() };
         server.serve(&[]);
-        let response = auth::respond(&Secret::default(), &server.out[7..50]);
-        server.serve(&[&response[..], b"\n"].concat());
+        let mut response = auth::respond(&Secret::default(), &server.out[7..50]).to_vec();
+        if features != Features::NONE {
+            encode_selection(features, &mut response);
+        }
+        response.push(b'\n');
+        server.serve(&response);
         server
     }
 

@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use ticketing_proto::id::{ConnectionId, RequestId, Token};
 use ticketing_proto::key::{Key, KeyRef};
-use ticketing_proto::limits::{LeaseSecs, Limits};
+use ticketing_proto::label::Label;
+use ticketing_proto::limits::{Lease, LeaseSecs, Limits};
 use ticketing_proto::lock::{
     Acquire, Caller, Command, Effect, Grant, Holds, Keys, Locks as _, Operation, Outcome, Release, Resumable,
     Status, Table, TableConfig, TokenRange,
 };
 use ticketing_proto::time::Instant;
-use ticketing_proto::wire::{self, Decoder, FromClient, Reply, Request};
+use ticketing_proto::wire::extended::{self, Features};
+use ticketing_proto::wire::{self, Decoder, FromClient, FromServer, Reply, Request};
 
 use crate::in_memory::{self, InMemoryServer};
 use crate::meter::Meter;
@@ -30,6 +32,7 @@ pub(crate) fn walk(meter: &mut Meter) {
     promotion(meter);
     sets(meter);
     commands(meter);
+    extended_connection(meter);
     extended_table(meter);
     extended_promotion(meter);
     renewals(meter);
@@ -37,7 +40,7 @@ pub(crate) fn walk(meter: &mut Meter) {
 
 /// Acquires and releases keys in batches of `depth`.
 fn connection(name: &'static str, depth: usize, meter: &mut Meter) {
-    let mut server = InMemoryServer::new();
+    let mut server = InMemoryServer::new(Features::NONE);
     server.serve(&in_memory::acquires(1 << 20, HELD));
     for is_counted in [false, true] {
         for first in (0..ROUNDS).step_by(depth) {
@@ -145,6 +148,31 @@ fn commands(meter: &mut Meter) {
     }
     assert_eq!(holds.len(), HELD);
     meter.end("a grant and a release applied to the holds", ROUNDS);
+}
+
+/// Acquires and releases keys in batches of 64.
+fn extended_connection(meter: &mut Meter) {
+    let mut server = InMemoryServer::new(Features::EXTENDED);
+    let keys = keys("new", 2 * ROUNDS);
+    for (first, batch) in (0..).step_by(64).zip(keys.chunks(64)) {
+        let (mut acquires, mut releases) = (Vec::new(), Vec::new());
+        for (number, key) in (first..).zip(batch.iter().map(Key::as_key_ref)) {
+            // Tokens start at 1, so each equals the id of its acquire.
+            let (id, request, keys) = (number as u64 + 1, request_id(number), Keys::one(key));
+            let (lease, label, position) = (Lease::DEFAULT, Label::EMPTY, None);
+            extended::Acquire { id, stamp: 0, request, attempt: 0, wait: 0, lease, label, keys, position }
+                .encode(&mut acquires);
+            extended::Request::Release { id, token: id, key }.encode(&mut releases);
+        }
+        meter.count_if(first >= ROUNDS, || server.serve(&acquires));
+        meter.count_if(first >= ROUNDS, || server.serve(&releases));
+        let (mut decoder, mut replies) = (extended::Decoder::<FromServer>::new(), &server.out[..]);
+        for _ in batch {
+            let frame = decoder.next(&mut replies).ok().flatten().expect("each is answered");
+            assert!(matches!(extended::Reply::parse(frame), Ok(extended::Reply::Released { .. })));
+        }
+    }
+    meter.end("extended: a request over a connection, one of 64", 2 * ROUNDS);
 }
 
 fn extended_table(meter: &mut Meter) {
