@@ -82,7 +82,6 @@ impl<'a> KeyRef<'a> {
         }
     }
 
-    #[inline(never)]
     fn validate(bytes: &'a [u8]) -> Result<Self, InvalidKey> {
         if bytes.is_empty() {
             return Err(InvalidKey::Empty);
@@ -133,7 +132,7 @@ impl<'a> KeyRef<'a> {
 
     /// Returns an owned copy. Allocates for keys longer than 22 bytes.
     #[must_use]
-    #[inline(always)]
+    #[inline]
     pub fn to_key(self) -> Key {
         let bytes = self.as_bytes();
         let mut inline = [0; INLINE];

@@ -52,7 +52,7 @@ impl Label {
     ///
     /// # Errors
     /// Returns [`InvalidLabel`] with the violated rule.
-    #[inline(always)]
+    #[inline]
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, InvalidLabel> {
         if bytes.is_empty() {
             return Ok(Self::EMPTY);

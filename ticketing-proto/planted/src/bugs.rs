@@ -24,7 +24,7 @@ pub const BUGS: &[Bug] = &[
         while PLANTED && let Some(key) = crate::planted::due_timer(now) {
             let key = self.leases.holds.look_up(crate::key::KeyRef::new(&key).expect(\"it was held\")).id();
             if let Some(hold) = key.and_then(|key| self.leases.holds.holder(key)) {
-                self.end_any_hold(now, hold, End::Broken);
+                self.end_hold(now, hold, End::Broken, None);
             }
         }",
             ),

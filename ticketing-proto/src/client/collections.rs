@@ -123,7 +123,6 @@ impl<T: Copy + Ord> RisingSet<T> {
         if self.others.is_empty() { self.queue.front().copied() } else { self.first_of_both() }
     }
 
-    #[inline(never)]
     fn first_of_both(&self) -> Option<T> {
         self.queue.front().into_iter().chain(self.others.first()).min().copied()
     }
@@ -142,7 +141,6 @@ impl<T: Copy + Ord> RisingSet<T> {
         self.queue.len() < QUEUE_LEN && self.queue.back().is_none_or(|&last| last < value)
     }
 
-    #[inline(never)]
     fn insert_anywhere(&mut self, value: T) {
         if self.can_append(value) && !self.others.contains(&value) {
             self.queue.push_back(value);
@@ -160,7 +158,6 @@ impl<T: Copy + Ord> RisingSet<T> {
         }
     }
 
-    #[inline(never)]
     fn remove_anywhere(&mut self, value: T) {
         match self.queue.binary_search(&value) {
             Ok(at) => _ = self.queue.remove(at),

@@ -73,7 +73,7 @@ impl Holds {
         self.renewal(self.holder(self.look_up(key).id()?)?)
     }
 
-    #[inline(always)]
+    #[inline]
     fn apply_grant(&mut self, keys: &Keys<'_>, terms: Terms) -> Effect {
         if let &[key] = keys.as_slice() {
             return self.grant_if_admitted(&[self.look_up(key)], terms);
@@ -106,7 +106,7 @@ impl Holds {
     }
 
     /// Ends the hold that `token` has on exactly `keys`, if `accepts` its latest renewal.
-    #[inline(always)]
+    #[inline]
     fn apply_end(
         &mut self,
         keys: &Keys<'_>,

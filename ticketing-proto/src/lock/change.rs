@@ -128,7 +128,7 @@ impl<'a> Change<'a> {
     ///
     /// # Errors
     /// Returns [`Malformed`] for the first invalid field.
-    #[inline(always)]
+    #[inline]
     pub fn read(bytes: &mut &'a [u8]) -> Result<Self, Malformed> {
         let mut input = Input(bytes);
         let format = input.format()?;

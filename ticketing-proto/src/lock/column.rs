@@ -14,13 +14,13 @@ pub(super) struct Column<T> {
 }
 
 impl<T: Copy + Default> Column<T> {
-    #[inline(always)]
+    #[inline]
     pub(super) fn get(&self, index: u32) -> T {
         let (chunk, entry) = locate(index);
         self.chunks.get(chunk).and_then(Option::as_ref).map_or_else(T::default, |chunk| chunk[entry])
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn set(&mut self, index: u32, value: T) {
         let (chunk, entry) = locate(index);
         match self.chunks.get_mut(chunk) {

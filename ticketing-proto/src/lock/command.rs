@@ -89,7 +89,7 @@ impl<'a> Command<Keys<'a>> {
     ///
     /// # Errors
     /// Returns [`Malformed`] for the first invalid field.
-    #[inline(always)]
+    #[inline]
     pub fn read(bytes: &mut &'a [u8]) -> Result<Self, Malformed> {
         let mut input = Input(bytes);
         input.version()?;

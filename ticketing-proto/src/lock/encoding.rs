@@ -192,7 +192,7 @@ impl<'a> Input<'a> {
         LeaseSecs::new(u16::from_be_bytes(self.array()?)).ok_or(Malformed::Lease)
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn keys(&mut self) -> Result<Keys<'a>, Malformed> {
         match self.array()? {
             [1] => self.key().map(Keys::one),
@@ -216,12 +216,12 @@ impl<'a> Input<'a> {
         }
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn key(&mut self) -> Result<KeyRef<'a>, Malformed> {
         KeyRef::new(self.bytes()?).map_err(|reason| InvalidKeys::Key(reason).into())
     }
 
-    #[inline(always)]
+    #[inline]
     fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
         let [len] = self.array()?;
         let (bytes, rest) = self.0.split_at_checked(usize::from(len)).ok_or(Malformed::Truncated)?;

@@ -135,10 +135,7 @@ impl Deadlines {
 
     /// Returns the list for a timer that is about to be set, or `None` if all lists are taken by other
     /// durations.
-    ///
-    /// This method, `set` and `cancel` are on the request path, so they are inlined and their rare cases are
-    /// not.
-    #[inline(always)]
+    #[inline]
     pub(super) fn list_for(&mut self, span: Duration) -> Option<ListId> {
         if span.subsec_nanos() == 0 && (1..u64::from(PREALLOCATED)).contains(&span.as_secs()) {
             return Some(ListId(span.as_secs() as u16));
@@ -174,7 +171,6 @@ impl Deadlines {
         }
     }
 
-    #[inline(never)]
     fn find_or_make(&mut self, span: u64) -> Option<ListId> {
         let hash = hash(self.mixer, span);
         let found = self.by_span.find(hash, |&list| self.infos[usize::from(list)].span == span);

@@ -64,7 +64,6 @@ impl Groups {
     }
 
     /// Returns whether a further hold of a shared key would exceed no limit.
-    #[inline(never)]
     pub(super) fn admits(&self, key: KeyId, limit: Limit) -> bool {
         let group = &self.groups[&key];
         group.len < group.by_limit.keys().next().map_or(limit, |&strictest| strictest.min(limit)).get()

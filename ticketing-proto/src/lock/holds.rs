@@ -5,11 +5,12 @@ use alloc::vec::Vec;
 use core::slice;
 use core::time::Duration;
 
+use siphasher::sip::SipHasher13;
+
 use super::encoding::Millis;
 use super::group::Groups;
 use super::index::{Found, HashHints, Index, RequestHasher};
 use super::record::{Extension, HoldId, KeyId, Owner, Record, Terms};
-use super::siphash::SipHasher;
 use super::slab::{NONE, Slab};
 use super::tombstones::Tombstones;
 use crate::id::{RequestId, Token};
@@ -40,7 +41,7 @@ pub struct Hold {
 /// `X` is per-key data attached by the lock table. It is not part of the replicated state.
 #[derive(Debug)]
 pub struct Holds<X = ()> {
-    key_hasher: SipHasher,
+    key_hasher: SipHasher13,
     pub(super) entries: Slab<KeyEntry<X>>,
     by_key: Index,
     hints: HashHints,
@@ -113,7 +114,7 @@ impl<X: Default> Holds<X> {
 
     pub(super) fn counting_from(last_token: u64, hash_seed: [u64; 2]) -> Self {
         Self {
-            key_hasher: SipHasher::new(hash_seed),
+            key_hasher: SipHasher13::new_with_keys(hash_seed[0], hash_seed[1]),
             entries: Slab::new(),
             by_key: Index::new(),
             hints: HashHints::new(),
@@ -185,7 +186,7 @@ impl<X: Default> Holds<X> {
     }
 
     /// Notes that the next token will probably be issued for the key with this hash.
-    #[inline(always)]
+    #[inline]
     pub(super) fn expect_grant(&mut self, hash: u32) {
         self.hints.set(self.last_token.wrapping_add(1), hash);
     }
@@ -228,44 +229,44 @@ impl<X: Default> Holds<X> {
     }
 
     /// Like [`remove_key`](Self::remove_key), without a second lookup.
-    #[inline(always)]
+    #[inline]
     pub(super) fn remove_found(&mut self, found: Found) {
         debug_assert!(!self.is_held(KeyId(found.index)));
         self.by_key.remove(found);
         self.entries.remove(found.index);
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn key(&self, key: KeyId) -> &Key {
         &self.entries[key.0].key
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn is_held(&self, key: KeyId) -> bool {
         self.entries[key.0].hold.is_some()
     }
 
     /// Returns whether `key` is held by a [group](Groups).
-    #[inline(always)]
+    #[inline]
     pub(super) fn is_shared(&self, key: KeyId) -> bool {
         self.entries[key.0].hold.is_some_and(|hold| hold.details == GROUP)
     }
 
     /// Returns whether a further hold of `key` with this limit would exceed no limit (`SH-2`).
-    #[inline(always)]
+    #[inline]
     pub(super) fn admits(&self, key: KeyId, limit: Limit) -> bool {
         !self.is_held(key) || !limit.is_exclusive() && self.is_shared(key) && self.groups.admits(key, limit)
     }
 
     /// Returns the oldest hold on `key`.
-    #[inline(always)]
+    #[inline]
     pub(super) fn holder(&self, key: KeyId) -> Option<Record> {
         let hold = self.stored_at(key)?;
         if hold.details == GROUP { Some(self.record(self.member(key, None)?)) } else { self.resolve(hold) }
     }
 
     /// Follows the entry of a set's later key to its hold.
-    #[inline(always)]
+    #[inline]
     fn resolve(&self, hold: Record) -> Option<Record> {
         if let Some(&[first, _, ..]) = self.key_set(hold) { self.stored_at(first) } else { Some(hold) }
     }
@@ -329,12 +330,12 @@ impl<X: Default> Holds<X> {
     }
 
     /// Returns the hold with this id, which must exist.
-    #[inline(always)]
+    #[inline]
     pub(super) fn record(&self, id: HoldId) -> Record {
         self.stored_at(KeyId(id.0)).expect("an id does not outlive its hold")
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn find_request(&self, request: RequestId) -> Option<Record> {
         if !self.has_extended() {
             return None;
@@ -343,8 +344,6 @@ impl<X: Default> Holds<X> {
         Some(self.record(HoldId(self.by_request.find(self.request_hasher.hash(request), is_match)?.index)))
     }
 
-    /// Not inlined, because most lookups miss.
-    #[inline(never)]
     fn has_request(&self, id: HoldId, request: RequestId) -> bool {
         self.extension(self.record(id)).is_some_and(|it| it.request == request)
     }
@@ -377,12 +376,12 @@ impl<X: Default> Holds<X> {
         ids.into_iter().map(|id| self.key(id).as_key_ref()).eq(keys.iter().copied())
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn owner(&self, hold: Record) -> &Owner {
         self.details(hold).map_or(&Owner::Anonymous, |details| &details.owner)
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn extension(&self, hold: Record) -> Option<&Extension> {
         if let Owner::Extended(extension) = self.owner(hold) { Some(extension) } else { None }
     }
@@ -395,7 +394,7 @@ impl<X: Default> Holds<X> {
         extension
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn renewal(&self, hold: Record) -> Option<Token> {
         self.extension(hold)?.renewal
     }
@@ -478,7 +477,7 @@ impl<X: Default> Holds<X> {
 
     /// Applies [`Change::Renew`](super::Change::Renew) to an extended hold. Returns `None` if the tokens are
     /// exhausted.
-    #[inline(always)]
+    #[inline]
     pub(super) fn renew(&mut self, hold: Record, lease: LeaseSecs, total: Duration) -> Option<Token> {
         let renewal = self.next_token()?;
         let extension = self.extension_mut(hold);
@@ -512,13 +511,13 @@ impl<X: Default> Holds<X> {
 
     /// Reads the hold in the entry of `key`. For a later key of a set, only the token and details are valid,
     /// and for a group only the details.
-    #[inline(always)]
+    #[inline]
     fn stored_at(&self, key: KeyId) -> Option<Record> {
         let Stored { token, lease, details } = self.entries[key.0].hold?;
         Some(Record { id: HoldId(key.0), key, token, lease, details })
     }
 
-    #[inline(always)]
+    #[inline]
     fn details(&self, hold: Record) -> Option<&Details> {
         (hold.details != NONE).then(|| &self.details[hold.details])
     }
@@ -528,4 +527,12 @@ impl<X: Default> Holds<X> {
 #[test]
 fn details_take_40_bytes() {
     assert_eq!(Slab::<Details>::ENTRY_LEN, 40);
+}
+
+#[cfg(test)]
+#[test]
+fn both_halves_of_the_seed_affect_the_hash() {
+    let hash = |seed| Holds::<()>::new(Token::new(1).unwrap(), seed).hash(KeyRef::new(b"k").unwrap());
+    assert_ne!(hash([1, 2]), hash([0, 2]));
+    assert_ne!(hash([1, 2]), hash([1, 0]));
 }

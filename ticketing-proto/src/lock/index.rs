@@ -5,8 +5,8 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use hashbrown::HashTable;
+use siphasher::sip::SipHasher13;
 
-use super::siphash::SipHasher;
 use crate::id::{RequestId, Token};
 
 const SHARD_BITS: u32 = 6;
@@ -44,7 +44,7 @@ impl Index {
     }
 
     /// Returns the entry with `hash` whose index `is_match` accepts.
-    #[inline(always)]
+    #[inline]
     pub(super) fn find(&self, hash: u32, is_match: impl Fn(u32) -> bool) -> Option<Found> {
         let shard = &self.shards[shard_of(hash)];
         let bucket =
@@ -64,7 +64,7 @@ impl Index {
     ///
     /// # Panics
     /// If `found` is no longer valid.
-    #[inline(always)]
+    #[inline]
     pub(super) fn remove(&mut self, found: Found) {
         let Found { index, hash, bucket } = found;
         match self.shards[shard_of(hash)].get_bucket_entry(bucket) {
@@ -122,12 +122,12 @@ impl HashHints {
         Self(vec![0; Self::LEN].try_into().expect("the length matches"))
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn get(&self, token: u64) -> u32 {
         self.0[token as usize % Self::LEN]
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn set(&mut self, token: u64, hash: u32) {
         self.0[token as usize % Self::LEN] = hash;
     }
@@ -143,21 +143,21 @@ pub(super) struct RequestHasher([u64; 3]);
 impl RequestHasher {
     pub(super) fn new(seed: [u64; 2]) -> Self {
         // No key contains a space.
-        Self([0, 1, 2].map(|index| SipHasher::new(seed).hash(&[b' ', index])))
+        Self([0, 1, 2].map(|index| SipHasher13::new_with_keys(seed[0], seed[1]).hash(&[b' ', index])))
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn hash(&self, request: RequestId) -> u32 {
         self.hash_bits(u128::from_le_bytes(request.expose()))
     }
 
     /// Hashes a token. Clients cannot choose tokens, but they choose which ones to keep.
-    #[inline(always)]
+    #[inline]
     pub(super) fn hash_token(&self, token: Token) -> u32 {
         self.hash_bits(token.value().into())
     }
 
-    #[inline(always)]
+    #[inline]
     fn hash_bits(&self, bits: u128) -> u32 {
         let fold = |left: u64, right: u64| {
             let product = u128::from(left) * u128::from(right);

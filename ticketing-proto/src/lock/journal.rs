@@ -10,6 +10,6 @@ pub trait Journal: Debug {
 
 /// Discards all changes.
 impl Journal for () {
-    #[inline(always)]
+    #[inline]
     fn append(&mut self, _: impl FnOnce(&mut Vec<u8>)) {}
 }

@@ -173,14 +173,14 @@ impl Leader {
     }
 
     /// Takes over the table's deferred results.
-    #[inline(always)]
+    #[inline]
     fn collect(&mut self) {
         while let Some(reply) = self.table.results.pop() {
             self.route(reply);
         }
     }
 
-    #[inline(always)]
+    #[inline]
     fn route(&mut self, reply: Reply) {
         let is_withheld = match &reply {
             Reply::Base(answer) => answer_needs_commit(answer.asked, answer.outcome),
@@ -195,7 +195,7 @@ impl Leader {
     }
 
     /// Returns the table's immediate `outcome` of a base request, unless it must wait for a commit.
-    #[inline(always)]
+    #[inline]
     fn withhold_if_needed(
         &mut self,
         (connection, id): (ConnectionId, u64),
@@ -346,7 +346,7 @@ impl Locks for Leader {
         self.table.answered(count);
     }
 
-    #[inline(always)]
+    #[inline]
     fn poll_answer(&mut self) -> Option<Answer> {
         self.collect();
         let answer = self.ready.pop_answer()?;

@@ -124,24 +124,24 @@ impl<J: Journal> Leases<J> {
         bytes
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn queue(&self, key: KeyId) -> Queue {
         self.holds.entries[key.0].local.queue
     }
 
     /// Returns whether `key` is held, waited for or reserved.
-    #[inline(always)]
+    #[inline]
     pub(super) fn is_used(&self, key: KeyId) -> bool {
         !self.fits(key, Limit::EXCLUSIVE) || !self.queue(key).is_empty()
     }
 
     /// Returns whether `key` can be granted to the head of its queue, if that has this limit (`SH-2`).
-    #[inline(always)]
+    #[inline]
     pub(super) fn fits(&self, key: KeyId, limit: Limit) -> bool {
         self.holds.admits(key, limit) && !self.is_reserved(key)
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn deadline(&self, hold: Record) -> Instant {
         self.holds.entries[hold.id.0].local.deadline
     }
@@ -257,7 +257,7 @@ impl<J: Journal> Leases<J> {
         self.reserved.extend(self.holds.keys(&hold));
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn is_reserved(&self, key: KeyId) -> bool {
         !self.reserved.is_empty() && self.reserved.contains(&key)
     }
@@ -307,7 +307,7 @@ fn set_deadline(
     deadlines.set(entries, id.0, list, deadline);
 }
 
-#[inline(always)]
+#[inline]
 fn names<'a>(holds: &'a Holds<Local>, keys: &[KeyId]) -> Keys<'a> {
     let name = |&key: &KeyId| holds.key(key).as_key_ref();
     match keys {

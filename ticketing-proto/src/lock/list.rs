@@ -49,7 +49,7 @@ impl List {
         self.head == NONE
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn push<T>(&mut self, slab: &mut Slab<T>, index: u32, links: impl Fn(&mut T) -> &mut Links) {
         self.push_with(slab, index, links, |_| ());
     }

@@ -32,12 +32,17 @@
 //!   empty chunks are freed. Intrusive lists make queueing, cancellation and promotion O(1) without further
 //!   allocation.
 //! - **The index** has 64 shards, so a resize moves only one shard. It uses SipHash-1-3 with a secret seed to
-//!   prevent hash flooding. The local implementation saves 9 instructions per 16-byte key over `siphasher`.
+//!   prevent hash flooding.
 //! - **Deadlines** are kept in one FIFO list per duration, which is sorted because time is monotonic. A heap
 //!   orders the list heads. This avoids a timer wheel's horizon and cascades, and a global heap's stale
 //!   entries. On a tie, the longer duration was set first and fires first (`OP-6`). An entry is removed with
 //!   its hold, so it cannot expire the next hold. At most 65,535 distinct durations can be in use; a wait
 //!   that needs another fails with `Busy`.
+//!
+//! # Inlining
+//!
+//! Forced inlining lets the compiler specialize the request path for each protocol and for a single key. Add
+//! it only where `ticketing-counts` shows a gain.
 //!
 //! # Expiry and admission
 //!
@@ -108,7 +113,6 @@ mod oversight;
 mod record;
 mod request;
 mod results;
-mod siphash;
 mod slab;
 mod snapshot;
 mod table;

@@ -75,19 +75,19 @@ pub(super) struct Terms {
 }
 
 impl Terms {
-    #[inline(always)]
+    #[inline]
     pub(super) const fn new(lease: LeaseSecs, owner: Owner) -> Self {
         Self { lease, owner, label: None, limit: Limit::EXCLUSIVE, slot: None }
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn extended(lease: LeaseSecs, request: RequestId, label: Option<Label>, attempt: u16) -> Self {
         let total = Millis::new(lease.duration());
         let extension = Extension { request, renewal: None, total, is_resumed: attempt > 0 };
         Self { label, ..Self::new(lease, Owner::Extended(extension)) }
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn with_limit(self, limit: Limit) -> Self {
         Self { limit, ..self }
     }

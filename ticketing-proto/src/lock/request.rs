@@ -21,24 +21,23 @@ pub(super) enum Kind<'a> {
     Single,
     Set,
     Once,
-    /// The limit repeats the copy's, so that the compiler can specialize the path for exclusive locks.
-    Resumable(&'a Resumable<'a>, Limit),
+    Resumable(&'a Resumable<'a>),
 }
 
 impl Request<'_> {
-    #[inline(always)]
+    #[inline]
     pub(super) const fn limit(self) -> Limit {
-        if let Kind::Resumable(_, limit) = self.kind { limit } else { Limit::EXCLUSIVE }
+        if let Kind::Resumable(copy) = self.kind { copy.limit } else { Limit::EXCLUSIVE }
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn terms(self) -> Terms {
         let Acquire { connection, id, lease, .. } = self.acquire;
         match self.kind {
             Kind::Single | Kind::Set => Terms::new(lease, Owner::Anonymous),
             Kind::Once => Terms::new(lease, Owner::Retryable { id, connection }),
-            Kind::Resumable(copy, limit) => {
-                Terms::extended(lease, copy.request, copy.label.clone(), copy.attempt).with_limit(limit)
+            Kind::Resumable(copy) => {
+                Terms::extended(lease, copy.request, copy.label.clone(), copy.attempt).with_limit(copy.limit)
             }
         }
     }

@@ -46,7 +46,7 @@ impl Pending {
 }
 
 /// Translates a result for the base protocols. Returns `None` for a queued acquire.
-#[inline(always)]
+#[inline]
 pub(super) const fn outcome_of(status: Status) -> Option<Outcome> {
     Some(match status {
         Status::Queued(_) => return None,
@@ -68,7 +68,7 @@ pub(super) struct Results {
 }
 
 impl Results {
-    #[inline(always)]
+    #[inline]
     pub(super) fn push(&mut self, reply: Reply) {
         match reply {
             Reply::Base(answer) => self.answers.push_back(answer),
@@ -76,24 +76,24 @@ impl Results {
         }
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn pop(&mut self) -> Option<Reply> {
         self.pop_answer().map(Reply::Base).or_else(|| pop(&mut self.completions).map(Reply::Extended))
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn pop_answer(&mut self) -> Option<Answer> {
         pop(&mut self.answers)
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn pop_completion(&mut self) -> Option<Completion> {
         pop(&mut self.completions).map(|pending| pending.completion)
     }
 }
 
 /// Takes the first value of `queue`. With the last one, frees the memory that a burst has left.
-#[inline(always)]
+#[inline]
 pub(super) fn pop<T>(queue: &mut VecDeque<T>) -> Option<T> {
     if queue.is_empty() {
         return None;

@@ -26,7 +26,7 @@ use super::finished::{Finished, Horizon};
 use super::journal::Journal;
 use super::leases::{Inheritance, Leases};
 use super::locks::{Left, Locks, unavailable};
-use super::operation::{Caller, Completion, Detail, Operation, Resumable, Status};
+use super::operation::{Caller, Completion, Detail, Operation, Status};
 use super::record::KeyId;
 use super::request::{Kind, Request};
 use super::results::{Pending, Reply, Results, outcome_of};
@@ -37,7 +37,6 @@ use crate::histogram::Histogram;
 use crate::id::{ConnectionId, Token};
 use crate::key::KeyRef;
 use crate::limits::{LeaseSecs, Limits};
-use crate::sharing::Limit;
 use crate::time::Instant;
 
 use bound::LeaseBound;
@@ -240,43 +239,8 @@ impl<J: Journal> Table<J> {
 }
 
 impl<J: Journal> Table<J> {
-    #[inline(never)]
-    fn acquire_exclusive(&mut self, now: Instant, caller: Caller<'_>, copy: &Resumable<'_>) -> Status {
-        self.acquire_copy(now, caller, copy, Limit::EXCLUSIVE)
-    }
-
-    #[inline(never)]
-    fn release_one(&mut self, now: Instant, caller: Caller<'_>, token: u64, key: KeyRef<'_>) -> Status {
-        self.release_keys(now, caller, token, &[key], false)
-    }
-
-    #[inline(never)]
-    fn execute_uncommon(
-        &mut self,
-        now: Instant,
-        caller: Caller<'_>,
-        operation: &Operation<'_>,
-    ) -> Option<Status> {
-        let now = self.leases.advance_clock(now);
-        match *operation {
-            Operation::Acquire(ref copy) if self.supports_sharing() && copy.keys.as_slice().len() == 1 => {
-                let status = self.acquire_share(now, caller, copy);
-                self.confirm(caller, operation, status, copy.lease)
-            }
-            Operation::Cancel { request } => Some(self.cancel(now, caller, request)),
-            Operation::Withdraw { request, acquire, token } => {
-                Some(self.withdraw(now, caller, request, acquire, token))
-            }
-            Operation::Query { key, version, wait, connection_limit } if self.supports_sharing() => {
-                self.query(now, caller, key, version, wait, connection_limit)
-            }
-            Operation::Stop { query } => Some(self.stop(caller.connection, query)),
-            _ => Some(unavailable(self, operation)),
-        }
-    }
-
     /// Returns `status`, or withholds it if it confirms a lease that is longer than the persisted bound.
-    #[inline(always)]
+    #[inline]
     fn confirm(
         &mut self,
         caller: Caller<'_>,
@@ -323,22 +287,34 @@ impl<J: Journal> Locks for Table<J> {
         self.supports_extension
     }
 
-    /// Inlined, so that a caller that knows the operation calls its path directly.
     #[inline(always)]
     fn execute(&mut self, now: Instant, caller: Caller<'_>, operation: &Operation<'_>) -> Option<Status> {
+        if !self.supports_extension {
+            return Some(unavailable(self, operation));
+        }
+        let now = self.leases.advance_clock(now);
         match *operation {
-            _ if !self.supports_extension => Some(unavailable(self, operation)),
-            Operation::Acquire(ref copy) if copy.limit.is_exclusive() => {
-                let status = self.acquire_exclusive(now, caller, copy);
+            Operation::Acquire(ref copy)
+                if copy.limit.is_exclusive()
+                    || self.supports_sharing() && copy.keys.as_slice().len() == 1 =>
+            {
+                let status = self.acquire_copy(now, caller, copy);
                 self.confirm(caller, operation, status, copy.lease)
             }
-            Operation::Release { token, key } => Some(self.release_one(now, caller, token, key)),
+            Operation::Release { token, key } => Some(self.release_keys(now, caller, token, &[key], false)),
             Operation::Renew { request, token, lease, key } => {
-                let now = self.leases.advance_clock(now);
                 let status = self.renew(now, caller, (request, token), lease, key);
                 self.confirm(caller, operation, status, lease)
             }
-            _ => self.execute_uncommon(now, caller, operation),
+            Operation::Cancel { request } => Some(self.cancel(now, caller, request)),
+            Operation::Withdraw { request, acquire, token } => {
+                Some(self.withdraw(now, caller, request, acquire, token))
+            }
+            Operation::Query { key, version, wait, connection_limit } if self.supports_sharing() => {
+                self.query(now, caller, key, version, wait, connection_limit)
+            }
+            Operation::Stop { query } => Some(self.stop(caller.connection, query)),
+            _ => Some(unavailable(self, operation)),
         }
     }
 

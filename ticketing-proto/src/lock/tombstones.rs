@@ -41,7 +41,7 @@ impl Tombstones {
         self.len
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn contains(&self, request: RequestId) -> bool {
         self.len > 0 && self.find(request)
     }

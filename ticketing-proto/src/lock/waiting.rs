@@ -145,7 +145,7 @@ impl Waiting {
     }
 
     /// Returns the key of a direct waiter.
-    #[inline(always)]
+    #[inline]
     pub(super) fn direct_key(&self, waiter: u32) -> Option<KeyId> {
         Some(self.waiters[waiter].key).filter(|&key| key != KeyId::NONE)
     }
@@ -169,7 +169,7 @@ impl Waiting {
     }
 
     /// Returns the waiter that a queue entry belongs to.
-    #[inline(always)]
+    #[inline]
     pub(super) fn waiter_at(&self, entry: u32) -> u32 {
         let Waiter { id, connection, .. } = self.waiters[entry];
         if connection == NONE { id as u32 } else { entry }
@@ -181,7 +181,7 @@ impl Waiting {
     }
 
     /// Returns the deadline of a waiter, or of the waiter that a queue entry belongs to.
-    #[inline(always)]
+    #[inline]
     pub(super) fn deadline_at(&self, entry: u32) -> Option<Instant> {
         let mut waiter = &self.waiters[entry];
         if waiter.connection == NONE {
@@ -197,7 +197,7 @@ impl Waiting {
     }
 
     /// Returns the nanoseconds since a waiter arrived.
-    #[inline(always)]
+    #[inline]
     pub(super) fn waited(&self, now: Instant, waiter: u32) -> u64 {
         let Waiter { deadline, list, .. } = self.waiters[waiter];
         let span = if list == ListId::NONE { 0 } else { self.timeouts.span(list) };
@@ -211,13 +211,13 @@ impl Waiting {
     }
 
     /// Returns a waiter's connection, and the id of its request there.
-    #[inline(always)]
+    #[inline]
     pub(super) fn origin(&self, waiter: u32) -> (ConnectionId, u64) {
         let Waiter { id, connection, .. } = self.waiters[waiter];
         (self.connections[connection].id, id)
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn lease_of(&self, waiter: u32) -> LeaseSecs {
         self.waiters[waiter].lease
     }
@@ -322,7 +322,6 @@ impl Waiting {
     }
 
     /// Removes the queue entries of a linked waiter.
-    #[inline(never)]
     fn unlink(&mut self, queues: &mut KeyEntries, waiter: u32, id: u64) {
         let Linked { entries, is_retryable, .. } = self.linked.remove(&waiter).expect("the waiter is linked");
         if is_retryable {

@@ -49,7 +49,7 @@ impl Watchers {
         self.by_connection.get(&connection).map_or(0, BTreeSet::len)
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.watchers.is_empty()
     }

@@ -79,8 +79,8 @@ impl Delivery {
         }
     }
 
-    /// Begins an immediate reply. Inlined because `asked` is usually a constant.
-    #[inline(always)]
+    /// Begins an immediate reply.
+    #[inline]
     pub(super) fn begin_immediate_answer(&mut self, asked: Asked, grant: Option<Grant>) -> FrameWriter<'_> {
         let kind = match asked {
             Asked::Acquire => Kind::Acquire,

@@ -116,7 +116,7 @@ impl<'a> From<&'a Answer> for Answered<'a> {
 }
 
 /// Returns the grant to revoke if the reply is not delivered.
-#[inline(always)]
+#[inline]
 pub(super) const fn revocable(outcome: Outcome) -> Option<Grant> {
     if let Outcome::Granted(grant) = outcome { Some(grant) } else { None }
 }

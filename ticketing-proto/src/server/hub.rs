@@ -435,7 +435,7 @@ impl<L: Locks> Hub<L> {
         now
     }
 
-    #[inline(always)]
+    #[inline]
     fn notify_role(&mut self, now: Instant, connection: &mut Connection) {
         if !connection.knows_role(self.role_version) {
             self.apply_role(now, connection);
@@ -540,13 +540,11 @@ impl<L: Locks> Hub<L> {
         }
     }
 
-    #[inline(never)]
     fn route_completion(&mut self, now: Instant, completion: Completion) {
         let first = Deferred::with_detail(&mut self.locks, completion);
         self.route_deferred_from(now, first);
     }
 
-    #[inline(never)]
     fn route_deferred_from(&mut self, now: Instant, first: Deferred) {
         let Self { locks, peers, statistics, .. } = self;
         let mut next = Some(first);

@@ -102,7 +102,7 @@ pub(super) struct FrameWriter<'a> {
 }
 
 impl FrameWriter<'_> {
-    #[inline(always)]
+    #[inline]
     pub(super) fn end(self) {
         self.frames.push(Frame::new(self.bytes.len() - self.before, self.kind, self.grant));
     }
@@ -117,7 +117,7 @@ impl Outbox {
     }
 
     /// Like [`push`](Self::push), but lets the caller append the bytes directly.
-    #[inline(always)]
+    #[inline]
     pub(super) fn begin(&mut self, kind: Kind, grant: Option<Grant>) -> FrameWriter<'_> {
         if self.frames.len() == self.frames.capacity() {
             self.grow();
@@ -127,7 +127,6 @@ impl Outbox {
     }
 
     /// Reserves capacity for single frames at first, and for a batch after that.
-    #[inline(never)]
     fn grow(&mut self) {
         if self.frames.capacity() == 0 && !self.expects_batch {
             self.bytes.reserve_exact(KEPT_BYTES);

@@ -233,7 +233,7 @@ impl ReplySlab {
     }
 
     /// Removes the reply in slot `at`, and returns it with the next slot of its list.
-    #[inline(always)]
+    #[inline]
     fn remove(&mut self, at: u32) -> Option<(Deferred, u32)> {
         let slot = self.slots.get_mut(at as usize)?;
         let answer = slot.answer.take()?;

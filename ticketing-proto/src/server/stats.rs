@@ -249,7 +249,7 @@ impl Statistics {
     }
 
     /// Counts the result of an extended request. The lock table counts renewals and resumes.
-    #[inline(always)]
+    #[inline]
     pub(super) const fn count_status(&mut self, kind: OperationKind, status: &Status) {
         let count = match (status, kind) {
             (Status::Granted { .. }, OperationKind::Waiter) => &mut self.granted_waiters,

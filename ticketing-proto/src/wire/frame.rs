@@ -110,7 +110,7 @@ impl<'a, D> Frame<'a, D> {
     }
 
     /// Validates the body as a key.
-    #[inline(always)]
+    #[inline]
     pub(super) fn key(self) -> Result<KeyRef<'a>, InvalidKey> {
         KeyRef::new_scanned(self.body, self.is_plain)
     }
@@ -290,7 +290,7 @@ impl<D: Direction> Default for Decoder<D> {
 }
 
 /// Appends a frame: op and fixed header, body, LF.
-#[inline(always)]
+#[inline]
 pub(super) fn encode<const N: usize>(out: &mut Vec<u8>, op_and_header: [u8; N], body: &[u8]) {
     out.reserve(N.saturating_add(body.len()).saturating_add(1));
     out.extend_from_slice(&op_and_header);

@@ -23,7 +23,7 @@ impl<E: Copy> Splitter<E> {
     /// Consumes the next frame of `input` and returns its op and body, or `None` if more input is needed.
     ///
     /// `frame_len` validates the head of a frame and returns the frame's total length, once it is known.
-    #[inline(always)]
+    #[inline]
     pub(super) fn next<'a, 'input: 'a>(
         &'a mut self,
         input: &mut &'input [u8],
@@ -46,7 +46,6 @@ impl<E: Copy> Splitter<E> {
         self.next_carried(input, frame_len)
     }
 
-    #[inline(never)]
     fn next_carried(
         &mut self,
         input: &mut &[u8],

@@ -131,8 +131,7 @@ impl<'a> Reply<'a> {
     }
 }
 
-/// Appends an `A` frame. These encoders take unvalidated fields, because T2 allows owner 0. Only the most
-/// frequent replies are inlined.
+/// Appends an `A` frame. These encoders take unvalidated fields, because T2 allows owner 0.
 #[inline(always)]
 pub(crate) fn acquired(token: Token, owner: u64, key: &[u8], out: &mut Vec<u8>) {
     let [t0, t1, t2, t3, t4, t5, t6, t7] = token.value().to_be_bytes();
@@ -142,13 +141,11 @@ pub(crate) fn acquired(token: Token, owner: u64, key: &[u8], out: &mut Vec<u8>) 
 }
 
 /// Appends a `T`.
-#[inline(never)]
 pub(crate) fn timed_out(owner: u64, key: &[u8], out: &mut Vec<u8>) {
     encode_with_word(out, b'T', owner, key);
 }
 
 /// Appends a `B`.
-#[inline(never)]
 pub(crate) fn busy(owner: u64, key: &[u8], out: &mut Vec<u8>) {
     encode_with_word(out, b'B', owner, key);
 }
@@ -160,12 +157,11 @@ pub(crate) fn released(token: u64, key: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Appends an `N`.
-#[inline(never)]
 pub(crate) fn not_held(token: u64, key: &[u8], out: &mut Vec<u8>) {
     encode_with_word(out, b'N', token, key);
 }
 
-#[inline(always)]
+#[inline]
 fn encode_with_word(out: &mut Vec<u8>, op: u8, word: u64, key: &[u8]) {
     let [w0, w1, w2, w3, w4, w5, w6, w7] = word.to_be_bytes();
     encode(out, [op, w0, w1, w2, w3, w4, w5, w6, w7], key);

@@ -107,7 +107,6 @@ impl BrokerState {
     }
 
     /// Delivers the results of calls and sends new calls. Each can cause the other.
-    #[inline(never)]
     fn dispatch_calls(&mut self, now: Instant) {
         loop {
             self.deliver_results(now);

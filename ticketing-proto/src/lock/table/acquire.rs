@@ -16,7 +16,6 @@ use crate::lock::record::{KeyId, Record, Terms};
 use crate::lock::request::{Kind, Request};
 use crate::lock::results::{Reply, outcome_of};
 use crate::lock::{Acquire, Answer, Asked, Caller, Grant, Journal, Locks as _, Outcome, Resumable, Status};
-use crate::sharing::Limit;
 use crate::time::Instant;
 
 impl<J: Journal> Table<J> {
@@ -34,28 +33,17 @@ impl<J: Journal> Table<J> {
         None
     }
 
-    /// Executes an extended acquire. `limit` is the copy's, and a constant where the path is specialized.
-    #[inline(always)]
-    pub(super) fn acquire_copy(
-        &mut self,
-        now: Instant,
-        caller: Caller<'_>,
-        copy: &Resumable<'_>,
-        limit: Limit,
-    ) -> Status {
+    /// Executes an extended acquire.
+    #[inline]
+    pub(super) fn acquire_copy(&mut self, now: Instant, caller: Caller<'_>, copy: &Resumable<'_>) -> Status {
         let Caller { connection, id, .. } = caller;
         let acquire = Acquire { connection, id, wait: Some(copy.wait), lease: copy.lease };
-        let request = Request { acquire, keys: copy.keys.as_slice(), kind: Kind::Resumable(copy, limit) };
+        let request = Request { acquire, keys: copy.keys.as_slice(), kind: Kind::Resumable(copy) };
         let status = self.acquire_request(now, request);
-        if !limit.is_exclusive() || matches!(status, Status::TimedOut) {
+        if !copy.limit.is_exclusive() || matches!(status, Status::TimedOut) {
             self.add_detail(caller, copy, status);
         }
         self.finish_if_failed(copy, status)
-    }
-
-    #[inline(never)]
-    pub(super) fn acquire_share(&mut self, now: Instant, caller: Caller<'_>, copy: &Resumable<'_>) -> Status {
-        self.acquire_copy(now, caller, copy, copy.limit)
     }
 
     #[inline(always)]
@@ -76,7 +64,7 @@ impl<J: Journal> Table<J> {
         // The limit is checked before this acquire counts against it.
         let mut is_admitted = !self.acquires.is_closed() && !self.bound.refuses(request.acquire.lease);
         self.acquires.raise();
-        if let Kind::Resumable(copy, _) = request.kind {
+        if let Kind::Resumable(copy) = request.kind {
             // Look up the id before processing deadlines, which could evict it after its stamp was checked.
             if let Some(status) = self.resume(now, request, copy) {
                 return status;
@@ -136,7 +124,7 @@ impl<J: Journal> Table<J> {
     }
 
     /// Returns whether a request can share a key that is in use, without overtaking a waiter (`SH-2`).
-    #[inline(always)]
+    #[inline]
     fn can_join(&self, request: Request<'_>, lookup: KeyLookup<'_>) -> bool {
         let can_join = |key| self.leases.queue(key).is_empty() && self.leases.fits(key, request.limit());
         !request.limit().is_exclusive() && lookup.id().is_some_and(can_join)
@@ -163,7 +151,7 @@ impl<J: Journal> Table<J> {
     }
 
     /// Updates the holder's connection and the token supply after a grant or renewal.
-    #[inline(always)]
+    #[inline]
     pub(super) fn track_lease(&mut self, connection: ConnectionId, hold: Record) {
         if let Some(connections) = &mut self.connections {
             connections.set(hold.id.0, Some(connection));
@@ -174,7 +162,7 @@ impl<J: Journal> Table<J> {
         }
     }
 
-    #[inline(always)]
+    #[inline]
     pub(super) fn is_used(&self, lookup: KeyLookup<'_>) -> bool {
         lookup.id().is_some_and(|key| self.leases.is_used(key))
     }

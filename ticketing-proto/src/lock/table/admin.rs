@@ -163,7 +163,7 @@ impl<J: Journal> Oversight for Table<J> {
         let hold =
             self.leases.holds.look_up(key).id().and_then(|key| self.live_hold(now, key, token.value()));
         let Some(hold) = hold else { return false };
-        self.end_any_hold(now, hold, End::Broken);
+        self.end_hold(now, hold, End::Broken, None);
         true
     }
 

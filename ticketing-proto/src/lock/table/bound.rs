@@ -63,7 +63,7 @@ impl LeaseBound {
     }
 
     /// Returns whether `lease` may be confirmed now, and if so counts it as recently used.
-    #[inline(always)]
+    #[inline]
     pub(super) fn covers(&mut self, lease: LeaseSecs) -> bool {
         let is_covered = lease.secs() <= self.limit;
         if is_covered {
@@ -101,7 +101,7 @@ impl LeaseBound {
     }
 
     /// Returns whether `lease` must be refused until a write succeeds.
-    #[inline(always)]
+    #[inline]
     pub(super) const fn refuses(&self, lease: LeaseSecs) -> bool {
         self.is_failing() && lease.secs() > self.limit
     }

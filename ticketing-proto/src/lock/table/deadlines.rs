@@ -10,7 +10,7 @@ use crate::time::Instant;
 impl<J: Journal> Table<J> {
     /// Advances the clock before a request. While a linked waiter or a reservation exists, the result can
     /// depend on the deadlines of other keys, so those are processed too.
-    #[inline(always)]
+    #[inline]
     pub(super) fn begin(&mut self, now: Instant) -> Instant {
         let now = self.leases.advance_clock(now);
         if self.waiting.has_linked() || self.reserved_until.is_some() {
@@ -20,7 +20,7 @@ impl<J: Journal> Table<J> {
     }
 
     /// Ends the holds on `key` that are overdue, so that a late timer cannot change a result.
-    #[inline(always)]
+    #[inline]
     pub(super) fn expire_if_due(&mut self, now: Instant, key: KeyId) {
         if self.leases.holds.is_shared(key) {
             // Any member may be overdue, or the next waiter may fit.
@@ -65,7 +65,7 @@ impl<J: Journal> Table<J> {
     }
 
     /// Times out the waiters at the head of a queue while their deadlines are due.
-    #[inline(always)]
+    #[inline]
     pub(super) fn time_out_first(&mut self, key: KeyId, is_due: impl Fn(Instant) -> bool) {
         while let Some(entry) = self.leases.queue(key).first() {
             if !self.waiting.deadline_at(entry).is_some_and(&is_due) {
@@ -76,7 +76,7 @@ impl<J: Journal> Table<J> {
     }
 
     /// Returns `false` if [`process_due`](Self::process_due) certainly has nothing to do.
-    #[inline(always)]
+    #[inline]
     fn may_be_due(&self, now: Instant) -> bool {
         // Timeouts and draining need waiters.
         self.waiters.used() > 0

@@ -97,7 +97,7 @@ impl<J: Journal> Table<J> {
 
     /// Turns a withheld grant into `Busy` if its hold has ended. The key may have another holder, and not
     /// every client checks how long a reply took.
-    #[inline(always)]
+    #[inline]
     pub(in crate::lock) fn recheck(&self, answer: Answer) -> Answer {
         let Outcome::Granted(grant) = answer.outcome else { return answer };
         match self.leases.find_grant(grant) {

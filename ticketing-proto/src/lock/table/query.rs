@@ -103,19 +103,16 @@ impl<J: Journal> Table<J> {
         self.results.push(Reply::Extended(Pending { completion, hold: None, is_shared: false }));
     }
 
-    #[inline(never)]
     pub(super) fn remove_detail(&mut self, origin: (ConnectionId, u64)) -> Option<Detail> {
         self.details.remove(&origin)
     }
 
     /// Records the slot of a hold for the request that is granted it or finds it.
-    #[inline(never)]
     pub(super) fn add_slot(&mut self, origin: (ConnectionId, u64), hold: Record) {
         self.details.insert(origin, Detail::Slot(self.leases.holds.share(hold).0));
     }
 
     /// Records the detail of an acquire's immediate result.
-    #[inline(never)]
     pub(super) fn add_detail(&mut self, caller: Caller<'_>, copy: &Resumable<'_>, status: Status) {
         let (origin, holds) = ((caller.connection, caller.id), &self.leases.holds);
         if status == Status::TimedOut && copy.explains_timeout {
@@ -130,7 +127,6 @@ impl<J: Journal> Table<J> {
     }
 
     /// Records the cause of a waiter's timeout, if its copy has asked for it. The waiter must still be queued.
-    #[inline(never)]
     pub(super) fn explain_timeout(&mut self, waiter: u32) {
         if self.waiting.copy_of(waiter).is_some_and(|copy| copy.explains_timeout)
             && let Some(blocker) =

@@ -49,7 +49,7 @@ impl<J: Journal> Table<J> {
         let waiter = self.waiting.join(now, &mut self.leases.holds.entries, request, keys, is_direct);
         self.waiters.raise();
         let position = self.waiting.position_of(waiter);
-        if matches!(request.kind, Kind::Resumable(copy, _) if copy.position == Some(position)) {
+        if matches!(request.kind, Kind::Resumable(copy) if copy.position == Some(position)) {
             self.statistics.resumed_waiters += 1;
         }
         // Making room may have freed the keys, or the waiter may have resumed ahead of one that does not fit.
@@ -77,7 +77,7 @@ impl<J: Journal> Table<J> {
     }
 
     /// Offers a key whose hold or reservation has ended to its waiters, or frees it if there are none.
-    #[inline(always)]
+    #[inline]
     pub(super) fn promote_or_free(&mut self, now: Instant, key: KeyId) {
         match self.leases.queue(key).is_empty() {
             true => self.free_if_unused(key),

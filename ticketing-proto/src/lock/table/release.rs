@@ -38,15 +38,11 @@ impl<J: Journal> Table<J> {
     pub(super) fn end_hold(&mut self, now: Instant, hold: Record, reason: End, found: Option<Found>) {
         match self.leases.holds.key_set(hold) {
             None => self.end_keys(now, hold, &[hold.key], reason, found),
-            Some(_) => self.end_any_hold(now, hold, reason),
+            Some(_) => {
+                let keys = self.leases.holds.keys(&hold).to_vec();
+                self.end_keys(now, hold, &keys, reason, None);
+            }
         }
-    }
-
-    /// Like [`end_hold`](Self::end_hold), but not specialized for one key.
-    #[inline(never)]
-    pub(super) fn end_any_hold(&mut self, now: Instant, hold: Record, reason: End) {
-        let keys = self.leases.holds.keys(&hold).to_vec();
-        self.end_keys(now, hold, &keys, reason, None);
     }
 
     #[inline(always)]
@@ -150,7 +146,7 @@ impl<J: Journal> Table<J> {
         let finished = self.finish(request, Status::Finished, true);
         let cancelled = match live {
             Some(Live::Hold(hold)) => {
-                self.end_any_hold(now, hold, End::Released(caller.connection));
+                self.end_hold(now, hold, End::Released(caller.connection), None);
                 Cancelled::Hold
             }
             Some(Live::Waiter(waiter)) => {
@@ -189,7 +185,7 @@ impl<J: Journal> Table<J> {
     pub(super) fn revoke(&mut self, now: Instant, hold: Record) -> bool {
         let is_revoked = self.is_live(now, hold) && self.leases.is_revocable(hold);
         if is_revoked {
-            self.end_any_hold(now, hold, End::Revoked);
+            self.end_hold(now, hold, End::Revoked, None);
         }
         is_revoked
     }

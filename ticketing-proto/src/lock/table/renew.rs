@@ -39,7 +39,7 @@ impl<J: Journal> Table<J> {
     ///
     /// A lease that is not persisted yet changes nothing, because the write may fail. The caller withholds
     /// the confirmation, and [`handle_recorded`](Self::handle_recorded) applies the renewal.
-    #[inline(always)]
+    #[inline]
     pub(super) fn extend_lease(
         &mut self,
         now: Instant,

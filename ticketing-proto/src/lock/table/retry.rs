@@ -12,7 +12,7 @@ use crate::time::Instant;
 
 impl<J: Journal> Table<J> {
     /// Answers a copy of a known request. Returns `None` if the request id is new.
-    #[inline(always)]
+    #[inline]
     pub(super) fn resume(
         &mut self,
         now: Instant,
@@ -28,7 +28,6 @@ impl<J: Journal> Table<J> {
         }
     }
 
-    #[inline(never)]
     fn resume_live(
         &mut self,
         now: Instant,
@@ -81,7 +80,7 @@ impl<J: Journal> Table<J> {
             if holder != connection && self.retrying.contains(&holder) || self.tokens_left() == 0 {
                 return Some(Status::Busy);
             }
-            self.end_any_hold(now, hold, End::Replaced);
+            self.end_hold(now, hold, End::Replaced, None);
             let grant = self.grant(now, connection, &[key], request.terms());
             return Some(Status::Granted { grant, queued: Duration::ZERO });
         }
@@ -110,7 +109,7 @@ impl<J: Journal> Table<J> {
     }
 
     /// Returns the hold or waiter of `request`, after processing the deadlines that affect it.
-    #[inline(always)]
+    #[inline]
     pub(super) fn live(&mut self, now: Instant, request: RequestId) -> Option<Live> {
         let is_known = self.leases.holds.find_request(request).is_some();
         if is_known || self.waiting.find_request(request).is_some() {
@@ -120,7 +119,6 @@ impl<J: Journal> Table<J> {
         }
     }
 
-    #[inline(never)]
     fn live_after_deadlines(&mut self, now: Instant, request: RequestId) -> Option<Live> {
         self.catch_up(now);
         match self.leases.holds.find_request(request) {
@@ -132,7 +130,7 @@ impl<J: Journal> Table<J> {
 
     /// Finishes the request of `copy` if its immediate result is a definite failure. Returns the result to
     /// send.
-    #[inline(always)]
+    #[inline]
     pub(super) fn finish_if_failed(&mut self, copy: &Resumable<'_>, status: Status) -> Status {
         match status {
             Status::TimedOut | Status::Busy | Status::StorageFailed => {

@@ -84,7 +84,7 @@ impl Order {
         self.by_request.is_small()
     }
 
-    #[inline(always)]
+    #[inline]
     fn copy_id(&self, waiter: u32) -> Option<u32> {
         if self.copies.is_empty() { None } else { Some(self.copy_ids.get(waiter)?.get() - 1) }
     }
@@ -101,12 +101,12 @@ impl Waiting {
         self.order.next = self.order.next.max(1);
     }
 
-    #[inline(always)]
+    #[inline]
     pub(in crate::lock) fn copy_of(&self, waiter: u32) -> Option<&QueuedCopy> {
         Some(&self.order.copies[self.order.copy_id(waiter)?])
     }
 
-    #[inline(always)]
+    #[inline]
     pub(in crate::lock) fn find_request(&self, request: RequestId) -> Option<u32> {
         if self.order.copies.is_empty() {
             return None;
@@ -132,7 +132,7 @@ impl Waiting {
             self.order.sequences.set(waiter, self.order.next);
             self.order.next += 1;
         }
-        let Kind::Resumable(copy, _) = kind else { return None };
+        let Kind::Resumable(copy) = kind else { return None };
         let earlier = copy.position.filter(|&position| position < last);
         let id = self.order.copies.insert(QueuedCopy::new(copy, earlier.unwrap_or(last)));
         self.order.copy_ids.set(waiter, NonZeroU32::new(id + 1));
@@ -144,7 +144,7 @@ impl Waiting {
     pub(super) fn keep_position(&mut self, waiter: u32, kind: Kind<'_>) {
         let position = self.position_of(waiter);
         self.order.postponed.remove(&(position, waiter));
-        if let (Kind::Resumable(copy, _), Some(id)) = (kind, self.order.copy_id(waiter)) {
+        if let (Kind::Resumable(copy), Some(id)) = (kind, self.order.copy_id(waiter)) {
             self.order.copies[id] = QueuedCopy::new(copy, position);
         }
     }
@@ -198,14 +198,13 @@ impl Waiting {
     }
 
     /// Removes a waiter that is about to leave from the order.
-    #[inline(always)]
+    #[inline]
     pub(super) fn unregister(&mut self, waiter: u32) {
         if self.order.next != 0 {
             self.unregister_numbered(waiter);
         }
     }
 
-    #[inline(never)]
     fn unregister_numbered(&mut self, waiter: u32) {
         if !self.order.rejoined.is_empty() || !self.order.postponed.is_empty() {
             let position = self.position_of(waiter);

@@ -30,7 +30,7 @@ pub(super) fn serve<L: Locks>(
     let is_unrestricted = scope.is_none() && serving.is_serving() && !serving.is_shutting_down;
     let mut is_any = false;
     while let Some(frame) = decoder.next(&mut input).map_err(CloseReason::MalformedExtended)? {
-        // The common ops skip `Request`, which costs as much to build and copy as they do to parse.
+        // The common ops skip `Request`, which saves about a sixth of their instructions.
         match frame.op() {
             b'A' if is_unrestricted => serving.serve_acquire(frame, &mut batch)?,
             b'R' if is_unrestricted => serving.serve_release(frame, &mut batch)?,
@@ -65,7 +65,6 @@ fn covers(scope: &Credential, request: &Request<'_>) -> bool {
     }
 }
 
-/// The `_any` methods are the general paths. They are not inlined, which keeps the specialized ones small.
 impl<L: Locks> Serving<'_, L> {
     #[inline(never)]
     fn serve_acquire(
@@ -74,7 +73,11 @@ impl<L: Locks> Serving<'_, L> {
         batch: &mut Batch<'_>,
     ) -> Result<(), CloseReason> {
         match Acquire::parse(frame) {
-            Ok(acquire) => self.acquire(acquire, Limit::EXCLUSIVE, None, batch),
+            Ok(acquire @ Acquire { id, .. }) => {
+                if let Some(operation) = self.admit_copy(acquire, Limit::EXCLUSIVE, batch) {
+                    self.execute(id, &operation, batch);
+                }
+            }
             Err(invalid) => self.reject_invalid(invalid, batch.delivery)?,
         }
         Ok(())
@@ -88,7 +91,7 @@ impl<L: Locks> Serving<'_, L> {
     ) -> Result<(), CloseReason> {
         match parse_release(frame) {
             Ok((id, token, key)) => {
-                self.execute(id, &Operation::Release { token, key }, batch.delivery, None);
+                self.execute(id, &Operation::Release { token, key }, batch);
             }
             Err(invalid) => self.reject_invalid(invalid, batch.delivery)?,
         }
@@ -102,54 +105,45 @@ impl<L: Locks> Serving<'_, L> {
             Err(invalid) => return self.reject_invalid(invalid, batch.delivery),
         };
         let id = request.id();
-        match request {
-            Request::Ping { .. } => batch.delivery.push_frame(|out| Reply::Pong { id }.encode(out)),
+        let operation = match request {
+            Request::Ping { .. } => {
+                batch.delivery.push_frame(|out| Reply::Pong { id }.encode(out));
+                None
+            }
             _ if !self.accepts(&request) => {
                 self.reject(extended::redirect(id, self.wire_role), batch.delivery);
+                None
             }
             _ if batch.scope.is_some_and(|scope| !covers(scope, &request)) => {
                 self.reject(Reply::Error { id, reason: Reason::Forbidden }, batch.delivery);
+                None
             }
             // An empty node offers sharing before it knows the cluster's feature level (`SH-10`).
             Request::AcquireLimited { .. } | Request::Query { .. } if !self.locks.supports_sharing() => {
                 self.statistics.frames_in += 1;
                 return Err(CloseReason::NotActive);
             }
-            Request::Acquire(acquire) => self.acquire_any(acquire, Limit::EXCLUSIVE, batch),
-            Request::AcquireLimited { acquire, limit } => self.acquire_any(acquire, limit, batch),
-            Request::Release { token, key, .. } => {
-                self.execute_any(id, &Operation::Release { token, key }, batch);
-            }
+            Request::Acquire(acquire) => self.admit_copy(acquire, Limit::EXCLUSIVE, batch),
+            Request::AcquireLimited { acquire, limit } => self.admit_copy(acquire, limit, batch),
+            Request::Release { token, key, .. } => Some(Operation::Release { token, key }),
             Request::Renew { request, token, lease, key, .. } => {
-                self.execute_any(id, &Operation::Renew { request, token, lease: lease.into(), key }, batch);
+                Some(Operation::Renew { request, token, lease: lease.into(), key })
             }
-            Request::Cancel { request, .. } => self.execute_any(id, &Operation::Cancel { request }, batch),
+            Request::Cancel { request, .. } => Some(Operation::Cancel { request }),
             Request::Withdraw { request, acquire, token, .. } => {
-                let token = token.map_or(0, Token::value);
-                self.execute_any(id, &Operation::Withdraw { request, acquire, token }, batch);
+                Some(Operation::Withdraw { request, acquire, token: token.map_or(0, Token::value) })
             }
             Request::Query { wait, key, version, .. } => {
                 let limit = if batch.is_local { u32::MAX } else { self.limits.acquires_per_connection };
                 let wait = Duration::from_secs(wait.into());
-                self.execute_any(
-                    id,
-                    &Operation::Query { key, version, wait, connection_limit: limit },
-                    batch,
-                );
+                Some(Operation::Query { key, version, wait, connection_limit: limit })
             }
-            Request::Stop { query, .. } => self.execute_any(id, &Operation::Stop { query }, batch),
+            Request::Stop { query, .. } => Some(Operation::Stop { query }),
+        };
+        if let Some(operation) = operation {
+            self.execute(id, &operation, batch);
         }
         Ok(())
-    }
-
-    #[inline(never)]
-    fn acquire_any(&mut self, acquire: Acquire<'_>, limit: Limit, batch: &mut Batch<'_>) {
-        self.acquire(acquire, limit, batch.scope, batch);
-    }
-
-    #[inline(never)]
-    fn execute_any(&mut self, id: u64, operation: &Operation<'_>, batch: &mut Batch<'_>) {
-        self.execute(id, operation, batch.delivery, batch.scope);
     }
 
     #[cold]
@@ -173,21 +167,21 @@ impl<L: Locks> Serving<'_, L> {
                 && matches!(request, Request::Acquire(_) | Request::AcquireLimited { .. }))
     }
 
-    /// Checks the stamp of an acquire, counts the acquire as in flight, and executes it.
+    /// Counts an acquire as in flight and returns its operation, or rejects it because its stamp is stale.
     #[inline(always)]
-    fn acquire(
+    fn admit_copy<'a>(
         &mut self,
-        acquire: Acquire<'_>,
+        acquire: Acquire<'a>,
         limit: Limit,
-        scope: Option<&Credential>,
         batch: &mut Batch<'_>,
-    ) {
+    ) -> Option<Operation<'a>> {
         let Acquire { id, stamp, request, attempt, wait, lease, label, keys, position } = acquire;
         if let Err(stamp) = batch.stamp.check(stamp, self.locks.horizon()) {
-            return self.reject(Reply::Stale { id, stamp }, batch.delivery);
+            self.reject(Reply::Stale { id, stamp }, batch.delivery);
+            return None;
         }
         batch.delivery.acquire_received();
-        let operation = Operation::Acquire(Resumable {
+        Some(Operation::Acquire(Resumable {
             request,
             keys,
             wait: Duration::from_secs(wait.into()),
@@ -199,8 +193,7 @@ impl<L: Locks> Serving<'_, L> {
                 && !batch.is_local,
             limit,
             explains_timeout: batch.has_sharing,
-        });
-        self.execute(id, &operation, batch.delivery, scope);
+        }))
     }
 
     #[cold]
@@ -214,13 +207,8 @@ impl<L: Locks> Serving<'_, L> {
     }
 
     #[inline(always)]
-    fn execute(
-        &mut self,
-        id: u64,
-        operation: &Operation<'_>,
-        delivery: &mut Delivery,
-        scope: Option<&Credential>,
-    ) {
+    fn execute(&mut self, id: u64, operation: &Operation<'_>, batch: &mut Batch<'_>) {
+        let (delivery, scope) = (&mut *batch.delivery, batch.scope);
         let covers = scope.map(|scope| |key: KeyRef<'_>| scope.covers(key));
         let caller = Caller::new(self.connection, id);
         let caller = covers.as_ref().map_or(caller, |covers| caller.with_scope(covers));
@@ -234,51 +222,24 @@ impl<L: Locks> Serving<'_, L> {
         match result {
             None if self.locks.watchers() > watchers => {}
             None => delivery.defer(extended::asked(kind)),
-            // The common results get their own arms, so that inlining removes later matches on them.
-            Some(Status::Granted { grant, queued }) => {
-                self.reply(id, kind, &Status::Granted { grant, queued }, delivery, scope);
+            Some(status @ Status::Queued(_)) => {
+                delivery.defer(Asked::Waiter);
+                delivery.push_frame(|out| extended::encode(id, &status, None, scope, out));
             }
-            Some(Status::Released) => self.reply(id, kind, &Status::Released, delivery, scope),
-            Some(status) => self.reply_any(id, kind, &status, delivery, scope),
+            Some(status) => {
+                self.statistics.count_status(kind, &status);
+                let frame =
+                    delivery.begin_immediate_answer(extended::asked(kind), extended::revocable(&status));
+                match self.locks.take_detail(self.connection, id) {
+                    None => extended::reply(id, &status, 0).encode(frame.bytes),
+                    Some(detail) => extended::encode(id, &status, Some(&detail), scope, frame.bytes),
+                }
+                frame.end();
+            }
         }
         if let Some(completion) = self.locks.poll_completion() {
             self.route_completions(Some(completion), delivery, scope);
         }
-    }
-
-    #[inline(never)]
-    fn reply_any(
-        &mut self,
-        id: u64,
-        kind: OperationKind,
-        status: &Status,
-        delivery: &mut Delivery,
-        scope: Option<&Credential>,
-    ) {
-        if let Status::Queued(_) = status {
-            delivery.defer(Asked::Waiter);
-            delivery.push_frame(|out| extended::encode(id, status, None, scope, out));
-        } else {
-            self.reply(id, kind, status, delivery, scope);
-        }
-    }
-
-    #[inline(always)]
-    fn reply(
-        &mut self,
-        id: u64,
-        kind: OperationKind,
-        status: &Status,
-        delivery: &mut Delivery,
-        scope: Option<&Credential>,
-    ) {
-        self.statistics.count_status(kind, status);
-        let frame = delivery.begin_immediate_answer(extended::asked(kind), extended::revocable(status));
-        match self.locks.take_detail(self.connection, id) {
-            None => extended::reply(id, status, 0).encode(frame.bytes),
-            Some(detail) => extended::encode(id, status, Some(&detail), scope, frame.bytes),
-        }
-        frame.end();
     }
 
     /// Routes `first`, and then the other deferred replies that a request has produced.

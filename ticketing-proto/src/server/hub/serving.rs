@@ -122,7 +122,7 @@ impl<L: Locks> Service for Serving<'_, L> {
     }
 }
 
-#[inline(always)]
+#[inline]
 fn forbids<C>(answers: &Answers<'_, C>, key: KeyRef<'_>) -> bool {
     answers.scope.is_some_and(|scope| !scope.covers(key))
 }
@@ -150,7 +150,7 @@ impl<L: Locks> Serving<'_, L> {
     }
 
     /// Returns `busy` if the current acquire, already counted as in flight, exceeds the connection's limit.
-    #[inline(always)]
+    #[inline]
     fn admit<C: Codec>(&mut self, answers: &Answers<'_, C>) -> Option<Option<Outcome>> {
         (answers.in_flight() > self.limits.acquires_per_connection).then(|| {
             self.locks.refuse();

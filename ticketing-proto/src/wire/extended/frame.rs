@@ -272,7 +272,7 @@ impl<'a> Fields<'a> {
 }
 
 /// Appends a frame whose body is the concatenation of `fields`.
-#[inline(always)]
+#[inline]
 pub(super) fn encode<const N: usize>(out: &mut Vec<u8>, op: u8, fields: [&[u8]; N]) {
     let len: usize = fields.iter().map(|field| field.len()).sum();
     let [high, low] = (len as u16).to_be_bytes();

@@ -269,7 +269,7 @@ impl<'a> Reply<'a> {
 }
 
 /// Returns the start of a frame whose body has `len` bytes. Appending one array is faster than appending fields.
-#[inline(always)]
+#[inline]
 const fn head(op: u8, len: u8, id: u64) -> [u8; 11] {
     let [a, b, c, d, e, f, g, h] = id.to_be_bytes();
     [op, 0, len, a, b, c, d, e, f, g, h]

@@ -152,7 +152,7 @@ impl<'a> Request<'a> {
     }
 
     /// Like [`parse`](Self::parse), with one level of errors.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn parse_any(frame: Frame<'a, FromClient>) -> Result<Self, Invalid> {
         let mut fields = frame.fields();
         let id = fields.id()?;
