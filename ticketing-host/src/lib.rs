@@ -40,9 +40,11 @@
 //! ```
 #![deny(unsafe_code)]
 
+#[doc(hidden)]
 pub mod calendar;
 pub mod client;
 pub mod clock;
+#[doc(hidden)]
 pub mod input;
 pub mod names;
 pub mod runtime;

@@ -316,6 +316,7 @@ fn json_line(now: SystemTime, level: Level, fields: &Fields) -> String {
 }
 
 /// Displays text as a JSON string, with all non-printable characters escaped.
+#[doc(hidden)]
 pub struct Json<'a>(pub &'a str);
 
 impl fmt::Display for Json<'_> {

@@ -9,6 +9,7 @@ use crate::failure::Failure;
 ///
 /// # Errors
 /// Fails if the OS cannot create the thread.
+#[doc(hidden)]
 pub fn start_thread(name: &str, run: impl FnOnce() + Send + 'static) -> Result<(), Failure> {
     // A non-generic inner function keeps the large spawn code from being instantiated for each caller.
     fn start(name: &str, run: Box<dyn FnOnce() + Send>) -> io::Result<()> {

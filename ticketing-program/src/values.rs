@@ -8,6 +8,7 @@ use ticketing_host::input::parse_duration;
 use ticketing_proto::limits::{DEFAULT_PORT, LeaseSecs};
 
 /// Splits a list at commas and whitespace, skipping empty items.
+#[doc(hidden)]
 pub fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|character: char| character == ',' || character.is_whitespace())
         .filter(|word| !word.is_empty())

@@ -254,6 +254,7 @@ fn truncated(key: &Key) -> String {
 
 /// Limits log events to `PER_SECOND` and counts the rest, so that peers cannot flood the log.
 #[derive(Default)]
+#[doc(hidden)]
 pub struct Limiter<const PER_SECOND: u32 = EVENTS_PER_SECOND>(Mutex<Window>);
 
 #[derive(Default)]
