@@ -13,7 +13,7 @@ import sys
 import threading
 import time
 
-from ticketing_client import Busy, Client, Indeterminate, LockLost, Timeout
+from ticketing_client import Busy, Client, Indeterminate, LockLost, Ticket, Timeout
 
 
 def report(line: str) -> None:
@@ -23,7 +23,7 @@ def report(line: str) -> None:
 
 def follow(client: Client, address: str) -> None:
     """Reports each change of leader until the client closes. A real follower forwards its requests to the label."""
-    for state in client.watch("leader"):
+    for state in client.watch("leader", on_stale=lambda cause: report(f"{address} cannot tell who leads: {cause}")):
         if not state:
             report(f"{address} sees no leader")
         elif (leader := state.holders[0]).label != address:
@@ -32,11 +32,14 @@ def follow(client: Client, address: str) -> None:
 
 def campaign(client: Client, address: str) -> None:
     """Waits to be elected, and leads until the lock is lost."""
+
+    def lead(ticket: Ticket, stop: threading.Event) -> None:
+        report(f"{address} is the leader with token {ticket.token}")
+        # A real leader loops `while not stop.wait(interval)` and sends the token with every write.
+        stop.wait()
+
     try:
-        with client.acquire("leader", min_work_budget=1, wait=3600, lease=10, auto_renew=True, label=address) as ticket:
-            report(f"{address} is the leader with token {ticket.token}")
-            # A real leader loops `while not ticket.wait_lost(interval)` and sends the token with every write.
-            ticket.wait_lost()
+        client.with_lock("leader", lead, wait=3600, lease=10, label=address)
     except LockLost as error:
         report(f"{address} lost leadership: {error}")
     except (Timeout, Busy, Indeterminate) as error:

@@ -92,13 +92,13 @@ class Outages(ServerTest):
             else net.reply(request, "M", b"a:1")
         )
         net.acquire(wait=2)
-        net.advance(3)
+        net.advance(6)
         self.assertEqual(net.kinds, [Auth])
 
     def test_unknown_outcome_names_a_refused_secret(self) -> None:
         net = Network()
         net.reply(net.queue(wait=2), "I")
         net.serve = lambda request: net.reply(request._replace(id=0), "E", b"auth_failed")
-        net.advance(3)
+        net.advance(6)
         self.assertEqual(net.kinds, [Indeterminate])
         self.assertIn("refuses the secret", str(net.outcomes[0]))

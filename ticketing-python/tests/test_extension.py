@@ -192,7 +192,7 @@ class Resuming(unittest.TestCase):
         net.reply(net.queue(wait=1), "I")
         net.serve = lambda request: net.reply(request, "E", b"no_leader")
         net.advance(20)
-        self.assertEqual((net.kinds[1], net.outcomes[2]), (Indeterminate, Released.UNCONFIRMED))
+        self.assertEqual((net.outcomes[1], net.kinds[2]), (Released.UNCONFIRMED, Indeterminate))
         net.serve = net.requests.append
         net.advance(20.2)
         self.assertEqual(sorted(request.op for request in net.requests), ["C", "R"])

@@ -319,7 +319,7 @@ class Faces(ServerTest):
         outcomes: list[Released] = []
         simulation = Simulation()
         client = mock.Mock()
-        ticket = Ticket(client, Hold(Terms.check("k", 0, 0, 30, 0, False), 7, 30, 0), None)
+        ticket = Ticket(client, Hold(Terms.check("k", 0, 0, 30, 0, False), 7, clock() + LEASE, 0), None)
         for now in (0, 4):
             simulation.go_on(now)
             ticket._give_back(simulation.broker, now, outcomes.append)
@@ -461,7 +461,7 @@ class Faces(ServerTest):
                 running = eval(code, scope)
             if running:
                 asyncio.run(running)
-        self.assertEqual(len(written), 6)
+        self.assertEqual(len(written), 8)
 
     def test_errors_come_back_from_a_pickle(self) -> None:
         for error in (

@@ -195,10 +195,10 @@ class Blockers(unittest.TestCase):
     def resume_set(self) -> tuple[Network, list[Request]]:
         """Resumes a waiter for `a` and `b` that the client must cancel before the server's wait ends."""
         net = SharingNetwork()
-        net.broker.acquire(Acquire(Terms.check(("a", "b"), 0, 2, 30, 1, False), 0), net.outcomes.append)
+        net.broker.acquire(Acquire(Terms.check(("a", "b"), 0, 6, 30, 1, False), 0), net.outcomes.append)
         net.reply(net.take("A", after=0.7), "I")
         net.reply(net.take("A", after=0.1), "Q", POSITION)
-        queries = net.take_all(1.99)
+        queries = net.take_all(5.99)
         self.assertEqual([(query.op, query.payload) for query in queries], [("O", b"\0\0\1a"), ("O", b"\0\0\1b")])
         return net, queries
 

@@ -1,8 +1,7 @@
 """A client for Ticketing, a lock service with leases and fencing tokens.
 
     with Client("127.0.0.1:5225") as client:
-        with client.acquire("nightly-report", min_work_budget=10, wait=20, lease=60) as ticket:
-            write_report(ticket.token)
+        client.with_lock("nightly-report", lambda ticket, stop: write_report(ticket.token, stop), wait=20)
 
 `AsyncClient` provides the same API for asyncio.
 """

@@ -7,7 +7,7 @@ import functools
 import inspect
 import sys
 import weakref
-from collections.abc import Coroutine, Generator
+from collections.abc import Awaitable, Coroutine, Generator, Iterator
 from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast
@@ -18,10 +18,11 @@ from ._client import Client, Ticket
 from ._driver import Driver, Question
 from ._lock import BaseLock, ExitMethod
 from ._requests import Acquire, Tell
-from ._results import Loss, Rejected, Released, TicketingError
+from ._results import AcquireError, Loss, Rejected, Released, TicketingError, Timeout
 from ._runtime import now
+from ._scope import scoped_acquires
 from ._state import KeyState
-from ._terms import Duration, Keys, Terms, seconds
+from ._terms import Duration, Keys, Terms, seconds, wrong_type
 from ._uwsgi import is_uwsgi_master
 from ._watch import BaseWatch
 
@@ -71,6 +72,34 @@ def _ask(driver: Driver, question: Question[T | TicketingError]) -> asyncio.Futu
 
 class AsyncClient(BaseClient):
     __doc__ = BaseClient.__doc__
+
+    async def with_lock(
+        self,
+        key: Keys,
+        work: Callable[[AsyncTicket], Awaitable[T]],
+        *,
+        wait: Duration = 0,
+        lease: Duration = 30,
+        min_work_budget: Duration = 0,
+        label: str | None = None,
+        max_hold: Duration | None = None,
+        limit: int | None = None,
+        shared: bool = False,
+    ) -> T:
+        """Holds a lock with automatic renewal while `await work(ticket)` runs as a task, and returns its result.
+
+        The task is cancelled when the lock is lost, the client starts to close or this call is cancelled. The lock is
+        released only after the task has finished. The options are those of `acquire`, except that `wait` is not
+        rounded up.
+
+        Raises:
+            AcquireError: The lock was not acquired, and `work` did not run.
+            LockLost: The hold ended before `work` did. Its `__cause__` is the exception of `work`, if any.
+        """
+        if not callable(work):
+            raise wrong_type("work", "callable", work)
+        acquires = scoped_acquires(key, min_work_budget, wait, lease, label, max_hold, limit, shared)
+        return await (await self._acquire_any(acquires))._run(work)
 
     def acquire(
         self,
@@ -142,8 +171,20 @@ class AsyncClient(BaseClient):
             ),
         )
 
+    async def _acquire_any(self, acquires: Iterator[Acquire]) -> AsyncTicket:
+        try:
+            return await self._claim(next(acquires), _current_owner())
+        except Timeout:  # the first timeout names the blocker, which a very short wait cannot learn
+            for acquire in acquires:
+                with suppress(Timeout):
+                    return await self._claim(acquire, _current_owner())
+            raise
+
     async def _acquire(self, check: Callable[[], Terms], owner: object) -> AsyncTicket:
-        engine, acquire = self._engine, Acquire(check(), now())
+        return await self._claim(Acquire(check(), now()), owner)
+
+    async def _claim(self, acquire: Acquire, owner: object) -> AsyncTicket:
+        engine = self._engine
         try:
             return AsyncTicket(engine, claim(acquire, await _ask(engine.driver, acquiring(acquire))), owner)
         except BaseException:
@@ -163,13 +204,13 @@ class AsyncClient(BaseClient):
 
     holders.__doc__ = Client.holders.__doc__
 
-    def watch(self, key: str) -> AsyncWatch:
-        return AsyncWatch(self, key)
+    def watch(self, key: str, *, on_stale: Callable[[AcquireError], object] | None = None) -> AsyncWatch:
+        return AsyncWatch(self, key, on_stale)
 
     watch.__doc__ = Client.watch.__doc__
 
     async def close(self) -> None:
-        """Releases the calling task's tickets, waits up to 5 s for other tasks to release theirs, and closes."""
+        """Releases the calling task's tickets, stops `with_lock` calls, waits up to 5 s for releases, and closes."""
         await _ask(self._engine.driver, self._close(_current_owner()))
 
     async def __aenter__(self) -> AsyncClient:
@@ -219,6 +260,36 @@ class AsyncTicket(BaseTicket):
         A coroutine runs as a task. An exception, a cancellation or a loop that does not run the callback is logged.
         """
         self._on_lost(callback, asyncio.get_running_loop())
+
+    async def _run(self, work: Callable[[AsyncTicket], Awaitable[T]]) -> T:
+        async def run() -> T:
+            self._enter(_current_owner())
+            try:
+                return await work(self)
+            finally:
+                self._invalidate()  # a later loss does not affect the work
+
+        task = asyncio.ensure_future(run())
+        ended, tell = _promise()
+        ended.add_done_callback(lambda _: ended.result() and task.cancel())
+        self._watch(tell)
+        cancelled = None
+        while not task.done():
+            try:
+                await asyncio.wait([task])
+            except asyncio.CancelledError as error:  # noqa: PERF203
+                cancelled = error
+                task.cancel()
+        failure = None if task.cancelled() else task.exception()
+        with self._reporting_loss(failure or cancelled):
+            if self._end_work():
+                try:
+                    await self.release()
+                except asyncio.CancelledError as error:  # the release continues in the background
+                    raise error from failure
+        if cancelled and not failure:
+            raise cancelled
+        return task.result()
 
     async def __aenter__(self) -> AsyncTicket:
         self._enter(_current_owner())
@@ -281,6 +352,8 @@ class AsyncWatch(BaseWatch):
                 state: KeyState = await _ask(engine.driver, querying(query))
                 if self._advance(state):
                     return state
+            if inspect.isawaitable(reporting := self._report_stale()):
+                await reporting
         raise StopAsyncIteration
 
     async def aclose(self) -> None:
@@ -298,7 +371,7 @@ class AsyncLock(BaseLock[AsyncTicket]):
     """A reusable async context manager and decorator, created by `AsyncClient.lock`. It is not reentrant."""
 
     def __init__(self, client: AsyncClient, terms: Terms) -> None:
-        super().__init__(terms, _current_owner)
+        super().__init__(terms, _current_owner, _has_finished)
         self._client = client
 
     async def __aenter__(self) -> AsyncTicket:

@@ -9,6 +9,8 @@ import ssl
 import sys
 import warnings
 import weakref
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any, Callable, NoReturn, TypeVar
 
 from ._broker import Broker
@@ -218,7 +220,9 @@ def claim(acquire: Acquire, outcome: Hold) -> Hold:
     is_taken, at = acquire.take(), now()
     left = outcome.remaining(at)
     if not is_taken or at >= acquire.claim_until:
-        raise Indeterminate
+        raise Indeterminate("the grant arrived in time, but the calling thread or event loop was blocked")
+    if outcome.loss is Loss.CLOSED:
+        raise Closed
     if left <= 0 or left < acquire.terms.budget:
         raise InsufficientLease(acquire.terms.budget, max(left, 0), outcome.token)
     return outcome
@@ -330,7 +334,8 @@ class BaseTicket(Handle):
         self._engine.driver.order(lambda *_: hold.watchers.remove(tell) if tell in hold.watchers else None)
 
     def _on_lost(self, callback: Callable[[Loss], object], loop: asyncio.AbstractEventLoop | None) -> None:
-        call, driver = LossCallback(self._hold, callback, loop), self._engine.driver
+        driver = self._engine.driver
+        call = LossCallback(self._hold, callback, loop, driver.workers)
 
         def tell(loss: Loss | None) -> None:
             if loss:
@@ -345,15 +350,39 @@ class BaseTicket(Handle):
         def end(outcome: ReleaseOutcome) -> None:
             if outcome is Released.NOT_HELD and self._outcome is Released.UNCONFIRMED:
                 outcome = Released.OVER  # the earlier, unconfirmed release may have ended the hold
-            if isinstance(outcome, Released):
-                self._outcome = outcome
-            tell(outcome)
+            tell(self._record(outcome) if isinstance(outcome, Released) else outcome)
 
         self._is_given_back = True
         if self._outcome and self._outcome.is_certain:
             tell(self._outcome)
         else:
             broker.release(at, self._hold.key, self._hold.token, end)
+
+    def _record(self, outcome: Released) -> Released:
+        """Stores and returns the outcome of the release. After a loss, an unanswered attempt is no sign of success."""
+        is_lost = outcome is Released.OVER and self._hold.loss not in (None, Loss.CLOSED)
+        self._outcome = Released.NOT_HELD if is_lost else outcome
+        return self._outcome
+
+    def _end_work(self) -> bool:
+        """Ends the validity of a scoped call's ticket. Returns whether the caller should release it and wait."""
+        self._invalidate()
+        if self.loss:  # the outcome would change nothing, and no server may be reachable
+            self.drop()
+        return not self.loss
+
+    @contextmanager
+    def _reporting_loss(self, error: BaseException | None) -> Iterator[None]:
+        """Surrounds a scoped call's release, and raises `LockLost` if the hold ended before the work did."""
+        try:
+            yield
+        except Rejected as refusal:
+            log.warning("cannot release %r (token %d): %s", self.key, self.token, refusal)
+        if self._hold.loss or self._outcome is Released.NOT_HELD:
+            lost = self._hold.lost_error(self._hold.loss or Loss.NOT_HELD)
+            if error is None or isinstance(error, Exception):
+                raise lost from error
+            log.warning("%s", lost)  # an interrupt, an exit or a cancellation must reach the caller
 
     def _refused(self, error: Rejected, is_failing: bool) -> None:
         """Handles a refused release at the end of a block, without hiding a loss or the block's own exception."""
@@ -370,7 +399,8 @@ class BaseTicket(Handle):
         if (loss or outcome is Released.NOT_HELD) and not is_failing:
             raise self._hold.lost_error(loss or Loss.NOT_HELD)
         if loss or outcome in (Released.NOT_HELD, Released.UNCONFIRMED):
-            log.warning("%s, token %d: release returned %s", self.key, self.token, outcome.value)
+            lost = f"; the lock was lost ({loss.value})" if loss else ""
+            log.warning("%s, token %d: release returned %s%s", self.key, self.token, outcome.value, lost)
 
     def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
         if self._is_given_back or is_finalizing() or self._hold.loss is Loss.CLOSED:

@@ -186,6 +186,9 @@ class Broker:
                 if acquire.link is None:
                     self._fail(now, acquire, Closed())
                 acquire.fail(Indeterminate())
+            for hold in self.holds.snapshot():
+                if hold.terms.is_scoped:  # stops the work now, so that its release arrives before the client has closed
+                    hold.lose(Loss.CLOSED)
 
     def abandon(self, now: float, holds: list[Hold], release: bool) -> None:
         """Invalidates live tickets so that closing does not wait for them. Unless released, their leases expire."""
@@ -207,6 +210,7 @@ class Broker:
         for hold in self.holds.snapshot():
             if hold.watchers or hold.terms.auto_renew:
                 hold.lose(Loss.CLOSED)
+        self._timers.clear()
         self.is_closed = True
         for tell in self._closers:
             tell(None)
@@ -392,16 +396,19 @@ class Broker:
 
     def _look_at_acquire(self, now: float, acquire: Acquire) -> None:
         if acquire.is_answered:
-            if now >= acquire.claim_until and acquire.take():  # the caller did not claim the grant in time (CA-7)
+            if now < acquire.claim_until:
+                self._timers.wake(acquire.claim_until, acquire)
+            elif acquire.take():  # the caller did not claim the grant in time (CA-7)
                 self.cancel(now, acquire)
         elif acquire.request_id:
             self._resuming.handle_timeout(now, acquire)
         elif acquire.link is None:
+            self._resuming.excuse_pause(now, acquire)
             if now >= acquire.deadline:
                 self._end(acquire, self.links.why_unsent(acquire))
             elif now >= acquire.pauses_until:
                 self._unsent[acquire.owner] = acquire
-        elif now >= acquire.deadline + acquire.terms.grace:
+        elif now >= acquire.answer_by:
             acquire.fail(Indeterminate())
             failure = Failure(Kind.OVERDUE, f"{acquire.link.address}: request timed out")
             self._sessions.drain(now, acquire.link, failure)

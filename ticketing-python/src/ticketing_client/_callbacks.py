@@ -13,19 +13,21 @@ from typing import Any, Callable
 from ._exit import exit_program, limit_thread_wait
 from ._holds import Hold
 from ._results import Loss
-from ._runtime import SpareThread, active_gevent, blocked_signals, log, pause_until, set_blocked_signals
+from ._runtime import active_gevent, blocked_signals, log, pause_until, set_blocked_signals
+from ._workers import Job, Workers
 
 START_TIMEOUT = 2.0  # until a callback that has not started is reported
 EXIT_TIMEOUT = 5.0
 
 _unfinished: set[LossCallback] = set()
-_spare = SpareThread()
 
 
 class LossCallback:
     """A callback for `loop`, or else for a new greenlet or thread. It must be created by the registering thread."""
 
-    def __init__(self, hold: Hold, callback: Callable[[Loss], object], loop: asyncio.AbstractEventLoop | None) -> None:
+    def __init__(
+        self, hold: Hold, callback: Callable[[Loss], object], loop: asyncio.AbstractEventLoop | None, workers: Workers
+    ) -> None:
         if not callable(callback):
             raise TypeError(f"callback must be callable, not {type(callback).__name__}")
         if loop is None and inspect.iscoroutinefunction(callback):
@@ -40,14 +42,13 @@ class LossCallback:
         elif gevent := active_gevent():
             self._spawn = partial(gevent.get_hub().loop.run_callback_threadsafe, gevent.spawn)
         else:
-            self._spawn, self._uses_thread = partial(_start_thread, blocked_signals()), True
-            _spare.prepare()
+            self._spawn, self._uses_thread = partial(_run_in_thread, workers, blocked_signals()), True
 
     def start(self, loss: Loss) -> None:
         _unfinished.add(self)
         try:
             self._spawn(partial(self._run, loss))
-        except (RuntimeError, ValueError) as error:  # no more threads, or the event loop is closed
+        except (RuntimeError, ValueError) as error:  # the event loop is closed, or the client without a free thread
             log.error("the lock is lost, but %s cannot run: %s", self._name, error)
             _unfinished.discard(self)
 
@@ -99,17 +100,17 @@ class LossCallback:
             log.error("%s raised %r", self._name, error, exc_info=error)
 
 
-def _start_thread(signals: Any, call: Callable[[], None]) -> None:
+def _run_in_thread(workers: Workers, signals: Any, call: Job) -> None:
     def run() -> None:
         # Client threads block signals, and a subprocess that the callback starts would inherit that mask.
+        before = blocked_signals()
         set_blocked_signals(signals)
-        call()
+        try:
+            call()
+        finally:
+            set_blocked_signals(before)
 
-    try:
-        threading.Thread(target=run, name="ticketing-callback", daemon=True).start()
-    except RuntimeError:
-        if not _spare.submit(run):
-            raise
+    workers.run(run, lambda job: threading.Thread(target=job, name="ticketing-callback", daemon=True).start())
 
 
 def finish_callbacks() -> None:

@@ -6,20 +6,27 @@ import functools
 import inspect
 import math
 import sys
+import threading
 import weakref
+from collections.abc import Iterator
+from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast
 
 from ._base import BaseClient, BaseTicket, acquiring, claim, querying, unwrap
 from ._lock import BaseLock, ExitMethod
 from ._requests import Acquire
-from ._results import Closed, Indeterminate, Loss, Rejected, Released, Unconfirmed
+from ._results import AcquireError, Closed, Indeterminate, Loss, Rejected, Released, Timeout, Unconfirmed
 from ._runtime import Mailbox, active_gevent, now, thread_id
+from ._scope import Stop, scoped_acquires
 from ._state import KeyState
 from ._terms import Duration, Keys, Terms, seconds, wrong_type
 from ._watch import BaseWatch
 
+T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
+
+_LAZY = "a generator or coroutine would run after the lock is released; use `with` inside it, or AsyncClient"
 
 
 def _current_owner() -> object:
@@ -31,8 +38,60 @@ def _has_finished(owner: Any) -> bool:
     return owner not in sys._current_frames() if isinstance(owner, int) else getattr(owner(), "dead", True)
 
 
+def _check_eager(name: str, function: object) -> None:
+    if not callable(function):
+        raise wrong_type(name, "callable", function)
+    inner = inspect.unwrap(function)
+    if inspect.isgeneratorfunction(inner) or inspect.isasyncgenfunction(inner) or inspect.iscoroutinefunction(function):
+        raise TypeError(_LAZY)
+
+
+def _finished(result: T) -> T:
+    if inspect.iscoroutine(result):
+        result.close()
+    if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise TypeError(_LAZY)
+    return result
+
+
 class Client(BaseClient):
     __doc__ = BaseClient.__doc__
+
+    def with_lock(
+        self,
+        key: Keys,
+        work: Callable[[Ticket, threading.Event], T],
+        *,
+        wait: Duration = 0,
+        lease: Duration = 30,
+        min_work_budget: Duration = 0,
+        label: str | None = None,
+        max_hold: Duration | None = None,
+        limit: int | None = None,
+        shared: bool = False,
+    ) -> T:
+        """Holds a lock with automatic renewal while `work(ticket, stop)` runs in this thread, and returns its result.
+
+        `stop` is set when the lock is lost or the client starts to close. It is also set when `work` ends, before the
+        release, for any threads that `work` has left behind. The options are those of `acquire`, except that `wait` is
+        not rounded up.
+
+        Raises:
+            AcquireError: The lock was not acquired, and `work` did not run.
+            LockLost: The hold ended before `work` did. Its `__cause__` is the exception of `work`, if any.
+        """
+        _check_eager("work", work)
+        ticket = self._acquire_any(scoped_acquires(key, min_work_budget, wait, lease, label, max_hold, limit, shared))
+        stop = Stop(ticket._hold)
+        try:
+            ticket._enter(_current_owner())
+            ticket._watch(lambda _: stop.set())
+            result = _finished(work(ticket, stop))
+        except BaseException as error:
+            ticket._leave(stop, error)
+            raise
+        ticket._leave(stop, None)
+        return result
 
     def acquire(
         self,
@@ -127,8 +186,20 @@ class Client(BaseClient):
             ),
         )
 
+    def _acquire_any(self, acquires: Iterator[Acquire]) -> Ticket:
+        try:
+            return self._claim(next(acquires))
+        except Timeout:  # the first timeout names the blocker, which a very short wait cannot learn
+            for acquire in acquires:
+                with suppress(Timeout):
+                    return self._claim(acquire)
+            raise
+
     def _acquire(self, terms: Terms) -> Ticket:
-        engine, acquire = self._engine, Acquire(terms, now())
+        return self._claim(Acquire(terms, now()))
+
+    def _claim(self, acquire: Acquire) -> Ticket:
+        engine = self._engine
         try:
             hold = engine.direct.acquire(acquire)
             if hold is None:
@@ -157,17 +228,20 @@ class Client(BaseClient):
         finally:
             engine.stop(query)
 
-    def watch(self, key: str) -> Watch:
+    def watch(self, key: str, *, on_stale: Callable[[AcquireError], object] | None = None) -> Watch:
         """Returns an iterator that yields the key's current state, and then a new state whenever its holders change.
 
         It may skip intermediate states, but never goes back to an older one and always reaches the latest. It waits
         through failovers and outages, and ends when it or the client is closed. Iteration raises `Unsupported`,
         `Auth` or `Forbidden` if the servers refuse the watch.
+
+        If no leader has confirmed the view for 9 s, the iterating thread or task calls `on_stale(cause)` once, and
+        keeps waiting. The next confirmed state is then yielded even if it is unchanged.
         """
-        return Watch(self, key)
+        return Watch(self, key, on_stale)
 
     def close(self) -> None:
-        """Releases the calling thread's tickets, waits up to 5 s for other threads to release theirs, and closes."""
+        """Releases the calling thread's tickets, stops `with_lock` calls, waits up to 5 s for releases, and closes."""
         self._engine.driver.wait(self._close(_current_owner()), None)
 
     def __enter__(self) -> Client:
@@ -193,8 +267,8 @@ class Ticket(BaseTicket):
             if is_first and self._hold.request_id and not engine.driver.is_inherited:
                 outcome = unwrap(engine.direct.release(self._hold))
                 if outcome:
-                    self._outcome, self._is_given_back = outcome, True
-                    return outcome
+                    self._is_given_back = True
+                    return self._record(outcome)
             return unwrap(engine.driver.wait(self._give_back, Released.UNCONFIRMED))
         except BaseException:  # an interrupt may have come before the release was sent
             self.drop()
@@ -233,6 +307,16 @@ class Ticket(BaseTicket):
         """
         self._on_lost(callback, None)
 
+    def _leave(self, stop: Stop, error: BaseException | None) -> None:
+        try:
+            with self._reporting_loss(error):
+                stop.set()
+                if self._end_work():
+                    self.release()
+        except BaseException:  # an interrupt may have come before the release
+            self.drop()
+            raise
+
     def __enter__(self) -> Ticket:
         self._enter(_current_owner())
         return self
@@ -261,6 +345,7 @@ class Watch(BaseWatch):
                 state: KeyState = unwrap(engine.driver.wait(querying(query), Closed()))
                 if self._advance(state):
                     return state
+            self._report_stale()
         raise StopIteration
 
     def __enter__(self) -> Watch:
@@ -274,7 +359,7 @@ class Lock(BaseLock[Ticket]):
     """A reusable, thread-safe context manager and decorator, created by `Client.lock`. It is not reentrant."""
 
     def __init__(self, client: Client, terms: Terms) -> None:
-        super().__init__(terms, _current_owner)
+        super().__init__(terms, _current_owner, _has_finished)
         self._client = client
 
     def __enter__(self) -> Ticket:
@@ -302,25 +387,12 @@ class Lock(BaseLock[Ticket]):
 
     def __call__(self, function: F) -> F:
         """Returns a function that holds the lock during each call of `function`."""
-        lazy = "a generator or coroutine would run after the lock is released; use `with` inside it, or AsyncClient"
-        if not callable(function):
-            raise wrong_type("function", "callable", function)
-        inner = inspect.unwrap(function)
-        if (
-            inspect.isgeneratorfunction(inner)
-            or inspect.isasyncgenfunction(inner)
-            or inspect.iscoroutinefunction(function)
-        ):
-            raise TypeError(lazy)
+        _check_eager("function", function)
 
         @functools.wraps(function)
         def locked(*args: Any, **kwargs: Any) -> Any:
             with self:
                 result = function(*args, **kwargs)
-            if inspect.iscoroutine(result):
-                result.close()
-            if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
-                raise TypeError(lazy)
-            return result
+            return _finished(result)
 
         return cast(F, locked)

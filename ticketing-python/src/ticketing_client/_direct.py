@@ -135,7 +135,8 @@ class Direct:
         if broker.is_closing:
             acquire.may_hold = False
             return None
-        frame = connection.exchange(*acquire.next_copy(sent_at, connection.link.stamp), sent_at + TIMEOUT)
+        copy = acquire.next_copy(sent_at, connection.link.stamp)
+        frame = connection.exchange(*copy, min(sent_at + TIMEOUT, acquire.deadline))
         if frame is None:
             return None
         if frame.op == "S":
@@ -168,7 +169,8 @@ class Direct:
 
     def release(self, hold: Hold) -> ReleaseOutcome | None:
         """Returns the outcome, or `None` if nothing was executed."""
-        connection = self._take() if self._broker.is_idle else None
+        # The broker wakes the hold's watchers before it sends the release.
+        connection = self._take() if self._broker.is_idle and not hold.watchers else None
         if connection is None:
             return None
         frame = connection.exchange(b"R", release_payload(hold.token, hold.key), now() + TIMEOUT)

@@ -20,7 +20,6 @@ from ._requests import Link, Tell
 from ._runtime import (
     ForkGuard,
     Mailbox,
-    SpareThread,
     forget_parent,
     has_other_threads,
     log,
@@ -34,6 +33,7 @@ from ._runtime import (
 from ._sessions import Action, Do
 from ._sockets import NO_SIGPIPE, end_with_reset, hang_up, reach, reason, reraise_if_interrupt
 from ._uwsgi import UNSAFE_FORK, is_uwsgi_master, may_fork_unsafely
+from ._workers import RETRY_INTERVAL, Workers
 
 T = TypeVar("T")
 U = TypeVar("U")
@@ -47,7 +47,6 @@ LONGEST_SELECT = 1.0
 SETTLE_TIMEOUT = 5.0
 
 _running: set[Driver] = set()
-_spare = SpareThread()
 
 
 class Driver:
@@ -66,20 +65,24 @@ class Driver:
         self.pid = os.getpid()
         self.on_stop: Callable[[], None] = lambda: None
         self._orders: deque[Order] = deque()
-        self._is_over = False
+        self._is_over = self._is_obeying = False
         self._has_warned = False  # about a uWSGI master
         self._is_parked = False  # the thread is blocked and does not need the GIL
         self._jobs: set[Callable[[], None]] = set()  # running on other threads
         self._checks: deque[tuple[float, Callable[[], str | None]]] = deque()
         self._sockets: dict[Link, socket.socket] = {}
+        self.workers = Workers()
         self._wake, self._waker = (open_socket(end.family, end.detach()) for end in socket.socketpair())
         self._wake.setblocking(False)
         self._waker.setblocking(False)
         if sys.is_finalizing():  # a new thread would never run
             self._stop()
             return
-        self._thread = start_thread(self._run)
-        _spare.prepare()
+        try:
+            self._thread = start_thread(self._run)
+        except RuntimeError:  # no more threads
+            self._stop()
+            raise
         _running.add(self)
         _end_with_worker()
 
@@ -89,7 +92,7 @@ class Driver:
 
     @property
     def is_idle(self) -> bool:
-        return not self._orders
+        return not (self._orders or self._is_obeying)
 
     def order(self, order: Order) -> None:
         """Queues a function for the I/O thread. It does nothing in a forked child."""
@@ -193,6 +196,7 @@ class Driver:
         self._is_over = True
         _running.discard(self)
         self._obey()
+        self.workers.stop()
 
     def _obey(self) -> None:
         while self._orders:
@@ -204,7 +208,9 @@ class Driver:
 
     def _serve(self, at: float) -> float | None:
         """Runs all pending work, and returns the timeout for the next poll."""
+        self._is_obeying = True  # a direct acquire must not overtake the cancel or release that an order starts
         self._obey()
+        self._is_obeying = False
         self._broker.handle_timeout(at)
         is_master = is_uwsgi_master()
         if is_master and not self._has_warned and self._has_work() and may_fork_unsafely():
@@ -225,6 +231,8 @@ class Driver:
         if self._broker.warnings:
             self._log_warnings()
         due = self._broker.poll_timeout()
+        if self.workers.retry():
+            due = min(now() + RETRY_INTERVAL, math.inf if due is None else due)
         if self._checks:
             due = min(self._checks[0][0], math.inf if due is None else due)
         # A uWSGI master also wakes once a second, so regular wake-ups would tend to coincide with its forks.
@@ -239,10 +247,7 @@ class Driver:
             for message in messages:
                 log.warning("%s", message)
 
-        try:
-            self._start_job(write)
-        except RuntimeError:  # no more threads
-            write()
+        self._start_job(write)
 
     def _start_job(self, job: Callable[[], None]) -> None:
         def run() -> None:
@@ -252,12 +257,7 @@ class Driver:
                 self._jobs.discard(job)
 
         self._jobs.add(job)
-        try:
-            start_thread(run)
-        except RuntimeError:
-            if not _spare.submit(run):
-                self._jobs.discard(job)
-                raise
+        self.workers.run(run)
 
     def _write(self, link: Link, data: bytes) -> None:
         try:
@@ -290,11 +290,8 @@ class Driver:
     def _do(self, action: Action) -> None:
         link = action.link
         if action.do is Do.CONNECT:
-            try:
-                if not self._broker.is_closed:
-                    self._start_job(partial(self._connect, link, link.session))
-            except RuntimeError as error:  # no more threads
-                self._broker.handle_end(now(), link, reason(error))
+            if not self._broker.is_closed:
+                self._start_job(partial(self._connect, link, link.session))
             return
         connection = self._sockets.get(link)
         if connection is None:

@@ -65,9 +65,12 @@ class Extension:
             raise ProtocolError(f"{frame.op!r} is not a reply to {sent.op.decode()!r}")
         if frame.op != "Q":
             sent.forget()
+        is_redirect = frame.op == "M" or (frame.op == "E" and frame.payload in (b"not_active", b"no_leader"))
+        if (is_redirect or frame.op == "I") and isinstance(sent.request, Acquire):
+            self._acquires.extend_deadline(sent.request)
         if frame.op == "I":
             self.retry(now, sent, f"{link.address}: outcome unknown", may_have_run=True)
-        elif frame.op == "M" or (frame.op == "E" and frame.payload in (b"not_active", b"no_leader")):
+        elif is_redirect:
             self._redirect(now, sent, frame)
         elif frame.op == "E":
             self._reject(now, sent, frame.payload.decode())

@@ -23,6 +23,7 @@ class Hold:
     """
 
     siblings: set[Hold] | None = None  # for a limit above 1, this client's holds of the key
+    is_abandoned: Callable[[], bool] | None = None  # whether the `with` block can no longer end
 
     def __init__(
         self, terms: Terms, token: int, valid_until: float, now: float, request_id: bytes = b"", slot: int = 0

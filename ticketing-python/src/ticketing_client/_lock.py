@@ -94,8 +94,8 @@ class BaseLock(Handle, Generic[K]):
 
     _UNPICKLABLE = "create the lock in the process that uses it"
 
-    def __init__(self, terms: Terms, current_owner: Callable[[], object]) -> None:
-        self._terms, self._current_owner = terms, current_owner
+    def __init__(self, terms: Terms, current_owner: Callable[[], object], has_finished: Callable[[Any], bool]) -> None:
+        self._terms, self._current_owner, self._has_finished = terms, current_owner, has_finished
         self._blocks: dict[Block[K], None] = {}  # oldest first
 
     @property
@@ -152,6 +152,9 @@ class BaseLock(Handle, Generic[K]):
         block = Block(self, ticket, self._current_owner())
         if lookup:
             lookup.block, block.lookup = block, weakref.ref(lookup)
+            # The owner's end alone proves nothing, because a block may pass to another thread with its exit method.
+            exit_method, owner, has_finished = block.lookup, block.owner, self._has_finished
+            ticket._hold.is_abandoned = lambda: not exit_method() and has_finished(owner)
         _entered.set((*(other for other in _entered.get() if other()), weakref.ref(block)))
         self._blocks[block] = None
         return ticket

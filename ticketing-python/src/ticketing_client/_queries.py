@@ -72,6 +72,8 @@ class Queries:
 
     def retry(self, now: float, query: Query, reason: str) -> None:
         query.latest, query.sent_away = None, reason
+        if query.is_urgent:
+            query.wait = 0
         self._pause(query, now + retry_pause(query.pauses))
         query.pauses += 1
 
@@ -79,8 +81,12 @@ class Queries:
         """Resends immediately, without waiting for a node that is no longer the leader."""
         self._withdraw(query)
         self.due[query] = None
+        if query.is_urgent:
+            query.wait = 0
 
     def handle_timeout(self, now: float, query: Query) -> None:
+        if query.excuse_pause(now):
+            self._timers.wake(query.deadline, query)
         if now >= query.deadline:
             if query.latest and not query.sent_away:
                 query.sent_away = f"{query.latest.link.address}: no reply"

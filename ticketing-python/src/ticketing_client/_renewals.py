@@ -44,7 +44,13 @@ class Renewals:
             return
         if now >= hold.renew_at:
             hold.renew_at = math.inf
-            self._start(Renewal(hold, hold.terms.lease, hold.valid_until, None))
+            if hold.is_abandoned and hold.is_abandoned():
+                self._warnings.append(
+                    f"the thread or task that held {hold.key.decode()!r} (token {hold.token}) ended without leaving "
+                    "the lock; its lease will expire"
+                )
+            else:
+                self._start(Renewal(hold, hold.terms.lease, hold.valid_until, None))
         if hold.watchers and now >= hold.check_at:
             hold.check_at = hold.valid_until
             self._timers.wake(hold.check_at, hold)

@@ -22,13 +22,38 @@ RELEASE_TIMEOUT = 5.0  # CR-1
 PING_DELAY = 2.0  # XF-4
 PING_TIMEOUT = 3.0
 WATCH_WAIT = 60  # bounds the lifetime of a query whose event loop has stopped
+CLAIM_TIMEOUT = 30.0  # after the deadline, for a blocked event loop to take a grant that arrived in time
+TRY_TIMEOUT = 5.0  # of a wait of 0, for connecting and the round trip (CA-6)
+EXTENDED_GRACE = 0.5  # the most time for a reply after a deadline that has moved
+PAUSE = 0.5  # a timer that is this late shows that the process was not running
+RESUME_TIME = 1.0
 
 AcquireOutcome = Union[Hold, AcquireError]
 ReleaseOutcome = Union[Released, AcquireError]
 QueryOutcome = Union[KeyState, AcquireError]
 
 
-class Acquire:
+class Deadlined:
+    """A request with a deadline."""
+
+    deadline: float
+    _is_deadline_final = False
+
+    def excuse_pause(self, now: float) -> bool:
+        """Moves the deadline, once, if it passed while the process was not running. Returns whether it moved.
+
+        The request may be unsent, or its reply unread, through no fault of the server.
+        """
+        if now < self.deadline or self._is_deadline_final:
+            return False
+        self._is_deadline_final = True
+        if now < self.deadline + PAUSE:
+            return False
+        self.deadline = now + RESUME_TIME
+        return True
+
+
+class Acquire(Deadlined):
     """An acquire, from the call until its final reply, even if the caller abandons it first (CA-11)."""
 
     tell: Tell[AcquireOutcome] | None = None  # until the caller has a result
@@ -48,12 +73,12 @@ class Acquire:
     explain_at = math.inf  # when to query for the blocker
     lacking_since = math.inf  # see `Links.has_lost_sharing`
 
-    def __init__(self, terms: Terms, now: float) -> None:
+    def __init__(self, terms: Terms, now: float, exact_deadline: float | None = None) -> None:
         self.terms, self.started, self.features = terms, now, terms.features
         self.cancels: list[Sent] = []
         self.owner = 0  # assigned by the broker
-        # CA-1. A wait of 0 allows 5 s for connecting and the round trip (CA-6).
-        self.deadline = now + (terms.wait or 5)
+        self.deadline = self.queue_until = exact_deadline or now + (terms.wait or TRY_TIMEOUT)  # CA-1
+        self.is_exact = exact_deadline is not None
         self.is_wanted = True
         self.is_answered = False
         self.grant: Hold | None = None
@@ -67,7 +92,7 @@ class Acquire:
 
     def wait_left(self, now: float) -> int:
         """Returns the wait to encode: the remaining time, rounded up (CA-2)."""
-        return max(min(math.ceil(self.deadline - now), self.terms.wait), 0)
+        return max(min(math.ceil(self.queue_until - now), self.terms.wait), 0)
 
     def reset_request_id(self) -> None:
         # The OS generator has no state that a forked child could repeat.
@@ -91,9 +116,14 @@ class Acquire:
         return Hold(self.terms, token, lease_start + self.terms.lease * (1 - DRIFT), now, self.request_id, slot)
 
     @property
+    def answer_by(self) -> float:
+        """When the caller stops waiting for a definite result (CA-12)."""
+        return max(self.queue_until + self.terms.grace, self.deadline + min(self.terms.grace, EXTENDED_GRACE))
+
+    @property
     def claim_until(self) -> float:
         """When an unclaimed grant is released (CA-7)."""
-        return self.deadline + (self.terms.grace if self.request_id else 0)
+        return self.deadline + (CLAIM_TIMEOUT if self.request_id else 0)
 
     @property
     def is_over(self) -> bool:
@@ -148,7 +178,8 @@ class Release:
 
     def end(self, outcome: ReleaseOutcome) -> None:
         self.is_over = True
-        for _, tell in self.callers:
+        callers, self.callers = self.callers, []  # a leftover timer must not keep their tickets alive
+        for _, tell in callers:
             tell(outcome)
 
 
@@ -164,10 +195,11 @@ class Renewal:
         self.pauses_until = 0.0
 
 
-class Query:
+class Query(Deadlined):
     """A query for the holders of a key. With a version, the server waits for a change (WA-2)."""
 
     features = SHARING
+    is_urgent = False  # a retry does not wait for a change
 
     def __init__(self, key: bytes, now: float, version: bytes = b"", timeout: float | None = None) -> None:
         self.key, self.started, self.version = key, now, version

@@ -62,7 +62,7 @@ class ConfigError(TicketingError, ValueError):
 
 
 class LockLost(TicketingError):
-    """The hold ended before a `with` block finished, or before a renewal.
+    """The hold ended before `with_lock`'s work or a `with` block finished, or before a renewal.
 
     Another client may have held the lock concurrently. Only a resource that checks fencing tokens was protected.
     """

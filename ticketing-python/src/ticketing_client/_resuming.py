@@ -10,12 +10,13 @@ from ._holds import DRIFT, Hold, Holds
 from ._links import Links
 from ._queries import Queries
 from ._releases import BACKGROUND_TIMEOUT, SECOND_TRY, Releases, retry_pause
-from ._requests import Acquire, Query, QueryOutcome, Sent
+from ._requests import TRY_TIMEOUT, Acquire, Query, QueryOutcome, Sent
 from ._results import AcquireError, Busy, Indeterminate, InsufficientLease, Timeout, Unsupported
 from ._state import KeyState, find_blocker
 from ._timers import Timers
 
 EXPLAIN_LEAD = 0.25  # how long before its deadline a waiter queries for its blocker
+RESERVATION_TIME = 1.5  # the resume period of a new leader (XA-7), and a commit
 REPLY_TIME = 0.1  # the allowance for the server's `T` to arrive
 
 
@@ -46,10 +47,31 @@ class Resuming:
             acquire.reset_request_id()
         self.active[acquire] = self.due[acquire] = None
 
+    def excuse_pause(self, now: float, acquire: Acquire) -> None:
+        if acquire.excuse_pause(now):
+            self._set_timers(acquire)
+
+    def extend_deadline(self, acquire: Acquire, until: float = math.inf) -> None:
+        """Gives a short wait the time that a try has to outlast a leader change (XA-3)."""
+        until = min(until, acquire.started + TRY_TIMEOUT)
+        follows_try = acquire.is_exact and acquire.terms.wait == 1
+        if (
+            until > acquire.deadline
+            and acquire.terms.grace
+            and not (follows_try or acquire.error or acquire.is_answered)
+        ):
+            acquire.deadline = until
+            self._set_timers(acquire)
+
+    def _set_timers(self, acquire: Acquire) -> None:
+        self._timers.wake(acquire.deadline, acquire)
+        self._timers.wake(acquire.answer_by, acquire)
+
     def transmit(self, now: float) -> None:
         stalled: dict[Acquire, None] = {}  # those that need sharing, which must not hold up the others
         while self.due:
             acquire = next(iter(self.due))
+            self.excuse_pause(now, acquire)
             if acquire.cancel_until is None and now >= acquire.deadline:
                 self._expire(now, acquire)
                 continue
@@ -85,6 +107,7 @@ class Resuming:
             self.due[acquire] = None
 
     def handle_timeout(self, now: float, acquire: Acquire) -> None:
+        self.excuse_pause(now, acquire)
         if acquire.explain_at <= now < acquire.deadline:
             self._query_blocker(now, acquire)
         if now >= acquire.deadline and acquire.error is None:
@@ -100,7 +123,7 @@ class Resuming:
             self._finish(acquire)
             acquire.fail(self._indeterminate(acquire))
             return
-        if now >= acquire.deadline + acquire.terms.grace:
+        if now >= acquire.answer_by:
             acquire.fail(self._indeterminate(acquire))
         if now >= acquire.pauses_until and (acquire.latest is None or acquire.cancel_until is not None):
             self.due[acquire] = None
@@ -108,7 +131,8 @@ class Resuming:
     @staticmethod
     def _cancel_at(acquire: Acquire) -> float:
         # At the deadline the server's `T` is about to arrive. Waiting for it saves a cancel, which costs a Raft commit.
-        return acquire.deadline + (acquire.terms.grace / 4 if acquire.latest and not acquire.may_hold else 0)
+        expects_reply = acquire.latest and not (acquire.may_hold or acquire.is_exact)
+        return acquire.deadline + ((acquire.answer_by - acquire.deadline) / 4 if expects_reply else 0)
 
     def _plan_explanation(self, acquire: Acquire, sent: Sent) -> None:
         """Schedules a query if the client will cancel before the server explains the timeout (SH-13).
@@ -142,6 +166,7 @@ class Resuming:
         if frame.op == "C":
             self._settle(now, acquire)
         elif frame.op == "Q":
+            self.extend_deadline(acquire, now + RESERVATION_TIME)
             if sent is acquire.latest or not acquire.position:
                 acquire.position, acquire.sent_away, acquire.pauses = frame.payload, None, 0
                 self._plan_explanation(acquire, sent)
@@ -196,6 +221,7 @@ class Resuming:
         left = hold.remaining(now)
         is_enough = left > 0 and left >= terms.budget
         has_drifted = (queued_ms / 1000 + terms.lease) * DRIFT > terms.lease / 10
+        self.excuse_pause(now, acquire)
         if now >= acquire.deadline:
             self.give_up(now, acquire, Timeout())
         elif has_drifted or not (is_enough or acquire.is_refreshed):

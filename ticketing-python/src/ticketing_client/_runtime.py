@@ -9,7 +9,6 @@ import _thread
 import codecs
 import logging
 import os
-import queue
 import select
 import signal
 import socket
@@ -30,8 +29,9 @@ log = logging.getLogger("ticketing_client")
 for _codec in ("idna", "punycode"):
     codecs.lookup(_codec)
 
-# The clock that advances during suspend (CD-5), which `time.monotonic` does not.
-_CLOCK = time.CLOCK_MONOTONIC if sys.platform == "darwin" else getattr(time, "CLOCK_BOOTTIME", None)
+# The clock that advances during suspend (CD-5), which `time.monotonic` does not. Apple's CLOCK_MONOTONIC is derived
+# from the wall clock, and can step backwards.
+_CLOCK = getattr(time, "CLOCK_MONOTONIC_RAW" if sys.platform in ("darwin", "ios") else "CLOCK_BOOTTIME", None)
 now: Callable[[], float] = time.monotonic if _CLOCK is None else partial(time.clock_gettime, _CLOCK)
 
 _LONGEST_WAIT = 3600.0
@@ -89,36 +89,12 @@ def pause_until(condition: Callable[[], object], timeout: float) -> None:
         original(time, "sleep")(0.001)
 
 
-class SpareThread:
-    """A thread that is started in advance on Python 3.12, which cannot start one after the main thread returns."""
-
-    def __init__(self) -> None:
-        self._jobs: dict[int, queue.SimpleQueue[Callable[[], object]]] = {}  # by process
-
-    def prepare(self) -> None:
-        if sys.version_info[:2] == (3, 12) and os.getpid() not in self._jobs:
-            with suppress(RuntimeError):
-                start_thread(self._run)
-                pause_until(lambda: os.getpid() in self._jobs, 5)
-
-    def submit(self, job: Callable[[], object]) -> bool:
-        """Queues `job`, or returns false if there is no spare thread."""
-        jobs = self._jobs.get(os.getpid())
-        if jobs is not None:
-            jobs.put(job)
-        return jobs is not None
-
-    def _run(self) -> None:
-        jobs = original(queue, "SimpleQueue")()
-        while self._jobs.setdefault(os.getpid(), jobs) is jobs:
-            try:
-                jobs.get()()
-            except BaseException:  # noqa: PERF203
-                log.exception("a background job failed")
-
-
 def _client_thread(function: Callable[..., object], arguments: tuple[object, ...]) -> None:
-    function(*arguments)
+    try:
+        function(*arguments)
+    finally:
+        # Logging registers the thread with `threading`, which before Python 3.13 would list it forever.
+        getattr(sys.modules.get("threading"), "_active", {}).pop(thread_id(), None)
 
 
 def has_other_threads() -> bool:

@@ -136,6 +136,7 @@ class Terms(NamedTuple):
     max_hold: float
     limit: int
     features: int  # the mask that a connection needs to carry this acquire
+    is_scoped: bool = False  # by `with_lock`
 
     @property
     def key(self) -> bytes:

@@ -28,6 +28,9 @@ class Timers:
             heapq.heapify(self._heap)
             self._most = max(1024, 2 * len(self._heap))
 
+    def clear(self) -> None:
+        self._heap = []
+
     def take_due(self, now: float) -> Timed | None:
         due = self.next()
         return None if due is None or due > now else heapq.heappop(self._heap)[2]

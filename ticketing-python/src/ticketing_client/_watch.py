@@ -5,13 +5,18 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import Callable
 
 from ._base import BaseClient, Engine, Handle
 from ._requests import Query
-from ._results import Closed
+from ._results import AcquireError, Closed
 from ._runtime import now
 from ._state import KeyState
-from ._terms import check_key
+from ._terms import check_key, wrong_type
+
+STALE_AFTER = 9.0  # without a confirmed reply; it covers one poll and a failover
+POLL_WAIT = 4
+LATE_TIMEOUT = 1.0  # for the first query after the caller has been away
 
 
 class BaseWatch(Handle):
@@ -23,8 +28,12 @@ class BaseWatch(Handle):
 
     _UNPICKLABLE = "create the watch in the process that uses it"
 
-    def __init__(self, client: BaseClient, key: str) -> None:
+    def __init__(self, client: BaseClient, key: str, on_stale: Callable[[AcquireError], object] | None = None) -> None:
         self._client, self._key = client, check_key(key)
+        if not (on_stale is None or callable(on_stale)):
+            raise wrong_type("on_stale", "callable", on_stale)
+        self._on_stale, self._confirmed_at, self._is_stale = on_stale, now(), False
+        self._unreported: AcquireError | None = None
         if client._is_closed:
             raise Closed
         self._version = b""
@@ -41,7 +50,7 @@ class BaseWatch(Handle):
     def _querying(self) -> Iterator[tuple[Engine, Query]]:
         """Provides the next query, and stops it if the caller is interrupted. `Closed` closes the watch."""
         pid, version = os.getpid(), self._version
-        running = engine, query = self._client._engine, Query(self._key, now(), version)
+        running = engine, query = self._client._engine, self._query(version)
         try:
             if self._running.setdefault(pid, running) is not running or self._version is not version:
                 raise RuntimeError("another thread or task is iterating over this watch; create one watch for each")
@@ -50,14 +59,33 @@ class BaseWatch(Handle):
             yield running
         except Closed:
             self._is_closed = True
+        except AcquireError as error:
+            if now() < query.deadline:
+                raise
+            if not self._is_stale:
+                self._is_stale, self._unreported = True, error
         finally:
             if self._running.get(pid) is running:
                 del self._running[pid]
             engine.stop(query)
 
+    def _query(self, version: bytes) -> Query:
+        at = now()
+        if self._on_stale is None:
+            return Query(self._key, at, version)
+        age = at - self._confirmed_at
+        query = Query(self._key, at, version, STALE_AFTER if self._is_stale else max(STALE_AFTER - age, LATE_TIMEOUT))
+        query.wait, query.is_urgent = POLL_WAIT if version and age < LATE_TIMEOUT else 0, True
+        return query
+
+    def _report_stale(self) -> object:
+        cause, self._unreported = self._unreported, None
+        return self._on_stale(cause) if cause and self._on_stale else None
+
     def _advance(self, state: KeyState) -> bool:
         """Returns whether to pass `state` to the caller. A query also returns when its wait ends without a change."""
-        is_new, self._version = state.version != self._version, state.version
+        is_new = self._is_stale or state.version != self._version
+        self._version, self._confirmed_at, self._is_stale = state.version, now(), False
         return is_new and not self._is_closed
 
     def __repr__(self) -> str:
