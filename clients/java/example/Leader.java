@@ -1,5 +1,4 @@
 import java.time.Duration;
-import java.util.concurrent.CompletableFuture;
 import ticketing.Client;
 import ticketing.Config;
 import ticketing.LockOptions;
@@ -9,22 +8,16 @@ import ticketing.TicketingException;
 /** Elects one leader among its copies, and resigns on SIGTERM. */
 public final class Leader {
     /** Takes the argument ADDRESS. */
-    public static void main(String[] args) {
+    public static void main(String[] args) throws InterruptedException {
         String address = args[0];
-        var campaigner = Thread.currentThread();
-        var resigned = new CompletableFuture<Void>();
-        Runtime.getRuntime().addShutdownHook(new Thread(() -> {
-            campaigner.interrupt();
-            resigned.join();
-        }));
         try (var client = new Client(Config.fromEnv())) {
+            // Closing interrupts the leader, and waits for it to stop and release the lock.
+            Runtime.getRuntime().addShutdownHook(new Thread(client::close));
             new Thread(() -> follow(client, address)).start();
             var options = new LockOptions().label(address).lease(Duration.ofSeconds(15));
-            client.campaign("leader", options, ticket -> lead(ticket, address));
-        } catch (InterruptedException e) {
+            client.runAsLeader("leader", options, ticket -> lead(ticket, address));
+        } catch (TicketingException.Closed e) {
             System.err.println("shutting down");
-        } finally {
-            resigned.complete(null);
         }
     }
 

@@ -1,6 +1,7 @@
 package ticketing;
 
 import java.time.Duration;
+import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -9,15 +10,22 @@ import java.util.Optional;
 import java.util.Set;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ExecutionException;
 
 /** The state of one call to {@link Client#acquire}. */
 final class Acquisition {
     private final Session session;
-    private final String key;
+    private final List<String> keys;
     private final LockOptions options;
     private final Map<String, Object> fields;
+    private final boolean isInterruptible;
     private final long waitUntil;
+    /** This client's earlier acquires of these keys, which may still hold them until they are cancelled. */
+    private CompletableFuture<?>[] earlier;
+    private long giveUpAt = Call.NEVER;
+    /** The server has said that the lock is not free. */
+    private boolean isContended;
+    private long deadline;
+    private boolean isExtended;
     private String id = newRequestId();
     private String position;
     /** A node has just responded, so the next copy may wait longer. */
@@ -25,12 +33,23 @@ final class Acquisition {
     /** The server may have a waiter or hold for the id. */
     private boolean inDoubt;
 
-    Acquisition(Session session, List<String> keys, LockOptions options) {
+    Acquisition(Session session, List<String> keys, LockOptions options, boolean isInterruptible) {
         this.session = session;
+        this.keys = keys;
         this.options = options;
+        this.isInterruptible = isInterruptible;
         fields = options.fields(keys);
-        key = keys.get(0);
-        waitUntil = session.transport.now() + options.waitSeconds * 1000;
+        waitUntil = session.loop.now() + options.waitSeconds * 1000;
+        deadline = waitUntil + Call.SETTLE_TIMEOUT_MS;
+        earlier = session.cancels.entrySet().stream().filter(e -> !Collections.disjoint(e.getValue(), keys))
+                .map(Map.Entry::getKey).toArray(CompletableFuture<?>[]::new);
+    }
+
+    /** Cuts the wait short, but only once the lock is known to be contended. */
+    Acquisition giveUpAt(long time, boolean isKnownToBeContended) {
+        giveUpAt = time;
+        isContended = isKnownToBeContended;
+        return this;
     }
 
     Ticket run() throws InterruptedException {
@@ -38,7 +57,7 @@ final class Acquisition {
         try {
             Ticket ticket = awaitTicket();
             session.checkOpen();
-            if (Thread.interrupted()) {
+            if (isInterruptible && Thread.interrupted()) {
                 throw new InterruptedException();
             }
             ticket.start(options.maxHold);
@@ -59,14 +78,14 @@ final class Acquisition {
     private Ticket awaitTicket() throws InterruptedException {
         while (true) {
             Reply grant = awaitGrant();
-            var ticket = new Ticket(session, key, id, options.leaseSeconds, grant);
-            Optional<Duration> validity = ticket.renewIfBelow(options.minWorkBudget);
+            var ticket = new Ticket(session, keys.get(0), id, options.leaseSeconds, grant);
+            Optional<Duration> validity = ticket.renewIfBelow(options.minWorkBudget, isInterruptible);
             Duration left = validity.orElse(Duration.ZERO);
             if (left.compareTo(options.minWorkBudget) > 0) {
                 return ticket;
             }
             session.checkOpen();
-            if (validity.isPresent() || session.transport.now() >= waitUntil) {
+            if (validity.isPresent() || session.loop.now() >= waitUntil) {
                 throw new TicketingException.InsufficientLease(left, options.minWorkBudget);
             }
             restart();
@@ -81,28 +100,42 @@ final class Acquisition {
 
     private Reply awaitGrant() throws InterruptedException {
         var request = new Call.Request("acquire", this::build, this::isGrant, code -> true);
+        long delay = 0;
         while (true) {
-            var call = new Call(session.transport, request);
+            Call call = session.start(request, delay, nextDeadline(), isInterruptible);
             Reply reply;
             try {
-                reply = session.run(call, waitUntil + Call.SETTLE_TIMEOUT_MS);
+                reply = session.await(call, isInterruptible);
+            } catch (InterruptedException e) {
+                // A grant may have arrived with the interruption.
+                inDoubt |= !call.result.isCompletedExceptionally() && call.result.join() != null;
+                throw e;
             } finally {
                 inDoubt |= call.inDoubt();
             }
+            delay = 0;
             if (reply == null) {
                 session.checkOpen();
-                throw session.transport.unavailable(call.lastFailure);
+                throw isContended && giveUpAt <= waitUntil && call.hasTimedOut
+                        ? new TicketingException.Locked("the lock did not become free", null)
+                        : session.transport.unavailable(call.lastFailure);
             } else if (reply.code == null) {
                 inDoubt = true;
                 return reply;
             } else if (reply.code.equals("still_waiting")) {
                 inDoubt = true;
                 isAnswered = true;
+                isContended = true;
                 position = reply.position == null ? position : reply.position;
             } else if (reply.code.equals("request_finished")) {
                 // A reply was lost, or the grant expired before the client collected it.
                 restart();
-                Thread.sleep(Call.MIN_BACKOFF_MS);
+                delay = Call.MIN_BACKOFF_MS;
+            } else if (reply.code.equals("locked") && options.waitSeconds == 0 && earlier.length > 0) {
+                restart();
+                Session.await(CompletableFuture.allOf(earlier), isInterruptible);
+                earlier = new CompletableFuture<?>[0];
+                deadline = session.loop.now() + Call.SETTLE_TIMEOUT_MS;
             } else {
                 inDoubt &= !Set.of("locked", "busy", "storage_failed").contains(reply.code);
                 throw reply.exception();
@@ -110,12 +143,21 @@ final class Acquisition {
         }
     }
 
+    /** Extends the deadline once if this process was paused past it, which is not the server's fault. */
+    private long nextDeadline() {
+        if (!isExtended && session.loop.now() >= deadline) {
+            isExtended = true;
+            deadline = session.loop.now() + Call.RESPONSE_TIMEOUT_MS;
+        }
+        return isContended && giveUpAt <= waitUntil ? giveUpAt : deadline;
+    }
+
     /**
      * Polls briefly until a node has responded, and then for at most half of the remaining wait. A frozen
      * node therefore cannot use up the wait.
      */
     private Call.Copy build(boolean isRetry) {
-        long wait = (Math.max(waitUntil - session.transport.now(), 0) + 999) / 1000;
+        long wait = (Math.max(waitUntil - session.loop.now(), 0) + 999) / 1000;
         long poll = Math.min((wait + 1) / 2, isAnswered && !isRetry ? session.pollSeconds : 1);
         var body = new HashMap<>(fields);
         body.put("request_id", id);
@@ -131,18 +173,17 @@ final class Acquisition {
     }
 
     private CompletableFuture<Session.Settled> cancel() {
-        return session.settle("cancel", Map.of("request_id", id), reply -> reply.cancelled != null);
+        var cancel = session.settle("cancel", Map.of("request_id", id), reply -> reply.cancelled != null);
+        session.cancels.put(cancel, keys);
+        cancel.thenRun(() -> session.cancels.remove(cancel));
+        return cancel;
     }
 
     /** Cancels the request, and returns the error to report. */
     private TicketingException confirm(TicketingException error) throws InterruptedException {
-        try {
-            Session.Settled cancel = cancel().get();
-            return cancel.reply() != null ? error : new TicketingException.Indeterminate(
-                    error.getMessage() + "; cancel failed: " + cancel.failure());
-        } catch (ExecutionException e) {
-            throw new IllegalStateException(e.getCause());
-        }
+        Session.Settled cancel = Session.await(cancel(), isInterruptible);
+        return cancel.reply() != null ? error : new TicketingException.Indeterminate(
+                error.getMessage() + "; cancel failed: " + cancel.failure());
     }
 
     private static String newRequestId() {

@@ -5,7 +5,10 @@ import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.util.function.LongSupplier;
 
-/** Monotonic milliseconds, including the time for which the host was suspended. */
+/**
+ * Monotonic milliseconds, including the time for which the host was suspended. On macOS, OpenJDK's nanoTime
+ * reads mach_absolute_time and never goes back, unlike CLOCK_MONOTONIC there.
+ */
 final class BootClock implements LongSupplier {
     private final LongSupplier monotonic;
     private final LongSupplier wall;

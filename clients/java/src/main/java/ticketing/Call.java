@@ -2,17 +2,15 @@ package ticketing;
 
 import java.util.ArrayDeque;
 import java.util.Map;
-import java.util.concurrent.BlockingQueue;
-import java.util.concurrent.Future;
-import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ThreadLocalRandom;
-import java.util.concurrent.TimeUnit;
 import java.util.function.Function;
 import java.util.function.Predicate;
 
 /**
  * Repeats a request on one node after another. A copy that times out stays in flight beside the next one, so
- * neither a frozen node nor a slow cluster defeats the request.
+ * neither a frozen node nor a slow cluster defeats the request. It runs on the {@link Loop}, and other
+ * threads read its state only once it has a result.
  */
 final class Call {
     /** Counted from when a response is due. */
@@ -37,124 +35,145 @@ final class Call {
     record Request(String operation, Function<Boolean, Copy> build, Predicate<Reply> isComplete,
             Predicate<String> isFinal) { }
 
-    private record Result(int number, int node, Transport.Response response) { }
-
-    private static final Result ABORTED = new Result(0, 0, null);
-
+    /**
+     * A 200, still_waiting or a final error. At the deadline, it is a 401 that the call was retrying, or
+     * null. After an abort, it is null.
+     */
+    final CompletableFuture<Reply> result = new CompletableFuture<>();
     String lastFailure = "no response";
+    boolean hasTimedOut;
     private final Transport transport;
+    private final Loop loop;
     private final Request request;
-    private final BlockingQueue<Result> results = new LinkedBlockingQueue<>();
-    private volatile boolean isAborted;
+    private final long start;
+    private final long deadline;
+    private final ArrayDeque<Node.Exchange> inFlight = new ArrayDeque<>();
+    private int node;
+    private int count;
+    private long backoff = MIN_BACKOFF_MS;
+    private Loop.Timer timer;
+    /** When to send the next copy. */
+    private long due;
+    /** Why the latest copy failed, or null while it is pending. */
+    private String failure;
     /** A 401 that would be final if no rotation could be in progress. */
     private Reply refusal;
-    /** Guarded by this object, like the next field. */
     private int copiesInDoubt;
-    private boolean hasReturned;
 
-    Call(Transport transport, Request request) {
+    /** Sends the first copy after a delay. */
+    Call(Transport transport, Request request, long delayMs, long deadline) {
         this.transport = transport;
         this.request = request;
+        this.deadline = deadline;
+        loop = transport.loop;
+        start = loop.now() + delayMs;
+        try {
+            loop.execute(() -> sendAt(start));
+        } catch (TicketingException.Unavailable e) {
+            result.completeExceptionally(e);
+        }
     }
 
     static boolean unlessBusy(String code) {
         return !code.equals("busy");
     }
 
-    /** Makes {@link #run} return. Any thread may call it. */
+    /** Ends the call soon. Any thread may call it. */
     void abort() {
-        isAborted = true;
-        results.add(ABORTED);
-    }
-
-    /** Returns true if a copy without a reply may have been executed. */
-    synchronized boolean inDoubt() {
-        return copiesInDoubt > 0;
-    }
-
-    /**
-     * Returns a 200, still_waiting or a final error. At the deadline, it returns a 401 that it was retrying,
-     * or null. After an abort, it returns null.
-     */
-    Reply run(long deadline) throws InterruptedException {
-        var inFlight = new ArrayDeque<Future<?>>();
-        long start = transport.now();
-        long backoff = MIN_BACKOFF_MS;
-        int node = transport.preferred.get();
-        try {
-            for (int count = 1; !isAborted && transport.now() < deadline; count++) {
-                if (Thread.interrupted()) {
-                    throw new InterruptedException();
-                }
-                Copy copy = request.build().apply(count > 1);
-                inFlight.add(launch(count, node, copy));
-                if (inFlight.size() > MAX_COPIES) {
-                    inFlight.remove().cancel(true);
-                }
-                long due = transport.now() + copy.timeoutMs();
-                String failure = null;
-                for (Result result = await(due, deadline); result != null; result = await(due, deadline)) {
-                    String outcome = failureOf(result.response());
-                    if (outcome == null) {
-                        transport.preferred.set(result.node());
-                        return result.response().reply();
-                    }
-                    // An earlier copy fails when the latest supersedes it, which is no reason to send
-                    // another.
-                    if (result.number() == count) {
-                        failure = outcome;
-                        due = transport.now();
-                        if (count >= transport.urls.size()) {
-                            due += ThreadLocalRandom.current().nextLong(backoff / 2, backoff);
-                            backoff = Math.min(2 * backoff, Math.min(MAX_BACKOFF_MS, copy.timeoutMs()));
-                        }
-                    }
-                }
-                lastFailure = transport.urls.get(node) + ": " + (failure == null ? "no response" : failure);
-                if (!isAborted) {
-                    if (failure == null && transport.now() >= due) {
-                        transport.discardIdleConnections();
-                    }
-                    int next = (node + 1) % transport.urls.size();
-                    transport.preferred.compareAndSet(node, next);
-                    node = next;
-                    if (transport.now() - start >= RESPONSE_TIMEOUT_MS) {
-                        transport.warn(request.operation(), lastFailure);
-                    }
-                }
-            }
-            return isAborted ? null : refusal;
-        } finally {
-            synchronized (this) {
-                hasReturned = true;
-            }
-            inFlight.forEach(copy -> copy.cancel(true));
+        if (!result.isDone()) {
+            loop.resume(() -> finish(null));
         }
     }
 
-    private Future<?> launch(int number, int node, Copy copy) {
-        return transport.threads.submit(() -> results.add(new Result(
-                number, node, transport.post(node, request.operation(), copy.body(), this::startSending))));
+    /** Returns true if a copy without a reply may have been executed. */
+    boolean inDoubt() {
+        return copiesInDoubt > 0;
     }
 
-    /** Counts a copy as sent, or returns false if the caller has already been told what is in doubt. */
-    private synchronized boolean startSending() {
-        copiesInDoubt += hasReturned ? 0 : 1;
-        return !hasReturned;
+    private void sendAt(long time) {
+        due = time;
+        loop.cancel(timer);
+        timer = loop.schedule(Math.min(due, deadline), this::sendNext);
     }
 
-    /** Returns null when the time is up. It reads the clock every second, as timers ignore a suspension. */
-    private Result await(long due, long deadline) throws InterruptedException {
-        Result result;
-        do {
-            long left = Math.min(due, deadline) - transport.now();
-            result = results.poll(Math.min(left, 1000), TimeUnit.MILLISECONDS);
-        } while (result == null && transport.now() < Math.min(due, deadline));
-        return result == ABORTED ? null : result;
+    private void sendNext() {
+        long now = loop.now();
+        boolean isDue = now >= due;
+        sendAt(now + MAX_BACKOFF_MS); // In case the rest fails, as when the heap is full.
+        if (inFlight.isEmpty()) {
+            node = transport.preferred;
+        } else {
+            lastFailure = transport.urls.get(node) + ": "
+                    + (failure == null ? inFlight.getLast().delay() : failure);
+            if (isDue || failure != null) {
+                moveOn(now);
+            }
+        }
+        if (now >= deadline) {
+            hasTimedOut = true;
+            finish(refusal);
+            return;
+        }
+        Copy copy = request.build().apply(count > 0);
+        int number = ++count;
+        int target = node;
+        failure = null;
+        sendAt(now + copy.timeoutMs());
+        if (inFlight.size() == MAX_COPIES) {
+            retire(inFlight.remove());
+        }
+        inFlight.add(transport.prepare(target, request.operation(), copy.body(),
+                response -> handle(number, target, copy, response)));
+        inFlight.getLast().start();
+    }
+
+    private void moveOn(long now) {
+        if (failure == null) {
+            transport.discardIdleConnections();
+        }
+        int next = (node + 1) % transport.urls.size();
+        transport.preferred = transport.preferred == node ? next : transport.preferred;
+        node = next;
+        if (now - start >= RESPONSE_TIMEOUT_MS) {
+            transport.warn(request.operation(), lastFailure);
+        }
+    }
+
+    private void handle(int number, int source, Copy copy, Transport.Response response) {
+        if (result.isDone()) {
+            return;
+        }
+        String outcome = failureOf(response);
+        if (outcome == null) {
+            transport.preferred = source;
+            finish(response.reply());
+        } else if (number == count) {
+            // An earlier copy fails when the latest supersedes it, which is no reason to send another.
+            failure = outcome;
+            long pause = 0;
+            if (count >= transport.urls.size()) {
+                pause = ThreadLocalRandom.current().nextLong(backoff / 2, backoff);
+                backoff = Math.min(2 * backoff, Math.min(MAX_BACKOFF_MS, copy.timeoutMs()));
+            }
+            sendAt(loop.now() + pause);
+        }
+    }
+
+    private void retire(Node.Exchange copy) {
+        copy.cancel();
+        copiesInDoubt += copy.isSent() ? 1 : 0;
+    }
+
+    private void finish(Reply reply) {
+        loop.cancel(timer);
+        while (!inFlight.isEmpty()) {
+            retire(inFlight.remove());
+        }
+        result.complete(reply);
     }
 
     /** Describes why a response does not end the request, or returns null if it does. */
-    private synchronized String failureOf(Transport.Response response) {
+    private String failureOf(Transport.Response response) {
         Reply reply = response.reply();
         if (reply == null) {
             return response.failure();

@@ -3,7 +3,9 @@ package ticketing;
 import java.time.Duration;
 import java.util.Collection;
 import java.util.List;
+import java.util.Objects;
 import java.util.Optional;
+import java.util.concurrent.CompletionException;
 import java.util.function.LongSupplier;
 
 /**
@@ -18,6 +20,29 @@ public final class Client implements AutoCloseable {
         void lead(Ticket ticket) throws InterruptedException;
     }
 
+    /**
+     * Work that runs under a lock, and has a result.
+     *
+     * @param <T> the result
+     * @param <E> the checked exception that the work may throw
+     */
+    @FunctionalInterface
+    public interface Work<T, E extends Exception> {
+        /** Works until it is done, or until the thread is interrupted. */
+        T run(Ticket ticket) throws E, InterruptedException;
+    }
+
+    /**
+     * Work that runs under a lock, and has no result.
+     *
+     * @param <E> the checked exception that the work may throw
+     */
+    @FunctionalInterface
+    public interface Action<E extends Exception> {
+        /** Works until it is done, or until the thread is interrupted. */
+        void run(Ticket ticket) throws E, InterruptedException;
+    }
+
     private final Session session;
 
     /**
@@ -28,7 +53,51 @@ public final class Client implements AutoCloseable {
     }
 
     Client(Config config, LongSupplier clock) {
-        session = new Session(config, clock);
+        this(config, new Host(clock));
+    }
+
+    Client(Config config, Host host) {
+        session = new Session(config, host);
+    }
+
+    /**
+     * Acquires a lock, runs {@code work} on this thread, and releases the lock once the work has finished. It
+     * returns or throws as the work did, unless the lock was lost.
+     *
+     * <p>The thread is interrupted if the lock is lost, reaches its maximum hold, or the client closes. That
+     * interruption is cleared before this method throws. The work's other threads can follow
+     * {@link Ticket#lost}, which is also done when the work has finished, before the release is sent.
+     *
+     * @throws TicketingException.Lost if the hold ended before the work did, with what the work threw as its
+     *     cause
+     * @throws TicketingException.Locked if the lock does not become free within the wait
+     */
+    public <T, E extends Exception> T withLock(String key, LockOptions options, Work<T, E> work)
+            throws E, InterruptedException {
+        return withLock(List.of(key), options, work);
+    }
+
+    /** Like {@link #withLock(String, LockOptions, Work)}, for keys that are granted together. */
+    public <T, E extends Exception> T withLock(Collection<String> keys, LockOptions options, Work<T, E> work)
+            throws E, InterruptedException {
+        Objects.requireNonNull(work, "work");
+        try (var scope = new Scope(session)) {
+            return scope.run(acquire(keys, options), work);
+        }
+    }
+
+    /** Like {@link #withLock(String, LockOptions, Work)}, for work without a result. */
+    public <E extends Exception> void runWithLock(String key, LockOptions options, Action<E> work)
+            throws E, InterruptedException {
+        withLock(key, options, withoutResult(work));
+    }
+
+    static <T, E extends Exception> Work<T, E> withoutResult(Action<E> work) {
+        Objects.requireNonNull(work, "work");
+        return ticket -> {
+            work.run(ticket);
+            return null;
+        };
     }
 
     /**
@@ -43,7 +112,7 @@ public final class Client implements AutoCloseable {
 
     /** Waits for up to 16 keys, which are granted together or not at all. */
     public Ticket acquire(Collection<String> keys, LockOptions options) throws InterruptedException {
-        return new Acquisition(session, List.copyOf(keys), options).run();
+        return new Acquisition(session, List.copyOf(keys), options, true).run();
     }
 
     /** Makes one attempt, ignoring the wait in the options. The result is empty if the lock is held. */
@@ -57,13 +126,12 @@ public final class Client implements AutoCloseable {
 
     /** Returns a {@link java.util.concurrent.locks.Lock} for a key. It ignores the wait in the options. */
     public DistributedLock lock(String key, LockOptions options) {
-        options.fields(List.of(key)); // Checks the arguments.
-        return new DistributedLock(wait -> new Acquisition(session, List.of(key), options.waitFor(wait)));
+        return new DistributedLock(session, key, options);
     }
 
     /** Returns the current state of a key, or throws {@link TicketingException.Unavailable} after 5 s. */
     public KeyState holders(String key) throws InterruptedException {
-        return watch(key).next(session.transport.now() + Call.SETTLE_TIMEOUT_MS);
+        return watch(key).next(session.loop.now() + Call.SETTLE_TIMEOUT_MS);
     }
 
     /** Returns a watch on the holders of a key. */
@@ -76,31 +144,47 @@ public final class Client implements AutoCloseable {
      * in the options. Followers can learn the leader's label from {@link #watch}.
      *
      * <p>If the lock is lost, this method interrupts {@code leader}, and queues again once it has finished.
-     * It also queues again if the release reveals a loss. Otherwise it returns or throws as {@code leader}
-     * did. It retries during an outage, and throws errors that a retry would not fix.
+     * It also queues again if the release reveals a loss, and logs what a deposed leader threw. Otherwise it
+     * returns or throws as {@code leader} did. It retries during an outage, and throws errors that a retry
+     * would not fix.
      *
      * @throws InterruptedException if interrupted, once {@code leader} has been interrupted and has finished
      */
-    public void campaign(String key, LockOptions options, Leader leader) throws InterruptedException {
+    public <E extends Exception> void runAsLeader(String key, LockOptions options, Action<E> leader)
+            throws E, InterruptedException {
+        Objects.requireNonNull(leader, "leader");
         while (true) {
-            Ticket ticket;
-            try {
-                ticket = acquire(key, options.waitFor(LockOptions.MAX_WAIT));
-            } catch (TicketingException.Locked | TicketingException.Busy | TicketingException.Unavailable
-                    | TicketingException.Indeterminate | TicketingException.InsufficientLease e) {
-                session.transport.warn("campaign", e.getMessage());
-                Thread.sleep(1000);
-                continue;
+            try (var scope = new Scope(session)) {
+                Ticket ticket;
+                try {
+                    ticket = acquire(key, options.waitFor(LockOptions.MAX_WAIT));
+                } catch (TicketingException.Locked | TicketingException.Busy | TicketingException.Unavailable
+                        | TicketingException.Indeterminate | TicketingException.InsufficientLease e) {
+                    Term.pause(session, scope, e.getMessage());
+                    continue;
+                }
+                if (Term.serve(session, scope, ticket, leader)) {
+                    return;
+                }
             }
-            if (Term.serve(ticket, leader)) {
-                return;
-            }
+        }
+    }
+
+    /** Like {@link #runAsLeader}, for a leader without checked exceptions. */
+    public void campaign(String key, LockOptions options, Leader leader) throws InterruptedException {
+        try {
+            this.<Exception>runAsLeader(key, options, leader::lead);
+        } catch (InterruptedException | RuntimeException e) {
+            throw e;
+        } catch (Exception e) {
+            throw new CompletionException(e);
         }
     }
 
     /**
      * Ends pending acquires and watches, and waits for cancels and releases that are in flight. Tickets are
-     * lost but not released, because their work may still be running.
+     * lost but not released, because their work may still be running. Scoped calls and leaders are
+     * interrupted, and get up to 5 s to finish and release their locks.
      */
     @Override
     public void close() {

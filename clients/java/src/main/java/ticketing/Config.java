@@ -110,6 +110,13 @@ public final class Config {
     }
 
     SSLContext sslContext() {
+        if (caFile == null) {
+            try {
+                return SSLContext.getDefault();
+            } catch (GeneralSecurityException e) {
+                throw new IllegalArgumentException("cannot load the JVM's TLS settings: " + e, e);
+            }
+        }
         try (var input = new FileInputStream(caFile.toFile())) {
             var store = KeyStore.getInstance(KeyStore.getDefaultType());
             store.load(null, null);

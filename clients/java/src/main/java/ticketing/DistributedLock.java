@@ -1,34 +1,46 @@
 package ticketing;
 
 import java.time.Duration;
-import java.util.Optional;
+import java.util.List;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.Lock;
-import java.util.function.Function;
 
 /**
  * A reentrant {@link Lock} on a key. Each thread takes its own ticket. Unlike a local lock, it can be lost,
- * and its methods throw a {@link TicketingException} if the service fails. Reentrancy is per object: a thread
- * that locks two objects for one key waits for itself.
+ * and its methods throw a {@link TicketingException} if the service fails.
+ *
+ * <p>A client's exclusive objects for one key are the same lock, and so are its shared ones. The options of a
+ * thread's outermost call apply. Each semaphore object takes its own slot. If a thread exits without
+ * unlocking, its ticket is lost as {@link Loss#EXPIRED}, and the lock is free when the lease ends.
  */
 public final class DistributedLock implements Lock {
-    private record Hold(Ticket ticket, Hold outer) { }
+    record Hold(Ticket ticket, Hold outer) { }
 
-    private final Function<Duration, Acquisition> acquisitions;
-    private final ThreadLocal<Hold> hold = new ThreadLocal<>();
+    private final Session session;
+    private final List<String> keys;
+    private final LockOptions options;
+    /** Equal for the objects that are the same lock. */
+    private final Object identity;
 
-    DistributedLock(Function<Duration, Acquisition> acquisitions) {
-        this.acquisitions = acquisitions;
+    DistributedLock(Session session, String key, LockOptions options) {
+        this.session = session;
+        this.options = options;
+        keys = List.of(key);
+        options.fields(keys); // Checks the arguments.
+        identity = options.limit > 1 ? this : List.of(key, options.shared);
     }
 
     /** Returns the calling thread's ticket, or throws {@link IllegalMonitorStateException}. */
     public Ticket ticket() {
-        return Optional.ofNullable(hold.get()).map(Hold::ticket)
-                .orElseThrow(() -> new IllegalMonitorStateException("this thread does not hold the lock"));
+        Hold hold = session.holds.get().get(identity);
+        if (hold == null) {
+            throw new IllegalMonitorStateException("this thread does not hold the lock");
+        }
+        return hold.ticket();
     }
 
-    /** Waits for the lock. An interruption sends the thread to the back of the queue, and stays pending. */
+    /** Waits for the lock. An interruption stays pending. */
     @Override
     public void lock() {
         uninterruptibly(Long.MAX_VALUE);
@@ -39,45 +51,28 @@ public final class DistributedLock implements Lock {
         tryLock(Long.MAX_VALUE, TimeUnit.NANOSECONDS);
     }
 
+    /** Makes one attempt. An interruption stays pending. */
     @Override
     public boolean tryLock() {
         return uninterruptibly(0);
     }
 
-    /** Waits for the lock. The time is rounded up to whole seconds. */
+    /** Waits for the lock. However short the time, it waits for the server's first answer. */
     @Override
     public boolean tryLock(long time, TimeUnit unit) throws InterruptedException {
         if (Thread.interrupted()) {
             throw new InterruptedException();
         }
-        Hold outer = hold.get();
-        if (outer != null) {
-            outer.ticket().loss().ifPresent(reason -> {
-                throw new TicketingException.Lost(reason);
-            });
-            hold.set(new Hold(outer.ticket(), outer));
-            return true;
-        }
-        long left = Math.max(unit.toNanos(time), 0);
-        do {
-            long wait = Math.min(left, LockOptions.MAX_WAIT.toNanos());
-            try {
-                hold.set(new Hold(acquisitions.apply(Duration.ofNanos(wait)).run(), null));
-                return true;
-            } catch (TicketingException.Locked e) {
-                left -= wait;
-            }
-        } while (left > 0);
-        return false;
+        long nanos = unit.toNanos(time);
+        return take(nanos <= 0 ? 0 : (nanos - 1) / 1_000_000 + 1, true);
     }
 
     /** Ends one hold. The outermost call releases the lock as {@link Ticket#close} does. */
     @Override
     public void unlock() {
         Ticket ticket = ticket();
-        hold.set(hold.get().outer());
-        if (hold.get() == null) {
-            hold.remove();
+        Hold outer = session.holds.get().compute(identity, (same, hold) -> hold.outer());
+        if (outer == null || outer.ticket() != ticket) {
             ticket.close();
         }
     }
@@ -89,19 +84,45 @@ public final class DistributedLock implements Lock {
     }
 
     private boolean uninterruptibly(long nanos) {
-        boolean wasInterrupted = false;
         try {
-            while (true) {
-                try {
-                    return tryLock(nanos, TimeUnit.NANOSECONDS);
-                } catch (InterruptedException e) {
-                    wasInterrupted = true;
-                }
-            }
-        } finally {
-            if (wasInterrupted) {
-                Thread.currentThread().interrupt();
-            }
+            return take(TimeUnit.NANOSECONDS.toMillis(nanos), false);
+        } catch (InterruptedException e) {
+            throw new AssertionError("an uninterruptible acquire was interrupted", e);
         }
+    }
+
+    private boolean take(long millis, boolean isInterruptible) throws InterruptedException {
+        Hold outer = session.holds.get().get(identity);
+        // The application may have released the outer ticket directly.
+        boolean isHeld = outer != null && !outer.ticket().remaining().isZero();
+        if (outer != null && outer.ticket().loss().isPresent()) {
+            throw new TicketingException.Lost(outer.ticket().loss().get());
+        }
+        Ticket ticket = isHeld ? outer.ticket() : acquire(millis, isInterruptible);
+        if (ticket == null) {
+            return false;
+        }
+        ticket.owner = Thread.currentThread();
+        session.holds.get().put(identity, new Hold(ticket, outer));
+        return true;
+    }
+
+    /** Returns null if the time passes. The server waits whole seconds, so the client cancels the rest. */
+    private Ticket acquire(long millis, boolean isInterruptible) throws InterruptedException {
+        long end = session.loop.now() + millis;
+        long wait = millis < 1000 ? 0 : millis;
+        boolean isContended = false;
+        do {
+            var attempt = options.waitFor(Duration.ofMillis(Math.min(wait, LockOptions.MAX_WAIT.toMillis())));
+            try {
+                return new Acquisition(session, keys, attempt, isInterruptible)
+                        .giveUpAt(end, isContended).run();
+            } catch (TicketingException.Locked e) {
+                isContended = true;
+            }
+            // The server has timed a wait that it was given in full.
+            wait = wait > 0 && wait <= LockOptions.MAX_WAIT.toMillis() ? 0 : end - session.loop.now();
+        } while (wait > 0);
+        return null;
     }
 }

@@ -17,9 +17,9 @@ public final class LockOptions {
     long leaseSeconds = 30;
     Duration minWorkBudget = Duration.ZERO;
     Duration maxHold = UNLIMITED;
+    int limit;
+    boolean shared;
     private String label = "";
-    private int limit;
-    private boolean shared;
 
     /** Creates the options for one attempt at an exclusive lock. */
     public LockOptions() { }

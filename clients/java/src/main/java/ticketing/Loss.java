@@ -2,7 +2,7 @@ package ticketing;
 
 /** Why a lock was lost. */
 public enum Loss {
-    /** No renewal was confirmed in time. */
+    /** No renewal was confirmed in time, or the thread that held a {@link DistributedLock} has exited. */
     EXPIRED,
     /** The server no longer has the hold, for example because an operator broke it. */
     NOT_HELD,

@@ -13,6 +13,7 @@ final class Reply {
 
     /** When the copy that got this reply was sent. */
     transient long sent;
+    transient long received;
     BigInteger token;
     int slot;
     @SerializedName("request_id") String requestId;

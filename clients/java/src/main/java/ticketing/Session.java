@@ -1,20 +1,26 @@
 package ticketing;
 
+import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.ScheduledThreadPoolExecutor;
-import java.util.concurrent.TimeUnit;
-import java.util.function.LongSupplier;
+import java.util.concurrent.ExecutionException;
 import java.util.function.Predicate;
 
 /** The state that a client shares with its acquires and tickets. */
 final class Session {
+    final Host host;
     final Transport transport;
+    final Loop loop;
     final long pollSeconds;
-    /** Runs only short tasks of this library. Its thread exits when it is idle. */
-    final ScheduledThreadPoolExecutor timer = new ScheduledThreadPoolExecutor(1, Transport::daemon);
+    final Set<Scope> scopes = ConcurrentHashMap.newKeySet();
+    /** The keys of each cancel in flight. */
+    final Map<CompletableFuture<Settled>, List<String>> cancels = new ConcurrentHashMap<>();
+    /** The holds of the {@link DistributedLock} objects. */
+    final ThreadLocal<Map<Object, DistributedLock.Hold>> holds = ThreadLocal.withInitial(HashMap::new);
     private final Set<Runnable> closeActions = ConcurrentHashMap.newKeySet();
     private final Set<CompletableFuture<?>> pending = ConcurrentHashMap.newKeySet();
     private volatile boolean isClosed;
@@ -22,12 +28,11 @@ final class Session {
     /** The result of a release or cancel. The reply is null unless it succeeded. */
     record Settled(Reply reply, boolean inDoubt, String failure) { }
 
-    Session(Config config, LongSupplier clock) {
-        transport = new Transport(config, clock);
+    Session(Config config, Host host) {
+        this.host = host;
+        transport = new Transport(config, host);
+        loop = transport.loop;
         pollSeconds = config.pollSeconds;
-        timer.setRemoveOnCancelPolicy(true);
-        timer.setKeepAliveTime(10, TimeUnit.SECONDS);
-        timer.allowCoreThreadTimeOut(true);
     }
 
     void checkOpen() {
@@ -55,41 +60,59 @@ final class Session {
         return task;
     }
 
-    /** Runs a call that ends when the client closes. */
-    Reply run(Call call, long deadline) throws InterruptedException {
+    /** Checks that a caller may still send a request, and sends it. */
+    Call start(Call.Request request, long delayMs, long deadline, boolean isInterruptible)
+            throws InterruptedException {
+        checkOpen();
+        if (isInterruptible && Thread.interrupted()) {
+            throw new InterruptedException();
+        }
+        return new Call(transport, request, delayMs, deadline);
+    }
+
+    /** Waits for a call, which ends when the client closes. It has ended when this returns or throws. */
+    Reply await(Call call, boolean isInterruptible) throws InterruptedException {
         Runnable abort = call::abort;
         onClose(abort);
         try {
-            return call.run(deadline);
+            return await(call.result, isInterruptible);
+        } catch (InterruptedException e) {
+            call.abort();
+            call.result.exceptionally(failure -> null).join();
+            throw e;
         } finally {
             removeOnClose(abort);
         }
     }
 
-    /** Sends a release or cancel from another thread, so that the caller's interruption does not stop it. */
+    static <T> T await(CompletableFuture<T> future, boolean isInterruptible) throws InterruptedException {
+        try {
+            return isInterruptible ? future.get() : future.join();
+        } catch (ExecutionException | CompletionException e) {
+            throw (TicketingException) e.getCause();
+        }
+    }
+
+    /** Sends a release or cancel, which neither an interruption nor closing stops. */
     CompletableFuture<Settled> settle(
             String operation, Map<String, Object> body, Predicate<Reply> isComplete) {
         var copy = new Call.Copy(body, Call.RESPONSE_TIMEOUT_MS);
         var request = new Call.Request(operation, isRetry -> copy, isComplete, Call::unlessBusy);
-        var call = new Call(transport, request);
-        return track(CompletableFuture.supplyAsync(() -> {
-            try {
-                Reply reply = call.run(transport.now() + Call.SETTLE_TIMEOUT_MS);
-                return reply != null && reply.code != null
-                        ? new Settled(null, call.inDoubt(), reply.message())
-                        : new Settled(reply, call.inDoubt(), call.lastFailure);
-            } catch (InterruptedException e) {
-                return new Settled(null, true, "interrupted");
-            }
-        }, transport.threads));
+        var call = new Call(transport, request, 0, loop.now() + Call.SETTLE_TIMEOUT_MS);
+        return track(call.result.handle((reply, error) -> reply != null && reply.code != null
+                ? new Settled(null, call.inDoubt(), reply.message())
+                : new Settled(reply, call.inDoubt(), error == null ? call.lastFailure : error.getMessage())));
     }
 
     void close() {
+        long deadline = loop.now() + Call.SETTLE_TIMEOUT_MS;
         isClosed = true;
         closeActions.forEach(Runnable::run);
+        scopes.forEach(scope -> scope.awaitEnd(deadline));
         // The first round waits for the acquires, and the second for the cancels that they started.
         for (int round = 0; round < 2; round++) {
             CompletableFuture.allOf(pending.toArray(CompletableFuture<?>[]::new)).join();
         }
+        transport.close();
     }
 }

@@ -1,26 +1,46 @@
 package ticketing;
 
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CompletionException;
-import java.util.concurrent.CountDownLatch;
 
 /**
- * One term of an elected leader. The leader has its own thread, so that the interruption that deposes it
- * cannot be confused with one that ends the campaign.
+ * One term of an elected leader: a scoped call on its own thread, so that the interruption that deposes the
+ * leader cannot be confused with one that ends the campaign.
  */
 final class Term {
     private Term() { }
 
-    /** Runs the leader and releases the lock. Returns true if it resigned, and false if it was deposed. */
-    static boolean serve(Ticket ticket, Client.Leader leader) throws InterruptedException {
-        Throwable failure;
-        boolean isDeposed;
+    /** Runs the leader and releases the lock. Returns true if it resigned, and false to campaign again. */
+    @SuppressWarnings("unchecked")
+    static <E extends Exception> boolean serve(Session session, Scope scope, Ticket ticket,
+            Client.Action<E> leader) throws E, InterruptedException {
+        var outcome = new CompletableFuture<Throwable>();
+        Thread thread = session.host.threads().newThread(() -> {
+            try {
+                outcome.complete(scope.run(ticket, Client.withoutResult(leader)));
+            } catch (Throwable e) {
+                outcome.complete(e);
+            }
+        });
+        thread.setName("ticketing-leader");
+        thread.setDaemon(Thread.currentThread().isDaemon());
         try {
-            failure = run(ticket, leader);
-        } finally {
-            isDeposed = ticket.releaseAndGetLoss().isPresent();
+            thread.start();
+        } catch (OutOfMemoryError e) {
+            ticket.release();
+            pause(session, scope, "this process cannot start the leader's thread: " + e);
+            return false;
         }
-        if (failure instanceof Error error) {
+        try {
+            Session.await(outcome, true);
+        } catch (InterruptedException e) {
+            thread.interrupt();
+            Thread.currentThread().interrupt();
+        }
+        Throwable failure = outcome.join();
+        // The leader may itself throw the loss of another lock.
+        boolean isDeposed = ticket.releaseAndGetLoss().isPresent();
+        Throwable own = isDeposed ? failure.getCause() : failure;
+        if (own instanceof Error error) {
             throw error;
         }
         if (Thread.interrupted()) {
@@ -30,35 +50,19 @@ final class Term {
             }
             throw interruption;
         }
-        if (isDeposed || failure == null) {
-            return !isDeposed;
+        if (!isDeposed && own != null) {
+            throw (E) own;
         }
-        if (failure instanceof InterruptedException interruption) {
-            throw interruption;
+        if (own != null && !(own instanceof InterruptedException)) {
+            Transport.LOG.log(System.Logger.Level.WARNING, "a deposed leader failed", failure);
         }
-        throw failure instanceof RuntimeException unchecked ? unchecked : new CompletionException(failure);
+        return !isDeposed;
     }
 
-    /** Returns what the leader threw, or null. An interruption is passed on, and stays pending. */
-    private static Throwable run(Ticket ticket, Client.Leader leader) {
-        var failure = new CompletableFuture<Throwable>();
-        var thread = new Thread(() -> {
-            try {
-                leader.lead(ticket);
-                failure.complete(null);
-            } catch (Throwable e) {
-                failure.complete(e);
-            }
-        }, "ticketing-leader");
-        var end = new CountDownLatch(1);
-        CompletableFuture.anyOf(failure, ticket.deposed).thenRun(end::countDown);
-        thread.start();
-        try {
-            end.await();
-        } catch (InterruptedException e) {
-            Thread.currentThread().interrupt();
-        }
-        thread.interrupt();
-        return failure.join();
+    /** Ends a failed attempt, and waits before the next one. */
+    static void pause(Session session, Scope scope, String failure) throws InterruptedException {
+        scope.close();
+        session.transport.warn("campaign", failure);
+        Thread.sleep(1000);
     }
 }

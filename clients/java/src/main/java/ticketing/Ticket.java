@@ -4,8 +4,7 @@ import java.time.Duration;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.Future;
-import java.util.concurrent.TimeUnit;
+import java.util.concurrent.Executor;
 
 /** A held lock. It renews its lease until it is released or lost, and is thread-safe. */
 public final class Ticket implements AutoCloseable {
@@ -13,21 +12,21 @@ public final class Ticket implements AutoCloseable {
     public enum Release {
         /** The lock was released. */
         RELEASED,
-        /** The hold had already ended. */
+        /** The hold had already ended, or the ticket had expired. */
         NOT_HELD,
         /** No node confirmed the release. The lock expires with its lease. */
         UNCONFIRMED
     }
 
-    /** Completes as soon as the ticket is lost. Unlike {@link #lost}, no callback can delay it. */
-    final CompletableFuture<Void> deposed = new CompletableFuture<>();
+    /** The thread whose exit ends the ticket, or null. */
+    volatile Thread owner;
     private final Session session;
     private final String key;
     private final long token;
     private final int slot;
     private final long leaseMs;
     private final Call.Request renewal;
-    private final CompletableFuture<Loss> lost = new CompletableFuture<>();
+    private final LossFutures lost = new LossFutures();
     private final Runnable onClose = () -> end(Loss.CLOSED);
 
     /** Guards the fields below. */
@@ -37,7 +36,8 @@ public final class Ticket implements AutoCloseable {
     private long renewAt;
     private boolean hasEnded;
     private Loss loss;
-    private Future<?> timer;
+    private Runnable onLoss = () -> { };
+    private Loop.Timer timer;
     private Call renewing;
     private CompletableFuture<Session.Settled> release;
 
@@ -69,7 +69,7 @@ public final class Ticket implements AutoCloseable {
     /** Returns how long the lock stays held without another renewal, or zero once the ticket has ended. */
     public Duration remaining() {
         synchronized (mutex) {
-            long left = Math.min(validUntil, holdUntil) - session.transport.now();
+            long left = Math.min(validUntil, holdUntil) - session.loop.now();
             if (left <= 0) {
                 end(holdUntil <= validUntil ? Loss.MAX_HOLD : Loss.EXPIRED);
             }
@@ -85,9 +85,12 @@ public final class Ticket implements AutoCloseable {
         }
     }
 
-    /** Returns a future that completes when the lock is lost, and fails if the lock is released first. */
+    /**
+     * Returns a future that completes when the lock is lost, and fails if the lock is released first. While
+     * 16 of them are pending, further calls share one that cannot be cancelled.
+     */
     public CompletableFuture<Loss> lost() {
-        return lost.copy();
+        return lost.get();
     }
 
     /**
@@ -104,10 +107,15 @@ public final class Ticket implements AutoCloseable {
             }
         }
         Session.Settled result = release.join();
+        Loss reason = loss().orElse(null);
+        if (reason == Loss.EXPIRED || reason == Loss.NOT_HELD) {
+            return Release.NOT_HELD;
+        }
         if (result.reply() == null) {
             return Release.UNCONFIRMED;
         }
-        return result.reply().released || result.inDoubt() ? Release.RELEASED : Release.NOT_HELD;
+        boolean mayHaveReleased = result.inDoubt() && reason == null;
+        return result.reply().released || mayHaveReleased ? Release.RELEASED : Release.NOT_HELD;
     }
 
     /**
@@ -123,6 +131,19 @@ public final class Ticket implements AutoCloseable {
         });
     }
 
+    /** Sets a task that must not block. Unlike with {@link #lost}, no callback can delay it. */
+    void onLoss(Runnable task) {
+        synchronized (mutex) {
+            onLoss = task;
+        }
+    }
+
+    /** Ends the ticket as a release does, and runs the callbacks of {@link #lost} on this thread. */
+    void endAndNotify() {
+        remaining();
+        end(null, Runnable::run);
+    }
+
     Optional<Loss> releaseAndGetLoss() {
         boolean wasHeld = release() != Release.NOT_HELD;
         return loss().or(() -> wasHeld ? Optional.empty() : Optional.of(Loss.NOT_HELD));
@@ -132,86 +153,85 @@ public final class Ticket implements AutoCloseable {
      * Renews a grant that arrived with too little validity, as after a proxy's retry. Returns the validity,
      * or nothing if the server no longer has the hold.
      */
-    Optional<Duration> renewIfBelow(Duration budget) throws InterruptedException {
-        Transport transport = session.transport;
-        long left = validUntil - transport.now();
+    Optional<Duration> renewIfBelow(Duration budget, boolean isInterruptible) throws InterruptedException {
+        long left = validUntil - session.loop.now();
         if (left <= budget.toMillis()) {
-            Reply reply = session.run(new Call(transport, renewal), transport.now() + Call.SETTLE_TIMEOUT_MS);
+            long deadline = session.loop.now() + Call.SETTLE_TIMEOUT_MS;
+            Call call = session.start(renewal, 0, deadline, isInterruptible);
+            Reply reply = session.await(call, isInterruptible);
             if (reply != null && reply.code != null) {
                 return Optional.empty();
             } else if (reply != null) {
                 validUntil = Math.max(validUntil, reply.validUntil());
             }
-            left = validUntil - transport.now();
+            left = validUntil - session.loop.now();
         }
         return Optional.of(Duration.ofMillis(Math.max(left, 0)));
     }
 
     void start(Duration maxHold) {
         synchronized (mutex) {
-            holdUntil = session.transport.now() + maxHold.toMillis();
+            holdUntil = session.loop.now() + maxHold.toMillis();
             renewAt = validUntil - leaseMs * 2 / 3;
-            session.onClose(onClose);
             tick();
+            session.onClose(onClose);
+            if (hasEnded) {
+                session.removeOnClose(onClose);
+            }
         }
     }
 
     /** Ends the ticket with a loss, or with null for a release. */
     private void end(Loss reason) {
+        // The application's callbacks may block, so they run neither under the mutex nor on the loop.
+        end(reason, session.loop::callback);
+    }
+
+    private void end(Loss reason, Executor callbacks) {
         synchronized (mutex) {
             if (hasEnded) {
                 return;
             }
             hasEnded = true;
             loss = reason;
-            session.removeOnClose(onClose);
-            if (timer != null) {
-                timer.cancel(false);
+            if (reason != null) {
+                onLoss.run();
             }
             if (renewing != null) {
                 renewing.abort();
             }
         }
-        if (reason != null) {
-            deposed.complete(null);
-        }
-        // The application's callbacks may block, so they run neither under the mutex nor on the timer.
-        session.transport.threads.execute(
-                reason == null ? () -> lost.cancel(false) : () -> lost.complete(reason));
+        lost.end(reason, callbacks);
+        session.removeOnClose(onClose);
+        // Until now, the timer has kept the loop's threads alive for the callbacks.
+        session.loop.cancel(timer);
     }
 
-    /** Starts a renewal if one is due, and sets the timer. */
+    /** Sets the timer, and then starts a renewal if one is due. */
     private void tick() {
         synchronized (mutex) {
-            long left = remaining().toMillis();
-            long now = session.transport.now();
-            if (hasEnded) {
+            if (!hasEnded && owner != null && !owner.isAlive()) {
+                end(Loss.EXPIRED);
+                session.transport.log("thread \"" + owner.getName() + "\" exited without unlocking " + key);
+            }
+            long now = session.loop.now();
+            if (remaining().isZero()) {
                 return;
             }
-            if (now >= renewAt) {
+            // The owner is checked every second.
+            long next = Math.min(Math.min(validUntil, holdUntil), now + 1000);
+            Loop.Timer previous = timer;
+            timer = session.loop.alarm(renewAt > now ? Math.min(next, renewAt) : next, this::tick);
+            session.loop.cancel(previous);
+            if (now >= renewAt && validUntil < holdUntil) {
+                renewing = new Call(session.transport, renewal, 0, Call.NEVER);
                 renewAt = Call.NEVER;
-                if (validUntil < holdUntil) {
-                    var call = new Call(session.transport, renewal);
-                    renewing = call;
-                    session.transport.threads.execute(() -> renew(call));
-                }
+                renewing.result.thenAccept(this::renewed);
             }
-            if (timer != null) {
-                timer.cancel(false);
-            }
-            // Timers stop while the host is suspended, so read the clock every second.
-            long delay = Math.min(Math.min(left, renewAt - now), 1000);
-            timer = session.timer.schedule(this::tick, delay, TimeUnit.MILLISECONDS);
         }
     }
 
-    private void renew(Call call) {
-        Reply reply;
-        try {
-            reply = call.run(Call.NEVER);
-        } catch (InterruptedException e) {
-            return; // The timer reports the expiry.
-        }
+    private void renewed(Reply reply) {
         synchronized (mutex) {
             if (reply == null || remaining().isZero()) {
                 return;
@@ -221,7 +241,7 @@ public final class Ticket implements AutoCloseable {
                 return;
             }
             validUntil = Math.max(validUntil, reply.validUntil());
-            renewAt = Math.max(validUntil - leaseMs * 2 / 3, session.transport.now() + Call.MIN_BACKOFF_MS);
+            renewAt = Math.max(validUntil - leaseMs * 2 / 3, session.loop.now() + Call.MIN_BACKOFF_MS);
             tick();
         }
     }

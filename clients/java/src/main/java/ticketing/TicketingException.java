@@ -47,7 +47,7 @@ public abstract class TicketingException extends RuntimeException {
         }
     }
 
-    /** No node gave a final response in time, or the server's storage has failed. */
+    /** No node gave a final response in time, the server's storage failed, or no thread can start. */
     public static final class Unavailable extends TicketingException {
         Unavailable(String cause) {
             super("lock service unavailable: " + cause);
@@ -97,7 +97,7 @@ public abstract class TicketingException extends RuntimeException {
         }
     }
 
-    /** The lock was lost while the caller held it. */
+    /** The lock was lost while the caller held it. The cause is what the work threw, if anything. */
     public static final class Lost extends TicketingException {
         private final Loss reason;
 

@@ -1,12 +1,19 @@
 package ticketing;
 
 import java.util.Map;
+import java.util.Optional;
 
 /** Follows the holders of a key. It uses no resources between calls, and is not thread-safe. */
 public final class Watch {
+    private static final long STALE_MS = 9000;
+    /** Leaves time to retry on another node before the view is stale. */
+    private static final long BRIEF_POLL_SECONDS = 4;
+
     private final Session session;
     private final String key;
     private String version;
+    private long confirmedAt;
+    private boolean isStale;
 
     Watch(Session session, String key) {
         LockOptions.checkKey(key);
@@ -22,25 +29,65 @@ public final class Watch {
         return next(Call.NEVER);
     }
 
-    KeyState next(long deadline) throws InterruptedException {
-        var copy = version == null ? new Call.Copy(Map.of("key", key), Call.RESPONSE_TIMEOUT_MS)
-                : new Call.Copy(Map.of("key", key, "version", version, "wait", session.pollSeconds),
-                        session.pollSeconds * 1000 + Call.RESPONSE_TIMEOUT_MS);
-        var request = new Call.Request("watch", isRetry -> copy, Reply::hasState, Call::unlessBusy);
+    /**
+     * Like {@link #next}, but returns nothing once no server has confirmed the state for 9 s. The following
+     * call keeps retrying, and returns the first confirmed state even if it is unchanged.
+     */
+    public Optional<KeyState> nextOrStale() throws InterruptedException {
         while (true) {
-            var call = new Call(session.transport, request);
-            Reply reply = session.run(call, deadline);
-            session.checkOpen();
-            if (reply == null) {
-                throw session.transport.unavailable(call.lastFailure);
+            long now = session.loop.now();
+            long age = version == null ? 0 : now - confirmedAt;
+            // A caller that was busy elsewhere gets one short poll first.
+            long deadline = isStale ? Call.NEVER : now + Math.max(STALE_MS - age, Call.RESPONSE_TIMEOUT_MS);
+            long wait = isStale || age > 1000 ? 1 : Math.min(session.pollSeconds, BRIEF_POLL_SECONDS);
+            Call call = poll(wait, 1, deadline);
+            if (call.hasTimedOut) {
+                isStale = true;
+                return Optional.empty();
             }
-            if (reply.code != null) {
-                throw reply.exception();
-            }
-            if (!reply.version.equals(version)) {
-                version = reply.version;
-                return reply.state();
+            Optional<KeyState> change = changeIn(call);
+            if (change.isPresent()) {
+                return change;
             }
         }
+    }
+
+    KeyState next(long deadline) throws InterruptedException {
+        Optional<KeyState> change;
+        do {
+            change = changeIn(poll(session.pollSeconds, session.pollSeconds, deadline));
+        } while (change.isEmpty());
+        return change.get();
+    }
+
+    /** Returns the call once it has ended. The waits are in seconds. */
+    private Call poll(long firstWait, long retryWait, long deadline) throws InterruptedException {
+        var request = new Call.Request("watch", isRetry -> copy(isRetry ? retryWait : firstWait),
+                Reply::hasState, Call::unlessBusy);
+        Call call = session.start(request, 0, deadline, true);
+        session.await(call, true);
+        session.checkOpen();
+        return call;
+    }
+
+    private Call.Copy copy(long wait) {
+        return version == null ? new Call.Copy(Map.of("key", key), Call.RESPONSE_TIMEOUT_MS)
+                : new Call.Copy(Map.of("key", key, "version", version, "wait", wait),
+                        wait * 1000 + Call.RESPONSE_TIMEOUT_MS);
+    }
+
+    private Optional<KeyState> changeIn(Call call) {
+        Reply reply = call.result.join();
+        if (reply == null) {
+            throw session.transport.unavailable(call.lastFailure);
+        }
+        if (reply.code != null) {
+            throw reply.exception();
+        }
+        boolean isNews = isStale || !reply.version.equals(version);
+        version = reply.version;
+        confirmedAt = reply.received;
+        isStale = false;
+        return isNews ? Optional.of(reply.state()) : Optional.empty();
     }
 }

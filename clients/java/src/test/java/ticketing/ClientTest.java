@@ -4,81 +4,31 @@ import static java.time.Duration.ofMillis;
 import static java.time.Duration.ofSeconds;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
-import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import java.io.IOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Optional;
 import java.util.OptionalLong;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutionException;
-import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
-import java.util.concurrent.Future;
-import java.util.concurrent.atomic.AtomicLong;
-import org.junit.jupiter.api.AfterEach;
-import org.junit.jupiter.api.BeforeEach;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.api.io.TempDir;
 
-/** The clock advances only when a test advances it, so no request times out unexpectedly. */
-@Timeout(60)
-class ClientTest {
-    private static final LockOptions DEFAULTS = new LockOptions();
-
-    private final AtomicLong clock = new AtomicLong();
-    private final ExecutorService caller = Executors.newSingleThreadExecutor();
-    private MockServer server;
-    private Client client;
-
-    @BeforeEach
-    void start() throws IOException {
-        server = new MockServer();
-        client = new Client(server.config(), clock::get);
-    }
-
-    @AfterEach
-    void stop() {
-        caller.shutdownNow();
-        server.close();
-    }
-
-    private <T> Future<T> call(Callable<T> task) {
-        return caller.submit(task);
-    }
-
-    private Ticket hold(LockOptions options) throws Exception {
-        var pending = call(() -> client.acquire("k", options));
-        server.expect("acquire").grant("7", 30);
-        return pending.get();
-    }
-
-    private void confirmRelease() throws Exception {
-        server.expect("release").respond(200, "{'released': true}");
-    }
-
-    private void expectSilence() throws Exception {
-        var sentinel = call(() -> client.holders("sentinel"));
-        server.expect("watch").respond(200, "{'version': '1', 'holders': []}");
-        sentinel.get();
-    }
-
-    private static <T> T failure(Class<T> type, Future<?> future) {
-        return assertInstanceOf(type, assertThrows(ExecutionException.class, future::get).getCause());
-    }
-
+class ClientTest extends Fixture {
     @Test
     void invalidArgumentsSendNothing() throws Exception {
         for (Executable invalid : List.<Executable>of(
@@ -104,11 +54,11 @@ class ClientTest {
     void acquireResumesOnAnotherNodeWithItsIdPositionAndRemainingWait() throws Exception {
         var pending = call(() -> client.acquire("k", DEFAULTS.waitFor(ofSeconds(3600))));
         var first = server.expect("acquire");
-        clock.addAndGet(600_000);
+        clock.addAndGet(2000);
         first.respond(409, "{'code': 'still_waiting', 'definite': false, 'position': 'p'}");
         server.expect("acquire").respond(502, "<html>");
         var last = server.expect("acquire");
-        assertEquals(List.of("b", first.field("request_id"), "p", "3000"),
+        assertEquals(List.of("b", first.field("request_id"), "p", "3598"),
                 List.of(last.node(), last.field("request_id"), last.field("position"), last.field("wait")));
         clock.addAndGet(2000);
         last.grant("18446744073709551615", 30);
@@ -327,109 +277,64 @@ class ClientTest {
     }
 
     @Test
-    void lockIsReentrantAndBelongsToItsThread() throws Exception {
-        DistributedLock lock = client.lock("k", DEFAULTS);
-        var refused = call(lock::tryLock);
-        server.expect("acquire").refuse(409, "locked");
-        assertFalse(refused.get());
-        var nested = call(() -> {
-            Thread.currentThread().interrupt();
-            lock.lock();
-            lock.lock();
-            lock.unlock();
-            assertTrue(Thread.interrupted());
-            return lock.ticket().token();
-        });
-        server.expect("acquire").refuse(409, "locked");
-        server.expect("acquire").grant("7", 30);
-        assertEquals(7, nested.get());
-        assertThrows(IllegalMonitorStateException.class, lock::unlock);
-        expectSilence();
-        var unlocked = caller.submit(lock::unlock);
-        confirmRelease();
-        unlocked.get();
+    void releaseAfterALossIsNotReportedAsASuccess() throws Exception {
+        for (boolean isReleased : List.of(false, true)) {
+            Ticket ticket = hold(DEFAULTS);
+            clock.addAndGet(30_000);
+            var release = call(ticket::release);
+            server.expect("release").respond(502, "<html>");
+            server.expect("release").respond(200, "{'released': " + isReleased + "}");
+            assertEquals(Ticket.Release.NOT_HELD, release.get());
+        }
     }
 
     @Test
-    void watchReturnsOnlyChanges() throws Exception {
-        Watch watch = client.watch("k");
-        var states = call(() -> List.of(watch.next().holders(), watch.next().holders()));
-        String held = "{'version': '1', 'holders': [{'token': 7, 'slot': 1, 'limit': 2, 'age': 3}]}";
-        server.expect("watch").respond(200, held);
-        server.expect("watch").respond(200, held);
-        var request = server.expect("watch");
-        assertEquals("1", request.field("version"));
-        request.respond(200, "{'version': '2', 'holders': []}");
-        var holder = new KeyState.Holder(7, 1, 2, "", ofSeconds(3), false);
-        assertEquals(List.of(List.of(holder), List.of()), states.get());
+    void releaseStillWorksAfterTheClientHasClosed() throws Exception {
+        Ticket ticket = hold(DEFAULTS);
+        client.close();
+        awaitThreads();
+        var release = call(ticket::release);
+        confirmRelease();
+        assertEquals(Ticket.Release.RELEASED, release.get());
+        awaitThreads();
     }
 
     @Test
-    void deposedLeaderIsInterruptedAndCampaignsAgain() throws Exception {
-        var campaign = call(() -> {
-            var terms = new ArrayList<Long>();
-            client.campaign("k", DEFAULTS, ticket -> {
-                terms.add(ticket.token());
-                Thread.sleep(ticket.token() == 7 ? Long.MAX_VALUE : 0);
-            });
-            return terms;
+    void tryIsNotRefusedBecauseOfAnEarlierAcquireThatIsBeingCancelled() throws Exception {
+        var caught = new CompletableFuture<Thread>();
+        var pending = call(() -> {
+            caught.complete(Thread.currentThread());
+            assertThrows(InterruptedException.class, () -> client.acquire("k", DEFAULTS));
+            return client.tryAcquire("k", DEFAULTS);
         });
-        server.expect("acquire").refuse(429, "busy");
-        server.expect("acquire").grant("7", 19);
-        server.expect("renew").refuse(409, "not_held");
-        confirmRelease();
+        server.expect("acquire");
+        caught.get().interrupt();
+        var requests = new HashMap<String, MockServer.Exchange>();
+        for (var request : List.of(server.next(), server.next())) {
+            requests.put(request.operation(), request);
+        }
+        requests.get("acquire").refuse(409, "locked");
+        requests.get("cancel").respond(200, "{'cancelled': 'hold'}");
         server.expect("acquire").grant("9", 30);
-        confirmRelease();
-        assertEquals(List.of(7L, 9L), campaign.get());
+        assertEquals(9, pending.get().orElseThrow().token());
     }
 
     @Test
-    void interruptionEndsACampaignWhileADeposedLeaderStops() throws Exception {
-        var deposed = new CountDownLatch(1);
-        var mayStop = new CompletableFuture<Void>();
-        var campaign = call(() -> {
-            client.campaign("k", DEFAULTS, ticket -> {
-                try {
-                    Thread.sleep(Long.MAX_VALUE);
-                } finally {
-                    deposed.countDown();
-                    mayStop.join();
-                }
-            });
-            return null;
-        });
-        server.expect("acquire").grant("7", 19);
-        server.expect("renew").refuse(409, "not_held");
-        deposed.await();
-        caller.shutdownNow();
-        mayStop.complete(null);
-        confirmRelease();
-        failure(InterruptedException.class, campaign);
-    }
-
-    @Test
-    void blockedCallbackDoesNotDelayTheInterruptionOfALeader() throws Exception {
-        var leading = new CountDownLatch(1);
-        var stopped = new CompletableFuture<Void>();
-        var failure = new IllegalStateException("the second term failed");
-        var campaign = call(() -> {
-            client.campaign("k", DEFAULTS, ticket -> {
-                if (ticket.token() == 9) {
-                    throw failure;
-                }
-                ticket.lost().thenRun(stopped::join);
-                leading.countDown();
-                Thread.sleep(Long.MAX_VALUE);
-            });
-            return null;
-        });
-        server.expect("acquire").grant("7", 30);
-        leading.await();
-        clock.addAndGet(30_000);
-        confirmRelease();
-        stopped.complete(null);
-        server.expect("acquire").grant("9", 30);
-        confirmRelease();
-        assertEquals(failure, failure(IllegalStateException.class, campaign));
+    void lostRetainsFewFuturesAndNoCallerCanCancelAnothers() throws Exception {
+        Ticket ticket = hold(DEFAULTS);
+        assertTrue(ticket.lost().cancel(true));
+        var futures = new HashSet<CompletableFuture<Loss>>();
+        for (int count = 0; count < 10_000; count++) {
+            futures.add(ticket.lost());
+        }
+        assertEquals(17, futures.size());
+        ticket.lost().cancel(true);
+        ticket.lost().complete(Loss.EXPIRED);
+        failure(TimeoutException.class, ticket.lost().orTimeout(1, TimeUnit.MILLISECONDS));
+        client.close();
+        futures.add(ticket.lost());
+        for (var future : futures) {
+            assertEquals(Loss.CLOSED, future.get());
+        }
     }
 }

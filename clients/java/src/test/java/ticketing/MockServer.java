@@ -31,6 +31,15 @@ final class MockServer implements AutoCloseable {
             http.close();
         }
 
+        /** Responds to a copy that the client may have abandoned. */
+        void respondIfOpen(int status, String json) {
+            try {
+                respond(status, json);
+            } catch (IOException e) {
+                http.close();
+            }
+        }
+
         void grant(String token, int validFor) throws IOException {
             String format = "{'token': %s, 'request_id': '%s', 'waited': 0, 'valid_for': %d}";
             respond(200, String.format(format, token, field("request_id"), validFor));
@@ -59,8 +68,12 @@ final class MockServer implements AutoCloseable {
         return new Config().urls(base + "/a", base + "/b");
     }
 
+    Exchange next() throws InterruptedException {
+        return requests.take();
+    }
+
     Exchange expect(String operation) throws InterruptedException {
-        Exchange exchange = requests.take();
+        Exchange exchange = next();
         if (!exchange.operation().equals(operation)) {
             throw new AssertionError("expected " + operation + ", but got " + exchange.operation());
         }

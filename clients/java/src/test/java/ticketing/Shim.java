@@ -45,8 +45,6 @@ final class Shim {
                 thread.start();
             }
         }
-        // Exiting normally would wait for the HTTP client's selector thread.
-        Runtime.getRuntime().halt(0);
     }
 
     /** Loads the classes of a request. On a busy machine, that would make the first request time out. */
@@ -54,7 +52,9 @@ final class Shim {
         try (var server = new MockServer(); var first = new Client(server.config())) {
             Transport.daemon(new FutureTask<>(() -> {
                 while (true) {
-                    server.expect("acquire").grant("7", 250);
+                    var request = server.next();
+                    request.respondIfOpen(200, "{'token': 7, 'waited': 0, 'valid_for': 250, 'request_id': '"
+                            + request.field("request_id") + "'}");
                 }
             })).start();
             first.acquire("k", new LockOptions().waitFor(LockOptions.MAX_WAIT));

@@ -1,0 +1,87 @@
+package ticketing;
+
+import java.net.ProtocolException;
+import java.nio.charset.StandardCharsets;
+import java.util.HashMap;
+import java.util.Locale;
+import java.util.regex.Pattern;
+
+/** An HTTP/1 response, and whether its connection can carry another request. */
+record HttpResponse(int status, String body, boolean isReusable) {
+    private static final Pattern STATUS_LINE = Pattern.compile("HTTP/1\\.([01]) ([1-5]\\d\\d)( .*)?");
+
+    /**
+     * Parses the input of a connection, in which each character is one byte. Returns null if the response is
+     * incomplete.
+     */
+    static HttpResponse parse(String input, boolean isAtEnd) throws ProtocolException {
+        for (int start = 0, end; (end = input.indexOf("\r\n\r\n", start)) >= 0; start = end + 4) {
+            String[] lines = input.substring(start, end).split("\r\n");
+            var statusLine = STATUS_LINE.matcher(lines.length == 0 ? "" : lines[0]);
+            if (!statusLine.matches()) {
+                throw new ProtocolException("the response is not HTTP/1");
+            }
+            int status = Integer.parseInt(statusLine.group(2));
+            if (status >= 200) {
+                boolean isPersistent = statusLine.group(1).equals("1") && !isAtEnd;
+                return parseBody(status, lines, input.substring(end + 4), isAtEnd, isPersistent);
+            }
+        }
+        return null;
+    }
+
+    private static HttpResponse parseBody(int status, String[] lines, String rest, boolean isAtEnd,
+            boolean isPersistent) throws ProtocolException {
+        var headers = new HashMap<String, String>();
+        for (String line : lines) {
+            String[] field = line.toLowerCase(Locale.ROOT).split(":", 2);
+            headers.merge(field[0], field[field.length - 1].strip(), (first, next) -> first + "," + next);
+        }
+        var body = new StringBuilder();
+        int end;
+        if (status == 204 || status == 304) {
+            end = 0;
+        } else if (headers.getOrDefault("transfer-encoding", "").endsWith("chunked")) {
+            end = readChunks(rest, body);
+        } else if (headers.containsKey("content-length")) {
+            end = length(headers.get("content-length"), 10);
+            body.append(rest, 0, Math.min(end, rest.length()));
+        } else {
+            end = isAtEnd ? body.append(rest).length() : -1;
+        }
+        if (end < 0 || end > rest.length()) {
+            return null;
+        }
+        byte[] bytes = body.toString().getBytes(StandardCharsets.ISO_8859_1);
+        return new HttpResponse(status, new String(bytes, StandardCharsets.UTF_8), isPersistent
+                && end == rest.length() && !headers.getOrDefault("connection", "").contains("close"));
+    }
+
+    /** Returns the index after the trailers, or -1 if they have not arrived. */
+    private static int readChunks(String input, StringBuilder body) throws ProtocolException {
+        for (int start = 0, end; (end = input.indexOf("\r\n", start)) >= 0;) {
+            int size = length(input.substring(start, end).split(";", 2)[0].strip(), 16);
+            if (size == 0) {
+                int last = input.indexOf("\r\n\r\n", end);
+                return last < 0 ? -1 : last + 4;
+            }
+            if (size > input.length() - end - 4) {
+                break;
+            }
+            start = end + size + 4;
+            if (!input.startsWith("\r\n", start - 2)) {
+                throw new ProtocolException("a chunk of the response is longer than its size");
+            }
+            body.append(input, end + 2, start - 2);
+        }
+        return -1;
+    }
+
+    private static int length(String text, int radix) throws ProtocolException {
+        try {
+            return Math.toIntExact(Integer.toUnsignedLong(Integer.parseUnsignedInt(text, radix)));
+        } catch (NumberFormatException | ArithmeticException e) {
+            throw new ProtocolException("the response has an invalid length");
+        }
+    }
+}

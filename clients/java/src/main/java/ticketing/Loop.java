@@ -1,0 +1,224 @@
+package ticketing;
+
+import java.io.IOException;
+import java.nio.channels.SelectionKey;
+import java.nio.channels.Selector;
+import java.nio.channels.SocketChannel;
+import java.util.Comparator;
+import java.util.TreeSet;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.SynchronousQueue;
+import java.util.concurrent.ThreadPoolExecutor;
+import java.util.concurrent.TimeUnit;
+
+/**
+ * The thread that runs a client's sockets and timers, so that no request, renewal or loss needs a new one. It
+ * starts on demand, and exits once it has no timer left. Its tasks must not block.
+ */
+final class Loop {
+    /** A pending task. */
+    record Timer(long time, long sequence, Runnable task) { }
+
+    private static final long LINGER_MS = 60_000;
+    private static final Comparator<Timer> ORDER =
+            Comparator.comparingLong(Timer::time).thenComparingLong(Timer::sequence);
+
+    private final Host host;
+    /** For what may block. It is private, so that the application's tasks cannot fill it. */
+    private final ThreadPoolExecutor pool;
+    /** Guarded by this object, like the fields below. */
+    private final TreeSet<Timer> timers = new TreeSet<>(ORDER);
+    private final TreeSet<Timer> alarms = new TreeSet<>(ORDER);
+    private long sequence;
+    private long lingerUntil;
+    private boolean isClosed;
+    /** Null while there is no thread. */
+    private Selector selector;
+    /** Runs callbacks while the process cannot start a thread. */
+    private ThreadPoolExecutor reserve;
+
+    Loop(Host host) {
+        this.host = host;
+        pool = new ThreadPoolExecutor(
+                0, Integer.MAX_VALUE, 10, TimeUnit.SECONDS, new SynchronousQueue<>(), host.threads());
+    }
+
+    /** Returns monotonic milliseconds. */
+    long now() {
+        return host.clock().getAsLong();
+    }
+
+    /** Runs a task soon. Like each timer, it throws Unavailable if the thread cannot be started. */
+    void execute(Runnable task) {
+        schedule(now(), task);
+    }
+
+    /** Runs a task soon. Without a thread it runs here, as the loop then has no request or connection. */
+    synchronized void resume(Runnable task) {
+        if (selector == null) {
+            task.run();
+        } else {
+            execute(task);
+        }
+    }
+
+    /** Sets a timer that fires only after the input that has arrived by then has been read. */
+    Timer schedule(long time, Runnable task) {
+        return add(timers, time, task);
+    }
+
+    /** Sets a timer that fires ahead of other work, such as a burst of TLS handshakes. */
+    Timer alarm(long time, Runnable task) {
+        return add(alarms, time, task);
+    }
+
+    synchronized void cancel(Timer timer) {
+        if (timer != null && (timers.remove(timer) || alarms.remove(timer)) && isClosed) {
+            selector.wakeup();
+        }
+    }
+
+    /** Runs a task whenever a channel is ready. Only the loop's own tasks call this. */
+    synchronized SelectionKey register(SocketChannel channel, Runnable task) throws IOException {
+        return channel.register(selector, SelectionKey.OP_CONNECT, task);
+    }
+
+    /** Runs a task that may block, or returns false if the process cannot start a thread for it. */
+    boolean spawn(Runnable task) {
+        try {
+            pool.execute(task);
+            return true;
+        } catch (OutOfMemoryError e) {
+            return false;
+        }
+    }
+
+    /** Runs the application's code, which may block, even if the process cannot start a thread. */
+    void callback(Runnable task) {
+        if (spawn(task)) {
+            return;
+        }
+        synchronized (this) {
+            if (selector != null) {
+                reserve.execute(task);
+                return;
+            }
+        }
+        task.run();
+    }
+
+    /** Makes every thread exit as soon as it is idle. A late release can still start the loop again. */
+    synchronized void close() {
+        isClosed = true;
+        pool.setKeepAliveTime(1, TimeUnit.NANOSECONDS);
+        if (selector != null) {
+            selector.wakeup();
+        }
+    }
+
+    private synchronized Timer add(TreeSet<Timer> queue, long time, Runnable task) {
+        if (selector == null) {
+            start();
+        }
+        var timer = new Timer(time, sequence++, task);
+        queue.add(timer);
+        lingerUntil = now() + LINGER_MS;
+        if (queue.first() == timer) {
+            selector.wakeup();
+        }
+        return timer;
+    }
+
+    private void start() {
+        reserve = new ThreadPoolExecutor(
+                1, 1, 0, TimeUnit.SECONDS, new LinkedBlockingQueue<>(), host.threads());
+        try {
+            reserve.prestartCoreThread();
+            Selector opened = Selector.open();
+            selector = opened;
+            host.threads().newThread(() -> run(opened)).start();
+        } catch (IOException | OutOfMemoryError e) {
+            stop();
+            throw new TicketingException.Unavailable("this process cannot start the client's thread: " + e);
+        }
+    }
+
+    private void stop() {
+        reserve.shutdown();
+        Connection.closeQuietly(selector);
+        selector = null;
+    }
+
+    private void run(Selector own) {
+        while (true) {
+            try {
+                long now = now();
+                long left = timeLeft(now);
+                if (left < 0) {
+                    return;
+                }
+                Thread.interrupted(); // A pending interruption would make every select return immediately.
+                if (left == 0) {
+                    own.selectNow();
+                } else {
+                    own.select(left);
+                }
+                for (var keys = own.selectedKeys().iterator(); keys.hasNext();) {
+                    SelectionKey key = keys.next();
+                    keys.remove();
+                    soundAlarms();
+                    if (key.isValid()) {
+                        ((Runnable) key.attachment()).run();
+                    }
+                }
+                do {
+                    soundAlarms();
+                } while (fire(timers, now));
+            } catch (IOException | RuntimeException | Error e) {
+                // Tickets depend on this thread, so it outlives any one task.
+                report(e);
+            }
+        }
+    }
+
+    private void report(Throwable failure) {
+        try {
+            callback(() -> Transport.LOG.log(System.Logger.Level.ERROR, "internal error", failure));
+        } catch (OutOfMemoryError e) {
+            // The heap is full, so the message is lost.
+        }
+    }
+
+    /** Returns how long to wait, or -1 to exit. It is at most 1 s, as a wait ignores a suspension. */
+    private synchronized long timeLeft(long now) {
+        if (timers.isEmpty() && alarms.isEmpty() && (isClosed || now >= lingerUntil)) {
+            stop();
+            return -1;
+        }
+        long next = Math.min(now + 1000, Math.min(firstTime(timers), firstTime(alarms)));
+        return Math.max(next - now, 0);
+    }
+
+    private static long firstTime(TreeSet<Timer> queue) {
+        return queue.isEmpty() ? Call.NEVER : queue.first().time();
+    }
+
+    private void soundAlarms() {
+        long now = now();
+        while (fire(alarms, now)) {
+            continue;
+        }
+    }
+
+    private boolean fire(TreeSet<Timer> queue, long now) {
+        Timer timer;
+        synchronized (this) {
+            if (firstTime(queue) > now) {
+                return false;
+            }
+            timer = queue.pollFirst();
+        }
+        timer.task().run();
+        return true;
+    }
+}
