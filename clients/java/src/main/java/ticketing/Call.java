@@ -102,6 +102,9 @@ final class Call {
         sendAt(now + MAX_BACKOFF_MS); // In case the rest fails, as when the heap is full.
         if (inFlight.isEmpty()) {
             node = transport.preferred;
+        } else if (inFlight.getLast().isDeferred() && now < deadline) {
+            sendAt(now + RESPONSE_TIMEOUT_MS); // Another copy would only add a handshake.
+            return;
         } else {
             lastFailure = transport.urls.get(node) + ": "
                     + (failure == null ? inFlight.getLast().delay() : failure);

@@ -24,6 +24,10 @@ import javax.net.ssl.SSLEngineResult;
 final class Connection {
     private static final int MAX_RESPONSE_BYTES = 1 << 20;
 
+    /** Orders connections by age. */
+    long sequence;
+    /** The connection is waiting for this process, not for the server. */
+    boolean isDeferred;
     /** Null without TLS. */
     private final SSLEngine tls;
     private final ByteBuffer encrypted;
@@ -35,8 +39,10 @@ final class Connection {
     private ByteBuffer request;
     private BiConsumer<HttpResponse, Exception> listener;
     private boolean isAtEnd;
+    private boolean mayDefer;
 
-    Connection(SSLEngine tls) {
+    Connection(SSLEngine tls, boolean isUrgent) {
+        mayDefer = tls != null && !isUrgent;
         this.tls = tls;
         int size = tls == null ? 0 : tls.getSession().getPacketBufferSize();
         encrypted = ByteBuffer.allocate(size).flip();
@@ -60,7 +66,7 @@ final class Connection {
     void connect(Loop loop, InetSocketAddress address) throws IOException {
         channel = SocketChannel.open();
         channel.setOption(StandardSocketOptions.TCP_NODELAY, true).configureBlocking(false);
-        key = loop.register(channel, this::advance);
+        key = loop.register(channel, this);
         if (channel.connect(address)) {
             key.interestOps(SelectionKey.OP_WRITE);
         }
@@ -78,7 +84,17 @@ final class Connection {
         }
     }
 
-    private void advance() {
+    /** Returns true if the next step is part of a costly handshake that can wait. */
+    boolean defer() {
+        isDeferred = mayDefer;
+        return isDeferred;
+    }
+
+    void advance() {
+        isDeferred = false;
+        if (!channel.isOpen()) {
+            return;
+        }
         Exception failure = null;
         try {
             if (!channel.finishConnect()) {
@@ -89,6 +105,7 @@ final class Connection {
                     throw new ProtocolException("the response is larger than 1 MiB");
                 }
             }
+            mayDefer &= request.position() == 0;
             boolean hasOutput = (tls == null ? request : encrypted).hasRemaining();
             key.interestOps(SelectionKey.OP_READ | (hasOutput ? SelectionKey.OP_WRITE : 0));
         } catch (IOException | RuntimeException e) {

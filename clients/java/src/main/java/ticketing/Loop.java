@@ -67,7 +67,7 @@ final class Loop {
         return add(timers, time, task);
     }
 
-    /** Sets a timer that fires ahead of other work, such as a burst of TLS handshakes. */
+    /** Sets a timer that fires ahead of other work. */
     Timer alarm(long time, Runnable task) {
         return add(alarms, time, task);
     }
@@ -78,9 +78,10 @@ final class Loop {
         }
     }
 
-    /** Runs a task whenever a channel is ready. Only the loop's own tasks call this. */
-    synchronized SelectionKey register(SocketChannel channel, Runnable task) throws IOException {
-        return channel.register(selector, SelectionKey.OP_CONNECT, task);
+    /** Advances a connection whenever its channel is ready. Only the loop's own tasks call this. */
+    synchronized SelectionKey register(SocketChannel channel, Connection connection) throws IOException {
+        connection.sequence = sequence++;
+        return channel.register(selector, SelectionKey.OP_CONNECT, connection);
     }
 
     /** Runs a task that may block, or returns false if the process cannot start a thread for it. */
@@ -163,14 +164,7 @@ final class Loop {
                 } else {
                     own.select(left);
                 }
-                for (var keys = own.selectedKeys().iterator(); keys.hasNext();) {
-                    SelectionKey key = keys.next();
-                    keys.remove();
-                    soundAlarms();
-                    if (key.isValid()) {
-                        ((Runnable) key.attachment()).run();
-                    }
-                }
+                advanceConnections(own);
                 do {
                     soundAlarms();
                 } while (fire(timers, now));
@@ -178,6 +172,25 @@ final class Loop {
                 // Tickets depend on this thread, so it outlives any one task.
                 report(e);
             }
+        }
+    }
+
+    /** Advances only the oldest handshake that can wait, so that a burst of waiters delays no renewal. */
+    private void advanceConnections(Selector own) {
+        Connection oldest = null;
+        for (var keys = own.selectedKeys().iterator(); keys.hasNext();) {
+            SelectionKey key = keys.next();
+            keys.remove();
+            soundAlarms();
+            var connection = (Connection) key.attachment();
+            if (!connection.defer()) {
+                connection.advance();
+            } else if (oldest == null || connection.sequence < oldest.sequence) {
+                oldest = connection;
+            }
+        }
+        if (oldest != null) {
+            oldest.advance();
         }
     }
 

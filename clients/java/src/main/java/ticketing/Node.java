@@ -53,11 +53,13 @@ final class Node {
     final class Exchange {
         private final ByteBuffer request;
         private final BiConsumer<HttpResponse, Exception> listener;
+        private final boolean isUrgent;
         private Connection connection;
         private Loop.Timer fallback;
 
         Exchange(String operation, String secret, String json, BiConsumer<HttpResponse, Exception> listener) {
             this.listener = listener;
+            isUrgent = !operation.equals("acquire") && !operation.equals("watch");
             request = StandardCharsets.UTF_8.encode("POST " + uri.getRawPath() + "/v1/" + operation
                     + " HTTP/1.1\r\nHost: " + uri.getRawAuthority()
                     + (secret.isEmpty() ? "" : "\r\nAuthorization: Bearer " + secret)
@@ -85,9 +87,15 @@ final class Node {
             return request.position() > 0;
         }
 
+        /** Returns true if the request is waiting for this process's own handshakes. */
+        boolean isDeferred() {
+            return connection != null && connection.isDeferred;
+        }
+
         /** Describes what the request is waiting for. */
         String delay() {
-            return awaitingAddress.contains(this) ? "no response from DNS for " + name : "no response";
+            return awaitingAddress.contains(this) ? "no response from DNS for " + name
+                    : isDeferred() ? "this process is busy with TLS handshakes" : "no response";
         }
 
         void cancel() {
@@ -108,7 +116,7 @@ final class Node {
                 if (address == null) {
                     throw lookupFailure;
                 }
-                connection = new Connection(tls == null ? null : newEngine());
+                connection = new Connection(tls == null ? null : newEngine(), isUrgent);
                 connection.send(request, this::finish);
                 connection.connect(loop, new InetSocketAddress(address, port));
             } catch (IOException | RuntimeException e) {

@@ -202,6 +202,30 @@ class HostTest extends Fixture {
     }
 
     @Test
+    void renewalOvertakesTheHandshakesOfWaiters() throws Exception {
+        try (var listener = new ServerSocket(0, 50, InetAddress.getByName("127.0.0.1"))) {
+            var loop = new Loop(host(InetAddress::getByName));
+            String url = "https://127.0.0.1:" + listener.getLocalPort();
+            var node = new Node(loop, InetAddress::getByName, url, new Config().sslContext());
+            var exchanges = new ArrayList<Node.Exchange>();
+            for (int count = 0; count < 4; count++) {
+                exchanges.add(node.new Exchange(count < 3 ? "acquire" : "renew", "", "{}", (ok, no) -> { }));
+            }
+            var deferred = new CompletableFuture<List<Boolean>>();
+            loop.execute(() -> {
+                exchanges.forEach(Node.Exchange::start);
+                // This is due after one more round of I/O.
+                loop.schedule(clock.incrementAndGet(), () -> {
+                    deferred.complete(exchanges.stream().map(Node.Exchange::isDeferred).toList());
+                    exchanges.forEach(Node.Exchange::cancel);
+                });
+            });
+            assertEquals(List.of(false, true, true, false), deferred.get());
+            loop.close();
+        }
+    }
+
+    @Test
     void failedTaskDoesNotStopTheLoop() throws Exception {
         var loop = new Loop(host(InetAddress::getByName));
         var next = new CountDownLatch(1);
