@@ -205,6 +205,19 @@ impl ClusterConfig {
         Self::parse(&text, path.parent().unwrap_or(Path::new("")))
     }
 
+    /// Returns the path of a cluster file and those of the credential files that it names, so that the caller
+    /// can watch them for changes. An unreadable or malformed file names none. Performs blocking I/O.
+    #[must_use]
+    pub fn files(path: &Path) -> Vec<PathBuf> {
+        let file = read_text(path, MAX_CONFIG_FILE).ok().and_then(|text| toml::from_str::<File>(&text).ok());
+        let named = file.into_iter().flat_map(|file| {
+            let tls = file.tls.into_iter().flat_map(|TlsFiles { cert, key, ca }| [cert, key, ca]);
+            tls.chain(file.secret_file).chain(file.extra_secret_files)
+        });
+        let directory = path.parent().unwrap_or(Path::new(""));
+        named.map(|name| directory.join(name)).chain([path.to_owned()]).collect()
+    }
+
     /// Parses the contents of a cluster file and reads its credential files, relative to `directory`.
     /// Performs blocking I/O.
     ///

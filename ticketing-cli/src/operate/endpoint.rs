@@ -228,8 +228,16 @@ impl AdminClient {
 
     #[cfg(feature = "tls")]
     fn refused(&self, error: &std::io::Error) -> Failure {
+        use ticketing_proto::tls::rustls::{CertificateError, Error};
+
         let code = if error.kind() == std::io::ErrorKind::InvalidData { AUTH } else { NO_SERVER };
-        Failure::new(code, format_args!("{}: TLS handshake failed: {error}", self.address))
+        let remedy = match error.get_ref().and_then(|error| error.downcast_ref()) {
+            Some(Error::InvalidCertificate(CertificateError::ExpiredContext { .. })) => {
+                "; renew the certificate (`ticketing cluster renew`), copy it to the server and reload"
+            }
+            _ => "",
+        };
+        Failure::new(code, format_args!("{}: TLS handshake failed: {error}{remedy}", self.address))
     }
 
     fn unexpected_response(&self, error: &serde_json::Error) -> Failure {

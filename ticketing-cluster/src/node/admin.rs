@@ -41,6 +41,8 @@ pub(super) struct NodeAdmin {
 impl AdminHandler for NodeAdmin {
     fn report(&self) -> Report {
         let status = self.context.status();
+        let mut certificates = *self.context.certificates.borrow();
+        certificates.peer = certificates.peer.or(status.peer_certificate_expiry);
         Report {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             is_ready: status.is_ready,
@@ -51,7 +53,7 @@ impl AdminHandler for NodeAdmin {
             warnings: status.warnings,
             feature_level: status.feature_level,
             max_feature_level: status.max_feature_level,
-            certificates: *self.context.certificates.borrow(),
+            certificates,
         }
     }
 
@@ -144,12 +146,21 @@ impl NodeAdmin {
 
     /// Returns the leader's survey, or this node's own if the leader is unreachable.
     pub(super) async fn survey_via_leader(&self) -> Survey {
-        if let Some((_, address)) = self.leader().await
-            && let Some(survey) = self.request_survey(&address).await
-        {
-            return survey;
+        let Some((id, address)) = self.leader().await else { return self.survey().await };
+        let within = SURVEY_TIMEOUT + self.context.query_timeout();
+        let response = match self.context.connector.call(&address, Request::Survey, within).await {
+            Ok((_, response)) => Some(response),
+            // The established connection outlives the certificates.
+            Err(HandshakeError::OutsideValidity(_)) => match self.context.links().remove(&id) {
+                Some(link) => timeout(within, link.call(Request::Survey)).await.ok().and_then(Result::ok),
+                None => None,
+            },
+            Err(_) => None,
+        };
+        match response {
+            Some(Response::Survey(survey)) => survey,
+            _ => self.survey().await,
         }
-        self.survey().await
     }
 
     /// Executes an order locally or forwards it to the leader. Retries during an election.

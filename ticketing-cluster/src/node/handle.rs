@@ -10,7 +10,7 @@ use super::admin::NodeAdmin;
 use super::context::NodeContext;
 use super::role::Role;
 use super::status::Status;
-use crate::config::{ClusterConfig, ClusterConfigError, Security};
+use crate::config::{ClusterConfig, ClusterConfigError};
 use crate::order::{CertificateExpiry, MembersError, Order, Survey};
 
 /// A cloneable handle for status queries and membership changes. It works from any thread or tokio runtime,
@@ -94,26 +94,22 @@ impl NodeHandle {
             .unwrap_or_else(|why| Err(MembersError::Unknown(why)))
     }
 
-    /// Replaces this node's peer secrets with those of `cluster`, and ignores its other settings.
+    /// Replaces this node's peer secrets, or its certificate, key and CAs, with those of `cluster`. Ignores its
+    /// other settings.
     ///
-    /// The node closes incoming connections whose secret was removed. The call does nothing if the node has
-    /// stopped.
+    /// The node closes incoming connections whose secret was removed. TLS connections stay open. The call does
+    /// nothing if the node has stopped.
     ///
     /// # Errors
-    /// Fails without changing anything if a secret is invalid, or if the node or `cluster` uses TLS.
+    /// Fails without changing anything if a secret is invalid, if the certificate fails its
+    /// [check](crate::PeerTls::check) against the new CAs, or if only one of the node and `cluster` uses TLS.
     pub fn reload_secrets(&self, cluster: &ClusterConfig) -> Result<(), ClusterConfigError> {
         cluster.check_secrets()?;
-        let Some(context) = self.context() else { return Ok(()) };
-        if context.connector.tls.is_some() || matches!(cluster.security, Security::Tls(_)) {
-            return Err(ClusterConfigError::Invalid(
-                "[tls] cannot be changed by a reload; restart the node".to_owned(),
-            ));
-        }
-        context.connector.handshake.secrets.replace(cluster.secrets());
-        Ok(())
+        self.context().map_or(Ok(()), |context| context.reload_credentials(cluster))
     }
 
-    /// Sets the expiry times that this node reports in a [survey](Self::survey).
+    /// Sets the expiry times that this node reports in a [survey](Self::survey). Without a `peer` time, the
+    /// node reports that of the certificate in use.
     pub fn set_certificate_expiry(&self, expiry: CertificateExpiry) {
         if let Some(context) = self.context() {
             context.certificates.send_replace(expiry);

@@ -6,6 +6,7 @@ mod clock;
 #[cfg(test)]
 mod conditions;
 mod context;
+mod credentials;
 mod drift;
 mod forwarding;
 mod handle;
@@ -231,6 +232,7 @@ impl Node {
                     context.monitor_peers(),
                     context.raise_level(),
                     context.bound_log(),
+                    context.log_expiry(),
                     context.resign_when_stalled(),
                     context.discount_clock_jumps(),
                     context.check_reachability()

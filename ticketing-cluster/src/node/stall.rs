@@ -62,12 +62,16 @@ impl NodeContext {
                     if has_committed { Duration::ZERO } else { stall.since_commit + CHECK_INTERVAL };
             }
             if stall.since_commit.max(stall.duration / 2) >= limit {
+                self.connector.resignation.begin(term, self.timing.resignation());
+                let cause = self.find_expired_certificate().await;
                 tracing::warn!(
                     "heartbeats reach a quorum, but entries have not committed in time for {} s; resigning as the \
-                     leader. Check name resolution, the firewall and the MTU on this node, and the other nodes' disks",
-                    stall.duration.as_secs()
+                     leader; {}",
+                    stall.duration.as_secs(),
+                    cause.as_deref().unwrap_or(
+                        "check name resolution, the firewall and the MTU on this node, and the other nodes' disks"
+                    )
                 );
-                self.connector.resignation.begin(term, self.timing.resignation());
                 stall = Stall::default();
             }
         }

@@ -10,6 +10,7 @@ use ticketing_proto::histogram::Histogram;
 
 use super::context::NodeContext;
 use super::role::Role;
+use crate::peer::PeerTls;
 use crate::record::{MAX_LEVEL, Member};
 
 /// A node is not ready if it has applied no entry of the current term for this long.
@@ -63,6 +64,8 @@ pub struct Status {
     pub feature_level: u32,
     /// The highest feature level that the node's binary supports.
     pub max_feature_level: u32,
+    /// When the certificate that the node presents to peers expires, in Unix seconds. `None` without TLS.
+    pub peer_certificate_expiry: Option<u64>,
 }
 
 /// A member as one node sees it.
@@ -95,7 +98,7 @@ impl NodeContext {
         let disk = self.timing.disk_warning(self.log.sync_latency(), self.connector.longest_round_trip());
         let slow = links.filter_map(|(id, time)| self.timing.link_warning(id, time)).chain(disk);
         let faults = self.connector.clones.warnings().into_iter().chain(self.drifts.warnings());
-        faults.chain(self.connect_failure()).chain(slow).collect()
+        faults.chain(self.expiry_warning()).chain(self.connect_failure()).chain(slow).collect()
     }
 
     /// Returns this node's view of the cluster.
@@ -144,6 +147,7 @@ impl NodeContext {
             warnings: self.warnings(),
             feature_level: self.state.level().into(),
             max_feature_level: MAX_LEVEL.into(),
+            peer_certificate_expiry: self.connector.tls.as_ref().and_then(PeerTls::expiry),
         }
     }
 }

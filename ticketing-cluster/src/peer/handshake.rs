@@ -30,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::message::{MAX_MESSAGE, decode, encode};
 use super::secrets::{PeerSecret, Secrets};
+use super::tls::explain_validity;
 use super::versions::{EXTENSION_PROTOCOL, MAX_PROTOCOL, MIN_PROTOCOL, Versions};
 use crate::network::Stream;
 use crate::record::BASE_LEVEL;
@@ -122,6 +123,9 @@ pub(crate) enum HandshakeError {
     /// An authenticated peer knows this node's id with a different instance.
     #[error("{0}")]
     WithoutState(String),
+    /// Either side's certificate has expired or is not valid yet.
+    #[error("{0}")]
+    OutsideValidity(String),
     /// The connection closed or failed.
     #[error("{0}")]
     Broken(io::Error),
@@ -132,7 +136,7 @@ pub(crate) enum HandshakeError {
 
 impl From<io::Error> for HandshakeError {
     fn from(error: io::Error) -> Self {
-        Self::Broken(simplify_eof(error))
+        explain_validity(&error).map_or_else(|| Self::Broken(simplify_eof(error)), Self::OutsideValidity)
     }
 }
 

@@ -2,8 +2,10 @@
 
 use std::fmt;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
+use ticketing_host::calendar::Second;
 use ticketing_proto::tls::normalize_pem;
 use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::client::danger::ServerCertVerifier as _;
@@ -12,20 +14,34 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName,
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::{
-    self, CertificateError, ClientConfig, RootCertStore, ServerConfig, crypto::ring, version::TLS13,
+    self, AlertDescription, CertificateError, ClientConfig, RootCertStore, ServerConfig, crypto::ring,
+    version::TLS13,
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::network::Stream;
 
+/// The start of the year 10000 in Unix seconds. Every certificate has expired by then.
+const END_OF_TIME: u64 = 253_402_300_800;
+
 /// A node's TLS configuration for incoming and outgoing peer connections.
-#[derive(Clone)]
-pub struct PeerTls {
+pub struct PeerTls(Mutex<Arc<Loaded>>);
+
+/// A clone does not follow reloads, so nodes that start from one configuration stay independent.
+impl Clone for PeerTls {
+    fn clone(&self) -> Self {
+        Self(Mutex::new(self.loaded()))
+    }
+}
+
+/// One certificate, key and set of CAs. It has its own session caches, so no session outlives a reload.
+struct Loaded {
     connector: TlsConnector,
     acceptor: TlsAcceptor,
     chain: Arc<[CertificateDer<'static>]>,
     server_verifier: Arc<WebPkiServerVerifier>,
     client_verifier: Arc<dyn ClientCertVerifier>,
+    expiry: Option<u64>,
 }
 
 /// An invalid peer certificate, key or CA certificate.
@@ -89,13 +105,14 @@ impl PeerTls {
             .with_webpki_verifier(Arc::clone(&server_verifier))
             .with_client_auth_cert(chain.clone(), key)
             .map_err(unusable)?;
-        Ok(Self {
+        Ok(Self(Mutex::new(Arc::new(Loaded {
             connector: Arc::new(client).into(),
             acceptor: Arc::new(server).into(),
+            expiry: expiry(&chain, &*client_verifier),
             chain: chain.into(),
             server_verifier,
             client_verifier,
-        })
+        }))))
     }
 
     /// Verifies the node's own certificate as a peer would, in both the server and the client role.
@@ -105,25 +122,84 @@ impl PeerTls {
     /// `clientAuth`, and has a subject alternative name for the host in `address`, the node's peer address.
     pub fn check(&self, address: &str) -> Result<(), PeerTlsError> {
         let name = server_name(address).map_err(|error| unusable(format_args!("{address}: {error}")))?;
+        let Loaded { chain, server_verifier, client_verifier, .. } = &*self.loaded();
         // `from_pem` rejects an empty chain.
-        let (leaf, intermediates) = (&self.chain[0], &self.chain[1..]);
+        let (leaf, intermediates) = (&chain[0], &chain[1..]);
         let now = UnixTime::now();
-        self.server_verifier
+        server_verifier
             .verify_server_cert(leaf, intermediates, &name, &[], now)
-            .and_then(|_| self.client_verifier.verify_client_cert(leaf, intermediates, now))
+            .and_then(|_| client_verifier.verify_client_cert(leaf, intermediates, now))
             .map(drop)
             .map_err(|error| rejected(error, &name))
     }
 
+    /// Uses the certificate, key and CAs of `new` for all later connections.
+    pub(crate) fn replace(&self, new: &Self) {
+        let new = new.loaded();
+        *self.0.lock().expect("not poisoned") = new;
+    }
+
+    /// Returns when the certificate or an intermediate that it needs expires, in Unix seconds.
+    pub(crate) fn expiry(&self) -> Option<u64> {
+        self.loaded().expiry
+    }
+
+    /// Returns a message with the remedy if the certificate has expired.
+    pub(crate) fn expiry_warning(&self) -> Option<String> {
+        let end = self.expiry().filter(|&end| end < UnixTime::now().as_secs())?;
+        Some(format!(
+            "this node's certificate expired on {}Z, so new peer connections fail; renew it and reload",
+            Second(end)
+        ))
+    }
+
+    fn loaded(&self) -> Arc<Loaded> {
+        Arc::clone(&self.0.lock().expect("not poisoned"))
+    }
+
     /// Secures a connection that this node has opened to an address.
     pub(super) async fn connect(&self, address: &str, stream: Stream) -> io::Result<Stream> {
-        Ok(Box::new(self.connector.connect(server_name(address)?, stream).await?))
+        Ok(Box::new(self.loaded().connector.connect(server_name(address)?, stream).await?))
     }
 
     /// Secures a connection that was opened to this node.
     pub(super) async fn accept(&self, stream: Stream) -> io::Result<Stream> {
-        Ok(Box::new(self.acceptor.accept(stream).await?))
+        Ok(Box::new(self.loaded().acceptor.accept(stream).await?))
     }
+}
+
+/// Finds the expiry by verifying the chain at the last moment that no earlier attempt has ruled out.
+fn expiry(chain: &[CertificateDer<'_>], verifier: &dyn ClientCertVerifier) -> Option<u64> {
+    let mut end = END_OF_TIME;
+    while let Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) =
+        verifier.verify_client_cert(
+            &chain[0],
+            &chain[1..],
+            UnixTime::since_unix_epoch(Duration::from_secs(end)),
+        )
+        && not_after.as_secs() < end
+    {
+        end = not_after.as_secs();
+    }
+    (end < END_OF_TIME).then_some(end)
+}
+
+/// Explains a handshake that failed because either side's certificate is outside its validity period.
+///
+/// Unlike the messages of rustls, these omit the current time, so a repeated failure is logged once.
+pub(super) fn explain_validity(error: &io::Error) -> Option<String> {
+    Some(match error.get_ref()?.downcast_ref()? {
+        rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. }) => {
+            format!("the peer's certificate expired on {}Z", Second(not_after.as_secs()))
+        }
+        rustls::Error::InvalidCertificate(CertificateError::NotValidYetContext { not_before, .. }) => {
+            format!("the peer's certificate is not valid before {}Z", Second(not_before.as_secs()))
+        }
+        rustls::Error::AlertReceived(AlertDescription::CertificateExpired) => {
+            "the peer rejected this node's certificate as expired or not yet valid".to_owned()
+        }
+        _ => return None,
+    })
 }
 
 fn server_name(address: &str) -> io::Result<ServerName<'static>> {

@@ -6,6 +6,9 @@ use ticketing_program::admin::{Cluster, Member};
 /// An idle leader appends an entry every 2 s, so a healthy follower is never silent for this many seconds.
 const MAX_SILENCE: f64 = 5.0;
 
+/// The remedy for an expired certificate.
+pub(super) const RENEW: &str = "Renew the certificates, copy them and reload. Do not restart a node first.";
+
 /// A finding and its remedy.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Advice {
@@ -23,7 +26,19 @@ pub(super) fn advice(cluster: &Cluster) -> Vec<Advice> {
     let mut say = |is_fault, text| all.push(Advice { is_fault, text });
     if voters.is_empty() {
         say(true, "This node has not joined a cluster yet. Check its log.".to_owned());
-    } else if there < needed {
+    } else if there < needed && silent.iter().any(|member| has_expired(member)) {
+        say(
+            true,
+            match cluster.leader {
+                Some(_) => "CERTIFICATE EXPIRED: locks are granted until a connection between nodes closes."
+                    .to_owned(),
+                None => format!(
+                    "CERTIFICATE EXPIRED: node {} cannot connect to a majority of voters.",
+                    cluster.by
+                ),
+            },
+        );
+    } else if there < needed && cluster.leader.is_none() {
         say(
             true,
             format!(
@@ -51,6 +66,11 @@ pub(super) fn advice(cluster: &Cluster) -> Vec<Advice> {
     }
     for member in &silent {
         let Member { id, fault, .. } = member;
+        let fault = fault.as_deref().unwrap_or_default();
+        if has_expired(member) {
+            say(true, format!("Node {} cannot connect to node {id} ({fault}). {RENEW}", cluster.by));
+            continue;
+        }
         let heard = match (cluster.leader, member.silent_seconds) {
             (Some(_), Some(silence)) => format!("has not responded for {silence:.0} s"),
             (Some(leader), None) => format!("has not responded since node {leader} became leader"),
@@ -63,7 +83,6 @@ pub(super) fn advice(cluster: &Cluster) -> Vec<Advice> {
             .checked_sub(needed)
             .map(|spare| format!(" The cluster now tolerates {}.", tolerance(spare)))
             .unwrap_or_default();
-        let fault = fault.as_deref().unwrap_or_default();
         let replace = match there >= needed {
             true => format!(" If its disk is lost: ticketing cluster replace {id} NEW-ID"),
             false => String::new(),
@@ -113,6 +132,12 @@ pub(super) fn advice(cluster: &Cluster) -> Vec<Advice> {
         );
     }
     all
+}
+
+/// Returns whether an expired certificate, on either side, kept `member` from reporting. Such a member is running.
+pub(super) fn has_expired(member: &Member) -> bool {
+    // Only the text of an error is sent between nodes.
+    member.fault.as_ref().is_some_and(|fault| fault.contains("certificate") && fault.contains("expired"))
 }
 
 /// Explains why a voter that responds to status queries cannot be counted towards a quorum.

@@ -33,6 +33,7 @@ struct Local {
 pub(super) fn status(args: &StatusArgs) -> Result<u8, Failure> {
     let endpoint = AdminClient::new(&args.endpoint)?;
     let start = Instant::now();
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let mut baseline = None;
     let (body, cluster, diagnostics, findings) = loop {
         // Both values are read before the survey, so that they underestimate the voters' progress.
@@ -44,6 +45,7 @@ pub(super) fn status(args: &StatusArgs) -> Result<u8, Failure> {
         let Diagnosed::<Cluster> { inner: cluster, diagnostics, .. } = endpoint.parse(&body)?;
         let mut findings: Vec<Advice> = local_fault(&local, &cluster).map(fault).into_iter().collect();
         findings.extend(advice(&cluster));
+        findings.extend(expiry::faults(&diagnostics, now).map(fault));
         if !findings.iter().any(|finding| finding.is_fault) {
             let baseline = match baseline {
                 Some(index) => index,
@@ -79,7 +81,6 @@ pub(super) fn status(args: &StatusArgs) -> Result<u8, Failure> {
         }
     } else {
         output(format_args!("{}{}", table::render(&cluster, &findings), diagnostics::lines(&diagnostics)))?;
-        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         output(format_args!("{}", expiry::lines(&diagnostics, now)))?;
     }
     Ok(if faults.is_empty() { 0 } else { NOT_ACQUIRED })

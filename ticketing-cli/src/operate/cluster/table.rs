@@ -2,7 +2,7 @@
 
 use ticketing_program::admin::{Cluster, Member};
 
-use super::advice::Advice;
+use super::advice::{Advice, has_expired};
 use crate::values::span;
 
 /// Formats the leader, one row per node, and the advice.
@@ -19,7 +19,7 @@ pub(super) fn render(cluster: &Cluster, advice: &[Advice]) -> String {
         let is_leader = *leader == Some(*id);
         let role = match (is_leader, member.is_voter, &member.fault) {
             (true, ..) => "leads",
-            (_, _, Some(_)) => "GONE",
+            (_, _, Some(_)) if !has_expired(member) => "GONE",
             (_, true, _) => "votes",
             (_, false, _) => "learns",
         };
@@ -124,6 +124,20 @@ If its disk is lost: ticketing cluster replace 3 NEW-ID
         let findings = findings(&stuck);
         assert!(findings[0].1.starts_with("NO QUORUM: node 1 can reach 1 of 3 voters"), "{findings:?}");
         assert!(findings.len() == 3 && !findings[1].1.contains("replace"), "{findings:?}");
+    }
+
+    #[test]
+    fn failed_queries_are_not_reported_as_a_lost_quorum_while_a_leader_serves() {
+        let failing = |fault: &str| {
+            let member = |id| Member { fault: (id != 1).then(|| fault.to_owned()), ..member(id) };
+            let cluster = cluster((1..=3).map(member).collect());
+            assert!(findings(&cluster)[0].0);
+            render(&cluster, &advice(&cluster))
+        };
+        assert!(!failing("Connection refused").contains("NO QUORUM"));
+        let text = failing("the peer's certificate expired on 2000-01-01T00:00:00Z");
+        assert!(text.contains("! CERTIFICATE EXPIRED: locks are granted"), "{text}");
+        assert!(!["NO QUORUM", "GONE", "Restart"].iter().any(|word| text.contains(word)), "{text}");
     }
 
     #[test]

@@ -1,0 +1,82 @@
+//! Reloads the peer credentials, and reports expired certificates.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use super::context::NodeContext;
+use crate::config::{ClusterConfig, ClusterConfigError, Security};
+use crate::peer::{HandshakeError, PeerTls, PeerTlsError};
+
+/// The wall clock can jump, so one long sleep would not do.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+impl NodeContext {
+    /// Applies the credentials of `cluster` to all later connections.
+    pub(super) fn reload_credentials(&self, cluster: &ClusterConfig) -> Result<(), ClusterConfigError> {
+        match (&self.connector.tls, &cluster.security) {
+            (None, Security::Secret(_)) => self.connector.handshake.secrets.replace(cluster.secrets()),
+            (Some(current), Security::Tls(new)) => {
+                self.check_certificate(current, new, cluster)?;
+                current.replace(new);
+            }
+            _ => {
+                let why = "a reload cannot switch between secret-file and [tls]; restart the node";
+                return Err(ClusterConfigError::Invalid(why.to_owned()));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_certificate(
+        &self,
+        current: &PeerTls,
+        new: &PeerTls,
+        cluster: &ClusterConfig,
+    ) -> Result<(), ClusterConfigError> {
+        let status = self.status();
+        // Peers connect to the address in the membership, whatever the file says by now.
+        let member = status.members.iter().find(|member| member.id == status.id);
+        let address = member.map(|member| &member.member.peer_address);
+        let address = address.or_else(|| Some(&cluster.node(status.id)?.peer)).ok_or_else(|| {
+            ClusterConfigError::Invalid(format!("node {} is not listed; add its [[node]] entry", status.id))
+        })?;
+        // A single node may start with a certificate that no peer would accept, because it is unused.
+        let is_alone = status.members.len() <= 1 && cluster.nodes.len() == 1;
+        match new.check(address) {
+            Err(PeerTlsError::Rejected(_)) if is_alone && current.check(address).is_err() => Ok(()),
+            checked => Ok(checked?),
+        }
+    }
+
+    /// Returns the warning if this node's certificate has expired.
+    pub(super) fn expiry_warning(&self) -> Option<String> {
+        self.connector.tls.as_ref()?.expiry_warning()
+    }
+
+    /// Logs each expiry of this node's certificate. Runs until it is dropped, or returns at once without TLS.
+    pub(super) async fn log_expiry(&self) {
+        let mut logged = None;
+        while self.connector.tls.is_some() {
+            let warning = self.expiry_warning();
+            if let Some(warning) = warning.as_ref().filter(|_| warning != logged) {
+                tracing::error!("{warning}");
+            }
+            logged = warning;
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Returns a message if an expired certificate prevents new connections to a member.
+    pub(super) async fn find_expired_certificate(&self) -> Option<String> {
+        if let Some(warning) = self.connector.tls.as_ref()?.expiry_warning() {
+            return Some(warning);
+        }
+        let checks = self.links().into_iter().map(async |(id, link)| match link.check().await {
+            Err(HandshakeError::OutsideValidity(why)) => Some(format!("cannot connect to node {id}: {why}")),
+            _ => None,
+        });
+        join_all(checks).await.into_iter().flatten().next()
+    }
+}
