@@ -12,6 +12,7 @@ mod files;
 pub(crate) mod host;
 pub(crate) mod inventory;
 pub(crate) mod layout;
+mod warnings;
 
 use std::path::Path;
 use std::time::SystemTime;
@@ -34,8 +35,12 @@ pub(crate) fn init(args: &InitArgs) -> Result<(), Failure> {
     require_tls()?;
     let mut inventory = Inventory::new(args.name.clone());
     (inventory.aliases, inventory.bind) = (args.aliases.clone(), args.bind);
+    inventory.days = args.validity.days.unwrap_or(inventory.days);
     for host in &args.hosts {
-        inventory.add(host.clone())?;
+        inventory.add(host.clone(), None)?;
+    }
+    for node in inventory.nodes.clone() {
+        inventory.enable_http(node.id)?;
     }
     let authority = Authority::generate(SystemTime::now())?;
     let secrets = SECRETS.iter().map(|name| Ok(File::secret(name, random_secret()?)));
@@ -44,44 +49,57 @@ pub(crate) fn init(args: &InitArgs) -> Result<(), Failure> {
 
     let ca = [ca_cert.clone(), File::secret(CA_KEY, authority.key()), inventory_file(&inventory)];
     let mut directories = vec![(CA_DIR.to_owned(), [&ca[..], &secrets].concat())];
-    for node in &inventory.nodes {
-        let files = node_files(&inventory, node, &authority, &secrets, args.validity.days, "")?;
-        directories.push((node.directory(), files));
-    }
+    directories.extend(initial_nodes(&inventory, &authority, &secrets)?);
     let for_clients = secrets.iter().filter(|file| [CLIENT_SECRET, ADMIN_TOKEN].contains(&file.name));
-    let client = for_clients.cloned().chain([ca_cert, environment_file(&inventory)]).collect();
+    let client = for_clients.cloned().chain([ca_cert]).chain(client_files(&inventory)).collect();
     directories.push((CLIENT_DIR.to_owned(), client));
     files::create(&args.out, &directories)?;
 
     if inventory.nodes.len() < 3 {
         say(format_args!("warning: a cluster needs three nodes to tolerate a failure"));
     }
-    let mut text = "Copy each node's directory to its host, and start the node there:\n".to_owned();
-    for node in &inventory.nodes {
-        text += &format!("  {}\n", serve_command(&args.out, node));
-    }
+    warn(&inventory, inventory.days);
     let (env, ca) = (quoted(&args.out.join(CLIENT_DIR).join(layout::ENV)), quoted(&args.out.join(CA_DIR)));
     output(format_args!(
-        "{text}Set up a client's shell:\n  . {env}\n\
-         Keep {ca} private. `ticketing cluster issue` and `renew` need it.\n"
+        "{}Set up a client's shell:\n  . {env}\n\
+         Keep {ca} private. `ticketing cluster issue` and `renew` need it.\n",
+        start_instructions(&args.out, &inventory)
     ))
 }
 
-/// Writes the files of a node that is to join the cluster.
+/// Writes the files of a node that is to join the cluster, or of all nodes of its successor.
 pub(crate) fn issue(args: &IssueArgs) -> Result<(), Failure> {
     let ca = args.dir.join(CA_DIR);
     let (mut inventory, authority) = open(&ca)?;
-    let replaced = args.replace.map(|id| inventory.remove(id)).transpose()?;
-    let host = args.host.as_ref().or(replaced.as_ref().map(|old| &old.host));
-    let node = inventory.add(host.expect("clap requires a host or --replace").clone())?;
     let secrets = SECRETS.iter().map(|name| Ok(File::secret(name, files::read(&ca.join(name))?)));
     let secrets: Vec<File> = secrets.collect::<Result<_, Failure>>()?;
-    let files = node_files(&inventory, &node, &authority, &secrets, args.validity.days, layout::JOIN_ONLY)?;
+    let days = args.validity.days.unwrap_or(inventory.days);
+    if let Some(name) = &args.new_cluster {
+        inventory.start_over(name)?;
+        inventory.days = days;
+        files::create(&args.dir, &initial_nodes(&inventory, &authority, &secrets)?)?;
+        files::replace(&ca, &inventory_file(&inventory))?;
+        warn(&inventory, days);
+        return output(format_args!(
+            "First stop all old nodes and wait for their leases to expire, or a lock can have two holders.\n{}",
+            start_instructions(&args.dir, &inventory)
+        ));
+    }
+
+    let has_http = inventory.nodes.iter().any(|node| node.http_port.is_some());
+    let replaced = args.replace.map(|id| inventory.remove(id)).transpose()?;
+    let host = args.host.as_ref().or(replaced.as_ref().map(|old| &old.host));
+    let host = host.expect("clap requires a host or --replace");
+    let http_port = replaced.as_ref().filter(|old| old.host == *host).and_then(|old| old.http_port);
+    let node = inventory.add(host.clone(), http_port)?;
+    let node = if has_http { inventory.enable_http(node.id)? } else { node };
+    let files = node_files(&inventory, &node, &authority, &secrets, days, layout::JOIN_ONLY)?;
     files::create(&args.dir, &[(node.directory(), files)])?;
     files::replace(&ca, &inventory_file(&inventory))?;
     let client = args.dir.join(CLIENT_DIR);
-    files::replace(&client, &environment_file(&inventory))?;
+    client_files(&inventory).iter().try_for_each(|file| files::replace(&client, file))?;
 
+    warn(&inventory, days);
     let (id, peer) = (node.id, node.host.peer());
     let join = match &replaced {
         Some(old) => format!("  ticketing cluster replace {} {id} {peer}", old.id),
@@ -91,26 +109,33 @@ pub(crate) fn issue(args: &IssueArgs) -> Result<(), Failure> {
         "Copy the node's directory to its host, and start the node there:\n  {}\n\
          Then make it a member:\n{join}\nGive clients the updated {}.\n",
         serve_command(&args.dir, &node),
-        quoted(&client.join(layout::ENV))
+        quoted(&client)
     ))
 }
 
 /// Replaces the certificates of some or all nodes.
 pub(crate) fn renew(args: &RenewArgs) -> Result<(), Failure> {
-    let (inventory, authority) = open(&args.dir.join(CA_DIR))?;
+    let ca = args.dir.join(CA_DIR);
+    let (mut inventory, authority) = open(&ca)?;
     args.ids.iter().try_for_each(|&id| inventory.position(id).map(drop))?;
+    let days = args.validity.days.unwrap_or(inventory.days);
+    let is_selected = |node: &Node| args.ids.is_empty() || args.ids.contains(&node.id);
     let mut renewed = Vec::new();
-    for node in inventory.nodes.iter().filter(|node| args.ids.is_empty() || args.ids.contains(&node.id)) {
+    for node in inventory.nodes.iter().filter(|node| is_selected(node)) {
         let directory = args.dir.join(node.directory());
         let key_path = directory.join(NODE_KEY);
         // The directory may have been moved to its host.
         let has_key = key_path.symlink_metadata().is_ok();
         let key = if has_key { files::read(&key_path)? } else { new_key()? };
-        let certificate = certify(&inventory, node, &authority, &key, args.validity.days)?;
+        let certificate = certify(&inventory, node, &authority, &key, days)?;
         renewed.extend((!has_key).then(|| (directory.clone(), File::secret(NODE_KEY, key))));
         renewed.push((directory, certificate));
     }
-    let mut text = "Copy these files to their nodes, then restart the nodes one at a time:\n".to_owned();
+    if days != inventory.days && inventory.nodes.iter().all(is_selected) {
+        inventory.days = days;
+        renewed.push((ca, inventory_file(&inventory)));
+    }
+    let mut text = "Copy these files to their nodes, then reload each node:\n".to_owned();
     for (directory, file) in &renewed {
         files::replace(directory, file)?;
         // An earlier renewal may have written a key that the node does not have yet.
@@ -119,6 +144,7 @@ pub(crate) fn renew(args: &RenewArgs) -> Result<(), Failure> {
                 &format!("  {} {}\n", quoted(&directory.join(NODE_CERT)), quoted(&directory.join(NODE_KEY)));
         }
     }
+    warn(&inventory, days);
     output(format_args!("{text}"))
 }
 
@@ -147,6 +173,16 @@ fn open(ca: &Path) -> Result<(Inventory, Authority), Failure> {
     let inventory = Inventory::parse(&text)
         .map_err(|why| Failure::usage(format_args!("invalid inventory {}: {why}", path.display())))?;
     Ok((inventory, Authority::read(&ca.join(CA_CERT), &ca.join(CA_KEY))?))
+}
+
+/// Returns the directories of the nodes that bootstrap a cluster.
+fn initial_nodes(
+    inventory: &Inventory,
+    authority: &Authority,
+    secrets: &[File],
+) -> Result<Vec<(String, Vec<File>)>, Failure> {
+    let files = |node| node_files(inventory, node, authority, secrets, inventory.days, "");
+    inventory.nodes.iter().map(|node| Ok((node.directory(), files(node)?))).collect()
 }
 
 /// Returns the contents of a node's directory. `settings` go into its cluster file.
@@ -203,8 +239,27 @@ fn inventory_file(inventory: &Inventory) -> File {
     File::public(INVENTORY, inventory.to_string())
 }
 
-fn environment_file(inventory: &Inventory) -> File {
-    File::public(layout::ENV, layout::environment(inventory))
+/// Returns the client files that list the nodes.
+fn client_files(inventory: &Inventory) -> [File; 3] {
+    [
+        File::public(layout::ENV, layout::environment(inventory)),
+        File::public(layout::PLAIN_ENV, layout::plain_environment(inventory)),
+        File::public(layout::CLIENT_CONFIG, layout::client(inventory)),
+    ]
+}
+
+fn warn(inventory: &Inventory, days: u16) {
+    for warning in warnings::warnings(inventory, days) {
+        say(format_args!("warning: {warning}"));
+    }
+}
+
+fn start_instructions(root: &Path, inventory: &Inventory) -> String {
+    let commands = inventory.nodes.iter().map(|node| format!("  {}\n", serve_command(root, node)));
+    format!(
+        "Copy each node's directory to its host, and start the node there:\n{}",
+        commands.collect::<String>()
+    )
 }
 
 fn serve_command(root: &Path, node: &Node) -> String {

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::{Args, value_parser};
 
 use super::host::{Host, Name};
+use super::inventory::MAX_DAYS;
 
 /// Generate the files of a new cluster with TLS.
 ///
@@ -17,8 +18,8 @@ use super::host::{Host, Name};
 pub(crate) struct InitArgs {
     /// Name or IP address of each node, as HOST or HOST:PORT
     ///
-    /// Clients and the other nodes must be able to reach it. A node uses three ports: PORT (default 5225) for
-    /// clients, PORT+1 for the admin API and PORT+2 for peers.
+    /// Clients and the other nodes must be able to reach it. A node uses four ports: PORT (default 5225) for
+    /// clients, PORT+1 for the admin API, PORT+2 for peers, and PORT+55 for HTTP clients unless another node needs it.
     #[arg(value_name = "HOST", required = true)]
     pub(crate) hosts: Vec<Host>,
 
@@ -49,13 +50,13 @@ pub(crate) struct InitArgs {
 
 /// Generate the files of an added or replacement node.
 ///
-/// Writes DIR/nodeN with the next unused ID, updates DIR/ca/inventory.toml and DIR/client/env, and prints the
+/// Writes DIR/nodeN with the next unused ID, updates DIR/ca/inventory.toml and DIR/client, and prints the
 /// commands that make the node a member.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXIT_CODES)]
 pub(crate) struct IssueArgs {
     /// HOST or HOST:PORT of the new node [default: that of the replaced node]
-    #[arg(value_name = "HOST", required_unless_present = "replace")]
+    #[arg(value_name = "HOST", required_unless_present_any = ["replace", "new_cluster"])]
     pub(crate) host: Option<Host>,
 
     /// Directory that `cluster init` wrote
@@ -66,6 +67,13 @@ pub(crate) struct IssueArgs {
     #[arg(long, value_name = "ID")]
     pub(crate) replace: Option<u64>,
 
+    /// Replace all nodes with a new cluster of this name
+    ///
+    /// Use it after a permanent loss of quorum. The hosts, CA and secrets stay the same, so clients need no change.
+    /// Stop all old nodes and wait for their leases to expire before you start the new ones.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["host", "replace"])]
+    pub(crate) new_cluster: Option<String>,
+
     #[command(flatten)]
     pub(crate) validity: Validity,
 }
@@ -73,7 +81,8 @@ pub(crate) struct IssueArgs {
 /// Renew the certificates of nodes.
 ///
 /// Replaces DIR/nodeN/node.pem, and writes a new node.key only if that file is missing. Copy the files to the
-/// nodes, then restart the nodes one at a time. Clients need no change.
+/// nodes, then reload them with SIGHUP or `ticketing reload`. This also recovers a cluster whose certificates have
+/// expired. Clients need no change.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXIT_CODES)]
 pub(crate) struct RenewArgs {
@@ -92,14 +101,16 @@ pub(crate) struct RenewArgs {
 #[derive(Args, Debug)]
 pub(crate) struct Validity {
     /// Days until a node's certificate expires, 1 to 3650
+    ///
+    /// A command that covers all nodes stores the value in DIR/ca/inventory.toml, as the default for later commands.
+    /// The initial default is 365.
     #[arg(
         long,
         value_name = "DAYS",
-        default_value = "365",
-        value_parser = value_parser!(u16).range(1..=3650),
+        value_parser = value_parser!(u16).range(1..=i64::from(MAX_DAYS)),
         help_heading = "Certificates"
     )]
-    pub(crate) days: u16,
+    pub(crate) days: Option<u16>,
 }
 
 const EXIT_CODES: &str = "\

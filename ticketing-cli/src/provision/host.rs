@@ -11,6 +11,9 @@ use ticketing_proto::limits::DEFAULT_PORT;
 /// The offsets of the admin and peer ports from the client port.
 const ADMIN: u16 = 1;
 const PEER: u16 = 2;
+/// The offset of the preferred HTTP port, which makes it 5280 by default. Nodes may be only three ports apart.
+const HTTP: u16 = 55;
+const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
 
 /// An IP address or a DNS name that a certificate can contain, in canonical form.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
@@ -96,15 +99,15 @@ impl Host {
     }
 
     pub(crate) fn client(&self) -> String {
-        self.address(0)
+        self.address(self.port)
     }
 
     pub(crate) fn admin(&self) -> String {
-        self.address(ADMIN)
+        self.address(self.port + ADMIN)
     }
 
     pub(super) fn peer(&self) -> String {
-        self.address(PEER)
+        self.address(self.port + PEER)
     }
 
     /// Returns the client, admin and peer ports on `ip`.
@@ -112,16 +115,30 @@ impl Host {
         [0, ADMIN, PEER].map(|offset| SocketAddr::new(ip, self.port + offset))
     }
 
-    /// Returns whether the two nodes would use the same port on one host.
-    pub(super) fn overlaps(&self, other: &Self) -> bool {
-        let is_same = self.name == other.name || self.name.ip().is_some_and(|ip| Some(ip) == other.name.ip());
-        is_same && self.port.abs_diff(other.port) <= PEER
+    /// Returns the candidates for the HTTP port, in order of preference.
+    pub(super) fn http_ports(&self) -> impl Iterator<Item = u16> + use<> {
+        let preferred = self.port.checked_add(HTTP).into_iter().flat_map(|first| first..=u16::MAX);
+        preferred.chain((FIRST_UNPRIVILEGED_PORT..self.port).rev())
     }
 
-    fn address(&self, offset: u16) -> String {
+    /// Returns whether `port` is the client, admin or peer port.
+    pub(super) fn uses(&self, port: u16) -> bool {
+        (self.port..=self.port + PEER).contains(&port)
+    }
+
+    pub(super) fn is_same_machine(&self, other: &Self) -> bool {
+        self.name == other.name || self.name.ip().is_some_and(|ip| Some(ip) == other.name.ip())
+    }
+
+    /// Returns whether the two nodes would use the same port on one host.
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        self.is_same_machine(other) && self.port.abs_diff(other.port) <= PEER
+    }
+
+    pub(crate) fn address(&self, port: u16) -> String {
         match &self.name {
-            Name::Ip(ip) => SocketAddr::new(*ip, self.port + offset).to_string(),
-            Name::Dns(name) => format!("{name}:{}", self.port + offset),
+            Name::Ip(ip) => SocketAddr::new(*ip, port).to_string(),
+            Name::Dns(name) => format!("{name}:{port}"),
         }
     }
 }

@@ -2,27 +2,29 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};
+use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 use std::{fs, thread};
 
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
+use ticketing_tokio::tls::ServerFiles;
 
 use crate::cluster::Cluster;
 use crate::support::{
     Evidence, Running, Server, eventually, pid, process_state, quiet_serve, stderr, stdout, ticketing,
 };
 
-fn cluster(files: &Evidence, arguments: &[&str]) -> Output {
+pub(crate) fn cluster(files: &Evidence, arguments: &[&str]) -> Output {
     ticketing("cluster").args(arguments).current_dir(files.path("")).output().expect("it starts")
 }
 
 #[track_caller]
-fn succeeded(output: &Output) -> String {
+pub(crate) fn succeeded(output: &Output) -> String {
     assert!(output.status.success(), "{}{}", stdout(output), stderr(output));
     stdout(output)
 }
@@ -41,7 +43,7 @@ fn contents(root: &Path) -> BTreeMap<PathBuf, String> {
 }
 
 /// Runs `script` in `shell`, in the root directory, after it has loaded `env`.
-fn with_env(shell: &str, env: &Path, script: &str) -> Output {
+pub(crate) fn with_env(shell: &str, env: &Path, script: &str) -> Output {
     let program = Path::new(env!("CARGO_BIN_EXE_ticketing")).parent().expect("a directory");
     let mut command = Command::new(shell);
     command.env_clear().env("PATH", format!("{}:/usr/bin:/bin", program.display())).current_dir("/");
@@ -90,12 +92,11 @@ fn a_generated_cluster_survives_a_renewal_and_the_replacement_of_a_node() {
     assert_eq!(client("unset TICKETING_ADMIN_TOKEN_FILE; ticketing status").status.code(), Some(77));
     assert!(!client("ticketing ping --tls=false -t 1").status.success());
 
-    succeeded(&cluster(&files, &["renew", "--dir", "out", "2"]));
+    succeeded(&cluster(&files, &["renew", "--dir", "out", "--days", "365", "2"]));
     for name in ["node.pem", "node.key"] {
         fs::copy(files.path("out/node2").join(name), files.path("host 2").join(name)).expect("copied");
     }
-    nodes[1] = None;
-    nodes[1] = Some(start(&files, 2));
+    nodes[1].as_ref().expect("it runs").signal(Signal::SIGHUP);
     wait_for_status("\ncertificate of node 2 expires in 364 days");
 
     // Node 1 is the first that clients try.
@@ -104,7 +105,7 @@ fn a_generated_cluster_survives_a_renewal_and_the_replacement_of_a_node() {
     nodes[0] = Some(move_and_start(&files, 4));
     let replace = issued.lines().find(|line| line.contains("cluster replace 1 4")).expect("a command");
     eventually("the replacement", || client(&format!("{replace} --yes")).status.success());
-    wait_for_status("\ncertificates of nodes 2, 4 expire in 364 days");
+    wait_for_status("certificates of nodes 3, 4 expire in 9 days");
 
     // The admin commands skip a node that is down.
     nodes[1] = None;
@@ -199,6 +200,9 @@ fn a_refused_command_changes_no_file() {
         (&["init", "--out", "out", "d"][..], "already exists"),
         (&["issue", "--dir", "out", "b"], "repeats the host of node 2"),
         (&["issue", "--dir", "out", "--replace", "7"], "node 7 is not in the inventory"),
+        (&["issue", "--dir", "out", "b:5280"], "HTTP port of node 2"),
+        (&["issue", "--dir", "out", "--new-cluster", "locks"], "choose another name"),
+        (&["issue", "--dir", "out", "--new-cluster", "a b"], "the name must be"),
         (&["renew", "--dir", "out", "1", "7"], "node 7 is not in the inventory"),
         (&["renew", "--dir", "out/node1"], "--dir must be"),
     ] {
@@ -218,6 +222,97 @@ fn a_renewal_replaces_only_the_certificates() {
         contents(&files.path("out")).into_iter().filter(|(path, text)| before.get(path) != Some(text));
     let changed: Vec<_> = changed.map(|(path, _)| path).collect();
     assert_eq!(changed, [1, 2, 3].map(|id| files.path(&format!("out/node{id}/node.pem"))));
+}
+
+/// Returns the days until a node's certificate expires, rounded up.
+fn days_left(files: &Evidence, id: usize) -> u64 {
+    let [certificate, key] = ["pem", "key"].map(|end| files.path(&format!("out/node{id}/node.{end}")));
+    let end = ServerFiles::new(certificate, key).read_and_judge().expect("valid").end.expect("an expiry");
+    (end - UNIX_EPOCH.elapsed().expect("after 1970").as_secs()).div_ceil(24 * 3600)
+}
+
+#[test]
+fn the_lifetime_that_was_last_given_for_all_nodes_is_remembered() {
+    let files = Evidence::new();
+    succeeded(&cluster(&files, &["init", "--out", "out", "--days", "30", "a"]));
+    for (arguments, id, days) in [
+        (&["issue", "b"][..], 2, 30),
+        (&["issue", "c", "--days", "5"], 3, 5),
+        (&["renew", "1", "--days", "7"], 1, 7),
+        (&["renew"], 3, 30),
+        (&["renew", "--days", "90"], 1, 90),
+        (&["issue", "--replace", "1"], 4, 90),
+    ] {
+        succeeded(&cluster(&files, &[arguments, &["--dir", "out"]].concat()));
+        assert_eq!(days_left(&files, id), days, "{arguments:?}");
+    }
+}
+
+#[test]
+fn settings_that_exclude_some_clients_get_a_warning() {
+    for (arguments, warning) in [
+        (&["a", "b", "c", "--days", "824", "--bind", "0.0.0.0"][..], None),
+        (&["127.0.0.1:7000", "localhost:7003", "127.0.0.1:7006", "--bind", "127.0.0.1"], None),
+        (&["a", "b", "c", "--days", "825"], Some("macOS")),
+        (&["a", "b_1", "c"], Some("`_` in b_1")),
+        (&["a", "b", "c", "--alias", "l_b"], Some("`_` in l_b")),
+        (&["a", "b", "c", "--bind", "::1"], Some("--bind ::1 is a loopback")),
+    ] {
+        let files = Evidence::new();
+        for command in
+            [&[&["init", "--out", "out"], arguments].concat()[..], &["issue", "-d", "out", "--replace", "1"]]
+        {
+            let output = cluster(&files, command);
+            succeeded(&output);
+            let text = stderr(&output);
+            assert!(warning.map_or(text.is_empty(), |it| text.contains(it)), "{command:?}: {text}");
+        }
+    }
+}
+
+#[test]
+fn the_client_files_agree_and_follow_the_inventory() {
+    let files = Evidence::new();
+    succeeded(&cluster(&files, &["init", "--out", "out", "a:7000", "a:7003", "::2"]));
+    succeeded(&cluster(&files, &["issue", "--dir", "out", "--replace", "1", "b"]));
+    assert!(files.read("out/node2/serve.toml").contains("\nlisten-http = \"0.0.0.0:7058\"\n"));
+    let exported = succeeded(&with_env("sh", &files.path("out/client/env"), "env | grep ^TICKETING_ | sort"));
+    assert!(
+        exported.contains("TICKETING_URL=https://a:7058,https://[::2]:5280,https://b:5280\n"),
+        "{exported}"
+    );
+
+    let plain = files.read("out/client/client.env").replace("/etc/ticketing", &files.text("out/client"));
+    let mut plain: Vec<&str> = plain.lines().filter(|line| !line.starts_with('#')).collect();
+    plain.sort_unstable();
+    assert_eq!(plain, exported.lines().collect::<Vec<_>>());
+
+    let config = files.read("out/client/client.toml");
+    assert!(config.contains(r#"servers = ["a:7003", "[::2]:5225", "b:5225"]"#), "{config}");
+    assert!(config.contains(r#"admin-servers = ["a:7004", "[::2]:5226", "b:5226"]"#), "{config}");
+}
+
+#[test]
+fn an_inventory_of_release_0_1_3_still_issues_and_renews() {
+    let files = Evidence::new();
+    fs::create_dir_all(files.path("out/ca")).expect("created");
+    let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/55d642a7-ca");
+    for entry in fs::read_dir(fixture).expect("the fixture").map(|entry| entry.expect("an entry")) {
+        fs::copy(entry.path(), files.path("out/ca").join(entry.file_name())).expect("copied");
+    }
+    let inventory = files.read("out/ca/inventory.toml");
+    // The commands verify each certificate against the stored CA.
+    succeeded(&cluster(&files, &["renew", "--dir", "out"]));
+    assert_eq!((days_left(&files, 3), files.read("out/ca/inventory.toml")), (365, inventory));
+    succeeded(&cluster(&files, &["issue", "--dir", "out", "--replace", "2"]));
+    succeeded(&cluster(&files, &["issue", "--dir", "out", "127.0.0.1:7055"]));
+    let config = files.text("out/node4/serve.toml");
+    succeeded(&ticketing("serve").args(["--config", &config, "--check-config"]).output().expect("it starts"));
+    // The other nodes have no HTTP API, and a firewall may not expect one.
+    assert!(!files.read("out/node4/serve.toml").contains("listen-http"));
+    let env = files.read("out/client/env");
+    assert!(env.contains("='127.0.0.1:7000,127.0.0.1:7006,127.0.0.1:7003,127.0.0.1:7055'"), "{env}");
+    assert!(!env.contains("TICKETING_URL"), "{env}");
 }
 
 #[test]
@@ -307,6 +402,10 @@ fn the_demo_fails_over_and_cleans_up() {
         lines.find_map(|line| Some(line.split_once(marker)?.1.to_owned())).expect("the demo prints this")
     };
     let servers = after("export TICKETING_SERVERS=");
+    let urls = after("export TICKETING_URL=");
+    for url in urls.split(',') {
+        TcpStream::connect(url.strip_prefix("http://").expect("a URL")).expect("the HTTP API listens");
+    }
     let leader = Pid::from_raw(after("kill -9 ").parse().expect("a pid"));
     kill(leader, Signal::SIGKILL).expect("the leader runs");
     after("is down");

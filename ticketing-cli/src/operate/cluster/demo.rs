@@ -2,6 +2,7 @@
 
 use std::fs::{self, File, Permissions};
 use std::net::{Ipv4Addr, TcpListener};
+use std::num::NonZeroU16;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -74,8 +75,8 @@ fn write_files(directory: &Path) -> Result<Inventory, Failure> {
     let mut inventory = Inventory::new("demo".to_owned());
     // The ports stay bound until all are chosen, so that they differ.
     let reserved: Vec<_> = (0..NODES).map(|_| reserve_ports()).collect::<Result<_, _>>()?;
-    for (host, _listeners) in reserved {
-        inventory.add(host)?;
+    for (host, http_port, _listeners) in reserved {
+        inventory.add(host, NonZeroU16::new(http_port))?;
     }
     let secret = directory.join(PEER_SECRET);
     fs::write(&secret, random_secret()?).map_err(failed)?;
@@ -85,14 +86,16 @@ fn write_files(directory: &Path) -> Result<Inventory, Failure> {
     Ok(inventory)
 }
 
-/// Finds free ports for one node. They are below the range for outgoing connections, which could otherwise
-/// take the port of a node that is down.
-fn reserve_ports() -> Result<(Host, Vec<TcpListener>), Failure> {
+/// Finds a host and an HTTP port for one node. The ports are below the range for outgoing connections, which could
+/// otherwise take the port of a node that is down.
+fn reserve_ports() -> Result<(Host, u16, Vec<TcpListener>), Failure> {
     let ip = Ipv4Addr::LOCALHOST.into();
     let reserve = |_| {
-        let host = Host::new(Name::Ip(ip), 10 * fastrand::u16(2000..3000))?;
-        let listeners: io::Result<_> = host.sockets(ip).into_iter().map(TcpListener::bind).collect();
-        Some((host, listeners.ok()?))
+        let port = 10 * fastrand::u16(2000..3000);
+        let (host, http_port) = (Host::new(Name::Ip(ip), port)?, port + 3);
+        let sockets = host.sockets(ip).into_iter().chain([(ip, http_port).into()]);
+        let listeners: io::Result<_> = sockets.map(TcpListener::bind).collect();
+        Some((host, http_port, listeners.ok()?))
     };
     (0..100).find_map(reserve).ok_or_else(|| Failure::new(SYSTEM, "cannot find free ports on 127.0.0.1"))
 }
@@ -103,6 +106,7 @@ fn start(directory: &Path, node: &Node) -> Result<Child, Failure> {
     let mut serve = Command::new(system::program());
     serve.arg("serve").args(["--cluster", layout::CLUSTER, "--node", &node.id.to_string()]);
     serve.args(["--state-dir", &node.directory(), "--admin", &node.host.admin()]);
+    serve.args(node.http().map(|address| format!("--listen-http={address}")));
     // The shell may be set up for a real cluster.
     for (name, _) in env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("TICKETING_")) {
         serve.env_remove(name);
@@ -176,6 +180,7 @@ fn leader_term(member: &Member) -> Option<u64> {
 
 fn instructions(directory: &Path, inventory: &Inventory) -> String {
     let (servers, admin) = (inventory.list(Host::client), inventory.list(Host::admin));
+    let urls = inventory.urls("http").unwrap_or_default();
     format!(
         "Three nodes are running on loopback, without TLS or a client secret. Their logs are in {}.
 Ctrl-C stops them and deletes their files.
@@ -185,6 +190,7 @@ In another terminal, take a lock:
   unset TICKETING_TLS_CA TICKETING_SECRET_FILE TICKETING_ADMIN_TOKEN_FILE
   export TICKETING_SERVERS={servers}
   export TICKETING_ADMIN_SERVERS={admin}
+  export TICKETING_URL={urls}
   ticketing run --renew --lease 15 demo -- sh -c 'while sleep 1; do echo token $TICKETING_FENCE; done'
 
 Then kill the leader. The job keeps its lock, and `ticketing cluster status` shows the new leader.
