@@ -106,7 +106,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: ticketing, instance: a}
             exp_annotations:
-              summary: "The certificate of a for peer connections expires in 6d 22h 0m 0s. Renew it (`ticketing cluster renew`) and restart the node."
+              summary: "The certificate of a for peer connections expires in 6d 22h 0m 0s. Renew it (`ticketing cluster renew`), copy it to the node and send SIGHUP."
   # Only a persistent warning fires.
   - interval: 1m
     input_series:

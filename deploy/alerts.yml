@@ -77,7 +77,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The certificate of {{ $labels.instance }} for peer connections expires in {{ $value | humanizeDuration }}. Renew it (`ticketing cluster renew`) and restart the node."
+          summary: "The certificate of {{ $labels.instance }} for peer connections expires in {{ $value | humanizeDuration }}. Renew it (`ticketing cluster renew`), copy it to the node and send SIGHUP."
       - alert: TicketingClusterMemberGone
         expr: >
           ticketing_cluster_member_silent_seconds > 30

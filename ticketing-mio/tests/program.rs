@@ -128,6 +128,18 @@ fn sighup_reloads_the_secret() {
     drop(old.acquire("k", OPTIONS).expect("existing connections stay open"));
 }
 
+#[test]
+fn a_changed_secret_is_reloaded_without_a_signal() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("secret");
+    fs::write(&file, SECRET).expect("a file");
+    let server = Server::start(&["--reload-on-change", "--secret-file", file.to_str().expect("UTF-8")]);
+    fs::write(&file, "another secret, as long").expect("a file");
+    eventually("the new secret is accepted", || {
+        server.client("another secret, as long").acquire("k", OPTIONS).is_ok()
+    });
+}
+
 /// N12, `TR-8`
 #[test]
 fn first_signal_shuts_down_gracefully_and_second_exits_immediately() {

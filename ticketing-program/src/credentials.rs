@@ -2,8 +2,11 @@
 
 mod file;
 mod mistakes;
+mod watch;
 
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use ticketing_host::input::bearer_token;
 use ticketing_proto::server::{self, Keyring};
@@ -11,6 +14,7 @@ use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::Secret;
 use tracing::{error, info, warn};
 
+pub use self::watch::CredentialWatch;
 use crate::failure::Failure;
 use crate::guessable::may_be_placeholder;
 use crate::permissions::permission_warning;
@@ -35,6 +39,10 @@ pub struct Credentials {
     /// The value of `--max-watchers`, which is here for the same reason.
     pub(crate) max_watchers: Option<u32>,
     at_startup: Access,
+    /// With `--reload-on-change`, a digest of the files from just before they were loaded at startup.
+    loaded_digest: Option<u64>,
+    /// The expiry of the certificate in use, in Unix seconds, or 0. Clones share it.
+    certificate_end: Arc<AtomicU64>,
 }
 
 /// The credentials with limited rights that were loaded together with a [`Loaded`].
@@ -138,10 +146,23 @@ impl Credentials {
     }
 
     /// Loads the credentials at startup.
-    pub(crate) fn load(&mut self) -> Result<Loaded, Failure> {
+    pub(crate) fn load(&mut self, reload_on_change: bool) -> Result<Loaded, Failure> {
+        self.loaded_digest = reload_on_change.then(|| watch::digest(&self.files()));
         let loaded;
         (loaded, self.at_startup) = self.read_all()?;
+        self.certificate_end.store(loaded.certificate_end.unwrap_or(0), Ordering::Relaxed);
         Ok(loaded)
+    }
+
+    /// Returns the files that a reload reads.
+    #[must_use]
+    pub fn files(&self) -> Vec<PathBuf> {
+        let secrets = [&self.secret, &self.admin_token, &self.admin_read_token].map(|source| match source {
+            SecretSource::File(path) => Some(path),
+            SecretSource::None | SecretSource::Variable(_) => None,
+        });
+        let tls = self.tls.iter().flat_map(|(certificate, key)| [certificate, key]);
+        secrets.into_iter().flatten().chain(&self.named).chain(tls).cloned().collect()
     }
 
     /// Loads and validates the credentials. Blocks on file I/O.
@@ -245,6 +266,7 @@ impl Credentials {
         }
         let (has_tls, has_secret) = (loaded.tls.is_some(), !loaded.secret.is_empty());
         let named = access.named().map_or(0, |named| named.as_slice().len());
+        self.certificate_end.store(loaded.certificate_end.unwrap_or(0), Ordering::Relaxed);
         reload(loaded, access);
         info!(tls = has_tls, secret = has_secret, named, "credentials reloaded");
         Ok(())

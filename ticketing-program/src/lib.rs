@@ -43,7 +43,7 @@ mod thread;
 mod values;
 mod variables;
 
-pub use credentials::{Access, Credentials, Loaded};
+pub use credentials::{Access, CredentialWatch, Credentials, Loaded};
 #[expect(deprecated, reason = "part of the released API")]
 pub use descriptors::make_room;
 pub use escape::{Escaped, EscapedKey, unescape_key};

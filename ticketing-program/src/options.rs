@@ -75,6 +75,7 @@ pub(crate) struct Draft {
     pub(crate) max_watchers: Option<u32>,
     pub(crate) tls_cert: Option<PathBuf>,
     pub(crate) tls_key: Option<PathBuf>,
+    pub(crate) reload_on_change: bool,
     pub(crate) admin_token_file: Option<PathBuf>,
     pub(crate) admin_read_token_file: Option<PathBuf>,
     /// Whether a listen address was given as an `https` URL.
@@ -163,6 +164,16 @@ pub const OPTIONS: &[ServerOption] = &[
         summary: "PEM private key",
         help: "PEM file with the certificate's unencrypted private key",
         kind: ValueKind::Path("FILE", |draft| &mut draft.tls_key),
+        default: None,
+    },
+    ServerOption {
+        name: "reload-on-change",
+        earlier_name: None,
+        group: "Security",
+        summary: "Reload credential files when they change",
+        help: "Reload as on SIGHUP when a certificate, key, CA, secret, token or credentials file changes. The \
+               server reads the files once per second, and reloads when they have stopped changing",
+        kind: ValueKind::Switch(|draft| &mut draft.reload_on_change),
         default: None,
     },
     ServerOption {

@@ -3,7 +3,8 @@
 use std::fmt;
 use std::num::NonZeroUsize;
 
-use ticketing_program::{Failure, HttpSettings, Settings};
+use ticketing_cluster::ClusterConfig;
+use ticketing_program::{CredentialWatch, Failure, HttpSettings, Settings};
 
 use crate::http;
 use crate::node::{Membership, NodeSetup};
@@ -15,6 +16,8 @@ pub struct Config {
     pub(crate) http: HttpSettings,
     /// `None` for a standalone server.
     pub(crate) node: Option<NodeSetup>,
+    /// Taken when the server starts.
+    pub(crate) watch: Option<CredentialWatch>,
     /// `None` selects tokio's default.
     pub(crate) worker_threads: Option<NonZeroUsize>,
 }
@@ -30,8 +33,11 @@ impl Config {
         membership: Option<Membership>,
     ) -> Result<Self, Failure> {
         http::check(&http, &settings, membership.is_some())?;
+        let file = membership.as_ref().and_then(Membership::file);
+        let peer_files = move || file.as_deref().map(ClusterConfig::files).unwrap_or_default();
+        let watch = CredentialWatch::new(&settings.credentials, peer_files);
         let node = membership.map(|membership| NodeSetup::read(membership, &mut settings)).transpose()?;
-        Ok(Self { settings, http, node, worker_threads: None })
+        Ok(Self { settings, http, node, watch, worker_threads: None })
     }
 
     /// Raises the process's open file limit, and lowers the connection limits if they still do not fit.

@@ -6,12 +6,21 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use ticketing_http::Gateway;
 use ticketing_program::admin::{Admin, Clustered, MetricsPage};
-use ticketing_program::{Access, Credentials, Failure, Loaded, Settings};
+use ticketing_program::{Access, CredentialWatch, Credentials, Failure, Loaded, Settings};
 use ticketing_tokio::ServerHandle;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
 
 type Reload = Box<dyn Fn(&Loaded, &Access) + Send + Sync>;
-type PeerReload = Box<dyn Fn() -> Result<(), Failure> + Send + Sync>;
+type PeerReload = Box<dyn Fn() -> Result<(), PeerRejection> + Send + Sync>;
 type Metrics = Box<dyn Fn(&mut MetricsPage) + Send>;
+
+/// A failed reload of the peer credentials.
+pub(crate) struct PeerRejection {
+    pub(crate) message: String,
+    /// The rejected certificate is also the one for clients.
+    pub(crate) affects_clients: bool,
+}
 
 /// The components that run beside the lock server.
 #[derive(Default)]
@@ -20,7 +29,8 @@ pub(crate) struct Hooks {
     pub(crate) gateway: Option<Gateway>,
     pub(crate) admin: Option<Admin>,
     reloads: Vec<Reload>,
-    /// Reloads a node's peer secrets, on a blocking thread.
+    pub(crate) watch: Option<CredentialWatch>,
+    /// Reloads a node's peer credentials, on a blocking thread.
     pub(crate) peer_secrets: Option<PeerReload>,
     metrics: Vec<Metrics>,
 }
@@ -52,10 +62,16 @@ impl Hooks {
         Ok(Some(self.admin.insert(admin).local_addr()))
     }
 
-    /// Takes the registered reloads. Call this after all components have started.
-    pub(crate) fn reloader(&mut self, credentials: Credentials, server: ServerHandle) -> Reloader {
+    /// Takes the registered reloads. Call this after all components have started. The watch then runs until
+    /// the current runtime shuts down.
+    pub(crate) fn reloader(&mut self, credentials: Credentials, server: ServerHandle) -> Arc<Reloader> {
         let (reloads, peer_secrets) = (mem::take(&mut self.reloads), self.peer_secrets.take());
-        Reloader { credentials, server, reloads, peer_secrets, turn: Mutex::default() }
+        let reloader =
+            Arc::new(Reloader { credentials, server, reloads, peer_secrets, turn: Mutex::default() });
+        if let Some(watch) = self.watch.take() {
+            tokio::spawn(Arc::clone(&reloader).poll(watch));
+        }
+        reloader
     }
 }
 
@@ -74,15 +90,31 @@ impl Reloader {
     pub(crate) fn reload(&self) -> Result<(), String> {
         let Self { credentials, server, reloads, peer_secrets, turn } = self;
         let _turn = turn.lock().unwrap_or_else(PoisonError::into_inner);
+        // A failure to reload the peer credentials does not prevent the client reload, and vice versa.
+        let for_peers = match peer_secrets.as_ref().and_then(|reload| reload().err()) {
+            Some(PeerRejection { message, affects_clients: true }) => return Err(message),
+            rejection => rejection.map(|rejection| rejection.message),
+        };
         let for_clients = credentials.try_reload(|loaded, access| {
             server.reload_credentials(loaded.tls.clone(), loaded.secret.clone(), access.named().cloned());
             for reload in reloads {
                 reload(&loaded, &access);
             }
         });
-        // A failure to reload the client credentials does not prevent the peer reload, and vice versa.
-        let for_peers = peer_secrets.as_ref().map_or(Ok(()), |reload| reload());
-        let errors = [for_clients, for_peers].into_iter().filter_map(|result| Some(result.err()?.message));
+        let errors = for_clients.err().map(|failure| failure.message).into_iter().chain(for_peers);
         errors.reduce(|first, second| format!("{first}; {second}")).map_or(Ok(()), Err)
+    }
+
+    async fn poll(self: Arc<Self>, mut watch: CredentialWatch) {
+        loop {
+            sleep(CredentialWatch::INTERVAL).await;
+            let reloader = Arc::clone(&self);
+            let polled = spawn_blocking(move || {
+                watch.poll(|| reloader.reload().is_ok());
+                watch
+            });
+            let Ok(polled) = polled.await else { return };
+            watch = polled;
+        }
     }
 }

@@ -4,7 +4,7 @@ use std::future::{pending, poll_fn};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -50,7 +50,7 @@ impl Link {
 pub(crate) struct Bound {
     pub(crate) addresses: Addresses,
     pub(crate) local: Local,
-    pub(crate) reloader: Reloader,
+    pub(crate) reloader: Arc<Reloader>,
     /// The runtime that serves clients.
     pub(crate) runtime: Handle,
 }
@@ -71,13 +71,14 @@ impl Addresses {
 
 /// Runs a server until it has stopped.
 #[expect(clippy::needless_pass_by_value, reason = "dropping `link` tells the handle that the start failed")]
-pub(crate) fn run(config: Config, link: Link) -> Result<(), Failure> {
+pub(crate) fn run(mut config: Config, link: Link) -> Result<(), Failure> {
     let mut builder = Builder::new_multi_thread();
     if let Some(count) = config.worker_threads {
         builder.worker_threads(count.get());
     }
     let runtime = build_runtime(&mut builder)?;
     let mut hooks = Hooks::default();
+    hooks.watch = config.watch.take();
     let (served, raft) = match &config.node {
         None => (runtime.block_on(run_standalone(&config, &mut hooks, &link)), None),
         Some(setup) => {

@@ -6,7 +6,7 @@ mod setup;
 
 use std::sync::Arc;
 
-use ticketing_cluster::{CertificateExpiry, Node, Role, Security};
+use ticketing_cluster::{CertificateExpiry, Node, Role};
 use ticketing_program::admin::LockService;
 use ticketing_program::{Failure, HttpSettings, Loaded, NodeStart, SYSTEM, Settings};
 use ticketing_tokio::{ClusterServer, Wire};
@@ -60,8 +60,6 @@ pub(crate) async fn start(
         let help = "Always 1, labeled with the cluster's name and a hash of its client addresses.";
         page.gauges("ticketing_cluster_info", help, "cluster_id", [(&cluster_id, 1)]);
     });
-    let certificate_end = setup.certificate_end;
-    let reloaded_file = setup.path.clone().filter(|_| matches!(setup.cluster.security, Security::Secret(_)));
     let mut config = setup.config(start.first_token);
     config.least_token = start.least_token;
     config.earlier_leases = start.earlier_leases;
@@ -71,19 +69,19 @@ pub(crate) async fn start(
     let node = node.map_err(start_failure)?;
     let node_server = NodeServer { server: server.handle(), lead };
     wiring::attach(&node, &node_server);
-    if let Some(path) = reloaded_file {
-        let node = node.handle();
-        hooks.peer_secrets = Some(Box::new(move || secrets::reload(&path, &node)));
+    if let Some(path) = setup.path.clone() {
+        let (node, client_files) = (node.handle(), settings.credentials.files());
+        hooks.peer_secrets = Some(Box::new(move || secrets::reload(&path, &node, &client_files)));
     }
     let reporter = node.handle();
     let report_expiry = move |loaded: &Loaded| {
-        reporter.set_certificate_expiry(CertificateExpiry::new(loaded.certificate_end, certificate_end));
+        reporter.set_certificate_expiry(CertificateExpiry::new(loaded.certificate_end, None));
     };
     report_expiry(&settings.loaded);
     hooks.on_credentials(move |loaded, _| report_expiry(loaded));
     info!(node = id, "node started");
 
-    let view = AdminView::new(node.handle(), runtime.clone(), v3_fingerprint, certificate_end);
+    let view = AdminView::new(node.handle(), runtime.clone(), v3_fingerprint);
     hooks.node = Some(Arc::new(view));
     admin::accept_lock_requests(&node.handle(), LockService::new(server.handle().overseen()));
     Ok((server, StartedNode { node, server: node_server, runtime: runtime.clone(), start }))

@@ -3,6 +3,7 @@
 mod backups;
 mod bench;
 mod causes;
+mod certificates;
 mod client_file;
 mod cluster;
 mod cluster_status;

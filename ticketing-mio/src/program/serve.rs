@@ -1,6 +1,7 @@
 //! Server startup, signal handling and shutdown.
 
-use std::{env, process};
+use std::sync::{Arc, Mutex};
+use std::{env, process, thread};
 
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2, SIGXFSZ};
 use signal_hook::iterator::Signals;
@@ -8,8 +9,8 @@ use ticketing_mio::{Server, ServerConfig, ServerHandle};
 #[cfg(feature = "admin")]
 use ticketing_program::admin::Admin;
 use ticketing_program::{
-    Failure, KnownVariables, LogHandle, Look, Manager, SYSTEM, Settings, by_signal, output, print_line,
-    ready_line, start_thread,
+    CredentialWatch, Failure, KnownVariables, LogHandle, Look, Manager, SYSTEM, Settings, by_signal, output,
+    print_line, ready_line, start_thread,
 };
 use tracing::info;
 
@@ -51,7 +52,7 @@ fn serve(settings: &Settings) -> Result<(), Failure> {
         .map_err(|error| Failure::internal(format_args!("failed to install signal handlers: {error}")))?;
     let (config, life) = settings.server_config()?;
     let manager = Manager::find();
-    let (server, signal_handler) = match start(settings, &log, signals, manager, config) {
+    let (server, start_threads) = match start(settings, &log, signals, manager, config) {
         Ok(started) => started,
         Err(failure) => {
             life.not_begun();
@@ -64,7 +65,7 @@ fn serve(settings: &Settings) -> Result<(), Failure> {
     let served = server.run_with(|| {
         // Handling a signal notifies the service manager, so signals stay queued until the announcement.
         announced = announce(&ready, manager, handle.clone())
-            .and_then(|()| start_thread("signals", signal_handler))
+            .and_then(|()| start_threads())
             .inspect_err(|_| handle.shut_down());
     });
     let ended = served.map_err(Failure::internal).and_then(|()| life.finish(|| handle.left()));
@@ -80,14 +81,15 @@ fn announce(ready: &str, manager: Manager, handle: ServerHandle) -> Result<(), F
     })
 }
 
-/// Binds the server and starts the admin API. Also returns the body of the thread that handles signals.
+/// Binds the server and starts the admin API. Also returns a function that starts the threads for signals
+/// and credential files.
 fn start(
     settings: &Settings,
     log: &LogHandle,
     signals: Signals,
     manager: Manager,
     config: ServerConfig,
-) -> Result<(Server, impl FnOnce() + Send + use<>), Failure> {
+) -> Result<(Server, impl FnOnce() -> Result<(), Failure> + use<>), Failure> {
     let bound = Server::bind(settings.listen.as_slice(), config);
     let server = bound.map_err(|error| Failure::new(SYSTEM, error))?;
     let handle = server.handle();
@@ -97,26 +99,41 @@ fn start(
     });
     #[cfg(feature = "admin")]
     let admin = admin.transpose()?;
-    let (credentials, signal_log) = (settings.credentials.clone(), log.clone());
-    let signal_handler = move || {
-        let reload = || {
-            manager.reloading(|| {
-                credentials.reload(|loaded, access| {
-                    #[cfg(feature = "admin")]
-                    if let Some(admin) = &admin {
-                        admin.reload_with(&loaded, &access);
-                    }
-                    handle.reload_credentials(loaded.tls, loaded.secret, access.named().cloned());
-                });
+    let (credentials, log, reloaded) = (settings.credentials.clone(), log.clone(), handle.clone());
+    let watch = CredentialWatch::new(&credentials, Vec::new);
+    // Reloads run one at a time, so an older set of files never replaces a newer one.
+    let credentials = Mutex::new(credentials);
+    let reload = Arc::new(move || {
+        let (credentials, mut is_reloaded) = (credentials.lock().expect("not poisoned"), false);
+        manager.reloading(|| {
+            credentials.reload(|loaded, access| {
+                #[cfg(feature = "admin")]
+                if let Some(admin) = &admin {
+                    admin.reload_with(&loaded, &access);
+                }
+                reloaded.reload_credentials(loaded.tls, loaded.secret, access.named().cloned());
+                is_reloaded = true;
             });
-        };
-        let shut_down = || {
+        });
+        is_reloaded
+    });
+    let start_threads = move || {
+        if let Some(mut watch) = watch {
+            let reload = Arc::clone(&reload);
+            start_thread("credentials", move || {
+                loop {
+                    thread::sleep(CredentialWatch::INTERVAL);
+                    watch.poll(&*reload);
+                }
+            })?;
+        }
+        let shut_down = move || {
             manager.stopping();
             handle.shut_down();
         };
-        handle_signals(signals, shut_down, reload, &signal_log);
+        start_thread("signals", move || handle_signals(signals, shut_down, || _ = reload(), &log))
     };
-    Ok((server, signal_handler))
+    Ok((server, start_threads))
 }
 
 /// Handles signals. The first SIGTERM or SIGINT starts a graceful shutdown, and the second exits immediately.

@@ -37,20 +37,13 @@ pub(super) struct AdminView {
     lock_requests: Arc<Semaphore>,
     /// Set if the node listens for V3 clients.
     v3_fingerprint: Option<String>,
-    /// The expiry of the peer certificate, in Unix seconds.
-    certificate_end: Option<u64>,
 }
 
 impl AdminView {
-    pub(super) fn new(
-        node: NodeHandle,
-        runtime: Handle,
-        v3_fingerprint: Option<String>,
-        certificate_end: Option<u64>,
-    ) -> Self {
+    pub(super) fn new(node: NodeHandle, runtime: Handle, v3_fingerprint: Option<String>) -> Self {
         let requests = Arc::new(Semaphore::new(CLUSTER_REQUESTS));
         let lock_requests = Arc::new(Semaphore::new(LOCK_REQUESTS));
-        Self { node, runtime, requests, lock_requests, v3_fingerprint, certificate_end }
+        Self { node, runtime, requests, lock_requests, v3_fingerprint }
     }
 
     fn ask<T: Send + 'static>(
@@ -76,7 +69,7 @@ impl Clustered for AdminView {
         let status = self.node.status()?;
         let others = status.members.iter().filter(|member| member.id != status.id);
         let others = others.filter_map(|member| Some((member.id, member.lag?, member.silent_for))).collect();
-        let certificate_end = self.certificate_end;
+        let certificate_end = status.peer_certificate_expiry;
         Some(NodeView { status: node_status(&status), writes: status.writes, others, certificate_end })
     }
 

@@ -1,17 +1,33 @@
-//! Validates the peer credentials and reloads the peer secrets.
+//! Validates and reloads the peer credentials.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use ticketing_cluster::{ClusterConfig, NodeHandle, SecurityFiles};
+use ticketing_cluster::{ClusterConfig, ClusterConfigError, NodeHandle, SecurityFiles};
 use ticketing_program::{Credentials, Failure, Loaded, SecretSource};
 use tracing::{error, info, warn};
 
-/// Rereads the secrets named in the cluster file at `path`, and logs the result. Blocks on file I/O.
-pub(super) fn reload(path: &Path, node: &NodeHandle) -> Result<(), Failure> {
-    replace(path, node).map_err(|Failure { message, .. }| {
-        error!(file = %path.display(), error = %message, "reload failed; keeping the current peer secrets");
-        Failure::usage(format_args!("peer secrets of {}: {message}", path.display()))
-    })
+use crate::hooks::PeerRejection;
+
+/// Rereads the credentials named in the cluster file at `path`, and logs the result. `client_files` are those of
+/// the client credentials. Blocks on file I/O.
+pub(super) fn reload(path: &Path, node: &NodeHandle, client_files: &[PathBuf]) -> Result<(), PeerRejection> {
+    let rejection = |why: String, affects_clients| {
+        let kept = if affects_clients { "credentials" } else { "peer secrets or certificate" };
+        error!(file = %path.display(), error = %why, "reload failed; keeping the current {kept}");
+        PeerRejection { message: format!("peer credentials of {}: {why}", path.display()), affects_clients }
+    };
+    let cluster = read(path).map_err(|failure| rejection(failure.message, false))?;
+    match (node.reload_secrets(&cluster), &cluster.security_files) {
+        (Ok(()), SecurityFiles::Tls { .. }) => info!("peer certificate reloaded"),
+        (Ok(()), _) => info!(secrets = 1 + cluster.extra_secrets.len(), "peer secrets reloaded"),
+        (Err(ClusterConfigError::Tls(error)), SecurityFiles::Tls { certificate, .. }) => {
+            let is_shared =
+                client_files.iter().any(|file| file.canonicalize().ok() == certificate.canonicalize().ok());
+            return Err(rejection(format!("{}: {error}", certificate.display()), is_shared));
+        }
+        (Err(error), _) => return Err(rejection(error.to_string(), false)),
+    }
+    Ok(())
 }
 
 /// Validates the peer secret or certificate with the same checks as client credentials.
@@ -35,12 +51,11 @@ pub(super) fn extra_warnings(cluster: &ClusterConfig) -> Result<Vec<String>, Fai
     Ok(warnings)
 }
 
-fn replace(path: &Path, node: &NodeHandle) -> Result<(), Failure> {
+/// Reads the cluster file and logs the warnings about its credentials.
+fn read(path: &Path) -> Result<ClusterConfig, Failure> {
     let cluster = ClusterConfig::read(path).map_err(Failure::usage)?;
     for warning in [validate(&cluster.security_files)?.warnings, extra_warnings(&cluster)?].concat() {
         warn!("{warning}");
     }
-    node.reload_secrets(&cluster).map_err(Failure::usage)?;
-    info!(secrets = 1 + cluster.extra_secrets.len(), "peer secrets reloaded");
-    Ok(())
+    Ok(cluster)
 }

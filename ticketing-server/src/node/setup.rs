@@ -47,6 +47,14 @@ impl Membership {
     pub const fn new(cluster: ClusterSource, node: String, listen_peers: Option<SocketAddr>) -> Self {
         Self { cluster, node, listen_peers }
     }
+
+    /// Returns the path of the cluster file, if there is one.
+    pub(crate) fn file(&self) -> Option<PathBuf> {
+        match &self.cluster {
+            ClusterSource::File(path) => Some(path.clone()),
+            ClusterSource::Config(_) => None,
+        }
+    }
 }
 
 /// The validated configuration of this node and its cluster.
@@ -59,8 +67,6 @@ pub(crate) struct NodeSetup {
     /// Overrides the bind address for peer connections.
     listen_peers: Option<SocketAddr>,
     storage: Storage,
-    /// The expiry of the peer certificate, in Unix seconds.
-    pub(super) certificate_end: Option<u64>,
     /// The reason why peers will reject the certificate, if there is one.
     pub(super) refusal: Option<String>,
 }
@@ -98,8 +104,7 @@ impl NodeSetup {
             .state_dir
             .clone()
             .ok_or_else(|| Failure::usage("a cluster node requires --state-dir for its Raft log"))?;
-        let Loaded { certificate_end, mut refusal, warnings, .. } =
-            secrets::validate(&cluster.security_files)?;
+        let Loaded { mut refusal, warnings, .. } = secrets::validate(&cluster.security_files)?;
         settings.loaded.warnings.extend(warnings);
         settings.loaded.warnings.extend(secrets::extra_warnings(&cluster)?);
         if let (Security::Tls(tls), SecurityFiles::Tls { certificate, .. }) =
@@ -116,7 +121,7 @@ impl NodeSetup {
             }
         }
         let storage = Storage::Directory(directory);
-        Ok(Self { cluster, path, node, listen_peers, storage, certificate_end, refusal })
+        Ok(Self { cluster, path, node, listen_peers, storage, refusal })
     }
 
     /// Returns the number of file descriptors to reserve for storage and peers.
