@@ -18,6 +18,11 @@ use crate::wire::{self, extended};
 
 /// The timeout of an acquire with a wait of zero (`CA-6`).
 const IMMEDIATE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a queued copy may need for the grant of a key that was only reserved: the resume period of a new
+/// leader (`XA-7`), and a commit.
+const RESERVATION_TIME: Duration = Duration::from_millis(1500);
+/// The most time for a reply after a deadline that was extended.
+const EXTENDED_GRACE: Duration = Duration::from_millis(500);
 /// The longest wait for the connection to the leader to be established (`CC-2`).
 const LONGEST_WAIT_FOR_LEADER: Duration = Duration::from_millis(250);
 /// The shortest interval between two checks of the leader timeout.
@@ -28,6 +33,9 @@ pub(super) struct Acquire {
     pub(super) terms: Terms,
     /// The deadline of the whole operation (`CA-1`).
     pub(super) deadline: Instant,
+    /// The deadline before any [extension](Self::extend_deadline).
+    pub(super) wait_ends_at: Instant,
+    called_at: Instant,
     pub(super) stage: Stage,
     pub(super) caller: Caller,
     /// The retry rule. With `Some`, the acquire is resent under one request ID (`XA-2`). With `None`, it is
@@ -126,8 +134,11 @@ impl Stage {
 impl Acquire {
     pub(super) fn new(now: Instant, terms: Terms, sessions_before: Option<u64>) -> Self {
         let wait = terms.extras.as_ref().map_or(terms.wait.duration(), |extras| extras.wait);
+        let deadline = now + if terms.wait == Wait::NONE { IMMEDIATE_TIMEOUT } else { wait };
         Self {
-            deadline: now + if terms.wait == Wait::NONE { IMMEDIATE_TIMEOUT } else { wait },
+            deadline,
+            wait_ends_at: deadline,
+            called_at: now,
             confirmed_at: now,
             check_at: terms.leader_timeout().map(|timeout| now + timeout / 2),
             terms,
@@ -159,7 +170,23 @@ impl Acquire {
 
     /// Returns the deadline for the reply to a sent acquire (`CA-12`).
     pub(super) fn answer_by(&self) -> Instant {
-        self.deadline + self.terms.grace
+        (self.wait_ends_at + self.terms.grace).max(self.deadline + self.terms.grace.min(EXTENDED_GRACE))
+    }
+
+    /// Gives a short wait the time that an immediate attempt has to outlast a leader change (`XA-3`).
+    pub(super) fn allow_for_redirect(&mut self) {
+        self.extend_deadline(self.called_at + IMMEDIATE_TIMEOUT);
+    }
+
+    /// Gives a short wait whose copy has just been queued the time to outlast a reservation (`XA-3`).
+    pub(super) fn allow_for_reservation(&mut self, now: Instant) {
+        self.extend_deadline((now + RESERVATION_TIME).min(self.called_at + IMMEDIATE_TIMEOUT));
+    }
+
+    fn extend_deadline(&mut self, until: Instant) {
+        if self.stage.is_active() && !self.terms.grace.is_zero() {
+            self.deadline = self.deadline.max(until);
+        }
     }
 
     /// Returns whether the leader timeout has expired.
@@ -230,7 +257,7 @@ impl Acquire {
 
     /// Returns the remaining wait in seconds (`CA-2`), or `None` if the acquire must no longer be sent.
     fn wait_to_send(&self, now: Instant) -> Option<u64> {
-        let left = whole_secs_up(self.deadline.saturating_since(now));
+        let left = whole_secs_up(self.wait_ends_at.saturating_since(now));
         (self.has_caller() && !self.is_late(now) && !self.is_cut_off(now))
             .then_some(if self.terms.wait == Wait::NONE { 0 } else { left })
     }

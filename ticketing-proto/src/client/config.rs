@@ -182,6 +182,9 @@ impl AcquireOptions {
     /// deadline. With no grace period, an ordinary timeout becomes `Indeterminate`. It also closes a base
     /// connection, which affects its other requests (`CA-5`). Use zero only if you need a strict deadline. A
     /// grant is never returned after the deadline, whatever the grace period.
+    ///
+    /// With a grace period, a leader change can move the deadline of a short wait on the extended protocol to
+    /// 5 s after the call, which is that of an immediate attempt (`XA-3`).
     #[must_use]
     pub const fn response_grace(self, response_grace: Duration) -> Self {
         Self { response_grace: Some(response_grace), ..self }

@@ -53,7 +53,9 @@ impl Acquires {
                 if acquire.stage == Stage::CopySent(number) || copies.position.is_none() {
                     copies.position = Some(position);
                 }
-                if acquire.next_lease.is_some() {
+                let must_requeue = acquire.next_lease.is_some();
+                self.update(owner, |acquire| acquire.allow_for_reservation(cx.now));
+                if must_requeue {
                     self.requeue(owner, cx);
                 }
             }
@@ -96,7 +98,12 @@ impl Acquires {
         if acquire.stage != Stage::CopySent(number) {
             return self.settle(owner, cx);
         }
-        let stage = if send_outcome.needs_backoff() { acquire.back_off(cx.now) } else { Stage::Pending };
+        let stage = if send_outcome.needs_backoff() {
+            acquire.allow_for_redirect();
+            acquire.back_off(cx.now)
+        } else {
+            Stage::Pending
+        };
         self.enter(owner, stage);
     }
 

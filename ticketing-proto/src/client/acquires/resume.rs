@@ -128,7 +128,9 @@ impl Acquires {
                 Route::Unsupported if acquire.terms.requires_extension() => {
                     self.fail(owner, AcquireError::Unsupported, cx);
                 }
-                Route::Unsupported => self.update(owner, |acquire| acquire.copies = None),
+                Route::Unsupported => {
+                    self.update(owner, |it| (it.copies, it.deadline) = (None, it.wait_ends_at));
+                }
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Resuming, giving up and validity (`XA-2` to `XA-6`).
 
 use ticketing_proto::client::{DEFAULT_MAX_IN_FLIGHT, ReleaseError};
+use ticketing_proto::lock::RESUME_PERIOD;
 use ticketing_proto::wire::extended::Reason;
 
 use super::*;
@@ -65,12 +66,13 @@ fn a_grant_with_much_drift_or_no_lease_left_is_renewed_first() {
 #[test]
 fn a_contended_timeout_is_definite_and_on_time_without_a_cancel() {
     let mut rig = Rig::extended(&["a:1"]);
-    let id = rig.lock(&options(1));
+    let id = rig.lock(&options(3));
     rig.pass(millis(900));
     let a = rig.offer(rig.newest(0));
     let copy = rig.only(a, 'A');
     rig.answer(a, queued(&copy, 1));
-    rig.pass(millis(100));
+    assert_eq!(rig.serve(a, millis(2099), |_| None), []);
+    rig.pass(millis(1));
     let withdraw = rig.only(a, 'W');
     assert_eq!((withdraw.acquire, withdraw.token), (copy.id, 0));
     rig.answer(a, Reply::TimedOut { id: copy.id });
@@ -78,6 +80,36 @@ fn a_contended_timeout_is_definite_and_on_time_without_a_cancel() {
     rig.answer(a, cancelled(&withdraw));
     rig.pass(secs(9));
     assert_eq!((rig.frames(a), rig.peer(a).failure, rig.broker.outstanding()), (vec![], None, 0));
+}
+
+#[test]
+fn a_short_wait_outlasts_the_resume_period_of_a_new_leader() {
+    let (mut rig, a) = Rig::standalone();
+    let (id, copy) = rig.lock_on(a, &options(0).wait(millis(500)));
+    rig.answer(a, queued(&copy, 1));
+    assert_eq!(rig.serve(a, RESUME_PERIOD + millis(300), |_| None), []);
+    rig.answer(a, acquired(&copy, 7));
+    assert_eq!(rig.ticket(id).token, token(7));
+}
+
+#[test]
+fn a_short_wait_outlasts_an_election_as_an_immediate_attempt_does() {
+    let no_leader = |copy: &Frame| Some(Reply::Error { id: copy.id, reason: Reason::NoLeader });
+    for wait in [0, 1] {
+        for (election, is_granted) in [(secs(3), true), (secs(5), false)] {
+            let mut rig = Rig::extended(&NODES);
+            let a = rig.offer(rig.newest(0));
+            let id = rig.lock(&options(wait));
+            let copies = rig.serve(a, election, no_leader);
+            assert_eq!(copies.last().map(|copy| copy.wait), Some(0), "the wait has ended");
+            rig.serve(a, secs(1), |copy| Some(acquired(copy, 7)));
+            assert_eq!(
+                rig.claim(id).map(|result| result.is_ok()),
+                Some(is_granted),
+                "{wait} s, {election:?}"
+            );
+        }
+    }
 }
 
 #[test]

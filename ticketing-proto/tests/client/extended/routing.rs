@@ -120,8 +120,8 @@ fn a_timeout_without_a_leader_is_definite_and_names_the_cause() {
     let mut rig = Rig::extended(&NODES);
     let a = rig.offer(rig.newest(0));
     let id = rig.lock(&options(2));
-    let frames = rig.serve(a, secs(2), |frame| Some(Reply::Error { id: frame.id, reason: Reason::NoLeader }));
-    assert!(frames.len() < 30 && frames.iter().all(|frame| frame.op == 'A'));
+    let frames = rig.serve(a, secs(5), |frame| Some(Reply::Error { id: frame.id, reason: Reason::NoLeader }));
+    assert!(frames.len() < 60 && frames.iter().all(|frame| frame.op == 'A'));
     assert!(rig.error(id).unreached().expect("no node served").is_unserved());
 }
 

@@ -73,7 +73,7 @@ fn a_waiter_that_only_the_leader_refuses_does_not_report_a_timeout() {
     rig.eof(c);
     let (id, _) = rig.lock_on(a, &options(2));
     rig.answer(a, REFUSAL);
-    rig.serve(b, secs(3), |frame| Some(Reply::Moved { id: frame.id, leader: "a:1" }));
+    rig.serve(b, secs(6), |frame| Some(Reply::Moved { id: frame.id, leader: "a:1" }));
     assert_eq!(rig.error(id), AcquireError::Auth);
 }
 

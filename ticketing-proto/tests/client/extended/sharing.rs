@@ -209,7 +209,7 @@ fn the_withdrawal_at_the_deadline_brings_the_explanation() {
             (node, copy) = (b, rig.only(b, 'A'));
         }
         rig.answer(node, queued(&copy, 1));
-        rig.pass(secs(1));
+        rig.pass(millis(1500));
         let frames = rig.frames(node);
         assert_eq!(String::from_iter(frames.iter().map(|it| it.op)), if has_resumed { "WC" } else { "W" });
         rig.block(node, &copy, &held("k", 7, "job"));

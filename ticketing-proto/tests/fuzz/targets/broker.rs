@@ -307,6 +307,10 @@ impl Run {
         let span = if options.wait.is_zero() { 5 } else { options.wait.as_millis().div_ceil(1000) as u64 };
         match outcome {
             Ok(grant) => {
+                // A short wait on the extended protocol can get the same (XA-3).
+                let may_be_extended = options.response_grace > Some(Duration::ZERO)
+                    && self.broker.request_id(&grant.key, grant.token).is_some();
+                let span = if may_be_extended { span.max(5) } else { span };
                 assert!(self.now < since + Duration::from_secs(span), "a ticket after the deadline (CA-7)");
                 assert_eq!(grant.key, key);
                 let was_granted = match self.broker.request_id(&grant.key, grant.token) {

@@ -6,7 +6,7 @@ use ticketing_proto::client::{AcquireError, AcquireOptions, Grant, ReleaseError,
 use ticketing_proto::id::Token;
 use ticketing_proto::key::Key;
 
-use super::extended::ExtendedPlan;
+use super::extended::{ExtendedPlan, is_extended};
 use super::facts::{Call, CallNo, Event};
 use super::plan::{AcquirePlan, Action, Ending, Fault};
 use super::world::{Wake, World};
@@ -160,7 +160,10 @@ impl World {
         }?;
         let whole_secs = |span: Duration| Duration::from_secs(span.as_nanos().div_ceil(1_000_000_000) as u64);
         let wait = whole_secs(options.wait);
-        let time = if wait.is_zero() { IMMEDIATE_TIMEOUT } else { wait };
+        let grace = options.response_grace.unwrap_or_default();
+        // XA-3
+        let may_be_extended = self.transport.is_extended && is_extended(client) && !grace.is_zero();
+        let time = if wait.is_zero() || may_be_extended { wait.max(IMMEDIATE_TIMEOUT) } else { wait };
         let call = self.oracle.facts.add_call(Call {
             process: self.clients[client].process,
             owner: id.owner().value(),
@@ -169,7 +172,7 @@ impl World {
             limit: extended.and_then(|plan| plan.limit).unwrap_or(1),
             slot: 0,
             deadline: now + time,
-            grace: options.response_grace.unwrap_or_default(),
+            grace,
             is_immediate: wait.is_zero(),
             lease: whole_secs(options.lease),
             budget: options.min_work_budget,
