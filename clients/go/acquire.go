@@ -5,7 +5,9 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/hex"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 )
@@ -29,13 +31,14 @@ func (c *Client) AcquireAll(ctx context.Context, keys []string, options Options)
 	if err := options.normalize(keys); err != nil {
 		return nil, err
 	}
-	done := c.delayClose()
+	keys = slices.Clone(keys)
+	defer c.calls.add(keys)()
 	a := &acquisition{client: c, keys: keys, options: options}
 	ticket, err := a.run(ctx)
 	if err == nil || !a.inDoubt {
-		done()
 		return ticket, err
 	}
+	done := c.settling.add(keys)
 	cancelled := make(chan error, 1)
 	go func() {
 		defer done()
@@ -68,7 +71,13 @@ func (a *acquisition) run(caller context.Context) (*Ticket, error) {
 	c := a.client
 	ctx, stop := c.untilClose(caller)
 	defer stop()
-	ticket, err := a.awaitTicket(ctx)
+	var ticket *Ticket
+	var err error
+	if wait := a.options.Wait; wait < time.Second {
+		ticket, err = a.tryThenQueue(ctx, wait)
+	} else {
+		ticket, err = a.awaitTicket(ctx, wait)
+	}
 	if interruption := c.interruption(caller); interruption != nil {
 		err = interruption
 	}
@@ -79,17 +88,41 @@ func (a *acquisition) run(caller context.Context) (*Ticket, error) {
 	return ticket, nil
 }
 
-// awaitTicket queues again if a grant expires before it arrives, as when the process is paused.
-func (a *acquisition) awaitTicket(ctx context.Context) (*Ticket, error) {
+// tryThenQueue serves a wait below 1 s, which the server would round up. The try runs to its response, so a
+// short wait never does worse than none.
+func (a *acquisition) tryThenQueue(ctx context.Context, wait time.Duration) (*Ticket, error) {
 	now := a.client.transport.now
-	a.waitUntil = now() + a.options.Wait
+	deadline, settling := now()+wait, a.client.settling.running(a.keys...)
+	ticket, refusal := a.awaitTicket(ctx, 0)
+	if errors.Is(refusal, ErrLocked) && len(settling) > 0 {
+		// The blocker may be a hold that this client had already given up.
+		await(ctx, settling)
+		ticket, refusal = a.awaitTicket(ctx, 0)
+	}
+	if !errors.Is(refusal, ErrLocked) || now() >= deadline {
+		return ticket, refusal
+	}
+	ctx, cancel := context.WithTimeout(ctx, deadline-now())
+	defer cancel()
+	ticket, err := a.awaitTicket(ctx, time.Second)
+	if err != nil && ctx.Err() != nil {
+		return nil, refusal
+	}
+	return ticket, err
+}
+
+// awaitTicket queues again if a grant expires before it arrives, as when the process is paused.
+func (a *acquisition) awaitTicket(ctx context.Context, wait time.Duration) (*Ticket, error) {
+	now := a.client.transport.now
+	// The cap, which is over a century, keeps sums from overflowing.
+	a.waitUntil = now() + roundUp(min(wait, never/2))
 	for {
 		a.inDoubt, a.id, a.position = false, newRequestID(), ""
 		grant, err := a.awaitGrant(ctx)
 		if err != nil {
 			return nil, err
 		}
-		ticket := newTicket(a.client, a.keys[0], a.id, a.options.Lease, grant)
+		ticket := newTicket(a.client, a.keys, a.id, a.options.Lease, grant)
 		isGone, err := ticket.ensureBudget(ctx, a.options.MinWorkBudget)
 		if !isGone || now() >= a.waitUntil {
 			return ticket, err
@@ -98,7 +131,7 @@ func (a *acquisition) awaitTicket(ctx context.Context) (*Ticket, error) {
 }
 
 func (a *acquisition) awaitGrant(ctx context.Context) (*reply, error) {
-	ctx, cancel := context.WithTimeout(ctx, a.waitUntil-a.client.transport.now()+settleTimeout)
+	ctx, cancel := withTimeout(ctx, max(a.waitUntil-a.client.transport.now(), 0)+settleTimeout)
 	defer cancel()
 	for {
 		id := a.id
@@ -133,7 +166,8 @@ func (a *acquisition) awaitGrant(ctx context.Context) (*reply, error) {
 // build polls briefly until a node has responded, and then for at most half of the remaining wait. A frozen
 // node therefore cannot use up the wait.
 func (a *acquisition) build(isRetry bool) (fields, time.Duration) {
-	left := roundUp(a.waitUntil - a.client.transport.now())
+	// Each copy replaces the wait of the previous one, so a longer wait keeps its position.
+	left := min(roundUp(a.waitUntil-a.client.transport.now()), MaxWait)
 	poll := min(left, time.Second)
 	if a.answered && !isRetry {
 		poll = min(roundUp(left/2), a.client.poll)

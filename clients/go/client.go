@@ -1,14 +1,13 @@
 // Package ticketing is a client for Ticketing, a lock service with leases and fencing tokens.
 //
-// [Client.Acquire] returns a [Ticket], which renews its lease until it is released. A lock can still be lost,
-// so do the work under [Ticket.Context], and pass [Ticket.Token] to the resource that the lock protects.
+// [Client.WithLock] runs a function under a lock, and renews the lease meanwhile. A lock can still be lost, so
+// stop when the function's context ends, and pass [Ticket.Token] to the resource that the lock protects.
 package ticketing
 
 import (
 	"cmp"
 	"context"
 	"fmt"
-	"sync"
 	"time"
 )
 
@@ -18,8 +17,8 @@ type Client struct {
 	poll      time.Duration
 	open      context.Context // ends at Close
 	close     context.CancelFunc
-	mutex     sync.Mutex     // orders additions to pending before Close
-	pending   sync.WaitGroup // acquires, and the cancels and releases that outlive their callers
+	calls     taskSet // acquires and scoped calls
+	settling  taskSet // cancels and releases, which can outlive their callers
 }
 
 // New checks the configuration and returns a client. Its errors match [ErrInvalid].
@@ -36,29 +35,22 @@ func New(config Config) (*Client, error) {
 	return c, nil
 }
 
-// Close ends pending acquires and watches, and waits for cancels and releases that are in flight. Tickets are
-// lost but not released, because their work may still be running. Close always returns nil.
+// Close ends pending acquires and watches. Tickets are lost but not released, because their work may still be
+// running. Close waits up to 5 s for the work of [Client.WithLock] and [Client.Campaign] to return, and then
+// for cancels and releases that are in flight. If that work itself calls Close, the call takes the full 5 s.
+// Close always returns nil.
 func (c *Client) Close() error {
-	c.mutex.Lock()
 	c.close()
-	c.mutex.Unlock()
-	c.pending.Wait()
+	ctx, cancel := withTimeout(context.Background(), settleTimeout)
+	defer cancel()
+	await(ctx, c.calls.running())
+	await(context.Background(), c.settling.running())
+	c.transport.closed.Store(true)
 	c.transport.http.CloseIdleConnections()
 	return nil
 }
 
 var errLostAtClose = fmt.Errorf("%w: %w", ErrLost, ErrClosed)
-
-// delayClose makes Close wait until the returned function is called, unless Close has already started.
-func (c *Client) delayClose() (done func()) {
-	c.mutex.Lock()
-	defer c.mutex.Unlock()
-	if c.open.Err() != nil {
-		return func() {}
-	}
-	c.pending.Add(1)
-	return c.pending.Done
-}
 
 // untilClose returns a context that also ends when the client closes.
 func (c *Client) untilClose(ctx context.Context) (context.Context, context.CancelFunc) {
@@ -80,7 +72,7 @@ func (c *Client) interruption(ctx context.Context) error {
 
 // settle sends a release or cancel, which no context may interrupt.
 func (c *Client) settle(operation string, body fields, isComplete func(*reply) bool) (*reply, bool, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), settleTimeout)
+	ctx, cancel := withTimeout(context.Background(), settleTimeout)
 	defer cancel()
 	build := fixed(body, responseTimeout)
 	r, inDoubt, err := c.transport.call(ctx, request{operation, build, isComplete, unlessBusy})
@@ -88,11 +80,4 @@ func (c *Client) settle(operation string, body fields, isComplete func(*reply) b
 		err = r.err()
 	}
 	return r, inDoubt, err
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }

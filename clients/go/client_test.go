@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math"
 	"os"
 	"path/filepath"
@@ -392,5 +393,163 @@ func TestDeposedLeaderCampaignsAgain(t *testing.T) {
 		terms, err := result()
 		m.is(err, context.Canceled)
 		m.equal(terms, []uint64{7, 9})
+	})
+}
+
+func TestReleaseReportsAKnownLoss(t *testing.T) {
+	for response, also := range map[string]error{
+		`{"released": true}`: ErrLost, `{"released": false}`: ErrNotHeld, "<html>": ErrIndeterminate,
+	} {
+		simulate(t, Config{}, func(m *mock) {
+			ticket := m.hold(Options{})
+			<-ticket.Context().Done()
+			for len(m.requests) > 0 {
+				m.expect("renew")
+			}
+			ctx, cancel := context.WithCancel(m.Context())
+			cancel()
+			m.is(ticket.Release(ctx), ErrExpired)
+			m.expect("release") // The partition swallows this copy.
+			m.expect("release").respond(200, "%s", response)
+			m.is(ticket.Release(m.Context()), ErrExpired)
+			m.is(ticket.Release(m.Context()), also)
+		})
+	}
+}
+
+// A stuckWriter blocks until it is closed.
+type stuckWriter chan struct{}
+
+func (w stuckWriter) Write(p []byte) (int, error) { <-w; return len(p), nil }
+
+func TestLossIsReportedWhileTheRenewalIsStuck(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		log := make(stuckWriter)
+		defer close(log)
+		m.client.transport.config.Logger = slog.New(slog.NewTextHandler(log, nil))
+		<-m.hold(Options{}).Context().Done()
+		m.equal([]any{m.now(), len(m.requests)}, []any{"29.95s", 1})
+	})
+}
+
+func TestWaitForeverOutlastsTheLongestWaitAndKeepsItsPosition(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		ctx, cancel := context.WithCancel(m.Context())
+		result := spawn(func() (*Ticket, error) { return m.client.Acquire(ctx, "k", Options{Wait: WaitForever}) })
+		e := m.expect("acquire")
+		id := e.body["request_id"]
+		for range 3 {
+			m.mutex.Lock()
+			m.suspended += MaxWait
+			m.mutex.Unlock()
+			e.respond(409, `{"code": "still_waiting", "position": "p"}`)
+			e = m.expect("acquire")
+			m.equal(e.body, fields{"key": "k", "lease": 30, "request_id": id, "wait": 65535, "poll": 10, "position": "p"})
+		}
+		cancel()
+		_, err := result()
+		m.is(err, context.Canceled)
+		m.expect("cancel").respond(200, `{"cancelled": "waiter"}`)
+	})
+}
+
+func TestShortWaitTriesThenQueuesThenCancels(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		const wait = 12 * time.Millisecond
+		result := m.acquire(Options{Wait: wait})
+		try := m.expect("acquire")
+		m.equal(try.body["wait"], 0)
+		try.refuse(409, "locked")
+		queued, withdrawal := m.expect("acquire"), m.expect("cancel")
+		m.equal([]any{queued.body["wait"], m.now()}, []any{1, wait})
+		m.equal(withdrawal.body["request_id"], queued.body["request_id"])
+		withdrawal.respond(200, `{"cancelled": "waiter"}`)
+		_, err := result()
+		m.is(err, ErrLocked)
+
+		result = m.acquire(Options{Wait: wait})
+		m.expect("acquire").refuse(409, "locked")
+		m.expect("acquire").grant(7, 0)
+		_, err = result()
+		m.is(err, nil)
+
+		result = m.acquire(Options{Wait: wait})
+		slow := m.expect("acquire")
+		time.Sleep(second)
+		slow.grant(8, 0)
+		_, err = result()
+		m.is(err, nil)
+	})
+}
+
+func TestTryIsNotRefusedForAHoldThatTheClientHasGivenUp(t *testing.T) {
+	for _, operation := range []string{"cancel", "release"} {
+		simulate(t, Config{}, func(m *mock) {
+			ctx, cancel := context.WithTimeout(m.Context(), time.Millisecond)
+			defer cancel()
+			if operation == "cancel" {
+				_, err := m.client.AcquireAll(ctx, []string{"j", "k"}, Options{})
+				m.is(err, context.DeadlineExceeded)
+				m.expect("acquire")
+			} else {
+				m.is(m.hold(Options{}).Release(ctx), context.DeadlineExceeded)
+			}
+			slow := m.expect(operation)
+			result := m.acquire(Options{})
+			m.expect("acquire").refuse(409, "locked")
+			synctest.Wait()
+			m.equal(len(m.requests), 0)
+			slow.respond(200, `{"cancelled": "hold", "released": true}`)
+			m.expect("acquire").grant(9, 0)
+			_, err := result()
+			m.is(err, nil)
+		})
+	}
+}
+
+func TestFreshWatchSurvivesAFailoverAndReportsAnOutage(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		result := spawn(func() (events []string, _ error) {
+			for state, err := range m.client.WatchFresh(m.Context(), "k") {
+				if events = append(events, fmt.Sprint(m.now(), state.HolderCount, errors.Unwrap(err))); len(events) == 5 {
+					break
+				}
+				if len(events) == 4 {
+					time.Sleep(time.Minute)
+				}
+			}
+			return events, nil
+		})
+		const held = `{"version": "1", "holder_count": 1, "holders": [{"token": 7}]}`
+		ignore := func(waits ...any) (last exchange) {
+			for _, wait := range waits {
+				last = m.expect("watch")
+				m.equal(last.body["wait"], wait)
+			}
+			return last
+		}
+		ignore(nil, nil, nil, nil, nil, nil).respond(200, held) // after 9 s
+		ignore(4, 0, 0).respond(200, held)                      // after two frozen nodes
+		ignore(4, 0, 0, 0, 0).respond(200, held)
+		ignore(0).respond(200, `{"version": "2", "holders": []}`) // after a slow caller
+		events, _ := result()
+		m.equal(events, []string{
+			"9s 0 watch is stale", "9s 1 <nil>", "26s 1 watch is stale", "28s 1 <nil>", "1m28s 0 <nil>",
+		})
+	})
+}
+
+func TestAPauseOfTheProcessIsNotBlamedOnTheNode(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		result := m.acquire(Options{})
+		e := m.expect("acquire")
+		m.mutex.Lock()
+		m.suspended = 4 * second
+		m.mutex.Unlock()
+		time.Sleep(responseTimeout + time.Millisecond)
+		e.grant(7, 0)
+		_, err := result()
+		m.is(err, nil)
+		m.equal(len(m.requests), 0)
 	})
 }

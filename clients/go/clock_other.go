@@ -13,16 +13,21 @@ var (
 	elapsed     time.Duration
 )
 
-// now reads the monotonic clock. That clock may stop while the host is suspended, so a forward jump of the
-// wall clock also counts as elapsed time.
+// now reads Go's monotonic clock, which is mach_absolute_time on Apple systems.
 func now() time.Duration {
 	clockMutex.Lock()
 	defer clockMutex.Unlock()
 	reading := time.Now()
-	step := reading.Sub(lastReading)
-	if wall := reading.Round(0).Sub(lastReading.Round(0)); wall > step+time.Second {
-		step = wall
-	}
-	lastReading, elapsed = reading, elapsed+step
+	elapsed += clockStep(reading.Sub(lastReading), reading.Round(0).Sub(lastReading.Round(0)))
+	lastReading = reading
 	return elapsed
+}
+
+// clockStep returns the time between two readings. The monotonic clock may stop while the host is suspended, or
+// even restart, and the wall clock then counts instead.
+func clockStep(monotonic, wall time.Duration) time.Duration {
+	if monotonic < 0 || wall > monotonic+time.Second {
+		return max(wall, 0)
+	}
+	return monotonic
 }

@@ -31,6 +31,9 @@ var (
 	ErrClosed = errors.New("client closed")
 )
 
+// ErrStale means that no node has confirmed the state of a watched key for 9 s. See [Client.WatchFresh].
+var ErrStale = errors.New("watch is stale")
+
 // Reasons for the end of a ticket, as returned by [Ticket.Err].
 var (
 	// ErrReleased means that the caller released the ticket.

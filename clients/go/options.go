@@ -2,18 +2,21 @@ package ticketing
 
 import (
 	"cmp"
-	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
 )
 
-// MaxWait is the longest [Options.Wait].
-const MaxWait = 65535 * time.Second
+const (
+	// MaxWait is the longest finite [Options.Wait].
+	MaxWait = 65535 * time.Second
+	// WaitForever is an [Options.Wait] that lasts until the context ends or the client closes.
+	WaitForever = never
+)
 
 // Options configures an acquire. The zero value makes one attempt at an exclusive lock.
 type Options struct {
-	// Wait is the time to queue for the lock. It is rounded up to whole seconds.
+	// Wait is the time to queue for the lock, or [WaitForever]. Above 1 s, it is rounded up to whole seconds.
 	Wait time.Duration
 	// Lease is how long the lock outlives a holder that stops renewing: 1 to 250 s, rounded up.
 	// The default is 30 s.
@@ -45,8 +48,8 @@ func (o *Options) normalize(keys []string) error {
 	switch {
 	case len(keys) < 1 || len(keys) > 16:
 		return invalid("a lock needs 1 to 16 keys, not %d", len(keys))
-	case o.Wait < 0 || o.Wait > MaxWait:
-		return invalid("the wait must be from 0 to 65,535 s, not %v", o.Wait)
+	case o.Wait < 0 || o.Wait > MaxWait && o.Wait != WaitForever:
+		return invalid("the wait must be from 0 to 65,535 s or WaitForever, not %v", o.Wait)
 	case o.Lease < time.Second || o.Lease > 250*time.Second:
 		return invalid("the lease must be from 1 to 250 s, not %v", o.Lease)
 	case o.MinWorkBudget < 0 || o.MinWorkBudget >= usable:
@@ -67,7 +70,7 @@ func (o *Options) normalize(keys []string) error {
 			return err
 		}
 	}
-	o.Wait, o.Lease = roundUp(o.Wait), roundUp(o.Lease)
+	o.Lease = roundUp(o.Lease)
 	return nil
 }
 
@@ -77,7 +80,7 @@ func (o *Options) fields(keys []string) fields {
 	if len(keys) == 1 {
 		body["key"] = keys[0]
 	} else {
-		body["keys"] = slices.Clone(keys)
+		body["keys"] = keys
 	}
 	if o.Label != "" {
 		body["label"] = o.Label

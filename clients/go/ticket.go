@@ -1,6 +1,7 @@
 package ticketing
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,30 +13,29 @@ import (
 // A Ticket is a held lock. It renews its lease until it is released or lost, and is safe for concurrent use.
 type Ticket struct {
 	client *Client
-	key    string
+	keys   []string
 	// The request id authorizes renewal. Behind a pointer, it is not shown when a ticket is printed.
 	id    *string
 	token uint64
 	slot  int
 	lease time.Duration
 	ctx   context.Context
-	end   context.CancelCauseFunc
 
 	mutex                          sync.Mutex
+	end                            context.CancelCauseFunc
 	validUntil, holdUntil, renewAt time.Duration
 	timer                          *time.Timer
 
-	releaseOnce sync.Once
-	released    chan struct{}
-	releaseErr  error
+	released   task // nil until the release starts
+	releaseErr error
 }
 
 const never = time.Duration(math.MaxInt64)
 
-func newTicket(c *Client, key, id string, lease time.Duration, grant *reply) *Ticket {
+func newTicket(c *Client, keys []string, id string, lease time.Duration, grant *reply) *Ticket {
 	return &Ticket{
-		client: c, key: key, id: &id, token: *grant.Token, slot: grant.Slot, lease: lease,
-		validUntil: grant.validUntil(), holdUntil: never, released: make(chan struct{}),
+		client: c, keys: keys, id: &id, token: *grant.Token, slot: grant.Slot, lease: lease,
+		validUntil: grant.validUntil(), holdUntil: never,
 	}
 }
 
@@ -63,43 +63,89 @@ func (t *Ticket) Err() error {
 }
 
 // String describes the ticket by its first key and its token.
-func (t *Ticket) String() string { return fmt.Sprintf("%s (token %d)", t.key, t.token) }
+func (t *Ticket) String() string { return fmt.Sprintf("%s (token %d)", t.keys[0], t.token) }
 
-// Release stops renewal and frees the lock, within 5 s. It returns [ErrNotHeld] if the hold had already
-// ended, and [ErrIndeterminate] if no node confirmed the release. Later calls return the same result.
+// Release stops renewal and frees the lock, within 5 s. Its error matches [ErrLost] if the hold had already
+// ended, [ErrNotHeld] if the server said so, and [ErrIndeterminate] if no node confirmed the release. Later
+// calls return the same result.
 //
-// If ctx ends first, Release returns ctx.Err() and continues in the background. The end of
+// If ctx ends first, the error matches ctx.Err(), and the release continues in the background. The end of
 // [Ticket.Context] does not count, so ctx may be that context or derive from it.
 func (t *Ticket) Release(ctx context.Context) error {
-	t.releaseOnce.Do(func() {
-		t.Remaining()
-		t.end(ErrReleased)
-		done := t.client.delayClose()
-		go func() {
-			defer done()
-			defer close(t.released)
-			body := fields{"key": t.key, "token": t.token}
-			r, inDoubt, err := t.client.settle("release", body, (*reply).isRelease)
-			if err != nil {
-				t.releaseErr = failure(ErrIndeterminate, err)
-			} else if !*r.Released && !inDoubt {
-				t.releaseErr = ErrNotHeld
-			}
-		}()
-	})
-	select {
-	case <-t.released:
-	case <-ctx.Done():
-		if errors.Is(context.Cause(ctx), context.Cause(t.ctx)) {
-			<-t.released
-		}
+	released := t.startRelease()
+	await(ctx, []task{released})
+	if errors.Is(context.Cause(ctx), context.Cause(t.ctx)) {
+		<-released
 	}
 	select {
-	case <-t.released:
-		return t.releaseErr
+	case <-released:
+		return t.withLoss(t.releaseErr)
 	default:
-		return ctx.Err()
+		return t.withLoss(ctx.Err())
 	}
+}
+
+func (t *Ticket) startRelease() task {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	if t.released != nil {
+		return t.released
+	}
+	t.released = make(task)
+	t.checkValidity()
+	t.end(ErrReleased)
+	done := t.client.settling.add(t.keys)
+	go func() {
+		defer close(t.released)
+		defer done()
+		body := fields{"key": t.keys[0], "token": t.token}
+		r, inDoubt, err := t.client.settle("release", body, (*reply).isRelease)
+		if err != nil {
+			t.releaseErr = failure(ErrIndeterminate, err)
+		} else if !*r.Released && (!inDoubt || t.knownLoss() != nil) {
+			t.releaseErr = ErrNotHeld
+		}
+	}()
+	return t.released
+}
+
+// knownLoss returns the loss that ended the ticket before its release, if any.
+func (t *Ticket) knownLoss() error {
+	if cause := context.Cause(t.ctx); errors.Is(cause, ErrLost) {
+		return cause
+	}
+	return nil
+}
+
+// withLoss adds a known loss to the result of a release.
+func (t *Ticket) withLoss(err error) error {
+	loss := t.knownLoss()
+	if loss == nil || err == nil || errors.Is(err, loss) {
+		return cmp.Or(err, loss)
+	}
+	return fmt.Errorf("%w; release: %w", loss, err)
+}
+
+// finish releases the lock, and returns the loss if the hold had already ended.
+func (t *Ticket) finish() error {
+	<-t.startRelease()
+	if loss := t.knownLoss(); loss != nil || !errors.Is(t.releaseErr, ErrNotHeld) {
+		return loss
+	}
+	return ErrNotHeld
+}
+
+// bind returns a child of ctx that ends together with the ticket, and has the same cause.
+func (t *Ticket) bind(ctx context.Context) context.Context {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	ctx, cancel := context.WithCancelCause(ctx)
+	end := t.end
+	t.end = func(cause error) { end(cause); cancel(context.Cause(t.ctx)) }
+	if t.ctx.Err() != nil {
+		cancel(context.Cause(t.ctx))
+	}
+	return ctx
 }
 
 // ensureBudget renews a grant that arrived with too little validity, as it can after a proxy resent the
@@ -109,7 +155,7 @@ func (t *Ticket) ensureBudget(ctx context.Context, budget time.Duration) (isGone
 	if t.validUntil-now() > budget {
 		return false, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
+	ctx, cancel := withTimeout(ctx, settleTimeout)
 	defer cancel()
 	r, err := t.sendRenewal(ctx)
 	if isGone = err == nil && r.Code != ""; err == nil && !isGone {
@@ -137,7 +183,7 @@ func (t *Ticket) start(values context.Context, maxHold time.Duration) {
 		defer t.mutex.Unlock()
 		t.tick()
 	})
-	stop := context.AfterFunc(t.client.open, func() { t.end(errLostAtClose) })
+	stop := context.AfterFunc(t.client.open, func() { t.Remaining() })
 	context.AfterFunc(t.ctx, func() { stop(); t.timer.Stop() })
 	t.tick()
 }
@@ -191,7 +237,7 @@ func (t *Ticket) renew() {
 }
 
 func (t *Ticket) sendRenewal(ctx context.Context) (*reply, error) {
-	body := fields{"key": t.key, "token": t.token, "request_id": *t.id, "lease": seconds(t.lease)}
+	body := fields{"key": t.keys[0], "token": t.token, "request_id": *t.id, "lease": seconds(t.lease)}
 	build := fixed(body, min(responseTimeout, t.lease/6))
 	r, _, err := t.client.transport.call(ctx, request{"renew", build, (*reply).hasValidity, onlyNotHeld})
 	return r, err

@@ -21,7 +21,7 @@ import (
 
 const (
 	responseTimeout = 2 * time.Second  // from when a response is due
-	settleTimeout   = 5 * time.Second  // for a release or cancel, and for an acquire after its wait
+	settleTimeout   = 5 * time.Second  // for a release or cancel, an acquire after its wait, and work after Close
 	rotationGrace   = 10 * time.Second // for all nodes to load a new secret
 	minBackoff      = 50 * time.Millisecond
 	maxBackoff      = 500 * time.Millisecond
@@ -78,6 +78,7 @@ type transport struct {
 	preferred   atomic.Int64
 	nextWarning atomic.Int64
 	reached     atomic.Bool // The API has responded at least once.
+	closed      atomic.Bool // The client has closed, so a late request keeps no connection.
 
 	accepted   atomic.Bool // A server has accepted the secret since the last refusal.
 	mutex      sync.Mutex  // guards graceUntil
@@ -120,6 +121,9 @@ func (t *transport) call(ctx context.Context, r request) (_ *reply, inDoubt bool
 			a := <-results
 			inDoubt = inDoubt || a.inDoubt || a.reply != nil && !a.reply.Definite
 		}
+		if t.closed.Load() {
+			t.http.CloseIdleConnections()
+		}
 	}()
 	start, node, backoff := t.now(), int(t.preferred.Load()), minBackoff
 	lastErr := errors.New("no response")
@@ -146,12 +150,17 @@ func (t *transport) call(ctx context.Context, r request) (_ *reply, inDoubt bool
 			results <- latest
 		}()
 		timer.Reset(timeout)
+		lateAt := t.now() + timeout + maxBackoff
 		for failed, due := false, false; !due; {
 			select {
 			case <-ctx.Done():
 				return giveUp()
 			case <-timer.C:
-				if due = true; !failed {
+				if t.now() > lateAt {
+					// The process was paused, so a response may be waiting to be read.
+					lateAt = never
+					timer.Reset(min(timeout/4, maxBackoff))
+				} else if due = true; !failed {
 					lastErr = fmt.Errorf("%s did not respond", t.urls[node])
 					t.http.CloseIdleConnections()
 				}

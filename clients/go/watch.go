@@ -1,10 +1,15 @@
 package ticketing
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"iter"
 	"time"
+)
+
+const (
+	staleAfter = 9 * time.Second
+	freshPoll  = 4 * time.Second // leaves time to try two more nodes within staleAfter
 )
 
 // A Holder is one hold on a key.
@@ -29,53 +34,106 @@ type KeyState struct {
 
 // Holders returns the current state of a key, or [ErrUnavailable] after 5 s.
 func (c *Client) Holders(ctx context.Context, key string) (KeyState, error) {
-	state, _, err := c.query(ctx, key, "", settleTimeout)
-	return state, err
+	r, _, err := c.query(ctx, query{key: key, timeout: settleTimeout})
+	if err != nil {
+		return KeyState{}, err
+	}
+	return r.state(), nil
 }
 
 // Watch yields the current state of a key, and then the state after each change of its holders. It may skip
-// intermediate states. It retries during an outage, and ends after yielding an error, such as ctx.Err().
+// intermediate states. It retries silently during an outage, and ends after yielding an error, such as
+// ctx.Err().
 func (c *Client) Watch(ctx context.Context, key string) iter.Seq2[KeyState, error] {
 	return func(yield func(KeyState, error) bool) {
-		for version := ""; ; {
-			state, latest, err := c.query(ctx, key, version, never)
+		for q := (query{key: key, timeout: never}); ; {
+			r, _, err := c.query(ctx, q)
 			if err != nil {
-				yield(state, err)
+				yield(KeyState{}, err)
 				return
 			}
-			if latest != version && !yield(state, nil) {
+			if r.Version != q.version && !yield(r.state(), nil) {
 				return
 			}
-			version = latest
+			q.version, q.wait, q.retryWait = r.Version, c.poll, c.poll
 		}
 	}
 }
 
-func (c *Client) query(
-	caller context.Context, key, version string, timeout time.Duration,
-) (KeyState, string, error) {
-	if err := checkKey(key); err != nil {
-		return KeyState{}, "", err
+// WatchFresh is like [Client.Watch], but yields the last state with an error that matches [ErrStale] once no
+// node has confirmed that state for 9 s. The watch then continues, and yields the next confirmed state even
+// if it is unchanged.
+func (c *Client) WatchFresh(ctx context.Context, key string) iter.Seq2[KeyState, error] {
+	return func(yield func(KeyState, error) bool) {
+		last, isStale := &reply{}, false
+		for q := (query{key: key, timeout: staleAfter}); ; {
+			r, timedOut, err := c.query(ctx, q)
+			switch {
+			case timedOut:
+				if isStale, q.wait, q.timeout = true, 0, never; !yield(last.state(), failure(ErrStale, err)) {
+					return
+				}
+				continue
+			case err != nil:
+				yield(KeyState{}, err)
+				return
+			}
+			confirmed := c.transport.now()
+			if (isStale || r.Version != q.version) && !yield(r.state(), nil) {
+				return
+			}
+			// The time that the caller took shortens the next poll, so that it does not look like an outage.
+			age := c.transport.now() - confirmed
+			q.version, q.wait = r.Version, min(c.poll, roundUp(freshPoll-age))
+			last, isStale, q.timeout = r, false, max(staleAfter-age, responseTimeout)
+		}
+	}
+}
+
+// A query is one watch request. Its first copy waits for a change for wait, and the others for retryWait.
+type query struct {
+	key, version             string
+	wait, retryWait, timeout time.Duration
+}
+
+func (q query) build(isRetry bool) (fields, time.Duration) {
+	if isRetry {
+		q.wait = q.retryWait
+	}
+	body := fields{"key": q.key}
+	if q.version != "" {
+		body["version"], body["wait"] = q.version, seconds(q.wait)
+	}
+	return body, q.wait + responseTimeout
+}
+
+func (c *Client) query(caller context.Context, q query) (_ *reply, timedOut bool, _ error) {
+	if err := checkKey(q.key); err != nil {
+		return nil, false, err
 	}
 	ctx, stop := c.untilClose(caller)
 	defer stop()
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := withTimeout(ctx, q.timeout)
 	defer cancel()
-	build := fixed(fields{"key": key}, responseTimeout)
-	if version != "" {
-		build = fixed(fields{"key": key, "version": version, "wait": seconds(c.poll)}, c.poll+responseTimeout)
+	r, _, err := c.transport.call(ctx, request{"watch", q.build, (*reply).isState, unlessBusy})
+	switch {
+	case err == nil && r.Code == "":
+		return r, false, nil
+	case c.interruption(caller) != nil:
+		return nil, false, c.interruption(caller)
+	case err != nil:
+		return nil, true, c.transport.unavailable(err)
 	}
-	r, _, err := c.transport.call(ctx, request{"watch", build, (*reply).isState, unlessBusy})
-	if err != nil {
-		return KeyState{}, "", cmp.Or(c.interruption(caller), c.transport.unavailable(err))
-	}
-	if r.Code != "" {
-		return KeyState{}, "", cmp.Or(c.interruption(caller), r.err())
-	}
+	// At the timeout, call returns a refusal of the secret that it was still retrying.
+	err = r.err()
+	return nil, ctx.Err() != nil && errors.Is(err, ErrAuth), err
+}
+
+func (r *reply) state() KeyState {
 	state := KeyState{HolderCount: r.HolderCount, Waiting: r.Waiting, Needs: r.Needs}
 	for _, holder := range r.Holders {
 		holder.Holder.Age = duration(holder.Age)
 		state.Holders = append(state.Holders, holder.Holder)
 	}
-	return state, r.Version, nil
+	return state
 }

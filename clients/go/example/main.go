@@ -7,14 +7,18 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"os/signal"
 	"slices"
 	"strconv"
+	"syscall"
 	"time"
 
 	"ticketing"
 )
 
-func run(ctx context.Context, key string, wait, work time.Duration, limit int) error {
+func run(key string, wait, work time.Duration, limit int) error {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
 	client, err := ticketing.New(ticketing.ConfigFromEnv())
 	if err != nil {
 		return err
@@ -22,26 +26,17 @@ func run(ctx context.Context, key string, wait, work time.Duration, limit int) e
 	defer client.Close()
 
 	options := ticketing.Options{Wait: wait, Lease: 15 * time.Second, Limit: limit}
-	ticket, err := client.Acquire(ctx, key, options)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = ticket.Release(ctx) }() // If this fails, the lease frees the lock.
-
-	for end := time.Now().Add(work); time.Now().Before(end) && ticket.Err() == nil; {
-		fmt.Println("working in slot", ticket.Slot(), "with token", ticket.Token())
-		select {
-		case <-ticket.Context().Done():
-		case <-time.After(200 * time.Millisecond):
+	return client.WithLock(ctx, key, options, func(ctx context.Context, ticket *ticketing.Ticket) error {
+		for end := time.Now().Add(work); time.Now().Before(end) && ticket.Err() == nil; {
+			fmt.Println("working in slot", ticket.Slot(), "with token", ticket.Token())
+			select {
+			case <-ctx.Done():
+				return context.Cause(ctx)
+			case <-time.After(200 * time.Millisecond):
+			}
 		}
-	}
-	if err := ticket.Err(); err != nil {
-		return err
-	}
-	if err := ticket.Release(ctx); errors.Is(err, ticketing.ErrLost) {
-		return err
-	}
-	return nil
+		return nil
+	})
 }
 
 func main() {
@@ -57,7 +52,7 @@ func main() {
 		return value
 	}
 	wait, work := time.Duration(number(2))*time.Second, time.Duration(number(3))*time.Second
-	if err := run(context.Background(), arguments[1], wait, work, number(4)); err != nil {
+	if err := run(arguments[1], wait, work, number(4)); err != nil {
 		log.Print(err)
 		if errors.Is(err, ticketing.ErrLost) {
 			os.Exit(80)

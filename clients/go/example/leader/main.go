@@ -16,12 +16,13 @@ import (
 
 // follow reports each leader. A real follower forwards its requests to the label.
 func follow(ctx context.Context, client *ticketing.Client, address string) {
-	for state, err := range client.Watch(ctx, "leader") {
-		if err != nil && ctx.Err() == nil {
-			log.Print(err)
-		}
-		for _, leader := range state.Holders {
-			fmt.Println(address, "sees", leader.Label, "with token", leader.Token)
+	for state, err := range client.WatchFresh(ctx, "leader") {
+		if err == nil {
+			for _, leader := range state.Holders {
+				fmt.Println(address, "sees", leader.Label, "with token", leader.Token)
+			}
+		} else if ctx.Err() == nil {
+			log.Print("the leader is unknown: ", err)
 		}
 	}
 }
