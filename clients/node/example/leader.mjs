@@ -10,8 +10,9 @@ for (const name of ["SIGINT", "SIGTERM"]) process.once(name, () => stop.abort())
 
 /** Reports each leader. A real follower forwards its requests to the label. */
 async function follow() {
-  for await (const { holders } of client.watch("leader", { signal })) {
-    for (const { label, token } of holders) console.log(`${address} sees ${label} with token ${token}`);
+  for await (const { holders, stale } of client.watch("leader", { signal, reportStale: true })) {
+    if (stale) console.error("the leader is unknown");
+    else for (const { label, token } of holders) console.log(`${address} sees ${label} with token ${token}`);
   }
 }
 

@@ -1,10 +1,10 @@
 import { randomBytes } from "node:crypto";
-import { TicketingError } from "./errors.js";
-import { type LockOptions, normalize } from "./options.js";
+import { isLocked, TicketingError } from "./errors.js";
+import { type LockOptions, MAX_WAIT_MS, normalize } from "./options.js";
 import { hasValidity, type Reply, toError } from "./reply.js";
 import type { Session } from "./session.js";
 import { Ticket } from "./ticket.js";
-import { now, seconds, sleep, withSignal } from "./time.js";
+import { now, seconds, settledOrAborted, sleep, withSignal } from "./time.js";
 import { MIN_BACKOFF_MS, RESPONSE_TIMEOUT_MS, type Request, SETTLE_TIMEOUT_MS } from "./transport.js";
 
 const newRequestId = () => randomBytes(16).toString("hex");
@@ -14,8 +14,8 @@ export class Acquisition implements Request {
   readonly operation = "acquire";
   readonly #session: Session;
   readonly #options: ReturnType<typeof normalize>;
-  readonly #waitUntil: number;
-  #id = newRequestId();
+  #waitUntil = 0;
+  #id = "";
   #position?: string;
   /** A node has just responded, so the next copy may wait longer. */
   #answered = false;
@@ -25,15 +25,20 @@ export class Acquisition implements Request {
   constructor(session: Session, key: string | readonly string[], options: LockOptions) {
     this.#session = session;
     this.#options = normalize(key, options);
-    this.#waitUntil = now() + this.#options.waitMs;
+  }
+
+  get keys(): readonly string[] {
+    return this.#options.keys;
   }
 
   async run(): Promise<Ticket> {
-    const { maxHoldMs, signal: caller } = this.#options;
+    const { waitMs, maxHoldMs, signal: caller } = this.#options;
     const { closed } = this.#session;
     try {
       return await withSignal([caller, closed], Infinity, async (signal) => {
-        const ticket = await this.#awaitTicket(signal);
+        const ticket = await (waitMs < 1000
+          ? this.#tryThenQueue(waitMs, signal)
+          : this.#awaitTicket(waitMs, signal));
         signal.throwIfAborted();
         ticket.start(maxHoldMs);
         return ticket;
@@ -55,7 +60,8 @@ export class Acquisition implements Request {
    * therefore cannot use up the wait.
    */
   build(isRetry: boolean): [object, number] {
-    const wait = seconds(this.#waitUntil - now());
+    // Each copy replaces the wait of the previous one, so a longer wait keeps its position.
+    const wait = seconds(Math.min(this.#waitUntil - now(), MAX_WAIT_MS));
     const poll = Math.min(Math.ceil(wait / 2), this.#answered && !isRetry ? this.#session.poll : 1);
     const varying = { request_id: this.#id, wait, poll: poll || undefined, position: this.#position };
     return [{ ...this.#options.fields, ...varying }, poll * 1000 + RESPONSE_TIMEOUT_MS];
@@ -70,13 +76,40 @@ export class Acquisition implements Request {
     return true;
   }
 
+  /**
+   * Serves a wait below 1 s, which the server would round up. The try runs to its response, so a short wait
+   * never does worse than none.
+   */
+  async #tryThenQueue(waitMs: number, signal: AbortSignal): Promise<Ticket> {
+    const [deadline, settling] = [now() + waitMs, this.#session.settling.running(this.keys)];
+    const attempt = () =>
+      this.#awaitTicket(0, signal).catch((error) => {
+        if (isLocked(error)) return error;
+        throw error;
+      });
+    let result = await attempt();
+    if (isLocked(result) && settling.length > 0) {
+      // The blocker may be a hold that this client had already given up.
+      await settledOrAborted(Promise.allSettled(settling), signal);
+      result = await attempt();
+    }
+    if (!isLocked(result)) return result;
+    const leftMs = deadline - now();
+    if (leftMs <= 0) throw result;
+    return withSignal([signal], leftMs, (signal) =>
+      this.#awaitTicket(1000, signal).catch((error) => Promise.reject(signal.aborted ? result : error)),
+    );
+  }
+
   /** Queues again if a grant expires before it arrives, as when the process is paused. */
-  async #awaitTicket(signal: AbortSignal): Promise<Ticket> {
-    const { key, fields, minWorkBudgetMs: budgetMs } = this.#options;
+  async #awaitTicket(waitMs: number, signal: AbortSignal): Promise<Ticket> {
+    const { keys, fields, minWorkBudgetMs: budgetMs } = this.#options;
+    this.#waitUntil = now() + seconds(waitMs) * 1000;
     for (;;) {
+      this.#restart();
       const timeoutMs = Math.max(this.#waitUntil - now(), 0) + SETTLE_TIMEOUT_MS;
       const grant = await withSignal([signal], timeoutMs, (signal) => this.#awaitGrant(signal));
-      const ticket = new Ticket(this.#session, key, this.#id, fields.lease, grant);
+      const ticket = new Ticket(this.#session, keys, this.#id, fields.lease, grant);
       const left = await ticket.renewIfBelow(budgetMs, signal);
       if (left !== undefined && left > budgetMs) return ticket;
       if (left !== undefined || now() >= this.#waitUntil) {
@@ -85,7 +118,6 @@ export class Acquisition implements Request {
           : "the grant expired before it arrived";
         throw new TicketingError("insufficient_lease", `insufficient lease: ${cause}`);
       }
-      this.#restart();
     }
   }
 
@@ -120,17 +152,13 @@ export class Acquisition implements Request {
    * Withdraws the request and returns the failure, if any. If `caller` aborts, it continues in the
    * background.
    */
-  #cancel(caller?: AbortSignal): Promise<string | undefined> {
+  async #cancel(caller?: AbortSignal): Promise<string | undefined> {
+    const { transport, settling } = this.#session;
     const isComplete = (reply: Reply) => typeof reply.cancelled === "string";
-    const sent = this.#session.track(
-      this.#session.transport.settle("cancel", { request_id: this.#id }, isComplete),
-    );
-    return withSignal([caller], Infinity, (signal) => {
-      return new Promise((resolve) => {
-        if (signal.aborted) resolve(undefined);
-        signal.addEventListener("abort", () => resolve(undefined));
-        sent.then(({ reply, lastFailure }) => resolve(reply ? undefined : lastFailure));
-      });
-    });
+    const sent = settling.add(this.keys, transport.settle("cancel", { request_id: this.#id }, isComplete));
+    if (caller) await settledOrAborted(sent, caller);
+    if (caller?.aborted) return undefined;
+    const { reply, lastFailure } = await sent;
+    return reply ? undefined : lastFailure;
   }
 }

@@ -1,36 +1,16 @@
 import { Acquisition } from "./acquire.js";
 import type { Config } from "./config.js";
-import { check, type ErrorCode, LockLostError, TicketingError } from "./errors.js";
-import { checkKey, checkOptions, type LockOptions, MAX_WAIT_MS } from "./options.js";
-import { toError } from "./reply.js";
+import { check, type ErrorCode, isLocked, type LockLostError, TicketingError, withCause } from "./errors.js";
+import { checkOptions, type LockOptions } from "./options.js";
 import { Session } from "./session.js";
 import type { Ticket } from "./ticket.js";
 import { sleep, withSignal } from "./time.js";
-import { RESPONSE_TIMEOUT_MS, type Request, SETTLE_TIMEOUT_MS } from "./transport.js";
+import { holders, type KeyState, type WatchOptions, watch } from "./watch.js";
 
 /** A key, or up to 16 keys that are granted together or not at all. */
 export type Keys = string | readonly string[];
 
-/** One hold on a key. */
-export interface Holder {
-  token: bigint;
-  slot: number;
-  limit: number;
-  label: string;
-  ageMs: number;
-  /** The holder renews its lease. */
-  renews: boolean;
-}
-
-/** A key at one moment. */
-export interface KeyState {
-  /** Oldest first. It is empty if the key is free, and truncated if it is shorter than `holderCount`. */
-  holders: Holder[];
-  holderCount: number;
-  waiting: number;
-  /** The other keys that a key set at the head of the queue is waiting for. */
-  needs: string[];
-}
+type Work<T> = (ticket: Ticket, signal: AbortSignal) => T | Promise<T>;
 
 const TRANSIENT: ErrorCode[] = ["locked", "busy", "unavailable", "indeterminate", "insufficient_lease"];
 
@@ -48,7 +28,8 @@ export class Client implements AsyncDisposable {
    * aborts, it rejects with the signal's reason and withdraws the request in the background.
    */
   async acquire(key: Keys, options: LockOptions = {}): Promise<Ticket> {
-    return this.#session.track(new Acquisition(this.#session, key, options).run());
+    const acquisition = new Acquisition(this.#session, key, options);
+    return this.#session.calls.add(acquisition.keys, acquisition.run());
   }
 
   /** Makes one attempt, and returns undefined if the lock is held. */
@@ -58,31 +39,39 @@ export class Client implements AsyncDisposable {
       return await this.acquire(key, { ...options, waitMs: 0 });
     } catch (error) {
       if (error === options.signal?.reason) throw error;
-      if (error instanceof TicketingError && error.code === "locked") return undefined;
+      if (isLocked(error)) return undefined;
       throw error;
     }
   }
 
-  /** Runs `work` under a lock, and then releases it. Rejects with a `LockLostError` if the lock was lost. */
-  async withLock<T>(key: Keys, options: LockOptions, work: (ticket: Ticket) => T | Promise<T>): Promise<T> {
-    check(typeof work === "function", "withLock takes a key, options and a function");
-    const ticket = await this.acquire(key, options);
-    try {
-      return await work(ticket);
-    } finally {
-      // A loss replaces the result, or the error that it caused in `work`.
-      await ticket[Symbol.asyncDispose]();
-    }
+  /**
+   * Acquires a lock like {@link acquire}, runs `work`, and releases the lock once `work` has finished.
+   *
+   * The signal passed to `work` aborts when the lock is lost, the client closes or `options.signal` aborts, and
+   * `work` must then finish. It also aborts before the release, which stops tasks that `work` left behind.
+   * `ticket.signal` differs only in ignoring `options.signal`.
+   *
+   * If the hold ended before `work` did, it rejects with a `LockLostError` whose `cause` is what `work` threw.
+   * Otherwise it has the result of `work`. If no node confirms the release, the lock expires with its lease.
+   */
+  withLock<T>(key: Keys, work: Work<T>): Promise<T>;
+  withLock<T>(key: Keys, options: LockOptions, work: Work<T>): Promise<T>;
+  async withLock<T>(key: Keys, ...rest: [Work<T>] | [LockOptions, Work<T>]): Promise<T> {
+    const [options = {}, work] = rest.length === 1 ? [{}, rest[0]] : rest;
+    check(typeof work === "function", "the last argument of withLock must be a function");
+    const acquiring = this.acquire(key, options);
+    return this.#session.calls.add(
+      [key].flat(),
+      acquiring.then((ticket) => runScope(ticket, options.signal, work)),
+    );
   }
 
   /**
    * Calls `lead` whenever this process is the leader for `key`. Followers can learn the leader's `label` from
    * {@link watch}.
    *
-   * The signal passed to `lead` aborts when the lock is lost or `options.signal` aborts, and `lead` must then
-   * finish. `campaign` releases the lock. It queues again after a loss, even one that only the release
-   * reveals, and otherwise returns the result of `lead`. It retries during an outage, and rejects with errors
-   * that a retry would not fix.
+   * Each term is a call of {@link withLock}. After a loss, `campaign` warns and queues again, and otherwise it
+   * has the result of `lead`. It retries during an outage, and rejects with errors that a retry would not fix.
    */
   async campaign<T>(
     key: string,
@@ -91,43 +80,46 @@ export class Client implements AsyncDisposable {
   ): Promise<T> {
     checkOptions(options);
     check(typeof lead === "function", "campaign takes a key, options and a function");
+    const { transport, closed } = this.#session;
     for (;;) {
       let term: Ticket | undefined;
       try {
-        return await this.withLock(key, { ...options, waitMs: MAX_WAIT_MS }, (ticket) => {
+        return await this.withLock(key, { ...options, waitMs: Infinity }, (ticket, signal) => {
           term = ticket;
-          return withSignal([ticket.signal, options.signal], Infinity, (signal) => lead(signal, ticket));
+          return lead(signal, ticket);
         });
       } catch (error) {
-        if (term?.signal.reason instanceof LockLostError || (await term?.release()) === "not_held") continue;
-        if (term || error === options.signal?.reason) throw error;
-        if (!(error instanceof TicketingError && TRANSIENT.includes(error.code))) throw error;
-        this.#session.transport.warn("campaign", error.message);
-        await withSignal([options.signal, this.#session.closed], Infinity, (signal) => sleep(1000, signal));
+        const isTransient = error instanceof TicketingError && TRANSIENT.includes(error.code);
+        if (term ? !(await finish(term)) : !isTransient) throw error;
+        options.signal?.throwIfAborted();
+        closed.throwIfAborted();
+        const { message, cause } = error as Error;
+        transport.warn(
+          "campaign",
+          cause instanceof Error ? `${message}; the work failed: ${cause.message}` : message,
+        );
+        if (!term) await withSignal([options.signal, closed], Infinity, (signal) => sleep(1000, signal));
       }
     }
   }
 
   /** Returns the current state of a key, or rejects with `unavailable` after 5 s. */
   async holders(key: string, options: { signal?: AbortSignal } = {}): Promise<KeyState> {
-    return (await this.#query(key, undefined, SETTLE_TIMEOUT_MS, options)).state;
+    return holders(this.#session, key, options);
   }
 
   /**
    * Yields the current state of a key, and then the state after each change of its holders. It may skip
    * intermediate states. It retries during an outage, until `signal` aborts or the client closes.
    */
-  async *watch(key: string, options: { signal?: AbortSignal } = {}): AsyncGenerator<KeyState, void> {
-    for (let known: string | undefined; ; ) {
-      const { state, version } = await this.#query(key, known, Infinity, options);
-      if (version !== known) yield state;
-      known = version;
-    }
+  watch(key: string, options: WatchOptions = {}): AsyncGenerator<KeyState, void> {
+    return watch(this.#session, key, options);
   }
 
   /**
-   * Ends pending acquires and watches, and waits for cancels and releases that are in flight. Tickets are
-   * lost but not released, because their work may still be running.
+   * Ends pending acquires and watches. Tickets are lost but not released, because their work may still be
+   * running. It waits up to 5 s for the work of `withLock` and `campaign` to finish, and then for cancels and
+   * releases that are in flight. If that work itself awaits `close`, the call takes the full 5 s.
    */
   close(): Promise<void> {
     return this.#session.close();
@@ -137,39 +129,26 @@ export class Client implements AsyncDisposable {
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
+}
 
-  async #query(
-    key: string,
-    version: string | undefined,
-    timeoutMs: number,
-    options: { signal?: AbortSignal },
-  ) {
-    checkKey(key);
-    checkOptions(options);
-    const caller = options.signal;
-    const { transport, poll, closed } = this.#session;
-    const wait = version ? poll : undefined;
-    const request: Request = {
-      operation: "watch",
-      build: () => [{ key, version, wait }, (wait ?? 0) * 1000 + RESPONSE_TIMEOUT_MS],
-      isComplete: (reply) => typeof reply.version === "string" && Array.isArray(reply.holders),
-      isFinal: (code) => code !== "busy",
-    };
-    const call = (signal: AbortSignal) => transport.call(request, signal);
-    const { reply, lastFailure } = await withSignal([caller, closed], timeoutMs, call);
-    caller?.throwIfAborted();
-    closed.throwIfAborted();
-    if (!reply) throw transport.unavailable(lastFailure);
-    if (reply.code) throw toError(reply);
-    const holders = reply.holders.map(({ token, slot, limit, label = "", age, renews }) => {
-      return { token, slot, limit, label, ageMs: age * 1000, renews };
-    });
-    const state = {
-      holders,
-      holderCount: reply.holder_count,
-      waiting: reply.waiting,
-      needs: reply.needs ?? [],
-    };
-    return { state, version: reply.version };
-  }
+function runScope<T>(ticket: Ticket, caller: AbortSignal | undefined, work: Work<T>): Promise<T> {
+  return withSignal([ticket.signal, caller], Infinity, async (signal) => {
+    let result: T;
+    try {
+      result = await work(ticket, signal);
+    } catch (error) {
+      const loss = await finish(ticket);
+      throw loss ? withCause(loss, error) : error;
+    }
+    await ticket[Symbol.asyncDispose]();
+    return result;
+  });
+}
+
+/** Releases the lock, and returns the loss if the hold had already ended. */
+function finish(ticket: Ticket): Promise<LockLostError | undefined> {
+  return ticket[Symbol.asyncDispose]().then(
+    () => undefined,
+    (loss) => loss,
+  );
 }

@@ -64,9 +64,28 @@ export type LossReason = keyof typeof LOSSES;
 export class LockLostError extends TicketingError {
   override name = "LockLostError";
 
+  /** From `withLock`, what the work threw. */
+  declare cause?: unknown;
+
   constructor(readonly reason: LossReason) {
     super("lost", `lock lost: ${LOSSES[reason]}`);
   }
+}
+
+/** @internal Returns a copy of `loss` that carries the work's error, which may itself refer to `loss`. */
+export function withCause(loss: LockLostError, cause: unknown): LockLostError {
+  if (cause === loss) return loss;
+  // Like the standard `cause`, it is not enumerable, so it cannot make `JSON.stringify` throw.
+  return Object.defineProperty(new LockLostError(loss.reason), "cause", {
+    value: cause,
+    writable: true,
+    configurable: true,
+  });
+}
+
+/** @internal */
+export function isLocked(error: unknown): error is TicketingError {
+  return error instanceof TicketingError && error.code === "locked";
 }
 
 /** @internal */

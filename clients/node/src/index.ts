@@ -1,5 +1,6 @@
-export { Client, type Holder, type KeyState, type Keys } from "./client.js";
+export { Client, type Keys } from "./client.js";
 export { type Config, configFromEnv } from "./config.js";
 export { type Blocker, type ErrorCode, LockLostError, type LossReason, TicketingError } from "./errors.js";
 export { type LockOptions, MAX_WAIT_MS } from "./options.js";
 export type { ReleaseResult, Ticket } from "./ticket.js";
+export type { Holder, KeyState, WatchOptions } from "./watch.js";

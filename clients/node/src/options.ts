@@ -1,12 +1,12 @@
 import { check } from "./errors.js";
 import { TIMER_MARGIN_MS } from "./reply.js";
 
-/** The longest `waitMs`. */
+/** The longest finite `waitMs`. */
 export const MAX_WAIT_MS = 65_535_000;
 
 /** The options of an acquire. The defaults make one attempt at an exclusive lock. */
 export interface LockOptions {
-  /** The time to queue for the lock. It is rounded up to whole seconds. */
+  /** The time to queue for the lock, which may be `Infinity`. Above 1 s, it is rounded up to whole seconds. */
   waitMs?: number;
   /** How long the lock outlives a holder that stops renewing: 1 to 250 s, rounded up. Default: 30 s. */
   leaseMs?: number;
@@ -20,7 +20,7 @@ export interface LockOptions {
   limit?: number;
   /** Takes a read lock, which excludes only holders with a limit. */
   shared?: boolean;
-  /** Cancels the acquire. It has no effect on a ticket that has been returned. */
+  /** Cancels the acquire, and signals the work of `withLock` and `campaign`. It never ends a ticket. */
   signal?: AbortSignal;
 }
 
@@ -65,10 +65,13 @@ export function normalize(key: string | readonly string[], options: LockOptions)
   for (const [name, value] of Object.entries({ waitMs, leaseMs, minWorkBudgetMs, maxHoldMs, limit })) {
     checkNumber(name, value);
   }
-  const [wait, lease] = [Math.ceil(waitMs / 1000), Math.ceil(leaseMs / 1000)];
+  const lease = Math.ceil(leaseMs / 1000);
   check(isWithin(keys.length, 1, 16), `a lock needs 1 to 16 keys, not ${keys.length}`);
   keys.forEach(checkKey);
-  check(isWithin(waitMs, 0, MAX_WAIT_MS), `waitMs must be from 0 to ${MAX_WAIT_MS}, not ${waitMs}`);
+  check(
+    isWithin(waitMs, 0, MAX_WAIT_MS) || waitMs === Infinity,
+    `waitMs must be from 0 to ${MAX_WAIT_MS} or Infinity, not ${waitMs}`,
+  );
   check(isWithin(leaseMs, 1000, 250_000), `leaseMs must be from 1000 to 250000, not ${leaseMs}`);
   // The server deducts 0.2% for clock drift.
   const usableMs = lease * 998 - TIMER_MARGIN_MS;
@@ -97,5 +100,5 @@ export function normalize(key: string | readonly string[], options: LockOptions)
     limit: limit > 1 ? limit : undefined,
     shared: shared || undefined,
   };
-  return { key: keys[0] as string, fields, waitMs: wait * 1000, minWorkBudgetMs, maxHoldMs, signal };
+  return { keys, fields, waitMs, minWorkBudgetMs, maxHoldMs, signal };
 }

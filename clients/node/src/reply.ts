@@ -59,11 +59,20 @@ const CODES = new Map<string | undefined, ErrorCode>([
   ["unknown_field", "unsupported"],
 ]);
 
+function toJSON(this: { token?: bigint }): object {
+  return { ...this, token: this.token?.toString() };
+}
+
+/** Makes `JSON.stringify`, which refuses a `bigint`, write the token as a string. */
+export function serializable<T extends { token?: bigint }>(value: T): T {
+  return Object.defineProperty(value, "toJSON", { value: toJSON, writable: true, configurable: true });
+}
+
 export function toError({ code, detail, blocker }: Reply): TicketingError {
   let explanation: Blocker | undefined;
   if (blocker) {
     const { age, ...rest } = blocker;
-    explanation = age === undefined ? rest : { ...rest, ageMs: age * 1000 };
+    explanation = serializable(age === undefined ? rest : { ...rest, ageMs: age * 1000 });
   }
   // The client itself follows the advice on request ids.
   const message = `${code}: ${detail}`.replace(/; [a-z ]+ a new request_id$/, "");

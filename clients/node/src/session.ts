@@ -2,8 +2,27 @@ import { setMaxListeners } from "node:events";
 import { type Config, checkNames } from "./config.js";
 import { check, TicketingError } from "./errors.js";
 import { checkNumber } from "./options.js";
-import { seconds } from "./time.js";
-import { Transport } from "./transport.js";
+import { seconds, settledOrAborted, withSignal } from "./time.js";
+import { SETTLE_TIMEOUT_MS, Transport } from "./transport.js";
+
+/** The running tasks of each key. */
+class Tasks {
+  readonly #byKey = new Map<string, Set<Promise<unknown>>>();
+
+  add<T>(keys: readonly string[], task: Promise<T>): Promise<T> {
+    for (const key of new Set(keys)) {
+      const tasks = this.#byKey.get(key) ?? new Set();
+      this.#byKey.set(key, tasks.add(task));
+      const forget = () => tasks.delete(task) && tasks.size === 0 && this.#byKey.delete(key);
+      task.then(forget, forget);
+    }
+    return task;
+  }
+
+  running(keys: readonly string[] = [...this.#byKey.keys()]): Promise<unknown>[] {
+    return keys.flatMap((key) => [...(this.#byKey.get(key) ?? [])]);
+  }
+}
 
 /** The state that a client shares with its acquires and tickets. */
 export class Session {
@@ -12,7 +31,10 @@ export class Session {
   readonly poll: number;
   readonly #closer = new AbortController();
   readonly closed = this.#closer.signal;
-  readonly #pending = new Set<Promise<unknown>>();
+  /** Acquires and scoped calls. */
+  readonly calls = new Tasks();
+  /** Cancels and releases, which can outlive their callers. */
+  readonly settling = new Tasks();
 
   constructor(config: Config) {
     checkNames(config);
@@ -24,17 +46,11 @@ export class Session {
     setMaxListeners(0, this.closed);
   }
 
-  /** Makes `close` wait for a task. */
-  track<T>(task: Promise<T>): Promise<T> {
-    const forget = () => this.#pending.delete(task);
-    this.#pending.add(task);
-    task.then(forget, forget);
-    return task;
-  }
-
   async close(): Promise<void> {
     this.#closer.abort(new TicketingError("closed", "the client is closed"));
-    while (this.#pending.size > 0) await Promise.allSettled(this.#pending);
-    this.transport.closeIdleConnections();
+    const calls = Promise.allSettled(this.calls.running());
+    await withSignal([], SETTLE_TIMEOUT_MS, (signal) => settledOrAborted(calls, signal));
+    while (this.settling.running().length > 0) await Promise.allSettled(this.settling.running());
+    this.transport.close();
   }
 }

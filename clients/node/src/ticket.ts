@@ -18,27 +18,32 @@ export class Ticket implements AsyncDisposable {
   /** A number below the limit that no other holder of the key has. It is 0 for an exclusive lock. */
   readonly slot: number;
   readonly #session: Session;
-  readonly #key: string;
+  readonly #keys: readonly string[];
   readonly #leaseMs: number;
   readonly #renewal: Request;
   #validUntil: number;
   #holdUntil = Infinity;
   #renewAt = Infinity;
+  /** The most validity that the pending renewal can bring. */
+  #renewableUntil = 0;
   #timer?: ReturnType<typeof setTimeout>;
   #release?: Promise<ReleaseResult>;
 
   /** @internal */
-  constructor(session: Session, key: string, id: string, lease: number, grant: Reply) {
+  constructor(session: Session, keys: readonly string[], id: string, lease: number, grant: Reply) {
     this.token = grant.token;
     this.slot = grant.slot ?? 0;
     this.#session = session;
-    this.#key = key;
+    this.#keys = keys;
     this.#leaseMs = lease * 1000;
     this.#validUntil = validUntil(grant);
-    const body = { key, token: String(grant.token), request_id: id, lease };
+    const body = { key: keys[0], token: String(grant.token), request_id: id, lease };
     this.#renewal = {
       operation: "renew",
-      build: () => [body, Math.min(RESPONSE_TIMEOUT_MS, this.#leaseMs / 6)],
+      build: () => {
+        this.#renewableUntil = now() + this.#leaseMs;
+        return [body, Math.min(RESPONSE_TIMEOUT_MS, this.#leaseMs / 6)];
+      },
       isComplete: hasValidity,
       isFinal: (code) => code === "not_held",
     };
@@ -59,7 +64,7 @@ export class Ticket implements AsyncDisposable {
 
   /** Stops renewal and frees the lock, within 5 s. It never rejects, and later calls have the same result. */
   release(): Promise<ReleaseResult> {
-    this.#release ??= this.#session.track(this.#sendRelease());
+    this.#release ??= this.#session.settling.add(this.#keys, this.#sendRelease());
     this.remainingMs();
     this.#end();
     return this.#release;
@@ -70,6 +75,11 @@ export class Ticket implements AsyncDisposable {
     const result = await this.release();
     if (this.signal.reason instanceof LockLostError) throw this.signal.reason;
     if (result === "not_held") throw new LockLostError(result);
+  }
+
+  /** Returns the form for `JSON.stringify`, in which the token is a string. */
+  toJSON(): { token: string; slot: number } {
+    return { token: String(this.token), slot: this.slot };
   }
 
   /**
@@ -112,12 +122,20 @@ export class Ticket implements AsyncDisposable {
     }
     clearTimeout(this.#timer);
     // Timers stop while the host is suspended, so read the clock every second.
-    this.#timer = setTimeout(() => this.#tick(), Math.max(Math.min(left, this.#renewAt - now(), 1000), 0));
+    this.#timer = setTimeout(this.#onTimer, Math.max(Math.min(left, this.#renewAt - now(), 1000), 0));
   }
+
+  /** Timers run before I/O, so a renewal may have been confirmed while the event loop was blocked. */
+  readonly #onTimer = () => {
+    const mayBeRenewed =
+      this.#renewAt === Infinity && now() < Math.min(this.#renewableUntil, this.#holdUntil);
+    if (mayBeRenewed) setImmediate(() => this.#tick());
+    else this.#tick();
+  };
 
   async #renew(): Promise<void> {
     const { reply } = await this.#session.transport.call(this.#renewal, this.signal);
-    if (!reply || this.remainingMs() === 0) return;
+    if (!reply || this.signal.aborted) return;
     if (reply.code) return this.#end("not_held");
     this.#validUntil = Math.max(this.#validUntil, validUntil(reply));
     this.#renewAt = Math.max(this.#validUntil - (this.#leaseMs * 2) / 3, now() + MIN_BACKOFF_MS);
@@ -125,10 +143,13 @@ export class Ticket implements AsyncDisposable {
   }
 
   async #sendRelease(): Promise<ReleaseResult> {
-    const body = { key: this.#key, token: String(this.token) };
+    const body = { key: this.#keys[0], token: String(this.token) };
     const isComplete = (reply: Reply) => typeof reply.released === "boolean";
     const { reply, inDoubt } = await this.#session.transport.settle("release", body, isComplete);
     if (!reply) return "unconfirmed";
-    return reply.released || inDoubt ? "released" : "not_held";
+    // Another copy may have ended the hold, unless it is known to have ended before.
+    return reply.released || (inDoubt && !(this.signal.reason instanceof LockLostError))
+      ? "released"
+      : "not_held";
   }
 }

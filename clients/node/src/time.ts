@@ -5,7 +5,10 @@ const uptimeOffset = os.uptime() * 1000 - performance.now();
 let wallOffset = Date.now() - performance.now();
 let suspended = 0;
 
-/** Returns monotonic milliseconds, including the time for which the host was suspended. */
+/**
+ * Returns monotonic milliseconds, including the time for which the host was suspended. On Apple systems,
+ * `performance.now()` reads `mach_continuous_time`, which unlike `CLOCK_MONOTONIC` never steps back.
+ */
 export function now(): number {
   const monotonic = performance.now();
   const offset = Date.now() - monotonic;
@@ -25,6 +28,39 @@ export function seconds(ms: number): number {
 /** Sleeps until the time has passed or the signal aborts. */
 export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   return delay(ms, undefined, { signal }).catch(() => {});
+}
+
+/**
+ * Calls `expire` after a timeout, and returns a function that cancels it. A blocked event loop must not use up
+ * the timeout while a request waits to be sent or a response to be read. The last part therefore consists of
+ * three timers that start one after another, and the loop polls once more before the call.
+ */
+export function startTimeout(ms: number, expire: () => void): () => void {
+  if (ms === Infinity) return () => {};
+  const step = Math.min(ms / 4, 500);
+  let immediate: ReturnType<typeof setImmediate> | undefined;
+  const next = (steps: number) => {
+    if (steps > 0) timer = setTimeout(next, step, steps - 1);
+    else immediate = setImmediate(expire);
+  };
+  let timer = setTimeout(next, ms - 3 * step, 3);
+  return () => {
+    clearTimeout(timer);
+    clearImmediate(immediate);
+  };
+}
+
+/** Resolves when `task` has settled or the signal aborts. */
+export function settledOrAborted(task: Promise<unknown>, signal: AbortSignal): Promise<void> {
+  if (signal.aborted) return Promise.resolve();
+  return new Promise((resolve) => {
+    const finish = () => {
+      unsubscribe();
+      resolve();
+    };
+    const unsubscribe = subscribe(signal, finish);
+    task.then(finish, finish);
+  });
 }
 
 /** Tasks share one listener per signal, because Node warns of a leak when a signal has more than 10. */
@@ -53,13 +89,13 @@ export async function withSignal<T>(
 ): Promise<T> {
   const controller = new AbortController();
   const abort = () => controller.abort(parents.find((parent) => parent?.aborted)?.reason);
-  const timer = Number.isFinite(timeoutMs) ? setTimeout(abort, timeoutMs) : undefined;
+  const cancelTimeout = startTimeout(timeoutMs, abort);
   if (parents.some((parent) => parent?.aborted)) abort();
   const subscriptions = parents.map((parent) => parent && subscribe(parent, abort));
   try {
     return await task(controller.signal);
   } finally {
-    clearTimeout(timer);
+    cancelTimeout();
     for (const unsubscribe of subscriptions) unsubscribe?.();
   }
 }

@@ -1,14 +1,16 @@
 import { statSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
+import { inspect } from "node:util";
 import { baseUrls, type Config, readCa, readSecret } from "./config.js";
 import { TicketingError } from "./errors.js";
 import { parseReply, type Reply, toError } from "./reply.js";
-import { now, withSignal } from "./time.js";
+import { Resolver } from "./resolver.js";
+import { now, startTimeout, withSignal } from "./time.js";
 
 /** Counted from when a response is due. */
 export const RESPONSE_TIMEOUT_MS = 2000;
-/** For a release or cancel, and for an acquire after its wait. */
+/** For a release or cancel, an acquire after its wait, and work after `close`. */
 export const SETTLE_TIMEOUT_MS = 5000;
 export const MIN_BACKOFF_MS = 60;
 const MAX_BACKOFF_MS = 500;
@@ -48,6 +50,7 @@ interface Copy {
 export class Transport {
   readonly #config: Config;
   readonly #urls: string[];
+  readonly #resolver: Resolver;
   readonly #http: http.Agent;
   readonly #https: https.Agent;
   #secret: string;
@@ -63,8 +66,9 @@ export class Transport {
     this.#config = { ...config };
     this.#urls = baseUrls(config);
     this.#secret = readSecret(config);
+    this.#resolver = new Resolver(this.#urls);
     // Without a connection limit, a renewal never queues behind a long poll. The timeout closes idle sockets.
-    const options = { keepAlive: true, noDelay: true, timeout: 30_000 };
+    const options = { keepAlive: true, noDelay: true, timeout: 30_000, lookup: this.#resolver.lookup };
     this.#http = new http.Agent(options);
     this.#https = new https.Agent({ ...options, ca: readCa(config), rejectUnauthorized: true });
   }
@@ -79,7 +83,7 @@ export class Transport {
       const start = now();
       let [count, backoff, lastFailure] = [0, MIN_BACKOFF_MS, "no response"];
       let [inDoubt, isDone] = [false, false];
-      let timer: NodeJS.Timeout | undefined;
+      let cancelRetry = () => {};
       let refusal: Reply | undefined;
 
       const drop = (copy?: Copy) => {
@@ -90,7 +94,7 @@ export class Transport {
       };
       const finish = (reply?: Reply) => {
         isDone = true;
-        clearTimeout(timer);
+        cancelRetry();
         signal.removeEventListener("abort", abort);
         copies.forEach(drop);
         resolve({ reply, lastFailure, inDoubt });
@@ -98,18 +102,19 @@ export class Transport {
       const abort = () => finish(refusal);
       const launch = (node: number) => {
         const [body, timeoutMs] = request.build(++count > 1);
-        const url = this.#urls[node];
+        const url = this.#urls[node] as string;
         const copy: Copy = { inDoubt: false };
         const retryAfter = (ms: number, failure?: string) => {
-          clearTimeout(timer);
-          timer = setTimeout(() => {
-            if (failure === undefined) this.closeIdleConnections();
-            lastFailure = `${url}: ${failure ?? "no response"}`;
+          const retry = () => {
+            if (failure === undefined) this.#closeIdleConnections();
+            lastFailure = `${url}: ${failure ?? this.#resolver.obstacle(url) ?? "no response"}`;
             const next = (node + 1) % this.#urls.length;
             if (this.#preferred === node) this.#preferred = next;
             launch(next);
             if (now() - start >= RESPONSE_TIMEOUT_MS) this.warn(request.operation, lastFailure);
-          }, ms);
+          };
+          cancelRetry();
+          cancelRetry = startTimeout(ms, retry);
         };
         if (copies.push(copy) > MAX_COPIES) drop(copies.shift());
         retryAfter(timeoutMs);
@@ -133,6 +138,7 @@ export class Transport {
 
       if (signal.aborted) return finish();
       signal.addEventListener("abort", abort);
+      this.#resolver.prefetch();
       launch(this.#preferred);
     });
   }
@@ -155,15 +161,26 @@ export class Transport {
   warn(operation: string, failure: string): void {
     if (now() < this.#nextWarning) return;
     this.#nextWarning = now() + 60_000;
-    const { onWarning = (message) => process.emitWarning(message, "TicketingWarning") } = this.#config;
-    onWarning(`retrying ${operation}: ${failure}`);
+    const message = `retrying ${operation}: ${failure}`;
+    const emit = (text: string) => process.emitWarning(text, "TicketingWarning");
+    const { onWarning = emit } = this.#config;
+    // A failing logger must not end the process, or the operation that is being retried.
+    (async () => onWarning(message))().catch((error) =>
+      emit(`${message}; onWarning failed: ${inspect(error)}`),
+    );
+  }
+
+  /** Closes the idle connections, and from now on each connection after its response. */
+  close(): void {
+    this.#http.maxFreeSockets = this.#https.maxFreeSockets = 0;
+    this.#closeIdleConnections();
   }
 
   /**
    * If one connection has died silently, as in a load balancer's failover, the idle ones may have too. Trying
    * them one by one could use up a lease.
    */
-  closeIdleConnections(): void {
+  #closeIdleConnections(): void {
     for (const socket of [this.#http, this.#https]
       .flatMap((agent) => Object.values(agent.freeSockets))
       .flat()) {
@@ -176,7 +193,7 @@ export class Transport {
     const [secret, sent] = [this.#secret, now()];
     const response = await this.#post(url, secret, JSON.stringify(body), copy).catch((error: Error) => error);
     if (response instanceof Error) {
-      if (copy.inDoubt && copy.pending) this.closeIdleConnections();
+      if (copy.inDoubt && copy.pending) this.#closeIdleConnections();
       return response.message || String((response as { code?: string }).code);
     }
     const { status, text } = response;

@@ -4,23 +4,10 @@ import { getEventListeners, once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import os from "node:os";
 import { join } from "node:path";
-import { mock, test } from "node:test";
+import { test } from "node:test";
 import { inspect } from "node:util";
 import { Client, configFromEnv, TicketingError } from "ticketing-client";
-import { start } from "./mock.js";
-
-// A suspension advances the wall clock and the uptime, but not the monotonic clock.
-const offsets = { wall: 0, uptime: 0 };
-const [realNow, realUptime] = [Date.now, os.uptime];
-mock.method(Date, "now", () => realNow() + offsets.wall);
-mock.method(os, "uptime", () => realUptime() + offsets.uptime / 1000);
-
-function suspend(ms) {
-  offsets.wall += ms;
-  offsets.uptime += ms;
-}
-
-const released = (request) => request.respond(200, { released: true });
+import { offsets, released, simulateTime, start, suspend } from "./mock.js";
 
 test("invalid settings are refused without showing secrets", () => {
   for (const config of [
@@ -301,8 +288,12 @@ test("renewal survives errors and a frozen node", async (t) => {
 test("a suspension expires a ticket, but setting the clock does not", async (t) => {
   const { hold, expectSilence } = await start(t);
   const ticket = await hold();
-  offsets.wall += 3_600_000;
-  ticket.throwIfEnded();
+  for (const step of [3_600_000, -7_200_000]) {
+    const before = ticket.remainingMs();
+    offsets.wall += step;
+    ticket.throwIfEnded();
+    assert.ok(ticket.remainingMs() <= before);
+  }
   suspend(3_600_000);
   await once(ticket.signal, "abort");
   assert.throws(() => ticket.throwIfEnded(), { code: "lost", reason: "expired" });
@@ -359,4 +350,121 @@ test("a deposed leader campaigns again", async (t) => {
   (await expect("acquire")).grant(9n);
   released(await expect("release"));
   assert.equal(await campaign, 9n);
+});
+
+test("results and errors can be logged as JSON", async (t) => {
+  const { client, expect, hold } = await start(t);
+  const logged = (value) => JSON.parse(JSON.stringify(value));
+  const refused = client.acquire("k").catch(logged);
+  (await expect("acquire")).refuse(409, "locked", { blocker: { key: "k", token: 7 } });
+  assert.deepEqual((await refused).blocker, { key: "k", token: "7" });
+  const state = client.holders("k");
+  (await expect("watch")).respond(200, { version: "1", holders: [{ token: 7, age: 1 }] });
+  assert.deepEqual(logged(await state).holders, [{ token: "7", label: "", ageMs: 1000 }]);
+  assert.deepEqual(logged(await hold()), { token: "7", slot: 0 });
+});
+
+test("an endless wait outlasts the longest one and keeps its position", async (t) => {
+  const { client, expect } = await start(t);
+  const pending = client.acquire("k", { waitMs: Infinity });
+  const first = await expect("acquire");
+  suspend(100_000_000);
+  first.respond(409, { code: "still_waiting", position: "p" });
+  const { body, grant } = await expect("acquire");
+  assert.deepEqual(body, { ...first.body, wait: 65_535, poll: 10, position: "p" });
+  grant();
+  await pending;
+});
+
+test("a short wait tries, queues and cancels", async (t) => {
+  const { client, expect } = await start(t);
+  const advance = simulateTime(t);
+  let clock = performance.now();
+  t.mock.method(performance, "now", () => clock);
+  t.mock.method(Date, "now", () => 0);
+  t.mock.method(os, "uptime", () => 0);
+  const failed = assert.rejects(client.acquire("k", { waitMs: 400 }), { code: "locked" });
+  const attempt = await expect("acquire");
+  attempt.refuse(409, "locked");
+  const queued = await expect("acquire");
+  assert.deepEqual([attempt.body.wait, queued.body.wait], [0, 1]);
+  await advance(500);
+  const cancel = await expect("cancel");
+  assert.equal(cancel.body.request_id, queued.body.request_id);
+  cancel.respond(200, { cancelled: "waiter" });
+  await failed;
+
+  const pending = client.acquire("k", { waitMs: 12 });
+  const slow = await expect("acquire");
+  clock += 1000;
+  await advance(1000);
+  slow.grant();
+  await pending;
+});
+
+test("a try is not refused for a hold that the client has given up", async (t) => {
+  for (const operation of ["cancel", "release"]) {
+    const { client, expect, hold, expectSilence } = await start(t);
+    if (operation === "cancel") {
+      const controller = new AbortController();
+      const aborted = client.acquire(["j", "k"], { signal: controller.signal });
+      await expect("acquire");
+      controller.abort();
+      await assert.rejects(aborted, { name: "AbortError" });
+    } else (await hold()).release();
+    const slow = await expect(operation);
+    const pending = client.tryAcquire("k");
+    (await expect("acquire")).refuse(409, "locked");
+    await expectSilence();
+    slow.respond(200, { cancelled: "hold", released: true });
+    (await Promise.race([pending, expect("acquire")])).grant(9n);
+    assert.equal((await pending).token, 9n);
+  }
+});
+
+test("a release after a known loss is not_held, even if another copy is in doubt", async (t) => {
+  const { expect, hold } = await start(t);
+  const ticket = await hold();
+  suspend(31_000);
+  const result = ticket.release();
+  (await expect("release")).send(502, "<html>");
+  (await expect("release")).respond(200, { released: false });
+  assert.equal(await result, "not_held");
+});
+
+test("a watch that reports staleness survives a failover and reports an outage", async (t) => {
+  const { client, expect } = await start(t);
+  const advance = simulateTime(t);
+  const states = client.watch("k", { reportStale: true });
+  const held = { version: "1", holder_count: 1, holders: [{ token: 7 }] };
+  const brief = async (next) => [(await next).value.holderCount, (await next).value.stale];
+  /** Leaves each request unanswered for the given time. */
+  async function ignore(...requests) {
+    for (const [wait, ms] of requests) {
+      assert.equal((await expect("watch")).body.wait, wait);
+      await advance(ms);
+    }
+  }
+  let next = states.next();
+  await ignore(...Array(4).fill([undefined, 2000]), [undefined, 1000]);
+  assert.deepEqual(await brief(next), [0, true]);
+  next = states.next();
+  (await expect("watch")).respond(200, held);
+  assert.deepEqual(await brief(next), [1, false]);
+
+  next = states.next();
+  await ignore([4, 6000], [0, 2000]);
+  (await expect("watch")).respond(200, held);
+  await ignore([4, 6000], [0, 2000], [0, 1000]);
+  assert.deepEqual(await brief(next), [1, true]);
+  next = states.next();
+  (await expect("watch")).respond(200, held);
+  assert.deepEqual(await brief(next), [1, false]);
+
+  suspend(60_000);
+  next = states.next();
+  const request = await expect("watch");
+  assert.equal(request.body.wait, 0, "a slow caller needs a prompt confirmation");
+  request.respond(200, { version: "2", holder_count: 0, holders: [] });
+  assert.deepEqual(await brief(next), [0, false]);
 });

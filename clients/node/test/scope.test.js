@@ -1,0 +1,157 @@
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { test } from "node:test";
+import { released, simulateTime, start, suspend } from "./mock.js";
+
+const failure = new Error("disk full");
+const aborted = (signal) => signal.aborted || once(signal, "abort");
+
+/** Returns a promise with its `resolve` function. */
+function latch() {
+  let open;
+  const promise = new Promise((resolve) => {
+    open = resolve;
+  });
+  return Object.assign(promise, { open });
+}
+
+test("the options of withLock are optional", async (t) => {
+  const { client, expect } = await start(t);
+  for (const options of [[], [undefined]]) {
+    const result = client.withLock("k", ...options, ({ token }) => token);
+    (await expect("acquire")).grant();
+    released(await expect("release"));
+    assert.equal(await result, 7n);
+  }
+});
+
+test("stragglers are signalled before the release", async (t) => {
+  const { client, expect } = await start(t);
+  const scopes = [
+    (work) => client.withLock("k", (_, signal) => work(signal)),
+    (work) => client.campaign("k", {}, work),
+  ];
+  for (const scope of scopes) {
+    for (const result of [failure, "done"]) {
+      let straggler;
+      const outcome = scope(async (signal) => {
+        straggler = signal;
+        if (result === failure) throw failure;
+        return result;
+      }).catch((error) => error);
+      (await expect("acquire")).grant();
+      const release = await expect("release");
+      const wasSignalled = straggler.aborted;
+      released(release);
+      assert.deepEqual([await outcome, wasSignalled], [result, true]);
+    }
+  }
+});
+
+test("a cancelled scope signals its work, and renews until the work finishes", async (t) => {
+  const { client, expect } = await start(t);
+  const [controller, cleanup] = [new AbortController(), latch()];
+  const result = client.withLock("k", { signal: controller.signal }, async (ticket, signal) => {
+    controller.abort("stop");
+    await cleanup;
+    return [signal.reason, ticket.signal.aborted];
+  });
+  (await expect("acquire")).grant(7n, 19);
+  (await expect("renew")).grant();
+  cleanup.open();
+  released(await expect("release"));
+  assert.deepEqual(await result, ["stop", false]);
+});
+
+test("a loss carries the error of the work", async (t) => {
+  const { client, expect } = await start(t);
+  for (const reason of ["expired", "not_held"]) {
+    const outcome = client
+      .withLock("k", () => {
+        if (reason === "expired") suspend(31_000);
+        throw failure;
+      })
+      .catch((error) => error);
+    (await expect("acquire")).grant();
+    (await expect("release")).respond(200, { released: false });
+    const error = await outcome;
+    assert.deepEqual([error.reason, error.cause], [reason, failure]);
+    assert.equal(JSON.parse(JSON.stringify(error)).code, "lost");
+  }
+});
+
+test("an unconfirmed release is not a loss", async (t) => {
+  const { client, expect } = await start(t);
+  const result = client.withLock("k", () => "done");
+  (await expect("acquire")).grant();
+  (await expect("release")).refuse(403, "forbidden");
+  assert.equal(await result, "done");
+});
+
+test("a listener that throws does not keep the work or other tickets from their signals", async (t) => {
+  const { client, expect, hold } = await start(t);
+  const uncaught = new Promise((resolve) => process.setUncaughtExceptionCaptureCallback(resolve));
+  t.after(() => process.setUncaughtExceptionCaptureCallback(null));
+  const started = latch();
+  const failed = assert.rejects(
+    client.withLock("k", (_, signal) => {
+      signal.addEventListener("abort", () => assert.fail(failure));
+      started.open();
+      return aborted(signal);
+    }),
+    { reason: "closed" },
+  );
+  (await expect("acquire")).grant();
+  await started;
+  const other = await hold();
+  const closing = client.close();
+  released(await expect("release"));
+  await Promise.all([failed, closing]);
+  assert.deepEqual([await uncaught, other.signal.aborted], [failure, true]);
+});
+
+test("a campaign warns of a loss with the leader's error, even to a logger that throws", async (t) => {
+  const { client, expect } = await start(t, { onWarning: () => assert.fail("no logger") });
+  const warning = new Promise((resolve) => t.mock.method(process, "emitWarning", resolve));
+  const campaign = client.campaign("k", {}, (_, { token }) => (token === 7n ? assert.fail(failure) : token));
+  (await expect("acquire")).grant(7n);
+  (await expect("release")).respond(200, { released: false });
+  assert.match(await warning, /lock lost.*disk full.*no logger/);
+  (await expect("acquire")).grant(9n);
+  released(await expect("release"));
+  assert.equal(await campaign, 9n);
+});
+
+test("close waits for a leader, and releases only after it has finished", async (t) => {
+  const { client, expect } = await start(t);
+  const [started, events] = [latch(), []];
+  const lead = async (signal) => {
+    started.open();
+    await aborted(signal);
+    await new Promise((resolve) => setTimeout(resolve, 50));
+    events.push("finished");
+  };
+  const failed = assert.rejects(client.campaign("k", {}, lead), { code: "closed" });
+  (await expect("acquire")).grant();
+  await started;
+  const closing = client.close().then(() => events.push("closed"));
+  const release = await expect("release");
+  events.push("released");
+  released(release);
+  await Promise.all([failed, closing]);
+  assert.deepEqual(events, ["finished", "released", "closed"]);
+});
+
+test("work may close its client, which then keeps no connection", { timeout: 20_000 }, async (t) => {
+  const { client, server, expect } = await start(t);
+  server.keepAliveTimeout = 0;
+  const [advance, started] = [simulateTime(t), latch()];
+  const work = () => Promise.all([client.close(), started.open()]);
+  const failed = assert.rejects(client.withLock("k", work), { code: "lost", reason: "closed" });
+  (await expect("acquire")).grant();
+  await started;
+  await advance(5000);
+  const release = await expect("release");
+  released(release);
+  await Promise.all([failed, once(release.socket, "close")]);
+});
