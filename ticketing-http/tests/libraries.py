@@ -1,6 +1,7 @@
 """Installs the libraries in clients/ as their READMEs describe, and builds their examples outside the checkout."""
 
 import dataclasses
+import functools
 import re
 import shutil
 import subprocess
@@ -9,6 +10,9 @@ from pathlib import Path
 from deployment import ROOT
 
 CLIENTS = ROOT / "clients"
+# The commit of release 0.1.3.
+RELEASE = "55d642a7"
+MAVEN = ["mvn", "--offline", "--batch-mode", "--quiet"]
 POM = """<project>
   <modelVersion>4.0.0</modelVersion>
   <groupId>example</groupId><artifactId>example</artifactId><version>1</version>
@@ -28,6 +32,25 @@ await using client = new Client({ urls: [URL], secret: SECRET });
 await using ticket = await client.acquire("typescript");
 console.log(String(ticket.token satisfies bigint));
 """
+# Its functions are never called, so it needs no server.
+TYPED = """
+import { Client, type KeyState, LockLostError, type Ticket, TicketingError } from "ticketing-client";
+const client = new Client();
+export const token = (): Promise<bigint> => client.withLock("k", (ticket: Ticket) => ticket.token);
+export const stopped = (): Promise<boolean> => client.withLock("k", { waitMs: 1 }, (_, signal) => signal.aborted);
+export const states = (): AsyncIterable<KeyState> => client.watch("k", { reportStale: true });
+export const cause: unknown = new LockLostError("expired").cause;
+// @ts-expect-error: without types, this would compile.
+export const wrong = () => client.acquire(7);
+export { client, TicketingError };
+"""
+# Each kind of module uses the other's client and error class.
+MIXED = """
+import { Client, LockLostError } from "ticketing-client";
+import { client, TicketingError } from "./typed.cjs";
+const same: Client = client;
+if (!(same instanceof Client && new LockLostError("expired") instanceof TicketingError)) throw new Error("two copies");
+"""
 
 
 @dataclasses.dataclass
@@ -43,38 +66,62 @@ def run(directory: Path, *command: object) -> None:
     subprocess.run(list(map(str, command)), cwd=directory, check=True, stdout=subprocess.DEVNULL)
 
 
-def install_go(project: Path) -> Programs:
-    shutil.copytree(CLIENTS / "go/example", project)
+def extract_release(directory: Path) -> Path:
+    """Returns the released clients/, whose examples and shims the installers can use instead of today's."""
+    run(ROOT, "git", "archive", "--output", directory / "release.tar", RELEASE, "clients")
+    run(directory, "tar", "-xf", "release.tar")
+    return directory / "clients"
+
+
+def install_go(project: Path, sources: Path) -> Programs:
+    shutil.copytree(sources / "go/example", project)
+    shutil.copytree(sources / "go/internal/shim", project / "shim")
     run(project, "go", "mod", "init", "example")
     run(project, "go", "mod", "edit", f"-replace=ticketing={CLIENTS / 'go'}")
     run(project, "go", "get", "ticketing")
     run(project, "go", "build", "-o", "bin/", "./...")
-    run(CLIENTS / "go", "go", "build", "-o", project / "bin", "./internal/shim")
     return Programs(*([str(project / "bin" / name)] for name in ("example", "leader", "shim")))
 
 
-def install_java(project: Path) -> Programs:
-    maven = ["mvn", "--offline", "--batch-mode", "--quiet"]
-    run(CLIENTS / "java", *maven, "-DskipTests", "install")
-    shutil.copytree(CLIENTS / "java/example", project)
+@functools.cache
+def build_jar() -> None:
+    run(CLIENTS / "java", *MAVEN, "-DskipTests", "install")
+
+
+@functools.cache
+def pack_tarball() -> Path:
+    packed = subprocess.check_output(["npm", "pack", "--silent"], cwd=CLIENTS / "node", text=True)
+    return CLIENTS / "node" / packed.strip()
+
+
+def install_java(project: Path, sources: Path) -> Programs:
+    build_jar()
+    shutil.copytree(sources / "java/example", project)
     (dependency,) = re.findall("<dependency>.*</dependency>", (CLIENTS / "java/README.md").read_text(), re.DOTALL)
     (project / "pom.xml").write_text(POM.format(dependency=dependency))
-    run(project, *maven, "compile")
+    run(project, *MAVEN, "compile")
     (version,) = re.findall("<version>(.*)</version>", dependency)
     jar = CLIENTS / f"java/target/ticketing-client-{version}.jar"
     classes = [project / "target/classes", shutil.copy(jar, project), "/usr/share/java/gson.jar"]
-    classes.append(CLIENTS / "java/target/test-classes")
-    java = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", ":".join(map(str, classes))]
+    path = ":".join(map(str, classes))
+    tests = sources / "java/src/test/java"
+    run(project, "javac", "-cp", path, "-sourcepath", tests, "-d", "target/classes", tests / "ticketing/Shim.java")
+    java = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", path]
     return Programs(*([*java, name] for name in ("Example", "Leader", "ticketing.Shim")))
 
 
-def install_node(project: Path) -> Programs:
-    shutil.copytree(CLIENTS / "node/example", project)
-    run(CLIENTS / "node", "npm", "pack", "--silent", "--pack-destination", project)
+def install_node(project: Path, sources: Path) -> Programs:
+    shutil.copytree(sources / "node/example", project)
     (project / "package.json").write_text("{}")
-    run(project, "npm", "install", "--offline", "--no-audit", *project.glob("*.tgz"))
-    shutil.copy(CLIENTS / "node/test/shim.js", project / "shim.mjs")
+    run(project, "npm", "install", "--offline", "--no-audit", pack_tarball())
+    shutil.copy(sources / "node/test/shim.js", project / "shim.mjs")
     return Programs(*(["node", str(project / f"{name}.mjs")] for name in ("lock", "leader", "shim")))
+
+
+def install_all(directory: Path, sources: Path = CLIENTS) -> dict[str, Programs]:
+    """Builds the examples and shims in `sources` against today's libraries."""
+    installers = {"go": install_go, "java": install_java, "node": install_node}
+    return {name: install(directory / name, sources) for name, install in installers.items()}
 
 
 def compile_typescript(project: Path, url: str, secret: str) -> list[str]:

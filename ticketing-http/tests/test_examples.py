@@ -18,6 +18,7 @@ from shim import Shim
 
 EXAMPLES = ROOT / "examples/http"
 VARIABLES = {"TICKETING_URL": f"http://{HOST}:{PROXY}", "TICKETING_SECRET": SECRET}
+DIRECT = VARIABLES | {"TICKETING_URL": f"http://{HOST}:{HTTP + 1}"}
 LEASE = 15
 SERVERS = ",".join(f"{HOST}:{CLIENT + node}" for node in (1, 2, 3))
 SHELL_WORK = "for _ in 1 2 3 4 5; do echo working in slot $TICKETING_SLOT with token $TICKETING_FENCE; sleep 0.4; done"
@@ -38,8 +39,86 @@ INSTALLED: dict[str, libraries.Programs] = {}
 
 def setUpModule() -> None:
     unittest.addModuleCleanup(BUILD.cleanup)
-    installers = {"go": libraries.install_go, "java": libraries.install_java, "node": libraries.install_node}
-    INSTALLED.update({name: install(Path(BUILD.name, name)) for name, install in installers.items()})
+    INSTALLED.update(libraries.install_all(Path(BUILD.name)))
+
+
+class NodePackage(unittest.TestCase):
+    def test_both_kinds_of_module_type_check_and_share_one_copy_of_each_class(self):
+        project = Path(BUILD.name, "node")
+        for name in ("typed.ts", "typed.cts", "typed.mts"):
+            (project / name).write_text(libraries.TYPED)
+        (project / "mixed.mts").write_text(libraries.MIXED)
+        for module, resolution, sources, programs in (
+            ("commonjs", "node10", ["typed.ts"], ["typed.js"]),
+            ("es2020", "node10", ["typed.ts"], []),
+            ("node16", "node16", ["typed.mts", "mixed.mts"], ["typed.cjs", "typed.mjs", "mixed.mjs"]),
+        ):
+            with self.subTest(module=module, resolution=resolution):
+                options = ["--target", "es2020", "--module", module, "--moduleResolution", resolution]
+                libraries.run(project, "tsc", "--strict", "--skipDefaultLibCheck", *options, *sources)
+                for program in programs:
+                    # Node before 20.19 cannot require an ES module.
+                    libraries.run(project, "node", "--no-experimental-require-module", program)
+
+    def test_bundlers_get_es_modules_with_the_same_exports(self):
+        script = """
+            import assert from "node:assert/strict";
+            import { createRequire } from "node:module";
+            import * as bundled from "ticketing-client";
+            assert.deepEqual(Object.keys(bundled), Object.keys(createRequire(import.meta.url)(process.argv[1])).sort());
+        """
+        project = Path(BUILD.name, "node")
+        package = project / "node_modules/ticketing-client"
+        libraries.run(project, "node", "--conditions=module", "--input-type=module", "--eval", script, package)
+
+
+class Release(unittest.TestCase):
+    """The released examples and shims, unchanged, with today's libraries."""
+
+    @classmethod
+    def setUpClass(cls):
+        directory = Path(BUILD.name, "release")
+        directory.mkdir()
+        cls.installed = libraries.install_all(directory, libraries.extract_release(directory))
+
+    def test_examples_work_time_out_and_stop_at_a_loss(self):
+        for name, programs in self.installed.items():
+            with self.subTest(name), Deployment() as site:
+                site.start(1)
+
+                def start(wait, work, programs=programs, site=site):
+                    return site.spawn("work", [*programs.lock, "k", str(wait), str(work)], **DIRECT)
+
+                self.assertEqual(start(60, 1).wait(TIMEOUT), 0)
+                holder = start(60, 600)
+                token = eventually(lambda site=site: site.call(ADMIN + 1, "/api/locks/k").get("token"))
+                self.assertEqual(start(1, 1).wait(TIMEOUT), 75)
+                site.call(ADMIN + 1, "/api/locks/k/break", token=token)
+                self.assertEqual(holder.wait(TIMEOUT), 80)
+
+    def test_leaders_are_elected_and_resign(self):
+        for name, programs in self.installed.items():
+            with self.subTest(name), Deployment() as site:
+                site.start(1)
+                leader, output = site.spawn("election", [*programs.leader, name], **DIRECT), site.dir / "election.out"
+                eventually(lambda output=output: {"leads", "sees"} <= set(output.read_text().split()))
+                leader.terminate()
+                leader.wait(TIMEOUT)
+                self.assertIn(f"{name} stops", output.read_text())
+                self.assertIn("token", site.call(HTTP + 1, "/v1/acquire", key="leader"))
+
+    def test_shims_acquire_watch_and_release(self):
+        with Deployment() as site:
+            site.start(1)
+            for name, programs in self.installed.items():
+                with self.subTest(name):
+                    shim = Shim(site, programs.shim, addresses=[DIRECT["TICKETING_URL"]], secret=SECRET)
+                    ticket, watch = shim.acquire(key=name), shim.start("watch", key=name)
+                    self.assertEqual(shim.expect(watch, "holders")["holders"][0]["token"], ticket["token"])
+                    self.assertEqual(shim.acquire("timeout", key=name)["blocker"]["token"], ticket["token"])
+                    shim.release(ticket)
+                    self.assertEqual(shim.expect(watch, "holders")["holders"], [])
+                    shim.expect(shim.start("close"), "closed")
 
 
 class Curl(unittest.TestCase):
@@ -104,11 +183,9 @@ class Examples(unittest.TestCase):
     def test_installed_libraries_take_a_lock(self):
         with Deployment() as site:
             site.start(1)
-            url = f"http://{HOST}:{HTTP + 1}"
             commands = [[*command, "k", "60", "1"] for command in self.libraries.values()]
-            commands.append(libraries.compile_typescript(Path(BUILD.name, "node"), url, SECRET))
-            variables = VARIABLES | {"TICKETING_URL": url}
-            self.assert_exit([site.spawn("work", command, **variables) for command in commands], 0)
+            commands.append(libraries.compile_typescript(Path(BUILD.name, "node"), DIRECT["TICKETING_URL"], SECRET))
+            self.assert_exit([site.spawn("work", command, **DIRECT) for command in commands], 0)
             self.assertEqual(len(set(self.tokens(site))), len(commands))
             self.assertIn("token", site.call(HTTP + 1, "/v1/acquire", keys=["k", "typescript"]))
 
@@ -221,6 +298,31 @@ class Features(unittest.TestCase):
     def test_the_jar_passes_every_conformance_case(self):
         suite = ["ticketing-conformance", "client", "--http", "--timeout=50", "--"]
         subprocess.run([*suite, *INSTALLED["java"].shim], check=True)
+
+    def test_a_grant_that_arrives_during_a_pause_of_the_process_is_used(self):
+        with Deployment() as site:
+            site.start(1)
+            shims = {name: shim for name, shim in self.shims(site, [HTTP + 1], secret=SECRET).items() if name != "java"}
+            site.nodes[1].send_signal(signal.SIGSTOP)
+            acquires = {name: shim.start_acquire(key=name) for name, shim in shims.items()}
+            time.sleep(1)
+            for shim in shims.values():
+                shim.process.send_signal(signal.SIGSTOP)
+            site.nodes[1].send_signal(signal.SIGCONT)
+            time.sleep(6)
+            for name, shim in shims.items():
+                shim.process.send_signal(signal.SIGCONT)
+                shim.expect(acquires[name], "ticket")
+
+    def test_each_poll_replaces_the_wait_so_that_an_endless_wait_keeps_its_position(self):
+        with Deployment() as site:
+            site.start(1)
+            holder = site.call(HTTP + 1, "/v1/acquire", key="k")
+            for _ in range(5):
+                reply = site.call(HTTP + 1, "/v1/acquire", key="k", request_id="ab" * 16, wait=3, poll=1)
+                self.assertEqual(reply["code"], "still_waiting")
+            site.call(HTTP + 1, "/v1/release", key="k", token=holder["token"])
+            self.assertIn("token", site.call(HTTP + 1, "/v1/acquire", key="k", request_id="ab" * 16, wait=3))
 
     def test_limits_key_sets_and_blockers_with_tokens_above_63_bits(self):
         first = 2**63 + 1
