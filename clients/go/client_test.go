@@ -175,6 +175,7 @@ func TestTicketExpiresBeforeTheLease(t *testing.T) {
 		ticket := m.hold(Options{})
 		<-ticket.Context().Done()
 		m.equal(m.now(), "29.95s")
+		synctest.Wait() // A copy of the renewal is due at the same instant.
 		for len(m.requests) > 0 {
 			m.expect("renew").grant(7, 0)
 		}
@@ -403,6 +404,7 @@ func TestReleaseReportsAKnownLoss(t *testing.T) {
 		simulate(t, Config{}, func(m *mock) {
 			ticket := m.hold(Options{})
 			<-ticket.Context().Done()
+			synctest.Wait() // A copy of the renewal is due at the same instant.
 			for len(m.requests) > 0 {
 				m.expect("renew")
 			}
