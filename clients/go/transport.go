@@ -138,6 +138,7 @@ func (t *transport) call(ctx context.Context, r request) (_ *reply, inDoubt bool
 	defer timer.Stop()
 	for count := 1; ctx.Err() == nil; count++ {
 		body, timeout := r.build(count > 1)
+		lateAt := t.now() + timeout + maxBackoff
 		copyCtx, abort := context.WithCancel(ctx)
 		latest := &attempt{node: node, abort: abort}
 		if copies = append(copies, latest); len(copies) > maxCopies {
@@ -150,7 +151,6 @@ func (t *transport) call(ctx context.Context, r request) (_ *reply, inDoubt bool
 			results <- latest
 		}()
 		timer.Reset(timeout)
-		lateAt := t.now() + timeout + maxBackoff
 		for failed, due := false, false; !due; {
 			select {
 			case <-ctx.Done():
