@@ -214,6 +214,10 @@ def sharing(page: Page, server: Server) -> None:
     try:
         page.says("queues", "2 holders · blocked by \u2068strict")
         page.says("locks", "slot 1, limit 2 · blocks the queue")
+        for _ in range(3):
+            assert acquire("--shared", "catalog").wait() == 0
+        waiters.append(acquire("catalog"))
+        page.says("queues", "blocked by 3 holders")
         waiters.append(acquire("--label", "set", "--key", "gpu", "spare"))
         page.says("locks", "reserved for a multi-key acquire that needs gpu")
         page.browser.find_element(By.XPATH, "//*[@id='locks']//button[text()='spare']").click()

@@ -19,6 +19,7 @@ pub(super) struct View<'a> {
     /// The reason why the data is out of date.
     pub(super) error: Option<&'a str>,
     pub(super) status: &'a Status,
+    pub(super) totals_scope: &'a str,
     /// The time since the previous sample, and that sample's totals.
     pub(super) before: Option<(Duration, &'a Totals)>,
     pub(super) order: Order,
@@ -91,7 +92,7 @@ fn lock_rows(view: &View<'_>) -> Vec<String> {
 /// Formats the per-second rates since the previous sample.
 fn rates(view: &View<'_>) -> [String; 2] {
     let Some((span, before)) = view.before else { return [String::new(), String::new()] };
-    let (now, here) = (&view.status.totals, node_local(view.status));
+    let (now, here) = (&view.status.totals, view.totals_scope);
     let rate =
         |now: u64, before: u64| format!("{:.0}", now.saturating_sub(before) as f64 / span.as_secs_f64());
     let waited = now.granted_after_wait.saturating_sub(before.granted_after_wait);
@@ -154,6 +155,7 @@ mod tests {
             address: "127.0.0.1:5226",
             error: None,
             status: &status,
+            totals_scope: "",
             before: Some((Duration::from_secs(2), &before)),
             order: Order::Queue,
             locks: &locks,

@@ -10,10 +10,30 @@ use super::endpoint::AdminClient;
 use crate::exit::{Failure, NOT_ACQUIRED};
 use crate::values::span;
 
-/// The field of `/api/status` that tells whether a cluster node has the leader's lock figures.
+/// The fields of `/api/status` that only cluster nodes have.
 #[derive(Deserialize)]
-struct Scope {
+struct LeaderFigures {
     knows_locks: Option<bool>,
+    leader_totals: Option<Totals>,
+}
+
+/// A server's status, with the leader's figures in place of a follower's where they are known.
+pub(super) struct Figures {
+    pub(super) status: Status,
+    /// The suffix that says which node `status.totals` describes.
+    pub(super) totals_scope: &'static str,
+    knows_locks: bool,
+}
+
+impl Figures {
+    /// Parses the response of `/api/status`.
+    pub(super) fn parse(endpoint: &AdminClient, body: &str) -> Result<Self, Failure> {
+        let (mut status, leader): (Status, LeaderFigures) = (endpoint.parse(body)?, endpoint.parse(body)?);
+        let is_leading = status.node.as_ref().is_none_or(|node| node.is_leading);
+        let totals_scope = if leader.leader_totals.is_some() { " (leader)" } else { node_local(&status) };
+        status.totals = leader.leader_totals.unwrap_or(status.totals);
+        Ok(Self { status, totals_scope, knows_locks: leader.knows_locks.unwrap_or(is_leading) })
+    }
 }
 
 /// Prints the server's status and returns the exit code.
@@ -24,10 +44,8 @@ pub(crate) fn status(args: &StatusArgs) -> Result<u8, Failure> {
     if args.json {
         output(format_args!("{}\n", body.trim_end()))?;
     } else {
-        let Scope { knows_locks } = endpoint.parse(&body)?;
-        let knows_locks =
-            knows_locks.unwrap_or_else(|| status.node.as_ref().is_none_or(|node| node.is_leading));
-        output(format_args!("{}{}", render(&status, knows_locks), diagnostics::lines(&diagnostics)))?;
+        let figures = Figures::parse(&endpoint, &body)?;
+        output(format_args!("{}{}", render(&figures), diagnostics::lines(&diagnostics)))?;
     }
     Ok(if status.is_ready { 0 } else { NOT_ACQUIRED })
 }
@@ -43,7 +61,7 @@ pub(super) const fn node_local(status: &Status) -> &'static str {
     if status.node.is_some() { " (this node)" } else { "" }
 }
 
-fn render(status: &Status, knows_locks: bool) -> String {
+fn render(Figures { status, totals_scope, knows_locks }: &Figures) -> String {
     let here = node_local(status);
     let gate = |gate: &Gate| {
         if !knows_locks {
@@ -71,8 +89,8 @@ fn render(status: &Status, knows_locks: bool) -> String {
         "ticketing    {}, {}\n{}locks        {}\nwaiting      {}{}\nin flight    {}\n\
          connections  {}, {} unauthenticated{here}\nlast token   {}\n{}\
          acquires     {granted_at_once} granted immediately, {granted_after_wait} after waiting, \
-         {timed_out} timed out, {busy} rejected as busy{here}\n\
-         holds        {released} released, {expired} expired, {broken} broken{here}\n",
+         {timed_out} timed out, {busy} rejected as busy{totals_scope}\n\
+         holds        {released} released, {expired} expired, {broken} broken{totals_scope}\n",
         status.version,
         readiness(status),
         node.unwrap_or_default(),

@@ -16,11 +16,12 @@ use crossterm::terminal::{
 };
 use crossterm::{execute, queue};
 use signal_hook::consts::{SIGHUP, SIGTERM};
-use ticketing_program::admin::{Labeled, LabeledLocks, Lock, ReservedKey, Status, Totals};
+use ticketing_program::admin::{Labeled, LabeledLocks, Lock, ReservedKey, Totals};
 
 use super::args::{Order, TopArgs};
 use super::endpoint::AdminClient;
 use super::screen::{RESERVED_ROWS, View, lines};
+use super::status::Figures;
 use crate::exit::{self, Failure, SYSTEM};
 
 /// The refresh interval.
@@ -36,7 +37,7 @@ type Query = (Order, u16);
 /// The server's state at one instant.
 struct Sample {
     at: Instant,
-    status: Status,
+    figures: Figures,
     locks: Vec<Labeled<Lock>>,
     reserved: Vec<ReservedKey>,
 }
@@ -67,9 +68,18 @@ pub(crate) fn top(args: &TopArgs) -> Result<u8, Failure> {
         if needs_redraw {
             let (columns, rows) = size().map_err(failed)?;
             let since = before.as_ref().map(|(then, totals)| (sample.at - *then, totals));
-            let Sample { status, locks, reserved, .. } = &sample;
+            let Sample { figures: Figures { status, totals_scope, .. }, locks, reserved, .. } = &sample;
             let error = error.as_deref();
-            let view = View { address: &address, error, status, before: since, order, locks, reserved };
+            let view = View {
+                address: &address,
+                error,
+                status,
+                totals_scope,
+                before: since,
+                order,
+                locks,
+                reserved,
+            };
             terminal.draw(&lines(&view, columns, rows)).map_err(failed)?;
             needs_redraw = false;
         }
@@ -85,7 +95,7 @@ pub(crate) fn top(args: &TopArgs) -> Result<u8, Failure> {
             error = answer
                 .map(|new| {
                     let old = std::mem::replace(&mut sample, new);
-                    before = Some((old.at, old.status.totals));
+                    before = Some((old.at, old.figures.status.totals));
                 })
                 .err()
                 .map(|failure| failure.message);
@@ -116,11 +126,11 @@ fn spawn_poller(endpoint: AdminClient) -> (Sender<Query>, Receiver<Result<Sample
 }
 
 fn fetch(endpoint: &AdminClient, (order, limit): Query) -> Result<Sample, Failure> {
-    let status = endpoint.fetch("/api/status")?;
+    let figures = Figures::parse(endpoint, &endpoint.get("/api/status")?)?;
     let at = Instant::now();
     let LabeledLocks { locks, reserved, .. } =
         endpoint.fetch(&format!("/api/locks?holds=all&limit={limit}&order={}", order.as_str()))?;
-    Ok(Sample { at, status, locks, reserved })
+    Ok(Sample { at, figures, locks, reserved })
 }
 
 /// The action bound to a key.

@@ -1,6 +1,6 @@
 //! A three-node cluster survives the loss of any one node (`CL-1`, `CL-11`).
 
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
 use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -278,7 +278,6 @@ fn a_follower_shows_and_breaks_the_locks_of_the_leader() {
         command.args(rest.split_whitespace()).args(["--admin", &endpoint]).output().expect("it starts")
     };
     eventually("the leader's figures", || stdout(&ask("status")).contains("\nlocks        1 of "));
-    assert!(stdout(&ask("status")).contains(" 0 released, 0 expired, 0 broken (this node)\n"));
     for line in ["locks list", "locks list --order age", "locks show held"] {
         assert!(stdout(&ask(line)).contains(&token), "{line}: {:?}", ask(line));
     }
@@ -286,6 +285,15 @@ fn a_follower_shows_and_breaks_the_locks_of_the_leader() {
     assert_exit(&ask("locks break held --yes --token 1"), 75, "no longer holds the lock");
     assert_exit(&ask("locks break held --yes"), 0, "");
     assert!(stdout(&ask("locks recent")).contains(&token));
+    assert!(stdout(&ask("status")).contains(" 0 expired, 1 broken (leader)\n"));
+    let mut events = BufReader::new(TcpStream::connect(&endpoint).expect("connected"));
+    events.get_mut().write_all(b"GET /api/events HTTP/1.0\r\nHost: localhost\r\n\r\n").expect("sent");
+    let mut events = events
+        .lines()
+        .map_while(Result::ok)
+        .take(60)
+        .filter_map(|line| serde_json::from_str::<serde_json::Value>(line.strip_prefix("data: ")?).ok());
+    assert!(events.any(|event| event["leader_recent"]["broken"] == 1), "the web UI has the leader's history");
     assert_exit(&cluster.ask("acquire", &["-n", "held"]), 0, "");
 
     for (at, node) in cluster.nodes.iter_mut().enumerate() {

@@ -77,6 +77,19 @@ fn holds_beyond_a_page_are_fetched() {
 }
 
 #[test]
+fn every_reader_blocks_a_writer() {
+    let fixture = AdminServer::start(&[]);
+    for _ in 0..3 {
+        acquire(&fixture.server, &["--shared", "catalog"]);
+    }
+    let blocks = || column(&fixture.objects(&["locks", "list", "--json"]), "blocks_queue");
+    assert_eq!(blocks(), json!([false, false, false]));
+    let _writer = queue(&fixture.server, "catalog", &[]);
+    assert_eq!(blocks(), json!([true, true, true]));
+    assert_eq!(stdout(&fixture.run(&["locks", "show", "catalog"])).matches("blocks   the queue").count(), 3);
+}
+
+#[test]
 fn waiters_on_a_reserved_key_are_listed() {
     let fixture = AdminServer::start(&[]);
     acquire(&fixture.server, &["users"]);

@@ -69,15 +69,17 @@ pub trait Overseen: Send + Sync {
         let mut holder = Holder::new(hold.token);
         holder.label = label.unwrap_or_default();
         let hold = (hold, holder);
+        let waiting = hold.0.waiters;
         let is_selected = hold.0.token.value() > selection.after && selection.holds > 0;
         Some(KeyView {
             holder_count: 1,
-            waiting: hold.0.waiters,
-            blocker: (hold.0.waiters > 0).then(|| hold.clone()),
+            waiting,
+            blocker: (waiting > 0).then(|| hold.clone()),
             holds: is_selected.then(|| hold.clone()).into_iter().collect(),
             oldest: Some(hold),
             waiters: waiters.into_iter().map(|waiter| (waiter, Limit::EXCLUSIVE)).collect(),
             needs: Vec::new(),
+            first_limit: (waiting > 0).then_some(Limit::EXCLUSIVE),
         })
     }
 
@@ -185,7 +187,7 @@ pub struct KeyView {
     pub oldest: Option<(HoldView, Holder)>,
     /// The selected holds, oldest first.
     pub holds: Vec<(HoldView, Holder)>,
-    /// The hold that blocks the waiters, if there are any (`SH-13`).
+    /// One of the holds that block the waiters, if there are any (`SH-13`).
     pub blocker: Option<(HoldView, Holder)>,
     /// The number of waiters.
     pub waiting: u32,
@@ -193,13 +195,16 @@ pub struct KeyView {
     pub waiters: Vec<(Labeled<WaiterView>, Limit)>,
     /// The other keys that the first waiter is waiting for.
     pub needs: Vec<Key>,
+    /// The limit of the first waiter.
+    first_limit: Option<Limit>,
 }
 
 impl KeyView {
     /// Implements [`Overseen::describe`], for adapters.
     #[must_use]
     pub fn new(locks: &impl Oversight, now: Instant, key: KeyRef<'_>, selection: Selection) -> Option<Self> {
-        let (cause, waiters) = locks.queue(now, key, selection.waiters)?;
+        let (cause, waiters) = locks.queue(now, key, selection.waiters.max(1))?;
+        let first_limit = waiters.first().map(|&(_, limit)| limit);
         let labels = locks.waiter_labels(key, selection.waiters).into_iter().chain(std::iter::repeat(None));
         let first_after = |token| locks.holders(now, key, token, 1).pop();
         let blocker = cause.holder.filter(|_| cause.waiting > 0).and_then(|holder| {
@@ -213,10 +218,17 @@ impl KeyView {
             holds: locks.holders(now, key, selection.after, selection.holds),
             blocker,
             waiting: cause.waiting,
-            waiters: waiters.collect(),
+            waiters: waiters.take(selection.waiters).collect(),
             needs: locks.needs(key),
+            first_limit,
         };
         (view.oldest.is_some() || view.waiting > 0).then_some(view)
+    }
+
+    /// Returns whether `holder` keeps the first waiter from a grant: the limit of either is reached (`SH-2`).
+    #[must_use]
+    pub fn is_blocked_by(&self, holder: &Holder) -> bool {
+        self.first_limit.is_some_and(|limit| limit.get().min(holder.limit.get()) <= self.holder_count)
     }
 }
 

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::cluster::{Clustered, NotDone};
 use super::error::{ApiError, Result, internal, unavailable};
 use super::locks::{LockRequest, LockService, Reply, to_json};
-use super::schema::{Status, Usage};
+use super::schema::{LeaderFigures, Status, Usage};
 
 /// How long a follower's status waits for the leader's figures. Status must work during an outage too.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -57,19 +57,24 @@ impl LockTable {
         })
     }
 
-    /// On a follower, replaces the lock figures of `status` with the leader's. Returns whether `status` then
-    /// describes the lock table, or `None` on a standalone server.
-    pub(super) async fn complete(&self, status: &mut Status) -> Option<bool> {
-        self.node.as_ref()?;
-        if self.local.why_elsewhere().is_none() {
-            return Some(true);
+    /// On a follower, replaces the lock figures of `status` with the leader's. Returns the leader's other figures.
+    pub(super) async fn complete(&self, status: &mut Status) -> LeaderFigures {
+        let known = |leader_totals, leader_recent| LeaderFigures {
+            knows_locks: Some(true),
+            leader_totals,
+            leader_recent,
+        };
+        if self.node.is_none() {
+            return LeaderFigures::default();
+        } else if self.local.why_elsewhere().is_none() {
+            return known(Some(status.totals.clone()), None);
         }
         let usage = timeout(USAGE_TIMEOUT, self.ask_once(LockRequest::Usage)).await.ok().and_then(Result::ok);
         let Some(usage) = usage.and_then(|usage| serde_json::from_str::<Usage>(&usage).ok()) else {
-            return Some(false);
+            return LeaderFigures { knows_locks: Some(false), ..LeaderFigures::default() };
         };
         (status.keys, status.waiters, status.acquires) = (usage.keys, usage.waiters, usage.acquires);
         status.oldest_wait_seconds = usage.oldest_wait_seconds;
-        Some(true)
+        known(usage.totals, usage.recent)
     }
 }

@@ -37,7 +37,7 @@ pub struct Sharing {
     pub renews: bool,
     /// The key's number of holds.
     pub holder_count: u16,
-    /// Whether the key has waiters, and this is the hold that blocks them (`SH-13`).
+    /// Whether the key has waiters, and the limit of this hold or of the first waiter is reached (`SH-2`).
     pub blocks_queue: bool,
     /// Whether newer holds of the key were left out after this one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

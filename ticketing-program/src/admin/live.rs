@@ -19,7 +19,7 @@ use super::forward::LockTable;
 use super::history::History;
 use super::labeled::KeyDetails;
 use super::locks::{LockRequest, to_json};
-use super::schema::{Recent, Status};
+use super::schema::{LeaderFigures, Recent, Status};
 use super::view;
 
 /// The maximum number of event streams. It leaves most admin connections free for probes, scrapes and the
@@ -34,9 +34,8 @@ const SCAN_DUTY_DIVISOR: u32 = 10;
 struct Event {
     #[serde(flatten)]
     status: Status,
-    /// On a cluster node, whether the lock figures of `status` are the leader's.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    knows_locks: Option<bool>,
+    #[serde(flatten)]
+    leader: LeaderFigures,
     /// This process's activity in the last five minutes, or since the server started.
     recent: Recent,
     /// The longest queues, each with its first waiters.
@@ -104,17 +103,20 @@ pub(super) async fn run(state: Arc<State>) {
         }
         let (overview, node) = state.snapshot();
         let recent = history.record(&overview);
+        if let Some(service) = state.node.as_ref().and_then(|node| node.lock_service()) {
+            service.recent.send_replace(Some(recent.clone()));
+        }
         if state.live.events.receiver_count() == 0 {
             queues.clear();
             continue;
         }
         let mut status = view::status(&overview, node, state.credentials().certificate_end);
-        let knows_locks = state.locks.complete(&mut status).await;
+        let leader = state.locks.complete(&mut status).await;
         match status.waiters.used {
             0 => queues.clear(),
             _ => queues.refresh(&state.locks).await,
         }
-        state.live.publish(&Event { status, knows_locks, recent, queues: queues.longest.clone() });
+        state.live.publish(&Event { status, leader, recent, queues: queues.longest.clone() });
     }
 }
 

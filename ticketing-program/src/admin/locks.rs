@@ -10,14 +10,14 @@ use ticketing_host::server::{Overseen, Selection};
 use ticketing_proto::id::Token;
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::server::NotReady;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use super::error::{ApiError, Result, bad_request, internal, unavailable};
 use super::labeled::{KeyDetails, LabeledLocks, ReservedKey};
 use super::scan::{self, Entry, Filter, Order};
-use super::schema::{Break, Broken, EndedHolds};
+use super::schema::{Break, Broken, EndedHolds, Recent, Usage};
 use super::view::{self, names};
 use crate::escape::EscapedKey;
 
@@ -76,13 +76,15 @@ pub(super) type Reply = std::result::Result<String, (u16, String)>;
 pub struct LockService {
     server: Arc<dyn Overseen>,
     scans: Arc<Semaphore>,
+    /// The latest summary of this server's admin API, for followers.
+    pub(super) recent: watch::Sender<Option<Recent>>,
 }
 
 impl LockService {
     /// Creates the service for `server`, which need not have an admin API of its own.
     #[must_use]
     pub fn new(server: Arc<dyn Overseen>) -> Self {
-        Self { server, scans: Arc::new(Semaphore::new(MAX_SCANS)) }
+        Self { server, scans: Arc::new(Semaphore::new(MAX_SCANS)), recent: watch::Sender::default() }
     }
 
     /// Answers a request that a follower sent through [`Clustered::ask_leader`](super::Clustered::ask_leader).
@@ -123,7 +125,10 @@ impl LockService {
                 let ended = server.lost_holds().ok_or_else(untracked)?.iter().map(view::ended).collect();
                 Ok(to_json(&EndedHolds { ended }))
             }
-            LockRequest::Usage => Ok(to_json(&view::usage(&server.overview()))),
+            LockRequest::Usage => {
+                let recent = self.recent.borrow().clone();
+                Ok(to_json(&Usage { recent, ..view::usage(&server.overview()) }))
+            }
             LockRequest::Show(Showing { key, has_all, after, limit }) => {
                 let name = parse_key(&key)?;
                 let found =

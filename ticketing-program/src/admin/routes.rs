@@ -27,7 +27,7 @@ use super::gate::{check_host, check_page, check_token};
 use super::live::MAX_STREAMS;
 use super::locks::{Listing, LockRequest, Showing, to_json, truncated};
 use super::scan::{Filter, Order};
-use super::schema::{Connection, Connections, Fault, FullStatus};
+use super::schema::{Connection, Connections, Fault, FullStatus, LeaderFigures};
 use super::view::{self, peer_of};
 use super::{State, web};
 
@@ -104,10 +104,10 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
         "/api/status" => {
             let (overview, node) = state.snapshot();
             let mut status = view::status(&overview, node, credentials.certificate_end);
-            let knows_locks = state.locks.complete(&mut status).await;
+            let leader = LeaderFigures { leader_recent: None, ..state.locks.complete(&mut status).await };
             let status = Diagnosed::new(status, state.diagnostics().into_iter().collect());
             let is_joint = state.node.as_ref().map(|node| node.is_joint());
-            json(StatusCode::OK, &FullStatus { status, is_joint, knows_locks })
+            json(StatusCode::OK, &FullStatus { status, is_joint, leader })
         }
         "/api/events" => {
             let events = state.live.subscribe(state, exchange.clone()).ok_or_else(|| {

@@ -183,9 +183,21 @@ pub(super) struct FullStatus {
     /// On a cluster node, whether a membership change is in joint consensus.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) is_joint: Option<bool>,
-    /// On a cluster node, whether the figures of [`Usage`] are the leader's.
+    #[serde(flatten)]
+    pub(super) leader: LeaderFigures,
+}
+
+/// What a cluster node knows of the leader's figures. A standalone server has none of these fields.
+#[derive(Clone, PartialEq, Default, Debug, Serialize)]
+pub(super) struct LeaderFigures {
+    /// Whether the lock figures of [`Status`] are the leader's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) knows_locks: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) leader_totals: Option<Totals>,
+    /// The leader's history. Only the events of a follower have it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) leader_recent: Option<Recent>,
 }
 
 /// The fields of [`Status`] that describe the lock table, which a follower gets from the leader.
@@ -195,6 +207,10 @@ pub(super) struct Usage {
     pub(super) waiters: Gate,
     pub(super) acquires: Gate,
     pub(super) oldest_wait_seconds: Option<f64>,
+    /// Missing from a leader of release 0.1.3.
+    pub(super) totals: Option<Totals>,
+    /// Also missing from a leader without an admin API, which keeps no history.
+    pub(super) recent: Option<Recent>,
 }
 
 /// The usage of an admission limit.
@@ -229,7 +245,7 @@ pub struct Totals {
     pub wait_seconds: f64,
 }
 
-#[derive(Clone, PartialEq, Debug, Serialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct Recent {
     /// The length of the period that this summary covers.
     pub(super) seconds: f64,
@@ -244,7 +260,7 @@ pub(super) struct Recent {
 }
 
 /// Wait time percentiles, in seconds, of acquires that were granted after queueing.
-#[derive(Clone, PartialEq, Debug, Serialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct Waits {
     /// The number of such acquires.
     pub(super) count: u64,
@@ -254,7 +270,7 @@ pub(super) struct Waits {
 }
 
 /// Time series for the web UI, oldest value first.
-#[derive(Clone, PartialEq, Debug, Serialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct Graphs {
     pub(super) step_seconds: u64,
     pub(super) granted_per_second: Vec<f64>,

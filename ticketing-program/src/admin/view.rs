@@ -49,7 +49,7 @@ fn shared_view(server: &dyn Overseen, key: &KeyView, (hold, holder): &(HoldView,
         limit: holder.limit.get(),
         renews: holder.renews,
         holder_count: key.holder_count,
-        blocks_queue: key.blocker.as_ref().is_some_and(|(blocker, _)| blocker.token == hold.token),
+        blocks_queue: key.is_blocked_by(holder),
         has_more: false,
     };
     Labeled { sharing: Some(sharing), ..lock_view(server, hold, Some(&holder.label)) }
@@ -124,12 +124,26 @@ pub(super) fn usage(overview: &Overview) -> Usage {
         waiters: gate(overview.usage.waiters),
         acquires: gate(overview.usage.acquires),
         oldest_wait_seconds: overview.oldest_wait.map(seconds),
+        totals: Some(totals(overview)),
+        recent: None,
+    }
+}
+
+fn totals(Overview { statistics: stats, .. }: &Overview) -> Totals {
+    Totals {
+        granted_at_once: stats.granted_at_once,
+        granted_after_wait: stats.granted_waiters,
+        timed_out: stats.timed_out,
+        busy: stats.busy,
+        released: stats.released,
+        expired: stats.expired,
+        broken: stats.broken,
+        wait_seconds: stats.waits.sum(),
     }
 }
 
 pub(super) fn status(overview: &Overview, node: Option<NodeView>, certificate_end: Option<u64>) -> Status {
-    let Usage { keys, waiters, acquires, oldest_wait_seconds } = usage(overview);
-    let stats = &overview.statistics;
+    let Usage { keys, waiters, acquires, oldest_wait_seconds, .. } = usage(overview);
     let (is_ready, reason) = readiness(overview.readiness, node.as_ref());
     Status {
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -144,16 +158,7 @@ pub(super) fn status(overview: &Overview, node: Option<NodeView>, certificate_en
         last_token: overview.last_token,
         certificate_end: certificate_end.map(utc),
         node: node.map(|node| node.status),
-        totals: Totals {
-            granted_at_once: stats.granted_at_once,
-            granted_after_wait: stats.granted_waiters,
-            timed_out: stats.timed_out,
-            busy: stats.busy,
-            released: stats.released,
-            expired: stats.expired,
-            broken: stats.broken,
-            wait_seconds: stats.waits.sum(),
-        },
+        totals: totals(overview),
     }
 }
 

@@ -32,6 +32,9 @@ let target = null;
 
 /** Returns whether a lock has no hold, and is reserved for a multi-key acquire. */
 export const isReserved = (lock) => lock.token === undefined;
+
+/** Returns whether a key has several holds, and they reach the limit of its first waiter. */
+export const isBlockedByAll = ({ holder_count, queue: [first] }) => holder_count > 1 && first && (first.requested_limit ?? 1) <= holder_count;
 const isShared = (lock) => lock.holder_count > 1;
 
 /** Describes what a reserved key is waiting for. */
@@ -147,6 +150,7 @@ async function reloadOpened() {
 
 function factsOf(lock) {
   if (isReserved(lock)) return [["State", `Free, but ${reservation(lock)}`]];
+  if (isBlockedByAll(lock)) return [["Queue blocked by", `${count(lock.holder_count)} holders`]];
   if (isShared(lock)) return lock.blocker ? [["Queue blocked by", `${displayName(lock.blocker)} (token ${lock.blocker.token})`]] : [];
   const facts = [
     ["Held by", addressOf(lock)],

@@ -4,7 +4,7 @@ import {
   count, displayName, draw, duration, fillCells, find, make,
   plural, renderList, showMessage, timeOfDay, write,
 } from "./elements.js";
-import { isReserved, keyButton, refreshLocks, refreshOpened, reservation } from "./locks.js";
+import { isBlockedByAll, isReserved, keyButton, refreshLocks, refreshOpened, reservation } from "./locks.js";
 import { refreshRecent } from "./recent.js";
 import { ApiError, events, getJson, hasToken, useToken, whenVisible } from "./server.js";
 
@@ -20,7 +20,8 @@ function show(server) {
   // Reload after a server upgrade, because the scripts may no longer match the API.
   version ??= server.version;
   if (server.version !== version) location.reload();
-  const { node, recent } = server;
+  const { node } = server;
+  const recent = server.leader_recent ?? server.recent;
   setBadge(server.is_ready ? "Ready" : "Not ready", server.is_ready ? "good" : "bad");
   const about = [`version ${server.version}`];
   if (node) about.unshift(`node ${node.id}`);
@@ -29,9 +30,10 @@ function show(server) {
   document.title = `${server.is_ready ? "" : "Not ready: "}Ticketing`;
 
   const knowsLocks = server.knows_locks ?? true;
-  // A follower gets the locks and waiters from the leader. Its counters and history are its own.
+  // Only the leader grants locks, so a follower shows the leader's figures when it can get them.
+  const isOwnHistory = node && !node.is_leading && !server.leader_recent;
   const here = node ? " on this node" : "";
-  for (const id of ["keys-graph", "waiters-graph"]) find(id).style.visibility = node && !node.is_leading ? "hidden" : "";
+  for (const id of ["keys-graph", "waiters-graph"]) find(id).style.visibility = isOwnHistory ? "hidden" : "";
   write(find("keys"), knowsLocks ? count(server.keys.used) : "–");
   write(find("last-token"), `last token ${server.last_token}`);
   write(find("waiters"), knowsLocks ? count(server.waiters.used) : "–");
@@ -40,7 +42,7 @@ function show(server) {
   const rate = recent.granted_per_second;
   write(find("grants"), rate < 10 ? rate : count(rate));
   const step = recent.graphs.step_seconds;
-  const period = `in the last ${duration(Math.ceil(recent.seconds / step) * step)}${here}`;
+  const period = `in the last ${duration(Math.ceil(recent.seconds / step) * step)}${isOwnHistory ? here : ""}`;
   write(find("period"), `graphs: ${period}`);
   write(find("wrong-period"), period);
   draw(find("keys-graph"), recent.graphs.keys);
@@ -93,6 +95,7 @@ function elsewhere({ leader }) {
 /** Describes what a lock's queue is waiting for. */
 function cause(lock) {
   if (isReserved(lock)) return reservation(lock);
+  if (isBlockedByAll(lock)) return `blocked by ${count(lock.holder_count)} holders`;
   const hold = lock.blocker ?? lock;
   const relation = lock.blocker ? `${count(lock.holder_count)} holders · blocked by` : "held by";
   return `${relation} ${displayName(hold)} for ${duration(hold.held_seconds)}`;
