@@ -49,6 +49,8 @@ pub(crate) struct Log {
     len: Arc<AtomicU64>,
     /// The latency from appending entries until they are durable.
     writes: Arc<Mutex<Histogram>>,
+    /// Set only for openraft's test suite, which reads purged ranges.
+    pub(crate) allows_gaps: bool,
     /// Declared last, so that [`Closed`] resolves only after the journal is dropped.
     _open: mpsc::Sender<Infallible>,
 }
@@ -67,7 +69,7 @@ impl Log {
         let (open, closed) = mpsc::channel(1);
         let journal = Arc::new(Mutex::new(journal));
         let (syncs, len, writes) = Default::default();
-        (Self { journal, syncs, watermark, len, writes, _open: open }, Closed(closed))
+        (Self { journal, syncs, watermark, len, writes, allows_gaps: false, _open: open }, Closed(closed))
     }
 
     /// Returns the log's size in bytes and its write latencies.
@@ -87,11 +89,19 @@ impl Log {
         }
     }
 
-    fn read(&self, range: Range<u64>, at_most: usize) -> io::Result<Vec<RaftEntry>> {
-        let journal = self.journal();
+    /// Returns the first entries of `range`, or `None` if they were purged and later ones remain.
+    fn read(&self, range: Range<u64>, at_most: usize) -> io::Result<Option<Vec<RaftEntry>>> {
+        let (journal, start) = (self.journal(), range.start);
         let records = self.run_io(|| journal.read(range, at_most))?;
         drop(journal);
-        records.into_iter().map(|record| to_raft_entry(record).map_err(io::Error::other)).collect()
+        if !self.allows_gaps && records.first().is_some_and(|first| first.place.index != start) {
+            return Ok(None);
+        }
+        records
+            .into_iter()
+            .map(|record| to_raft_entry(record).map_err(io::Error::other))
+            .collect::<Result<_, _>>()
+            .map(Some)
     }
 }
 
@@ -112,18 +122,21 @@ impl RaftLogReader<TypeConfig> for Log {
         let start = match range.start_bound() {
             Bound::Included(&start) => start,
             Bound::Excluded(&before) => before + 1,
-            Bound::Unbounded => 0,
+            Bound::Unbounded => self.journal().ends().0.map_or(0, |purged| purged.index + 1),
         };
         let end = match range.end_bound() {
             Bound::Included(&last) => last + 1,
             Bound::Excluded(&end) => end,
             Bound::Unbounded => u64::MAX,
         };
-        self.read(start..end, usize::MAX)
+        self.read(start..end, usize::MAX)?
+            .ok_or_else(|| io::Error::other(format!("entry {start} was purged")))
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<RaftEntry>> {
-        self.read(start..end, MAX_READ)
+        // The replication of a deposed leader can race a purge. openraft would send a late range as if it began at
+        // `start`, and an error would stop the node. It sends an empty range as a heartbeat.
+        Ok(self.read(start..end, MAX_READ)?.unwrap_or_default())
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<RaftVote>> {

@@ -87,6 +87,8 @@ pub(crate) struct StateMachine {
     archive: Arc<Archive>,
     /// The applied entries that have not been passed to the archive yet.
     recent: Vec<Record>,
+    /// Set only for openraft's test suite, which applies entries out of sequence.
+    pub(crate) allows_gaps: bool,
 }
 
 impl StateView {
@@ -288,7 +290,7 @@ impl StateMachine {
         };
         let view = StateView::new(state, progress, archive.environment.clone());
         view.notify_restored();
-        Ok(Self { view, archive: Arc::new(archive), recent: Vec::new() })
+        Ok(Self { view, archive: Arc::new(archive), recent: Vec::new(), allows_gaps: false })
     }
 
     /// Returns a handle for reading the state.
@@ -299,6 +301,16 @@ impl StateMachine {
     /// Returns the last applied entry. At startup, that is the last one in the snapshot.
     pub(crate) fn applied(&self) -> Option<Place> {
         self.view.progress().applied
+    }
+
+    /// Fails unless `index` follows the last applied entry. openraft can let an apply overtake a queued snapshot
+    /// install, and skipping entries could grant a held lock.
+    fn check_is_next(&self, index: u64) -> io::Result<()> {
+        let next = self.applied().map_or(0, |applied| applied.index + 1);
+        if index == next || self.allows_gaps {
+            return Ok(());
+        }
+        Err(io::Error::other(format!("refusing to apply entry {index} instead of {next}; restart the node")))
     }
 }
 
@@ -318,6 +330,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut since_yield = 0;
         while let Some((entry, responder)) = entries.try_next().await? {
             let record = Record::from(entry);
+            self.check_is_next(record.place.index)?;
             let is_effective = self.view.apply(&record)?;
             since_yield += record.content.len();
             self.recent.push(record);
@@ -341,9 +354,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, _: &SnapshotMetaOf<TypeConfig>, snapshot: Bytes) -> io::Result<()> {
-        let archive = Arc::clone(&self.archive);
+        let (archive, applied) = (Arc::clone(&self.archive), self.applied().map(|applied| applied.index));
         let installed = self.view.environment.unblock(move || {
             let read = read(&snapshot, &archive.environment)?;
+            if read.1.applied.map(|last| last.index) < applied {
+                return Err(io::Error::other(
+                    "refusing a snapshot older than the applied state; restart the node",
+                ));
+            }
             archive.replace(&snapshot)?;
             Ok(read)
         });

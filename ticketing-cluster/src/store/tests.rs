@@ -1,5 +1,6 @@
 //! openraft's storage suite and crash recovery.
 
+mod order;
 mod released;
 mod watermark;
 
@@ -29,11 +30,20 @@ fn config(directory: &Path) -> NodeConfig {
     NodeConfig::new(cluster, 3, Storage::Directory(directory.to_owned()), None)
 }
 
+fn with_gaps<G>(guard: G, mut log: Log, mut machine: StateMachine) -> (G, Log, StateMachine) {
+    (log.allows_gaps, machine.allows_gaps) = (true, true);
+    (guard, log, machine)
+}
+
 struct InMemory;
 
 impl StoreBuilder<TypeConfig, Log, StateMachine> for InMemory {
     async fn build(&self) -> Result<((), Log, StateMachine), StorageError<TypeConfig>> {
-        Ok(((), Log::new(Memory::default(), None).0, StateMachine::open(Archive::in_memory()).unwrap()))
+        Ok(with_gaps(
+            (),
+            Log::new(Memory::default(), None).0,
+            StateMachine::open(Archive::in_memory()).unwrap(),
+        ))
     }
 }
 
@@ -43,7 +53,7 @@ impl StoreBuilder<TypeConfig, Log, StateMachine, TempDir> for OnDisk {
     async fn build(&self) -> Result<(TempDir, Log, StateMachine), StorageError<TypeConfig>> {
         let directory = tempfile::tempdir().unwrap();
         let Opened { log, machine, .. } = open(&config(directory.path())).await.unwrap();
-        Ok((directory, log, machine))
+        Ok(with_gaps(directory, log, machine))
     }
 }
 
