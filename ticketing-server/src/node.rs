@@ -81,9 +81,9 @@ pub(crate) async fn start(
     hooks.on_credentials(move |loaded, _| report_expiry(loaded));
     info!(node = id, "node started");
 
-    let view = AdminView::new(node.handle(), runtime.clone(), v3_fingerprint);
-    hooks.node = Some(Arc::new(view));
-    admin::accept_lock_requests(&node.handle(), LockService::new(server.handle().overseen()));
+    let service = LockService::new(server.handle().overseen());
+    admin::accept_lock_requests(&node.handle(), service.clone());
+    hooks.node = Some(Arc::new(AdminView::new(node.handle(), runtime.clone(), service, v3_fingerprint)));
     Ok((server, StartedNode { node, server: node_server, runtime: runtime.clone(), start }))
 }
 

@@ -255,3 +255,30 @@ fn a_new_cluster_continues_standalone_tokens_after_the_leases_expire() {
     std::fs::write(file, bytes).expect("it can be written");
     assert_eq!(check().status.code(), Some(71), "{}", stderr(&check()));
 }
+
+#[test]
+fn status_says_which_nodes_a_new_cluster_is_waiting_for() {
+    let cluster = Cluster::empty(3);
+    let _first = cluster.node(1);
+    // Node 2's peer address is the client port of a server, and node 3 is not running.
+    let _other = Server::at(&cluster.peer(2), &[]);
+    eventually("the diagnosis", || {
+        let output = cluster.operate(1, &["status"]);
+        let text = stdout(&output);
+        assert!(!output.status.success() && !text.contains("not a member"), "{text}");
+        let wrong_port =
+            format!("node 2 at {}: the remote end does not use the Ticketing peer", cluster.peer(2));
+        text.contains(&wrong_port) && text.contains(&format!("node 3 at {}: ", cluster.peer(3)))
+    });
+}
+
+#[test]
+fn adding_a_node_by_another_port_names_the_mistake() {
+    let cluster = Cluster::empty(1);
+    let _node = cluster.node(1);
+    cluster.acquire("ready");
+    for port in [cluster.address(1), cluster.endpoint(1)] {
+        let output = cluster.operate(1, &["add", "2", &port, "--yes"]);
+        assert!(stderr(&output).contains("check that the address is a peer port"), "{output:?}");
+    }
+}

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::Raft;
+use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::config::NodeAddresses;
@@ -21,7 +22,7 @@ const JOIN_HINT_AFTER: u32 = 8;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs until this node belongs to a cluster. Returns an error message if the node turns out to have lost its
-/// state.
+/// state. Meanwhile, `warning` says what the node is waiting for.
 ///
 /// The node with the lowest id bootstraps the cluster, once all listed nodes are reachable, have no state and
 /// list the same nodes. A cluster is therefore bootstrapped only once: a member that later starts without
@@ -31,6 +32,7 @@ pub(super) async fn run(
     raft: Raft<TypeConfig, StateMachine>,
     connector: Arc<PeerConnector>,
     candidate: Arc<Candidate>,
+    warning: watch::Sender<Option<String>>,
 ) -> Option<String> {
     let me = connector.handshake.me.id;
     let is_first_node = candidate.initial_members.first().is_some_and(|&(first, ..)| first == me);
@@ -42,7 +44,7 @@ pub(super) async fn run(
             Ok(members) => match raft.initialize(members).await {
                 Ok(()) => {
                     tracing::info!(cluster = %connector.handshake.cluster, "bootstrapped the cluster");
-                    return None;
+                    break;
                 }
                 Err(error) => error.to_string(),
             },
@@ -63,10 +65,12 @@ pub(super) async fn run(
         };
         if blocker != logged {
             tracing::info!(waiting_for = %blocker, "this node has not joined a cluster yet");
+            warning.send_replace(Some(format!("waiting to join a cluster: {blocker}")));
             logged = blocker;
         }
         sleep(RETRY_INTERVAL).await;
     }
+    warning.send_replace(None);
     None
 }
 
@@ -100,7 +104,8 @@ async fn collect_members(
     let Candidate { member, initial_members, .. } = candidate;
     let me = connector.handshake.me.id;
     let mut members = BTreeMap::new();
-    let mut blocker = candidate.check_bootstrap().map_err(|why| format!("this node: {why}"));
+    let mut blockers =
+        Vec::from_iter(candidate.check_bootstrap().err().map(|why| format!("this node: {why}")));
     for (id, peer, _) in initial_members {
         if *id == me {
             members.insert(me, member.clone());
@@ -119,12 +124,14 @@ async fn collect_members(
             Err(HandshakeError::WithoutState(_)) => return Err(Blocker::LostState),
             Err(error) => error.to_string(),
         };
-        blocker = blocker.and(Err(format!("node {id} at {peer}: {reason}")));
+        blockers.push(format!("node {id} at {peer}: {reason}"));
     }
-    blocker.map_err(Blocker::NotReady)?;
+    if !blockers.is_empty() {
+        return Err(Blocker::NotReady(blockers.join("; ")));
+    }
     match initial_members.first() {
         Some((first, ..)) if !is_first_node => {
-            Err(Blocker::NotReady(format!("node {first} to bootstrap the cluster")))
+            Err(Blocker::NotReady(format!("node {first} has yet to bootstrap the cluster")))
         }
         _ => Ok(members),
     }

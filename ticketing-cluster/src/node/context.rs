@@ -38,6 +38,8 @@ pub(super) struct NodeContext {
     pub(super) peer_time: Mutex<PeerTime>,
     /// The warning about a leader that this node cannot connect to.
     pub(super) connect_failure: Mutex<Option<String>>,
+    /// The warning that says what this node is waiting for, until it joins a cluster.
+    pub(super) join_blocker: watch::Sender<Option<String>>,
     pub(super) certificates: watch::Sender<CertificateExpiry>,
     /// Cancelled once the role is final.
     pub(super) stopped: CancellationToken,

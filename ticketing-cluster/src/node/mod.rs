@@ -186,6 +186,7 @@ impl Node {
             drifts: Default::default(),
             peer_time: Default::default(),
             connect_failure: Default::default(),
+            join_blocker: watch::Sender::default(),
             certificates: watch::Sender::default(),
             membership_lock: tokio::sync::Mutex::new(()),
         });
@@ -242,10 +243,11 @@ impl Node {
         tasks.spawn(log.clone().keep_watermark_durable(config.environment.clone()));
         tasks.spawn(timers::run(raft.clone(), log, Arc::clone(&connector), timing, config.environment));
         let (report_fatal, fatal_error) = oneshot::channel();
+        let join_blocker = context.join_blocker.clone();
         tasks.spawn(async move {
             let why = tokio::select! {
                 biased;
-                Some(why) = bootstrap::run(raft.clone(), Arc::clone(&connector), candidate) => why,
+                Some(why) = bootstrap::run(raft.clone(), Arc::clone(&connector), candidate, join_blocker) => why,
                 () = state_lost.notified() => bootstrap::lost_state_message(&connector),
             };
             drop(report_fatal.send(why));

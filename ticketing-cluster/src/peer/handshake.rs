@@ -25,7 +25,7 @@ use hmac::Mac as _;
 use serde::{Deserialize, Serialize};
 use ticketing_proto::wire::auth::Secret;
 use tokio::time::timeout;
-use tokio_util::codec::{Framed, LengthDelimitedCodec};
+use tokio_util::codec::{Framed, LengthDelimitedCodec, LengthDelimitedCodecError};
 use tokio_util::sync::CancellationToken;
 
 use super::message::{MAX_MESSAGE, decode, encode};
@@ -41,8 +41,8 @@ const MAX_HANDSHAKE_MESSAGE: usize = 1024;
 /// The timeout for each round trip while connecting.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) const NOT_A_PEER: &str =
-    "the remote end does not use the Ticketing peer protocol; check the peer address and TLS settings";
+pub(super) const NOT_A_PEER: &str = "the remote end does not use the Ticketing peer protocol; check that the address is a peer port, not a \
+     client, HTTP or admin port, and that the TLS settings match";
 pub(super) const WRONG_SECRET: &str =
     "authentication failed: wrong cluster secret; use the same secret-file on all nodes";
 
@@ -336,7 +336,14 @@ pub(super) fn frames(stream: Stream) -> Frames {
 }
 
 async fn next(frames: &mut Frames) -> io::Result<BytesMut> {
-    frames.next().await.unwrap_or_else(|| Err(ErrorKind::UnexpectedEof.into()))
+    let frame = frames.next().await.unwrap_or_else(|| Err(ErrorKind::UnexpectedEof.into()));
+    // The first bytes of another protocol read as a length far above that of any handshake message.
+    frame.map_err(|error| {
+        match error.get_ref().is_some_and(|inner| inner.is::<LengthDelimitedCodecError>()) {
+            true => io::Error::new(ErrorKind::InvalidData, NOT_A_PEER),
+            false => error,
+        }
+    })
 }
 
 async fn reply(frames: &mut Frames) -> io::Result<BytesMut> {

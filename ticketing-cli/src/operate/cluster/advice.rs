@@ -23,10 +23,12 @@ pub(super) fn advice(cluster: &Cluster) -> Vec<Advice> {
     let silent: Vec<&Member> = voters.iter().copied().filter(|member| member.fault.is_some()).collect();
     let (there, needed) = (voters.len() - silent.len(), majority(voters.len()));
     let mut all = Vec::new();
-    let mut say = |is_fault, text| all.push(Advice { is_fault, text });
     if voters.is_empty() {
-        say(true, "This node has not joined a cluster yet. Check its log.".to_owned());
-    } else if there < needed && silent.iter().any(|member| has_expired(member)) {
+        // The queried node has not joined a cluster, which its own status explains.
+        return all;
+    }
+    let mut say = |is_fault, text| all.push(Advice { is_fault, text });
+    if there < needed && silent.iter().any(|member| has_expired(member)) {
         say(
             true,
             match cluster.leader {
@@ -112,7 +114,6 @@ pub(super) fn advice(cluster: &Cluster) -> Vec<Advice> {
         );
     }
     match voters.len() {
-        0 => {}
         1 => say(true, "The cluster has 1 voter, so stopping it loses quorum. Add two voters.".to_owned()),
         2 => say(true, "The cluster has 2 voters, so stopping either loses quorum. Add a third.".to_owned()),
         count if count.is_multiple_of(2) => {

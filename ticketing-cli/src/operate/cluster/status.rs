@@ -7,7 +7,7 @@
 use std::thread;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use ticketing_program::admin::{Cluster, Diagnosed, Member, NodeStatus};
+use ticketing_program::admin::{Cluster, Diagnosed, Diagnostics, Member, NodeStatus};
 use ticketing_program::output;
 
 use super::advice::{Advice, advice, unhealthy};
@@ -27,6 +27,8 @@ struct Local {
     node: Option<NodeStatus>,
     #[serde(default)]
     is_joint: bool,
+    #[serde(default)]
+    diagnostics: Vec<Diagnostics>,
 }
 
 /// Prints the cluster's state and returns the exit code.
@@ -101,7 +103,12 @@ const fn fault(text: String) -> Advice {
 
 /// Returns a fault that the leader's survey does not show.
 fn local_fault(local: &Local, cluster: &Cluster) -> Option<String> {
-    let id = local.node.as_ref()?.id;
+    let &NodeStatus { id, voters, .. } = local.node.as_ref()?;
+    if voters == 0 {
+        let warnings = local.diagnostics.iter().flat_map(|node| &node.warnings);
+        let causes: String = warnings.map(|warning| format!("\n  {warning}")).collect();
+        return Some(format!("Node {id}, the queried node, has not joined a cluster yet.{causes}"));
+    }
     if !cluster.members.iter().any(|member| member.id == id) {
         return Some(format!("Node {id}, the queried node, is not a member of the cluster. Query a member."));
     }
