@@ -369,12 +369,9 @@ fn fixture(name: &str) -> tempfile::TempDir {
 
 #[test]
 fn released_state_files_keep_their_tokens_and_quarantine() {
-    for (name, quarantine) in [
-        ("d60743c", secs(250)),
-        ("741c9fa-crash", secs(200)),
-        ("b4c5df6-crash", secs(240)),
-        ("55d642a7-crash", secs(250)),
-    ] {
+    for (name, quarantine) in
+        [("d60743c", secs(250)), ("741c9fa-crash", secs(200)), ("b4c5df6-crash", secs(240))]
+    {
         let dir = fixture(name);
         let expected = (1000 + (1 << 20), quarantine);
         assert_eq!(check(dir.path(), None), Ok(()), "{name}");
@@ -385,6 +382,17 @@ fn released_state_files_keep_their_tokens_and_quarantine() {
         let node = StandaloneState::open(dir.path()).expect("opened").expect("a standalone state");
         assert_eq!((node.first(None).expect("a token"), node.leases(MAX_LEASE)), expected, "{name}");
     }
+}
+
+#[test]
+fn a_released_state_file_with_an_identity_is_recognized_as_a_copy() {
+    let dir = fixture("55d642a7-crash");
+    let state = StateDir::open(dir.path()).expect("opened");
+    assert!(state.first(None).expect("a token") > 1000 + (1 << 20), "a copy skips ahead");
+    assert_eq!(state.earlier_leases(), secs(250));
+    let released = include_str!("../../tests/fixtures/55d642a7-crash/tokens");
+    let file = Some(FileId { inode: 5_490_605, born: Some(1_798_290_693_016_060_281) });
+    assert_eq!(State { tokens: 999 + (1 << 20), leases: 250, file }.encode(), released);
 }
 
 #[test]

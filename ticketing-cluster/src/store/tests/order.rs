@@ -41,7 +41,8 @@ async fn an_older_snapshot_replaces_neither_the_state_nor_the_latest_snapshot() 
 
 #[tokio::test]
 async fn a_read_never_starts_late_after_a_purge() {
-    let directory = directory_with(&records());
+    let directory = directory_with(&[]);
+    disk(directory.path(), BASE_LEVEL).append(records()).unwrap();
     let mut memory = Memory::default();
     memory.append(records()).unwrap();
     for mut log in [Log::new(memory, None).0, reopen(directory.path()).unwrap().log] {
