@@ -20,6 +20,7 @@ use ticketing_proto::key::Key;
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::watcher::Watcher;
+use super::balancer::Balancer;
 use super::clock::Clock;
 use super::job::{Job, Timeline};
 use super::model::Share;
@@ -48,6 +49,9 @@ pub(crate) struct Service {
     pub(crate) clock: Clock,
     /// All nodes, future ones included (`CL-19`).
     pub(crate) addresses: Vec<String>,
+    pub(crate) balancer: Balancer,
+    /// The node to which a forwarded client's only address leads while that node is ready.
+    pub(crate) home: Option<u64>,
     /// The number of initial members.
     pub(crate) nodes: u64,
     /// The number of clients and HTTP callers.
@@ -62,6 +66,11 @@ pub(crate) struct Service {
 }
 
 impl Service {
+    /// Returns the settings of a client whose only address leads to node `home`.
+    pub(crate) fn through(&self, home: u64) -> Self {
+        Self { addresses: vec!["balancer:5225".to_owned()], home: Some(home), ..self.clone() }
+    }
+
     pub(crate) fn pick_limit(&self, random: &mut Random) -> u16 {
         if self.limits.is_empty() { 1 } else { random.pick(&self.limits) }
     }
@@ -241,7 +250,8 @@ impl Client {
     fn handle(&mut self, event: Event) {
         match event {
             Event::Connect { connection, address } => {
-                let (net, address) = (self.service.net.clone(), self.service.addresses[address].clone());
+                let Service { net, addresses, balancer, home, .. } = self.service.clone();
+                let address = home.map_or_else(|| addresses[address].clone(), |home| balancer.resolve(home));
                 self.dialling.push(Box::pin(async move {
                     let dialled = timeout(CONNECT_TIMEOUT, Pipe::connect(&net, CLIENTS, &address)).await;
                     (connection, dialled.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())))
@@ -408,6 +418,8 @@ impl Client {
             Err(error) => {
                 oracle::with(|oracle| oracle.refused(acquire, error.to_string()));
                 self.record(&key, began, Outcome::Refused);
+                // A member that failed during the bootstrap delays the extension until it is back (`XN-4`).
+                let is_last = is_last && !matches!(error, AcquireError::Unsupported);
                 if is_last {
                     let number = self.number;
                     oracle::with(|oracle| {

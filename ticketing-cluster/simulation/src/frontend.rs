@@ -1,13 +1,16 @@
-//! The simulated counterpart of `LeadHandle`.
+//! The simulated counterpart of `ServerHandle` and `LeadHandle`.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ticketing_cluster::inject::Frontend;
+use ticketing_cluster::network::Stream;
 use ticketing_proto::id::Token;
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::lock::{Change, Command, Format, Holds, Inheritance, Keys, Leader};
-use ticketing_proto::server::Role;
+use ticketing_proto::server::{Hub, Role};
+use ticketing_server::internal::LockServer;
 
 use crate::server::Shared;
 use crate::{oracle, random};
@@ -17,6 +20,29 @@ const PADDING_PER_ENTRY: usize = 200_000;
 
 #[derive(Clone)]
 pub(crate) struct Server(pub(crate) Arc<Shared>);
+
+impl LockServer for Server {
+    fn frontend(&self) -> &impl Frontend {
+        self
+    }
+
+    fn connect_local(&self) -> io::Result<Stream> {
+        Ok(self.0.connect(Hub::accept_local))
+    }
+
+    fn connect_forwarded(&self) -> io::Result<Stream> {
+        Ok(self.0.connect(Hub::accept_forwarded))
+    }
+
+    fn forward_with(&self, forward: impl Fn(Stream) + Send + Sync + 'static) {
+        self.0.forwarder.get_or_init(|| Box::new(forward));
+        self.0.call(|hub| hub.offer_forwarding(true));
+    }
+
+    fn shut_down(&self) {
+        self.0.call(|hub| hub.shut_down(self.0.clock.now()));
+    }
+}
 
 impl Frontend for Server {
     async fn wait_for_entry(&self) {

@@ -1,4 +1,4 @@
-//! A node's HTTP gateway: the real request handling and `Broker`, over the real tunnel to the leader.
+//! A node's HTTP gateway: the real request handling and `Broker`, over the real route to the leader.
 //!
 //! Only HTTP's framing is replaced. A connection carries one request, as a line with the operation and the body, and
 //! one response, as a line of JSON.

@@ -2,8 +2,10 @@
 //!
 //! Nodes, disks, links, clients and an operator run on one thread in simulated time, so a [`plan::Plan`]
 //! fully determines a run. The nodes are the real `ticketing-cluster` crate, with storage, randomness,
-//! blocking work and the network injected.
+//! blocking work and the network injected, and `ticketing-server` connects each to its lock server. Only the
+//! tasks that move bytes between a connection and the core are replaced, because the real ones read the OS clock.
 
+mod balancer;
 mod caller;
 mod client;
 mod clock;

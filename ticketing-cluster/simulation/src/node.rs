@@ -1,12 +1,14 @@
 //! A node's process: the simulated counterpart of `ticketing serve --cluster`.
 
+use std::future::pending;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ticketing_cluster::inject::{Environment, Frontend as _, drive_frontend};
+use ticketing_cluster::inject::Environment;
 use ticketing_cluster::{ClusterConfig, Node, NodeAddresses, NodeConfig, NodeHandle, Security, Storage};
 use ticketing_proto::id::Token;
 use ticketing_proto::wire::auth::Secret;
+use ticketing_server::internal as wiring;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -72,7 +74,7 @@ pub(crate) async fn run(
     let NodeAddresses { client, .. } = addresses(id);
     let shared = Shared::new(clock, &client);
     let incoming = Incoming::to(&net, &client);
-    let lead = Server(Arc::clone(&shared));
+    let server = Server(Arc::clone(&shared));
 
     let security = Security::Secret(Secret::new(*b"correct horse battery staple"));
     let mut cluster = ClusterConfig::new("simulated".to_owned(), nodes, security);
@@ -94,17 +96,13 @@ pub(crate) async fn run(
         Err(error) => return process.end(Err(error.to_string())),
     };
     process.0.lock().expect("the mutex is not poisoned").node = Some(node.handle());
-    lead.offer_extension(node.offers_extension());
-    tokio::spawn(Arc::clone(&shared).serve(incoming));
+    wiring::attach(&node, &server);
+    tokio::spawn(shared.serve(incoming));
     if http_callers > 0 {
-        let server = Arc::clone(&shared);
-        node.handle().accept_tunnels(move || server.connect_local());
         tokio::spawn(gateway::run(node.handle(), clock, Incoming::to(&net, &gateway::address(id))));
     }
-    let driven = drive_frontend(&node, &lead, async { drop(shutdown.await) }).await;
-    shared.call(|hub| hub.shut_down(clock.now()));
+    let driven = wiring::run(node, server, async { drop(shutdown.await) }, pending()).await;
     process.0.lock().expect("the mutex is not poisoned").node = None;
-    node.stop().await;
     sleep(EXIT_DELAY).await;
     process.end(driven);
 }

@@ -15,6 +15,9 @@ pub struct Plan {
     pub clients: u64,
     /// How many of the clients use the extended protocol.
     pub extended_clients: u64,
+    /// How many of the clients or jobs know only one address, and are forwarded unless it leads to the leader. They
+    /// must be extended clients. The first reaches the last initial member while that is ready, and so on.
+    pub forwarded_clients: u64,
     /// The number of additional clients that use the HTTP API.
     pub http_callers: u64,
     /// The number of additional clients that watch a key continuously.
@@ -136,6 +139,7 @@ impl Plan {
             nodes: 3,
             clients: 3,
             extended_clients: 0,
+            forwarded_clients: 0,
             http_callers: 0,
             watchers: 0,
             has_pollers: false,
@@ -160,6 +164,18 @@ impl Plan {
     #[must_use]
     pub fn with_http(seed: u64) -> Self {
         Self { clients: 1, http_callers: 4, ..Self::new(seed) }
+    }
+
+    /// Like [`new`](Self::new), but all clients except one are forwarded.
+    #[must_use]
+    pub fn with_forwarding(seed: u64) -> Self {
+        Self {
+            clients: 5,
+            extended_clients: 5,
+            forwarded_clients: 4,
+            http_callers: seed % 2,
+            ..Self::new(seed)
+        }
     }
 
     /// Like [`new`](Self::new), with mixed limits and watchers. One client uses the base protocol.

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::future::pending;
-use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use ticketing_cluster::network::Stream;
 use ticketing_proto::id::{ConnectionId, Token};
+use ticketing_proto::limits::READ_BUFFER_LEN;
 use ticketing_proto::lock::{Leader, Locks, TokenRange};
-use ticketing_proto::server::{Connection, Hub, Role, ServerConfig};
-use ticketing_proto::wire::auth::Secret;
-use tokio::io::{AsyncReadExt as _, duplex};
+use ticketing_proto::server::{Connection, Hub, Refused, Role, ServerConfig};
+use ticketing_proto::time::Instant;
+use ticketing_proto::wire::auth::{NONCE_LEN, Secret};
+use tokio::io::{AsyncReadExt as _, DuplexStream, duplex};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
@@ -21,10 +22,15 @@ use super::{oracle, random};
 /// The capacity of an in-process connection, which no run fills.
 const LOCAL_BUFFER: usize = 1 << 20;
 
+/// One of the hub's methods that admit a connection.
+type Accept = fn(&mut Hub<Leader>, Instant, [u8; NONCE_LEN]) -> Result<Connection, Refused>;
+
 /// The state shared by a server's tasks.
 pub(crate) struct Shared<L = Leader> {
     pub(crate) clock: Clock,
     pub(crate) entry_ready: Notify,
+    /// Connects a client's stream to the leader.
+    pub(crate) forwarder: OnceLock<Box<dyn Fn(Stream) + Send + Sync>>,
     deadline_moved: Notify,
     core: Mutex<Core<L>>,
 }
@@ -45,7 +51,8 @@ impl Shared {
         hub.set_address(address.into());
         hub.set_role(clock.now(), Role::NoLeader);
         let core = Mutex::new(Core { hub, tasks: BTreeMap::new() });
-        Arc::new(Self { clock, entry_ready: Notify::new(), deadline_moved: Notify::new(), core })
+        let (entry_ready, deadline_moved) = (Notify::new(), Notify::new());
+        Arc::new(Self { clock, entry_ready, forwarder: OnceLock::new(), deadline_moved, core })
     }
 
     /// Accepts connections and handles the hub's timeouts. Never returns.
@@ -62,7 +69,7 @@ impl Shared {
                 biased;
                 call = incoming.next() => {
                     let Some(pipe) = call else { return pending().await };
-                    self.accept(pipe);
+                    self.accept(pipe, Hub::accept);
                 }
                 () = self.clock.sleep_until(due) => {}
                 () = self.deadline_moved.notified() => {}
@@ -70,17 +77,18 @@ impl Shared {
         }
     }
 
-    /// Accepts an in-process connection, as the end of a gateway's tunnel.
-    pub(crate) fn connect_local(self: &Arc<Self>) -> io::Result<Stream> {
+    /// Opens an in-process connection, which is closed if the hub does not admit it.
+    pub(crate) fn connect(self: &Arc<Self>, accept: Accept) -> Stream {
         let (near, far) = duplex(LOCAL_BUFFER);
-        self.accept(far).then(|| Box::new(near) as Stream).ok_or(io::ErrorKind::ConnectionRefused.into())
+        self.accept(far, accept);
+        Box::new(near)
     }
 
-    /// Starts serving a connection, and returns whether the hub has admitted it.
-    fn accept(self: &Arc<Self>, socket: impl Socket) -> bool {
-        let nonce = [(); 32].map(|()| random::u64() as u8);
-        let accepted = self.call(|hub| hub.accept(self.clock.now(), nonce));
-        accepted.map(|connection| tokio::spawn(Arc::clone(self).serve_connection(connection, socket))).is_ok()
+    fn accept(self: &Arc<Self>, socket: impl Socket, accept: Accept) {
+        let nonce = [(); NONCE_LEN].map(|()| random::u64() as u8);
+        if let Ok(connection) = self.call(|hub| accept(hub, self.clock.now(), nonce)) {
+            tokio::spawn(Arc::clone(self).serve_connection(connection, socket));
+        }
     }
 
     /// Serves one connection until it closes.
@@ -88,8 +96,11 @@ impl Shared {
         let wake = Arc::new(Notify::new());
         self.with(|core| core.tasks.insert(connection.id(), Arc::clone(&wake)));
         let (mut batch, mut buffer) = (Vec::new(), [0; 4096]);
-        let mut is_challenge_sent = false;
+        let (mut is_challenge_sent, mut upstream) = (false, None);
         'connected: loop {
+            if connection.is_forwarded() && connection.is_open() {
+                upstream.get_or_insert_with(|| Upstream::open(&self)).write(&mut connection);
+            }
             self.call(|hub| hub.update(self.clock.now(), &mut connection));
             while connection.poll_transmit(&mut batch) {
                 let stall = oracle::with(|oracle| {
@@ -118,7 +129,8 @@ impl Shared {
             if connection.wants_update() {
                 continue;
             }
-            let wants_read = connection.wants_read();
+            let (wants_read, due) = (connection.wants_read(), connection.poll_timeout());
+            let upstream = upstream.as_mut().filter(|_| connection.wants_leader_data());
             tokio::select! {
                 biased;
                 read = pipe.read(&mut buffer), if wants_read => match read {
@@ -126,8 +138,12 @@ impl Shared {
                     Ok(len) => self.call(|hub| hub.receive(self.clock.now(), &mut connection, &buffer[..len])),
                     Err(_) => break,
                 },
+                Some(data) = async { Some(upstream?.read().await) } => match &data[..] {
+                    [] => connection.handle_leader_closed(self.clock.now()),
+                    data => connection.handle_leader_data(self.clock.now(), data),
+                },
                 () = wake.notified() => {}
-                () = self.clock.sleep_until(connection.poll_timeout()) => {
+                () = self.clock.sleep_until(due) => {
                     self.call(|hub| hub.handle_connection_timeout(self.clock.now(), &mut connection));
                 }
             }
@@ -136,6 +152,36 @@ impl Shared {
             core.tasks.remove(&connection.id());
             core.hub.disconnect(self.clock.now(), connection);
         });
+    }
+}
+
+/// A forwarded connection's stream to the leader (`XP-3`).
+struct Upstream {
+    stream: DuplexStream,
+    has_challenge: bool,
+}
+
+impl Upstream {
+    fn open(shared: &Shared) -> Self {
+        let (stream, far) = duplex(LOCAL_BUFFER);
+        shared.forwarder.get().expect("the hub offers forwarding only with a forwarder")(Box::new(far));
+        Self { stream, has_challenge: false }
+    }
+
+    fn write(&mut self, connection: &mut Connection) {
+        let input = connection.forwarded_input();
+        // A failed write shows in the next read.
+        drop(self.stream.send(input));
+        connection.handle_forwarded(input.len());
+    }
+
+    /// Returns the leader's next output, which is empty at the end of the stream.
+    async fn read(&mut self) -> Vec<u8> {
+        let mut buffer = [0; READ_BUFFER_LEN];
+        let len = self.stream.read(&mut buffer).await.unwrap_or(0);
+        let is_grant = std::mem::replace(&mut self.has_challenge, true) && buffer[..len].starts_with(b"A");
+        oracle::with(|oracle| oracle.tally.forwarded_grants += u64::from(is_grant));
+        buffer[..len].to_vec()
     }
 }
 

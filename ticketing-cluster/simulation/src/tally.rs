@@ -41,6 +41,8 @@ pub struct Tally {
     pub transfers: u64,
     /// Completed membership changes.
     pub member_changes: u64,
+    /// Grants that a follower passed on to a forwarded client.
+    pub forwarded_grants: u64,
     /// Grants that reached HTTP callers.
     pub http_tickets: u64,
     /// Long polls that ended with `still_waiting`.
@@ -71,6 +73,7 @@ impl AddAssign for Tally {
         self.refused_logs += other.refused_logs;
         self.transfers += other.transfers;
         self.member_changes += other.member_changes;
+        self.forwarded_grants += other.forwarded_grants;
         self.http_tickets += other.http_tickets;
         self.http_polls += other.http_polls;
         self.http_refusals += other.http_refusals;

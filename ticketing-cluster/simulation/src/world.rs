@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ticketing_cluster::Role;
+use ticketing_cluster::{Role, Status};
 use tokio::sync::oneshot;
 
+use super::balancer::{self, Balancer};
 use super::client::{Task, Watcher};
 use super::disk::Disk;
 use super::host::Host;
@@ -50,6 +51,7 @@ struct World {
     now: Duration,
     random: Random,
     net: Net,
+    balancer: Balancer,
     disks: BTreeMap<u64, Disk>,
     running: BTreeMap<u64, Running>,
     /// Nodes whose process is down, and when it starts again.
@@ -102,6 +104,7 @@ pub fn run(plan: &Plan, is_traced: bool) -> Report {
         now: Duration::ZERO,
         random,
         net,
+        balancer: Balancer::default(),
         disks,
         running: BTreeMap::new(),
         down: (1..=plan.nodes).map(|node| (node, Duration::ZERO)).collect(),
@@ -134,6 +137,8 @@ impl World {
             net: self.net.clone(),
             clock: clients.clock,
             addresses: (1..=self.plan.nodes + MAX_NEW_NODES).map(|id| node::addresses(id).client).collect(),
+            balancer: self.balancer.clone(),
+            home: None,
             nodes: self.plan.nodes,
             clients: self.plan.clients + self.plan.http_callers,
             extended_clients: self.plan.extended_clients,
@@ -147,7 +152,11 @@ impl World {
         let mut tasks: Vec<_> = (0..count)
             .map(|number| {
                 let task = self.plan.jobs.get(number as usize).cloned().map_or(Task::Contend, Task::Job);
-                let client = client::run(number, task, service.clone(), self.random.split());
+                let service = match number < self.plan.forwarded_clients {
+                    true => service.through(self.plan.nodes - number % self.plan.nodes),
+                    false => service.clone(),
+                };
+                let client = client::run(number, task, service, self.random.split());
                 clients.inside(|runtime| runtime.spawn(client))
             })
             .collect();
@@ -170,6 +179,7 @@ impl World {
             self.end_due_faults();
             self.start_nodes();
             self.operate();
+            self.check_readiness();
             clients.run(self.now + STEP);
             self.now += STEP;
             clients.inside(|_| oracle::with(|oracle| oracle.check_watches(self.now)));
@@ -346,7 +356,9 @@ impl World {
                 }
             }
             Fault::ClockJump { node, by } => {
-                if let Some((running, Role::Following { .. } | Role::NoLeader)) = self.active(node) {
+                if let Some((running, Status { role: Role::Following { .. } | Role::NoLeader, .. })) =
+                    self.active(node)
+                {
                     running.host.jump(by);
                 }
             }
@@ -368,12 +380,24 @@ impl World {
         }
     }
 
-    /// Returns a node and its role, if it has started and is not frozen.
-    fn active(&mut self, id: u64) -> Option<(&mut Running, Role)> {
+    /// Returns a node and its status, if it has started and is not frozen.
+    fn active(&mut self, id: u64) -> Option<(&mut Running, Status)> {
         let running = self.running.get_mut(&id).filter(|running| running.frozen_until.is_none())?;
         let node = running.process.node()?;
-        let role = running.host.inside(|_| node.status())?.role;
-        Some((running, role))
+        let status = running.host.inside(|_| node.status())?;
+        Some((running, status))
+    }
+
+    /// Runs the load balancer's checks, which see what `/readyz` reports.
+    fn check_readiness(&mut self) {
+        if !self.now.as_millis().is_multiple_of(balancer::CHECK_INTERVAL.as_millis()) {
+            return;
+        }
+        for id in self.running.keys().copied().collect::<Vec<_>>() {
+            if self.active(id).is_some_and(|(_, status)| status.is_ready) {
+                self.balancer.note_ready(id, self.now);
+            }
+        }
     }
 
     fn add_node(&mut self, replaces: Option<u64>) {

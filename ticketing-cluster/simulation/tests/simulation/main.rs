@@ -4,13 +4,14 @@
 //!
 //! | Variable | Effect |
 //! | --- | --- |
-//! | `SIM_SEEDS` | Number of seeds that `many_seeds` runs (default 60, and 30 in `http` and `sharing`) |
+//! | `SIM_SEEDS` | Number of seeds that `many_seeds` runs (default 60, and 30 in the other modules) |
 //! | `SIM_SEED` | First seed of `many_seeds`, and the seed that `chosen_seed` traces (default 0) |
 //! | `SIM_LOG` | Makes `chosen_seed` and the scenarios print the nodes' logs too |
 
 mod batch;
 mod defects;
 mod extension;
+mod forwarding;
 mod http;
 mod mutants;
 mod scenarios;
