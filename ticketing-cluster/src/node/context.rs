@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use openraft::Raft;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -31,6 +31,8 @@ pub(super) struct NodeContext {
     pub(super) connector: Arc<PeerConnector>,
     pub(super) proposals: Arc<Proposals>,
     pub(super) role: watch::Receiver<Role>,
+    /// Notified after each change of `role`. Unlike that channel, it wakes many tasks in a reproducible order.
+    pub(super) role_changed: Arc<Notify>,
     pub(super) proposal_timeout: Duration,
     pub(super) log: Log,
     pub(super) timing: Timing,

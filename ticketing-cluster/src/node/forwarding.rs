@@ -100,9 +100,8 @@ impl NodeContext {
     }
 
     async fn connect_to_leader(&self, purpose: Purpose) -> io::Result<Stream> {
-        let mut roles = self.role.clone();
-        loop {
-            let role = roles.borrow_and_update().clone();
+        while !self.stopped.is_cancelled() {
+            let role = self.role.borrow().clone();
             let (status, changed) = (self.status(), || self.leader_changed(role.clone()));
             match (&role, status.members.iter().find(|member| Some(member.id) == status.leader)) {
                 (Role::Leading { .. }, _) => return self.connector.tunnels.connect_locally(purpose),
@@ -113,14 +112,36 @@ impl NodeContext {
                     stream = self.connector.open_stream(leader.id, &leader.member, purpose, changed) => return stream,
                 },
                 (Role::Following { .. }, None) => return Err(io::Error::other("the leader is changing")),
-                _ => roles.changed().await.map_err(|_| io::Error::other("the node has stopped"))?,
+                _ => self.wait_for_role(|now| *now != role).await,
             }
         }
+        Err(io::Error::other("the node has stopped"))
     }
 
     /// Resolves when this node has another leader than it had in the role `from`, or stops.
     fn leader_changed(&self, from: Role) -> impl Future<Output = ()> + Send + use<> {
-        let mut roles = self.role.clone();
-        async move { drop(roles.wait_for(|role| *role != from && *role != Role::NoLeader).await) }
+        self.wait_for_role(move |role| *role != from && *role != Role::NoLeader)
+    }
+
+    /// Resolves when `is_awaited` accepts this node's role, or the node stops.
+    fn wait_for_role<F>(&self, is_awaited: F) -> impl Future<Output = ()> + Send + use<F>
+    where
+        F: Fn(&Role) -> bool + Send,
+    {
+        let (role, changed, stopped) =
+            (self.role.clone(), Arc::clone(&self.role_changed), self.stopped.clone());
+        async move {
+            loop {
+                let changed = changed.notified();
+                if is_awaited(&role.borrow()) {
+                    return;
+                }
+                tokio::select! {
+                    biased;
+                    () = changed => {}
+                    () = stopped.cancelled() => return,
+                }
+            }
+        }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::{Instant as _, Membership, Raft, ServerState};
 use ticketing_proto::id::Token;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Duration, MissedTickBehavior, interval};
 use tokio_util::sync::DropGuard;
@@ -40,6 +40,7 @@ pub(super) struct RoleTracker {
     /// Whether the warning that this node may have been removed has been logged.
     pub(super) is_removed: bool,
     pub(super) role: watch::Sender<Role>,
+    pub(super) role_changed: Arc<Notify>,
     /// Signals that the role is final.
     pub(super) _stopped: DropGuard,
 }
@@ -155,7 +156,7 @@ impl RoleTracker {
     }
 
     fn set_role(&self, role: Role) {
-        self.role.send_if_modified(|current| {
+        let is_new = self.role.send_if_modified(|current| {
             let is_new = *current != role;
             if is_new {
                 match &role {
@@ -169,6 +170,9 @@ impl RoleTracker {
             }
             is_new
         });
+        if is_new {
+            self.role_changed.notify_waiters();
+        }
     }
 }
 

@@ -178,6 +178,7 @@ impl Node {
             started_empty: members.nodes().next().is_none(),
             proposals: Arc::clone(&proposals),
             role: role_receiver,
+            role_changed: Arc::default(),
             proposal_timeout: config.proposal_timeout,
             log: log.clone(),
             timing,
@@ -265,6 +266,7 @@ impl Node {
             leader_contact,
             is_removed: false,
             role,
+            role_changed: Arc::clone(&context.role_changed),
         };
         tasks.spawn(tracker.run(Arc::clone(&context)));
         Ok(Self {
