@@ -113,7 +113,8 @@ fn chosen_seed() {
 #[ignore = "runs 10 seeds twice"]
 fn runs_are_reproducible() {
     for seed in 0..10 {
-        let [first, second] = [(); 2].map(|()| run(&Plan::new(seed), false).trace);
+        let plan = if seed % 3 == 0 { Plan::new(seed) } else { Plan::with_forwarding(seed) };
+        let [first, second] = [(); 2].map(|()| run(&plan, false).trace);
         assert_eq!(first, second, "seed {seed}");
     }
 }
