@@ -10,7 +10,6 @@ use ticketing_proto::wire::auth::Secret;
 use tokio_rustls::rustls::ServerConfig;
 
 use crate::problem::{Code, Problem};
-use crate::request::Request;
 
 /// The reloadable settings of a gateway: its credentials and certificate.
 #[derive(Clone, Debug)]
@@ -52,13 +51,9 @@ impl Access {
         credential.cloned().ok_or_else(unauthorized)
     }
 
-    /// Checks that `secret` is still valid and allows `request`. With `None`, it only checks the secret.
-    pub(crate) fn authorize(&self, secret: &Secret, request: Option<&Request>) -> Result<(), Problem> {
-        let credential = self.keyring.find(secret.expose()).ok_or_else(unauthorized)?;
-        request
-            .is_none_or(|request| request.is_allowed_by(credential))
-            .then_some(())
-            .ok_or_else(|| Problem::forbidden().by_gateway())
+    /// Returns the current credential for a secret that was valid before a reload.
+    pub(crate) fn find(&self, secret: &Secret) -> Result<&Credential, Problem> {
+        self.keyring.find(secret.expose()).ok_or_else(unauthorized)
     }
 }
 

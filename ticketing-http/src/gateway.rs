@@ -6,11 +6,11 @@ use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use ticketing_host::socket::{self, ACCEPT_PAUSE};
+use ticketing_host::socket;
 use ticketing_program::admin::MetricsPage;
 use tokio::net::TcpListener;
-use tokio::time::{sleep, timeout};
-use tracing::{debug, warn};
+use tokio::time::timeout;
+use tracing::warn;
 
 use crate::access::Access;
 use crate::backend::Backend;
@@ -64,7 +64,7 @@ impl Gateway {
     /// connections.
     pub fn reload(&self, access: Access) {
         self.state.access.send_modify(|current| {
-            self.state.pool.retain(|secret| access.authorize(secret, None).is_ok());
+            self.state.pool.retain(|secret| access.find(secret).is_ok());
             *current = access;
         });
     }
@@ -106,19 +106,8 @@ impl fmt::Debug for Gateway {
 
 async fn accept(listener: TcpListener, state: &Arc<State>) {
     loop {
-        match listener.accept().await {
-            Ok((stream, peer)) => {
-                if let Err(error) = socket::configure_accepted(&stream) {
-                    debug!(%peer, %error, "failed to set socket options on an HTTP connection");
-                }
-                let (slot, state) = (state.connections.admit().await, Arc::clone(state));
-                tokio::spawn(async move { connection::serve(stream, peer, &slot, &state).await });
-            }
-            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
-            Err(error) => {
-                warn!(%error, "failed to accept an HTTP connection");
-                sleep(ACCEPT_PAUSE).await;
-            }
-        }
+        let ((stream, peer, slot), state) =
+            (state.connections.accept(&listener, "HTTP").await, Arc::clone(state));
+        tokio::spawn(async move { connection::serve(stream, peer, &slot, &state).await });
     }
 }

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use serde_json::Value;
+use ticketing_proto::server::Credential;
 use ticketing_proto::time::Instant;
-use ticketing_proto::wire::auth::Secret;
+use tokio::sync::watch;
 
+use crate::access::Access;
 use crate::problem::Problem;
 use crate::request::{Kind, Operation, Request};
 use crate::state::State;
@@ -14,20 +16,22 @@ use crate::upstream::{Client, Lane};
 /// An authenticated request.
 pub(crate) struct Call<'a> {
     pub(crate) state: &'a State,
-    pub(crate) secret: Secret,
+    pub(crate) credential: Credential,
+    /// Has seen the settings that `credential` comes from.
+    pub(crate) access: watch::Receiver<Access>,
     /// When the request's headers arrived.
     pub(crate) received: Instant,
 }
 
 impl Call<'_> {
     /// Returns the response body for a request body.
-    pub(crate) async fn execute(&self, operation: Operation, body: Vec<u8>) -> Result<Value, Problem> {
+    pub(crate) async fn execute(&mut self, operation: Operation, body: Vec<u8>) -> Result<Value, Problem> {
         let request = Request::parse(operation, &body, random_bytes)?;
         drop(body);
         self.forward(&request).await.map_err(|problem| request.interrupted(problem))
     }
 
-    async fn forward(&self, request: &Request) -> Result<Value, Problem> {
+    async fn forward(&mut self, request: &Request) -> Result<Value, Problem> {
         let state = self.state;
         let client = self.client(request)?;
         let _permits = state.capacity.admit(request)?;
@@ -45,21 +49,36 @@ impl Call<'_> {
     }
 
     /// Completes when a reload removes the caller's access to the request's keys.
-    async fn revoked(&self, request: &Request) -> Problem {
-        let mut access = self.state.access.subscribe();
+    async fn revoked(&mut self, request: &Request) -> Problem {
         loop {
-            if let Err(problem) = access.borrow_and_update().authorize(&self.secret, Some(request)) {
+            self.access.changed().await.expect("the state owns the sender");
+            self.access.mark_changed();
+            if let Err(problem) = self.authorize(request, |_| Ok(())) {
                 return problem;
             }
-            access.changed().await.expect("the state owns the sender");
         }
     }
 
-    fn client(&self, request: &Request) -> Result<Arc<Client>, Problem> {
-        // The borrow keeps a reload from revoking the secret before its client is in the pool.
-        let access = self.state.access.borrow();
-        access.authorize(&self.secret, Some(request))?;
-        self.state.pool.client(&self.secret, if request.is_for_hold() { Lane::Holds } else { Lane::Other })
+    fn client(&mut self, request: &Request) -> Result<Arc<Client>, Problem> {
+        let (pool, lane) = (&self.state.pool, if request.is_for_hold() { Lane::Holds } else { Lane::Other });
+        self.authorize(request, |credential| pool.client(credential.secret(), lane))
+    }
+
+    /// Calls `then` if the caller may make `request`. No reload can revoke the credential meanwhile.
+    fn authorize<T>(
+        &mut self,
+        request: &Request,
+        then: impl FnOnce(&Credential) -> Result<T, Problem>,
+    ) -> Result<T, Problem> {
+        let access = self.access.borrow_and_update();
+        // A lookup hashes every secret, so it is only repeated after a reload.
+        if access.has_changed() {
+            self.credential = access.find(self.credential.secret())?.clone();
+        }
+        if !request.is_allowed_by(&self.credential) {
+            return Err(Problem::forbidden().by_gateway());
+        }
+        then(&self.credential)
     }
 }
 

@@ -10,7 +10,6 @@ use ticketing_host::clock;
 use ticketing_host::server::Rejection;
 use ticketing_program::admin::Slot;
 use ticketing_proto::server::Credential;
-use ticketing_proto::wire::auth::Secret;
 use tokio::time::timeout;
 use tracing::debug;
 
@@ -102,10 +101,12 @@ async fn dispatch(
     }
     match route {
         Route::Lock(operation) => {
-            let credential = state.access.borrow().authenticate(request.headers());
+            let mut access = state.access.subscribe();
+            let credential = access.borrow_and_update().authenticate(request.headers());
             let credential = credential.inspect_err(|problem| report(state, peer, problem, None))?;
-            let result = execute(state, slot, credential.secret().clone(), operation, request).await;
-            result.inspect_err(|problem| report(state, peer, problem, Some(&credential)))
+            let mut call = Call { state, credential, access, received: clock::now() };
+            let result = execute(&mut call, slot, operation, request).await;
+            result.inspect_err(|problem| report(state, peer, problem, Some(&call.credential)))
         }
         Route::OpenApi => Ok(response(JSON, include_str!("openapi.json"))),
         Route::Ready => {
@@ -126,13 +127,11 @@ fn report(state: &State, peer: SocketAddr, problem: &Problem, credential: Option
 }
 
 async fn execute(
-    state: &State,
+    call: &mut Call<'_>,
     slot: &Slot,
-    secret: Secret,
     operation: Operation,
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
-    let call = Call { state, secret, received: clock::now() };
     if let Some(query) = request.uri().query().filter(|query| !query.is_empty()) {
         let name = query.split(['=', '&']).next().unwrap_or(query);
         return Err(Problem::of_field(

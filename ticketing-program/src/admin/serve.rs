@@ -9,10 +9,8 @@ use std::time::Duration;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use ticketing_host::socket::configure_accepted;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::time::sleep;
-use tracing::{debug, warn};
+use tracing::debug;
 
 use super::exchange::Exchange;
 use super::slots::{ConnectionSlots, Slot};
@@ -23,31 +21,14 @@ use crate::ADMIN_CONNECTIONS as CONNECTIONS;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum size of a request's headers, in bytes.
 const MAX_HEADER_LEN: usize = 16 * 1024;
-/// The delay before retrying a failed accept.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Accepts and serves connections until the future is dropped.
 pub(super) async fn serve(listener: TcpListener, state: Arc<State>) -> io::Result<()> {
     let listener = tokio::net::TcpListener::from_std(listener)?;
     let slots = ConnectionSlots::new(CONNECTIONS);
     loop {
-        match listener.accept().await {
-            Ok((stream, peer)) => {
-                let state = Arc::clone(&state);
-                // Limit unsent data in the kernel, so that a client that does not read blocks writes and
-                // times out.
-                if let Err(error) = configure_accepted(&stream) {
-                    debug!(%peer, %error, "failed to set socket options on an admin connection");
-                }
-                let slot = slots.admit().await;
-                tokio::spawn(serve_one(stream, Exchange::begin(peer), slot, state));
-            }
-            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
-            Err(error) => {
-                warn!(%error, "failed to accept an admin connection");
-                sleep(ACCEPT_PAUSE).await;
-            }
-        }
+        let (stream, peer, slot) = slots.accept(&listener, "admin").await;
+        tokio::spawn(serve_one(stream, Exchange::begin(peer), slot, Arc::clone(&state)));
     }
 }
 

@@ -1,11 +1,16 @@
 //! A connection limit that closes idle connections to make room for new ones.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use ticketing_host::socket::{ACCEPT_PAUSE, configure_accepted};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
+use tracing::{debug, warn};
 
 /// What a connection is doing. Evictions take idle connections first, and the oldest first within each kind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -103,6 +108,28 @@ impl ConnectionSlots {
         let slot = Slot { shared, id, entry: Mutex::new(None), is_evicted };
         slot.set_idle();
         slot
+    }
+
+    /// Accepts the next connection of `listener`, and waits for its slot. `kind` names the listener in the log.
+    #[doc(hidden)]
+    pub async fn accept(&self, listener: &TcpListener, kind: &str) -> (TcpStream, SocketAddr, Slot) {
+        loop {
+            match listener.accept().await {
+                Ok((stream, peer)) => {
+                    // Limit unsent data in the kernel, so that a client that does not read blocks writes and
+                    // times out.
+                    if let Err(error) = configure_accepted(&stream) {
+                        debug!(%peer, %error, "failed to set socket options on an {kind} connection");
+                    }
+                    return (stream, peer, self.admit().await);
+                }
+                Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
+                Err(error) => {
+                    warn!(%error, "failed to accept an {kind} connection");
+                    sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
     }
 
     /// Waits until no slot is in use.
@@ -216,7 +243,6 @@ impl Drop for Slot {
 #[cfg(test)]
 mod tests {
     use tokio::task::JoinHandle;
-    use tokio::time::sleep;
 
     use super::*;
 

@@ -10,6 +10,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+use tokio::time::sleep;
 
 use super::*;
 use crate::admin::exchange::REQUEST_TIMEOUT;
@@ -166,7 +167,11 @@ async fn event_streams_are_limited() {
 #[tokio::test(start_paused = true)]
 async fn token_change_closes_event_streams() {
     let state = with_events();
-    let admin = Admin { state: Arc::clone(&state) };
+    let admin = Admin {
+        state: Arc::clone(&state),
+        address: ([127, 0, 0, 1], 0).into(),
+        is_stopping: tokio::sync::watch::Sender::new(false),
+    };
     let (mut page, served) = subscribe(&state, 1 << 20);
     assert_eq!(status_of(&mut page).await, "200");
     admin.reload(&Loaded::default());
