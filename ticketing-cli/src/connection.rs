@@ -144,6 +144,11 @@ impl Connection {
                 let is_common =
                     |&features: &Features| wanted.contains(features) && offered(nonce).contains(features);
                 let features = [Features::FORWARDED, Features::EXTENDED].into_iter().find(is_common);
+                // The server then names its connection limit in errors (`XC-2`).
+                let is_restricted = offered(nonce).contains(Features::RESTRICTED);
+                let features = features.map(|it| {
+                    if it == Features::EXTENDED && is_restricted { Features::RESTRICTED } else { it }
+                });
                 break (auth::respond(secret, nonce), features);
             }
         };

@@ -304,6 +304,13 @@ impl Default for Limits {
 }
 
 impl Limits {
+    /// Returns the number of sockets that a [reserve](crate::server::Hub::enable_reserve) adds to
+    /// [`connections`](Self::connections): a sixteenth of them, and at least 16.
+    #[must_use]
+    pub fn reserved_connections(&self) -> u32 {
+        (self.connections / 16).max(16)
+    }
+
     /// Returns each limit with the name used in options and errors.
     #[must_use]
     pub const fn named(&self) -> [(&'static str, u32); 7] {

@@ -125,6 +125,16 @@ class Network:
 
 
 class Resuming(unittest.TestCase):
+    def test_full_leader_is_retried_and_named(self) -> None:
+        net = Network()
+        net.serve = lambda request: net.reply(request, "E", b"too_many_connections")
+        net.acquire(wait=1)
+        net.advance(0.5)
+        self.assertEqual(net.outcomes, [])
+        net.advance(3)
+        self.assertEqual((net.kinds, net.closed), ([Unavailable], []))
+        self.assertIn("reached --max-connections", str(net.outcomes[0]))
+
     def test_hint_moves_a_waiter_and_the_old_grant_is_not_released(self) -> None:
         net = Network()
         first = net.queue()

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::num::NonZeroUsize;
 
+use rustix::process::{Resource, getrlimit};
 use ticketing_cluster::ClusterConfig;
 use ticketing_program::{CredentialWatch, Failure, HttpSettings, Settings};
 
@@ -46,7 +47,12 @@ impl Config {
     /// Fails if no descriptor would be left for clients.
     pub fn reserve_descriptors(&mut self) -> Result<(), Failure> {
         let http = http::descriptors(&mut self.http, &mut self.settings, self.node.is_some());
-        self.settings.reserve_descriptors(http + self.node.as_ref().map_or(0, NodeSetup::descriptors))
+        // The reserve for holders grows with the connection limit, which cannot exceed the open file limit.
+        let (mut limits, files) = (self.settings.limits, getrlimit(Resource::Nofile).maximum);
+        limits.connections =
+            limits.connections.min(files.and_then(|it| it.try_into().ok()).unwrap_or(u32::MAX));
+        let for_node = |node: &NodeSetup| node.descriptors() + u64::from(limits.reserved_connections());
+        self.settings.reserve_descriptors(http + self.node.as_ref().map_or(0, for_node))
     }
 
     /// Runs the checks of `--check-config`, which change nothing.

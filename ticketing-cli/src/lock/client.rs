@@ -38,6 +38,9 @@ const OUTAGE_REPEAT: Duration = Duration::from_secs(60);
 const NOT_SERVING: &str = "no server is granting locks: a restarted server may be waiting for leases to expire, the cluster \
  may have no leader, or the leader may be missing from --server; check with `ticketing ping`";
 
+/// The error message for a leader at its connection limit.
+const FULL: &str = "the leader has reached --max-connections, and lets new clients only renew and release";
+
 /// A lock client, with the context that its error messages need.
 #[derive(Debug)]
 pub(crate) struct Client {
@@ -204,11 +207,17 @@ impl Client {
     /// Explains why no server is answering requests.
     fn outage(&self) -> String {
         let is_unserved = self.inner.last_failure() == Some(ticketing_tokio::Failure::Redirected);
-        if is_unserved || self.is_ready() {
+        if self.is_leader_full() {
+            FULL.to_owned()
+        } else if is_unserved || self.is_ready() {
             NOT_SERVING.to_owned()
         } else {
             self.unreached(self.inner.connect_error())
         }
+    }
+
+    fn is_leader_full(&self) -> bool {
+        self.inner.last_failure() == Some(ticketing_tokio::Failure::TooManyConnections)
     }
 
     /// Warns while no server is available, so that the user does not mistake an outage for a held lock.
@@ -217,7 +226,8 @@ impl Client {
         loop {
             sleep(POLL_INTERVAL).await;
             // `all_certificates_rejected` reports the servers that respond but cannot be used.
-            if self.is_ready() || !Unusable::among(&self.inner.failures(), self.has_secret).is_empty() {
+            let is_served = self.is_ready() && !self.is_leader_full();
+            if is_served || !Unusable::among(&self.inner.failures(), self.has_secret).is_empty() {
                 due = due.max(now() + OUTAGE_DELAY);
             } else if now() >= due {
                 warn(&format!("{}; retrying", self.outage()));
@@ -346,6 +356,9 @@ impl Client {
             AcquireError::Timeout { unreached: Some(Unreached { unknown_leader: Some(leader), .. }) } => {
                 return NotAcquired::Other(unlisted(&leader));
             }
+            AcquireError::Timeout {
+                unreached: Some(Unreached { failure: Some(ticketing_tokio::Failure::TooManyConnections), .. }),
+            } => return NotAcquired::Other(Failure::new(exit::NO_SERVER, FULL)),
             AcquireError::Timeout { unreached: Some(unreached) } if unreached.is_unserved() => {
                 return NotAcquired::Other(Failure::new(exit::NO_SERVER, NOT_SERVING));
             }

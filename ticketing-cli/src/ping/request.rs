@@ -130,6 +130,7 @@ fn parse_extended(decoder: &mut extended::Decoder<FromServer>, input: &mut &[u8]
         Reply::Error { reason: Reason::StorageFailed, .. } => Response::StorageFailed,
         Reply::Error { reason: Reason::NotActive, .. } => Response::NotActive,
         Reply::Error { reason: Reason::NoLeader, .. } => Response::NoLeader,
+        Reply::Error { reason: Reason::TooManyConnections, .. } => Response::TooManyConnections,
         Reply::Error { reason, .. } => Response::Error(reason.to_string()),
         _ => Response::Mismatch,
     }))

@@ -7,6 +7,7 @@
 //! For the full-size failover tests, set `TICKETING_JOB_SECONDS=600` and `TICKETING_FAULTS=50`.
 
 mod balancer;
+mod capacity;
 mod cluster;
 mod disks;
 mod failover;

@@ -51,6 +51,9 @@ fn admit<R: Runtime, L: Locks + Send + 'static>(
         Ok(connection) => connection,
         Err(refused) => return shared.log.refused(address, refused),
     };
+    if connection.is_restricted() {
+        shared.log.restricted(&address);
+    }
     shared.addresses.note(connection.id(), address);
     if let Err(error) = socket::configure_accepted(stream.socket()) {
         shared.log.not_set_up(address, &error);

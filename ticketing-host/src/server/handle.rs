@@ -62,7 +62,7 @@ impl ServerHandle {
 
     /// Opens an in-process connection for a gateway. See [`Hub::accept_local`].
     ///
-    /// As with TCP, the connection waits until the server runs, and reaches end of stream if a limit rejects it.
+    /// As with TCP, the connection waits until the server runs, and reaches end of stream if the server rejects it.
     ///
     /// # Errors
     /// Returns `ConnectionRefused` if the server has stopped accepting, or its backlog is full.

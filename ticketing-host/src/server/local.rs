@@ -68,11 +68,16 @@ pub(super) async fn accept<R: Runtime, L: Locks + Send + 'static>(
         let streams = lock(&listener.0.streams).as_mut().map(mem::take).unwrap_or_default();
         for (stream, via) in streams {
             if let Ok(nonce) = fresh_nonce()
-                && let Ok(connection) = shared.call(|hub| match via {
-                    Via::Gateway => hub.accept_local(shared.clock.now(), nonce),
-                    Via::Follower => hub.accept_forwarded(shared.clock.now(), nonce),
-                })
+                && let Ok(connection) = shared
+                    .call(|hub| match via {
+                        Via::Gateway => hub.accept_local(shared.clock.now(), nonce),
+                        Via::Follower => hub.accept_forwarded(shared.clock.now(), nonce),
+                    })
+                    .inspect_err(|&reason| shared.log.refused_from(&"in-process", reason))
             {
+                if connection.is_restricted() {
+                    shared.log.restricted(&"forwarded");
+                }
                 shared.addresses.note_via(connection.id(), via);
                 let (shared, connection) = (Arc::clone(&shared), Some(connection));
                 let mut peer = Peer::<R, L> {

@@ -30,6 +30,7 @@ const MAX_KEY_CHARS: usize = 64;
 pub struct Log {
     accept_failed: Limiter,
     refused: Limiter,
+    restricted: Limiter<1>,
     errors: Limiter,
     closes: Limiter,
     accepts: Limiter,
@@ -199,8 +200,20 @@ impl Log {
 
     /// Logs a connection that was rejected immediately after accept.
     pub fn refused(&self, peer: SocketAddr, reason: Refused) {
+        self.refused_from(&peer, reason);
+    }
+
+    /// Like [`refused`](Self::refused), for a client whose address may be unknown.
+    pub(super) fn refused_from(&self, peer: &dyn fmt::Display, reason: Refused) {
         if let Some(suppressed) = self.refused.admit(Instant::now()) {
             warn!(%peer, %reason, suppressed, "connection refused");
+        }
+    }
+
+    /// Logs a connection that was accepted beyond the connection limit.
+    pub(super) fn restricted(&self, peer: &dyn fmt::Display) {
+        if let Some(suppressed) = self.restricted.admit(Instant::now()) {
+            warn!(%peer, suppressed, "max-connections is reached, so this connection can only renew and release; raise the limit");
         }
     }
 
@@ -222,6 +235,7 @@ impl Log {
             CloseReason::Ended
             | CloseReason::Disconnected
             | CloseReason::NotActive
+            | CloseReason::Evicted
             | CloseReason::ForwardingEnded => (&self.closes, Level::DEBUG),
             _ => (&self.errors, Level::INFO),
         };

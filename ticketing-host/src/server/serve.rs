@@ -69,7 +69,8 @@ impl<R: Runtime> Server<R, Leader> {
     /// Binds the server of a cluster node that clients reach at `address`.
     ///
     /// The server rejects or redirects requests until [`LeadHandle::lead`] is called. The cluster issues the
-    /// fencing tokens, so the range in `config` is ignored.
+    /// fencing tokens, so the range in `config` is ignored. The node keeps a [reserve](Hub::enable_reserve) of
+    /// connections for holders.
     ///
     /// # Errors
     /// Fails like [`bind`](Server::bind).
@@ -84,6 +85,7 @@ impl<R: Runtime> Server<R, Leader> {
                 let mut locks = Leader::new(now, config.table());
                 locks.limit_watchers(max_watchers);
                 let mut hub = Hub::with_locks(now, config, locks)?;
+                hub.enable_reserve();
                 hub.set_address(address.into());
                 hub.set_role(now, Role::NoLeader);
                 Ok(hub)

@@ -208,9 +208,10 @@ impl fmt::Display for Order {
 }
 
 /// Returns whether this server or its cluster's leader would grant a free lock now (`CL-13`). Also returns
-/// the reason if not, or a note that another node is the leader.
+/// the reason if not, or a note that another node is the leader or that this one is at its connection limit.
 pub(super) fn readiness(server: Result<(), NotReady>, node: Option<&NodeView>) -> (bool, Option<String>) {
-    let is_served = matches!(server, Ok(()) | Err(NotReady::Moved));
+    // A load balancer must keep sending holders to a leader that is at its connection limit.
+    let is_served = matches!(server, Ok(()) | Err(NotReady::Moved | NotReady::TooManyConnections));
     match node {
         Some(node) if is_served && !node.status.is_ready => {
             (false, Some("no recent commit from a leader, or no connection to it".to_owned()))

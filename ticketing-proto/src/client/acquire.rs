@@ -319,8 +319,8 @@ impl Acquire {
             _ if self.pauses > 0 => {
                 let unreached = Unreached {
                     connect_error: None,
-                    failure: Some(Failure::Redirected),
-                    unknown_leader: links.unknown_leader(),
+                    failure: links.restriction().or(Some(Failure::Redirected)),
+                    unknown_leader: links.unknown_leader().filter(|_| links.restriction().is_none()),
                 };
                 AcquireError::Timeout { unreached: Some(unreached) }
             }

@@ -91,7 +91,9 @@ impl Reader {
             self.is_greeted = true;
             let selected = [Features::SHARING, Features::EXTENDED].into_iter().find(|&mask| selects(mask));
             if let Some(selected) = selected {
-                extended::encode_selection(selected, &mut response);
+                let is_restricted = extended::offered(nonce).contains(Features::RESTRICTED);
+                let mask = if is_restricted { selected.union(Features::RESTRICTED) } else { selected };
+                extended::encode_selection(mask, &mut response);
                 self.extended = Some(extended::Decoder::with_features(selected));
             }
             response.push(b'\n');

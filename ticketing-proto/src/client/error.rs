@@ -206,6 +206,9 @@ impl fmt::Display for TimeoutCause<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Some(unreached) if unreached.unknown_leader.is_some() => write!(f, ": {unreached}")?,
+            Some(Unreached { failure: Some(failure @ Failure::TooManyConnections), .. }) => {
+                write!(f, ": {failure}")?;
+            }
             Some(unreached) if unreached.is_unserved() => f.write_str(": no server is granting locks")?,
             Some(unreached) => write!(f, ": no server could be reached ({unreached})")?,
             None => return f.write_str(" waiting for the lock to become available"),
@@ -365,7 +368,7 @@ pub enum ProtocolError {
     ConnectionError(extended::Reason),
 }
 
-/// The reason a connection closed.
+/// The reason a connection closed, or cannot carry requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Failure {
@@ -407,4 +410,8 @@ pub enum Failure {
     /// A connection to a shared address got no challenge promptly, so the client tries a new one (`CC-8`).
     #[error("the server accepted no connection or sent no challenge in time")]
     Stalled,
+    /// The leader is at its connection limit, and lets this client only renew and release (`XC-2`). The connection
+    /// stays open, and the client retries its other requests.
+    #[error("the leader has reached --max-connections")]
+    TooManyConnections,
 }

@@ -23,6 +23,7 @@ use crate::tls::{Channel, ClientTls, Opening, TlsError};
 use crate::wire::auth::Secret;
 
 mod balancer;
+mod restriction;
 mod routing;
 mod secret;
 mod sharing;
@@ -50,6 +51,8 @@ pub(super) struct Links {
     leader: Option<usize>,
     /// The last leader that any node named, configured or not (`CC-7`).
     hint: Option<Arc<str>>,
+    /// The link on which the leader last reported its connection limit, until there is a sign of room (`XC-2`).
+    restricted: Option<usize>,
     /// The next link in round-robin order.
     round_robin: usize,
     jitter: Jitter,
@@ -93,6 +96,7 @@ impl Links {
             next_connection: 0,
             leader: None,
             hint: None,
+            restricted: None,
             round_robin: 0,
             jitter: Jitter::new(config.jitter_seed),
             timers: Timers::default(),
@@ -124,6 +128,7 @@ impl Links {
         let failures = || self.links.iter().filter_map(|link| link.failure);
         failures()
             .find(|failure| matches!(failure, Failure::Auth | Failure::Protocol(_) | Failure::Tls(_)))
+            .or_else(|| self.restriction())
             .or_else(|| failures().next())
     }
 
@@ -356,6 +361,9 @@ impl Links {
             _ => failure,
         };
         let failure = if failure == Failure::Auth { self.note_refusal(link) } else { failure };
+        if matches!(self.links[link].phase, Phase::Connecting { .. }) {
+            self.lift_restriction(link);
+        }
         let pending = self.take_requests(link);
         let is_failed = self.links[link].counts_as_failed(now, failure);
         let state = &mut self.links[link];
@@ -424,6 +432,7 @@ impl Links {
         if let Some(leader) = leader {
             if !self.is_hint(leader) {
                 self.links.iter_mut().for_each(|link| link.role = Role::Unknown);
+                self.restricted = None;
                 self.have_routes_changed = true;
             }
             self.have_routes_changed |= self.links[from].announced.as_deref() != Some(leader);

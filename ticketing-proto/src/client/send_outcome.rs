@@ -17,9 +17,11 @@ pub(super) enum SendOutcome {
 impl SendOutcome {
     pub(super) const fn of(reply: Reply<'_>) -> Option<Self> {
         match reply {
-            Reply::Moved { .. } | Reply::Error { reason: Reason::NotActive | Reason::NoLeader, .. } => {
-                Some(Self::Redirected)
-            }
+            Reply::Moved { .. }
+            | Reply::Error {
+                reason: Reason::NotActive | Reason::NoLeader | Reason::TooManyConnections,
+                ..
+            } => Some(Self::Redirected),
             Reply::Unknown { .. } => Some(Self::Unknown),
             _ => None,
         }

@@ -57,6 +57,8 @@ pub enum CloseReason {
     ForwardingFailed,
     /// The leader closed a forwarded connection, or the leader changed (`XP-3`).
     ForwardingEnded,
+    /// The connection was restricted, and a newer one needed its socket (`XC-3`).
+    Evicted,
 }
 
 impl fmt::Display for CloseReason {
@@ -78,6 +80,7 @@ impl fmt::Display for CloseReason {
             Self::CredentialRemoved => "the client's secret is no longer valid",
             Self::ForwardingFailed => "the connection could not be forwarded to the leader",
             Self::ForwardingEnded => "the forwarded connection to the leader closed",
+            Self::Evicted => "max-connections is reached, and a newer connection needed the socket",
             Self::ZeroOwner => "received an acquire with owner 0",
             Self::FrameTimedOut => "frame not completed within 5 s",
             Self::Ended => "the client closed the connection",

@@ -14,7 +14,7 @@ use super::wires::{Wire, Wires};
 use super::{t2, text, v3};
 use crate::lock::Asked;
 use crate::wire::auth::NONCE_LEN;
-use crate::wire::extended::{Decoder, Features};
+use crate::wire::extended::{Decoder, Features, Reason};
 use crate::wire::v3::{Place, WELCOME};
 
 /// The authentication state of a connection.
@@ -70,7 +70,10 @@ impl Handshake {
     /// Takes the extended session if the client has selected it.
     pub(super) fn take_session(&mut self) -> Option<Session> {
         let Exchange::Text(handshake) = &self.exchange else { return None };
-        let session = self.offer.take_if(|_| handshake.is_extended())?;
+        let mut session = self.offer.take_if(|_| handshake.is_extended())?;
+        if handshake.selected.contains(Features::RESTRICTED) {
+            session.restriction = Reason::TooManyConnections;
+        }
         Some(Session { decoder: Decoder::with_features(handshake.selected), ..session })
     }
 }

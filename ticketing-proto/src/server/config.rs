@@ -40,7 +40,7 @@ impl ServerConfig {
 #[non_exhaustive]
 pub enum Refused {
     /// The connection limit was reached (`AD-4`).
-    #[error("the limit of {limit} connections is reached")]
+    #[error("the limit of {limit} connections is reached (max-connections)")]
     Connections {
         /// The limit.
         limit: u32,
@@ -93,6 +93,10 @@ pub enum NotReady {
     /// The admission limit on held keys was reached (`AD-1`).
     #[error("too many keys are held")]
     TooManyKeys,
+    /// New connections are [restricted](super::Connection::is_restricted). Keep routing clients to the node, because
+    /// holders need it.
+    #[error("max-connections is reached, so new connections can only renew and release")]
+    TooManyConnections,
 }
 
 impl NotReady {

@@ -55,6 +55,7 @@ pub struct Connection {
     close_reason: Option<CloseReason>,
     protocol: Protocol,
     is_authenticated: bool,
+    is_restricted: bool,
     /// Whether back-pressure has paused reading (`AD-5`).
     is_paused: bool,
     /// Whether the client has closed its side of the connection.
@@ -127,6 +128,7 @@ impl Connection {
             close_reason: None,
             protocol: Protocol::new(wire),
             is_authenticated: false,
+            is_restricted: false,
             is_paused: false,
             peer_ended: false,
             has_left: false,

@@ -15,12 +15,19 @@ pub(super) struct Session {
     pub(super) stamp: Stamp,
     /// Whether the connection is exempt from `acquires_per_connection`.
     pub(super) is_local: bool,
+    /// The reason with which to reject a request because the connection is restricted (`XC-2`).
+    pub(super) restriction: Reason,
 }
 
 impl Session {
     /// Creates a session whose stamp 0 is issued at `horizon`.
     pub(super) const fn new(horizon: Horizon, is_local: bool) -> Self {
-        Self { decoder: Decoder::new(), stamp: Stamp { latest: 0, mark: horizon.mark }, is_local }
+        Self {
+            decoder: Decoder::new(),
+            stamp: Stamp { latest: 0, mark: horizon.mark },
+            is_local,
+            restriction: Reason::NotActive,
+        }
     }
 }
 

@@ -6,6 +6,7 @@ mod serving;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use super::admission::{Admission, Origin};
 use super::codec::Handshake;
 use super::config::{Refused, ServerConfig};
 use super::connection::{Connection, Opened, Report};
@@ -58,6 +59,7 @@ pub struct Hub<L = Table> {
     wires: Wires,
     locks: L,
     peers: Peers,
+    admission: Admission,
     next_id: u64,
     role: Role,
     /// Counts role changes.
@@ -69,14 +71,6 @@ pub struct Hub<L = Table> {
     shut_down_at: Option<Instant>,
     /// Excludes the counters that the lock backend keeps.
     statistics: Statistics,
-}
-
-/// The source of a connection.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Origin {
-    Socket,
-    Gateway,
-    Follower,
 }
 
 impl Hub {
@@ -113,6 +107,7 @@ impl<L: Locks> Hub<L> {
             wires: Wires::default(),
             locks,
             peers: Peers::default(),
+            admission: Admission::default(),
             next_id: 1,
             role: Role::Active,
             role_version: 0,
@@ -149,17 +144,19 @@ impl<L: Locks> Hub<L> {
     /// Accepts a text-protocol connection from a gateway in the same process.
     ///
     /// It authenticates like any other, but never uses TLS. Because it carries the requests of many callers,
-    /// its extended acquires are exempt from [`Limits::acquires_per_connection`].
+    /// its extended acquires are exempt from [`Limits::acquires_per_connection`]. The limits on connections do not
+    /// apply either, so the gateway must bound its own.
     ///
     /// # Errors
-    /// Returns [`Refused`] like [`accept`](Self::accept).
+    /// Returns [`Refused`] during a shutdown.
     pub fn accept_local(&mut self, now: Instant, nonce: [u8; NONCE_LEN]) -> Result<Connection, Refused> {
         self.open(now, Wire::Text, &nonce, Origin::Gateway)
     }
 
     /// Accepts a text-protocol connection that a follower forwards (`XP-2`).
     ///
-    /// It never uses TLS and is not forwarded again. It authenticates and is limited like any other client.
+    /// It never uses TLS and is not forwarded again. It authenticates like any other client, and the same
+    /// limits apply, except [`Limits::unauthenticated`].
     ///
     /// # Errors
     /// Returns [`Refused`] like [`accept`](Self::accept).
@@ -175,10 +172,15 @@ impl<L: Locks> Hub<L> {
         origin: Origin,
     ) -> Result<Connection, Refused> {
         let now = self.advance_clock(now);
-        self.admit().inspect_err(|&refused| self.statistics.count_refused(refused))?;
+        let id = ConnectionId::new(self.next_id);
+        let admitted = match self.shut_down_at {
+            Some(_) => Err(Refused::ShuttingDown),
+            None => self.admission.admit(now, id, origin, &mut self.peers, &self.limits),
+        };
+        let is_restricted = admitted.inspect_err(|&refused| self.statistics.count_refused(refused))?;
+        self.statistics.refused_connections += u64::from(is_restricted);
         self.statistics.accepted += 1;
         self.statistics.wires[wire as usize].accepted += 1;
-        let id = ConnectionId::new(self.next_id);
         self.next_id += 1;
         self.peers.open(id);
         let place = self.wires.place(self.address.as_deref());
@@ -189,29 +191,24 @@ impl<L: Locks> Hub<L> {
         let features = if can_forward { Features::FORWARDED } else { Features::EXTENDED };
         let features =
             if self.locks.supports_sharing() { features.union(Features::SHARING) } else { features };
+        let features = if is_restricted { features.union(Features::RESTRICTED) } else { features };
         let offer =
             is_offered.then(|| (features, Session::new(self.locks.horizon(), origin == Origin::Gateway)));
         let handshake = Handshake::new(wire, self.keyring.clone(), nonce, place, offer);
-        let connection = Connection::accepted(now, id, wire, handshake, self.policy_version);
+        let mut connection = Connection::accepted(now, id, wire, handshake, self.policy_version);
+        connection.set_restricted(is_restricted);
         Ok(match &self.tls {
             Some(tls) if origin == Origin::Socket => connection.with_tls(tls),
             _ => connection,
         })
     }
 
-    /// Checks whether another connection may be accepted.
-    fn admit(&self) -> Result<(), Refused> {
-        let Limits { connections, unauthenticated, .. } = self.limits;
-        if self.is_shutting_down() {
-            return Err(Refused::ShuttingDown);
-        }
-        if self.peers.len() >= connections as usize {
-            return Err(Refused::Connections { limit: connections });
-        }
-        if self.peers.unauthenticated() >= unauthenticated as usize {
-            return Err(Refused::Unauthenticated { limit: unauthenticated });
-        }
-        Ok(())
+    /// Accepts connections beyond [`Limits::connections`], so that holders can always renew and release (`XC-1`).
+    ///
+    /// They are [restricted](Connection::is_restricted). The adapter needs
+    /// [`reserved_connections`](Limits::reserved_connections) more sockets.
+    pub const fn enable_reserve(&mut self) {
+        self.admission.has_reserve = true;
     }
 
     /// Sets or disables TLS for new connections. Existing connections are unaffected.
@@ -289,6 +286,7 @@ impl<L: Locks> Hub<L> {
             statistics: &mut self.statistics,
             wire_role: self.wires.wire_role(wire, &self.role),
             is_shutting_down: self.shut_down_at.is_some(),
+            is_restricted: connection.is_restricted(),
             is_redirected: false,
         };
         let refusals = connection.receive(now, opened, &self.wires, &mut serving);
@@ -297,6 +295,9 @@ impl<L: Locks> Hub<L> {
         if connection.is_authenticated() && !was_authenticated {
             self.statistics.frames_in += 1;
             self.peers.authenticated(id);
+            if !connection.is_forwarded() {
+                self.admission.handle_authenticated(now, id);
+            }
             self.statistics.extended_connections += u64::from(connection.is_extended());
             if connection.is_extended() && !self.extension.is_offered {
                 self.apply_policy(now, connection);
@@ -308,7 +309,12 @@ impl<L: Locks> Hub<L> {
             connection.note_forbidden();
         }
         if is_redirected {
-            connection.close_as_inactive(now, self.wires.wire_role(wire, &self.role));
+            let wire_role = match self.wires.wire_role(wire, &self.role) {
+                // The connection is restricted.
+                WireRole::Active => WireRole::NotActive,
+                wire_role => wire_role,
+            };
+            connection.close_as_inactive(now, wire_role);
         }
         self.process_reports(now, connection);
     }
@@ -347,6 +353,7 @@ impl<L: Locks> Hub<L> {
         self.deliver_answers(now, &mut connection);
         self.process_reports(now, &mut connection);
         self.peers.close(connection.id());
+        self.admission.remove(connection.id());
         self.statistics.wires[connection.wire() as usize].ended += 1;
         if let Some(reason) = connection.close_reason() {
             self.statistics.count_end(reason, connection.sent_error(reason), connection.is_authenticated());
@@ -431,8 +438,22 @@ impl<L: Locks> Hub<L> {
         if !connection.knows_policy(self.policy_version) {
             self.apply_policy(now, connection);
         }
+        if connection.is_restricted() {
+            self.review_restriction(now, connection);
+        }
         self.notify_role(now, connection);
         now
+    }
+
+    /// Closes a restricted connection that was evicted, or lifts the restriction if there is room (`XC-3`).
+    #[cold]
+    fn review_restriction(&mut self, now: Instant, connection: &mut Connection) {
+        if self.admission.is_evicted(connection.id()) {
+            connection.evict(now);
+        } else if !self.admission.is_full(&self.peers, &self.limits) {
+            self.admission.remove(connection.id());
+            connection.set_restricted(false);
+        }
     }
 
     #[inline]

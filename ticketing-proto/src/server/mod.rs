@@ -51,6 +51,7 @@
 //! clock reads. Lock events are produced only after [`Hub::watch`]; format them after unlocking the hub.
 //! Admin listings visit one slab chunk per call to keep the hub available.
 
+mod admission;
 mod close;
 mod codec;
 mod compat;

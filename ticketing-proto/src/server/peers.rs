@@ -184,6 +184,13 @@ impl Peers {
         self.wake_all();
     }
 
+    pub(super) fn wake(&mut self, id: ConnectionId) {
+        if self.peers.get_mut(&id).is_some_and(|peer| !core::mem::replace(&mut peer.needs_update, true)) {
+            self.to_wake += 1;
+            self.wake.push_back(id);
+        }
+    }
+
     pub(super) fn wake_all(&mut self) {
         for (&id, peer) in &mut self.peers {
             if !core::mem::replace(&mut peer.needs_update, true) {

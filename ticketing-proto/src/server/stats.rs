@@ -50,7 +50,7 @@ pub struct Statistics {
     pub handshake_failures: [u64; HandshakeFailure::ALL.len()],
     /// Connections that were accepted.
     pub accepted: u64,
-    /// Connections rejected by the connection limit (`AD-4`).
+    /// Connections rejected or restricted by the connection limit (`AD-4`, `XC-1`).
     pub refused_connections: u64,
     /// Connections rejected by the limit on unauthenticated connections (`AU-8`).
     pub refused_unauthenticated: u64,

@@ -7,7 +7,7 @@ use ticketing_proto::wire::auth::{self, Secret};
 use crate::messages::{acquire, replies};
 use crate::rig::{START, config, secs};
 
-const SECRET: &str = "secret";
+pub(crate) const SECRET: &str = "secret";
 
 fn follower(limits: Limits) -> Hub {
     let mut hub = Hub::new(START, config(SECRET, limits)).unwrap();
@@ -17,7 +17,7 @@ fn follower(limits: Limits) -> Hub {
     hub
 }
 
-fn output(connection: &mut Connection) -> Vec<u8> {
+pub(crate) fn output(connection: &mut Connection) -> Vec<u8> {
     let mut out = Vec::new();
     let mut before = 0;
     while connection.poll_transmit(&mut out) {
@@ -27,11 +27,12 @@ fn output(connection: &mut Connection) -> Vec<u8> {
     out
 }
 
-fn respond(hub: &mut Hub, mut connection: Connection, secret: &str, mask: &str) -> Connection {
+pub(crate) fn respond(hub: &mut Hub, mut connection: Connection, secret: &str, mask: &str) -> Connection {
     let challenge = output(&mut connection);
     let nonce = auth::parse_challenge(challenge.trim_ascii_end()).unwrap();
     let response = auth::respond(&Secret::new(secret.as_bytes()), nonce);
-    hub.receive(START, &mut connection, &[&response[..], b" ", mask.as_bytes(), b"\n"].concat());
+    let space: &[u8] = if mask.is_empty() { b"" } else { b" " };
+    hub.receive(START, &mut connection, &[&response[..], space, mask.as_bytes(), b"\n"].concat());
     connection
 }
 

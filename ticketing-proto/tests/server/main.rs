@@ -18,6 +18,7 @@ mod hub;
 mod messages;
 mod pauses;
 mod properties;
+mod reserve;
 mod rig;
 mod sharing;
 mod shutdown;

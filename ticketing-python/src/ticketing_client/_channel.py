@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from ._config import Config
-from ._frames import BASE, EXTENDED, FORWARDED, SELECTIONS, SHARING, select
+from ._frames import BASE, EXTENDED, FORWARDED, RESTRICTED, SELECTIONS, SHARING, select
 from ._probe import Probe
 from ._wire import ProtocolError, response, take_line
 
@@ -141,7 +141,8 @@ class Channel:
                 continue
             self.features = BASE if config.base_protocol else select(line, SHARING, EXTENDED)
             self.is_extended = self.features != BASE
-            self.write(response(self.secret, line, SELECTIONS[self.features]))
+            restricted = select(line, RESTRICTED) if self.is_extended else BASE
+            self.write(response(self.secret, line, SELECTIONS[self.features | restricted]))
             self.state, self.until, self.ready_at, self.failure = State.READY, None, now, None
             break
         return None

@@ -13,9 +13,16 @@ MAX_BODY = 2304
 MAX_ATTEMPT = 65535
 MAX_KEYS = 16  # XA-8
 MAX_LABEL = 128
-# Feature masks (XN-4, XP-2, SH-10), and the suffix of the handshake response that selects each.
-BASE, EXTENDED, FORWARDED, SHARING = 0b000, 0b001, 0b011, 0b101
-SELECTIONS = {BASE: b"", EXTENDED: b" AB", FORWARDED: b" AD", SHARING: b" AF"}
+# Feature masks (XN-4, XP-2, SH-10, XC-2), and the suffix of the handshake response that selects each.
+BASE, EXTENDED, FORWARDED, SHARING, RESTRICTED = 0b000, 0b001, 0b011, 0b101, 0b1001
+SELECTIONS = {
+    BASE: b"",
+    EXTENDED: b" AB",
+    FORWARDED: b" AD",
+    SHARING: b" AF",
+    RESTRICTED: b" AJ",
+    SHARING | RESTRICTED: b" AN",
+}
 
 _OFFER = re.compile(rb"sha256 Tkt-Ext_([A-Za-z0-9_-]{2})[A-Za-z0-9_-]{33}")
 _HEADER = struct.Struct(">cHQ")

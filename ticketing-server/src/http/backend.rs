@@ -1,4 +1,4 @@
-//! Connects the gateway to the leader: in process, or through a tunnel over the peer protocol.
+//! Connects the gateway to the leader: in process, or over the peer protocol.
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -11,16 +11,27 @@ use crate::local::{Local, TokioStream};
 
 pub(crate) struct LocalBackend(pub(crate) Local);
 
-impl Backend for LocalBackend {
-    fn connect(&self) -> Connecting {
+impl LocalBackend {
+    fn open(&self, is_for_holders: bool) -> Connecting {
         let Local { server, node } = self.0.clone();
         Box::pin(async move {
             let stream: Box<dyn Transport> = match node {
+                Some(node) if is_for_holders => Box::new(node.connect_for_holders().await?),
                 Some(node) => Box::new(node.connect_to_leader().await?),
                 None => Box::new(TokioStream(server.connect_local()?)),
             };
             Ok(stream)
         })
+    }
+}
+
+impl Backend for LocalBackend {
+    fn connect(&self) -> Connecting {
+        self.open(false)
+    }
+
+    fn connect_for_holders(&self) -> Connecting {
+        self.open(true)
     }
 
     fn peer_time(&self) -> Option<RangeInclusive<Duration>> {
@@ -35,6 +46,8 @@ impl Backend for LocalBackend {
         match self.0.server.readiness() {
             // A follower forwards, and a full server must still receive renewals and releases.
             Ok(()) | Err(NotReady::Moved | NotReady::TooManyAcquires | NotReady::TooManyKeys) => Ok(()),
+            // The limit does not apply to gateways.
+            Err(NotReady::TooManyConnections) => Ok(()),
             Err(reason) => Err(reason.to_string()),
         }
     }

@@ -39,7 +39,10 @@ impl Load {
             Reply::Queued { .. } | Reply::LeaderChanged { .. } => return Ok(()),
             Reply::Moved { leader, .. } => return Err(Stop::Redirected(Some(leader.to_owned()))),
             Reply::Error { reason: Reason::AuthFailed, .. } => return Err(Stop::Auth),
-            Reply::Error { reason: Reason::NotActive | Reason::NoLeader, .. } => {
+            Reply::Error {
+                reason: Reason::NotActive | Reason::NoLeader | Reason::TooManyConnections,
+                ..
+            } => {
                 return Err(Stop::Redirected(None));
             }
             Reply::Error { reason: Reason::Forbidden, .. } => {

@@ -141,6 +141,7 @@ impl Links {
                 let flaws = [
                     !self.is_to_leader(link),
                     is_retired,
+                    self.restricted == Some(link),
                     !is_serving,
                     !state.may_serve(),
                     state.is_forwarded,

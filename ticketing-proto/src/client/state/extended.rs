@@ -23,6 +23,7 @@ impl BrokerState {
     }
 
     fn deliver(&mut self, now: Instant, link: usize, reply: Reply<'_>) -> Result<(), Failure> {
+        self.links.track_restriction(link, &reply);
         match reply {
             Reply::LeaderChanged { leader } => {
                 self.follow_hint(now, link, leader);

@@ -1,4 +1,4 @@
-//! A connection's credential and negotiated protocol.
+//! A connection's credential, restriction and negotiated protocol.
 
 use super::Connection;
 use super::phase::Phase;
@@ -21,6 +21,31 @@ impl Connection {
     #[must_use]
     pub const fn is_extended(&self) -> bool {
         matches!(self.protocol, Protocol::Extended)
+    }
+
+    /// Returns whether the connection is over the connection limit, so that it cannot acquire or query (`XC-1`).
+    #[must_use]
+    pub const fn is_restricted(&self) -> bool {
+        self.is_restricted
+    }
+
+    pub(in crate::server) const fn set_restricted(&mut self, is_restricted: bool) {
+        self.is_restricted = is_restricted;
+    }
+
+    /// Closes a restricted connection, after the replies to its executed requests (`XC-3`).
+    pub(in crate::server) fn evict(&mut self, now: Instant) {
+        match self.phase {
+            Phase::Handshake(_) => self.end(CloseReason::Evicted),
+            // A client backs off after a silent close, but only an extended one can then resume its requests.
+            Phase::Open(_) if self.is_extended() => {
+                let now = self.advance_clock(now);
+                self.flush(now, CloseReason::Evicted, true);
+                self.refresh(now);
+            }
+            Phase::Open(_) => self.dismiss(now, CloseReason::Evicted),
+            Phase::Flushing { .. } | Phase::Lingering { .. } | Phase::Closed => {}
+        }
     }
 
     /// Returns the client's credential while the connection [is open](Self::is_open).

@@ -25,9 +25,17 @@ pub(super) fn serve<L: Locks>(
     delivery: &mut Delivery,
     scope: Option<&Credential>,
 ) -> Result<bool, CloseReason> {
-    let Session { decoder, stamp, is_local } = session;
-    let mut batch = Batch { stamp, is_local: *is_local, has_sharing: decoder.has_sharing(), delivery, scope };
-    let is_unrestricted = scope.is_none() && serving.is_serving() && !serving.is_shutting_down;
+    let Session { decoder, stamp, is_local, restriction } = session;
+    let mut batch = Batch {
+        stamp,
+        is_local: *is_local,
+        restriction: *restriction,
+        has_sharing: decoder.has_sharing(),
+        delivery,
+        scope,
+    };
+    let is_unrestricted =
+        scope.is_none() && serving.is_serving() && !serving.is_shutting_down && !serving.is_restricted;
     let mut is_any = false;
     while let Some(frame) = decoder.next(&mut input).map_err(CloseReason::MalformedExtended)? {
         // The common ops skip `Request`, which saves about a sixth of their instructions.
@@ -46,6 +54,7 @@ pub(super) fn serve<L: Locks>(
 struct Batch<'a> {
     stamp: &'a mut Stamp,
     is_local: bool,
+    restriction: Reason,
     has_sharing: bool,
     delivery: &'a mut Delivery,
     scope: Option<&'a Credential>,
@@ -116,6 +125,12 @@ impl<L: Locks> Serving<'_, L> {
             }
             _ if batch.scope.is_some_and(|scope| !covers(scope, &request)) => {
                 self.reject(Reply::Error { id, reason: Reason::Forbidden }, batch.delivery);
+                None
+            }
+            Request::Acquire(_) | Request::AcquireLimited { .. } | Request::Query { .. }
+                if self.is_restricted =>
+            {
+                self.reject(Reply::Error { id, reason: batch.restriction }, batch.delivery);
                 None
             }
             // An empty node offers sharing before it knows the cluster's feature level (`SH-10`).

@@ -75,6 +75,11 @@ impl<L: Locks> Hub<L> {
             Role::Active if self.locks.is_unrecorded() => NotReady::NotRecorded,
             Role::Active if acquires.is_closed => NotReady::TooManyAcquires,
             Role::Active if keys.is_closed => NotReady::TooManyKeys,
+            Role::Active
+                if self.admission.has_reserve && self.admission.is_full(&self.peers, &self.limits) =>
+            {
+                NotReady::TooManyConnections
+            }
             Role::Active => return Ok(()),
         })
     }

@@ -42,7 +42,8 @@ pub(super) struct Serving<'a, L> {
     pub(super) statistics: &'a mut Statistics,
     pub(super) wire_role: WireRole<'a>,
     pub(super) is_shutting_down: bool,
-    /// Whether the connection must be redirected because the node is not active.
+    pub(super) is_restricted: bool,
+    /// Whether the connection must be redirected, because the node is not active or the connection is restricted.
     pub(super) is_redirected: bool,
 }
 
@@ -63,7 +64,7 @@ impl<L: Locks> Service for Serving<'_, L> {
         let is_active = matches!(self.wire_role, WireRole::Active);
         match request {
             Request::Acquire { id, .. } | Request::AcquireSet { id, .. }
-                if !is_active || self.is_shutting_down =>
+                if !is_active || self.is_shutting_down || self.is_restricted =>
             {
                 self.reject_inactive(Asked::Acquire, id, answers);
             }
@@ -194,7 +195,7 @@ impl<L: Locks> Serving<'_, L> {
         self.reply_now(answers, answered);
     }
 
-    /// Rejects a request because the node is not active or is shutting down. The client gets an individual
+    /// Rejects a request that an inactive node, a shutdown or a restriction excludes. The client gets an individual
     /// rejection or a final frame, which promises that the request was not executed (`RD-1`).
     #[cold]
     fn reject_inactive<C: Codec>(&mut self, asked: Asked, id: u64, answers: &mut Answers<'_, C>) {
@@ -204,7 +205,7 @@ impl<L: Locks> Serving<'_, L> {
             self.statistics.count_refusal(why);
             answers.refuse(asked, id, &[], why);
         } else {
-            self.is_redirected |= why.is_some();
+            self.is_redirected |= why.is_some() || !self.is_shutting_down;
         }
     }
 }

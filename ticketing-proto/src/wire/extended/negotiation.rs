@@ -21,6 +21,9 @@ impl Features {
     pub const FORWARDED: Self = Self(3);
     /// Bits 0 and 2: limits, slots, blockers and queries (`SH-10`). Bit 2 is not valid on its own.
     pub const SHARING: Self = Self(5);
+    /// Bits 0 and 3: the connection is over the connection limit, and the client may learn that from its errors
+    /// (`XC-2`). Bit 3 is not valid on its own.
+    pub const RESTRICTED: Self = Self(9);
 
     /// Creates a mask, or returns `None` if `bits` does not fit in 12 bits.
     #[must_use]

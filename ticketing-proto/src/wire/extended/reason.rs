@@ -38,10 +38,12 @@ pub enum Reason {
     StorageFailed,
     /// The limit is 0, or is above 1 for a key set (`SH-12`).
     BadLimit,
+    /// The connection is over the connection limit, and can only renew and release (`XC-2`).
+    TooManyConnections,
 }
 
 impl Reason {
-    const KNOWN: [Self; 15] = [
+    const KNOWN: [Self; 16] = [
         Self::BadRequestId,
         Self::BadLease,
         Self::BadLabel,
@@ -57,6 +59,7 @@ impl Reason {
         Self::BadRequest,
         Self::StorageFailed,
         Self::BadLimit,
+        Self::TooManyConnections,
     ];
 
     /// Returns the reason as sent on the wire.
@@ -78,6 +81,7 @@ impl Reason {
             Self::BadRequest => "bad_request",
             Self::StorageFailed => "storage_failed",
             Self::BadLimit => "bad_limit",
+            Self::TooManyConnections => "too_many_connections",
             Self::Unknown => "unknown",
         }
     }
@@ -87,7 +91,7 @@ impl Reason {
         match self {
             Self::BadLease => Base::BadLease,
             Self::BadKey | Self::BadKeys => Base::BadKey,
-            Self::NotActive => Base::NotActive,
+            Self::NotActive | Self::TooManyConnections => Base::NotActive,
             Self::NoLeader => Base::NoLeader,
             Self::AuthFailed => Base::AuthFailed,
             Self::BadOp => Base::BadOp,

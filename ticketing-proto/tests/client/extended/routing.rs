@@ -147,3 +147,23 @@ fn a_local_pause_is_not_blamed_on_the_server() {
     rig.pass(secs(1));
     assert_eq!((rig.ops(a), rig.peer(a).failure), ("P".into(), None));
 }
+
+/// `XC-2`
+#[test]
+fn a_full_leader_is_named_and_retried_on_the_same_connection() {
+    let mut rig = Rig::extended(&NODES[..1]);
+    let leader = rig.peers[0].id;
+    rig.peer(leader).extended = Some(Vec::new());
+    rig.broker.handle_connected(rig.now, leader);
+    rig.data(leader, b"sha256 Tkt-Ext_AN0123456789abcdefghijklmnopqrstuvw\n");
+    assert!(rig.unread(leader).drain(..3).eq(*b"AN\n"));
+
+    let id = rig.lock(&options(2));
+    let full = |copy: &Frame| Some(Reply::Error { id: copy.id, reason: Reason::TooManyConnections });
+    assert!(rig.serve(leader, secs(6), full).len() > 1);
+    let error = rig.claim(id).unwrap().unwrap_err();
+    assert_eq!(error.to_string(), "timed out: the leader has reached --max-connections; nothing is held");
+    assert_eq!(rig.broker.last_failure(), Some(Failure::TooManyConnections));
+    rig.hold(leader, &options(1), 7);
+    assert_eq!(rig.broker.last_failure(), None);
+}

@@ -1,0 +1,100 @@
+//! A leader that has reached `--max-connections`.
+
+use std::process::Output;
+use std::thread::sleep;
+use std::time::Duration;
+
+use ticketing_testkit::peer::Peer;
+
+use crate::cluster::{Cluster, current, others, released, wait_until};
+use crate::gateways::Gateways;
+use crate::jobs::Holder;
+
+const LIMIT: usize = 20;
+const LEASE: u64 = 10;
+
+fn start() -> (Cluster, Gateways) {
+    let mut cluster = Cluster::new("election-timeout = 3");
+    let gateways = Gateways::start_in(&mut cluster, &current(), &[&format!("--max-connections={LIMIT}")]);
+    (cluster, gateways)
+}
+
+/// Fills the limit of node `id` with idle clients, and half of its reserve.
+fn fill(cluster: &Cluster, id: usize) -> Vec<Peer> {
+    (0..LIMIT + 8).map(|_| cluster.connect(id)).collect()
+}
+
+fn server(cluster: &Cluster, id: usize) -> String {
+    format!("--server {}", cluster.node(id).client.address())
+}
+
+#[test]
+#[ignore = "outlasts a lease, and needs the released binary: .ci/full faults"]
+fn holders_reconnect_to_a_new_leader_that_is_full() {
+    let (cluster, gateways) = start();
+    let leader = cluster.leader();
+    let [follower, successor] = others(leader);
+    let _idle = fill(&cluster, successor);
+    let http_holders = gateways.hold(&[follower], 1, LEASE);
+    let mut holders = Vec::new();
+    for (program, name) in [(&current(), "new"), (&released("55d642a7"), "old")] {
+        for (route, servers) in [("direct", String::new()), ("forwarded", server(&cluster, follower) + " ")] {
+            holders.push(Holder::start_with(
+                &cluster,
+                program,
+                &format!("{servers}--lease {LEASE} {name}-{route}"),
+            ));
+        }
+    }
+    let transfer = cluster.admin(leader, &format!("cluster transfer --yes {successor}"));
+    assert!(transfer.status.success(), "{transfer:?}");
+    // Each new client evicts an older one from the reserve.
+    let mut newcomers = Vec::new();
+    for _ in 0..4 * (LEASE + 2) {
+        newcomers.push(cluster.connect(successor));
+        sleep(Duration::from_millis(250));
+    }
+    assert_eq!(cluster.leader(), successor);
+    http_holders.finish();
+    holders.into_iter().for_each(Holder::finish);
+}
+
+#[test]
+#[ignore = "waits for several timeouts, and needs the released binary: .ci/full faults"]
+fn a_full_leader_is_named_as_the_cause() {
+    let (cluster, gateways) = start();
+    let leader = cluster.leader();
+    let (idle, forwarded) = (fill(&cluster, leader), server(&cluster, others(leader)[0]));
+    let text = |output: &Output| {
+        String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
+    };
+    for arguments in [
+        "run --wait 2 k -- true".to_owned(),
+        format!("run {forwarded} --wait 2 k -- true"),
+        format!("acquire {forwarded} --wait 0 k"),
+        "who k".to_owned(),
+        format!("ping --forward {forwarded}"),
+    ] {
+        let output = cluster.client(&arguments).output().unwrap();
+        assert!(text(&output).contains("has reached --max-connections"), "{arguments}: {output:?}");
+        let code = if arguments.starts_with("ping") { 75 } else { 69 };
+        assert_eq!(output.status.code(), Some(code), "{arguments}: {output:?}");
+    }
+    let status = cluster.admin(leader, "status");
+    assert!(
+        status.status.success() && text(&status).contains("ready: max-connections is reached"),
+        "{status:?}"
+    );
+    assert!(cluster.log(leader).contains("max-connections is reached"));
+    gateways.take(others(leader)[0], "http", 1);
+
+    // A released client is not told the cause, but keeps trying until there is room.
+    let refused = || cluster.log(leader).lines().filter(|line| line.contains("max-connections is")).count();
+    sleep(Duration::from_secs(1));
+    let before = refused();
+    let mut old = cluster.client_of(&released("55d642a7"), &format!("run {forwarded} --wait 60 k -- true"));
+    let mut old = old.spawn().unwrap();
+    wait_until("the client has been refused repeatedly", || refused() >= before + 2);
+    drop(idle);
+    assert!(old.wait().unwrap().success());
+}
