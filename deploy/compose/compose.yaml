@@ -2,6 +2,8 @@
 #
 #   mkdir -m 700 secrets && head -c 32 /dev/urandom | base64 > secrets/peers && chmod 644 secrets/peers
 #   docker compose up -d
+#   export TICKETING_SERVERS=127.0.0.1:5311,127.0.0.1:5312,127.0.0.1:5313
+#   export TICKETING_URL=http://127.0.0.1:5331,http://127.0.0.1:5332,http://127.0.0.1:5333
 #
 # To upgrade, rebuild the image and replace one node at a time with `docker compose up -d node1`. Before each node, wait until
 # `docker compose exec node1 ticketing cluster status` exits 0.
@@ -21,6 +23,8 @@ x-node: &node
     TICKETING_STATE_DIR: /var/lib/ticketing
     # Ports are published only on the host's loopback address.
     TICKETING_LISTEN: 0.0.0.0:5225
+    TICKETING_LISTEN_HTTP: 0.0.0.0:5280
+    TICKETING_HTTP_ALLOW_PLAINTEXT: "true"
     TICKETING_ALLOW_NO_SECRET: "true"
     TICKETING_ADMIN: 127.0.0.1:5226
   healthcheck:
@@ -34,19 +38,19 @@ services:
   node1:
     <<: *node
     command: [serve, --cluster, /etc/ticketing/cluster.toml, --node, "1"]
-    ports: ["127.0.0.1:5311:5225"]
+    ports: ["127.0.0.1:5311:5225", "127.0.0.1:5331:5280"]
     volumes: ["./cluster.toml:/etc/ticketing/cluster.toml:ro", "node1:/var/lib/ticketing"]
     networks: {clients: {}, peers: {aliases: [peer1]}}
   node2:
     <<: *node
     command: [serve, --cluster, /etc/ticketing/cluster.toml, --node, "2"]
-    ports: ["127.0.0.1:5312:5225"]
+    ports: ["127.0.0.1:5312:5225", "127.0.0.1:5332:5280"]
     volumes: ["./cluster.toml:/etc/ticketing/cluster.toml:ro", "node2:/var/lib/ticketing"]
     networks: {clients: {}, peers: {aliases: [peer2]}}
   node3:
     <<: *node
     command: [serve, --cluster, /etc/ticketing/cluster.toml, --node, "3"]
-    ports: ["127.0.0.1:5313:5225"]
+    ports: ["127.0.0.1:5313:5225", "127.0.0.1:5333:5280"]
     volumes: ["./cluster.toml:/etc/ticketing/cluster.toml:ro", "node3:/var/lib/ticketing"]
     networks: {clients: {}, peers: {aliases: [peer3]}}
 

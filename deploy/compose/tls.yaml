@@ -4,6 +4,9 @@
 #   printf '%s\n' COMPOSE_FILE=tls.yaml "NODE_USER=$(id -u):$(id -g)" > .env
 #   docker compose up -d
 #
+# The host reaches the client ports at 5311 to 5313, the admin API at 5321 to 5323, and the HTTP API at 5331 to 5333. The HTTP API
+# needs `listen-http = "0.0.0.0:5280"` in each serve.toml, which `cluster init` writes.
+#
 # To upgrade, rebuild the image and replace one node at a time with `docker compose up -d node1`. Before each node, wait until
 # `docker compose exec node1 ticketing cluster status` exits 0.
 
@@ -35,13 +38,13 @@ x-node: &node
 services:
   node1:
     <<: *node
-    ports: ["127.0.0.1:5311:5225", "127.0.0.1:5321:5226"]
+    ports: ["127.0.0.1:5311:5225", "127.0.0.1:5321:5226", "127.0.0.1:5331:5280"]
     volumes: [{type: bind, source: ./cluster/node1, target: /node}]
   node2:
     <<: *node
-    ports: ["127.0.0.1:5312:5225", "127.0.0.1:5322:5226"]
+    ports: ["127.0.0.1:5312:5225", "127.0.0.1:5322:5226", "127.0.0.1:5332:5280"]
     volumes: [{type: bind, source: ./cluster/node2, target: /node}]
   node3:
     <<: *node
-    ports: ["127.0.0.1:5313:5225", "127.0.0.1:5323:5226"]
+    ports: ["127.0.0.1:5313:5225", "127.0.0.1:5323:5226", "127.0.0.1:5333:5280"]
     volumes: [{type: bind, source: ./cluster/node3, target: /node}]
