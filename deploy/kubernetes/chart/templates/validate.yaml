@@ -1,0 +1,67 @@
+{{- /* Rejects what the schema cannot: contradictory values, and values that do not fit what is installed. */}}
+{{- $name := include "ticketing.name" . }}
+{{- $tls := .Values.tls }}
+
+{{- if not (regexMatch "^[a-z][-a-z0-9]{0,51}$" $name) }}
+  {{- fail (printf "%q cannot name a StatefulSet and a Service: use a shorter release name that starts with a letter and has no dots" $name) }}
+{{- end }}
+{{- if and $tls.existingSecret $tls.certManager.enabled }}
+  {{- fail "set only one of tls.existingSecret and tls.certManager.enabled" }}
+{{- end }}
+{{- if and $tls.certManager.issuerRef (not $tls.certManager.enabled) }}
+  {{- fail "tls.certManager.issuerRef needs tls.certManager.enabled=true" }}
+{{- end }}
+{{- if and $tls.renewal (or $tls.existingSecret $tls.certManager.enabled) }}
+  {{- fail "tls.renewal renews only a certificate that Helm generated: set it to 0, and renew the certificate where it was issued" }}
+{{- end }}
+{{- if and $tls.clientSecret (not $tls.clients) }}
+  {{- fail "tls.clientSecret needs tls.clients=true" }}
+{{- end }}
+{{- if and .Values.http.enabled (not $tls.clients) (not .Values.http.allowPlaintext) }}
+  {{- fail "with tls.clients=false, HTTP clients would send their secret unencrypted: set http.enabled=false or http.allowPlaintext=true" }}
+{{- end }}
+{{- if and .Values.serviceMonitor.enabled (not .Values.secrets.monitoring) }}
+  {{- fail "serviceMonitor.enabled needs the read-only token: set secrets.monitoring=true" }}
+{{- end }}
+
+{{- range $pod, $id := .Values.nodeIds }}
+  {{- if gt (int $pod) (int $.Values.replicas) }}
+    {{- fail (printf "nodeIds names pod %s, but there are only %v replicas" $pod $.Values.replicas) }}
+  {{- end }}
+{{- end }}
+{{- $ids := regexFindAll "(?m)^id = [0-9]+" (include "ticketing.clusterFile" .) -1 }}
+{{- if ne (len $ids) (len (uniq $ids)) }}
+  {{- fail (printf "two nodes have the same id (%s): set an unused one in nodeIds" (join ", " $ids)) }}
+{{- end }}
+
+{{- /* A node does not start with another id or cluster name than its volume has. */}}
+{{- $installed := dig "data" "cluster.toml" "" (lookup "v1" "ConfigMap" .Release.Namespace $name) }}
+{{- range $index, $line := regexFindAll "(?m)^id = [0-9]+" $installed (int .Values.replicas) }}
+  {{- $pod := toString (add1 $index) }}
+  {{- $id := trimPrefix "id = " $line }}
+  {{- if and (ne $id $pod) (not (hasKey $.Values.nodeIds $pod)) }}
+    {{- fail (printf "pod %s-%s has the node id %s: set nodeIds.%s=%s" $name $pod $id $pod $id) }}
+  {{- end }}
+{{- end }}
+{{- if and .Release.IsInstall $installed }}
+  {{- if not (and .Values.secrets.existingSecret $tls.existingSecret) }}
+    {{- fail (printf "%s is already installed without this release, and must keep its Secrets: see \"Adopt an installation from cluster.yaml\" in the README" $name) }}
+  {{- end }}
+  {{- if not (contains (printf "cluster = %q" .Values.clusterName) $installed) }}
+    {{- fail (printf "the installed cluster file has %s: set clusterName to that name" (regexFind "cluster = .*" $installed)) }}
+  {{- end }}
+{{- end }}
+
+{{- /* A Secret that does not exist yet may still come from a controller. */}}
+{{- $keys := list "tls.crt" "tls.key" "ca.crt" }}
+{{- range list
+  (list (include "ticketing.secret" .) (compact (list "clients" "operators" (ternary "monitoring" "" .Values.secrets.monitoring))))
+  (list $tls.existingSecret $keys)
+  (list $tls.clientSecret $keys) }}
+  {{- $secret := and (first .) (lookup "v1" "Secret" $.Release.Namespace (first .)) }}
+  {{- range last . }}
+    {{- if and $secret (not (dig "data" . "" $secret)) }}
+      {{- fail (printf "the Secret %s has no key %q: add it" $secret.metadata.name .) }}
+    {{- end }}
+  {{- end }}
+{{- end }}

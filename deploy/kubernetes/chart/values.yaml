@@ -1,0 +1,86 @@
+image:
+  repository: ticketing
+  # Defaults to the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets with registry credentials.
+  pullSecrets: []
+
+# 3 or 5. Changing it does not change the cluster's membership: see "Change the number of nodes" in the README.
+replicas: 3
+# The Raft ids of replaced nodes, by pod number, as in {2: 12}. Every other pod's id is its number.
+nodeIds: {}
+# The `cluster` and `election-timeout` of the cluster file.
+clusterName: locks
+electionTimeout: 1
+# The DNS domain of the Kubernetes cluster.
+clusterDomain: cluster.local
+
+secrets:
+  # A Secret with the client secret (`clients`), the admin token (`operators`) and the read-only admin token (`monitoring`).
+  # If empty, `helm install` generates one. It is mounted at /etc/ticketing/secrets.
+  existingSecret: ""
+  # Set to false if the Secret has no `monitoring` key.
+  monitoring: true
+
+tls:
+  # A Secret with `tls.crt`, `tls.key` and `ca.crt`. If empty, cert-manager or `helm install` generates one.
+  # The certificate must allow serverAuth and clientAuth, and cover *.NAME.NAMESPACE.svc.cluster.local and the client Service.
+  existingSecret: ""
+  certManager:
+    enabled: false
+    # As in {name: locks, kind: ClusterIssuer}. If empty, the chart creates a CA. Use an issuer that provides `ca.crt` and
+    # signs nothing else, because the nodes trust it to identify their peers.
+    issuerRef: {}
+  # The lifetime of the certificate, and additional DNS names or IP addresses for it. Not used with existingSecret.
+  days: 365
+  extraNames: []
+  # An upgrade that raises this number renews the certificate that Helm generated. The CA stays the same.
+  renewal: 0
+  # Whether the client, HTTP and admin ports use TLS. The peer port always does.
+  clients: true
+  # A Secret like existingSecret, to use another certificate on those three ports.
+  clientSecret: ""
+
+http:
+  # The HTTP lock API, which the Go, Java and Node libraries need.
+  enabled: true
+  # Allows it with tls.clients=false. Secrets then cross the network unencrypted.
+  allowPlaintext: false
+
+# The Service for clients.
+service:
+  type: ClusterIP
+  annotations: {}
+
+# Kubernetes does not allow these to change after the installation.
+storage:
+  size: 1Gi
+  # If empty, the default class.
+  className: ""
+
+# Under memory pressure, the kubelet first evicts pods that use more than they request. Raise the memory for many locks or
+# connections. Set no CPU limit, because a throttled leader misses heartbeats.
+resources:
+  requests: {cpu: 250m, memory: 256Mi}
+
+# Requires one machine per node, so that a machine failure does not lose quorum. Set to false only for a trial.
+requireSeparateMachines: true
+nodeSelector: {}
+tolerations: []
+affinity: {}
+priorityClassName: ""
+podAnnotations: {}
+
+# Additional server options, as in {TICKETING_MAX_KEYS: "5000"}.
+env: {}
+
+networkPolicy:
+  enabled: true
+  # The only namespace that may reach the admin API.
+  monitoringNamespace: monitoring
+
+# For the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  labels: {}
