@@ -45,8 +45,32 @@ final class Acquisition {
                 .map(Map.Entry::getKey).toArray(CompletableFuture<?>[]::new);
     }
 
+    /**
+     * Acquires a lock, and gives up at {@code giveUpAt} if that comes before the server's timeout. The server
+     * waits whole seconds, so a wait below 1 s starts with a try, and the client cancels the rest.
+     */
+    static Ticket acquire(Session session, List<String> keys, LockOptions options, long giveUpAt,
+            boolean isInterruptible) throws InterruptedException {
+        if (options.waitMs >= 1000) {
+            return new Acquisition(session, keys, options, isInterruptible).giveUpAt(giveUpAt, false).run();
+        }
+        long end = session.loop.now() + options.waitMs;
+        try {
+            return new Acquisition(session, keys, options.waitFor(Duration.ZERO), isInterruptible).run();
+        } catch (TicketingException.Locked refusal) {
+            if (session.loop.now() >= end) {
+                throw refusal;
+            }
+            try {
+                return new Acquisition(session, keys, options, isInterruptible).giveUpAt(end, true).run();
+            } catch (TicketingException.Locked e) {
+                throw refusal; // Only the try learns the blocker.
+            }
+        }
+    }
+
     /** Cuts the wait short, but only once the lock is known to be contended. */
-    Acquisition giveUpAt(long time, boolean isKnownToBeContended) {
+    private Acquisition giveUpAt(long time, boolean isKnownToBeContended) {
         giveUpAt = time;
         isContended = isKnownToBeContended;
         return this;

@@ -112,7 +112,7 @@ public final class Client implements AutoCloseable {
 
     /** Waits for up to 16 keys, which are granted together or not at all. */
     public Ticket acquire(Collection<String> keys, LockOptions options) throws InterruptedException {
-        return new Acquisition(session, List.copyOf(keys), options, true).run();
+        return Acquisition.acquire(session, List.copyOf(keys), options, Call.NEVER, true);
     }
 
     /** Makes one attempt, ignoring the wait in the options. The result is empty if the lock is held. */

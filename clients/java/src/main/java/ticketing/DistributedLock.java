@@ -107,22 +107,19 @@ public final class DistributedLock implements Lock {
         return true;
     }
 
-    /** Returns null if the time passes. The server waits whole seconds, so the client cancels the rest. */
+    /** Returns null if the time passes. */
     private Ticket acquire(long millis, boolean isInterruptible) throws InterruptedException {
         long end = session.loop.now() + millis;
-        long wait = millis < 1000 ? 0 : millis;
-        boolean isContended = false;
+        long left = millis;
         do {
-            var attempt = options.waitFor(Duration.ofMillis(Math.min(wait, LockOptions.MAX_WAIT.toMillis())));
+            long wait = Math.min(left, LockOptions.MAX_WAIT.toMillis());
+            var attempt = options.waitFor(Duration.ofMillis(wait));
             try {
-                return new Acquisition(session, keys, attempt, isInterruptible)
-                        .giveUpAt(end, isContended).run();
+                return Acquisition.acquire(session, keys, attempt, end, isInterruptible);
             } catch (TicketingException.Locked e) {
-                isContended = true;
+                left = wait == left ? 0 : end - session.loop.now();
             }
-            // The server has timed a wait that it was given in full.
-            wait = wait > 0 && wait <= LockOptions.MAX_WAIT.toMillis() ? 0 : end - session.loop.now();
-        } while (wait > 0);
+        } while (left > 0);
         return null;
     }
 }

@@ -14,6 +14,7 @@ public final class LockOptions {
     private static final Duration UNLIMITED = Duration.ofMillis(Long.MAX_VALUE / 4);
 
     long waitSeconds;
+    long waitMs;
     long leaseSeconds = 30;
     Duration minWorkBudget = Duration.ZERO;
     Duration maxHold = UNLIMITED;
@@ -24,9 +25,12 @@ public final class LockOptions {
     /** Creates the options for one attempt at an exclusive lock. */
     public LockOptions() { }
 
-    /** Sets the time to queue for the lock. It is rounded up to whole seconds. */
+    /** Sets the time to queue for the lock. Above 1 s, it is rounded up to whole seconds. */
     public LockOptions waitFor(Duration value) {
-        return with(copy -> copy.waitSeconds = seconds("wait", value, 0, MAX_WAIT.toSeconds()));
+        return with(copy -> {
+            copy.waitSeconds = seconds("wait", value, 0, MAX_WAIT.toSeconds());
+            copy.waitMs = value.plusNanos(999_999).toMillis();
+        });
     }
 
     /** Sets how long the lock outlives a holder that stops renewing: 1 to 250 s, and by default 30 s. */
@@ -67,6 +71,7 @@ public final class LockOptions {
     private LockOptions with(Consumer<LockOptions> change) {
         var copy = new LockOptions();
         copy.waitSeconds = waitSeconds;
+        copy.waitMs = waitMs;
         copy.leaseSeconds = leaseSeconds;
         copy.minWorkBudget = minWorkBudget;
         copy.maxHold = maxHold;

@@ -1,5 +1,6 @@
 package ticketing;
 
+import static java.time.Duration.ofMillis;
 import static java.time.Duration.ofSeconds;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
@@ -39,6 +40,18 @@ class ScopeTest extends Fixture {
         });
         server.expect("acquire").grant("7", 30);
         return pending;
+    }
+
+    @Test
+    void shortWaitTriesFirstAndIsCancelledAtItsEnd() throws Exception {
+        var pending = call(() -> client.withLock("k", DEFAULTS.waitFor(ofMillis(12)), Ticket::token));
+        var attempt = server.expect("acquire");
+        assertEquals("0", attempt.field("wait"));
+        attempt.respond(409, "{'code': 'locked', 'definite': true, 'detail': 'held by other'}");
+        assertEquals("1", server.expect("acquire").field("wait"));
+        clock.addAndGet(12);
+        server.expect("cancel").respond(200, "{'cancelled': 'waiter'}");
+        assertTrue(failure(TicketingException.Locked.class, pending).getMessage().contains("held by other"));
     }
 
     @Test
