@@ -89,8 +89,9 @@ class AsyncClient(BaseClient):
         """Holds a lock with automatic renewal while `await work(ticket)` runs as a task, and returns its result.
 
         The task is cancelled when the lock is lost, the client starts to close or this call is cancelled. The lock is
-        released only after the task has finished. The options are those of `acquire`, except that `wait` is not
-        rounded up.
+        released only after the task has finished. Other tasks that `work` starts are not cancelled, and should stop
+        when `ticket.wait_lost()` returns, which it also does on release. The options are those of `acquire`, except
+        that `wait` is not rounded up.
 
         Raises:
             AcquireError: The lock was not acquired, and `work` did not run.
