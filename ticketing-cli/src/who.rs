@@ -34,9 +34,14 @@ pub(crate) struct WhoArgs {
     /// Print again whenever a hold begins or ends
     ///
     /// Runs until it is interrupted or its output is closed. It may skip a state, but never goes back to an
-    /// older one. During an outage it keeps retrying, and prints the cause to stderr.
+    /// older one. During an outage it keeps retrying. It reports on stderr when no leader has confirmed its view
+    /// for 9 s, and when one does again.
     #[arg(long)]
     watch: bool,
+
+    /// With --watch, exit with code 69 when the view is stale
+    #[arg(long, requires = "watch")]
+    exit_on_stale: bool,
 
     /// Print each state as one line of JSON
     ///
@@ -58,7 +63,7 @@ Exit codes:
   0   the key is held, or the output of --watch was closed
   1   the key is free
   64  invalid arguments or environment
-  69  no server was reachable or granting locks
+  69  no server was reachable or granting locks, or the view is stale
   71  cannot write the output
   75  the server has too many watchers
   77  wrong or missing secret, the secret does not cover the key, or the
@@ -80,7 +85,7 @@ pub(crate) fn who(args: &WhoArgs) -> Result<u8, Failure> {
         let print = |state: KeyState| unless_closed(try_report(format_args!("{}", render(&state))));
         let warn = |text: &str| say(format_args!("{text}"));
         tokio::select! {
-            watched = client.watch(&args.key, print, &warn) => watched.map(|()| 0),
+            watched = client.watch(&args.key, args.exit_on_stale, print, &warn) => watched.map(|()| 0),
             () = output_closed() => Ok(0),
         }
     })

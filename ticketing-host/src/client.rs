@@ -21,6 +21,7 @@ mod loss;
 mod models;
 mod outgoing;
 mod reload;
+mod scope;
 mod shared;
 mod ticket;
 mod transport;
@@ -39,6 +40,7 @@ pub use compat::*;
 pub use handle::{Client, ClientBuilder};
 pub use key_watch::KeyWatch;
 pub use loss::LossWatch;
+pub use scope::LockError;
 pub use ticket::{Acquiring, Releasing, Ticket};
 pub use watch::ClientClosed;
 
@@ -52,6 +54,7 @@ pub mod internal {
     pub use super::addresses::{Addresses, split_addresses};
     pub use super::outgoing::{Connections, Outgoing, READS_PER_TURN, WRITES_PER_TURN};
     pub use super::reload::SecretLoader;
+    pub use super::scope::{enter_scope, leave_scope};
     pub use super::shared::Shared;
     pub use super::transport::{Connecting, Connector, Transport};
     pub use super::{start, start_extended};

@@ -11,8 +11,8 @@ pub const LONGEST_SLEEP: Duration = Duration::from_secs(1);
 
 /// Returns the current time on the client's clock.
 ///
-/// The clock is `CLOCK_BOOTTIME` on Linux and Android, and `CLOCK_MONOTONIC` on Apple platforms. Both count
-/// from boot, include system suspend, are shared by all processes and cannot be set.
+/// The clock is `CLOCK_BOOTTIME` on Linux and Android, and `CLOCK_MONOTONIC_RAW` on Apple platforms. Both
+/// count from boot, include system suspend, are shared by all processes and cannot be set.
 ///
 /// Other platforms use [`std::time::Instant`] with a per-process origin. That clock may stop during suspend,
 /// so a lease may have expired although [`remaining`](crate::client::Ticket::remaining) is not zero.
@@ -21,21 +21,34 @@ pub fn now() -> Instant {
     system::now()
 }
 
-#[cfg(any(target_os = "linux", target_os = "android", target_vendor = "apple"))]
+#[cfg(any(target_os = "linux", target_os = "android"))]
 mod system {
     use std::time::Duration;
 
     use rustix::time::{ClockId, clock_gettime};
     use ticketing_proto::time::Instant;
 
-    #[cfg(target_vendor = "apple")]
-    const CLOCK: ClockId = ClockId::Monotonic;
-    #[cfg(not(target_vendor = "apple"))]
-    const CLOCK: ClockId = ClockId::Boottime;
+    pub(super) fn now() -> Instant {
+        // The conversion fails only for a negative time, which this clock never returns.
+        Instant::from_origin(Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default())
+    }
+}
+
+/// Apple's `CLOCK_MONOTONIC` is the wall clock less the boot time. It can step backwards, which would lengthen a lease.
+#[cfg(target_vendor = "apple")]
+mod system {
+    use std::time::Duration;
+
+    use ticketing_proto::time::Instant;
 
     pub(super) fn now() -> Instant {
-        // The conversion fails only for a negative time, which these clocks never return.
-        Instant::from_origin(Duration::try_from(clock_gettime(CLOCK)).unwrap_or_default())
+        let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+        // SAFETY: `time` is valid for writes.
+        #[expect(unsafe_code, reason = "rustix offers CLOCK_MONOTONIC_RAW only on Linux")]
+        let status = unsafe { libc::clock_gettime(libc::CLOCK_MONOTONIC_RAW, &raw mut time) };
+        assert_eq!(status, 0, "every supported Apple system has CLOCK_MONOTONIC_RAW");
+        let nanos = u32::try_from(time.tv_nsec).unwrap_or_default();
+        Instant::from_origin(Duration::new(u64::try_from(time.tv_sec).unwrap_or_default(), nanos))
     }
 }
 

@@ -5,6 +5,7 @@ mod connect;
 mod embedded;
 mod key_watch;
 mod lookup;
+mod scope;
 mod ticket;
 
 use std::fmt;
@@ -35,6 +36,7 @@ use lookup::Resolver;
 
 pub use embedded::EmbeddedClient;
 pub use key_watch::KeyWatch;
+pub use scope::Stop;
 pub use ticket::{Acquiring, Call, Releasing, Ticket};
 pub use ticketing_host::clock::now;
 
@@ -218,7 +220,8 @@ impl Client {
 
     /// Starts closing the client and all its clones, without blocking (`CC-6`).
     ///
-    /// Renewal stops. Outstanding tickets are not released, and stay valid until their leases expire.
+    /// Renewal stops. Outstanding tickets are not released, and stay valid until their leases expire. The work of
+    /// [`with_lock`](Self::with_lock) is told to stop.
     ///
     /// New acquires are rejected, and pending ones fail with `Closed` or `Indeterminate`. For up to 5 s, the
     /// client waits for outstanding tickets and keeps sending releases.
@@ -388,6 +391,9 @@ impl ClientBuilder {
         let invalid = |error: ConfigError| io::Error::new(io::ErrorKind::InvalidInput, error);
         let start = if base_protocol { internal::start } else { internal::start_extended };
         let shared = start(config).map_err(invalid)?;
+        if !base_protocol {
+            shared.call(|broker, _| broker.excuse_pauses());
+        }
         if let Some(loader) = secret_loader {
             shared.set_secret_loader(loader);
         }

@@ -19,13 +19,14 @@
 //!
 //! ```no_run
 //! use std::time::Duration;
-//! use ticketing_mio::{AcquireOptions, Client, ClientBuilder};
+//! use ticketing_mio::{ClientBuilder, LockOptions};
 //!
 //! let client = ClientBuilder::new().address("127.0.0.1:5225").build()?;
-//! let options = AcquireOptions::new(Duration::from_secs(5)).wait(Duration::from_secs(20)).lease(Duration::from_secs(30));
-//! let ticket = client.acquire("nightly-report", options)?;
-//! // Do the work here. The protected resource should reject tokens lower than ticket.token().
-//! ticket.release()?;
+//! let options = LockOptions::new(Duration::ZERO).wait(Duration::from_secs(20));
+//! client.with_lock(&["nightly-report"], &options, |ticket, stop| {
+//!     // Work until `stop.is_set()`. The protected resource should reject tokens lower than ticket.token().
+//!     std::io::Result::Ok(())
+//! })?;
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 #![forbid(unsafe_code)]
@@ -37,10 +38,12 @@ mod server;
 #[cfg(feature = "tls")]
 pub mod tls;
 
-pub use client::{Acquiring, Call, Client, ClientBuilder, EmbeddedClient, KeyWatch, Releasing, Ticket, now};
+pub use client::{
+    Acquiring, Call, Client, ClientBuilder, EmbeddedClient, KeyWatch, Releasing, Stop, Ticket, now,
+};
 pub use compat::*;
 pub use server::{Earlier, EmbeddedServer, Record, Server, ServerConfig, ServerHandle, fresh_tokens};
-pub use ticketing_host::client::ClientClosed;
+pub use ticketing_host::client::{ClientClosed, LockError};
 pub use ticketing_proto::client::{
     AcquireError, AcquireOptions, CallError, Cancelled, ConfigError, DEFAULT_MAX_IN_FLIGHT, Failure,
     InvalidLimit, LockOptions, Loss, ProtocolError, ReleaseError, Released, Stats, Unreached,

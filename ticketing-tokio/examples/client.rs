@@ -6,55 +6,40 @@
 
 use std::env;
 use std::error::Error;
+use std::io::{self, Write as _};
 use std::time::Duration;
 
-use ticketing_tokio::{AcquireError, AcquireOptions, ClientBuilder, Released, Secret};
-
-/// The remaining lease required to start a step.
-const STEP: Duration = Duration::from_secs(2);
+use ticketing_tokio::{AcquireError, ClientBuilder, LockError, LockOptions, Secret};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+    tracing_subscriber::fmt().with_writer(io::stderr).init();
     let mut arguments = env::args().skip(1);
     let address = arguments.next().unwrap_or_else(|| "127.0.0.1:5225".into());
     let key = arguments.next().unwrap_or_else(|| "nightly-report".into());
     let secret = Secret::new(env::var("TICKETING_SECRET").unwrap_or_default().into_bytes());
 
     let client = ClientBuilder::new().address(address).secret(secret).build()?;
-    // Wait up to 20 s for the lock, and require 10 s of remaining lease for the work.
-    let options = AcquireOptions::new(Duration::from_secs(10))
-        .wait(Duration::from_secs(20))
-        .lease(Duration::from_secs(60));
-    let ticket = match client.acquire(&key, options).await {
-        Ok(ticket) => ticket,
-        Err(AcquireError::Timeout { unreached: None }) => {
-            println!("`{key}` is held by another client");
-            return Ok(());
-        }
-        // This includes a timeout during which no server was available.
-        Err(error) => {
-            client.close().await;
-            return Err(format!("cannot acquire `{key}`: {error}").into());
-        }
-    };
-    println!("`{key}` is held with token {} for {:?}", ticket.token(), ticket.remaining());
-
-    for step in 1..=3 {
-        // The process can be paused right after this check. Also pass the fencing token to the protected
-        // resource, and have it reject lower tokens.
-        if ticket.remaining() < STEP {
-            return Err("not enough lease remaining for another step".into());
-        }
-        println!("step {step}, {:?} left", ticket.remaining());
-        tokio::time::sleep(STEP / 4).await;
-    }
-
-    match ticket.release().await? {
-        Released::Released => println!("released"),
-        Released::NotHeld => println!("the lease expired before the work finished"),
-        Released::Over => println!("no longer held: probably released by an earlier, unanswered attempt"),
-    }
+    let options = LockOptions::new(Duration::ZERO).wait(Duration::from_secs(20));
+    // If the lock is lost, the work is cancelled at its next `await`.
+    let work = client
+        .with_lock(&[&key], &options, async |ticket| {
+            for step in 1..=3 {
+                // Pass the fencing token to the protected resource, and have it reject lower tokens.
+                writeln!(io::stdout(), "step {step} of `{key}`, with token {}", ticket.token())?;
+                tokio::time::sleep(Duration::from_millis(500)).await;
+            }
+            io::Result::Ok(())
+        })
+        .await;
     client.close().await;
+    match work {
+        Ok(()) => println!("done"),
+        Err(LockError::Acquire(AcquireError::Timeout { unreached: None })) => {
+            println!("`{key}` is held by another client")
+        }
+        // This includes a lost lock, and a timeout during which no server was available.
+        Err(error) => return Err(error.to_string().into()),
+    }
     Ok(())
 }

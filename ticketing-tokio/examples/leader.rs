@@ -6,11 +6,14 @@
 //! $ TICKETING_SECRET=... cargo run -p ticketing-tokio --example leader -- 127.0.0.1:5225 10.0.0.1:8080
 //! ```
 
+use std::convert::Infallible;
 use std::env;
 use std::error::Error;
 use std::time::Duration;
 
-use ticketing_tokio::{AcquireError, CallError, Client, ClientBuilder, LockOptions, Secret, Token};
+use ticketing_tokio::{
+    AcquireError, CallError, Client, ClientBuilder, LockError, LockOptions, Secret, Token,
+};
 use tokio::time::sleep;
 
 const KEY: &str = "scheduler/leader";
@@ -50,36 +53,43 @@ async fn campaign(
     lease: Duration,
     lead: impl AsyncFn(Token),
 ) -> Result<(), AcquireError> {
-    let options =
-        LockOptions::new(Duration::ZERO).wait(Duration::from_secs(60)).lease(lease).label(name).auto_renew();
+    let options = LockOptions::new(Duration::ZERO).wait(Duration::from_secs(60)).lease(lease).label(name);
     loop {
-        match client.acquire_with(&[KEY], &options).await {
-            Ok(ticket) => tokio::select! {
-                biased;
-                loss = ticket.lost() => eprintln!("{name} is no longer the leader: {loss}"),
-                () = lead(ticket.token()) => return Ok(()),
-            },
+        let term = client.with_lock(&[KEY], &options, async |ticket| {
+            lead(ticket.token()).await;
+            Ok::<_, Infallible>(())
+        });
+        let error = match term.await {
+            Ok(()) => return Ok(()),
+            Err(LockError::Acquire(error)) => error,
+            Err(error) => {
+                eprintln!("{name} is no longer the leader: {error}");
+                continue;
+            }
+        };
+        match error {
             // Another process is still the leader.
-            Err(AcquireError::Timeout { unreached: None }) => {}
-            Err(
-                error @ (AcquireError::Timeout { .. }
-                | AcquireError::Busy
-                | AcquireError::Indeterminate
-                | AcquireError::InsufficientLease { .. }),
-            ) => {
+            AcquireError::Timeout { unreached: None } => {}
+            AcquireError::Timeout { .. }
+            | AcquireError::Busy
+            | AcquireError::Indeterminate
+            | AcquireError::InsufficientLease { .. } => {
                 eprintln!("the lock service is unavailable: {error}");
                 sleep(Duration::from_secs(1)).await;
             }
-            Err(error) => return Err(error),
+            _ => return Err(error),
         }
     }
 }
 
 /// Calls `on_change` with the leader's address and token, now and whenever the leader changes.
 async fn follow(client: &Client, on_change: impl Fn(Option<(&str, Token)>)) -> Result<(), CallError> {
-    let mut watch = client.watch(KEY);
+    let mut watch = client.watch(KEY).report_stale();
     while let Some(state) = watch.next().await {
-        on_change(state?.holders.first().map(|leader| (leader.label.as_str(), leader.token)));
+        match state {
+            Err(error @ CallError::Stale) => eprintln!("{error}"),
+            state => on_change(state?.holders.first().map(|leader| (leader.label.as_str(), leader.token))),
+        }
     }
     Ok(())
 }

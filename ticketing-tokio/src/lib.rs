@@ -2,7 +2,7 @@
 //!
 //! ```
 //! use std::time::Duration;
-//! use ticketing_tokio::{AcquireOptions, ClientBuilder, Secret, Server, ServerConfig, fresh_tokens};
+//! use ticketing_tokio::{ClientBuilder, LockOptions, Secret, Server, ServerConfig, fresh_tokens};
 //!
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -12,11 +12,11 @@
 //! tokio::spawn(server.serve());
 //!
 //! let client = ClientBuilder::new().address(address).secret(secret).build()?;
-//! // Wait up to 20 s for the lock, and require 5 s of remaining lease for the work.
-//! let options = AcquireOptions::new(Duration::from_secs(5)).wait(Duration::from_secs(20));
-//! let ticket = client.acquire("nightly-report", options).await?;
-//! // Do the work here. The protected resource should reject tokens lower than ticket.token().
-//! ticket.release().await?;
+//! let options = LockOptions::new(Duration::ZERO).wait(Duration::from_secs(20));
+//! client.with_lock(&["nightly-report"], &options, async |ticket| {
+//!     // Do the work here. The protected resource should reject tokens lower than ticket.token().
+//!     std::io::Result::Ok(())
+//! }).await?;
 //! # Ok(())
 //! # }
 //! ```
@@ -30,7 +30,7 @@ pub mod tls;
 
 use runtime::Tokio;
 pub use ticketing_host::client::{
-    Acquiring, Call, Client, ClientClosed, KeyWatch, LossWatch, Releasing, Ticket,
+    Acquiring, Call, Client, ClientClosed, KeyWatch, LockError, LossWatch, Releasing, Ticket,
 };
 pub use ticketing_host::clock::now;
 pub use ticketing_host::server::LocalStream;

@@ -165,18 +165,37 @@ impl Client {
         }
     }
 
-    /// Passes each new state of `key` to `show`, until that returns `false`. Calls `warn` about outages.
+    /// Passes each new state of `key` to `show`, until that returns `false`. Calls `warn` about outages, a stale view
+    /// and its recovery.
     pub(crate) async fn watch(
         &self,
         key: &str,
+        exits_on_stale: bool,
         show: impl Fn(KeyState) -> Result<bool, Failure>,
         warn: &impl Fn(&str),
     ) -> Result<(), Failure> {
         let watching = async {
-            let mut watch = self.inner.watch(key);
-            while let Some(state) = watch.next().await
-                && show(state.map_err(|error| self.failed_query(error))?)?
-            {}
+            let mut watch = self.inner.watch(key).report_stale();
+            let (mut shown, mut is_stale) = (None, false);
+            while let Some(state) = watch.next().await {
+                if state == Err(CallError::Stale) {
+                    let cause = self.failed_query(CallError::Unconfirmed).message;
+                    let message = format!("the view is stale, unconfirmed for 9 s: {cause}");
+                    if exits_on_stale {
+                        return Err(Failure::new(exit::NO_SERVER, message));
+                    }
+                    warn(&format!("{message}; retrying"));
+                    is_stale = true;
+                    continue;
+                }
+                let state = state.map_err(|error| self.failed_query(error))?;
+                if std::mem::take(&mut is_stale) {
+                    warn("the view is current again");
+                }
+                if shown.replace(state.version) != Some(state.version) && !show(state)? {
+                    break;
+                }
+            }
             Ok(())
         };
         tokio::select! {

@@ -132,3 +132,28 @@ fn watchers_are_counted_and_limited_on_a_standalone_server_and_a_cluster_node() 
         eventually("no watcher", || has_watchers(0));
     }
 }
+
+#[test]
+#[ignore = "waits 9 s for a stale view: .ci/full slow-tests"]
+fn a_watch_reports_a_stale_view_and_its_recovery_on_stderr_only() {
+    let (files, server) = (Evidence::new(), Server::start());
+    let watch = |name: &str, arguments: &[&str]| {
+        let mut command = client(&server, "who", arguments);
+        let [out, err] =
+            [name, "errors"].map(|name| File::options().append(true).create(true).open(files.path(name)));
+        command.stdout(out.expect("created")).stderr(err.expect("created"));
+        let running = Running::spawn(command);
+        eventually("the first state", || files.read(name).ends_with('\n'));
+        running
+    };
+    let _watch = watch("states", &["--watch", "k"]);
+    let mut strict = watch("strict", &["--watch", "--exit-on-stale", "k"]);
+    server.signal(Signal::SIGSTOP);
+    assert_eq!(strict.code(), Some(69));
+    eventually("both reports", || files.read("errors").matches("the view is stale").count() == 2);
+    server.signal(Signal::SIGCONT);
+    eventually("the recovery", || files.read("errors").contains("the view is current again"));
+    acquire(&server, &["k"]);
+    eventually("the next state", || files.read("states").contains("1 holder"));
+    assert!(files.read("states").starts_with("k: free, 0 waiting\nk: 1 holder"));
+}

@@ -216,7 +216,8 @@ impl Client {
 
     /// Closes the client and all its clones (`CC-6`).
     ///
-    /// Renewal stops. Outstanding tickets are not released, and stay valid until their leases expire.
+    /// Renewal stops. Outstanding tickets are not released, and stay valid until their leases expire. The work of
+    /// [`with_lock`](Self::with_lock) is stopped.
     ///
     /// New acquires are rejected, and pending ones fail with `Closed` or `Indeterminate`. For up to 5 s, the
     /// client waits for outstanding tickets and keeps sending releases. The future completes when the sockets
@@ -367,6 +368,9 @@ impl<R: Runtime> ClientBuilder<R> {
             ..BrokerConfig::new(self.addresses.iter().cloned(), 0)
         };
         let shared = if self.base_protocol { super::start(config) } else { super::start_extended(config) }?;
+        if !self.base_protocol {
+            shared.call(|broker, _| broker.excuse_pauses());
+        }
         if let Some(loader) = self.secret_loader {
             shared.set_secret_loader(loader);
         }

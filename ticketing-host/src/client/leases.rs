@@ -21,6 +21,8 @@ pub(super) struct Lease {
     pub(super) expires_at: Instant,
     loss: Option<Loss>,
     pub(super) renewal_error: Option<CallError>,
+    /// Whether closing the client ends the ticket.
+    is_scoped: bool,
 }
 
 impl Lease {
@@ -40,6 +42,7 @@ pub(super) struct Leases {
     by_token: BTreeMap<(Token, Option<AcquireId>), Lease>,
     /// Tickets that were lost or removed, and whose watchers have not been woken yet.
     pub(super) ended: Vec<TicketId>,
+    is_closed: bool,
 }
 
 impl Leases {
@@ -50,6 +53,7 @@ impl Leases {
             expires_at: grant.valid_until,
             loss: None,
             renewal_error: None,
+            is_scoped: false,
         };
         self.by_token.insert((grant.token, Some(id)), lease);
     }
@@ -58,9 +62,9 @@ impl Leases {
         self.by_token.get(&(token, Some(id)))
     }
 
-    pub(super) fn remove(&mut self, (token, id): TicketId) {
-        self.by_token.remove(&(token, Some(id)));
+    pub(super) fn remove(&mut self, (token, id): TicketId) -> Option<Lease> {
         self.ended.push((token, id));
+        self.by_token.remove(&(token, Some(id)))
     }
 
     pub(super) fn extend(&mut self, now: Instant, (token, id): TicketId, until: Instant) {
@@ -94,6 +98,26 @@ impl Leases {
             with_token.filter(|(_, lease)| lease.covers(key)).filter_map(|(id, _)| id.1).collect();
         for id in ids {
             self.lose(now, (token, id), Loss::NotHeld);
+        }
+    }
+
+    /// Makes `close` end a ticket, even if it has already been called.
+    pub(super) fn scope(&mut self, now: Instant, (token, id): TicketId) {
+        if let Some(lease) = self.by_token.get_mut(&(token, Some(id))) {
+            lease.is_scoped = true;
+        }
+        if self.is_closed {
+            self.close(now);
+        }
+    }
+
+    /// Ends the scoped tickets, so that their work stops while a release can still be sent.
+    pub(super) fn close(&mut self, now: Instant) {
+        self.is_closed = true;
+        let scoped = self.by_token.iter().filter(|(_, lease)| lease.is_scoped && lease.loss(now).is_none());
+        let tickets: Vec<_> = scoped.filter_map(|(&(token, id), _)| Some((token, id?))).collect();
+        for ticket in tickets {
+            self.lose(now, ticket, Loss::Closed);
         }
     }
 

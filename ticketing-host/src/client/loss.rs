@@ -63,6 +63,12 @@ impl Future for LossWatch {
     }
 }
 
+impl Clone for LossWatch {
+    fn clone(&self) -> Self {
+        Self { shared: Arc::clone(&self.shared), ticket: self.ticket, number: self.shared.next_wait_number() }
+    }
+}
+
 impl Drop for LossWatch {
     fn drop(&mut self) {
         self.shared.cancel_wait(Wait::Loss(self.ticket, self.number));

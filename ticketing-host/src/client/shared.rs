@@ -412,6 +412,7 @@ impl State {
 
     fn close(&mut self, now: Instant) {
         self.broker.close(now);
+        self.leases.close(now);
         self.is_closed = true;
     }
 

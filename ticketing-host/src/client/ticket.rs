@@ -133,6 +133,10 @@ impl Ticket {
         LossWatch::new(Arc::clone(&**self.handle), self.id)
     }
 
+    pub(super) fn lose_on_close(&self) {
+        self.handle.with_leases(|_, leases, now| leases.scope(now, self.id));
+    }
+
     /// Renews the original lease and returns the new expiry. The token stays the same (`XR-1`).
     ///
     /// # Errors
@@ -169,12 +173,12 @@ impl Ticket {
         self.end(Broker::detach);
     }
 
-    /// Removes the lease and calls `end` on the broker, atomically.
-    fn end<R>(&mut self, end: impl FnOnce(&mut Broker, Instant, &Key, Token) -> R) -> R {
+    /// Removes the lease and calls `end` on the broker, atomically. Also returns whether the lock was lost.
+    fn end<R>(&mut self, end: impl FnOnce(&mut Broker, Instant, &Key, Token) -> R) -> (R, bool) {
         self.is_released = true;
         self.handle.with_leases(|broker, leases, now| {
-            leases.remove(self.id);
-            end(broker, now, &self.grant.key, self.grant.token)
+            let was_lost = leases.remove(self.id).is_some_and(|lease| lease.loss(now).is_some());
+            (end(broker, now, &self.grant.key, self.grant.token), was_lost)
         })
     }
 
@@ -184,7 +188,8 @@ impl Ticket {
     /// Fails with [`ReleaseError::Unconfirmed`] after 5 s without a response (`CR-1`). The lock may then stay
     /// held until its lease expires.
     pub fn release(mut self) -> Releasing {
-        Releasing { id: Some(self.end(Broker::release)), handle: Arc::clone(&self.handle) }
+        let (id, was_lost) = self.end(Broker::release);
+        Releasing { id: Some(id), was_lost, handle: Arc::clone(&self.handle) }
     }
 }
 
@@ -282,6 +287,7 @@ impl fmt::Debug for Acquiring {
 pub struct Releasing {
     handle: Arc<Handle>,
     id: Option<ReleaseId>,
+    was_lost: bool,
 }
 
 impl Releasing {
@@ -290,7 +296,7 @@ impl Releasing {
             leases.release(now, key, token);
             broker.release(now, key, token)
         });
-        Self { handle: Arc::clone(handle), id: Some(id) }
+        Self { handle: Arc::clone(handle), id: Some(id), was_lost: false }
     }
 }
 
@@ -305,7 +311,8 @@ impl Future for Releasing {
         if outcome.is_ready() {
             self.id = None;
         }
-        outcome
+        // After a loss, an unanswered attempt is no sign of success.
+        outcome.map_ok(|it| if self.was_lost && it == Released::Over { Released::NotHeld } else { it })
     }
 }
 

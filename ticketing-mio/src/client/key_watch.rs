@@ -15,15 +15,22 @@ use super::ticket::claim;
 ///
 /// States may be skipped, but each is newer than the one before, and the latest always arrives (`WA-2`, `WA-3`).
 /// Renewals and changes of the queue yield nothing. The watch follows leader changes, and yields nothing during an
-/// outage: the last state may then be out of date.
+/// outage unless you call [`report_stale`](Self::report_stale).
 ///
-/// An error, such as `Forbidden`, `Unsupported` or `Closed`, is the last item. A watch keeps its client's
+/// Any other error, such as `Forbidden`, `Unsupported` or `Closed`, is the last item. A watch keeps its client's
 /// connections open, and dropping it stops its query.
 #[derive(Debug)]
 #[must_use = "a watch does nothing unless it is iterated"]
 pub struct KeyWatch(pub(super) host::KeyWatch);
 
 impl KeyWatch {
+    /// Makes the watch yield [`CallError::Stale`] once no leader has confirmed its view for 9 s.
+    ///
+    /// That error does not end the watch. The next confirmed state follows it, even if it is unchanged.
+    pub fn report_stale(self) -> Self {
+        Self(self.0.report_stale())
+    }
+
     /// Takes the next item if it is ready, without blocking. With an [embedded](super::ClientBuilder::embed)
     /// client, call this after each turn until it returns `None`, which also starts the next query.
     pub fn claim(&mut self) -> Option<Result<KeyState, CallError>> {

@@ -10,6 +10,7 @@ use super::frame_id::FrameId;
 use super::link::retry_delay;
 use super::links::Links;
 use super::terms::{Grant, Terms, less_drift};
+use super::timers::Excuse;
 use crate::id::{ConnectionId, Owner};
 use crate::key::{Key, Keys};
 use crate::limits::{Lease, Wait, whole_secs_up};
@@ -33,6 +34,7 @@ pub(super) struct Acquire {
     pub(super) terms: Terms,
     /// The deadline of the whole operation (`CA-1`).
     pub(super) deadline: Instant,
+    pub(super) excuse: Excuse,
     /// The deadline before any [extension](Self::extend_deadline).
     pub(super) wait_ends_at: Instant,
     called_at: Instant,
@@ -132,10 +134,11 @@ impl Stage {
 }
 
 impl Acquire {
-    pub(super) fn new(now: Instant, terms: Terms, sessions_before: Option<u64>) -> Self {
+    pub(super) fn new(now: Instant, terms: Terms, sessions_before: Option<u64>, excuse: Excuse) -> Self {
         let wait = terms.extras.as_ref().map_or(terms.wait.duration(), |extras| extras.wait);
         let deadline = now + if terms.wait == Wait::NONE { IMMEDIATE_TIMEOUT } else { wait };
         Self {
+            excuse,
             deadline,
             wait_ends_at: deadline,
             called_at: now,
@@ -162,6 +165,14 @@ impl Acquire {
         self.terms.request().is_some()
     }
 
+    /// Returns the link of the unclaimed grant, or else of the latest unanswered copy.
+    pub(super) fn last_link(&self, links: &Links) -> Option<usize> {
+        match self.caller {
+            Caller::Granted { from, .. } => links.find(from),
+            _ => Some(self.copies.as_ref()?.sent.last()?.link),
+        }
+    }
+
     /// Returns whether the deadline has passed. The acquire is then neither sent nor given a ticket (`CA-4`,
     /// `CA-7`).
     pub(super) fn is_late(&self, now: Instant) -> bool {
@@ -184,7 +195,9 @@ impl Acquire {
     }
 
     fn extend_deadline(&mut self, until: Instant) {
-        if self.stage.is_active() && !self.terms.grace.is_zero() {
+        // An exact wait below 1 s follows an immediate attempt, which has had that time.
+        let follows_attempt = self.wait_ends_at < self.called_at + Duration::from_secs(1);
+        if self.stage.is_active() && !self.terms.grace.is_zero() && !follows_attempt {
             self.deadline = self.deadline.max(until);
         }
     }

@@ -19,9 +19,10 @@ use super::request_ids::RequestIds;
 use super::sender::Item;
 use super::terms::{Grant, Terms};
 use super::tickets::Tickets;
-use super::timers::Timers;
+use super::timers::{Excuse, Timers};
 use crate::id::{ConnectionId, Owner, Token};
 use crate::key::Key;
+use crate::limits::Wait;
 use crate::time::Instant;
 
 mod gateway;
@@ -32,6 +33,9 @@ mod resume;
 /// How long a grant can be claimed after the client starts closing. The rest of the 5 s close timeout is for
 /// releasing unclaimed grants (`CC-6`).
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// How many recently abandoned keys are remembered.
+const MAX_ABANDONED: usize = 16;
 
 /// The time, and the components that an acquire acts on.
 pub(super) struct Context<'a> {
@@ -48,12 +52,15 @@ pub(super) struct Acquires {
     pub(super) timers: Timers<Owner>,
     next_owner: Option<Owner>,
     max_in_flight: usize,
+    pub(super) excuse: Excuse,
     /// The acquire of each unanswered copy.
     copies: IdMap<u64, Owner>,
     last_copy: u64,
     pub(super) request_ids: RequestIds,
     /// Grants that wait to be released. They count as in flight, which bounds their number.
     unwanted: VecDeque<Unwanted>,
+    /// The keys that were given up most recently, and the link that frees each.
+    abandoned: VecDeque<(Key, usize)>,
     events: VecDeque<Event>,
     /// The number of grants that did not become tickets.
     pub(super) unwanted_count: u64,
@@ -157,7 +164,7 @@ impl Acquires {
         let owner = self.next_owner.ok_or(AcquireError::OwnersExhausted)?;
         self.next_owner = owner.next();
         let sessions_before = Some(links.sessions).filter(|_| !links.is_any_ready());
-        self.requests.insert(owner, Acquire::new(now, terms, sessions_before));
+        self.requests.insert(owner, Acquire::new(now, terms, sessions_before, self.excuse));
         let must_wait = self.are_full() || !self.stages.held_back.is_empty();
         self.enter(owner, if must_wait { Stage::HeldBack } else { Stage::Pending });
         Ok(AcquireId(owner))
@@ -217,7 +224,22 @@ impl Acquires {
 
     fn grant(&mut self, owner: Owner, grant: Grant, from: ConnectionId) {
         self.report(owner, Caller::Granted { grant, from });
-        self.enter(owner, Stage::Granted);
+        let Excuse(is_tolerant) = self.excuse;
+        self.update(owner, |acquire| {
+            acquire.stage = Stage::Granted;
+            // The grant arrived in time, so a caller whose task is blocked may still claim it.
+            if is_tolerant && acquire.copies.is_some() && !acquire.is_shared() {
+                acquire.deadline = acquire.deadline + BACKGROUND_TIMEOUT;
+            }
+        });
+    }
+
+    /// Moves the deadline of an acquire whose timer was delayed by a pause. Returns whether it did.
+    fn excuse_pause(&mut self, now: Instant, owner: Owner) -> bool {
+        let acquire = self.requests.get_mut(&owner).filter(|it| it.stage.is_active() && !it.is_shared());
+        let Some(deadline) = acquire.and_then(|it| it.excuse.apply(now, it.deadline)) else { return false };
+        self.update(owner, |acquire| acquire.deadline = deadline);
+        true
     }
 
     /// Releases a grant that does not become a ticket (`CR-3`).
@@ -282,9 +304,35 @@ impl Acquires {
         }
     }
 
+    /// Records that `link` is about to free `key` in the background. An immediate attempt on that key takes the same
+    /// link, because on another it could overtake the cancel or release and find the key held.
+    pub(super) fn note_abandoned(&mut self, key: Key, link: usize, links: &mut Links) {
+        if links.is_extended(link) {
+            links.prefer(link);
+            self.abandoned.truncate(MAX_ABANDONED - 1);
+            self.abandoned.push_front((key, link));
+        }
+    }
+
+    fn route(&self, owner: Owner, links: &mut Links) -> Option<usize> {
+        if !self.abandoned.is_empty()
+            && let Some(Acquire { terms, .. }) =
+                self.requests.get(&owner).filter(|it| it.terms.wait == Wait::NONE)
+            && let Some(&(_, link)) = self.abandoned.iter().find(|(key, _)| *key == terms.key)
+        {
+            links.prefer(link);
+        }
+        links.route()
+    }
+
     /// Abandons an acquire that its caller no longer wants (`CA-11`).
     pub(super) fn cancel(&mut self, id: AcquireId, cx: &mut Context<'_>) {
         let owner = id.0;
+        if let Some(acquire) = self.requests.get(&owner)
+            && let Some(link) = acquire.last_link(cx.links)
+        {
+            self.note_abandoned(acquire.terms.key.clone(), link, cx.links);
+        }
         let Some(acquire) = self.requests.get_mut(&owner) else { return };
         match (mem::replace(&mut acquire.caller, Caller::Gone), acquire.stage) {
             (Caller::Gone, _) => {}
@@ -298,6 +346,9 @@ impl Acquires {
 
     /// Handles an acquire's timer. Returns the connection whose reply is overdue, if any (`CA-4`).
     pub(super) fn handle_timeout(&mut self, owner: Owner, cx: &mut Context<'_>) -> Option<usize> {
+        if self.excuse_pause(cx.now, owner) {
+            return None;
+        }
         let acquire = self.requests.get(&owner)?;
         match acquire.stage {
             stage if stage.is_active() && acquire.check_at.is_some_and(|at| at <= cx.now) => {
@@ -375,7 +426,7 @@ impl Acquires {
             }
             let blocked = self.stages.pending_copies.len();
             while let Some(owner) = self.stages.pending.first()
-                && let Some(link) = cx.links.route()
+                && let Some(link) = self.route(owner, cx.links)
             {
                 self.start(owner, link, cx);
             }

@@ -252,6 +252,10 @@ impl Broker {
     /// Releases a dropped ticket in the background (`CR-3`).
     pub fn discard(&mut self, now: Instant, key: Key, token: Token) {
         let now = self.advance(now);
+        let BrokerState { acquires, tickets, links, .. } = &mut self.state;
+        if let Some(link) = tickets.find(&key, token).and_then(|(_, ticket)| links.find(ticket.from)) {
+            acquires.note_abandoned(key.clone(), link, links);
+        }
         if let (false, from) = self.release_ticket(now, &key, token) {
             self.state.releases.compensate(now, key, token, from);
         }

@@ -18,7 +18,7 @@ use super::query::Query;
 use super::send_outcome::SendOutcome;
 use super::sender::Item;
 use super::terms::less_drift;
-use super::timers::Timers;
+use super::timers::{Excuse, Timers};
 use crate::id::{Owner, RequestId, Token};
 use crate::key::Key;
 use crate::limits::Lease;
@@ -93,6 +93,7 @@ struct Call {
     op: Op,
     origin: Origin,
     deadline: Instant,
+    excuse: Excuse,
     /// The numbers of its unanswered frames, oldest first.
     attempts: SmallVec<[u64; 1]>,
     pauses: u32,
@@ -106,6 +107,7 @@ impl Call {
         match self.op {
             Op::Renew { lease, .. } => RETRY_AFTER.min(lease.duration() / 6),
             Op::WithdrawCopy { .. } | Op::Stop(_) => CALL_TIMEOUT,
+            Op::Query(ref query) if query.is_strict() => query.wait_until.saturating_since(now) + RETRY_AFTER,
             Op::Query(ref query) if query.is_waiting(now) => self.deadline.saturating_since(now),
             _ => RETRY_AFTER,
         }
@@ -140,6 +142,7 @@ pub(super) struct Calls {
     abandoned: Vec<(u64, usize)>,
     ended: VecDeque<(CallId, Origin, Outcome)>,
     last_number: u64,
+    pub(super) excuse: Excuse,
     pub(super) timers: Timers<CallId>,
 }
 
@@ -180,6 +183,7 @@ impl Calls {
             op,
             origin,
             deadline,
+            excuse: Excuse(self.excuse.0 && matches!(origin, Origin::Application | Origin::ManualRenewal(_))),
             attempts: SmallVec::new(),
             pauses: 0,
             may_be_done: false,
@@ -191,9 +195,9 @@ impl Calls {
         id
     }
 
-    /// Starts a query. Its deadline covers its wait only while it has a connection.
-    pub(super) fn begin_query(&mut self, now: Instant, query: Query) -> CallId {
-        self.begin(Op::Query(query), Origin::Application, now + CALL_TIMEOUT)
+    /// Starts a query. Without a `timeout`, its deadline covers its wait only while it has a connection.
+    pub(super) fn begin_query(&mut self, now: Instant, query: Query, timeout: Option<Duration>) -> CallId {
+        self.begin(Op::Query(query), Origin::Application, now + timeout.unwrap_or(CALL_TIMEOUT))
     }
 
     pub(super) fn is_query(&self, id: CallId) -> bool {
@@ -207,7 +211,10 @@ impl Calls {
             return;
         };
         query.next_round(now);
-        (*deadline, *pauses) = (query.wait_until + CALL_TIMEOUT, 0);
+        *pauses = 0;
+        if !query.is_strict() {
+            *deadline = query.wait_until + CALL_TIMEOUT;
+        }
         mem::take(attempts).into_iter().for_each(|number| self.abandon_frame(number, true, links));
         self.schedule(id, Some(now + pause));
     }
@@ -287,17 +294,20 @@ impl Calls {
     }
 
     pub(super) fn handle_timeout(&mut self, now: Instant, id: CallId, links: &mut Links) {
-        let Some(call) = self.calls.get(&id).filter(|call| now < call.deadline) else {
-            if matches!(self.calls.get(&id), Some(Call { op: Op::Query(query), .. }) if query.is_endless) {
-                return self.repeat_query(now, id, Duration::ZERO, links);
-            }
-            let is_refused = self.calls.get(&id).is_some_and(Call::can_fail_early) && links.is_locked_out();
-            return self.end(
-                id,
-                Err(if is_refused { CallError::Auth } else { CallError::Unconfirmed }),
-                links,
-            );
-        };
+        let Some(call) = self.calls.get_mut(&id) else { return };
+        call.deadline = call.excuse.apply(now, call.deadline).unwrap_or(call.deadline);
+        if call.deadline <= now {
+            let error = match &call.op {
+                Op::Query(query) if query.is_endless() => {
+                    return self.repeat_query(now, id, Duration::ZERO, links);
+                }
+                Op::Query(query) if query.is_strict() => CallError::Stale,
+                _ if call.can_fail_early() && links.is_locked_out() => CallError::Auth,
+                _ => CallError::Unconfirmed,
+            };
+            return self.end(id, Err(error), links);
+        }
+        let Some(call) = self.calls.get(&id) else { return };
         // The leader has only one connection, and the ordinary ping would outlast a short lease.
         let left = call.deadline.saturating_since(now);
         if let (Op::Renew { .. }, Some(link)) = (&call.op, self.last_link(call)) {
@@ -372,8 +382,10 @@ impl Calls {
         call.may_be_done |= evicted.is_some() && !is_query;
         call.attempts.push(number);
         if let Op::Query(query) = &mut call.op {
-            query.unsupported_since = None;
-            call.deadline = call.deadline.max(query.wait_until + CALL_TIMEOUT);
+            query.note_attempt(now);
+            if !query.is_strict() {
+                call.deadline = call.deadline.max(query.wait_until + CALL_TIMEOUT);
+            }
         }
         let retry_at = now + call.retry_after(now);
         evicted.into_iter().for_each(|number| self.abandon_frame(number, is_query, links));
@@ -443,7 +455,7 @@ impl Calls {
             (Op::Query(query), Ok(Answer::State(state))) if !query.is_answered_by(now, state) => {
                 Some(retry_delay(0))
             }
-            (Op::Query(query), Err(CallError::Busy)) if query.is_endless => Some(RETRY_AFTER),
+            (Op::Query(query), Err(CallError::Busy)) if query.is_watch() => Some(RETRY_AFTER),
             _ => None,
         };
         if call.is_query() {
@@ -469,7 +481,7 @@ impl Calls {
         let Some(call) = self.calls.get_mut(&id) else { return };
         let was_latest = call.attempts.last() == Some(&number);
         call.attempts.retain(|attempt| *attempt != number);
-        if call.is_query() && call.attempts.is_empty() {
+        if matches!(&call.op, Op::Query(query) if !query.is_strict()) && call.attempts.is_empty() {
             call.deadline = call.deadline.min(now + CALL_TIMEOUT);
         }
         call.may_be_done |= send_outcome.may_be_executed() && !call.is_query();

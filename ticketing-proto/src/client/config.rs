@@ -181,7 +181,7 @@ impl AcquireOptions {
     /// The wait is rounded up on the wire, so the server's timeout reply usually arrives just after the
     /// deadline. With no grace period, an ordinary timeout becomes `Indeterminate`. It also closes a base
     /// connection, which affects its other requests (`CA-5`). Use zero only if you need a strict deadline. A
-    /// grant is never returned after the deadline, whatever the grace period.
+    /// grant that arrives after the deadline is never returned, whatever the grace period.
     ///
     /// With a grace period, a leader change can move the deadline of a short wait on the extended protocol to
     /// 5 s after the call, which is that of an immediate attempt (`XA-3`).

@@ -318,6 +318,9 @@ pub enum CallError {
     /// The key of a query is invalid (`CK-1`). Nothing was sent.
     #[error("invalid key: {0}")]
     InvalidKey(#[from] InvalidKey),
+    /// No leader has confirmed the view of a watch for 9 s. Only a watch that opts in reports this, and it continues.
+    #[error("no leader has confirmed the key's holders for 9 s, so they may have changed")]
+    Stale,
 }
 
 /// The reason a ticket is no longer valid (`XR-4`).
@@ -333,6 +336,9 @@ pub enum Loss {
     /// The ticket reached its [maximum hold time](super::LockOptions::max_hold).
     #[error("the maximum hold time was reached")]
     MaxHold,
+    /// The client started to close during `with_lock`.
+    #[error("the client was closed")]
+    Closed,
 }
 
 /// A protocol violation by the server. The client closes the connection (`FR-10`).

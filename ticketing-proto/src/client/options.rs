@@ -46,6 +46,7 @@ pub struct LockOptions {
     limit: Option<u32>,
     is_shared: bool,
     explains_timeout: bool,
+    is_wait_exact: bool,
 }
 
 impl From<AcquireOptions> for LockOptions {
@@ -72,6 +73,7 @@ impl LockOptions {
             limit: None,
             is_shared: false,
             explains_timeout: false,
+            is_wait_exact: false,
         }
     }
 
@@ -145,6 +147,12 @@ impl LockOptions {
     /// Allows a wait of up to 65,535 s without automatic renewal. Requires the extension.
     pub fn long_wait(self) -> Self {
         Self { allows_long_wait: true, ..self.renewable() }
+    }
+
+    /// Gives up when the wait ends, without rounding it up to whole seconds. Requires the extension.
+    #[doc(hidden)]
+    pub fn exact_wait(self, wait: Duration) -> Self {
+        Self { is_wait_exact: true, ..self.renewable().wait(wait) }
     }
 
     /// Fails with [`AcquireError::ClientCapacity`] instead of queueing at the in-flight limit (`CC-5`).
@@ -230,7 +238,11 @@ impl LockOptions {
             explains_timeout: self.explains_timeout,
             more_keys: rest.iter().map(|key| key.to_key()).collect(),
             label: self.label.clone().map_err(|len| AcquireError::InvalidLabel { len })?,
-            wait: Duration::from_secs(whole_secs_up(self.base.wait)),
+            wait: if self.is_wait_exact {
+                self.base.wait
+            } else {
+                Duration::from_secs(whole_secs_up(self.base.wait))
+            },
             is_auto_renewed: self.is_auto_renewed,
             max_hold: self.max_hold,
             request: self.request,

@@ -1,5 +1,6 @@
 //! The state of one query for a key's holders (`WA-1`, `WA-2`).
 
+use core::mem;
 use core::time::Duration;
 
 use crate::key::Key;
@@ -15,33 +16,72 @@ const CLOCK_SLACK: Duration = Duration::from_millis(250);
 /// How long an established watch tolerates nodes without sharing, such as one that is still replaying its log.
 const UNSUPPORTED_GRACE: Duration = Duration::from_secs(10);
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Kind {
+    Single,
+    /// Starts another round when its wait ends or no server answers.
+    Endless,
+    /// Has a fixed deadline, which only its first attempt may spend waiting for a change.
+    Strict {
+        is_sent: bool,
+    },
+}
+
 #[derive(Debug)]
 pub(super) struct Query {
     key: Key,
     known: Option<Version>,
     pub(super) wait_until: Instant,
-    /// Whether the query starts another round when its wait ends or no server answers.
-    pub(super) is_endless: bool,
+    kind: Kind,
     /// Since when no connection has supported the query.
-    pub(super) unsupported_since: Option<Instant>,
+    unsupported_since: Option<Instant>,
 }
 
 impl Query {
-    /// Creates a query that waits for a version other than `known`, without a limit if `wait` is `None`.
-    pub(super) fn new(now: Instant, key: Key, known: Option<Version>, wait: Option<Duration>) -> Self {
+    /// Creates a query that waits for a version other than `known`. An endless query needs no `wait`.
+    pub(super) fn new(
+        now: Instant,
+        key: Key,
+        known: Option<Version>,
+        wait: Option<Duration>,
+        kind: Kind,
+    ) -> Self {
         let wait_until = if known.is_some() { now + wait.unwrap_or(ROUND) } else { now };
-        Self { key, known, wait_until, is_endless: wait.is_none(), unsupported_since: None }
+        Self { key, known, wait_until, kind, unsupported_since: None }
+    }
+
+    pub(super) const fn is_endless(&self) -> bool {
+        matches!(self.kind, Kind::Endless)
+    }
+
+    pub(super) const fn is_strict(&self) -> bool {
+        matches!(self.kind, Kind::Strict { .. })
+    }
+
+    /// Returns whether the query belongs to a watch, and so outlasts temporary refusals.
+    pub(super) const fn is_watch(&self) -> bool {
+        !matches!(self.kind, Kind::Single)
+    }
+
+    /// Records that a connection takes another frame of the query.
+    pub(super) fn note_attempt(&mut self, now: Instant) {
+        self.unsupported_since = None;
+        if let Kind::Strict { is_sent } = &mut self.kind
+            && mem::replace(is_sent, true)
+        {
+            self.wait_until = now;
+        }
     }
 
     /// Records that no connection supports the query, and returns whether to keep trying.
     pub(super) fn outlasts_unsupported(&mut self, now: Instant) -> bool {
         let since = *self.unsupported_since.get_or_insert(now);
-        self.is_endless && self.known.is_some() && now < since + UNSUPPORTED_GRACE
+        self.is_watch() && self.known.is_some() && now < since + UNSUPPORTED_GRACE
     }
 
     /// Starts a new wait, if the query is endless.
     pub(super) fn next_round(&mut self, now: Instant) {
-        if self.is_endless {
+        if self.is_endless() {
             self.wait_until = if self.known.is_some() { now + ROUND } else { now };
         }
     }
@@ -53,7 +93,9 @@ impl Query {
 
     /// Returns whether `state` ends the query. A server may send an unchanged state early (`WA-2`).
     pub(super) fn is_answered_by(&self, now: Instant, state: &KeyState) -> bool {
-        self.known != Some(state.version) || !self.is_endless && !self.is_waiting(now + CLOCK_SLACK)
+        self.known != Some(state.version)
+            || self.is_strict()
+            || !self.is_endless() && !self.is_waiting(now + CLOCK_SLACK)
     }
 
     pub(super) fn frame(&self, now: Instant, id: u64) -> Request<'_> {

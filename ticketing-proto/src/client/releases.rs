@@ -12,7 +12,7 @@ use super::event::{Event, ReleaseId};
 use super::link::retry_delay;
 use super::links::Links;
 use super::sender::Item;
-use super::timers::{Timers, earlier};
+use super::timers::{Excuse, Timers, earlier};
 use crate::id::{ConnectionId, Token};
 use crate::key::{Key, KeyRef};
 use crate::time::Instant;
@@ -45,6 +45,7 @@ pub(super) struct Releases {
     numbers: IdMap<u64, Token>,
     latest_number: u64,
     claim_timers: Timers<ReleaseId>,
+    pub(super) excuse: Excuse,
     timers: Timers<Token>,
     events: VecDeque<Event>,
     /// Whether the client has closed, so that nothing more is sent (`CC-6`).
@@ -123,6 +124,7 @@ struct Claim {
     token: Token,
     outcome: Option<Outcome>,
     timer: Option<Instant>,
+    excuse: Excuse,
 }
 
 impl Release {
@@ -249,7 +251,7 @@ impl Releases {
 
     fn claim_for(&mut self, token: Token) -> ReleaseId {
         let id = ReleaseId(self.number());
-        self.claims.insert(id, Claim { token, outcome: None, timer: None });
+        self.claims.insert(id, Claim { token, outcome: None, timer: None, excuse: self.excuse });
         id
     }
 
@@ -426,6 +428,14 @@ impl Releases {
     pub(super) fn handle_timeout(&mut self, now: Instant, timer: Timer, links: &mut Links) -> Vec<usize> {
         match timer {
             Timer::Claim(id) => {
+                // Only the release of an extended hold outlives its caller's deadline.
+                if let Some(claim) = self.claims.get_mut(&id)
+                    && self.requests.get(&claim.token).is_some_and(|release| release.is_extended)
+                    && let Some(deadline) = claim.timer.and_then(|at| claim.excuse.apply(now, at))
+                {
+                    self.claim_timers.set(&mut claim.timer, id, Some(deadline));
+                    return Vec::new();
+                }
                 let release = self.claims.get(&id).and_then(|claim| self.requests.get(&claim.token));
                 let outcome = release.map_or(Err(ReleaseError::Unconfirmed), Release::outcome);
                 self.complete_claim(id, outcome);

@@ -41,7 +41,7 @@ pub(super) struct Extras {
     /// The keys after the first, in ascending order.
     pub(super) more_keys: Vec<Key>,
     pub(super) label: Label,
-    /// The wait in whole seconds, which may exceed the base protocol's limit.
+    /// The wait, which may exceed the base protocol's limit.
     pub(super) wait: Duration,
     pub(super) is_auto_renewed: bool,
     pub(super) max_hold: Option<Duration>,

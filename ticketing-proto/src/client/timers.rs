@@ -1,5 +1,26 @@
+use core::time::Duration;
+
 use super::collections::RisingSet;
 use crate::time::Instant;
+
+/// A deadline that is this overdue shows that the client was not running.
+const PAUSE: Duration = Duration::from_millis(500);
+/// The time that a request gets after such a pause.
+const RESUME_TIME: Duration = Duration::from_secs(1);
+
+/// Allows a request one new deadline, if the old one passed while the client was not running. The request may then
+/// be unsent, or its reply unread, through no fault of the server.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Excuse(pub(super) bool);
+
+impl Excuse {
+    /// Returns the deadline that replaces `deadline`, if any.
+    pub(super) fn apply(&mut self, now: Instant, deadline: Instant) -> Option<Instant> {
+        let is_excused = self.0 && deadline + PAUSE <= now;
+        self.0 &= !is_excused;
+        is_excused.then(|| now + RESUME_TIME)
+    }
+}
 
 /// The deadlines of one component, at most one per key. Ordered by time, then by key.
 #[derive(Debug)]

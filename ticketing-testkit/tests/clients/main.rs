@@ -17,6 +17,8 @@ mod extended;
 mod frozen;
 mod real;
 mod runtimes;
+mod scope;
 mod scripted;
 mod secrets;
 mod sharing;
+mod stress;

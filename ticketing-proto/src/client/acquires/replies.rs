@@ -140,6 +140,11 @@ impl Acquires {
         queued_ms: u32,
         cx: &mut Context<'_>,
     ) {
+        if self.excuse.0
+            && let Some(&owner) = self.copies.get(&number)
+        {
+            self.excuse_pause(cx.now, owner);
+        }
         let Some((owner, acquire, copy)) = self.take_copy(number, cx.links) else { return };
         let from = cx.links.connection(copy.link);
         let validity = acquire.validity(cx.now, sent_at, Duration::from_millis(queued_ms.into()));

@@ -7,6 +7,7 @@ use super::Broker;
 use crate::client::calls::{Answer, CALL_TIMEOUT, MAX_BACKGROUND, Op, Origin};
 use crate::client::request_ids::RequestIds;
 use crate::client::state::BrokerState;
+use crate::client::timers::Excuse;
 use crate::client::{
     AcquireError, AcquireId, BrokerConfig, CallError, CallId, Cancelled, ConfigError, Event, LockOptions,
 };
@@ -29,6 +30,17 @@ impl Broker {
         broker.state.links.allows_extension = true;
         broker.state.acquires.request_ids = RequestIds::new(seed);
         Ok(broker)
+    }
+
+    /// Stops blaming the server for time in which the client or its caller was not running.
+    ///
+    /// A request whose deadline passes during such a pause gets 1 s more, once. An extended grant that arrived in time
+    /// can be claimed for 30 s after the deadline.
+    #[doc(hidden)]
+    pub const fn excuse_pauses(&mut self) {
+        self.state.acquires.excuse = Excuse(true);
+        self.state.calls.excuse = Excuse(true);
+        self.state.releases.excuse = Excuse(true);
     }
 
     /// Returns whether a usable connection has negotiated the extension.

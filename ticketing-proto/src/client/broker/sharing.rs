@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use super::Broker;
 use crate::client::calls::Answer;
-use crate::client::query::Query;
+use crate::client::query::{Kind, Query};
 use crate::client::{CallError, CallId, Event};
 use crate::id::Token;
 use crate::key::{Key, KeyRef};
@@ -29,7 +29,7 @@ impl Broker {
     /// must later call [`claim_query`](Self::claim_query), or [`forget_call`](Self::forget_call), which stops
     /// the query.
     pub fn query(&mut self, now: Instant, key: &str, known: Option<Version>, wait: Duration) -> CallId {
-        self.begin_query(now, key, known, Some(wait))
+        self.begin_query(now, key, known, Some(wait), None)
     }
 
     /// Like [`query`](Self::query), but has no timeout and never ends with the `known` version. It outlasts
@@ -37,7 +37,21 @@ impl Broker {
     ///
     /// To watch a key, start with `None`, and pass the version of each result to the next call.
     pub fn query_change(&mut self, now: Instant, key: &str, known: Option<Version>) -> CallId {
-        self.begin_query(now, key, known, None)
+        self.begin_query(now, key, known, None, None)
+    }
+
+    /// Like [`query`](Self::query), but outlasts outages and a busy server until `timeout`, and then fails with
+    /// [`CallError::Stale`]. A retry does not wait for a change.
+    #[doc(hidden)]
+    pub fn query_within(
+        &mut self,
+        now: Instant,
+        key: &str,
+        known: Option<Version>,
+        wait: Duration,
+        timeout: Duration,
+    ) -> CallId {
+        self.begin_query(now, key, known, Some(wait), Some(timeout))
     }
 
     /// Takes the result of a query. Returns `None` if it is pending or was claimed.
@@ -54,13 +68,19 @@ impl Broker {
         key: &str,
         known: Option<Version>,
         wait: Option<Duration>,
+        timeout: Option<Duration>,
     ) -> CallId {
         self.call(now, Event::QueryEnded, |now, state| {
             let key = KeyRef::for_client(key)?.to_key();
             if let Some(given) = wait.filter(|&wait| wait > MAX_LONG_WAIT) {
                 return Err(UnsupportedDuration { field: DurationField::LongWait, given }.into());
             }
-            Ok(state.calls.begin_query(now, Query::new(now, key, known, wait)))
+            let kind = match (wait, timeout) {
+                (None, _) => Kind::Endless,
+                (Some(_), None) => Kind::Single,
+                (Some(_), Some(_)) => Kind::Strict { is_sent: false },
+            };
+            Ok(state.calls.begin_query(now, Query::new(now, key, known, wait, kind), timeout))
         })
     }
 }

@@ -120,6 +120,11 @@ impl Links {
         }
     }
 
+    /// Makes `link` win the next tie between connections.
+    pub(in crate::client) const fn prefer(&mut self, link: usize) {
+        self.round_robin = link;
+    }
+
     /// Returns the usable connection that most likely reaches the leader. Ties are broken round-robin.
     pub(super) fn route_by_rank(
         &mut self,

@@ -3,6 +3,7 @@
 mod balancer;
 mod gateway;
 mod negotiation;
+mod pauses;
 mod renewal;
 mod resume;
 mod routing;

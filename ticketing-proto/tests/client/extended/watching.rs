@@ -202,3 +202,17 @@ fn a_bounded_query_fails_after_5_s_without_a_connection() {
     rig.pass(millis(1));
     assert_eq!(rig.broker.claim_query(id), Some(Err(CallError::Unconfirmed)));
 }
+
+#[test]
+fn a_query_with_a_timeout_retries_without_a_wait_and_then_is_stale() {
+    let (mut rig, [a, b, _]) = Rig::sharing_cluster();
+    let id = rig.broker.query_within(rig.now, "k", Some(held_by(7).version), secs(4), secs(9));
+    assert_eq!(rig.only(a, 'O').wait, 4);
+    rig.reset(a);
+    rig.announce(b, "b:1");
+    assert!(rig.frames(b).iter().all(|retry| retry.wait == 0));
+    rig.pass(millis(8999));
+    assert_eq!(rig.broker.claim_query(id), None);
+    rig.pass(millis(1));
+    assert_eq!(rig.broker.claim_query(id), Some(Err(CallError::Stale)));
+}

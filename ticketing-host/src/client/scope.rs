@@ -1,0 +1,124 @@
+//! Runs work for as long as a lock is held.
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::Poll;
+use std::time::Duration;
+use std::{error, fmt};
+
+use ticketing_proto::client::{AcquireError, CallError, LockOptions, Loss, Released};
+
+use super::{Client, Ticket};
+use crate::clock;
+
+/// The reason that `with_lock` failed. `E` is the error type of the work.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum LockError<E> {
+    /// The lock was not acquired, and the work did not run.
+    Acquire(AcquireError),
+    /// The work failed while the lock was held.
+    Work(E),
+    /// The hold ended before the work did, so another client may have held the lock meanwhile.
+    #[non_exhaustive]
+    Lost {
+        /// How the hold ended.
+        loss: Loss,
+        /// The refusal that let the lease expire, such as a revoked secret.
+        renewal_error: Option<CallError>,
+        /// The work's own error, if it returned one.
+        work_error: Option<E>,
+    },
+}
+
+impl<E: fmt::Display> fmt::Display for LockError<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Acquire(error) => write!(f, "cannot acquire the lock: {error}"),
+            Self::Work(error) => error.fmt(f),
+            Self::Lost { loss, renewal_error, work_error } => {
+                write!(f, "the lock was lost: {loss}")?;
+                renewal_error.iter().try_for_each(|error| write!(f, " ({error})"))?;
+                work_error.iter().try_for_each(|error| write!(f, "; the work failed: {error}"))
+            }
+        }
+    }
+}
+
+// `E` need not be an `Error`, because `Box<dyn Error>` is not one. The message therefore includes the causes.
+impl<E: fmt::Debug + fmt::Display> error::Error for LockError<E> {}
+
+impl Client {
+    /// Holds the lock on `keys`, with automatic renewal, while `work` runs, and returns its result.
+    ///
+    /// The work is cancelled by dropping its future: when the lock is lost, the client starts to close, or this
+    /// call's future is dropped. The lock is released only afterwards. Tasks that the work spawns should stop when
+    /// [`Ticket::watch`] completes, which it does on a loss and before the release.
+    ///
+    /// The [wait](LockOptions::wait) is not rounded up to whole seconds.
+    ///
+    /// # Errors
+    /// Fails with [`LockError::Lost`] whenever the hold ended before the work did. A release that no server confirms
+    /// is not an error.
+    pub async fn with_lock<T, E>(
+        &self,
+        keys: &[impl AsRef<str>],
+        options: &LockOptions,
+        work: impl AsyncFnOnce(&Ticket) -> Result<T, E>,
+    ) -> Result<T, LockError<E>> {
+        let ticket = enter_scope(self, keys, options).await?;
+        let outcome = {
+            let (mut lost, mut work) = (ticket.watch(), pin!(work(&ticket)));
+            poll_fn(|cx| match Pin::new(&mut lost).poll(cx) {
+                Poll::Ready(_) => Poll::Ready(None),
+                Poll::Pending => work.as_mut().poll(cx).map(Some),
+            })
+            .await
+        };
+        leave_scope(ticket, outcome).await
+    }
+}
+
+/// Acquires a renewing ticket that is lost as soon as the client starts to close.
+///
+/// # Errors
+/// Fails if the lock is not acquired.
+pub async fn enter_scope<E>(
+    client: &Client,
+    keys: &[impl AsRef<str>],
+    options: &LockOptions,
+) -> Result<Ticket, LockError<E>> {
+    let (wait, start) = (options.acquire_options().wait, clock::now());
+    let acquire = |wait| client.acquire_with(keys, &options.clone().auto_renew().exact_wait(wait));
+    // A try runs to its reply, so starting with one keeps a short wait from doing worse than no wait.
+    let is_short = wait < Duration::from_secs(1);
+    let mut outcome = acquire(if is_short { Duration::ZERO } else { wait }).await;
+    let left = (start + wait).saturating_since(clock::now());
+    if is_short && !left.is_zero() && outcome.as_ref().is_err_and(AcquireError::is_timeout) {
+        outcome = acquire(left).await.or_else(|error| if error.is_timeout() { outcome } else { Err(error) });
+    }
+    let ticket = outcome.map_err(LockError::Acquire)?;
+    ticket.lose_on_close();
+    Ok(ticket)
+}
+
+/// Releases the ticket of work that has returned `outcome`, or that a loss has cancelled.
+///
+/// # Errors
+/// Fails if the lock was lost or the work failed.
+pub async fn leave_scope<T, E>(ticket: Ticket, outcome: Option<Result<T, E>>) -> Result<T, LockError<E>> {
+    let renewal_error = ticket.renewal_error();
+    let loss = match ticket.loss() {
+        // The ticket is released in the background, because no server may be reachable.
+        Some(loss) => Some(loss),
+        None => (ticket.release().await == Ok(Released::NotHeld)).then_some(Loss::NotHeld),
+    };
+    match (loss, outcome) {
+        (None, Some(result)) => result.map_err(LockError::Work),
+        (loss, outcome) => Err(LockError::Lost {
+            loss: loss.unwrap_or(Loss::NotHeld),
+            renewal_error,
+            work_error: outcome.and_then(Result::err),
+        }),
+    }
+}

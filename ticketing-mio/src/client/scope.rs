@@ -1,0 +1,59 @@
+//! Runs blocking work for as long as a lock is held.
+
+use std::time::Duration;
+
+use ticketing_host::client::internal::{enter_scope, leave_scope};
+use ticketing_host::client::{LockError, LossWatch};
+use ticketing_proto::client::LockOptions;
+
+use super::block::{block_for, block_on};
+use super::ticket::claim;
+use super::{Client, Ticket};
+
+impl Client {
+    /// Holds the lock on `keys`, with automatic renewal, while `work` runs on this thread, and returns its result.
+    ///
+    /// The work should return once its [`Stop`] is set. The lock is released only after the work has returned or
+    /// panicked. The [wait](LockOptions::wait) is not rounded up to whole seconds.
+    ///
+    /// # Errors
+    /// Fails with [`LockError::Lost`] whenever the hold ended before the work did. A release that no server confirms
+    /// is not an error.
+    pub fn with_lock<T, E>(
+        &self,
+        keys: &[impl AsRef<str>],
+        options: &LockOptions,
+        work: impl FnOnce(&Ticket, &Stop) -> Result<T, E>,
+    ) -> Result<T, LockError<E>> {
+        let ticket = Ticket(block_on(enter_scope(&self.0, keys, options))?);
+        let stop = Stop(ticket.0.watch());
+        let outcome = (!stop.is_set()).then(|| work(&ticket, &stop));
+        block_on(leave_scope(ticket.0, outcome))
+    }
+}
+
+/// Tells the work of [`Client::with_lock`] to stop, because the lock is lost or the client is closing.
+///
+/// It is also set when the work has ended, before the release, so a clone can stop the threads that the work leaves
+/// behind.
+#[derive(Clone, Debug)]
+pub struct Stop(LossWatch);
+
+impl Stop {
+    /// Returns whether the work should stop.
+    #[must_use]
+    pub fn is_set(&self) -> bool {
+        claim(&mut self.0.clone()).is_some()
+    }
+
+    /// Blocks until the work should stop.
+    pub fn wait(&self) {
+        block_on(self.0.clone());
+    }
+
+    /// Blocks for at most `timeout`, and returns whether the work should stop.
+    #[must_use]
+    pub fn wait_timeout(&self, timeout: Duration) -> bool {
+        block_for(self.0.clone(), timeout).is_some()
+    }
+}

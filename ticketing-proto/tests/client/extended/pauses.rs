@@ -1,0 +1,59 @@
+//! Deadlines that pass while the client is not running, and waits that are not rounded up.
+
+use ticketing_proto::client::Released;
+
+use super::*;
+use crate::rig::{key, millis};
+
+fn tolerant() -> (Rig, ConnectionId) {
+    let (mut rig, a) = Rig::standalone();
+    rig.broker.excuse_pauses();
+    (rig, a)
+}
+
+#[test]
+fn a_grant_that_is_read_or_claimed_late_becomes_a_ticket() {
+    let (mut rig, a) = tolerant();
+    let (id, copy) = rig.lock_on(a, &options(1));
+    rig.pause(secs(4));
+    rig.answer(a, acquired(&copy, 7));
+    rig.pass(secs(4));
+    assert_eq!(rig.ticket(id).token, token(7));
+}
+
+#[test]
+fn a_grant_that_arrives_late_is_still_refused() {
+    let (mut rig, a) = tolerant();
+    let (id, copy) = rig.lock_on(a, &options(1));
+    rig.pass(millis(1200));
+    rig.answer(a, acquired(&copy, 7));
+    rig.pass(secs(1));
+    assert!(matches!(rig.claim(id), Some(Err(_))));
+}
+
+#[test]
+fn requests_that_a_pause_kept_from_being_sent_get_one_more_second() {
+    let (mut rig, a) = tolerant();
+    rig.hold(a, &options(0), 7);
+    let release = rig.broker.release(rig.now, &key("k").to_key(), token(7));
+    let ping = rig.broker.ping(rig.now);
+    rig.pause(secs(6));
+    rig.broker.handle_timeout(rig.now);
+    rig.pump();
+    assert_eq!((rig.claim_release(release), rig.broker.claim_ping(ping)), (None, None));
+    let frame = rig.frames(a).into_iter().find(|frame| frame.op == 'R').expect("the release");
+    rig.answer(a, Reply::Released { id: frame.id });
+    assert_eq!(rig.claim_release(release), Some(Ok(Released::Released)));
+    rig.pause(secs(6));
+    rig.broker.handle_timeout(rig.now);
+    assert!(matches!(rig.broker.claim_ping(ping), Some(Err(_))));
+}
+
+#[test]
+fn an_exact_wait_is_withdrawn_when_it_ends() {
+    let (mut rig, a) = Rig::standalone();
+    let (_, copy) = rig.lock_on(a, &options(0).exact_wait(millis(12)));
+    rig.answer(a, queued(&copy, 1));
+    rig.pass(millis(12));
+    assert_eq!((copy.wait, rig.ops(a)), (1, "W".to_owned()));
+}
