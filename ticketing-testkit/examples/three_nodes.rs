@@ -16,7 +16,7 @@ use std::sync::mpsc;
 use std::{env, thread};
 
 use ticketing_proto::wire::{Decoder, auth};
-use ticketing_testkit::bench::throughput::{answer, challenge};
+use ticketing_testkit::echo::{answer, challenge};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::net::{TcpListener, TcpStream};

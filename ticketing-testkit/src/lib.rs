@@ -4,9 +4,11 @@
 #![expect(missing_docs, reason = "used only by this workspace's tests")]
 
 pub mod adapter;
-pub mod bench;
 pub mod certificates;
 pub mod client;
+#[cfg(unix)]
+pub mod cluster;
+pub mod echo;
 pub mod history;
 pub mod openssl;
 pub mod own_loop;
@@ -15,5 +17,6 @@ pub mod port;
 pub mod process;
 #[cfg(unix)]
 pub mod programs;
+pub mod relay;
 pub mod server;
 pub mod shim;

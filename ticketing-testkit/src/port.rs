@@ -8,7 +8,7 @@ use socket2::{Domain, Socket, Type};
 
 use crate::peer::TEST_TIMEOUT;
 
-/// A port on 127.0.0.1, reserved by a socket that is bound but never listens. The OS does not assign the port
+/// A loopback port, reserved by a socket that is bound but never listens. The OS does not assign the port
 /// to other sockets, but a server can bind it explicitly with `SO_REUSEADDR`, as Ticketing's servers do.
 pub struct Port {
     address: SocketAddr,
@@ -17,9 +17,13 @@ pub struct Port {
 
 impl Port {
     pub fn reserve() -> Self {
+        Self::reserve_on(Ipv4Addr::LOCALHOST)
+    }
+
+    pub fn reserve_on(host: Ipv4Addr) -> Self {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
         socket.set_reuse_address(true).expect("TCP");
-        socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into()).expect("a free port");
+        socket.bind(&SocketAddr::from((host, 0)).into()).expect("a free port");
         let address = socket.local_addr().expect("a bound socket");
         Self { address: address.as_socket().expect("an IPv4 address"), _socket: socket }
     }

@@ -64,6 +64,12 @@ impl Process {
         Self::start(command)
     }
 
+    #[cfg(unix)]
+    pub fn signal(&self, signal: nix::sys::signal::Signal) {
+        let pid = nix::unistd::Pid::from_raw(self.0.id().cast_signed());
+        nix::sys::signal::kill(pid, signal).expect("the process exists");
+    }
+
     /// Takes the child's stdout as lines.
     pub fn lines(&mut self) -> Lines<BufReader<ChildStdout>> {
         BufReader::new(self.0.stdout.take().expect("stdout is piped and not yet taken")).lines()
@@ -83,8 +89,7 @@ mod pause {
     use std::time::{Duration, Instant};
     use std::{fs, thread};
 
-    use nix::sys::signal::{Signal, kill};
-    use nix::unistd::Pid;
+    use nix::sys::signal::Signal;
 
     use crate::peer::TEST_TIMEOUT;
 
@@ -101,11 +106,6 @@ mod pause {
 
         pub fn resume(&self) {
             self.signal(Signal::SIGCONT);
-        }
-
-        fn signal(&self, signal: Signal) {
-            kill(Pid::from_raw(i32::try_from(self.0.id()).expect("a pid")), signal)
-                .expect("the process exists");
         }
 
         fn state(&self) -> Option<char> {

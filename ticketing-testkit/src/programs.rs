@@ -1,7 +1,7 @@
 //! Builds and locates the workspace's server binaries.
 
 use std::env;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 
@@ -37,10 +37,14 @@ impl Program {
         }
     }
 
-    /// Returns a command that runs the server and is ready for its flags. The first call builds the binaries
-    /// if they are out of date.
+    /// Returns the binary's path. The first call builds the binaries if they are out of date.
+    pub fn path(self) -> &'static Path {
+        &BUILT[self as usize]
+    }
+
+    /// Returns a command that runs the server and is ready for its flags.
     pub fn command(self) -> Command {
-        let mut command = Command::new(&BUILT[self as usize]);
+        let mut command = Command::new(self.path());
         if self == Self::Ticketing {
             command.arg("serve");
         }

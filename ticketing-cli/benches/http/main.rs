@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use self::client::{Connection, Locker, Result};
+use self::client::{Connection, Locker, Result, System};
 use self::cluster::Cluster;
 
 #[derive(Parser)]
@@ -59,8 +59,10 @@ async fn main() -> Result<()> {
 }
 
 async fn compare(args: &Args) -> Result<()> {
-    let clusters =
-        [Cluster::ticketing(&args.ticketing, &args.dir).await?, Cluster::etcd(&args.etcd, &args.dir).await?];
+    let clusters = [
+        Cluster::start(System::Ticketing, &args.ticketing, &args.dir).await?,
+        Cluster::start(System::Etcd, &args.etcd, &args.dir).await?,
+    ];
     let version = Connection::open(clusters[1].http[0]).await?.get("/version").await?;
     for cluster in &clusters {
         throughput(cluster, args.connections, 1).await?;
@@ -102,13 +104,14 @@ async fn throughput(cluster: &Cluster, connections: usize, seconds: u64) -> Resu
 
 /// Queues every request through one follower, and reports how much all three nodes grew.
 async fn measure_memory(args: &Args) -> Result<()> {
-    let cluster = Cluster::ticketing(&args.ticketing, &args.dir).await?;
+    let cluster = Cluster::start(System::Ticketing, &args.ticketing, &args.dir).await?;
     let acquire = async |address| -> Result<Value> {
         let body = json!({"key": "k", "wait": 250, "lease": 250});
         Connection::open(address).await?.post("/v1/acquire", &body).await
     };
     let queued = async |node: usize| -> Result<u64> {
-        let lock = Connection::open(cluster.admin[node]).await?.get("/api/locks/k").await?;
+        let lock =
+            Connection::open(cluster.nodes.node(node + 1).admin.address()).await?.get("/api/locks/k").await?;
         Ok(lock["waiters"].as_u64().ok_or("no waiter count")?)
     };
     acquire(cluster.http[0]).await?;

@@ -123,7 +123,8 @@ fn twelve_waiters_keep_their_order_through_a_transfer_and_a_kill() {
     let transfer = cluster.admin(1, "cluster transfer --yes");
     assert!(transfer.status.success(), "{transfer:?}");
     queued(&cluster, 12);
-    cluster.stop(cluster.leader(), Signal::SIGKILL);
+    let leader = cluster.leader();
+    cluster.stop(leader, Signal::SIGKILL);
     // The release races with the resumes.
     holder.finish();
     let tokens = waiters.into_iter().map(|mut waiter| {

@@ -26,7 +26,7 @@ pub(crate) fn credentials(cluster: &mut Cluster, count: usize) -> &'static str {
     let lines: String = (0..count).map(|number| format!("caller {} *\n", secret(number))).collect();
     fs::write(cluster.path("credentials"), lines).unwrap();
     fs::write(cluster.path("client.secret"), secret(0)).unwrap();
-    cluster.client_env.push(("TICKETING_SECRET_FILE", cluster.path("client.secret")));
+    cluster.client_env = vec![("TICKETING_SECRET_FILE", cluster.path("client.secret"))];
     "--credentials-file=credentials"
 }
 

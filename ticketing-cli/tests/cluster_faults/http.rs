@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, IDS, current, others, signal, wait_until};
+use crate::cluster::{Cluster, IDS, current, others, wait_until};
 use crate::gateways::{Gateways, credentials, request_id};
 
 #[test]
@@ -70,7 +70,7 @@ fn a_deposed_leader_does_not_deny_a_request_that_holds_the_lock() {
 
     let acquire = json!({"key": "k", "request_id": request_id(2)});
     let copies: Vec<_> = (0..8).map(|_| gateways.send(deposed, "acquire", &acquire)).collect();
-    signal(cluster.process(deposed), Signal::SIGCONT);
+    cluster.process(deposed).signal(Signal::SIGCONT);
     for receive in copies {
         let reply = receive();
         assert_eq!(reply["definite"], false, "{reply}");

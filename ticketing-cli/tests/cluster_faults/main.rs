@@ -15,7 +15,6 @@ mod gateways;
 mod http;
 mod jobs;
 mod network;
-mod relay;
 mod restarts;
 mod secrets;
 mod sharing;

@@ -12,7 +12,8 @@ fn defaults_bootstrap_serve_and_fail_over_at_a_200_ms_round_trip() {
     cluster.set_round_trip(200);
     cluster.start_all(&current());
     let mut tokens: Vec<u64> = (0..10).map(|number| cluster.acquire(&format!("key-{number}"), 60)).collect();
-    cluster.stop(cluster.leader(), Signal::SIGKILL);
+    let leader = cluster.leader();
+    cluster.stop(leader, Signal::SIGKILL);
     tokens.push(cluster.acquire("after-failover", 60));
     assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
 }
@@ -53,10 +54,10 @@ fn a_follower_catches_up_at_4_mbit_without_retransmissions() {
         }
     }
 
-    cluster.node(follower).relay.link().bytes_per_second = Some(500_000);
+    cluster.relay(follower).link().bytes_per_second = Some(500_000);
     cluster.start(follower, &current());
     wait_until("the follower has caught up", || cluster.status(follower)["node"]["last_token"] == token);
-    let carried = cluster.node(follower).relay.link().carried;
+    let carried = cluster.relay(follower).link().carried;
     println!("{carried} bytes carried for {MISSING} bytes of keys");
     assert!((MISSING..MISSING * 3 / 2).contains(&carried));
 }
@@ -82,7 +83,7 @@ fn a_leader_that_cannot_open_connections_is_replaced() {
     let leader = cluster.leader();
     let [broken, _] = others(leader);
     for id in IDS {
-        cluster.node(id).relay.link().refused = Some(broken);
+        cluster.relay(id).link().refused = Some(broken);
     }
     let transfer = cluster.admin(leader, &format!("cluster transfer {broken} --yes"));
     assert_eq!(transfer.status.code(), Some(75), "{transfer:?}");
@@ -100,7 +101,7 @@ fn a_leader_that_cannot_open_connections_is_replaced() {
     });
     assert_eq!(cluster.status(broken)["node"]["is_ready"], false);
     for id in IDS {
-        cluster.node(id).relay.link().refused = None;
+        cluster.relay(id).link().refused = None;
     }
     cluster.wait_until_healthy();
 }

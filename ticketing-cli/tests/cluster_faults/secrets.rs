@@ -4,13 +4,13 @@ use std::fs;
 
 use nix::sys::signal::Signal;
 
-use crate::cluster::{Cluster, IDS, current, released, signal, wait_until};
+use crate::cluster::{Cluster, IDS, current, released, wait_until};
 use crate::jobs::run_jobs;
 
 const RELOADED: &str = "peer secrets reloaded";
 const STEPS: [&str; 3] = [
-    "secret-file = 'secret'\nextra-secret-files = ['next']",
-    "secret-file = 'next'\nextra-secret-files = ['secret']",
+    "secret-file = 'peers.secret'\nextra-secret-files = ['next']",
+    "secret-file = 'next'\nextra-secret-files = ['peers.secret']",
     "secret-file = 'next'",
 ];
 
@@ -30,7 +30,7 @@ fn reload(cluster: &mut Cluster, ids: &[usize], settings: &str, expected: &str) 
     configure(cluster, settings);
     for &id in ids {
         let before = cluster.log(id).matches(expected).count();
-        signal(cluster.process(id), Signal::SIGHUP);
+        cluster.process(id).signal(Signal::SIGHUP);
         wait_until(expected, || cluster.log(id).matches(expected).count() > before);
         cluster.wait_until_healthy();
     }
@@ -50,7 +50,7 @@ fn the_peer_secret_rotates_without_an_election() {
     assert_eq!(cluster.status(1)["node"]["term"], term);
 
     cluster.stop(3, Signal::SIGTERM);
-    configure(&cluster, "secret-file = 'secret'");
+    configure(&cluster, "secret-file = 'peers.secret'");
     cluster.start(3, &current());
     wait_until("the old secret is rejected", || {
         cluster.log(3).contains("rejected by the peer: authentication failed")

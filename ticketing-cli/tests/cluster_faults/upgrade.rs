@@ -12,7 +12,7 @@ use ticketing_testkit::process::Process;
 use ticketing_tokio::{AcquireError, CallError, ClientBuilder, LockOptions, Ticket};
 use tokio::runtime::Runtime;
 
-use crate::cluster::{Cluster, IDS, current, others, released, signal, wait_until};
+use crate::cluster::{Cluster, IDS, current, others, released, wait_until};
 use crate::gateways::{Gateways, credentials};
 use crate::jobs::{Holder, run_jobs};
 
@@ -68,7 +68,7 @@ fn a_741c9fa_cluster_is_upgraded_and_rolled_back_under_load() {
     for finish in jobs {
         finish();
     }
-    signal(&load, Signal::SIGINT);
+    load.signal(Signal::SIGINT);
     let report: Value = serde_json::from_reader(load.0.stdout.take().unwrap()).unwrap();
     // bench does not retry, so it counts each acquire in flight at a redirect as `disconnected`.
     println!("{} operations, errors: {}", report["operations"], report["errors"]);

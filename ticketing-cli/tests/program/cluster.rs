@@ -3,28 +3,25 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
 use std::process::{Command, Output, Stdio};
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::Instant;
 
 use nix::sys::signal::Signal;
+use ticketing_testkit::cluster;
 
 use crate::input::assert_exit;
 use crate::support::{
-    Evidence, Running, Server, TEST_TIMEOUT, eventually, quiet_serve, stderr, stdout, ticketing,
+    Evidence, Running, Server, TEST_TIMEOUT, eventually, program, reset_signals, stderr, stdout, ticketing,
 };
 
-/// The maximum number of nodes.
-const MAX_NODES: u8 = 5;
-
-/// A cluster whose nodes each have their own loopback address, so that fixed ports do not collide with other
-/// tests.
+/// A cluster of up to five nodes, which the test runs as [`Server`]s.
 pub(crate) struct Cluster {
-    pub(crate) evidence: Evidence,
-    /// The base for the second octet of the nodes' addresses.
-    first: u8,
     /// Indexed by id minus 1.
     pub(crate) nodes: Vec<Option<Server>>,
+    pub(crate) evidence: Evidence,
+    base: cluster::Cluster,
 }
 
 impl Cluster {
@@ -32,26 +29,23 @@ impl Cluster {
     pub(crate) fn start() -> Self {
         let mut cluster = Self::empty(3);
         // Start the nodes concurrently, because they bootstrap together.
-        cluster.nodes = thread::scope(|scope| {
-            let starting: Vec<_> = (1..=3)
-                .map(|id| {
-                    scope.spawn({
-                        let cluster = &cluster;
-                        move || cluster.node(id)
-                    })
-                })
-                .collect();
-            starting.into_iter().map(|node| Some(node.join().expect("a node"))).collect()
-        });
+        let starting =
+            cluster::IDS.map(|id| cluster.command(id)).map(|it| thread::spawn(|| Server::spawn(it)));
+        cluster.nodes = starting.map(|node| Some(node.join().expect("a node"))).into();
         cluster
     }
 
     /// Writes the files of a cluster with `count` nodes, without starting any.
     pub(crate) fn empty(count: usize) -> Self {
-        static CLUSTERS: AtomicU8 = AtomicU8::new(0);
-        let first = 10 + MAX_NODES * CLUSTERS.fetch_add(1, Ordering::Relaxed);
-        let cluster = Self { evidence: Evidence::new(), first, nodes: Vec::new() };
-        cluster.evidence.write("peers.secret", "a secret of all nodes");
+        static HOSTS: AtomicU32 = AtomicU32::new(0);
+        reset_signals();
+        // Each node has its own address, because `cluster init` gives all nodes the same peer port.
+        let [.., high, low] = std::process::id().to_be_bytes();
+        let second = || u8::try_from(10 + HOSTS.fetch_add(1, Ordering::Relaxed) % 240).expect("below 250");
+        let hosts = [(); 5].map(|()| Ipv4Addr::new(127, second(), high, low.max(1)));
+        let evidence = Evidence::new();
+        let base = cluster::Cluster::on(&hosts, program(), Arc::clone(&evidence.0));
+        let cluster = Self { nodes: Vec::new(), evidence, base };
         cluster.list(count);
         cluster
     }
@@ -59,77 +53,54 @@ impl Cluster {
     /// Writes a cluster file that lists the first `count` nodes.
     pub(crate) fn list(&self, count: usize) {
         // A long election timeout prevents spurious elections on a busy machine.
-        let mut file =
-            String::from("cluster = \"tests\"\nsecret-file = \"peers.secret\"\nelection-timeout = 20\n");
-        for id in 1..=count {
-            let (peer, client) = (self.peer(id), self.address(id));
-            file += &format!("[[node]]\nid = {id}\npeer = \"{peer}\"\nclient = \"{client}\"\n");
-        }
-        self.evidence.write("cluster.toml", file);
-    }
-
-    fn host(&self, id: usize) -> Ipv4Addr {
-        let [.., high, low] = std::process::id().to_be_bytes();
-        Ipv4Addr::new(127, self.first + u8::try_from(id).expect("few nodes"), high, low.max(1))
+        self.base.configure(count, "election-timeout = 20");
     }
 
     /// Returns a node's peer address.
     pub(crate) fn peer(&self, id: usize) -> String {
-        format!("{}:5301", self.host(id))
+        self.base.node(id).peer.address().to_string()
     }
 
     /// Returns a node's client address.
     pub(crate) fn address(&self, id: usize) -> String {
-        format!("{}:5225", self.host(id))
+        self.base.node(id).client.address().to_string()
     }
 
     /// Returns a node's admin address.
     pub(crate) fn endpoint(&self, id: usize) -> String {
-        format!("{}:5226", self.host(id))
+        self.base.node(id).admin.address().to_string()
     }
 
     /// Returns the client addresses of all current and future nodes.
     pub(crate) fn addresses(&self) -> Vec<String> {
-        (1..=usize::from(MAX_NODES)).map(|id| self.address(id)).collect()
+        self.base.addresses()
     }
 
     pub(crate) fn node(&self, id: usize) -> Server {
         Server::spawn(self.command(id))
     }
 
-    /// Returns the command that starts a node with the admin API enabled.
+    /// Returns the command that starts a node with the admin API enabled, and discards its log.
     pub(crate) fn command(&self, id: usize) -> Command {
-        let mut command = quiet_serve();
-        command.args(["--cluster", &self.evidence.text("cluster.toml"), "--node", &id.to_string()]);
-        command.args(["--state-dir", &self.evidence.text(&id.to_string()), "--admin", &self.endpoint(id)]);
+        let mut command = self.base.serve(id, program());
+        command.stdin(Stdio::null()).stderr(Stdio::null());
         command
     }
 
     /// Runs a client subcommand with the addresses of all nodes.
     pub(crate) fn ask(&self, subcommand: &str, arguments: &[&str]) -> Output {
-        let mut command = ticketing(subcommand);
-        command.args(["--server", &self.addresses().join(",")]).args(arguments).output().expect("it starts")
+        self.base.client(subcommand).args(arguments).output().expect("it starts")
     }
 
     /// Acquires `key`, leaves it held, and returns its token.
     pub(crate) fn acquire(&self, key: &str) -> u64 {
-        let output = self.ask("acquire", &["-w", "60", key]);
-        let text = stdout(&output);
-        let token = text.split_whitespace().next().and_then(|token| token.parse().ok());
-        token.unwrap_or_else(|| panic!("{text}{}", stderr(&output)))
+        self.base.acquire(key, 250)
     }
 
     /// Waits for a leader and returns its index.
     pub(crate) fn leader(&self) -> usize {
-        let mut leader = None;
-        eventually("a leader", || {
-            leader = (0..self.nodes.len()).find(|&at| {
-                let ping = ticketing("ping").args(["--server", &self.address(at + 1)]).output();
-                self.nodes[at].is_some() && ping.expect("it starts").status.success()
-            });
-            leader.is_some()
-        });
-        leader.expect("checked above")
+        let running: Vec<_> = (1..=self.nodes.len()).filter(|id| self.nodes[id - 1].is_some()).collect();
+        self.base.leader_among(&running) - 1
     }
 }
 

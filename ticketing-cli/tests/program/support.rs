@@ -7,7 +7,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
-use std::sync::Once;
+use std::sync::{Arc, Once};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -15,17 +15,17 @@ use nix::sys::signal::{SigHandler, Signal, kill, signal};
 use nix::unistd::Pid;
 use tempfile::TempDir;
 use ticketing_proto::wire::auth::Secret;
+use ticketing_testkit::cluster::isolated_command;
 use ticketing_testkit::peer::{Peer, Received, Request, release, response};
 pub(crate) use ticketing_testkit::peer::{Reply, TEST_TIMEOUT};
 
+pub(crate) fn program() -> &'static Path {
+    Path::new(env!("CARGO_BIN_EXE_ticketing"))
+}
+
 /// Returns a `ticketing` command that inherits no `TICKETING_*` variables.
 pub(crate) fn ticketing(subcommand: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ticketing"));
-    for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("TICKETING_") {
-            command.env_remove(name);
-        }
-    }
+    let mut command = isolated_command(program());
     command.arg(subcommand).stdin(Stdio::null());
     reset_signals();
     command
@@ -233,11 +233,11 @@ pub(crate) fn stderr(output: &Output) -> String {
 }
 
 /// A temporary directory for the files that commands read and write.
-pub(crate) struct Evidence(TempDir);
+pub(crate) struct Evidence(pub(crate) Arc<TempDir>);
 
 impl Evidence {
     pub(crate) fn new() -> Self {
-        Self(tempfile::tempdir().expect("a directory"))
+        Self(tempfile::tempdir().expect("a directory").into())
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {

@@ -1,6 +1,8 @@
 //! Clusters on slow networks and disks, in simulated time.
 
 mod latency;
+#[path = "../../tests/cluster/network.rs"]
+#[expect(dead_code, reason = "shared with the integration tests")]
 mod network;
 mod peers;
 mod retention;
@@ -18,11 +20,12 @@ use ticketing_proto::wire::auth::Secret;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use self::network::SlowNetwork;
+use self::network::TestNetwork;
 use super::{Leadership, Node, Opened, Proposal, Role};
 use crate::config::{ClusterConfig, NodeAddresses, NodeConfig, Security, Storage};
 use crate::environment::{Environment, Randomness};
 use crate::log::tests::Scripted;
+use crate::network::{Listener, Network, Stream};
 use crate::order::Order;
 use crate::state::{Archive, SnapshotInMemory};
 
@@ -30,7 +33,7 @@ const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 
 struct Cluster {
-    network: SlowNetwork,
+    network: TestNetwork,
     nodes: BTreeMap<u64, Node>,
     fsync: Duration,
     /// Whether the disk of node 4 hangs.
@@ -82,7 +85,7 @@ impl Cluster {
         fsync: Duration,
         election_timeout: Duration,
     ) -> Self {
-        let network = SlowNetwork::default();
+        let network = TestNetwork::default();
         network.set_round_trip(round_trip);
         let mut cluster = Self {
             network,
@@ -398,8 +401,6 @@ async fn the_inflated_ages_of_a_learner_do_not_reach_the_next_leader() {
 async fn idle_unauthenticated_connections_are_bounded_and_do_not_block_peers() {
     use futures_util::FutureExt as _;
     use tokio::io::AsyncReadExt as _;
-
-    use crate::network::Network as _;
 
     let cluster = Cluster::start(2 * MS, MS, SECOND).await;
     cluster.leader().await;

@@ -1,11 +1,13 @@
 //! Tests of elections, commits, failures and restarts, with all nodes in one process.
 
 mod members;
+#[expect(dead_code, reason = "shared with the unit tests")]
 mod network;
 mod world;
 
 use std::time::Duration;
 
+use ticketing_cluster::network::{Listener, Network, Stream};
 use ticketing_cluster::{Proposal, Role};
 use tokio::time::timeout;
 use world::{World, authority, client, grant, peer};

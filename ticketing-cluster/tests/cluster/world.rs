@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
@@ -148,7 +149,7 @@ impl World {
         cluster.election_timeout = self.election_timeout;
         let storage = Storage::Directory(self.directory(id));
         let mut config = NodeConfig::new(cluster, id, storage, token(1000 * id));
-        config.network = self.network.interface(&peer(id));
+        config.network = Arc::new(self.network.host(peer(id)));
         config.founding_delay = self.founding_delay;
         config.proposal_timeout = self.proposal_timeout;
         config

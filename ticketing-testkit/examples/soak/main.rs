@@ -12,7 +12,6 @@
 //! The seed reproduces the random choices of the clients and the proxy, but not OS scheduling.
 
 mod process;
-mod proxy;
 mod register;
 mod tally;
 mod workload;
@@ -26,7 +25,6 @@ use std::time::Duration;
 
 use clap::Parser;
 use fastrand::Rng;
-use proxy::Proxy;
 use tally::Tally;
 use ticketing_host::server::{ServerConfig, fresh_tokens};
 use ticketing_proto::limits::Limits;
@@ -34,6 +32,7 @@ use ticketing_proto::wire::auth::Secret;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::certificates::Authority;
 use ticketing_testkit::client::Client;
+use ticketing_testkit::relay::{Fault, Relay};
 use ticketing_testkit::server::Running;
 use ticketing_tokio::tls::{ClientTls, ServerTls, system_time};
 use tokio::task::JoinSet;
@@ -103,13 +102,15 @@ async fn run(options: &Options, server: SocketAddr, tls: Option<&ClientTls>) -> 
     let workers = options.workers();
     let keys = workers.div_ceil(WORKERS_PER_KEY);
     let faults = Arc::new(Tally::default());
-    let proxy = Proxy::start(server, rng.fork(), Arc::clone(&faults)).await?;
+    let proxy = Relay::to(server);
+    proxy.link().rng = rng.fork();
     let world = Arc::new(World::new(keys, Duration::from_secs(options.overstay)));
-    let through_proxy = |number| connect(number, proxy.address(), tls);
+    let through_proxy = |number| connect(number, proxy.address, tls);
 
     let descriptors = warm_up(&world, through_proxy).await?;
     let clients = (0..options.clients).map(through_proxy).collect::<Result<Vec<_>, _>>()?;
-    proxy.set_faults(true);
+    let injected = Arc::clone(&faults);
+    proxy.link().on_fault = Some(Box::new(move |fault| injected.count(fault.name())));
     let mut working = JoinSet::new();
     for number in 0..workers {
         let client = clients[number % clients.len()].clone();
@@ -117,7 +118,7 @@ async fn run(options: &Options, server: SocketAddr, tls: Option<&ClientTls>) -> 
     }
     let memory = watch(&world, &faults, options.seconds).await?;
 
-    proxy.set_faults(false);
+    proxy.link().on_fault = None;
     world.end();
     finish(&world, "the workload", working).await;
     println!("fault injection stopped; no requests in flight");
@@ -189,7 +190,7 @@ async fn warm_up(
 
 /// Returns the required outcomes and faults that have not occurred yet.
 fn missing(world: &World, faults: &Tally) -> Vec<&'static str> {
-    [world.outcomes.missing(&OUTCOMES), faults.missing(&proxy::faults())].concat()
+    [world.outcomes.missing(&OUTCOMES), faults.missing(&Fault::ALL.map(Fault::name))].concat()
 }
 
 /// Prints statistics every second for `seconds`. On a slow machine it continues, up to `LONG_RUN_SECONDS`,

@@ -1,12 +1,10 @@
 //! Shared helpers for testing the published third-party clients against Ticketing's servers.
 
-mod proxy;
 mod server;
 
 use std::time::Duration;
 
-pub use proxy::Proxy;
-pub use server::{Kind, Server, Terms, spawn};
+pub use server::{Kind, Server, Terms};
 
 /// The secret that clients authenticate with.
 pub const SECRET: &str = "the secret of these tests";

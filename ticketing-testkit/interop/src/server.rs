@@ -135,7 +135,7 @@ impl Server {
 }
 
 /// Starts a server binary, and returns it with its V3 and T2 addresses.
-pub fn spawn(command: Command) -> (Process, [SocketAddr; 2]) {
+fn spawn(command: Command) -> (Process, [SocketAddr; 2]) {
     let mut process = Process::start_piped(command);
     let mut line = String::new();
     let stdout = process.0.stdout.take().expect("a pipe");

@@ -5,7 +5,6 @@ use std::io::ErrorKind;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, copy, duplex, split};
 
 use super::*;
-use crate::network::Stream;
 
 const OLD: &str = "correct horse battery staple";
 const NEW: &str = "the secret after the rotation";

@@ -1,14 +1,12 @@
 //! The published clients find the leader of a three-node cluster and keep their locks across failovers.
 
 use std::fs;
-use std::net::Ipv4Addr;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use sha2::{Digest as _, Sha256};
-use tempfile::TempDir;
-use ticketing_interop::{SECRET, TEST_TIMEOUT, spawn};
-use ticketing_testkit::process::Process;
+use ticketing_interop::{SECRET, TEST_TIMEOUT};
+use ticketing_testkit::cluster::{Cluster, IDS, wait_until};
+use ticketing_testkit::port::Port;
 use ticketing_testkit::programs::Program;
 
 /// Longer than the whole test.
@@ -20,61 +18,12 @@ const BUDGET: Duration = Duration::from_secs(1);
 /// The wait of each attempt. Attempts fail while there is no leader.
 const WAIT: Duration = Duration::from_secs(5);
 
-struct Cluster {
-    files: TempDir,
-    /// Each node has its own loopback address, so its fixed ports do not collide with other tests on
-    /// 127.0.0.1.
-    hosts: [Ipv4Addr; 3],
-    fingerprint: [u8; 32],
-    nodes: Vec<Option<Process>>,
-}
-
-impl Cluster {
-    fn start() -> Self {
-        let files = tempfile::tempdir().unwrap();
-        let [.., high, low] = std::process::id().to_be_bytes();
-        let hosts = [41, 42, 43].map(|second| Ipv4Addr::new(127, second, high, low.max(1)));
-        // The long election timeout prevents spurious elections on a busy machine, which could make a release
-        // indeterminate.
-        let mut file =
-            "cluster = \"tests\"\nsecret-file = \"peers.secret\"\nelection-timeout = 20\n".to_owned();
-        let mut named = "ticketing cluster tests\n".to_owned();
-        for (id, host) in (1..).zip(hosts) {
-            file += &format!("[[node]]\nid = {id}\npeer = \"{host}:5301\"\nclient = \"{host}:5225\"\n");
-            file += &format!("client-t2 = \"{host}:5227\"\n");
-            named += &format!("{host}:5225\n");
-        }
-        for (name, text) in
-            [("cluster.toml", &*file), ("peers.secret", "the peer secret of these tests"), ("secret", SECRET)]
-        {
-            fs::write(files.path().join(name), text).unwrap();
-        }
-        let mut cluster = Self { files, hosts, fingerprint: Sha256::digest(named).into(), nodes: Vec::new() };
-        // Start the nodes concurrently, because they bootstrap together.
-        cluster.nodes = thread::scope(|scope| {
-            let starting = [0, 1, 2].map(|at| {
-                scope.spawn({
-                    let cluster = &cluster;
-                    move || cluster.node(at)
-                })
-            });
-            starting.into_iter().map(|node| Some(node.join().unwrap())).collect()
-        });
-        cluster
-    }
-
-    fn node(&self, at: usize) -> Process {
-        let (path, host) = (|name: &str| self.files.path().join(name), self.hosts[at]);
-        let mut command = Program::Ticketing.command();
-        command.arg("--cluster").arg(path("cluster.toml")).args(["--node", &(at + 1).to_string()]);
-        command.arg("--state-dir").arg(path(&at.to_string())).arg("--secret-file").arg(path("secret"));
-        command.args([format!("--listen-v3={host}:5226"), format!("--listen-t2={host}:5227")]);
-        spawn(command).0
-    }
-
-    fn addresses(&self, port: u16) -> [String; 3] {
-        self.hosts.map(|host| format!("{host}:{port}"))
-    }
+/// Starts a node with these V3 and T2 addresses.
+fn start(cluster: &mut Cluster, id: usize, v3: &str, t2: &str) {
+    let mut command = cluster.serve(id, Program::Ticketing.path());
+    command.args(["--secret-file", "secret", "--listen-v3", v3, "--listen-t2", t2]);
+    cluster.spawn(id, command);
+    wait_until("the node runs", || !cluster.status(id).is_null());
 }
 
 /// Retries `ask` until it succeeds.
@@ -90,21 +39,33 @@ async fn persist<T, E: std::fmt::Debug>(mut ask: impl AsyncFnMut() -> Result<T, 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_survive_the_loss_of_each_node() {
-    let mut cluster = tokio::task::spawn_blocking(Cluster::start).await.unwrap();
-    let identity_fingerprint = cluster.fingerprint;
-    let v3 = published_0_4::TicketBroker::builder().addrs(cluster.addresses(5226)).token(SECRET);
+    let mut cluster = Cluster::new(Program::Ticketing.path(), tempfile::tempdir().unwrap());
+    let ports = [(); 2].map(|()| IDS.map(|_| Port::reserve()));
+    let [v3_at, t2_at] = ports.each_ref().map(|ports| ports.each_ref().map(|port| port.address().to_string()));
+    // The long election timeout prevents spurious elections on a busy machine, which could make a release
+    // indeterminate.
+    cluster.configure(3, "election-timeout = 20");
+    let mut file = fs::read_to_string(cluster.path("cluster.toml")).unwrap();
+    for (id, t2) in IDS.iter().zip(&t2_at) {
+        file = file.replace(&format!("id = {id}\n"), &format!("id = {id}\nclient-t2 = \"{t2}\"\n"));
+    }
+    fs::write(cluster.path("cluster.toml"), file).unwrap();
+    fs::write(cluster.path("secret"), SECRET).unwrap();
+    for id in IDS {
+        start(&mut cluster, id, &v3_at[id - 1], &t2_at[id - 1]);
+    }
+    let named = format!("ticketing cluster tests\n{}\n", cluster.addresses().join("\n"));
+    let identity_fingerprint = Sha256::digest(named).into();
+    let v3 = published_0_4::TicketBroker::builder().addrs(v3_at.clone()).token(SECRET);
     let v3 = v3.mode(published_0_4::BrokerMode::Cluster { identity_fingerprint }).connect().unwrap();
-    let t2 = published_0_3::TicketBroker::builder()
-        .addrs(cluster.addresses(5227))
-        .token(SECRET)
-        .connect()
-        .unwrap();
+    let t2 = published_0_3::TicketBroker::builder().addrs(t2_at.clone()).token(SECRET).connect().unwrap();
 
     let held = persist(async || v3.acquire("held", WAIT, LEASE, BUDGET).await).await;
     let held_over_t2 = persist(async || t2.acquire("held-over-t2", WAIT, LEASE).await).await;
     let mut last = held.token().max(held_over_t2.token());
-    for at in 0..3 {
-        cluster.nodes[at] = None;
+    for id in IDS {
+        cluster.process(id).0.kill().unwrap();
+        cluster.exit_code(id);
         let ticket = persist(async || v3.acquire("k", WAIT, SHORT, BUDGET).await).await;
         assert!(ticket.token() > last, "{} after {last}", ticket.token());
         persist(async || v3.acquire_set(&["a", "b"], WAIT, SHORT, BUDGET).await)
@@ -123,7 +84,7 @@ async fn locks_survive_the_loss_of_each_node() {
         assert!(refused.is_err());
         let refused = t2.acquire("held", Duration::from_secs(1), LEASE).await;
         assert!(refused.is_err());
-        cluster.nodes[at] = Some(cluster.node(at));
+        start(&mut cluster, id, &v3_at[id - 1], &t2_at[id - 1]);
     }
     // The client retries after 2 s, by which time its first attempt may have released the lock.
     let begun = Instant::now();

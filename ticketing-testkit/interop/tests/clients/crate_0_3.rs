@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use published_0_3::{TicketBroker, TicketError, TlsMode};
-use ticketing_interop::{Kind, Proxy, SECRET, Server, TEST_TIMEOUT, Terms, on_each_server};
+use ticketing_interop::{Kind, SECRET, Server, TEST_TIMEOUT, Terms, on_each_server};
+use ticketing_testkit::relay::Relay;
 use ticketing_testkit::port::Port;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -112,7 +113,7 @@ async fn survives_a_restart(kind: Kind) {
 /// A resent acquire is recognised as the same request, so it does not wait behind its own lost grant.
 async fn keeps_its_place_after_a_disconnect(kind: Kind) {
     let server = Server::start(kind, Terms::default());
-    let proxy = Proxy::start(server.t2).await;
+    let proxy = Relay::to(server.t2);
     let [holder, broker] = [connect(server.t2).await, connect(proxy.address).await];
     for _ in 0..4 {
         let held = holder.acquire("k", TEST_TIMEOUT, LEASE).await.unwrap();

@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use published_0_4::{ReleaseOutcome, TicketBroker, TicketError, TlsMode};
-use ticketing_interop::{Kind, Proxy, SECRET, Server, TEST_TIMEOUT, Terms, on_each_server};
+use ticketing_interop::{Kind, SECRET, Server, TEST_TIMEOUT, Terms, on_each_server};
+use ticketing_testkit::relay::Relay;
 use ticketing_testkit::certificates::Authority;
 use ticketing_testkit::port::Port;
 use tokio::task::JoinSet;
@@ -168,7 +169,7 @@ async fn survives_a_restart(kind: Kind) {
 
 async fn a_lost_reply_is_indeterminate(kind: Kind) {
     let server = Server::start(kind, Terms::default());
-    let proxy = Proxy::start(server.v3).await;
+    let proxy = Relay::to(server.v3);
     let [holder, broker] = [connect(server.v3).await, connect(proxy.address).await];
     let held = holder.acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await.unwrap();
     let mut waiting = tokio::spawn({
@@ -189,7 +190,7 @@ async fn a_lost_reply_is_indeterminate(kind: Kind) {
 
 async fn releases_on_another_connection(kind: Kind) {
     let server = Server::start(kind, Terms::default());
-    let proxy = Proxy::start(server.v3).await;
+    let proxy = Relay::to(server.v3);
     let broker = connect(proxy.address).await;
     let ticket = broker.acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await.unwrap();
     proxy.cut();

@@ -1,7 +1,8 @@
-//! Measures the throughput of every server under the same load, with and without TLS 1.3.
+//! Measures every server under the same load: its throughput with and without TLS 1.3, or its latency.
 //!
 //! ```console
 //! $ cargo bench -p ticketing-testkit --bench servers -- [ROUNDS [SECONDS]] [CxW...]
+//! $ cargo bench -p ticketing-testkit --bench servers -- latency
 //! ```
 //!
 //! With `--features smol`, the async-std row measures smol. Each server runs in its own process; for library
@@ -9,12 +10,15 @@
 //! affects them equally. Compare the ratios of the medians, because absolute rates vary between machines and
 //! runs.
 
+mod latency;
+mod load;
+
 use std::env;
 use std::fs;
-use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,17 +33,20 @@ use ticketing_mio::tls::rustls::crypto::ring;
 use ticketing_mio::tls::rustls::pki_types::pem::PemObject as _;
 use ticketing_mio::tls::rustls::pki_types::{CertificateDer, ServerName};
 use ticketing_mio::tls::rustls::version::TLS13;
-use ticketing_testkit::bench::load::{self, Link};
 use ticketing_testkit::certificates::Authority;
+use ticketing_testkit::echo;
+use ticketing_testkit::process::Process;
 use ticketing_testkit::programs::Program;
 use ticketing_tokio::runtime::Tokio;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Builder;
+
+use self::load::Link;
 
 /// The load shapes, as (connections, operations in flight per connection).
 const SHAPES: [(usize, usize); 3] = [(1, 64), (64, 1), (64, 64)];
-/// The library servers. The first, without TLS, is the baseline for all ratios.
+/// The library servers.
 const LIBRARIES: [&str; 3] = ["tokio", "mio", "async-std"];
 /// The flag that makes this program run the server of the library named in the next argument.
 const SERVE: &str = "--serve";
@@ -51,6 +58,10 @@ fn main() -> io::Result<()> {
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [SERVE, library] => serve(library, None),
         [SERVE, library, certificate, key] => serve(library, Some(ServerFiles::new(certificate, key))),
+        ["latency", ..] => LIBRARIES.into_iter().try_for_each(|library| {
+            let server = start_library(library, None)?;
+            latency::compare(library, server.address)
+        }),
         _ => compare(),
     }
 }
@@ -59,7 +70,15 @@ fn main() -> io::Result<()> {
 fn serve(library: &str, files: Option<ServerFiles>) -> io::Result<()> {
     let mut config = ServerConfig::new(Secret::default(), fresh_tokens()?);
     config.tls = files.map(|files| files.read()).transpose().map_err(io::Error::other)?;
+    config.limits.unauthenticated = config.limits.unauthenticated.max(latency::BURST);
     match library {
+        "echo" => Builder::new_current_thread().enable_all().build()?.block_on(async {
+            let listener = TcpListener::bind(ANY_PORT).await?;
+            println!("{library}{READY}{}", listener.local_addr()?);
+            loop {
+                tokio::spawn(echo::serve(listener.accept().await?.0));
+            }
+        }),
         "mio" => {
             let server = ticketing_mio::Server::bind(ANY_PORT, config)?;
             println!("{library}{READY}{}", server.local_addrs()[0]);
@@ -92,42 +111,35 @@ fn compare() -> io::Result<()> {
     let trust = trust(&authority)?;
     let servers = start_all(&files)?;
 
-    for (connections, depth) in load::selected_shapes(&SHAPES) {
+    for (connections, depth) in load::shapes(&SHAPES) {
         let mut measured = vec![Vec::new(); servers.len()];
         for _ in 0..rounds {
             for (server, measured) in servers.iter().zip(&mut measured) {
                 measured.push(measure(server, &trust, connections, depth, span)?);
             }
         }
-        let medians: Vec<f64> = measured.into_iter().map(median).collect();
-        println!("\n{:20} | requests/s | to tokio | TLS to plain", format!("{connections} x {depth}"));
-        let mut plain = medians[0];
-        for (server, &rate) in servers.iter().zip(&medians) {
-            let ratio = rate / medians[0];
-            if server.has_tls {
-                println!(
-                    "{:20} | {rate:10.0} | {ratio:8.2} | {:.2}",
-                    format!("{}, TLS", server.name),
-                    rate / plain
-                );
-            } else {
-                println!("{:20} | {rate:10.0} | {ratio:8.2} |", server.name);
-                plain = rate;
-            }
+        let (rates, cpu): (Vec<_>, Vec<_>) = measured.into_iter().map(medians).unzip();
+        println!(
+            "\n{:20} | requests/s | CPU us each | to echo | TLS to plain",
+            format!("{connections} x {depth}")
+        );
+        for (at, server) in servers.iter().enumerate() {
+            let (rate, cpu) = (rates[at], cpu[at]);
+            let name = format!("{}{}", server.name, if server.has_tls { ", TLS" } else { "" });
+            let to_plain =
+                if server.has_tls { format!(" {:.2}", rate / rates[at - 1]) } else { String::new() };
+            println!("{name:20} | {rate:10.0} | {cpu:11.2} | {:7.2} |{to_plain}", rate / rates[0]);
         }
     }
     Ok(())
 }
 
-/// Starts every server twice, without and then with TLS.
-fn start_all(files: &[PathBuf; 2]) -> io::Result<Vec<Process>> {
-    let own = env::current_exe()?;
-    let mut servers = Vec::new();
+/// Starts the echo server on tokio, which is the ceiling, and then every server without and with TLS.
+fn start_all(files: &[PathBuf; 2]) -> io::Result<Vec<Running>> {
+    let mut servers = vec![start_library("echo", None)?];
     for library in LIBRARIES {
         for tls in [None, Some(files)] {
-            let mut command = Command::new(&own);
-            command.args([SERVE, library]).args(tls.into_iter().flatten());
-            servers.push(Process::start(library, tls.is_some(), command)?);
+            servers.push(start_library(library, tls)?);
         }
     }
     for program in Program::ALL {
@@ -137,35 +149,41 @@ fn start_all(files: &[PathBuf; 2]) -> io::Result<Vec<Process>> {
             if let Some([certificate, key]) = tls {
                 command.arg("--tls-cert").arg(certificate).arg("--tls-key").arg(key);
             }
-            servers.push(Process::start(program.name(), tls.is_some(), command)?);
+            servers.push(Running::start(program.name(), tls.is_some(), command)?);
         }
     }
     Ok(servers)
 }
 
+fn start_library(library: &'static str, tls: Option<&[PathBuf; 2]>) -> io::Result<Running> {
+    let mut command = Command::new(env::current_exe()?);
+    command.args([SERVE, library]).args(tls.into_iter().flatten());
+    Running::start(library, tls.is_some(), command)
+}
+
 /// A server process that is killed on drop.
-struct Process {
+struct Running {
     name: &'static str,
     has_tls: bool,
     address: SocketAddr,
-    child: Child,
+    process: Process,
 }
 
-impl Process {
-    fn start(name: &'static str, has_tls: bool, mut command: Command) -> io::Result<Self> {
-        let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
-        let mut line = String::new();
-        BufReader::new(child.stdout.as_mut().expect("a pipe")).read_line(&mut line)?;
-        let address = line.trim_end().split_once(READY).and_then(|(_, address)| address.parse().ok());
+impl Running {
+    fn start(name: &'static str, has_tls: bool, command: Command) -> io::Result<Self> {
+        let mut process = Process::start_piped(command);
+        let line = process.lines().next().transpose()?.unwrap_or_default();
+        let address = line.split_once(READY).and_then(|(_, address)| address.parse().ok());
         let address = address.ok_or_else(|| io::Error::other(format!("{name} is not ready: {line}")))?;
-        Ok(Self { name, has_tls, address, child })
+        Ok(Self { name, has_tls, address, process })
     }
-}
 
-impl Drop for Process {
-    fn drop(&mut self) {
-        // The process may have exited already.
-        _ = (self.child.kill(), self.child.wait());
+    /// Returns the CPU time of all threads in microseconds, or 0 if the OS does not report it.
+    fn cpu_micros(&self) -> f64 {
+        let threads =
+            fs::read_dir(format!("/proc/{}/task", self.process.0.id())).into_iter().flatten().flatten();
+        let stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("schedstat")).ok());
+        stats.filter_map(|stat| stat.split(' ').next()?.parse::<f64>().ok()).sum::<f64>() / 1000.0
     }
 }
 
@@ -178,14 +196,14 @@ fn trust(authority: &Authority) -> io::Result<Arc<ClientConfig>> {
     Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()))
 }
 
-/// Returns the requests per second.
+/// Returns the requests per second, and the server's CPU time per request in microseconds.
 fn measure(
-    server: &Process,
+    server: &Running,
     trust: &Arc<ClientConfig>,
     connections: usize,
     depth: usize,
     span: Duration,
-) -> io::Result<f64> {
+) -> io::Result<(f64, f64)> {
     Builder::new_current_thread().enable_all().build()?.block_on(async {
         let (mut plain, mut inside) = (Vec::new(), Vec::new());
         for _ in 0..connections {
@@ -197,18 +215,25 @@ fn measure(
                 plain.push(load::authenticated(stream).await?);
             }
         }
+        let cpu = server.cpu_micros();
         let (operations, elapsed) = if server.has_tls {
             load::drive(inside, depth, span).await
         } else {
             load::drive(plain, depth, span).await
         };
-        Ok(2.0 * operations as f64 / elapsed.as_secs_f64())
+        let requests = 2.0 * operations as f64;
+        Ok((requests / elapsed.as_secs_f64(), (server.cpu_micros() - cpu) / requests))
     })
 }
 
-fn median(mut rates: Vec<f64>) -> f64 {
-    rates.sort_by(f64::total_cmp);
-    rates[rates.len() / 2]
+/// Returns the median of each component.
+fn medians(measured: Vec<(f64, f64)>) -> (f64, f64) {
+    let median = |mut values: Vec<f64>| {
+        values.sort_by(f64::total_cmp);
+        values[values.len() / 2]
+    };
+    let (rates, cpu) = measured.into_iter().unzip();
+    (median(rates), median(cpu))
 }
 
 /// A TLS client connection.

@@ -6,18 +6,16 @@
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::LazyLock;
-use std::sync::mpsc::{Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use socket2::{Domain, Socket, Type};
 use ticketing_proto::wire::auth::{self, Secret};
-
-use crate::peer::{Peer, acquire, release};
+use ticketing_testkit::peer::{Peer, acquire, release};
 
 const REQUESTS: usize = 500;
 const STALLED: usize = 50;
-const BURST: usize = 3000;
+pub(crate) const BURST: u32 = 3000;
 
 /// The probe request. Its reply has the same length.
 static RELEASE: LazyLock<Vec<u8>> = LazyLock::new(|| release(1, "k"));
@@ -26,18 +24,11 @@ static HELLO: LazyLock<Vec<u8>> = LazyLock::new(|| [&[b'x'; auth::TEXT_LEN][..],
 /// A zero-wait acquire of a held key, which times out immediately.
 static TRY: LazyLock<Vec<u8>> = LazyLock::new(|| acquire(0, 1, 1, "hot"));
 
-/// A function that sends its server's address and then serves forever.
-pub type Serve = fn(&Sender<SocketAddr>) -> io::Result<()>;
-
-pub fn compare(serve: Serve) -> io::Result<()> {
-    let (ready, listening) = channel();
-    thread::spawn(move || serve(&ready).expect("the server serves"));
-    let address = listening.recv().expect("the server listens");
-
+pub(crate) fn compare(name: &str, address: SocketAddr) -> io::Result<()> {
     let mut holder = Peer::authenticated(address, &Secret::default());
     holder.acquire(0, 250, 2, "hot");
     let mut quiet = connect(address)?;
-    println!("                    |  median us |     p99 us | median ratio");
+    println!("\n{name:19} |  median us |     p99 us | median ratio");
     let idle = requests(&mut quiet)?;
     print("idle", &idle, &idle);
     let flooding = [vec![b'\n'; 1 << 16], TRY.repeat(4000)];
@@ -112,7 +103,7 @@ fn stall(mut stream: TcpStream) -> io::Result<TcpStream> {
 }
 
 /// Opens `count` connections concurrently. Returns each one's time from connect to first reply.
-fn burst(address: SocketAddr, count: usize) -> io::Result<Vec<Duration>> {
+fn burst(address: SocketAddr, count: u32) -> io::Result<Vec<Duration>> {
     let begin = |_| {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
         socket.set_nonblocking(true)?;

@@ -1,4 +1,4 @@
-//! The single-threaded, closed-loop load generator that the benchmarks share.
+//! The single-threaded, closed-loop load generator.
 //!
 //! One operation acquires and releases an uncontended 16-byte key. `C x W` means C connections with W
 //! operations in flight on each.
@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 /// A connection to a server.
-pub trait Link: Send + 'static {
+pub(crate) trait Link: Send + 'static {
     /// Writes all of `bytes`.
     fn send(&mut self, bytes: &[u8]) -> impl Future<Output = io::Result<()>> + Send;
 
@@ -36,24 +36,19 @@ impl Link for TcpStream {
     }
 }
 
-/// Returns the shapes selected on the command line (such as `64x1`), or all of them by default.
-pub fn selected_shapes(of: &[(usize, usize)]) -> Vec<(usize, usize)> {
-    let wanted: Vec<String> = std::env::args().skip(1).filter(|argument| is_shape(argument)).collect();
-    let is_wanted = |(connections, depth): &(usize, usize)| {
-        wanted.is_empty() || wanted.contains(&format!("{connections}x{depth}"))
+/// Returns the shapes on the command line (such as `64x1`), or `default` if there are none.
+pub(crate) fn shapes(default: &[(usize, usize)]) -> Vec<(usize, usize)> {
+    let shape = |argument: String| {
+        let (connections, depth) = argument.split_once('x')?;
+        connections.parse().ok().zip(depth.parse().ok())
     };
-    of.iter().copied().filter(is_wanted).collect()
-}
-
-fn is_shape(argument: &str) -> bool {
-    argument
-        .split_once('x')
-        .is_some_and(|(one, other)| one.parse::<usize>().is_ok() && other.parse::<usize>().is_ok())
+    let shapes: Vec<_> = std::env::args().skip(1).filter_map(shape).collect();
+    if shapes.is_empty() { default.into() } else { shapes }
 }
 
 /// Returns the number and duration of rounds from the command line. Without `--bench`, the defaults give a
 /// quick smoke test.
-pub fn rounds() -> (usize, Duration) {
+pub(crate) fn rounds() -> (usize, Duration) {
     let is_bench = std::env::args().any(|argument| argument == "--bench");
     let mut numbers = std::env::args().skip(1).filter_map(|argument| argument.parse::<f64>().ok());
     let rounds = numbers.next().unwrap_or(if is_bench { 5.0 } else { 1.0 }) as usize;
@@ -62,7 +57,7 @@ pub fn rounds() -> (usize, Duration) {
 }
 
 /// Generates load for `span`. Returns the number of completed operations and the elapsed time.
-pub async fn drive(links: Vec<impl Link>, depth: usize, span: Duration) -> (u64, Duration) {
+pub(crate) async fn drive(links: Vec<impl Link>, depth: usize, span: Duration) -> (u64, Duration) {
     let is_over = Arc::new(AtomicBool::new(false));
     let mut clients = JoinSet::new();
     for (client, link) in links.into_iter().enumerate() {
@@ -76,7 +71,7 @@ pub async fn drive(links: Vec<impl Link>, depth: usize, span: Duration) -> (u64,
 }
 
 /// Performs the handshake without a secret.
-pub async fn authenticated<L: Link>(mut link: L) -> io::Result<L> {
+pub(crate) async fn authenticated<L: Link>(mut link: L) -> io::Result<L> {
     let mut challenge = [0; auth::ALGORITHM.len() + 1 + auth::TEXT_LEN + 1];
     let mut len = 0;
     while len < challenge.len() {
