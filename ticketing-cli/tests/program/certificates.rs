@@ -222,6 +222,12 @@ fn an_expired_cluster_names_the_cause_and_recovers_by_a_reload() {
         "unset TICKETING_TLS_CA; ticketing run --tls-dangerously-without-verification -w 60 k true";
     succeeded(&generated.client(unverified));
 
+    // A reload drops node 2's TLS sessions, so only established connections join it to the leader.
+    succeeded(&cluster(&generated.files, &["renew", "--dir", "out", "2"]));
+    assert_exit(&generated.reload(2), 0, "");
+    let printed = generated.wait_for_status(2, 75, "Node 1 cannot connect to node 2 (the peer rejected");
+    assert!(printed.contains("node 1 leads") && !printed.contains("GONE"), "{printed}");
+
     // A restarted node cannot rejoin, and both sides log why.
     generated.start(3);
     generated.wait_for_log(3, "the peer's certificate expired on");

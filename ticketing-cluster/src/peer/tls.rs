@@ -244,3 +244,46 @@ fn certificates(pem: &[u8], what: &'static str) -> Result<Vec<CertificateDer<'st
 fn unusable(error: impl fmt::Display) -> PeerTlsError {
     PeerTlsError::Unusable(error.to_string())
 }
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
+
+    use super::*;
+
+    /// Returns a configuration whose certificate and intermediate expire at the start of these years.
+    fn expiring(leaf: i32, intermediate: i32) -> PeerTls {
+        let params = |name: &str, year, is_ca| {
+            let mut params = CertificateParams::new([name.to_owned()]).expect("a name");
+            params.distinguished_name.push(DnType::CommonName, name);
+            (params.not_after, params.is_ca) = (date_time_ymd(year, 1, 1), is_ca);
+            params
+        };
+        let ca = |name, year| params(name, year, IsCa::Ca(BasicConstraints::Unconstrained));
+        let key = || KeyPair::generate().expect("a key");
+        let root = CertifiedIssuer::self_signed(ca("root", 4000), key()).expect("a CA");
+        let issuer = CertifiedIssuer::signed_by(ca("issuer", intermediate), key(), &root).expect("a CA");
+        let key = key();
+        let own = params("node", leaf, IsCa::NoCa).signed_by(&key, &issuer).expect("a certificate");
+        let chain = own.pem() + &issuer.pem();
+        PeerTls::from_pem(chain.as_bytes(), key.serialize_pem().as_bytes(), root.pem().as_bytes())
+            .expect("valid")
+    }
+
+    #[test]
+    fn the_earliest_expiry_in_the_chain_counts() {
+        for tls in [expiring(2000, 3000), expiring(3000, 2000)] {
+            assert_eq!(tls.expiry(), Some(946_684_800));
+            assert!(tls.expiry_warning().is_some_and(|warning| warning.contains("expired on 2000-01-01")));
+        }
+        assert_eq!(expiring(3000, 3000).expiry_warning(), None);
+    }
+
+    #[test]
+    fn a_reload_does_not_affect_clones() {
+        let tls = expiring(2000, 3000);
+        let clone = tls.clone();
+        tls.replace(&expiring(3000, 3000));
+        assert!(tls.expiry_warning().is_none() && clone.expiry_warning().is_some());
+    }
+}
