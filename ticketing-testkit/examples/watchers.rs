@@ -4,16 +4,13 @@
 //! $ cargo run --release -p ticketing-testkit --example watchers -- target/release/ticketing
 //! ```
 
-#[path = "support/local_cluster.rs"]
-mod local_cluster;
-
 use std::error::Error;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::{Parser, value_parser};
-use local_cluster::LocalCluster;
-use ticketing_tokio::LockOptions;
+use ticketing_testkit::cluster::Cluster;
+use ticketing_tokio::{ClientBuilder, LockOptions};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
@@ -37,8 +34,9 @@ struct Args {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     let args = Args::parse();
-    let cluster = LocalCluster::start(&args.binary, &[]).await?;
-    let clients = (0..args.clients).map(|_| cluster.connect()).collect::<Result<Vec<_>, _>>()?;
+    let cluster = Cluster::start(&args.binary, &[])?;
+    let connect = || ClientBuilder::new().addresses(cluster.addresses()).build();
+    let clients = (0..args.clients).map(|_| connect()).collect::<Result<Vec<_>, _>>()?;
     let (report, mut reports) = mpsc::unbounded_channel();
     for client in clients.iter().cycle().take(args.watchers) {
         let (mut watch, report) = (client.watch(KEY), report.clone());
@@ -58,7 +56,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     };
     all_learn(0).await?;
 
-    let holder = cluster.connect()?;
+    let holder = connect()?;
     let options = LockOptions::new(Duration::ZERO).lease(Duration::from_secs(60)).label("10.0.0.1:8080");
     let (mut ticket, mut times) = (None, Vec::new());
     for _ in 0..args.rounds {

@@ -62,6 +62,22 @@ impl Cluster {
         Self::on(&[Ipv4Addr::LOCALHOST; 3], program, directory.into())
     }
 
+    /// Starts three nodes for a benchmark, with these options and no admin API, and waits until they serve.
+    pub fn start(program: &Path, options: &[&str]) -> std::io::Result<Self> {
+        let program = program.canonicalize()?;
+        let mut cluster = Self::new(&program, tempfile::tempdir()?);
+        cluster.configure(3, "");
+        for id in IDS {
+            let mut command = cluster.serve_without_admin(id, &program);
+            command.args(options);
+            cluster.spawn(id, command);
+        }
+        wait_until("the cluster serves", || {
+            cluster.client("ping").output().is_ok_and(|it| it.status.success())
+        });
+        Ok(cluster)
+    }
+
     /// Reserves the ports of one node per host, and writes the peer secret.
     pub fn on(hosts: &[Ipv4Addr], program: &Path, directory: Arc<TempDir>) -> Self {
         let node = |&host| {
@@ -117,8 +133,14 @@ impl Cluster {
 
     /// Returns the command that runs a node with the admin API enabled.
     pub fn serve(&self, id: usize, program: &Path) -> Command {
+        let mut command = self.serve_without_admin(id, program);
+        command.args(["--admin", &self.node(id).admin.address().to_string()]);
+        command
+    }
+
+    fn serve_without_admin(&self, id: usize, program: &Path) -> Command {
         let (node, mut command) = (self.node(id), isolated_command(program));
-        command.args(["serve", "--node", &id.to_string(), "--admin", &node.admin.address().to_string()]);
+        command.args(["serve", "--node", &id.to_string()]);
         command.arg("--cluster").arg(self.path("cluster.toml"));
         command.arg("--state-dir").arg(self.path(&id.to_string()));
         if node.relay.is_some() {

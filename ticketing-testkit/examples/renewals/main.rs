@@ -8,8 +8,6 @@
 //! A hold counts as kept only if its ticket stayed valid and the cluster confirms its release at the end.
 //! The program fails if any hold was not kept. The nodes store their logs under `TMPDIR`.
 
-#[path = "../support/local_cluster.rs"]
-mod local_cluster;
 mod probe;
 
 use std::error::Error;
@@ -18,8 +16,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use clap::{Parser, value_parser};
-use local_cluster::LocalCluster;
 use serde_json::json;
+use ticketing_testkit::cluster::Cluster;
 use ticketing_tokio::{AcquireOptions, Client, ClientBuilder, LockOptions, Released, Ticket};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -58,8 +56,9 @@ struct Args {
 async fn main() -> Result<()> {
     let args = Args::parse();
     let max_keys = (2 * args.holds + WINDOW).to_string();
-    let mut cluster = LocalCluster::start(&args.binary, &["--max-keys", &max_keys]).await?;
-    let clients = (0..args.clients).map(|_| cluster.connect()).collect::<Result<Vec<_>>>()?;
+    let mut cluster = Cluster::start(&args.binary, &["--max-keys", &max_keys])?;
+    let connect = |_| Ok(ClientBuilder::new().addresses(cluster.addresses()).build()?);
+    let clients = (0..args.clients).map(connect).collect::<Result<Vec<_>>>()?;
     let renewals = || clients.iter().map(|client| client.stats().renewals).sum::<u64>();
     let lease = Duration::from_secs(3 * args.interval);
     let began = Instant::now();
@@ -80,12 +79,12 @@ async fn main() -> Result<()> {
     // A pause that follows the last snapshot must end before it can be counted.
     sleep(SETTLING_TIME).await;
     let pause = grants.try_iter().map(|grant| grant.granted - grant.requested).max();
-    let follower = cluster.nodes[(leader + 1) % 3].id();
-    let memory = (megabytes(cluster.nodes[leader].id())?, megabytes(follower)?);
-    let disk = directory_len(&cluster.directory.path().join((leader + 1).to_string()))?;
+    let follower = cluster.process(leader % 3 + 1).0.id();
+    let memory = (megabytes(cluster.process(leader).0.id())?, megabytes(follower)?);
+    let disk = directory_len(&cluster.path(&leader.to_string()))?;
 
     let (killed, mut failover_margin) = (Instant::now(), lease);
-    cluster.nodes[leader].kill()?;
+    cluster.process(leader).0.kill()?;
     report_step("killed the leader");
     while killed.elapsed() < lease / 2 {
         failover_margin = failover_margin.min(sample_margin(&tickets).await);
@@ -133,17 +132,17 @@ async fn sample_margin(tickets: &[Ticket]) -> Duration {
 }
 
 /// Returns whether every node has completed a snapshot after `since`.
-fn have_snapshots(cluster: &LocalCluster, since: SystemTime) -> bool {
+fn have_snapshots(cluster: &Cluster, since: SystemTime) -> bool {
     (1..=3).all(|node| {
-        let snapshot = cluster.directory.path().join(format!("{node}/snapshot"));
+        let snapshot = cluster.path(&format!("{node}/snapshot"));
         fs::metadata(snapshot).and_then(|file| file.modified()).is_ok_and(|at| at > since)
     })
 }
 
-/// Returns the index of the node that grants a lock over the base protocol, which followers do not forward.
-async fn find_leader(cluster: &LocalCluster) -> Result<usize> {
+/// Returns the id of the node that grants a lock over the base protocol, which followers do not forward.
+async fn find_leader(cluster: &Cluster) -> Result<usize> {
     let mut attempts = JoinSet::new();
-    for (node, address) in cluster.addresses().into_iter().enumerate() {
+    for (node, address) in (1..).zip(cluster.addresses()) {
         let client = ClientBuilder::new().address(address).base_protocol(true).build()?;
         let acquiring = client.acquire("leader", AcquireOptions::new(Duration::ZERO));
         attempts.spawn(async move { acquiring.await.map(|_| node) });
