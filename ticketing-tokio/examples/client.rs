@@ -36,7 +36,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     match work {
         Ok(()) => println!("done"),
         Err(LockError::Acquire(AcquireError::Timeout { unreached: None })) => {
-            println!("`{key}` is held by another client")
+            println!("`{key}` is held by another client");
         }
         // This includes a lost lock, and a timeout during which no server was available.
         Err(error) => return Err(error.to_string().into()),

@@ -338,11 +338,9 @@ pub(super) fn frames(stream: Stream) -> Frames {
 async fn next(frames: &mut Frames) -> io::Result<BytesMut> {
     let frame = frames.next().await.unwrap_or_else(|| Err(ErrorKind::UnexpectedEof.into()));
     // The first bytes of another protocol read as a length far above that of any handshake message.
-    frame.map_err(|error| {
-        match error.get_ref().is_some_and(|inner| inner.is::<LengthDelimitedCodecError>()) {
-            true => io::Error::new(ErrorKind::InvalidData, NOT_A_PEER),
-            false => error,
-        }
+    frame.map_err(|error| match error.downcast::<LengthDelimitedCodecError>() {
+        Ok(_) => io::Error::new(ErrorKind::InvalidData, NOT_A_PEER),
+        Err(error) => error,
     })
 }
 
