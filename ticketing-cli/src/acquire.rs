@@ -9,13 +9,13 @@ use crate::arguments::ClientArgs;
 use crate::destination::Destination;
 use crate::exit::{self, Failure};
 use crate::lock::acquire::{AcquireFailure, Acquisition, Verbosity};
+use crate::lock::args::LockArgs;
 use crate::lock::client::{Client, Held, block_on};
 use crate::lock::plan::Plan;
 use crate::lock::report::ReportFields;
 use crate::lock::request::Request;
 use crate::lock::signals::Signals;
 use crate::receipt::{FormatArgs, Receipt};
-use crate::run::args::LockArgs;
 use crate::values::seconds;
 
 /// Acquire a lock and print its fencing token.

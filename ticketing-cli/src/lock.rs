@@ -1,6 +1,7 @@
 //! The lock client that the subcommands share: it plans, acquires, renews and releases, and reports the result.
 
 pub(crate) mod acquire;
+pub(crate) mod args;
 mod blocker;
 pub(crate) mod client;
 pub(crate) mod plan;

@@ -13,6 +13,7 @@ mod clock;
 mod config;
 mod connection;
 mod destination;
+mod dispositions;
 mod environment;
 mod exit;
 mod habits;

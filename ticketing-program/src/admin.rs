@@ -53,7 +53,7 @@ mod web;
 use std::future::pending;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
 use ticketing_host::server::{Overseen, Overview};
 use ticketing_proto::tls::ServerTls;
@@ -96,6 +96,8 @@ struct State {
     locks: LockTable,
     credentials: RwLock<Arc<Credentials>>,
     live: Live,
+    /// The service that answers followers.
+    followers: OnceLock<LockService>,
     more_metrics: Mutex<Vec<MetricsSource>>,
 }
 
@@ -181,6 +183,12 @@ impl Admin {
         Ok(Self { state, address, is_stopping })
     }
 
+    /// Lets `service` send this API's history to followers, for their web UIs. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn share_history(&self, service: LockService) {
+        self.state.followers.get_or_init(|| service);
+    }
+
     /// Returns the bound address.
     #[must_use]
     pub const fn local_addr(&self) -> SocketAddr {
@@ -226,7 +234,15 @@ impl State {
     fn new(server: Arc<dyn Overseen>, node: Option<Arc<dyn Clustered>>, credentials: Credentials) -> Self {
         let credentials = RwLock::new(Arc::new(credentials));
         let locks = LockTable { local: LockService::new(Arc::clone(&server)), node: node.clone() };
-        Self { server, node, locks, credentials, live: Live::default(), more_metrics: Mutex::default() }
+        Self {
+            server,
+            node,
+            locks,
+            credentials,
+            live: Live::default(),
+            followers: OnceLock::new(),
+            more_metrics: Mutex::default(),
+        }
     }
 
     fn metrics(&self) -> String {

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ticketing_http::Gateway;
-use ticketing_program::admin::{Admin, Clustered, MetricsPage};
+use ticketing_program::admin::{Admin, Clustered, LockService, MetricsPage};
 use ticketing_program::{Access, CredentialWatch, Credentials, Failure, Loaded, Settings};
 use ticketing_tokio::ServerHandle;
 use tokio::task::spawn_blocking;
@@ -26,6 +26,8 @@ pub(crate) struct PeerRejection {
 #[derive(Default)]
 pub(crate) struct Hooks {
     pub(crate) node: Option<Arc<dyn Clustered>>,
+    /// Answers the admin requests of followers.
+    pub(crate) lock_service: Option<LockService>,
     pub(crate) gateway: Option<Gateway>,
     pub(crate) admin: Option<Admin>,
     reloads: Vec<Reload>,
@@ -56,6 +58,7 @@ impl Hooks {
         let access = settings.credentials.access();
         let admin =
             Admin::start_with(address, &settings.loaded, access, server.overseen(), self.node.take())?;
+        self.lock_service.take().into_iter().for_each(|service| admin.share_history(service));
         self.metrics.drain(..).for_each(|write| admin.add_metrics(write));
         let reloaded = admin.clone();
         self.on_credentials(move |loaded, access| reloaded.reload_with(loaded, access));

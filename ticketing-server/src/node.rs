@@ -83,7 +83,8 @@ pub(crate) async fn start(
 
     let service = LockService::new(server.handle().overseen());
     admin::accept_lock_requests(&node.handle(), service.clone());
-    hooks.node = Some(Arc::new(AdminView::new(node.handle(), runtime.clone(), service, v3_fingerprint)));
+    hooks.node = Some(Arc::new(AdminView::new(node.handle(), runtime.clone(), v3_fingerprint)));
+    hooks.lock_service = Some(service);
     Ok((server, StartedNode { node, server: node_server, runtime: runtime.clone(), start }))
 }
 

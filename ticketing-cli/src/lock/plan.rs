@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use ticketing_proto::limits::{Lease, MAX_LEASE, UnsupportedDuration, Wait, WorkBudget};
 
+use super::args::LockArgs;
 use crate::exit::Failure;
-use crate::run::args::{LockArgs, RunArgs};
 
 /// The default `--budget`. Short leases reduce it.
 const DEFAULT_BUDGET: Duration = Duration::from_secs(10);
@@ -35,17 +35,6 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Validates the durations.
-    pub(crate) fn new(args: &RunArgs) -> Result<Self, Failure> {
-        let (wait, lease) = (args.lock.wait(), args.lock.lease);
-        let plan = if args.renew {
-            Self::renewed(wait, lease, args.budget, args.grace, args.max_hold)
-        } else {
-            Self::of(wait, lease, args.budget, args.grace).map_err(|why| suggest("--renew", &args.lock, why))
-        };
-        plan.and_then(|plan| plan.held_at_least(args.hold_at_least)).map_err(Failure::usage)
-    }
-
     /// Validates the durations of `ticketing acquire`, which has no command and thus no grace period.
     pub(crate) fn without_command(
         args: &LockArgs,
@@ -61,7 +50,7 @@ impl Plan {
         plan.map_err(Failure::usage)
     }
 
-    fn renewed(
+    pub(crate) fn renewed(
         wait: Duration,
         lease: Option<Duration>,
         budget: Option<Duration>,
@@ -97,7 +86,7 @@ impl Plan {
         Ok(Self { wait, renews: true, max_hold, ..plan })
     }
 
-    fn held_at_least(self, hold_at_least: Duration) -> Result<Self, String> {
+    pub(crate) fn held_at_least(self, hold_at_least: Duration) -> Result<Self, String> {
         let usable = usable(self.lease);
         if self.max_hold.is_some_and(|max_hold| hold_at_least > max_hold) {
             return Err("--hold-at-least is longer than --max-hold".to_owned());
@@ -111,7 +100,7 @@ impl Plan {
         Ok(Self { hold_at_least, ..self })
     }
 
-    fn of(
+    pub(crate) fn of(
         wait: Duration,
         lease: Option<Duration>,
         budget: Option<Duration>,
@@ -151,7 +140,7 @@ impl Plan {
 }
 
 /// Adds the renewal `flag` to an error about a wait or lease that is too long.
-fn suggest(flag: &str, args: &LockArgs, error: String) -> String {
+pub(crate) fn suggest(flag: &str, args: &LockArgs, error: String) -> String {
     if Wait::new(args.wait()).is_err() {
         format!("{error}; use {flag} to wait longer")
     } else if args.lease.is_some_and(|lease| lease > MAX_LEASE) {

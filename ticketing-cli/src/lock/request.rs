@@ -7,9 +7,9 @@ use ticketing_proto::key::{KeyRef, MAX_KEYS};
 use ticketing_proto::label::MAX_LABEL_LEN;
 use ticketing_tokio::LockOptions;
 
+use super::args::LockArgs;
 use super::plan::Plan;
 use crate::exit::Failure;
-use crate::run::args::LockArgs;
 
 /// How long to wait past the deadline for a reply, so that an ordinary timeout is definite (`CA-12`).
 const RESPONSE_GRACE: Duration = Duration::from_millis(4500);

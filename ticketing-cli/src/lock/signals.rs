@@ -11,7 +11,7 @@ use nix::sys::signal::Signal as Name;
 use ticketing_tokio::{Instant, now};
 use tokio::signal::unix::{Signal as Stream, SignalKind, signal};
 
-use crate::run::dispositions::{reset, was_ignored};
+use crate::dispositions::{reset, was_ignored};
 use crate::system;
 
 /// Forwarded signals that terminate a process by default. Before or after the command, they interrupt `run`.

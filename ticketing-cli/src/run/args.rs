@@ -1,4 +1,4 @@
-//! The arguments of `ticketing run`, and the lock options that it shares with `ticketing acquire`.
+//! The arguments of `ticketing run`.
 
 use std::env;
 use std::ffi::OsString;
@@ -8,81 +8,14 @@ use std::time::Duration;
 
 use clap::Args;
 use ticketing_program::Escaped;
-use ticketing_tokio::Limit;
 
 use super::mistakes::{self, FORM};
 use super::search::find;
 use crate::arguments::ClientArgs;
 use crate::exit::Failure;
-use crate::values::{limit, seconds};
-
-/// Options that every acquire takes.
-#[derive(Args, Debug)]
-pub(crate) struct LockArgs {
-    /// Also lock this key (repeatable, 16 keys in total)
-    ///
-    /// The keys are granted all together or not at all, with one fencing token.
-    #[arg(short = 'k', long = "key", value_name = "KEY", help_heading = "Lock")]
-    pub(crate) keys: Vec<String>,
-
-    /// Let up to N clients hold the key together (semaphore)
-    ///
-    /// N is 1 to 65535, and defaults to 1. Each holder gets a slot from 0 to N - 1. If clients disagree on the
-    /// limit, the lowest one among the holders applies.
-    #[arg(long, value_name = "N", value_parser = limit, allow_negative_numbers = true, help_heading = "Lock")]
-    limit: Option<Limit>,
-
-    /// Share the key with other readers (read lock)
-    ///
-    /// A writer uses an ordinary lock. Readers that arrive after a waiting writer queue behind it.
-    #[arg(long, conflicts_with = "limit", help_heading = "Lock")]
-    shared: bool,
-
-    /// Maximum time to wait for the lock
-    ///
-    /// At most 255 s, or 65535 s with renewal. Fractions are rounded up to whole seconds. If the server stops
-    /// responding, the client takes up to 10 s longer to get a definite result and cancel its request.
-    ///
-    /// All durations are in seconds or have a unit: 0.5, 30s, 2m, 1h30m. --timeout is an alias, as in flock.
-    #[arg(short, long, alias = "timeout", value_name = "SECS", default_value = "10", value_parser = seconds, help_heading = "Lock")]
-    wait: Duration,
-
-    /// Try once and fail if the lock is held
-    ///
-    /// Allows 5 s in total to connect and receive a response. --nonblock and --nb are aliases, as in flock.
-    #[arg(short, long, aliases = ["nonblock", "nb"], conflicts_with = "wait", help_heading = "Lock")]
-    no_wait: bool,
-
-    /// Lease duration, 1 to 250 [default: 250, or 30 with renewal]
-    ///
-    /// On the base protocol, time spent waiting counts against the lease. To allow the full wait there, set
-    /// it higher than --wait plus --budget.
-    #[arg(long, value_name = "SECS", value_parser = seconds, help_heading = "Lock")]
-    pub(crate) lease: Option<Duration>,
-
-    /// Holder name shown to operators [default: user, host and pid]
-    ///
-    /// At most 128 bytes. An empty value sends no label. The default is omitted on the base protocol.
-    #[arg(long, value_name = "TEXT", help_heading = "Lock")]
-    pub(crate) label: Option<String>,
-
-    /// Do not use the extended protocol
-    ///
-    /// Renewal, labels, sharing and multiple keys are then unavailable, and a failover can fail the acquire.
-    #[arg(long, help_heading = "Lock")]
-    pub(crate) base_protocol: bool,
-}
-
-impl LockArgs {
-    /// Returns the requested limit, and the option that set it.
-    pub(crate) fn limit(&self) -> Option<(Limit, &'static str)> {
-        if self.shared { Some((Limit::SHARED, "--shared")) } else { Some((self.limit?, "--limit")) }
-    }
-
-    pub(crate) const fn wait(&self) -> Duration {
-        if self.no_wait { Duration::ZERO } else { self.wait }
-    }
-}
+use crate::lock::args::LockArgs;
+use crate::lock::plan::{Plan, suggest};
+use crate::values::seconds;
 
 /// Run a command while holding a lock.
 ///
@@ -233,6 +166,17 @@ Exit codes:
   127  the command was not found";
 
 impl RunArgs {
+    /// Validates the durations.
+    pub(super) fn plan(&self) -> Result<Plan, Failure> {
+        let (wait, lease) = (self.lock.wait(), self.lock.lease);
+        let plan = if self.renew {
+            Plan::renewed(wait, lease, self.budget, self.grace, self.max_hold)
+        } else {
+            Plan::of(wait, lease, self.budget, self.grace).map_err(|why| suggest("--renew", &self.lock, why))
+        };
+        plan.and_then(|plan| plan.held_at_least(self.hold_at_least)).map_err(Failure::usage)
+    }
+
     /// Returns the positional key, if there is one, and the command.
     ///
     /// In `run -- WORD…`, clap takes the first word as KEY. Scripts rely on that for keys that start with a

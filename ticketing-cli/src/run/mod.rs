@@ -15,7 +15,7 @@
 //!   When the command exits, both terminate the remaining processes ([`target`]), and `run` releases the
 //!   lock. SIGKILL can take time, so it waits for that until the lease expires.
 //! - **The command** ([`start`]) also starts as this binary, and calls `exec` directly to preserve inherited
-//!   signal state ([`dispositions`]). Its process group ID is the guard's pid. `run` reaps the guard last, so
+//!   signal state ([`crate::dispositions`]). Its process group ID is the guard's pid. `run` reaps the guard last, so
 //!   the ID cannot be reused while it may still be signalled.
 //!
 //! The interfaces that only Linux has are in [`system`]. Without them, there is no subreaper and no process
@@ -46,7 +46,6 @@
 
 pub(crate) mod args;
 mod conclusion;
-pub(crate) mod dispositions;
 pub(crate) mod guard;
 mod hold;
 mod lease;
@@ -94,7 +93,7 @@ use crate::system;
 pub(crate) fn run(args: &RunArgs) -> Result<u8, Failure> {
     // Truncate the report first, so that an earlier run's report is never mistaken for this one's.
     let report = args.report.as_deref().map(Report::create).transpose()?;
-    let plan = Plan::new(args)?;
+    let plan = args.plan()?;
     let verbosity = Verbosity::new(args.quiet, args.verbose);
     let (key, command) = args.key_and_command(|warning| verbosity.warn(warning))?;
     let request = Request::new(key, &args.lock, plan, getpid())?;

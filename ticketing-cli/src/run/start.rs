@@ -17,13 +17,13 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SigSet, Signal};
 use ticketing_program::Escaped;
 
-use super::dispositions::{become_command, set_mask, was_ignored};
 use super::lease::Deadlines;
 use super::pipe;
 use super::release::{put, take};
 use super::search::find;
 use super::terminal::Terminal;
 use crate::clock::{from_argument, to_argument};
+use crate::dispositions::{become_command, set_mask, was_ignored};
 use crate::exit::{INTERNAL, LEASE_OVER, NOT_EXECUTABLE, NOT_FOUND, say};
 use crate::system;
 

@@ -9,7 +9,7 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::termios::{SetArg, Termios, tcgetattr, tcsetattr};
 use nix::unistd::{Pid, getpgrp, tcgetpgrp, tcsetpgrp};
 
-use super::dispositions::was_ignored;
+use crate::dispositions::was_ignored;
 
 /// The controlling terminal.
 #[derive(Debug)]

@@ -14,13 +14,13 @@ use rustix::process::WaitIdOptions;
 use ticketing_tokio::{Instant, now};
 use tokio::time::sleep;
 
-use super::dispositions::suspend;
 use super::guard::{Guard, State};
 use super::lease::{StopSchedule, StopSignal};
 use super::processes::Process;
 use super::reaper::{Change, Reaper, change};
 use super::target::{Scope, Target, is_gone};
 use super::terminal::Terminal;
+use crate::dispositions::suspend;
 use crate::lock::client::Held;
 use crate::lock::signals::{self, Hangup, SignalEvent, Signals};
 use crate::system;

@@ -17,10 +17,11 @@ use super::confirmed::Confirmed;
 use super::connection::Connection;
 use super::handshake::{Authenticated, Expected, HandshakeContext, HandshakeError, Identity, STEP_TIMEOUT};
 use super::message::{Numbered, Request, Response};
+use super::purpose::Purpose;
 use super::resignation::Resignation;
 use super::secrets::PeerSecret;
 use super::tls::PeerTls;
-use super::tunnel::{Purpose, Tunnels};
+use super::tunnel::Tunnels;
 use crate::network::{Network, Stream};
 use crate::record::{Member, Place};
 

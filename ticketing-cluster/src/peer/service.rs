@@ -27,7 +27,7 @@ use super::failover::{IncomingPeers, handle_disconnect, last_entry};
 use super::handshake::{Authenticated, Frames, HandshakeError};
 use super::link::PeerConnector;
 use super::message::{AppendResult, Numbered, Request, Response, TransferRejection, decode, encode};
-use super::tunnel::Purpose;
+use super::purpose::Purpose;
 use crate::log::Log;
 use crate::network::{Listener, Stream};
 use crate::order::{MembersError, Order, Report, Survey};

@@ -25,7 +25,7 @@ pub(crate) use self::stream::CHUNK;
 use self::stream::Endpoint;
 use super::handshake::Frames;
 use super::message::{decode, encode};
-use super::tunnel::{Purpose, refused};
+use super::purpose::{Purpose, refused};
 use crate::network::Stream;
 
 /// The peer protocol from which a trunk carries gateways.

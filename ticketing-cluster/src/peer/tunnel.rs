@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use super::connection::Connection;
 use super::handshake::Frames;
 use super::message::{Numbered, Request, Response, encode};
+use super::purpose::{Purpose, refused};
 use super::trunk::{self, Trunk};
 use crate::network::Stream;
 
@@ -33,31 +34,6 @@ const BUFFER: usize = 64 << 10;
 const LINGER: Duration = Duration::from_secs(5);
 
 type Connect = Arc<dyn Fn() -> io::Result<Stream> + Send + Sync>;
-
-/// The user of a stream.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Purpose {
-    Gateway,
-    /// A gateway that sends only renewals, releases and cancels. It passes for a forwarded client where that saves
-    /// it a tunnel.
-    Holders,
-    Client,
-}
-
-impl Purpose {
-    const fn target(self) -> usize {
-        matches!(self, Self::Client) as usize
-    }
-
-    /// Returns the user of the first stream that `request` can carry, if it opens a tunnel or a trunk.
-    pub(super) const fn of(request: &Request) -> Option<Self> {
-        match request {
-            Request::Tunnel => Some(Self::Gateway),
-            Request::Trunk => Some(Self::Client),
-            _ => None,
-        }
-    }
-}
 
 /// The destinations and limits of a node's streams.
 pub(crate) struct Tunnels {
@@ -220,10 +196,6 @@ pub(super) async fn both_directions(
             drop(timeout(LINGER, inbound).await);
         },
     }
-}
-
-pub(super) fn refused(why: impl Into<String>) -> io::Error {
-    io::Error::new(ErrorKind::ConnectionRefused, why.into())
 }
 
 #[cfg(test)]

@@ -55,7 +55,7 @@ impl Client {
     /// call's future is dropped. The lock is released only afterwards. Tasks that the work spawns should stop when
     /// [`Ticket::watch`] completes, which it does on a loss and before the release.
     ///
-    /// The [wait](LockOptions::wait) is not rounded up to whole seconds.
+    /// A [wait](LockOptions::wait) below 1 s tries once, and then queues for the remainder.
     ///
     /// # Errors
     /// Fails with [`LockError::Lost`] whenever the hold ended before the work did. A release that no server confirms
@@ -95,7 +95,10 @@ pub async fn enter_scope<E>(
     let mut outcome = acquire(if is_short { Duration::ZERO } else { wait }).await;
     let left = (start + wait).saturating_since(clock::now());
     if is_short && !left.is_zero() && outcome.as_ref().is_err_and(AcquireError::is_timeout) {
-        outcome = acquire(left).await.or_else(|error| if error.is_timeout() { outcome } else { Err(error) });
+        // The try's timeout has finished a request id that the caller chose.
+        let is_unchanged = |error: &AcquireError| error.is_timeout() || *error == AcquireError::Finished;
+        outcome =
+            acquire(left).await.or_else(|error| if is_unchanged(&error) { outcome } else { Err(error) });
     }
     let ticket = outcome.map_err(LockError::Acquire)?;
     ticket.lose_on_close();

@@ -9,7 +9,6 @@ use ticketing_proto::histogram::Histogram;
 use ticketing_proto::server::NotReady;
 
 use super::diagnostics::{Diagnosed, Diagnostics};
-use super::locks::LockService;
 
 /// The admin API's interface to a cluster node.
 pub trait Clustered: Send + Sync {
@@ -36,12 +35,6 @@ pub trait Clustered: Send + Sync {
     /// returns its response. The default implementation returns `None`, so that only the leader lists locks.
     fn ask_leader(&self, request: Vec<u8>) -> Option<Asked<Vec<u8>>> {
         drop(request);
-        None
-    }
-
-    /// Returns the service that answers followers. The admin API gives it the history that their web UIs show. The
-    /// default implementation returns `None`, so that each node shows its own history.
-    fn lock_service(&self) -> Option<&LockService> {
         None
     }
 

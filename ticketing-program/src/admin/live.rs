@@ -103,7 +103,7 @@ pub(super) async fn run(state: Arc<State>) {
         }
         let (overview, node) = state.snapshot();
         let recent = history.record(&overview);
-        if let Some(service) = state.node.as_ref().and_then(|node| node.lock_service()) {
+        if let Some(service) = state.followers.get() {
             service.recent.send_replace(Some(recent.clone()));
         }
         if state.live.events.receiver_count() == 0 {

@@ -31,7 +31,6 @@ pub(super) struct AdminView {
     node: NodeHandle,
     /// The node's runtime. The admin API runs on a different one.
     runtime: Handle,
-    service: LockService,
     /// Enforces [`CLUSTER_REQUESTS`].
     requests: Arc<Semaphore>,
     /// Enforces [`LOCK_REQUESTS`].
@@ -41,15 +40,10 @@ pub(super) struct AdminView {
 }
 
 impl AdminView {
-    pub(super) fn new(
-        node: NodeHandle,
-        runtime: Handle,
-        service: LockService,
-        v3_fingerprint: Option<String>,
-    ) -> Self {
+    pub(super) fn new(node: NodeHandle, runtime: Handle, v3_fingerprint: Option<String>) -> Self {
         let requests = Arc::new(Semaphore::new(CLUSTER_REQUESTS));
         let lock_requests = Arc::new(Semaphore::new(LOCK_REQUESTS));
-        Self { node, runtime, service, requests, lock_requests, v3_fingerprint }
+        Self { node, runtime, requests, lock_requests, v3_fingerprint }
     }
 
     fn ask<T: Send + 'static>(
@@ -82,10 +76,6 @@ impl Clustered for AdminView {
     fn diagnostics(&self) -> Option<Diagnostics> {
         let Status { id, warnings, feature_level, max_feature_level, .. } = self.node.status()?;
         Some(Diagnostics::new(id, warnings, feature_level, max_feature_level))
-    }
-
-    fn lock_service(&self) -> Option<&LockService> {
-        Some(&self.service)
     }
 
     fn is_joint(&self) -> bool {

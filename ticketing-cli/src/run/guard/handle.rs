@@ -22,7 +22,7 @@ use tokio::net::unix::pipe::Receiver;
 use super::message::{Event, Instruction, Message as _};
 use super::{GUARD, NAME, pid, timeout};
 use crate::clock::to_argument;
-use crate::run::dispositions::set_mask;
+use crate::dispositions::set_mask;
 use crate::run::lease::Deadlines;
 use crate::run::pipe;
 use crate::run::reaper::{self, Change};

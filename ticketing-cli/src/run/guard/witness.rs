@@ -9,7 +9,7 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::unistd::Pid;
 
 use super::{IDLE, pid};
-use crate::run::dispositions::{set_mask, was_ignored};
+use crate::dispositions::{set_mask, was_ignored};
 use crate::run::processes::pending_signals;
 use crate::run::terminal::Terminal;
 use crate::system;
