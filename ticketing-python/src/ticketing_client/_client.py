@@ -73,8 +73,8 @@ class Client(BaseClient):
         """Holds a lock with automatic renewal while `work(ticket, stop)` runs in this thread, and returns its result.
 
         `stop` is set when the lock is lost or the client starts to close. It is also set when `work` ends, before the
-        release, for any threads that `work` has left behind. The options are those of `acquire`, except that `wait` is
-        not rounded up.
+        release, for any threads that `work` has left behind. The options are those of `acquire`, except that a `wait`
+        below 1 s tries once, and then queues for the remainder.
 
         Raises:
             AcquireError: The lock was not acquired, and `work` did not run.
