@@ -69,7 +69,7 @@ impl Admission {
             return Err(full);
         }
         // A follower has already authenticated the clients that it forwards.
-        if origin == Origin::Socket && peers.unauthenticated() >= limits.unauthenticated as usize {
+        if origin == Origin::Socket && peers.unauthenticated_sockets() >= limits.unauthenticated as usize {
             return Err(Refused::Unauthenticated { limit: limits.unauthenticated });
         }
         if is_full && origin == Origin::Follower {

@@ -182,7 +182,7 @@ impl<L: Locks> Hub<L> {
         self.statistics.accepted += 1;
         self.statistics.wires[wire as usize].accepted += 1;
         self.next_id += 1;
-        self.peers.open(id);
+        self.peers.open(id, origin == Origin::Socket);
         let place = self.wires.place(self.address.as_deref());
         let is_offered = self.extension.is_offered && self.locks.supports_extension();
         let can_forward = self.extension.offers_forwarding

@@ -67,6 +67,8 @@ const KEPT_SLOTS: usize = 1024;
 pub(super) struct Peers {
     peers: BTreeMap<ConnectionId, Peer>,
     unauthenticated: usize,
+    /// Those of them that have a socket on this node.
+    unauthenticated_sockets: usize,
     replies: ReplySlab,
     /// The request IDs of removed waiters, until their connection is updated.
     left: BTreeMap<ConnectionId, Vec<u64>>,
@@ -82,6 +84,7 @@ struct Peer {
     /// its own.
     first: u32,
     last: u32,
+    is_socket: bool,
     is_authenticated: bool,
     needs_update: bool,
 }
@@ -110,11 +113,16 @@ impl Peers {
         self.unauthenticated
     }
 
+    pub(super) const fn unauthenticated_sockets(&self) -> usize {
+        self.unauthenticated_sockets
+    }
+
     /// Registers an unauthenticated connection.
-    pub(super) fn open(&mut self, id: ConnectionId) {
-        let peer = Peer { first: NONE, last: NONE, is_authenticated: false, needs_update: false };
+    pub(super) fn open(&mut self, id: ConnectionId, is_socket: bool) {
+        let peer = Peer { first: NONE, last: NONE, is_socket, is_authenticated: false, needs_update: false };
         self.peers.insert(id, peer);
         self.unauthenticated += 1;
+        self.unauthenticated_sockets += usize::from(is_socket);
     }
 
     pub(super) fn authenticated(&mut self, id: ConnectionId) {
@@ -123,6 +131,7 @@ impl Peers {
         {
             peer.is_authenticated = true;
             self.unauthenticated -= 1;
+            self.unauthenticated_sockets -= usize::from(peer.is_socket);
         }
     }
 
@@ -133,6 +142,7 @@ impl Peers {
             self.left.remove(&id);
             self.to_wake -= usize::from(peer.needs_update);
             self.unauthenticated -= usize::from(!peer.is_authenticated);
+            self.unauthenticated_sockets -= usize::from(peer.is_socket && !peer.is_authenticated);
         }
     }
 
@@ -289,7 +299,7 @@ mod tests {
     fn each_connection_gets_its_own_answers_in_order_and_once() {
         let mut peers = Peers::default();
         for id in 1..=3 {
-            peers.open(ConnectionId::new(id));
+            peers.open(ConnectionId::new(id), true);
         }
         for round in 0..10 {
             for id in 1..=4 {
@@ -314,8 +324,8 @@ mod tests {
     fn connection_is_woken_once_until_updated_or_closed() {
         let mut peers = Peers::default();
         let [first, second] = [1, 2].map(ConnectionId::new);
-        peers.open(first);
-        peers.open(second);
+        peers.open(first, true);
+        peers.open(second, true);
         peers.wake_all();
         assert_eq!(
             [peers.poll_wake(), peers.poll_wake(), peers.poll_wake()],
@@ -337,7 +347,7 @@ mod tests {
     fn paging_resumes_after_the_last_id() {
         let mut peers = Peers::default();
         let id = ConnectionId::new;
-        [1, 2, 4].into_iter().for_each(|at| peers.open(id(at)));
+        [1, 2, 4].into_iter().for_each(|at| peers.open(id(at), true));
         peers.authenticated(id(2));
         assert!(peers.after(None).take(2).eq([(id(1), false), (id(2), true)]));
         peers.close(id(2));
@@ -347,7 +357,7 @@ mod tests {
     #[test]
     fn memory_is_freed_after_a_burst() {
         let mut peers = Peers::default();
-        peers.open(ConnectionId::new(1));
+        peers.open(ConnectionId::new(1), true);
         for id in 1..=100_000 {
             peers.store_reply(answer(1, id)).unwrap();
         }

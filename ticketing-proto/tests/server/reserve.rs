@@ -88,9 +88,21 @@ fn gateways_and_forwarded_clients_are_never_refused_and_leave_the_reserve_free()
     assert!(
         !gateways.iter().any(Connection::is_restricted) && forwarded.iter().all(Connection::is_restricted)
     );
-    let _open: Vec<_> =
-        gateways.into_iter().chain(forwarded).map(|it| respond(&mut hub, it, SECRET, "AF")).collect();
     assert!(connect(&mut hub, Hub::accept, INFORMED).is_restricted());
+}
+
+#[test]
+fn only_sockets_count_towards_the_limit_on_handshakes() {
+    let mut hub =
+        Hub::new(START, config(SECRET, Limits { unauthenticated: 1, ..Limits::default() })).unwrap();
+    let accepts: [Accept; 2] = [Hub::accept_local, Hub::accept_forwarded];
+    let [gateway, forwarded] = accepts.map(|accept| accept(&mut hub, START, [0; 32]).unwrap());
+    let socket = hub.accept(START, [0; 32]).unwrap();
+    let _gateway = respond(&mut hub, gateway, SECRET, "");
+    hub.disconnect(START, forwarded);
+    assert_eq!(hub.accept(START, [0; 32]).err(), Some(Refused::Unauthenticated { limit: 1 }));
+    hub.disconnect(START, socket);
+    assert!(hub.accept(START, [0; 32]).is_ok());
 }
 
 #[test]
