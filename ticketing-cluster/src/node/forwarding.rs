@@ -74,6 +74,7 @@ impl NodeHandle {
     ///
     /// # Errors
     /// Fails like [`connect_to_leader`](Self::connect_to_leader).
+    #[doc(hidden)]
     pub async fn connect_for_holders(&self) -> io::Result<Stream> {
         self.connect(Purpose::Holders).await
     }
