@@ -15,11 +15,13 @@
   {{- $_ := set $env "TICKETING_ADMIN_READ_TOKEN_FILE" "/etc/ticketing/secrets/monitoring" }}
 {{- end }}
 {{- if .Values.tls.clients }}
+  {{- /* With one path for both, a node does not give clients a certificate that it has rejected for peers. */}}
+  {{- $directory := ternary "/etc/ticketing/peers" "/etc/ticketing/tls" (empty .Values.tls.clientSecret) }}
   {{- /* The CA and the name are for commands that run in the pod. */}}
   {{- $_ := merge $env (dict
-    "TICKETING_TLS_CERT" "/etc/ticketing/tls/tls.crt"
-    "TICKETING_TLS_KEY" "/etc/ticketing/tls/tls.key"
-    "TICKETING_TLS_CA" "/etc/ticketing/tls/ca.crt"
+    "TICKETING_TLS_CERT" (print $directory "/tls.crt")
+    "TICKETING_TLS_KEY" (print $directory "/tls.key")
+    "TICKETING_TLS_CA" (print $directory "/ca.crt")
     "TICKETING_TLS_NAME" $host) }}
 {{- end }}
 {{- if .Values.http.enabled }}
@@ -136,7 +138,7 @@ spec:
             - {name: cluster, mountPath: /etc/ticketing/cluster}
             - {name: peers, mountPath: /etc/ticketing/peers}
             - {name: secrets, mountPath: /etc/ticketing/secrets}
-            {{- if .Values.tls.clients }}
+            {{- if .Values.tls.clientSecret }}
             - {name: tls, mountPath: /etc/ticketing/tls}
             {{- end }}
       volumes:
@@ -147,9 +149,9 @@ spec:
           secret: {secretName: {{ include "ticketing.peerTlsSecret" . | quote }}, defaultMode: 288}
         - name: secrets
           secret: {secretName: {{ include "ticketing.secret" . | quote }}, defaultMode: 288}
-        {{- if .Values.tls.clients }}
+        {{- with .Values.tls.clientSecret }}
         - name: tls
-          secret: {secretName: {{ include "ticketing.clientTlsSecret" . | quote }}, defaultMode: 288}
+          secret: {secretName: {{ quote . }}, defaultMode: 288}
         {{- end }}
   # Immutable, like the selector. A label here would prevent upgrades.
   volumeClaimTemplates:

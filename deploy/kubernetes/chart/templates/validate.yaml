@@ -43,12 +43,18 @@
     {{- fail (printf "pod %s-%s has the node id %s: set nodeIds.%s=%s" $name $pod $id $pod $id) }}
   {{- end }}
 {{- end }}
-{{- if and .Release.IsInstall $installed }}
-  {{- if not (and .Values.secrets.existingSecret $tls.existingSecret) }}
+{{- if $installed }}
+  {{- if and .Release.IsInstall (not (and .Values.secrets.existingSecret $tls.existingSecret)) }}
     {{- fail (printf "%s is already installed without this release, and must keep its Secrets: see \"Adopt an installation from cluster.yaml\" in the README" $name) }}
   {{- end }}
   {{- if not (contains (printf "cluster = %q" .Values.clusterName) $installed) }}
     {{- fail (printf "the installed cluster file has %s: set clusterName to that name" (regexFind "cluster = .*" $installed)) }}
+  {{- end }}
+{{- end }}
+
+{{- if $tls.certManager.enabled }}
+  {{- if dig "metadata" "annotations" "ticketing/names" "" (lookup "v1" "Secret" .Release.Namespace (print $name "-tls")) }}
+    {{- fail (printf "cert-manager would overwrite the Secret %s-tls, whose CA clients trust: set tls.certManager.enabled=false, or delete that Secret" $name) }}
   {{- end }}
 {{- end }}
 
