@@ -133,6 +133,18 @@ class ShortWait(unittest.TestCase):
             net.reply(request, "A", GRANT.pack(7, 0))
             self.assertEqual(net.kinds, [Hold])
 
+    def test_every_wait_gives_a_silent_leader_as_long_as_a_try_does(self) -> None:
+        for wait in (0, 0.5, 1, 1.5, 4, 5):
+            with self.subTest(wait), mock.patch("ticketing_client._scope.now", return_value=0):
+                first, *rest = scoped_acquires("k", 0, wait, 30, None, None, None, False)
+                net = Network()
+                net.broker.acquire(first, net.outcomes.append)
+                request = net.take("A")
+                net.advance(4.5)
+                net.reply(request, "A", GRANT.pack(7, 0))
+                self.assertEqual(net.kinds, [Hold])
+                self.assertEqual([queued.deadline for queued in rest], [wait] * (0 < wait < 5))
+
     def test_try_comes_first_and_the_rest_is_cancelled_on_time(self) -> None:
         with mock.patch("ticketing_client._scope.now", return_value=0):
             attempt, queued = scoped_acquires("k", 0, 0.012, 30, None, None, None, False)

@@ -91,7 +91,7 @@ class AsyncClient(BaseClient):
         The task is cancelled when the lock is lost, the client starts to close or this call is cancelled. The lock is
         released only after the task has finished. Other tasks that `work` starts are not cancelled, and should stop
         when `ticket.wait_lost()` returns, which it also does on release. The options are those of `acquire`, except
-        that a `wait` below 1 s tries once, and then queues for the remainder.
+        that a `wait` below 5 s tries once, and then queues for the remainder.
 
         Raises:
             AcquireError: The lock was not acquired, and `work` did not run.

@@ -74,7 +74,7 @@ class Client(BaseClient):
 
         `stop` is set when the lock is lost or the client starts to close. It is also set when `work` ends, before the
         release, for any threads that `work` has left behind. The options are those of `acquire`, except that a `wait`
-        below 1 s tries once, and then queues for the remainder.
+        below 5 s tries once, and then queues for the remainder.
 
         Raises:
             AcquireError: The lock was not acquired, and `work` did not run.

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from ._holds import Hold
-from ._requests import Acquire
+from ._requests import TRY_TIMEOUT, Acquire
 from ._runtime import Mailbox, now
 from ._terms import Duration, Keys, Terms, seconds
 
@@ -25,16 +25,17 @@ def scoped_acquires(
 ) -> Iterator[Acquire]:
     """Yields the acquires to attempt until one does not time out.
 
-    The protocol counts whole seconds, so the client cancels when a fractional wait ends. A wait below 1 s starts with
-    a try that runs to its reply, and therefore never does worse than no wait.
+    The protocol counts whole seconds, so the client cancels when a fractional wait ends. A wait that is shorter
+    than the timeout of a try starts with one, and therefore never does worse than no wait.
     """
     terms = Terms.check(key, min_work_budget, wait, lease, 1, False, label, True, max_hold, False, limit, shared)
     terms, exact = terms._replace(is_scoped=True), seconds("wait", wait)
     deadline = now() + exact
-    if exact < 1:
+    tries_first = exact < TRY_TIMEOUT
+    if tries_first:
         yield Acquire(terms._replace(wait=0), now())
     if now() < deadline:
-        yield Acquire(terms, now(), None if exact == terms.wait else deadline)
+        yield Acquire(terms, now(), deadline if tries_first or exact != terms.wait else None)
 
 
 class Stop(threading.Event):
