@@ -39,8 +39,8 @@ public final class Watch {
             long age = version == null ? 0 : now - confirmedAt;
             // A caller that was busy elsewhere gets one short poll first.
             long deadline = isStale ? Call.NEVER : now + Math.max(STALE_MS - age, Call.RESPONSE_TIMEOUT_MS);
-            long wait = isStale || age > 1000 ? 1 : Math.min(session.pollSeconds, BRIEF_POLL_SECONDS);
-            Call call = poll(wait, 1, deadline);
+            long wait = isStale || age > 1000 ? 0 : Math.min(session.pollSeconds, BRIEF_POLL_SECONDS);
+            Call call = poll(wait, 0, deadline);
             if (call.hasTimedOut) {
                 isStale = true;
                 return Optional.empty();

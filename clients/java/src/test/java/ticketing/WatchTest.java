@@ -36,7 +36,7 @@ class WatchTest extends Fixture {
         assertEquals("4", server.expect("watch").field("wait"));
         clock.addAndGet(6000);
         var retry = server.expect("watch");
-        assertEquals("1", retry.field("wait"));
+        assertEquals("0", retry.field("wait"));
         clock.addAndGet(1000);
         retry.respond(200, FREE);
         assertEquals("4", server.expect("watch").field("wait"));
@@ -47,7 +47,7 @@ class WatchTest extends Fixture {
         assertEquals(Optional.empty(), stale.get());
 
         var recovered = call(watch::nextOrStale);
-        assertEquals("1", server.expect("watch").field("wait"));
+        assertEquals("0", server.expect("watch").field("wait"));
         clock.addAndGet(60_000);
         server.expect("watch").respond(200, FREE);
         assertEquals(free, recovered.get());
