@@ -114,6 +114,9 @@ final class Call {
         }
         if (now >= deadline) {
             hasTimedOut = true;
+            if (count == 0) {
+                lastFailure = Transport.BUSY + ", and sent no request in time";
+            }
             finish(refusal);
             return;
         }

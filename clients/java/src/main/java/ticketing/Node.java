@@ -95,7 +95,7 @@ final class Node {
         /** Describes what the request is waiting for. */
         String delay() {
             return awaitingAddress.contains(this) ? "no response from DNS for " + name
-                    : isDeferred() ? "this process is busy with TLS handshakes" : "no response";
+                    : isDeferred() ? Transport.BUSY + " with TLS handshakes" : "no response";
         }
 
         void cancel() {

@@ -12,6 +12,8 @@ import javax.net.ssl.SSLContext;
 /** Posts single requests, and holds the state that all calls of a client share. */
 final class Transport {
     static final System.Logger LOG = System.getLogger("ticketing");
+    /** Starts the description of a failure that is not the server's. */
+    static final String BUSY = "this process is busy";
     private static final Gson GSON = new Gson();
     /** For all nodes to load a new secret. */
     private static final long ROTATION_GRACE_MS = 10_000;
@@ -112,7 +114,8 @@ final class Transport {
 
     /** Returns the error for a request that got no final response. */
     TicketingException unavailable(String failure) {
-        String hint = isReached ? "" : " (check the URL's scheme and port against the server's listen-http)";
+        String hint = isReached || failure.contains(BUSY) ? ""
+                : " (check the URL's scheme and port against the server's listen-http)";
         return new TicketingException.Unavailable(failure + hint);
     }
 

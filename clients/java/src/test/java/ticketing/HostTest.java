@@ -53,6 +53,17 @@ class HostTest extends Fixture {
     }
 
     @Test
+    void requestThatWasNeverSentIsNotBlamedOnTheServer() throws Exception {
+        var transport = new Transport(server.config(), host(InetAddress::getByName));
+        var request = new Call.Request("watch", isRetry -> null, Reply::hasState, Call::unlessBusy);
+        var late = new Call(transport, request, 0, clock.get());
+        late.result.get();
+        assertEquals("lock service unavailable: this process is busy, and sent no request in time",
+                transport.unavailable(late.lastFailure).getMessage());
+        transport.close();
+    }
+
+    @Test
     void campaignWithoutAThreadForItsLeaderReleasesAndTriesAgain() throws Exception {
         var campaign = call(() -> {
             var terms = new ArrayList<Long>();
