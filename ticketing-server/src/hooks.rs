@@ -18,7 +18,7 @@ type Metrics = Box<dyn Fn(&mut MetricsPage) + Send>;
 /// A failed reload of the peer credentials.
 pub(crate) struct PeerRejection {
     pub(crate) message: String,
-    /// The rejected certificate is also the one for clients.
+    /// Clients use one of the rejected files too.
     pub(crate) affects_clients: bool,
 }
 

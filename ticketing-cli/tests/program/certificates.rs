@@ -135,6 +135,9 @@ fn a_reload_applies_a_peer_certificate_only_if_the_cas_verify_it() {
     files.write("out/node1/ca.pem", &other);
     assert_exit(&generated.reload(1), 64, "peers will reject this certificate");
     assert_eq!(generated.expiries(), [end, end]);
+    files.write("out/node1/ca.pem", "");
+    assert_exit(&generated.reload(1), 64, "failed to parse the CA certificate");
+    assert_eq!(generated.expiries(), [end, end]);
     files.write("out/node1/ca.pem", other + &ca);
     assert_exit(&generated.reload(1), 0, "");
     assert_eq!(generated.expiries(), [end + 1, end + 1]);

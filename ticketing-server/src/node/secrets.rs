@@ -11,21 +11,23 @@ use crate::hooks::PeerRejection;
 /// Rereads the credentials named in the cluster file at `path`, and logs the result. `client_files` are those of
 /// the client credentials. Blocks on file I/O.
 pub(super) fn reload(path: &Path, node: &NodeHandle, client_files: &[PathBuf]) -> Result<(), PeerRejection> {
-    let rejection = |why: String, affects_clients| {
+    let rejection = |why: String| {
+        // Whatever the cause, the files are unverified, so clients must not get them either.
+        let real = |file: &PathBuf| file.canonicalize().unwrap_or_else(|_| file.clone());
+        let peer_files: Vec<PathBuf> = ClusterConfig::files(path).iter().map(real).collect();
+        let affects_clients = client_files.iter().any(|file| peer_files.contains(&real(file)));
         let kept = if affects_clients { "credentials" } else { "peer secrets or certificate" };
         error!(file = %path.display(), error = %why, "reload failed; keeping the current {kept}");
         PeerRejection { message: format!("peer credentials of {}: {why}", path.display()), affects_clients }
     };
-    let cluster = read(path).map_err(|failure| rejection(failure.message, false))?;
+    let cluster = read(path).map_err(|failure| rejection(failure.message))?;
     match (node.reload_secrets(&cluster), &cluster.security_files) {
         (Ok(()), SecurityFiles::Tls { .. }) => info!("peer certificate reloaded"),
         (Ok(()), _) => info!(secrets = 1 + cluster.extra_secrets.len(), "peer secrets reloaded"),
         (Err(ClusterConfigError::Tls(error)), SecurityFiles::Tls { certificate, .. }) => {
-            let is_shared =
-                client_files.iter().any(|file| file.canonicalize().ok() == certificate.canonicalize().ok());
-            return Err(rejection(format!("{}: {error}", certificate.display()), is_shared));
+            return Err(rejection(format!("{}: {error}", certificate.display())));
         }
-        (Err(error), _) => return Err(rejection(error.to_string(), false)),
+        (Err(error), _) => return Err(rejection(error.to_string())),
     }
     Ok(())
 }
