@@ -252,8 +252,9 @@ impl AdminClient {
 /// Completes `args` from the client configuration file, unless a flag or variable names a server.
 fn with_client_file(args: &EndpointArgs) -> Result<EndpointArgs, Failure> {
     // With TICKETING_SERVERS, the file may describe another cluster than the one that the user means.
-    let is_named =
-        args.admin.is_some() || args.admin_servers.is_some() || env::var_os(SERVERS_VARIABLE).is_some();
+    let is_named = args.admin.is_some()
+        || args.admin_servers.is_some()
+        || env::var_os(SERVERS_VARIABLE).is_some_and(|list| !list.is_empty());
     let Some(file) = (if is_named { None } else { ClientFile::find()? }) else { return Ok(args.clone()) };
     if file.admin_servers.is_empty() {
         return Err(Failure::usage(format_args!(

@@ -205,7 +205,8 @@ fn an_expired_cluster_names_the_cause_and_recovers_by_a_reload() {
     let mut generated = Generated::new(3);
     (1..=3).for_each(|id| generated.start(id));
     generated.wait_for_status(1, 0, "node 1 leads");
-    for id in 1..=3 {
+    // The leader goes last, because it would resign if only its own certificate had expired.
+    for id in [3, 2, 1] {
         eventually("a reload before the expiry", || {
             generated.certify(id, now() + 2);
             generated.reload(id).status.success()
@@ -247,4 +248,21 @@ fn an_expired_cluster_names_the_cause_and_recovers_by_a_reload() {
     // The failure that would have stopped the expired cluster.
     generated.nodes[0] = None;
     succeeded(&generated.client("ticketing run -w 60 k true"));
+}
+
+#[test]
+#[ignore = "waits for a certificate to expire: .ci/full slow-tests"]
+fn a_leader_whose_certificate_alone_has_expired_hands_over() {
+    let mut generated = Generated::new(3);
+    (1..=3).for_each(|id| generated.start(id));
+    generated.wait_for_status(1, 0, "node 1 leads");
+    // A reload drops the TLS sessions with which the followers could still reach the leader.
+    (2..=3).for_each(|id| assert_exit(&generated.reload(id), 0, ""));
+    eventually("a reload before the expiry", || {
+        generated.certify(1, now() + 2);
+        generated.reload(1).status.success()
+    });
+    generated.wait_for_log(1, "this node's certificate expired on");
+    succeeded(&generated.client("ticketing run -w 20 k true"));
+    assert!(generated.log(1).contains("transferring leadership, because"), "{}", generated.log(1));
 }

@@ -25,6 +25,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 const LEADER_WAIT: Duration = Duration::from_secs(5);
 /// The interval between attempts while there is no leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// The interval between checks of an expired leader for a successor.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) type RequestHandler = Box<dyn Fn(Vec<u8>) -> BoxFuture<'static, Vec<u8>> + Send>;
 
@@ -254,6 +256,28 @@ impl NodeAdmin {
         };
         let to = to.ok_or_else(refused)?;
         self.context.check_healthy(to.id).await?;
+        self.transfer_to(to).await
+    }
+
+    /// Transfers leadership whenever this leader's certificate has expired and those of a quorum have not. Clients
+    /// and followers could not connect to it. Runs until it is dropped.
+    pub(super) async fn resign_when_expired(&self) {
+        while self.context.connector.tls.is_some() {
+            if let Some(to) = self.context.successor_after_expiry().await {
+                tracing::warn!(
+                    to = to.id,
+                    "transferring leadership, because this node's certificate has expired"
+                );
+                let _guard = self.context.membership_lock.lock().await;
+                if let Err(error) = self.transfer_to(to).await {
+                    tracing::warn!(%error, "the leadership transfer failed");
+                }
+            }
+            sleep(EXPIRY_INTERVAL).await;
+        }
+    }
+
+    async fn transfer_to(&self, to: MemberStatus) -> Result<(), MembersError> {
         let (done, outcome) = oneshot::channel();
         let incomplete = || {
             MembersError::Unknown(

@@ -1,16 +1,20 @@
 //! Reloads the peer credentials, and reports expired certificates.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::join_all;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::context::NodeContext;
+use super::members::MAX_LAG;
+use super::status::MemberStatus;
 use crate::config::{ClusterConfig, ClusterConfigError, Security};
-use crate::peer::{HandshakeError, PeerTls, PeerTlsError};
+use crate::peer::{HandshakeError, PeerTls, PeerTlsError, Request, Response};
 
 /// The wall clock can jump, so one long sleep would not do.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a certificate must remain valid to count as renewed. Those of one cluster often expire together.
+const MIN_VALIDITY: Duration = Duration::from_secs(60);
 
 impl NodeContext {
     /// Applies the credentials of `cluster` to all later connections.
@@ -66,6 +70,25 @@ impl NodeContext {
             logged = warning;
             sleep(CHECK_INTERVAL).await;
         }
+    }
+
+    /// Returns the voter that should take over, if this node is the leader and its certificate has expired.
+    ///
+    /// A new leader needs new connections, so a quorum must have valid certificates. The voters report them over
+    /// the established connections.
+    pub(super) async fn successor_after_expiry(&self) -> Option<MemberStatus> {
+        self.expiry_warning()?;
+        self.check_leading().ok()?;
+        let (links, valid_until) = (self.links(), (UNIX_EPOCH.elapsed().ok()? + MIN_VALIDITY).as_secs());
+        let voters: Vec<_> = self.status().members.into_iter().filter(|member| member.is_voter).collect();
+        let renewed = voters.iter().map(async |voter| {
+            let response = timeout(self.query_timeout(), links.get(&voter.id)?.call(Request::Report)).await;
+            let Ok(Ok(Response::Report(report))) = response else { return None };
+            (report.certificates.peer? > valid_until && voter.lag? <= MAX_LAG).then_some(voter)
+        });
+        let renewed: Vec<_> = join_all(renewed).await.into_iter().flatten().collect();
+        let has_quorum = renewed.len() > voters.len() / 2;
+        renewed.into_iter().min_by_key(|voter| voter.lag).filter(|_| has_quorum).cloned()
     }
 
     /// Returns a message if an expired certificate prevents new connections to a member.

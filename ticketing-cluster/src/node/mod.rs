@@ -227,7 +227,7 @@ impl Node {
         let mut tasks = JoinSet::new();
         tasks.spawn(service.serve(listener));
         tasks.spawn({
-            let context = Arc::clone(&context);
+            let (context, admin) = (Arc::clone(&context), Arc::clone(&admin));
             async move {
                 tokio::join!(
                     context.complete_changes(),
@@ -235,6 +235,7 @@ impl Node {
                     context.raise_level(),
                     context.bound_log(),
                     context.log_expiry(),
+                    admin.resign_when_expired(),
                     context.resign_when_stalled(),
                     context.discount_clock_jumps(),
                     context.check_reachability()
