@@ -11,6 +11,9 @@ use ticketing_proto::client::{AcquireError, CallError, LockOptions, Loss, Releas
 use super::{Client, Ticket};
 use crate::clock;
 
+/// The timeout of an acquire without a wait (`CA-6`).
+const TRY_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The reason that `with_lock` failed. `E` is the error type of the work.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -55,7 +58,7 @@ impl Client {
     /// call's future is dropped. The lock is released only afterwards. Tasks that the work spawns should stop when
     /// [`Ticket::watch`] completes, which it does on a loss and before the release.
     ///
-    /// A [wait](LockOptions::wait) below 1 s tries once, and then queues for the remainder.
+    /// A [wait](LockOptions::wait) below 5 s tries once, and then queues for the remainder.
     ///
     /// # Errors
     /// Fails with [`LockError::Lost`] whenever the hold ended before the work did. A release that no server confirms
@@ -91,7 +94,7 @@ pub async fn enter_scope<E>(
     let (wait, start) = (options.acquire_options().wait, clock::now());
     let acquire = |wait| client.acquire_with(keys, &options.clone().auto_renew().exact_wait(wait));
     // A try runs to its reply, so starting with one keeps a short wait from doing worse than no wait.
-    let is_short = wait < Duration::from_secs(1);
+    let is_short = wait < TRY_TIMEOUT;
     let mut outcome = acquire(if is_short { Duration::ZERO } else { wait }).await;
     let left = (start + wait).saturating_since(clock::now());
     if is_short && !left.is_zero() && outcome.as_ref().is_err_and(AcquireError::is_timeout) {

@@ -14,7 +14,7 @@ impl Client {
     /// Holds the lock on `keys`, with automatic renewal, while `work` runs on this thread, and returns its result.
     ///
     /// The work should return once its [`Stop`] is set. The lock is released only after the work has returned or
-    /// panicked. A [wait](LockOptions::wait) below 1 s tries once, and then queues for the remainder.
+    /// panicked. A [wait](LockOptions::wait) below 5 s tries once, and then queues for the remainder.
     ///
     /// # Errors
     /// Fails with [`LockError::Lost`] whenever the hold ended before the work did. A release that no server confirms
