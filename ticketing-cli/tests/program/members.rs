@@ -282,3 +282,13 @@ fn adding_a_node_by_another_port_names_the_mistake() {
         assert!(stderr(&output).contains("check that the address is a peer port"), "{output:?}");
     }
 }
+
+#[test]
+fn adding_a_node_at_a_members_address_names_that_member() {
+    let cluster = Cluster::start();
+    cluster.acquire("ready");
+    for id in 1..=3 {
+        let output = cluster.operate(1, &["add", "4", &cluster.peer(id), "--yes"]);
+        assert!(stderr(&output).contains(&format!("found node {id} at that address instead")), "{output:?}");
+    }
+}

@@ -45,13 +45,17 @@ impl NodeContext {
         if !matches!(*self.role.borrow(), Role::Leading { .. }) {
             return Err(MembersError::NotLeading { leader: None });
         }
+        let other_node = |found: u64| refused(&format_args!("found node {found} at that address instead"));
+        // The handshake would take this node for a copy of itself.
+        let me = self.connector.handshake.me.id;
+        if self.member(me).is_some_and(|own| own.member.peer_address == peer) {
+            return Err(other_node(me));
+        }
         self.connector.handshake.require_level(self.state.level());
         let asked = self.connector.call(peer, Request::Join, JOIN_TIMEOUT).await;
         let member = match asked.map_err(|error| refused(&error))? {
-            (found, Response::Ready(member)) if found.id == id => member,
-            (found, Response::Ready(_)) => {
-                return Err(refused(&format_args!("found node {} at that address instead", found.id)));
-            }
+            (found, _) if found.id != id => return Err(other_node(found.id)),
+            (_, Response::Ready(member)) => member,
             (_, Response::Member) => {
                 return Err(refused(
                     &"the node already belongs to a cluster; if that cluster never finished bootstrapping, \
