@@ -7,7 +7,7 @@ use std::mem;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use ticketing_proto::client::{AcquireId, Broker, CallId, Cancelled, Event, ReleaseId, Released};
+use ticketing_proto::client::{AcquireId, Broker, CallError, CallId, Cancelled, Event, ReleaseId, Released};
 use ticketing_proto::key::Key;
 use ticketing_proto::limits::Lease;
 use ticketing_proto::sharing::{Holder, KeyState};
@@ -15,7 +15,7 @@ use ticketing_proto::time::Instant;
 
 use crate::deadline::{Arrival, PeerTime};
 use crate::limits::{LEADER_TIMEOUT, PROMPT_GRANT, RETRY_WINDOW, UNCOLLECTED_LEASE};
-use crate::problem::Problem;
+use crate::problem::{Code, Problem};
 use crate::request::{AcquireTerms, Kind, Request};
 
 /// A request in flight. Call [`poll`](Self::poll) until it returns a response, or else [`abandon`](Self::abandon).
@@ -138,9 +138,13 @@ impl Exchange {
                 Ok(released) => Ok(json!({ "released": released == Released::Released })),
                 Err(error) => Err(error.into()),
             },
-            Pending::Watch(id) => {
-                broker.claim_query(id)?.map(|state| key_state(&state)).map_err(Problem::from)
-            }
+            Pending::Watch(id) => match broker.claim_query(id)? {
+                Ok(state) => Ok(key_state(&state)),
+                Err(CallError::Busy) => {
+                    Err(Problem::new(Code::Busy, "the leader has reached --max-watchers; retry later"))
+                }
+                Err(error) => Err(error.into()),
+            },
             Pending::Cancel(id) => match broker.claim_cancel(id)? {
                 Ok(Cancelled::Waiter) => Ok(json!({ "cancelled": "waiter" })),
                 Ok(Cancelled::Hold) => Ok(json!({ "cancelled": "hold" })),

@@ -278,9 +278,7 @@ impl From<CallError> for Problem {
                 Code::NotHeld,
                 "no hold matches this key, token and request_id; stop the work that the lock protects",
             ),
-            CallError::Busy => {
-                Self::new(Code::Busy, "the server cannot renew or watch the lock now; retry later")
-            }
+            CallError::Busy => Self::new(Code::Busy, "the server cannot renew the lock now; retry later"),
             CallError::StorageFailed => Self::new(
                 Code::StorageFailed,
                 "the server cannot write its state, so the lease was not extended; retry before it expires",

@@ -30,6 +30,15 @@ fn a_holder_renews_while_every_other_credential_watches() {
 }
 
 #[test]
+fn a_watch_over_the_limit_names_the_limit() {
+    let (_server, api) = Api::start(&["--max-watchers=1"]);
+    let _first = watch(&api, "k");
+    api.await_metric("ticketing_watchers 1");
+    let refused = watch(&api, "k").problem(429, "busy");
+    assert!(refused["detail"].as_str().unwrap().contains("--max-watchers"), "{refused}");
+}
+
+#[test]
 fn watches_leave_waiting_slots_for_acquires() {
     let (_server, api) = Api::start(&["--http-max-connections=10"]);
     let held = api.queue(Some(ID)).ok();
