@@ -79,7 +79,7 @@ impl Destination {
             Origin::Variable => format!("from {SERVERS_VARIABLE}"),
             Origin::File(path) => format!("from {}", Escaped(&path.to_string_lossy())),
             Origin::Default => {
-                format!("by default: there is no --server, {SERVERS_VARIABLE} or {}", file::NAME)
+                format!("by default (no --server, {SERVERS_VARIABLE} or {})", file::NAME)
             }
         };
         format!("using {} {source}", Escaped(&self.addresses.join(",")))

@@ -23,7 +23,11 @@ struct Generated {
 
 impl Generated {
     fn new(count: usize) -> Self {
-        let (files, addresses) = (Evidence::new(), Cluster::empty(count).addresses());
+        // Each host belongs to this test, so the default ports are free there.
+        let at_default_port =
+            |address: &String| format!("{}:5225", address.split(':').next().expect("a host"));
+        let files = Evidence::new();
+        let addresses: Vec<_> = Cluster::empty(count).addresses().iter().map(at_default_port).collect();
         let hosts: Vec<&str> = addresses[..count].iter().map(String::as_str).collect();
         succeeded(&cluster(&files, &[&["init", "--out", "out"], &hosts[..]].concat()));
         // A long election timeout prevents spurious elections on a busy machine, but delays a single node's start.

@@ -230,7 +230,11 @@ fn progress_shows_the_remaining_wait() {
     command.args(["--server", &address, "-v", "-w", "60", "k", "--", "true"]);
     command.stderr(Stdio::from(std::fs::File::create(evidence.path("other")).expect("made")));
     let _run = Running::spawn(command);
-    let line = evidence.line("other");
+    let progress = |name| {
+        eventually("a line after the address", || evidence.read(name).matches('\n').count() > 1);
+        evidence.read(name).lines().nth(1).expect("counted above").to_owned()
+    };
+    let line = progress("other");
     assert!(line.ends_with("; no server available"), "{line}");
 
     // With `--no-wait`, the message has no countdown.
@@ -238,8 +242,7 @@ fn progress_shows_the_remaining_wait() {
     command.args(["--server", &address, "-v", "-n", "k", "--", "true"]);
     command.stderr(Stdio::from(std::fs::File::create(evidence.path("once")).expect("made")));
     let _run = Running::spawn(command);
-    let text = evidence.line("once");
-    assert_eq!(text.lines().next(), Some("ticketing: trying to acquire k: no server available"));
+    assert_eq!(progress("once"), "ticketing: trying to acquire k: no server available");
 }
 
 /// Normalizes a report by removing its quotes and the values that vary between runs.
