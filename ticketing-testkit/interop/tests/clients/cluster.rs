@@ -41,7 +41,8 @@ async fn persist<T, E: std::fmt::Debug>(mut ask: impl AsyncFnMut() -> Result<T, 
 async fn locks_survive_the_loss_of_each_node() {
     let mut cluster = Cluster::new(Program::Ticketing.path(), tempfile::tempdir().unwrap());
     let ports = [(); 2].map(|()| IDS.map(|_| Port::reserve()));
-    let [v3_at, t2_at] = ports.each_ref().map(|ports| ports.each_ref().map(|port| port.address().to_string()));
+    let [v3_at, t2_at] =
+        ports.each_ref().map(|ports| ports.each_ref().map(|port| port.address().to_string()));
     // The long election timeout prevents spurious elections on a busy machine, which could make a release
     // indeterminate.
     cluster.configure(3, "election-timeout = 20");

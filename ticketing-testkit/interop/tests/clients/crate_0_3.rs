@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use published_0_3::{TicketBroker, TicketError, TlsMode};
 use ticketing_interop::{Kind, SECRET, Server, TEST_TIMEOUT, Terms, on_each_server};
-use ticketing_testkit::relay::Relay;
 use ticketing_testkit::port::Port;
+use ticketing_testkit::relay::Relay;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 

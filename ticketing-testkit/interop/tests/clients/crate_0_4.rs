@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use published_0_4::{ReleaseOutcome, TicketBroker, TicketError, TlsMode};
 use ticketing_interop::{Kind, SECRET, Server, TEST_TIMEOUT, Terms, on_each_server};
-use ticketing_testkit::relay::Relay;
 use ticketing_testkit::certificates::Authority;
 use ticketing_testkit::port::Port;
+use ticketing_testkit::relay::Relay;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
