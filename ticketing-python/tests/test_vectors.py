@@ -55,7 +55,8 @@ class Vectors(unittest.TestCase):
             link.receive(bytes.fromhex(case["bytes"]))
             link.greet(0, Config([], Secret(bytes.fromhex(case["secret"]))))
             # The answers in extension.txt are those of a client that knows only bit 0.
-            expected = case["answer"].replace(" AB", " AF") if int(case["offered"]) & 4 else case["answer"]
+            mask = {0: " AB", 4: " AF", 8: " AJ", 12: " AN"}[int(case["offered"]) & 12]
+            expected = case["answer"].replace(" AB", mask)
             self.assertEqual(link.output.decode(), expected + "\n", case["case"])
 
     def test_requests(self) -> None:
