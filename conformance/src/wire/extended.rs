@@ -6,6 +6,8 @@ use super::v3::Frame;
 pub(crate) const EXTENSION: u16 = 1 << 0;
 /// The feature bit of `SHARING.md`.
 pub(crate) const SHARING: u16 = 1 << 2;
+/// Marks a connection over the limit (`XC-2`).
+pub(crate) const RESTRICTED: u16 = 1 << 3;
 /// The start of a nonce that contains an offer (`XN-1`).
 pub(crate) const OFFER: &str = "Tkt-Ext_";
 

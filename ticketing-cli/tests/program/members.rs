@@ -1,5 +1,6 @@
 //! Rolling restarts, membership changes, and migration from a standalone server (`CL-16`, `CL-18`).
 
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::process::Output;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -146,8 +147,10 @@ fn restarts_and_membership_changes_fail_no_waiting_acquire() {
         let (faults, changes) = thread::scope(|scope| {
             let clients: Vec<_> =
                 (0..2).map(|_| scope.spawn(|| acquire_in_a_loop(&addresses, &is_over))).collect();
-            let changes = cluster.perform_maintenance();
+            // The scope waits for the clients, so they must also stop after a failure.
+            let changes = catch_unwind(AssertUnwindSafe(|| cluster.perform_maintenance()));
             is_over.store(true, Ordering::Relaxed);
+            let changes = changes.unwrap_or_else(|panic| resume_unwind(panic));
             let faults = clients.into_iter().flat_map(|client| client.join().expect("no panic"));
             (faults.collect::<Vec<_>>(), changes)
         });

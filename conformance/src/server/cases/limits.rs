@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::super::context::CaseContext;
 use super::super::peer::{Peer, Received};
 use crate::case::{Case, Stop, Verdict};
-use crate::wire::{self, Reply};
+use crate::wire::{self, Reply, extended};
 
 pub(super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
@@ -58,7 +58,8 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "limits/connections",
         &["AD-4"],
-        "A connection over the limit is closed immediately after accept. A disconnect frees a slot.",
+        "A connection over the limit is closed immediately after accept, or restricted. A disconnect frees \
+         a slot.",
         connections,
     )
     .alone(),
@@ -374,10 +375,14 @@ fn in_flight_on_one_connection(context: &mut CaseContext) -> Verdict {
     full.unlock(token, &key)
 }
 
-/// Returns whether a new connection gets a challenge instead of a close.
+fn is_restricted(nonce: &[u8]) -> bool {
+    extended::offered(nonce) & extended::RESTRICTED != 0
+}
+
+/// Returns whether a new connection gets a challenge instead of a close, and is not restricted (`XC-2`).
 fn is_admitted(peer: &mut Peer) -> Result<bool, Stop> {
     match peer.challenge() {
-        Ok(_) => Ok(true),
+        Ok(nonce) => Ok(!is_restricted(&nonce)),
         Err(_) if peer.is_closed() => Ok(false),
         Err(stop) => Err(stop),
     }
@@ -389,12 +394,10 @@ fn connect_with_retry(context: &mut CaseContext) -> Result<(Peer, Vec<u8>), Stop
     loop {
         let mut peer = context.connect()?;
         match peer.challenge() {
-            Ok(nonce) => return Ok((peer, nonce)),
-            Err(_) if peer.is_closed() && Instant::now() < deadline => sleep(Duration::from_millis(50)),
-            Err(_) if peer.is_closed() => {
-                return Err(Stop::failed("no new connection is admitted", "a disconnect frees a slot"));
-            }
-            Err(stop) => return Err(stop),
+            Ok(nonce) if !is_restricted(&nonce) => return Ok((peer, nonce)),
+            Err(stop) if !peer.is_closed() => return Err(stop),
+            _ if Instant::now() < deadline => sleep(Duration::from_millis(50)),
+            _ => return Err(Stop::failed("no new connection is admitted", "a disconnect frees a slot")),
         }
     }
 }

@@ -103,14 +103,15 @@ const fn fault(text: String) -> Advice {
 
 /// Returns a fault that the leader's survey does not show.
 fn local_fault(local: &Local, cluster: &Cluster) -> Option<String> {
-    let &NodeStatus { id, voters, .. } = local.node.as_ref()?;
-    if voters == 0 {
+    let id = local.node.as_ref()?.id;
+    if !cluster.members.iter().any(|member| member.id == id) {
+        let state = match cluster.members.is_empty() {
+            true => "has not joined a cluster yet.",
+            false => "is not a member of the cluster. Query a member.",
+        };
         let warnings = local.diagnostics.iter().flat_map(|node| &node.warnings);
         let causes: String = warnings.map(|warning| format!("\n  {warning}")).collect();
-        return Some(format!("Node {id}, the queried node, has not joined a cluster yet.{causes}"));
-    }
-    if !cluster.members.iter().any(|member| member.id == id) {
-        return Some(format!("Node {id}, the queried node, is not a member of the cluster. Query a member."));
+        return Some(format!("Node {id}, the queried node, {state}{causes}"));
     }
     // Joint consensus needs a majority of both voter sets, and either may be smaller than the list shown.
     local.is_joint.then(|| "A membership change is in progress. Wait for it to complete.".to_owned())
