@@ -43,6 +43,7 @@ class LossCallback:
             self._spawn = partial(gevent.get_hub().loop.run_callback_threadsafe, gevent.spawn)
         else:
             self._spawn, self._uses_thread = partial(_run_in_thread, workers, blocked_signals()), True
+            workers.reserve()
 
     def start(self, loss: Loss) -> None:
         _unfinished.add(self)

@@ -7,7 +7,7 @@ import sys
 from contextlib import suppress
 from typing import Callable
 
-from ._runtime import log, original, pause_until, start_thread
+from ._runtime import log, original, start_thread
 from ._uwsgi import is_uwsgi_master
 
 Job = Callable[[], None]
@@ -25,10 +25,14 @@ class Workers:
     def __init__(self) -> None:
         self._backlog: queue.SimpleQueue[tuple[Start, Job] | None] = original(queue, "SimpleQueue")()
         self._has_spare = self._is_stopped = False
-        if not sys.is_finalizing():
+        if not is_uwsgi_master():  # which must not fork while a new thread needs the GIL
+            self.reserve()
+
+    def reserve(self) -> None:
+        """Starts the reserve thread, unless it is running."""
+        if not (self._has_spare or self._is_stopped or sys.is_finalizing()):
             start_thread(self._serve)
-            if is_uwsgi_master():  # which must not fork while the thread needs the GIL
-                pause_until(lambda: self._has_spare, 5)
+            self._has_spare = True
 
     def run(self, job: Job, start: Start = start_thread) -> None:
         """Calls `start(job)`, or else queues the job. After `stop`, raises `RuntimeError` instead of queueing."""
@@ -53,7 +57,6 @@ class Workers:
         self._backlog.put(None)
 
     def _serve(self) -> None:
-        self._has_spare = True
         while waiting := self._backlog.get():
             try:
                 waiting[1]()
