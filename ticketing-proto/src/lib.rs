@@ -145,6 +145,7 @@ extern crate std;
 
 #[cfg(feature = "arbitrary")]
 mod arbitrary;
+pub mod checkpoint;
 pub mod client;
 pub mod histogram;
 pub mod id;

@@ -158,6 +158,10 @@ pub(crate) fn describe(reply: Reply<'_>) -> String {
                 holders(&state.holders)
             )
         }
+        Reply::Checkpoint { id, number, token, time, label } => {
+            let (token, label) = (token.map_or(0, Token::value), hex(label.as_bytes()));
+            format!("checkpoint id={id} number={number} token={token} time={time} label={label}")
+        }
         other => panic!("no notation for {other:?}"),
     }
 }

@@ -1,4 +1,4 @@
-//! The extended codec against `conformance/vectors/extension.txt` and `sharing.txt`.
+//! The extended codec against `conformance/vectors/extension.txt`, `sharing.txt` and `checkpoints.txt`.
 
 use std::time::Duration;
 
@@ -22,7 +22,11 @@ fn cases_with(field: &str) -> Vec<(Case, Features)> {
     let fields =
         ["side", "frame", "end", "at", "secret", "offered", "answer", "nonce", "verdict", "selected"];
     let mut found = Vec::new();
-    for (file, features) in [("extension.txt", Features::EXTENDED), ("sharing.txt", Features::SHARING)] {
+    for (file, features) in [
+        ("extension.txt", Features::EXTENDED),
+        ("sharing.txt", Features::SHARING),
+        ("checkpoints.txt", Features::CHECKPOINTS),
+    ] {
         let mut cases = cases(file, &fields);
         cases.retain(|case| case.field(field).is_some());
         assert!(!cases.is_empty());
@@ -69,6 +73,11 @@ fn describe(request: Request<'_>) -> String {
             format!("query id={id} wait={wait} key={} version={version}", hex(key.as_bytes()))
         }
         Request::Stop { id, query } => format!("stop id={id} query={query}"),
+        Request::Advance { id, request, token, number, time, key } => format!(
+            "advance id={id} request={} token={token} number={number} time={time} key={}",
+            request.expose_hex(),
+            hex(key.as_bytes())
+        ),
         other => panic!("no notation for {other:?}"),
     }
 }

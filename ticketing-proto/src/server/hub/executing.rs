@@ -67,7 +67,7 @@ fn covers(scope: &Credential, request: &Request<'_>) -> bool {
             acquire.keys.as_slice().iter().all(|&key| scope.covers(key))
         }
         Request::Release { token, key, .. } => *token == 0 || scope.covers(*key),
-        Request::Renew { key, .. } => scope.covers(*key),
+        Request::Renew { key, .. } | Request::Advance { key, .. } => scope.covers(*key),
         Request::Query { key, .. } => scope.can_watch(*key),
         Request::Cancel { .. } | Request::Withdraw { .. } => !scope.is_read_only(),
         Request::Ping { .. } | Request::Stop { .. } => true,
@@ -154,6 +154,7 @@ impl<L: Locks> Serving<'_, L> {
                 Some(Operation::Query { key, version, wait, connection_limit: limit })
             }
             Request::Stop { query, .. } => Some(Operation::Stop { query }),
+            Request::Advance { .. } => return Err(CloseReason::NotActive),
         };
         if let Some(operation) = operation {
             self.execute(id, &operation, batch);

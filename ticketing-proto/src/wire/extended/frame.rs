@@ -53,6 +53,9 @@ pub enum Malformed {
     /// A `D` or `O` reply has an invalid key, label, limit or count.
     #[error("the description of a key's holders has an invalid key, label, limit or count")]
     BadHolders,
+    /// A `V` reply has an invalid number, time or label.
+    #[error("the checkpoint has an invalid number, time or label")]
+    BadCheckpoint,
 }
 
 impl Malformed {
@@ -110,7 +113,7 @@ impl<D> fmt::Debug for Frame<'_, D> {
 #[derive(Clone, Debug)]
 pub struct Decoder<D> {
     splitter: Splitter<Malformed>,
-    has_sharing: bool,
+    selected: Features,
     direction: PhantomData<fn() -> D>,
 }
 
@@ -124,14 +127,13 @@ impl<D> Decoder<D> {
     /// Creates an empty decoder that accepts the ops of the selected features.
     #[must_use]
     pub const fn with_features(selected: Features) -> Self {
-        let has_sharing = selected.contains(Features::SHARING);
-        Self { splitter: Splitter::new(), has_sharing, direction: PhantomData }
+        Self { splitter: Splitter::new(), selected, direction: PhantomData }
     }
 
     /// Returns whether the connection selected [`Features::SHARING`].
     #[must_use]
     pub const fn has_sharing(&self) -> bool {
-        self.has_sharing
+        self.selected.contains(Features::SHARING)
     }
 
     /// Returns whether a partial frame is buffered, in which case the frame timeout applies (`FR-6`).
@@ -165,8 +167,11 @@ impl Decoder<FromClient> {
         &'a mut self,
         input: &mut &'input [u8],
     ) -> Result<Option<Frame<'a, FromClient>>, Malformed> {
-        let added: &[u8] = if self.has_sharing { b"GOX" } else { b"" };
-        Ok(self.splitter.next(input, move |bytes| frame_len(bytes, b"ARKCWP", added))?.map(Frame::new))
+        let selected = self.selected;
+        Ok(self
+            .splitter
+            .next(input, move |bytes| frame_len(bytes, b"ARKCWP", b"GOX", selected))?
+            .map(Frame::new))
     }
 }
 
@@ -180,20 +185,27 @@ impl Decoder<FromServer> {
         &'a mut self,
         input: &mut &'input [u8],
     ) -> Result<Option<Frame<'a, FromServer>>, Malformed> {
-        let added: &[u8] = if self.has_sharing { b"GDO" } else { b"" };
+        let selected = self.selected;
         Ok(self
             .splitter
-            .next(input, move |bytes| frame_len(bytes, b"ARKQTBFUSNCPIMEL", added))?
+            .next(input, move |bytes| frame_len(bytes, b"ARKQTBFUSNCPIMEL", b"GDO", selected))?
             .map(Frame::new))
     }
 }
 
 #[inline]
-fn frame_len(bytes: &[u8], ops: &[u8], added: &[u8]) -> Result<Option<usize>, Malformed> {
+fn frame_len(
+    bytes: &[u8],
+    ops: &[u8],
+    sharing_ops: &[u8],
+    selected: Features,
+) -> Result<Option<usize>, Malformed> {
+    let is_added = |op| match op {
+        b'V' => selected.contains(Features::CHECKPOINTS),
+        _ => selected.contains(Features::SHARING) && sharing_ops.contains(&op),
+    };
     match *bytes {
-        [op, ..] if ops.iter().all(|&known| known != op) && !added.contains(&op) => {
-            Err(Malformed::UnknownOp { op })
-        }
+        [op, ..] if ops.iter().all(|&known| known != op) && !is_added(op) => Err(Malformed::UnknownOp { op }),
         [_, high, low, ..] => match u16::from_be_bytes([high, low]) {
             len if usize::from(len) > MAX_BODY_LEN => Err(Malformed::TooLong { len }),
             len => Ok(Some(usize::from(len).saturating_add(HEAD_LEN))),

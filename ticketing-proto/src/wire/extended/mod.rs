@@ -4,7 +4,8 @@
 //! to the response with [`encode_selection`]. After that, a [`Decoder`] splits each direction into frames,
 //! which [`Request`] and [`Reply`] parse.
 //!
-//! [`Features::SHARING`] adds the frames of `conformance/SHARING.md`.
+//! [`Features::SHARING`] adds the frames of `conformance/SHARING.md`, and [`Features::CHECKPOINTS`] those of
+//! `conformance/CHECKPOINTS.md`.
 
 mod frame;
 mod holders;

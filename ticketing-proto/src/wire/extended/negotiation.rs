@@ -24,6 +24,8 @@ impl Features {
     /// Bits 0 and 3: the connection is over the connection limit, and the client may learn that from its errors
     /// (`XC-2`). Bit 3 is not valid on its own.
     pub const RESTRICTED: Self = Self(9);
+    /// Bits 0 and 4: checkpoints (`CP-7`). Bit 4 is not valid on its own.
+    pub const CHECKPOINTS: Self = Self(17);
 
     /// Creates a mask, or returns `None` if `bits` does not fit in 12 bits.
     #[must_use]

@@ -40,10 +40,18 @@ pub enum Reason {
     BadLimit,
     /// The connection is over the connection limit, and can only renew and release (`XC-2`).
     TooManyConnections,
+    /// The number or the time of an advance is above 2^53 − 1 (`CP-8`).
+    BadNumber,
+    /// The hold of an advance has a limit above 1, or several keys (`CP-2`).
+    NotExclusive,
+    /// The server has no state directory, so it cannot store checkpoints (`CP-3`).
+    NoStateDir,
+    /// The key has no checkpoint, and the server is at its limit (`CP-5`).
+    TooManyCheckpoints,
 }
 
 impl Reason {
-    const KNOWN: [Self; 16] = [
+    const KNOWN: [Self; 20] = [
         Self::BadRequestId,
         Self::BadLease,
         Self::BadLabel,
@@ -60,6 +68,10 @@ impl Reason {
         Self::StorageFailed,
         Self::BadLimit,
         Self::TooManyConnections,
+        Self::BadNumber,
+        Self::NotExclusive,
+        Self::NoStateDir,
+        Self::TooManyCheckpoints,
     ];
 
     /// Returns the reason as sent on the wire.
@@ -82,6 +94,10 @@ impl Reason {
             Self::StorageFailed => "storage_failed",
             Self::BadLimit => "bad_limit",
             Self::TooManyConnections => "too_many_connections",
+            Self::BadNumber => "bad_number",
+            Self::NotExclusive => "not_exclusive",
+            Self::NoStateDir => "no_state_dir",
+            Self::TooManyCheckpoints => "too_many_checkpoints",
             Self::Unknown => "unknown",
         }
     }

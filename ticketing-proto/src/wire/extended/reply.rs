@@ -3,7 +3,9 @@ use alloc::vec::Vec;
 use super::frame::{Fields, Frame, Malformed, encode};
 use super::holders::{EncodedBlocker, EncodedKeyState};
 use super::reason::Reason;
+use crate::checkpoint::MAX_NUMBER;
 use crate::id::{Position, Token};
+use crate::label::MAX_LABEL_LEN;
 use crate::wire::{FromServer, is_address};
 
 /// The effect of a cancel or a withdrawal.
@@ -75,7 +77,7 @@ pub enum Reply<'a> {
         /// The ID of the frame that this answers.
         id: u64,
     },
-    /// `N`: no hold matches the release or renewal.
+    /// `N`: no hold matches the release, renewal or advance.
     NotHeld {
         /// The ID of the frame that this answers.
         id: u64,
@@ -142,6 +144,19 @@ pub enum Reply<'a> {
         /// The key's holders and queue.
         state: EncodedKeyState<'a>,
     },
+    /// `V`: the [`Checkpoint`](crate::checkpoint::Checkpoint) after an advance (`CP-8`).
+    Checkpoint {
+        /// The ID of the frame that this answers.
+        id: u64,
+        /// The highest number that was recorded.
+        number: u64,
+        /// The token of the hold that recorded it.
+        token: Option<Token>,
+        /// When it was recorded, in seconds since the Unix epoch.
+        time: u64,
+        /// The label of that hold, at most [`MAX_LABEL_LEN`] bytes.
+        label: &'a str,
+    },
 }
 
 impl<'a> Reply<'a> {
@@ -179,6 +194,7 @@ impl<'a> Reply<'a> {
             },
             b'D' => Self::Blocked { id: fields.id()?, blocker: EncodedBlocker::parse(fields.rest())? },
             b'O' => Self::Holders { id: fields.id()?, state: EncodedKeyState::parse(fields.rest())? },
+            b'V' => Self::parse_checkpoint(&mut fields)?,
             b'Q' => Self::Queued { id: fields.id()?, position: Position::from_bytes(fields.array()?) },
             b'S' => Self::Stale { id: fields.id()?, stamp: fields.u32()? },
             b'M' => Self::Moved { id: fields.id()?, leader: address(&mut fields)? },
@@ -206,6 +222,18 @@ impl<'a> Reply<'a> {
         Ok(reply)
     }
 
+    #[cold]
+    fn parse_checkpoint(fields: &mut Fields<'a>) -> Result<Self, Malformed> {
+        let (id, number, token, time) =
+            (fields.id()?, fields.u64()?, Token::new(fields.u64()?), fields.u64()?);
+        match str::from_utf8(fields.prefixed()?) {
+            Ok(label) if label.len() <= MAX_LABEL_LEN && number.max(time) <= MAX_NUMBER => {
+                Ok(Self::Checkpoint { id, number, token, time, label })
+            }
+            _ => Err(Malformed::BadCheckpoint),
+        }
+    }
+
     /// Returns the ID of the frame that this answers, or `None` for `L` and for a connection error.
     #[must_use]
     pub const fn id(&self) -> Option<u64> {
@@ -215,6 +243,7 @@ impl<'a> Reply<'a> {
             | Self::AcquiredSlot { id, .. }
             | Self::Blocked { id, .. }
             | Self::Holders { id, .. }
+            | Self::Checkpoint { id, .. }
             | Self::Queued { id, .. }
             | Self::Stale { id, .. }
             | Self::Cancelled { id, .. }
@@ -249,6 +278,10 @@ impl<'a> Reply<'a> {
             }
             Self::Blocked { id, blocker } => with_id(out, b'D', id, blocker.0),
             Self::Holders { id, state } => with_id(out, b'O', id, state.0),
+            Self::Checkpoint { id, number, token, time, label } => {
+                let numbers = [id, number, token.map_or(0, Token::value), time].map(u64::to_be_bytes);
+                encode(out, b'V', [numbers.as_flattened(), &[label.len() as u8], label.as_bytes()]);
+            }
             Self::Queued { id, position } => with_id(out, b'Q', id, &position.to_bytes()),
             Self::Stale { id, stamp } => with_id(out, b'S', id, &stamp.to_be_bytes()),
             Self::Cancelled { id, effect } => with_id(out, b'C', id, &[effect as u8]),

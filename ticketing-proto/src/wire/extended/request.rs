@@ -2,6 +2,7 @@ use alloc::vec::Vec;
 
 use super::frame::{Fields, Frame, Malformed, encode, push_prefixed, set_len};
 use super::reason::Reason;
+use crate::checkpoint::MAX_NUMBER;
 use crate::id::{Position, RequestId, Token};
 use crate::key::{KeyRef, Keys};
 use crate::label::Label;
@@ -88,6 +89,21 @@ pub enum Request<'a> {
         id: u64,
         /// The frame ID of the query on this connection.
         query: u64,
+    },
+    /// `V`: raises a key's checkpoint, and reads it (`CP-2`).
+    Advance {
+        /// The nonzero frame ID, echoed in the reply.
+        id: u64,
+        /// The request ID of the acquire.
+        request: RequestId,
+        /// The fencing token. 0 never matches a hold.
+        token: u64,
+        /// The number to record, up to [`MAX_NUMBER`]. 0 only reads.
+        number: u64,
+        /// The time to store with the number, in seconds since the Unix epoch, up to [`MAX_NUMBER`].
+        time: u64,
+        /// The key of the hold.
+        key: KeyRef<'a>,
     },
 }
 
@@ -187,6 +203,13 @@ impl<'a> Request<'a> {
                 key.map(|key| Self::Query { id, wait, key, version })
             }
             b'X' => Ok(Self::Stop { id, query: fields.u64()? }),
+            b'V' => {
+                let (request, token) = (request_id(&mut fields)?, fields.u64()?);
+                let (number, time, key) = (number(&mut fields)?, number(&mut fields)?, key(&mut fields)?);
+                request.and_then(|request| {
+                    Ok(Self::Advance { id, request, token, number: number?, time: time?, key: key? })
+                })
+            }
             op => return Err(Malformed::UnknownOp { op }.into()),
         };
         fields.finish()?;
@@ -201,6 +224,7 @@ impl<'a> Request<'a> {
             | Self::AcquireLimited { acquire: Acquire { id, .. }, .. }
             | Self::Query { id, .. }
             | Self::Stop { id, .. }
+            | Self::Advance { id, .. }
             | Self::Release { id, .. }
             | Self::Renew { id, .. }
             | Self::Cancel { id, .. }
@@ -236,6 +260,10 @@ impl<'a> Request<'a> {
                 encode(out, b'O', [&id, &wait.to_be_bytes(), &[key.len() as u8], key, version]);
             }
             Self::Stop { query, .. } => encode(out, b'X', [&id, &query.to_be_bytes()]),
+            Self::Advance { request, token, number, time, key, .. } => {
+                let (numbers, key) = ([token, number, time].map(u64::to_be_bytes), key.as_bytes());
+                encode(out, b'V', [&id, &request.expose(), numbers.as_flattened(), &[key.len() as u8], key]);
+            }
         }
     }
 }
@@ -343,6 +371,10 @@ fn request_id(fields: &mut Fields<'_>) -> Parsed<RequestId> {
 #[inline]
 fn lease(fields: &mut Fields<'_>) -> Parsed<Lease> {
     Ok(Lease::from_secs(fields.u8()?).ok_or(Reason::BadLease))
+}
+
+fn number(fields: &mut Fields<'_>) -> Parsed<u64> {
+    Ok(Some(fields.u64()?).filter(|&number| number <= MAX_NUMBER).ok_or(Reason::BadNumber))
 }
 
 #[inline]
