@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the benchmarks and updates docs/performance.md and the README's headline figures.
+"""Runs the benchmarks and updates docs/internals/performance.md and the README's headline figures.
 
 Builds release binaries as needed. The comparisons need etcd, Redis, PostgreSQL, Go and the Python packages redis
 and hiredis. A section whose program is missing is skipped and keeps its earlier results.

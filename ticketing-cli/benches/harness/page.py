@@ -1,4 +1,4 @@
-"""Stores results in docs/performance.json and copies their reports into docs/performance.md."""
+"""Stores results in docs/internals/performance.json and copies their reports into docs/internals/performance.md."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import TypedDict
 from .lab import ROOT, Lab
 from .rounds import Results, rate, table
 
-PAGE = ROOT / "docs/performance.md"
+PAGE = ROOT / "docs/internals/performance.md"
 RESULTS = PAGE.with_suffix(".json")
 
 
