@@ -19,7 +19,7 @@ pub(super) enum Wait {
     Acquire(AcquireId),
     /// The outcome of a release.
     Release(ReleaseId),
-    /// The result of a renewal, cancel or ping.
+    /// The result of a renewal, advance, cancel, ping or query.
     Call(CallId),
     /// The loss of a ticket. The number comes from `Shared::next_wait_number`.
     Loss(TicketId, u64),
@@ -35,9 +35,11 @@ impl Wait {
         match event {
             Event::AcquireEnded(id) => Some(Self::Acquire(id)),
             Event::ReleaseEnded(id) => Some(Self::Release(id)),
-            Event::RenewEnded(id) | Event::CancelEnded(id) | Event::PingEnded(id) | Event::QueryEnded(id) => {
-                Some(Self::Call(id))
-            }
+            Event::RenewEnded(id)
+            | Event::CancelEnded(id)
+            | Event::PingEnded(id)
+            | Event::QueryEnded(id)
+            | Event::AdvanceEnded(id) => Some(Self::Call(id)),
             _ => None,
         }
     }

@@ -14,6 +14,7 @@ use crate::key::Key;
 use crate::time::Instant;
 use crate::wire::auth::Secret;
 
+mod checkpoints;
 mod extended;
 mod sharing;
 

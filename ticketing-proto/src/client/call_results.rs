@@ -1,4 +1,4 @@
-//! Keeps the results of renewals, cancels, pings and queries until the application claims them.
+//! Keeps the results of renewals, advances, cancels, pings and queries until the application claims them.
 
 use alloc::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,4 @@
-//! Sends and retries the idempotent requests: renew, cancel, withdraw, ping and query.
+//! Sends and retries the idempotent requests: renew, advance, cancel, withdraw, ping and query.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -19,12 +19,14 @@ use super::send_outcome::SendOutcome;
 use super::sender::Item;
 use super::terms::less_drift;
 use super::timers::{Excuse, Timers};
+use crate::checkpoint::Checkpoint;
 use crate::id::{Owner, RequestId, Token};
 use crate::key::Key;
+use crate::label::Label;
 use crate::limits::Lease;
 use crate::sharing::KeyState;
 use crate::time::Instant;
-use crate::wire::extended::{Cancelled, Reason, Reply, Request};
+use crate::wire::extended::{Cancelled, Features, Reason, Reply, Request};
 
 /// The timeout of a call that the application waits for.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,7 +38,7 @@ pub(super) const MAX_BACKGROUND: usize = 1 << 17;
 pub(super) const RECHECK: Duration = Duration::from_millis(250);
 /// How long a call waits for a reply before it is sent again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// How often a query checks whether a connection with the sharing feature has become available.
+/// How often a call checks whether a connection with its feature has become available.
 const RENEGOTIATION_POLL: Duration = Duration::from_millis(50);
 /// The remaining time below which an unanswered renewal shortens the ping of its connection.
 const URGENT_BELOW: Duration = Duration::from_secs(8);
@@ -66,6 +68,20 @@ pub(super) enum Op {
     Query(Query),
     /// Removes the query with this frame number. Like `WithdrawCopy`, it is not retried.
     Stop(u64),
+    Advance(Box<Advance>),
+}
+
+/// A request to raise or read a checkpoint (`CP-2`).
+#[derive(Debug)]
+pub(super) struct Advance {
+    pub(super) key: Key,
+    pub(super) token: Token,
+    pub(super) request: RequestId,
+    pub(super) number: u64,
+    pub(super) time: u64,
+    /// Whether the service has shown that it has checkpoints. A node that does not offer them is then only behind,
+    /// such as one that is still replaying its log.
+    pub(super) is_known_supported: bool,
 }
 
 /// The recipient of a call's result.
@@ -74,8 +90,16 @@ pub(super) enum Origin {
     Application,
     ManualRenewal(TicketId),
     AutoRenewal(TicketId),
+    Advance(TicketId),
     Acquire(Owner),
     Background,
+}
+
+impl Origin {
+    /// Returns whether the application waits for the result.
+    const fn is_awaited(self) -> bool {
+        matches!(self, Self::Application | Self::ManualRenewal(_) | Self::Advance(_))
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -84,6 +108,7 @@ pub(super) enum Answer {
     Cancelled(Cancelled),
     RoundTrip(Duration),
     State(Box<KeyState>),
+    Checkpoint(Box<Checkpoint>),
 }
 
 pub(super) type Outcome = Result<Answer, CallError>;
@@ -121,11 +146,27 @@ impl Call {
         matches!(self.op, Op::Query(_))
     }
 
+    /// Returns whether it makes no difference that an unanswered frame was executed.
+    fn only_reads(&self) -> bool {
+        self.is_query() || matches!(&self.op, Op::Advance(advance) if advance.number == 0)
+    }
+
+    /// Returns the feature that the call needs beyond the extension.
+    const fn feature(&self) -> Option<Features> {
+        match self.op {
+            Op::Query(_) => Some(Features::SHARING),
+            Op::Advance(_) => Some(Features::CHECKPOINTS),
+            _ => None,
+        }
+    }
+
+    fn is_unexecuted(&self) -> bool {
+        self.attempts.is_empty() && !self.may_be_done
+    }
+
     /// Returns whether the application waits for the call, and no server can have executed it.
     fn can_fail_early(&self) -> bool {
-        matches!(self.origin, Origin::Application | Origin::ManualRenewal(_))
-            && self.attempts.is_empty()
-            && !self.may_be_done
+        self.origin.is_awaited() && self.is_unexecuted()
     }
 }
 
@@ -183,7 +224,7 @@ impl Calls {
             op,
             origin,
             deadline,
-            excuse: Excuse(self.excuse.0 && matches!(origin, Origin::Application | Origin::ManualRenewal(_))),
+            excuse: Excuse(self.excuse.0 && origin.is_awaited()),
             attempts: SmallVec::new(),
             pauses: 0,
             may_be_done: false,
@@ -248,8 +289,16 @@ impl Calls {
     }
 
     /// Ends a call. Its unsent frames are dropped, and replies to the others are ignored.
-    pub(super) fn end(&mut self, id: CallId, outcome: Outcome, links: &mut Links) {
+    pub(super) fn end(&mut self, id: CallId, mut outcome: Outcome, links: &mut Links) {
         let Some(mut call) = self.calls.remove(&id) else { return };
+        // The refusal of one frame does not show that another has not raised the checkpoint.
+        if matches!(call.op, Op::Advance(_))
+            && outcome.is_err()
+            && !call.only_reads()
+            && !call.is_unexecuted()
+        {
+            outcome = Err(CallError::Unconfirmed);
+        }
         self.retried -= usize::from(call.is_retried());
         self.pending.remove(id);
         self.timers.set(&mut call.timer, id, None);
@@ -335,7 +384,7 @@ impl Calls {
 
     pub(super) fn dispatch(&mut self, now: Instant, links: &mut Links) {
         while let Some((query, link)) = self.abandoned.pop() {
-            if links.is_extended_ready(link) && links.has_sharing(link) {
+            if links.is_extended_ready(link) && links.has(link, Features::SHARING) {
                 let id = self.begin(Op::Stop(query), Origin::Background, now + CALL_TIMEOUT);
                 self.send(now, id, link, links);
             }
@@ -345,15 +394,14 @@ impl Calls {
         {
             // After a redirect, return to the leader even if it has not answered an earlier attempt.
             let silent = self.last_link(call).filter(|_| call.pauses == 0);
-            let route = if call.is_query() {
-                links.route_sharing(now, silent)
-            } else {
-                links.route_extended(now, silent)
+            let route = match call.feature() {
+                Some(feature) => links.route_feature(now, feature, silent),
+                None => links.route_extended(now, silent),
             };
             match route {
                 Route::Link(link) => self.send(now, id, link, links),
-                // Renewals must not wait behind a query while a connection is renegotiated.
-                Route::Wait if call.is_query() && links.is_any_extended() => {
+                // Renewals must not wait behind this call while a connection is renegotiated.
+                Route::Wait if call.feature().is_some() && links.is_any_extended() => {
                     self.schedule(id, Some(now + RENEGOTIATION_POLL));
                 }
                 Route::Wait => return,
@@ -364,8 +412,11 @@ impl Calls {
 
     fn handle_unsupported(&mut self, now: Instant, id: CallId, links: &mut Links) {
         let Some(call) = self.calls.get_mut(&id) else { return };
-        let is_tolerated =
-            if let Op::Query(query) = &mut call.op { query.outlasts_unsupported(now) } else { false };
+        let is_tolerated = match &mut call.op {
+            Op::Query(query) => query.outlasts_unsupported(now),
+            Op::Advance(advance) => advance.is_known_supported,
+            _ => false,
+        };
         if call.can_fail_early() && !is_tolerated {
             self.end(id, Err(CallError::Unsupported), links);
         } else {
@@ -379,7 +430,7 @@ impl Calls {
         // Keep the oldest attempts: a slow server answers those first.
         let evicted = if call.attempts.len() == MAX_ATTEMPTS { call.attempts.pop() } else { None };
         let is_query = call.is_query();
-        call.may_be_done |= evicted.is_some() && !is_query;
+        call.may_be_done |= evicted.is_some() && !call.only_reads();
         call.attempts.push(number);
         if let Op::Query(query) = &mut call.op {
             query.note_attempt(now);
@@ -413,6 +464,10 @@ impl Calls {
             Op::Ping => Request::Ping { id },
             Op::Query(ref query) => query.frame(now, id),
             Op::Stop(query) => Request::Stop { id, query: FrameId::Call(query).encode() },
+            Op::Advance(ref advance) => {
+                let Advance { ref key, token, request, number, time, .. } = **advance;
+                Request::Advance { id, request, token: token.value(), number, time, key: key.as_key_ref() }
+            }
         };
         Some((request, call.origin))
     }
@@ -438,17 +493,31 @@ impl Calls {
             (Op::Renew { lease, .. }, Reply::Renewed { .. }) => {
                 Ok(Answer::ValidUntil(sent_at + less_drift(lease.duration())))
             }
-            (Op::Renew { .. }, Reply::NotHeld { .. }) => Err(CallError::NotHeld),
+            (Op::Renew { .. } | Op::Advance(_), Reply::NotHeld { .. }) => Err(CallError::NotHeld),
             (Op::Renew { .. } | Op::Query(_), Reply::Busy { .. }) => Err(CallError::Busy),
             (Op::Query(_), Reply::Holders { state, .. }) => Ok(Answer::State(Box::new(state.decode()))),
             (
                 Op::Cancel(_) | Op::WithdrawCopy { .. } | Op::WithdrawGrant { .. } | Op::Stop(_),
                 Reply::Cancelled { effect, .. },
             ) => Ok(Answer::Cancelled(effect)),
+            (Op::Advance(_), Reply::Checkpoint { number, token, time, label, .. }) => {
+                Ok(Answer::Checkpoint(Box::new(Checkpoint {
+                    number,
+                    token,
+                    time,
+                    label: Label::truncated(label),
+                })))
+            }
             (Op::Ping, Reply::Pong { .. }) => Ok(Answer::RoundTrip(now.saturating_since(sent_at))),
-            (_, Reply::Error { reason: Reason::Forbidden, .. }) => Err(CallError::Forbidden),
-            (_, Reply::Error { reason: Reason::StorageFailed, .. }) => Err(CallError::StorageFailed),
-            (_, Reply::Error { .. }) => Err(CallError::Refused),
+            (_, Reply::Error { reason, .. }) => Err(match reason {
+                Reason::Forbidden => CallError::Forbidden,
+                Reason::StorageFailed => CallError::StorageFailed,
+                Reason::BadNumber => CallError::BadNumber,
+                Reason::NotExclusive => CallError::NotExclusive,
+                Reason::NoStateDir => CallError::NoStateDir,
+                Reason::TooManyCheckpoints => CallError::TooManyCheckpoints,
+                _ => CallError::Refused,
+            }),
             _ => return Err(ProtocolError::UnknownAnswer),
         };
         let pause = match (&call.op, &outcome) {
@@ -458,9 +527,13 @@ impl Calls {
             (Op::Query(query), Err(CallError::Busy)) if query.is_watch() => Some(RETRY_AFTER),
             _ => None,
         };
-        if call.is_query() {
-            // An answered frame needs no stop.
+        if call.feature().is_some() {
+            // An answered query needs no stop, and an answered advance leaves no doubt.
             self.forget_frame(number, links);
+            self.calls
+                .get_mut(&id)
+                .into_iter()
+                .for_each(|call| call.attempts.retain(|other| *other != number));
         }
         match pause {
             Some(pause) => self.repeat_query(now, id, pause, links),
@@ -484,7 +557,7 @@ impl Calls {
         if matches!(&call.op, Op::Query(query) if !query.is_strict()) && call.attempts.is_empty() {
             call.deadline = call.deadline.min(now + CALL_TIMEOUT);
         }
-        call.may_be_done |= send_outcome.may_be_executed() && !call.is_query();
+        call.may_be_done |= send_outcome.may_be_executed() && !call.only_reads();
         if !call.is_retried() {
             self.end(id, Err(CallError::Unconfirmed), links);
         } else if was_latest {

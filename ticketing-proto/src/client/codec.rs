@@ -89,7 +89,10 @@ impl Reader {
                 return Ok(Some(Incoming::Forwarding { response }));
             }
             self.is_greeted = true;
-            let selected = [Features::SHARING, Features::EXTENDED].into_iter().find(|&mask| selects(mask));
+            let selected = [Features::EXTENDED, Features::SHARING, Features::CHECKPOINTS]
+                .into_iter()
+                .filter(|&mask| selects(mask))
+                .reduce(Features::union);
             if let Some(selected) = selected {
                 let is_restricted = extended::offered(nonce).contains(Features::RESTRICTED);
                 let mask = if is_restricted { selected.union(Features::RESTRICTED) } else { selected };

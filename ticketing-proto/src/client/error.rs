@@ -271,15 +271,16 @@ impl ReleaseError {
     }
 }
 
-/// The reason a renewal, cancel, ping or query failed.
+/// The reason a renewal, advance, cancel, ping or query failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
     /// The hold has ended, the token or request ID does not match it, or the ticket was lost (`XR-1`).
     #[error("the lock is not held; stop the work that it protects")]
     NotHeld,
-    /// No server confirmed the request within 5 s. A ticket keeps its previous validity (`XR-4`).
-    #[error("the request was not confirmed within 5 s; it is safe to retry")]
+    /// No server confirmed the request in time, which is 5 s for most. A ticket keeps its previous validity
+    /// (`XR-4`). An advance may have raised its checkpoint.
+    #[error("the request was not confirmed in time; it is safe to retry")]
     Unconfirmed,
     /// The server has no fencing token for the renewal (`XR-1`). Older servers also report a failed write
     /// this way. A ticket keeps its previous validity.
@@ -288,9 +289,9 @@ pub enum CallError {
     #[error("the server is busy; retry later, and before the lease expires if this was a renewal")]
     Busy,
     /// The extended protocol is not available, or the ticket was granted without it (`XN-3`). A query also
-    /// needs the sharing feature (`SH-10`).
+    /// needs the sharing feature (`SH-10`), and an advance the checkpoints feature (`CP-7`).
     #[error(
-        "the request requires the extended protocol, and a query its sharing feature; \
+        "the request requires the extended protocol, a query its sharing feature, and a job its checkpoints; \
          upgrade the server, and check that neither side forces the base protocol"
     )]
     Unsupported,
@@ -321,6 +322,20 @@ pub enum CallError {
     /// No leader has confirmed the view of a watch for 9 s. Only a watch that opts in reports this, and it continues.
     #[error("no leader has confirmed the key's holders for 9 s, so they may have changed")]
     Stale,
+    /// The number or the time of an advance is above 2^53 − 1 (`CP-8`).
+    #[error("a checkpoint's number and time can be at most 9007199254740991")]
+    BadNumber,
+    /// The hold of an advance has a limit above 1, or several keys (`CP-2`).
+    #[error("a checkpoint needs an exclusive lock on a single key")]
+    NotExclusive,
+    /// The server has nowhere to store checkpoints (`CP-3`).
+    #[error("the server cannot store checkpoints; start it with --state-dir")]
+    NoStateDir,
+    /// The key has no checkpoint, and the server is at its limit (`CP-5`).
+    #[error(
+        "the server has reached --max-checkpoints; raise it, or remove unused ones with `ticketing checkpoints forget`"
+    )]
+    TooManyCheckpoints,
 }
 
 /// The reason a ticket is no longer valid (`XR-4`).

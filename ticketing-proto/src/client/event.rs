@@ -23,7 +23,7 @@ pub(super) type TicketId = (Token, Owner);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ReleaseId(pub(super) u64);
 
-/// Identifies a renewal, cancel, ping or query until its result is claimed.
+/// Identifies a renewal, advance, cancel, ping or query until its result is claimed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct CallId(pub(super) u64);
 
@@ -108,6 +108,8 @@ pub enum Event {
     },
     /// A query completed. Take its result with [`Broker::claim_query`](super::Broker::claim_query).
     QueryEnded(CallId),
+    /// An advance completed. Take its result with [`Broker::claim_advance`](super::Broker::claim_advance).
+    AdvanceEnded(CallId),
 }
 
 /// Cumulative client counters.

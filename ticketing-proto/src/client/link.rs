@@ -8,6 +8,7 @@ use super::sender::Sender;
 use crate::id::ConnectionId;
 use crate::time::Instant;
 use crate::tls::Channel;
+use crate::wire::extended::Features;
 
 /// The backoff before the first reconnect (`CC-3`).
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
@@ -52,8 +53,8 @@ pub(super) struct Link {
     pub(super) next_address: usize,
     /// Whether this session negotiated the extension.
     pub(super) is_extended: bool,
-    /// Whether this session negotiated sharing and watching.
-    pub(super) has_sharing: bool,
+    /// The features that this session negotiated.
+    pub(super) features: Features,
     pub(super) renegotiation: Renegotiation,
     /// Whether this session selected forwarding.
     pub(super) is_forwarded: bool,
@@ -75,7 +76,7 @@ pub(super) enum Role {
     NotServing,
 }
 
-/// When to replace an extended session that lacks the sharing feature (`SH-10`).
+/// When to replace an extended session that lacks a feature (`SH-10`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Renegotiation {
     Never,
@@ -144,7 +145,7 @@ impl Link {
             probe: Probe::default(),
             next_address: address,
             is_extended: false,
-            has_sharing: false,
+            features: Features::NONE,
             renegotiation: Renegotiation::Never,
             is_forwarded: false,
             step_started_at: now,

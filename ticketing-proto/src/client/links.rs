@@ -23,10 +23,10 @@ use crate::tls::{Channel, ClientTls, Opening, TlsError};
 use crate::wire::auth::Secret;
 
 mod balancer;
+mod features;
 mod restriction;
 mod routing;
 mod secret;
-mod sharing;
 
 pub(super) use routing::Route;
 pub(super) use secret::Reload;
@@ -70,7 +70,7 @@ pub(super) struct Links {
     pub(super) allows_extension: bool,
     was_extension_offered: bool,
     have_routes_changed: bool,
-    /// When a connection was last replaced to find out whether sharing is offered.
+    /// When a connection was last replaced to find out whether a feature is offered.
     renegotiated_at: Option<Instant>,
 }
 

@@ -79,11 +79,14 @@
 //! [`Event::Renewed`] reports its new validity, and [`Event::Lost`] its loss. Renewal stops when the ticket
 //! is released, discarded, detached or lost, or the client starts closing.
 //!
-//! # Sharing and watching
+//! # Sharing, watching and checkpoints
 //!
 //! An acquire with a [limit](LockOptions::limit) above 1 and a [query](Broker::query) need the sharing feature
 //! (`SH-10`). Before they fail with `Unsupported`, the client replaces a connection that is older than 1 s, an idle
 //! one if possible. Queries are retried like renewals, because they have no effect.
+//!
+//! An [advance](Broker::advance_checkpoint) needs the checkpoints feature under the same rule (`CP-7`). It is retried
+//! too, because a repeat is harmless (`CP-2`).
 //!
 //! # Design
 //!

@@ -229,7 +229,7 @@ impl BrokerState {
     fn handle_greeting(&mut self, now: Instant, link: usize, response: &[u8], selected: Features) {
         if self.links.respond(now, link, response) {
             if selected.contains(Features::EXTENDED) {
-                self.links.set_extended(now, link, selected.contains(Features::SHARING));
+                self.links.set_extended(now, link, selected);
             }
             self.releases.retry_exhausted();
             self.wake_leader_waiters(link);

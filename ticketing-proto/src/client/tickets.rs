@@ -6,7 +6,7 @@ use core::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::calls::{Answer, CALL_TIMEOUT, Calls, Op, Origin, Outcome};
+use super::calls::{Advance, Answer, CALL_TIMEOUT, Calls, Op, Origin, Outcome};
 use super::collections::RisingSet;
 use super::error::{CallError, Loss};
 use super::event::{AcquireId, CallId, Event, TicketId};
@@ -25,6 +25,8 @@ use crate::time::Instant;
 const WINDOW: usize = 2048;
 /// The pause after a server refuses an automatic renewal without ending the hold.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(250);
+/// The longest that the advance of a valid ticket is repeated (`ON-4`).
+const ADVANCE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of tickets below which leaked base tickets are not looked for.
 const MIN_SWEEP: usize = 1024;
 
@@ -59,12 +61,14 @@ pub(super) struct Ticket {
     watch: Watch,
     /// `None` for a base ticket, which can only expire.
     pub(super) renewal: Option<Renewal>,
-    /// The renewals in flight.
+    /// The renewals and advances in flight.
     calls: SmallVec<[CallId; 1]>,
     /// Whether one of `calls` is automatic.
     is_renewing: bool,
     /// Whether the hold's limit is above 1.
     is_shared: bool,
+    /// Whether a server has confirmed an advance of this ticket.
+    has_advanced: bool,
     /// The latest refusal since the last confirmed renewal.
     refusal: Option<CallError>,
     timer: Option<Instant>,
@@ -203,6 +207,7 @@ impl Tickets {
             calls: SmallVec::new(),
             is_renewing: false,
             is_shared: terms.sharing_limit().is_some(),
+            has_advanced: false,
             refusal: None,
             timer: None,
         };
@@ -329,6 +334,38 @@ impl Tickets {
         let call = calls.begin(op, Origin::ManualRenewal(id), now + CALL_TIMEOUT);
         ticket.calls.push(call);
         Ok(call)
+    }
+
+    /// Starts an advance, which ends with the ticket at the latest.
+    pub(super) fn advance(
+        &mut self,
+        now: Instant,
+        id: TicketId,
+        advance: Advance,
+        calls: &mut Calls,
+    ) -> Result<CallId, CallError> {
+        let ticket = self.tickets.get_mut(&id).filter(|it| now < it.valid_until).ok_or(CallError::NotHeld)?;
+        let op = Op::Advance(Advance { is_known_supported: ticket.has_advanced, ..advance }.into());
+        let call = calls.begin(op, Origin::Advance(id), now + ADVANCE_TIMEOUT);
+        ticket.calls.push(call);
+        Ok(call)
+    }
+
+    /// Applies the result of an advance.
+    pub(super) fn handle_advance(
+        &mut self,
+        id: TicketId,
+        call: CallId,
+        outcome: &Outcome,
+        calls: &mut Calls,
+        links: &mut Links,
+    ) {
+        let Some(ticket) = self.tickets.get_mut(&id) else { return };
+        ticket.calls.retain(|other| *other != call);
+        ticket.has_advanced |= outcome.is_ok();
+        if matches!(outcome, Err(CallError::NotHeld)) {
+            self.lose(id, Loss::NotHeld, calls, links);
+        }
     }
 
     /// Records that no automatic renewal can be sent, because the secret is refused.

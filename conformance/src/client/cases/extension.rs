@@ -105,7 +105,7 @@ fn open(harness: &mut Harness) -> Verdict {
 }
 
 fn negotiation(harness: &mut Harness) -> Verdict {
-    const RESERVED: u16 = 0xff0;
+    const RESERVED: u16 = 0xfe0;
     harness.open_requiring("extension", Greeting::Offer(EXTENSION | RESERVED))?;
     harness.expect_selection(EXTENSION)?;
     let (ticket, set, token) =

@@ -14,7 +14,7 @@ use crate::client::links::{Links, Route};
 use crate::client::sender::Item;
 use crate::id::Owner;
 use crate::time::Instant;
-use crate::wire::extended::Request;
+use crate::wire::extended::{Features, Request};
 
 /// How long a withdrawal may stay unanswered before the acquire is cancelled instead.
 const WITHDRAW_TIMEOUT: Duration = Duration::from_millis(500);
@@ -90,7 +90,9 @@ impl Acquires {
         else {
             return;
         };
-        if !links.carries_extended(link) || !links.has_sharing(link) && terms.sharing_limit().is_some() {
+        if !links.carries_extended(link)
+            || !links.has(link, Features::SHARING) && terms.sharing_limit().is_some()
+        {
             return self.enter(owner, Stage::Pending);
         }
         terms.lease = next_lease.take().unwrap_or(terms.lease);
@@ -115,7 +117,7 @@ impl Acquires {
             && let Some(acquire) = self.requests.get(&owner)
         {
             let route = match acquire.terms.sharing_limit() {
-                Some(_) => cx.links.route_sharing(cx.now, None),
+                Some(_) => cx.links.route_feature(cx.now, Features::SHARING, None),
                 None => cx.links.route_extended(cx.now, None),
             };
             match route {

@@ -242,7 +242,7 @@ impl Broker {
         })
     }
 
-    /// Discards the result of a renewal, cancel or ping, which continues in the background. A query is
+    /// Discards the result of a renewal, advance, cancel or ping, which continues in the background. A query is
     /// stopped (`WA-6`).
     pub fn forget_call(&mut self, now: Instant, id: CallId) {
         let now = self.advance(now);

@@ -32,10 +32,11 @@ impl Links {
 
     /// Returns the features that a new connection selects if they are offered (`XP-4`).
     pub(super) fn wanted_features(&self) -> Features {
+        let all = Features::SHARING.union(Features::CHECKPOINTS);
         match (self.allows_extension, self.has_shared_address()) {
             (false, _) => Features::NONE,
-            (true, false) => Features::SHARING,
-            (true, true) => Features::SHARING.union(Features::FORWARDED),
+            (true, false) => all,
+            (true, true) => all.union(Features::FORWARDED),
         }
     }
 

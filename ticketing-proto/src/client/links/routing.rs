@@ -7,6 +7,7 @@ use super::Links;
 use crate::client::error::Failure;
 use crate::client::link::{Link, Phase, Renegotiation, Role};
 use crate::time::Instant;
+use crate::wire::extended::Features;
 
 /// How long a base handshake counts as evidence that the server lacks the extension (`XN-3`).
 pub(super) const FRESH_FOR: Duration = Duration::from_secs(1);
@@ -64,8 +65,8 @@ impl Links {
     }
 
     /// Records that `link` negotiated the extension. The base connections are then outdated.
-    pub(in crate::client) fn set_extended(&mut self, now: Instant, link: usize, has_sharing: bool) {
-        self.links[link].has_sharing = has_sharing;
+    pub(in crate::client) fn set_extended(&mut self, now: Instant, link: usize, features: Features) {
+        self.links[link].features = features;
         self.links[link].is_extended = true;
         self.links[link].probe.set_extended();
         self.have_routes_changed = true;

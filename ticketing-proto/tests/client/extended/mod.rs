@@ -1,6 +1,7 @@
 //! The extended protocol against a scripted server.
 
 mod balancer;
+mod checkpoints;
 mod gateway;
 mod negotiation;
 mod pauses;
@@ -46,6 +47,7 @@ struct Frame {
     acquire: u64,
     limit: u16,
     version: Option<Version>,
+    number: u64,
 }
 
 impl From<Request<'_>> for Frame {
@@ -80,6 +82,9 @@ impl From<Request<'_>> for Frame {
                 Self { wait, version, keys: vec![key.as_str().into()], ..new('O', id, None) }
             }
             Request::Stop { id, query } => Self { acquire: query, ..new('X', id, None) },
+            Request::Advance { id, request, token, number, key, .. } => {
+                Self { token, number, keys: vec![key.as_str().into()], ..new('V', id, Some(request)) }
+            }
             _ => panic!("unexpected request {request:?}"),
         }
     }
@@ -125,19 +130,24 @@ impl Rig {
 
     /// Completes the handshake with an offer, and checks that the client selects the extension.
     fn offer(&mut self, connection: ConnectionId) -> ConnectionId {
-        self.peer(connection).extended = Some(Vec::new());
-        self.broker.handle_connected(self.now, connection);
-        self.data(connection, OFFER);
-        assert!(self.unread(connection).drain(..3).eq(*b"AB\n"));
-        connection
+        self.offer_and_expect(connection, OFFER, *b"AB\n")
     }
 
     /// Like [`offer`](Self::offer), for a server with the sharing feature.
     fn offer_sharing(&mut self, connection: ConnectionId) -> ConnectionId {
+        self.offer_and_expect(connection, SHARING_OFFER, *b"AF\n")
+    }
+
+    fn offer_and_expect(
+        &mut self,
+        connection: ConnectionId,
+        offer: &[u8],
+        selection: [u8; 3],
+    ) -> ConnectionId {
         self.peer(connection).extended = Some(Vec::new());
         self.broker.handle_connected(self.now, connection);
-        self.data(connection, SHARING_OFFER);
-        assert!(self.unread(connection).drain(..3).eq(*b"AF\n"));
+        self.data(connection, offer);
+        assert!(self.unread(connection).drain(..3).eq(selection));
         connection
     }
 
@@ -167,8 +177,11 @@ impl Rig {
     fn frames(&mut self, connection: ConnectionId) -> Vec<Frame> {
         self.pump();
         let bytes = mem::take(self.unread(connection));
-        let (mut input, mut decoder, mut frames) =
-            (&bytes[..], Decoder::<FromClient>::with_features(Features::SHARING), Vec::new());
+        let (mut input, mut decoder, mut frames) = (
+            &bytes[..],
+            Decoder::<FromClient>::with_features(Features::SHARING.union(Features::CHECKPOINTS)),
+            Vec::new(),
+        );
         while let Some(frame) = decoder.next(&mut input).expect("valid framing") {
             frames.push(Request::parse(frame).expect("well formed").expect("valid fields").into());
         }

@@ -1,4 +1,4 @@
-//! Routes the requests that need the sharing feature, and renegotiates connections that lack it (`SH-10`).
+//! Routes the requests that need an optional feature, and renegotiates connections that lack it (`SH-10`, `CP-7`).
 
 use core::time::Duration;
 
@@ -6,36 +6,42 @@ use super::Links;
 use super::routing::{FRESH_FOR, RENEGOTIATE_AFTER, Route, WAIT_FOR_OFFERS};
 use crate::client::link::{Phase, Renegotiation};
 use crate::time::Instant;
+use crate::wire::extended::Features;
 
 impl Links {
-    pub(in crate::client) fn has_sharing(&self, link: usize) -> bool {
-        self.links[link].has_sharing
+    pub(in crate::client) fn has(&self, link: usize, feature: Features) -> bool {
+        self.links[link].features.contains(feature)
     }
 
-    /// Returns the time since the handshake, if `link` is a usable extended connection without sharing.
-    fn age_without_sharing(&self, now: Instant, link: usize) -> Option<Duration> {
+    /// Returns the time since the handshake, if `link` is a usable extended connection without `feature`.
+    fn age_without(&self, now: Instant, link: usize, feature: Features) -> Option<Duration> {
         match self.links[link].phase {
-            Phase::Ready { since, .. } if self.is_extended(link) && !self.has_sharing(link) => {
+            Phase::Ready { since, .. } if self.is_extended(link) && !self.has(link, feature) => {
                 Some(now.saturating_since(since))
             }
             _ => None,
         }
     }
 
-    /// Like [`route_extended`](Self::route_extended), for a request that needs sharing.
-    pub(in crate::client) fn route_sharing(&mut self, now: Instant, silent: Option<usize>) -> Route {
+    /// Like [`route_extended`](Self::route_extended), for a request that needs `feature`.
+    pub(in crate::client) fn route_feature(
+        &mut self,
+        now: Instant,
+        feature: Features,
+        silent: Option<usize>,
+    ) -> Route {
         let best = match self.route_extended(now, silent) {
-            Route::Link(link) if !self.has_sharing(link) => link,
+            Route::Link(link) if !self.has(link, feature) => link,
             route => return route,
         };
         let all = || 0..self.links.len();
-        let sharing = || all().filter(|&link| self.carries_extended(link) && self.has_sharing(link));
-        let is_fresh = |link| self.age_without_sharing(now, link).is_some_and(|age| age < FRESH_FOR);
-        if let Some(other) = sharing().find(|&link| self.links[link].may_serve() && !self.is_to_leader(best))
+        let capable = || all().filter(|&link| self.carries_extended(link) && self.has(link, feature));
+        let is_fresh = |link| self.age_without(now, link, feature).is_some_and(|age| age < FRESH_FOR);
+        if let Some(other) = capable().find(|&link| self.links[link].may_serve() && !self.is_to_leader(best))
         {
             return Route::Link(other);
         }
-        let is_offered = sharing().next().is_some();
+        let is_offered = capable().next().is_some();
         if is_fresh(best) || !is_offered && all().any(is_fresh) {
             return Route::Unsupported;
         }
@@ -53,7 +59,7 @@ impl Links {
 
     /// Records that a timeout had no explanation. An old connection is replaced, in case of an upgrade.
     pub(in crate::client) fn note_unexplained(&mut self, now: Instant, link: usize) {
-        if self.age_without_sharing(now, link).is_some_and(|age| age >= RENEGOTIATE_AFTER) {
+        if self.age_without(now, link, Features::SHARING).is_some_and(|age| age >= RENEGOTIATE_AFTER) {
             self.links[link].renegotiation = self.links[link].renegotiation.max(Renegotiation::WhenIdle);
         }
     }
