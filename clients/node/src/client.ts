@@ -1,6 +1,7 @@
 import { Acquisition } from "./acquire.js";
 import type { Config } from "./config.js";
 import { check, type ErrorCode, isLocked, type LockLostError, TicketingError, withCause } from "./errors.js";
+import { Job, type OnceOptions, type OncePerOptions, type OnceResult } from "./once.js";
 import { checkOptions, type LockOptions } from "./options.js";
 import { Session } from "./session.js";
 import type { Ticket } from "./ticket.js";
@@ -10,7 +11,7 @@ import { holders, type KeyState, type WatchOptions, watch } from "./watch.js";
 /** A key, or up to 16 keys that are granted together or not at all. */
 export type Keys = string | readonly string[];
 
-type Work<T> = (ticket: Ticket, signal: AbortSignal) => T | Promise<T>;
+export type Work<T> = (ticket: Ticket, signal: AbortSignal) => T | Promise<T>;
 
 const TRANSIENT: ErrorCode[] = ["locked", "busy", "unavailable", "indeterminate", "insufficient_lease"];
 
@@ -64,6 +65,35 @@ export class Client implements AsyncDisposable {
       [key].flat(),
       acquiring.then((ticket) => runScope(ticket, options.signal, work)),
     );
+  }
+
+  /**
+   * Runs `work` under {@link withLock}, unless any host has recorded `number` or a higher one for `key`, and then
+   * records the number. Numbers are from 1 to 2^53 - 1. With `waitMs`, it waits for a run on another host.
+   *
+   * Work that fails, or whose signal aborts before it returns, is not recorded, so the next caller runs it. The
+   * call rejects with `unrecorded` if `work` returned but the lock was lost or no node confirmed the record.
+   * With `atMostOnce`, it rejects with `not_run` if the number may be recorded although `work` did not start.
+   */
+  once<T>(key: string, number: number, work: Work<T>): Promise<OnceResult<T>>;
+  once<T>(key: string, number: number, options: OnceOptions, work: Work<T>): Promise<OnceResult<T>>;
+  async once<T>(key: string, number: number, ...rest: [Work<T>] | [OnceOptions, Work<T>]) {
+    const [options = {}, work] = rest.length === 1 ? [{}, rest[0]] : rest;
+    return new Job(this, this.#session.transport, key, work).run(number, options);
+  }
+
+  /**
+   * Runs `work` once per period across all hosts. It is {@link once} with the start of the current period, in
+   * seconds, as the number. `periodMs` must be whole seconds.
+   *
+   * Periods of up to an hour follow UTC, and longer ones the wall clock of `zone`. Weeks start on Monday. It
+   * rejects with `clock_ahead` if the recorded number is more than a period and a minute in the future.
+   */
+  oncePer<T>(key: string, periodMs: number, work: Work<T>): Promise<OnceResult<T>>;
+  oncePer<T>(key: string, periodMs: number, options: OncePerOptions, work: Work<T>): Promise<OnceResult<T>>;
+  async oncePer<T>(key: string, periodMs: number, ...rest: [Work<T>] | [OncePerOptions, Work<T>]) {
+    const [options = {}, work] = rest.length === 1 ? [{}, rest[0]] : rest;
+    return new Job(this, this.#session.transport, key, work).runPer(periodMs, options);
   }
 
   /**

@@ -21,7 +21,17 @@ export type ErrorCode =
   /** The client is closed. */
   | "closed"
   /** The error is a {@link LockLostError}. */
-  | "lost";
+  | "lost"
+  /** The work of a job ran, but its number may not be recorded, so it may run again. */
+  | "unrecorded"
+  /** With `atMostOnce`: the work did not run, but its number may be recorded, so it may never run. */
+  | "not_run"
+  /** A job's checkpoint is so far in the future that some host's clock or zone is wrong. */
+  | "clock_ahead"
+  /** The server cannot store checkpoints, because it runs without `--state-dir`. */
+  | "no_state_dir"
+  /** The key has no checkpoint, and the server is at `--max-checkpoints`. */
+  | "too_many_checkpoints";
 
 /** The key that kept an acquire waiting. */
 export interface Blocker {
@@ -74,13 +84,12 @@ export class LockLostError extends TicketingError {
 
 /** @internal Returns a copy of `loss` that carries the work's error, which may itself refer to `loss`. */
 export function withCause(loss: LockLostError, cause: unknown): LockLostError {
-  if (cause === loss) return loss;
-  // Like the standard `cause`, it is not enumerable, so it cannot make `JSON.stringify` throw.
-  return Object.defineProperty(new LockLostError(loss.reason), "cause", {
-    value: cause,
-    writable: true,
-    configurable: true,
-  });
+  return cause === loss ? loss : causedBy(new LockLostError(loss.reason), cause);
+}
+
+/** @internal Like the standard `cause`, this one is not enumerable, so it cannot make `JSON.stringify` throw. */
+export function causedBy<E extends Error>(error: E, cause: unknown): E {
+  return Object.defineProperty(error, "cause", { value: cause, writable: true, configurable: true });
 }
 
 /** @internal */

@@ -16,6 +16,9 @@ export interface Reply {
   holder_count: number;
   waiting: number;
   needs?: string[];
+  number: number;
+  label?: string;
+  time?: number;
   code?: string;
   detail?: string;
   definite?: boolean;

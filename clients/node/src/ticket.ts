@@ -19,6 +19,7 @@ export class Ticket implements AsyncDisposable {
   readonly slot: number;
   readonly #session: Session;
   readonly #keys: readonly string[];
+  readonly #id: string;
   readonly #leaseMs: number;
   readonly #renewal: Request;
   #validUntil: number;
@@ -35,9 +36,10 @@ export class Ticket implements AsyncDisposable {
     this.slot = grant.slot ?? 0;
     this.#session = session;
     this.#keys = keys;
+    this.#id = id;
     this.#leaseMs = lease * 1000;
     this.#validUntil = validUntil(grant);
-    const body = { key: keys[0], token: String(grant.token), request_id: id, lease };
+    const body = { ...this.credentials(), lease };
     this.#renewal = {
       operation: "renew",
       build: () => {
@@ -94,6 +96,11 @@ export class Ticket implements AsyncDisposable {
     if (reply?.code) return undefined;
     if (reply) this.#validUntil = Math.max(this.#validUntil, validUntil(reply));
     return Math.max(this.#validUntil - now(), 0);
+  }
+
+  /** @internal Returns the fields that authorize a renewal or an advance. */
+  credentials(): object {
+    return { key: this.#keys[0], token: String(this.token), request_id: this.#id };
   }
 
   /** @internal */

@@ -49,7 +49,7 @@ interface Copy {
 /** Sends requests to whichever node responds. */
 export class Transport {
   readonly #config: Config;
-  readonly #urls: string[];
+  readonly urls: string[];
   readonly #resolver: Resolver;
   readonly #http: http.Agent;
   readonly #https: https.Agent;
@@ -64,9 +64,9 @@ export class Transport {
 
   constructor(config: Config) {
     this.#config = { ...config };
-    this.#urls = baseUrls(config);
+    this.urls = baseUrls(config);
     this.#secret = readSecret(config);
-    this.#resolver = new Resolver(this.#urls);
+    this.#resolver = new Resolver(this.urls);
     // Without a connection limit, a renewal never queues behind a long poll. The timeout closes idle sockets.
     const options = { keepAlive: true, noDelay: true, timeout: 30_000, lookup: this.#resolver.lookup };
     this.#http = new http.Agent(options);
@@ -102,13 +102,13 @@ export class Transport {
       const abort = () => finish(refusal);
       const launch = (node: number) => {
         const [body, timeoutMs] = request.build(++count > 1);
-        const url = this.#urls[node] as string;
+        const url = this.urls[node] as string;
         const copy: Copy = { inDoubt: false };
         const retryAfter = (ms: number, failure?: string) => {
           const retry = () => {
             if (failure === undefined) this.#closeIdleConnections();
             lastFailure = `${url}: ${failure ?? this.#resolver.obstacle(url) ?? "no response"}`;
-            const next = (node + 1) % this.#urls.length;
+            const next = (node + 1) % this.urls.length;
             if (this.#preferred === node) this.#preferred = next;
             launch(next);
             if (now() - start >= RESPONSE_TIMEOUT_MS) this.warn(request.operation, lastFailure);
@@ -129,7 +129,7 @@ export class Transport {
           } else if (copy === copies.at(-1)) {
             // An earlier copy fails when the latest supersedes it, which is no reason to send another.
             lastFailure = `${url}: ${result}`;
-            if (count < this.#urls.length) return retryAfter(0, result);
+            if (count < this.urls.length) return retryAfter(0, result);
             retryAfter((backoff * (1 + Math.random())) / 2, result);
             backoff = Math.min(2 * backoff, MAX_BACKOFF_MS, timeoutMs);
           }

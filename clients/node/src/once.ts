@@ -1,0 +1,191 @@
+import { hostname } from "node:os";
+import { inspect } from "node:util";
+import type { Client, Work } from "./client.js";
+import { type Blocker, causedBy, check, isLocked, LockLostError, TicketingError } from "./errors.js";
+import { checkKey, checkNumber, checkOptions, type LockOptions } from "./options.js";
+import { Period } from "./period.js";
+import { type Reply, serializable, toError } from "./reply.js";
+import type { Ticket } from "./ticket.js";
+import { withSignal } from "./time.js";
+import { RESPONSE_TIMEOUT_MS, type Request, type Transport } from "./transport.js";
+
+const ADVANCE_TIMEOUT_MS = 60_000;
+
+/** The options of `once`. The default label is `HOST:PID`. */
+export interface OnceOptions extends Omit<LockOptions, "limit" | "shared"> {
+  /** Records the number before the work starts, so that a failed run is not repeated. */
+  atMostOnce?: boolean;
+}
+
+/** The options of `oncePer`. */
+export interface OncePerOptions extends OnceOptions {
+  /** The scheduler's IANA time zone, which periods of over an hour follow. Default: the local zone. */
+  zone?: string;
+  /** The scheduled time, for a trigger that may be late enough to reach the next period. Default: now. */
+  at?: Date;
+}
+
+/** The highest recorded number of a key, and the hold that recorded it. */
+export interface Checkpoint {
+  number: number;
+  /** It is 0 if an operator imported the checkpoint. */
+  token: bigint;
+  label: string;
+  /** By the clock of the host that recorded the number, if it is known. */
+  time?: Date;
+}
+
+/** The result of `once` and `oncePer`. */
+export type OnceResult<T> =
+  | { status: "ran"; number: number; checkpoint: Checkpoint; value: T }
+  | { status: "already_done"; number: number; checkpoint: Checkpoint }
+  | { status: "running_elsewhere"; number: number; blocker?: Blocker };
+
+/** @internal One call to `Client.once` or `Client.oncePer`. */
+export class Job<T> {
+  #number = 0;
+  #period?: Period;
+  #hasLock = false;
+  /** A result that a loss or a failed release must not replace. */
+  #verdict?: OnceResult<T> | TicketingError;
+
+  constructor(
+    readonly client: Client,
+    readonly transport: Transport,
+    readonly key: string,
+    readonly work: Work<T>,
+  ) {
+    check(!Array.isArray(key), "a job has one key, not a set of keys");
+    checkKey(key);
+    check(typeof work === "function", "the last argument must be a function");
+  }
+
+  runPer(periodMs: number, options: OncePerOptions): Promise<OnceResult<T>> {
+    checkOptions(options);
+    const { zone, at = new Date(Date.now()), ...rest } = options;
+    check(at instanceof Date && Number.isFinite(at.getTime()), "at must be a valid Date");
+    this.#period = new Period(periodMs, zone);
+    const number = this.#period.numberAt(at.getTime());
+    check(
+      number <= this.#period.limitAt(Date.now()),
+      `the scheduled time ${at.toISOString()} is more than a period ahead of this host's clock`,
+    );
+    return this.run(number, rest);
+  }
+
+  async run(number: number, options: OnceOptions): Promise<OnceResult<T>> {
+    checkOptions(options);
+    checkNumber("the number", number);
+    check(Number.isSafeInteger(number) && number > 0, `the number must be from 1 to 2^53 - 1, not ${number}`);
+    const { atMostOnce = false, ...lock }: OnceOptions & LockOptions = options;
+    check(typeof atMostOnce === "boolean", "atMostOnce must be a boolean");
+    check(lock.limit === undefined && !lock.shared, "a job needs an exclusive lock; remove limit and shared");
+    lock.label ||= `${hostname().slice(0, 100)}:${process.pid}`;
+    this.#number = number;
+    try {
+      await this.client.withLock(this.key, lock, async (ticket, signal) => {
+        this.#hasLock = true;
+        this.#verdict = await this.#runLocked(ticket, signal, atMostOnce);
+      });
+    } catch (error) {
+      if (!this.#hasLock && isLocked(error) && error !== lock.signal?.reason) {
+        return { status: "running_elsewhere", number, blocker: error.blocker };
+      }
+      if (!this.#verdict) throw error;
+    }
+    if (this.#verdict instanceof Error) throw this.#verdict;
+    return this.#verdict as OnceResult<T>;
+  }
+
+  async #runLocked(ticket: Ticket, signal: AbortSignal, atMostOnce: boolean) {
+    const number = this.#number;
+    let [checkpoint] = await this.#advance(ticket, 0, signal);
+    if (checkpoint instanceof Error) throw signal.aborted ? signal.reason : checkpoint;
+    if (checkpoint.number >= number) return this.#done(checkpoint);
+    if (isEnded(ticket, signal)) throw signal.reason;
+    if (atMostOnce) {
+      const [claim, inDoubt] = await this.#advance(ticket, number, signal);
+      if (claim instanceof Error && !inDoubt) throw signal.aborted ? signal.reason : claim;
+      if (claim instanceof Error) return this.#uncertain("not_run", signal.reason ?? claim);
+      if (claim.number !== number || claim.token !== ticket.token) return this.#done(claim);
+      if (isEnded(ticket, signal)) return this.#uncertain("not_run", signal.reason);
+      checkpoint = claim;
+    }
+    const value = await this.work.call(undefined, ticket, signal);
+    // Work that was signalled may have returned early.
+    if (isEnded(ticket, signal)) {
+      if (atMostOnce || !(signal.reason instanceof LockLostError)) throw signal.reason;
+      return this.#uncertain("unrecorded", signal.reason);
+    }
+    if (!atMostOnce) {
+      [checkpoint] = await this.#advance(ticket, number, ticket.signal);
+      if (checkpoint instanceof Error)
+        return this.#uncertain("unrecorded", ticket.signal.reason ?? checkpoint);
+    }
+    return { status: "ran", number, checkpoint, value } as const;
+  }
+
+  #done(checkpoint: Checkpoint): OnceResult<T> | TicketingError {
+    if (checkpoint.number <= (this.#period?.limitAt(Date.now()) ?? Infinity)) {
+      return { status: "already_done", number: this.#number, checkpoint };
+    }
+    return new TicketingError(
+      "clock_ahead",
+      `checkpoint ${checkpoint.number}, set by ${inspect(checkpoint.label)}, is more than a period ahead of ` +
+        `this host's clock; fix the wrong clock or zone, and run \`ticketing checkpoints forget ${this.key}\``,
+    );
+  }
+
+  #uncertain(code: "unrecorded" | "not_run", cause: unknown): TicketingError {
+    const state = code === "unrecorded" ? "ran, but may not be recorded" : "did not run, but may be recorded";
+    const detail = cause instanceof Error ? cause.message : inspect(cause);
+    const message = `number ${this.#number} of "${this.key}" ${state}: ${detail}`;
+    return causedBy(new TicketingError(code, `${message}; see \`ticketing checkpoints list\``), cause);
+  }
+
+  /** Returns the checkpoint or the failure, and whether a failed advance may have been executed. */
+  async #advance(
+    ticket: Ticket,
+    number: number,
+    signal: AbortSignal,
+  ): Promise<[Checkpoint | Error, boolean]> {
+    const body = { ...ticket.credentials(), number, time: number && Math.floor(Date.now() / 1000) };
+    let oldServers = 0;
+    const request: Request = {
+      operation: "advance",
+      build: () => [body, RESPONSE_TIMEOUT_MS],
+      isComplete: (reply) => typeof reply.token === "bigint" && reply.number >= number,
+      isFinal: (code) =>
+        code === "not_found" ? ++oldServers >= this.transport.urls.length : code !== "busy",
+    };
+    const call = (signal: AbortSignal) => this.transport.call(request, signal);
+    const { reply, inDoubt, lastFailure } = await withSignal([signal], ADVANCE_TIMEOUT_MS, call);
+    if (!reply) return [this.transport.unavailable(lastFailure), inDoubt];
+    return [reply.code ? toRefusal(reply) : toCheckpoint(reply), inDoubt];
+  }
+}
+
+/** Reads the clock, because a blocked event loop delays the signal. */
+function isEnded(ticket: Ticket, signal: AbortSignal): boolean {
+  return ticket.remainingMs() === 0 || signal.aborted;
+}
+
+function toCheckpoint({ number, token, label = "", time }: Reply): Checkpoint {
+  return serializable({ number, token, label, time: time ? new Date(time * 1000) : undefined });
+}
+
+function toRefusal(reply: Reply): TicketingError {
+  const { code } = reply;
+  switch (code) {
+    case "not_held":
+      return new LockLostError(code);
+    case "not_found":
+      return new TicketingError("unsupported", "the server has no checkpoints; upgrade it to 0.1.4 or later");
+    case "no_state_dir":
+      return new TicketingError(code, "the server cannot store checkpoints; start it with --state-dir");
+    case "too_many_checkpoints":
+      return new TicketingError(code, "too many checkpoints; forget unused ones, or raise --max-checkpoints");
+    default:
+      return toError(reply);
+  }
+}

@@ -1,0 +1,50 @@
+import { check, TicketingError } from "./errors.js";
+import { checkNumber } from "./options.js";
+
+const WEEK = 604_800;
+/** Monday, 1970-01-05. */
+const FIRST_MONDAY = 345_600;
+
+/** Numbers the periods of a scheduled job, by ON-5 and ON-6 of conformance/CHECKPOINTS.md. */
+export class Period {
+  readonly #seconds: number;
+  readonly #zone?: Intl.DateTimeFormat;
+
+  constructor(periodMs: number, timeZone?: string) {
+    checkNumber("periodMs", periodMs);
+    const isValid = Number.isSafeInteger(periodMs) && periodMs > 0 && periodMs % 1000 === 0;
+    check(isValid, `periodMs must be a positive multiple of 1000, not ${periodMs}`);
+    this.#seconds = periodMs / 1000;
+    if (timeZone === undefined) return;
+    try {
+      this.#zone = new Intl.DateTimeFormat("en-US", { timeZone, timeZoneName: "longOffset" });
+    } catch {
+      throw new TicketingError(
+        "invalid",
+        `unknown zone "${timeZone}"; use an IANA name such as Europe/Berlin`,
+      );
+    }
+  }
+
+  /** Returns the number of the period to which a trigger at this Unix time belongs. */
+  numberAt(ms: number): number {
+    const clock = this.#clock(ms + Math.min(this.#seconds * 100, 1000));
+    const origin = this.#seconds % WEEK === 0 ? FIRST_MONDAY : 0;
+    return Math.floor((clock - origin) / this.#seconds) * this.#seconds + origin;
+  }
+
+  /** Returns the highest checkpoint that hosts with a correct clock can have set at this Unix time. */
+  limitAt(ms: number): number {
+    return this.#clock(ms) + this.#seconds + 60;
+  }
+
+  #clock(ms: number): number {
+    return Math.floor(ms / 1000) + (this.#seconds > 3600 ? this.#offset(ms) : 0);
+  }
+
+  #offset(ms: number): number {
+    if (!this.#zone) return -60 * new Date(ms).getTimezoneOffset();
+    const [, sign, hours = 0, minutes = 0] = /GMT([+−-])(\d+):(\d+)/.exec(this.#zone.format(ms)) ?? [];
+    return (sign === "+" ? 60 : -60) * (60 * Number(hours) + Number(minutes));
+  }
+}
