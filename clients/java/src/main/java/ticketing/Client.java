@@ -92,6 +92,33 @@ public final class Client implements AutoCloseable {
         withLock(key, options, withoutResult(work));
     }
 
+    /**
+     * Runs {@code work} under a lock, as {@link #withLock} does, unless the key's checkpoint is already at
+     * least {@code number}. It records the number once the work has returned. If the work throws, or returns
+     * with its thread interrupted, the call throws and the number stays due.
+     *
+     * @param number from 1 to 2^53 - 1; a higher number supersedes all lower ones
+     * @throws TicketingException.Unrecorded if the work returned, but the number may not be recorded
+     * @throws TicketingException.NotRun if, with {@link OnceOptions#atMostOnce}, the work did not start, but
+     *     the number may be recorded
+     */
+    public <T, E extends Exception> OnceResult<T> once(String key, long number, OnceOptions options,
+            Work<T, E> work) throws E, InterruptedException {
+        return new Once<T>(session, key, number, null, options).run(work);
+    }
+
+    /**
+     * Like {@link #once}, with the start of the current period as the number. Periods of up to an hour follow
+     * UTC, and longer ones the {@linkplain OnceOptions#zone wall clock}. Weeks start on Monday.
+     *
+     * @param period a whole number of seconds
+     * @throws TicketingException.ClockAhead if the checkpoint is too far ahead of this host's clock
+     */
+    public <T, E extends Exception> OnceResult<T> oncePer(String key, Duration period, OnceOptions options,
+            Work<T, E> work) throws E, InterruptedException {
+        return Once.<T>per(session, key, Period.of(period, options.zone), options).run(work);
+    }
+
     static <T, E extends Exception> Work<T, E> withoutResult(Action<E> work) {
         Objects.requireNonNull(work, "work");
         return ticket -> {

@@ -20,7 +20,7 @@ public final class LockOptions {
     Duration maxHold = UNLIMITED;
     int limit;
     boolean shared;
-    private String label = "";
+    String label = "";
 
     /** Creates the options for one attempt at an exclusive lock. */
     public LockOptions() { }

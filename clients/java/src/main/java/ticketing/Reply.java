@@ -3,7 +3,9 @@ package ticketing;
 import com.google.gson.annotations.SerializedName;
 import java.math.BigInteger;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.List;
+import java.util.Optional;
 import java.util.OptionalLong;
 
 /** The fields of every response of the HTTP API. Each request checks those that it requires. */
@@ -31,6 +33,9 @@ final class Reply {
     boolean definite;
     String position;
     BlockerFields blocker;
+    Long number;
+    String label;
+    long time;
 
     static final class HolderFields {
         BigInteger token;
@@ -76,6 +81,16 @@ final class Reply {
         return new KeyState(list.toList(), holderCount, waiting, needs == null ? List.of() : needs);
     }
 
+    boolean hasCheckpoint(long atLeast) {
+        return number != null && number >= atLeast && token != null && label != null
+                && time >= 0 && time <= Once.MAX_NUMBER;
+    }
+
+    Checkpoint checkpoint() {
+        return new Checkpoint(number, token.longValue(), label,
+                time == 0 ? Optional.empty() : Optional.of(Instant.ofEpochSecond(time)));
+    }
+
     String message() {
         // The client itself follows the advice on request ids.
         return (code + ": " + detail).replaceFirst("; [a-z ]+ a new request_id$", "");
@@ -89,6 +104,8 @@ final class Reply {
             case "storage_failed" -> new TicketingException.Unavailable(message());
             case "unauthorized", "forbidden" -> new TicketingException.Auth(message());
             case "unsupported", "unknown_field" -> new TicketingException.Unsupported(message());
+            case "no_state_dir" -> new TicketingException.NoStateDir();
+            case "too_many_checkpoints" -> new TicketingException.TooManyCheckpoints();
             default -> new TicketingException.Rejected(message());
         };
     }

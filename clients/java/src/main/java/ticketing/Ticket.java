@@ -5,6 +5,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
+import java.util.function.Predicate;
 
 /** A held lock. It renews its lease until it is released or lost, and is thread-safe. */
 public final class Ticket implements AutoCloseable {
@@ -18,10 +19,13 @@ public final class Ticket implements AutoCloseable {
         UNCONFIRMED
     }
 
+    private static final long ADVANCE_TIMEOUT_MS = 60_000;
+
     /** The thread whose exit ends the ticket, or null. */
     volatile Thread owner;
     private final Session session;
     private final String key;
+    private final String id;
     private final long token;
     private final int slot;
     private final long leaseMs;
@@ -39,11 +43,13 @@ public final class Ticket implements AutoCloseable {
     private Runnable onLoss = () -> { };
     private Loop.Timer timer;
     private Call renewing;
+    private Call advancing;
     private CompletableFuture<Session.Settled> release;
 
     Ticket(Session session, String key, String id, long leaseSeconds, Reply grant) {
         this.session = session;
         this.key = key;
+        this.id = id;
         token = grant.token.longValue();
         slot = grant.slot;
         leaseMs = leaseSeconds * 1000;
@@ -169,6 +175,20 @@ public final class Ticket implements AutoCloseable {
         return Optional.of(Duration.ofMillis(Math.max(left, 0)));
     }
 
+    /** Starts to raise the key's checkpoint, or with 0 to read it. The call ends with the ticket. */
+    Call advance(long number, long time, Predicate<String> isFinal) {
+        var copy = new Call.Copy(Map.of("key", key, "token", Long.toUnsignedString(token), "request_id", id,
+                "number", number, "time", time), Call.RESPONSE_TIMEOUT_MS);
+        var request = new Call.Request("advance", isRetry -> copy, r -> r.hasCheckpoint(number), isFinal);
+        synchronized (mutex) {
+            if (remaining().isZero()) {
+                throw new TicketingException.Lost(loss == null ? Loss.NOT_HELD : loss);
+            }
+            advancing = new Call(session.transport, request, 0, session.loop.now() + ADVANCE_TIMEOUT_MS);
+            return advancing;
+        }
+    }
+
     void start(Duration maxHold) {
         synchronized (mutex) {
             holdUntil = session.loop.now() + maxHold.toMillis();
@@ -199,6 +219,9 @@ public final class Ticket implements AutoCloseable {
             }
             if (renewing != null) {
                 renewing.abort();
+            }
+            if (advancing != null) {
+                advancing.abort();
             }
         }
         lost.end(reason, callbacks);

@@ -14,6 +14,11 @@ public abstract class TicketingException extends RuntimeException {
         super(message);
     }
 
+    /** Replaces the characters with which a key or label could control a terminal. */
+    private static String printable(String text) {
+        return text.replaceAll("[\\p{Cc}\\p{Cf}]", "?");
+    }
+
     /**
      * The key that kept an acquire waiting.
      *
@@ -87,6 +92,58 @@ public abstract class TicketingException extends RuntimeException {
         InsufficientLease(Duration left, Duration budget) {
             super("insufficient lease: " + (left.isZero() ? "the grant expired before it arrived"
                     : left.toMillis() + " ms remain, but the work budget is " + budget.toMillis() + " ms"));
+        }
+    }
+
+    /** The server cannot store checkpoints. No work has run. */
+    public static final class NoStateDir extends TicketingException {
+        NoStateDir() {
+            super("no_state_dir: the server cannot store checkpoints; start it with --state-dir");
+        }
+    }
+
+    /** The key has no checkpoint, and the server is at its limit. No work has run. */
+    public static final class TooManyCheckpoints extends TicketingException {
+        TooManyCheckpoints() {
+            super("too_many_checkpoints: the server is at its limit; forget unused checkpoints, or raise "
+                    + "--max-checkpoints");
+        }
+    }
+
+    /** The work ran, but its number may not be recorded, so another caller may run it again. */
+    public static final class Unrecorded extends TicketingException {
+        Unrecorded(String key, long number, TicketingException cause) {
+            super(printable(key) + " ran, but number " + number + " may not be recorded, so it may run "
+                    + "again: " + cause.getMessage());
+            initCause(cause);
+        }
+    }
+
+    /** The work did not start, but its number may be recorded, so no caller may ever run it. */
+    public static final class NotRun extends TicketingException {
+        NotRun(String key, long number, Exception cause) {
+            super(printable(key) + " did not run, but number " + number + " may be recorded: "
+                    + (cause == null ? "another hold recorded it"
+                    : cause instanceof InterruptedException ? "interrupted" : cause.getMessage())
+                    + "; check with `ticketing checkpoints list`");
+            initCause(cause);
+        }
+    }
+
+    /** The checkpoint is more than a period and a minute ahead, so some host's clock or zone is wrong. */
+    public static final class ClockAhead extends TicketingException {
+        private final transient Checkpoint checkpoint;
+
+        ClockAhead(String key, Checkpoint checkpoint) {
+            super("checkpoint " + checkpoint.number() + ", recorded by \"" + printable(checkpoint.label())
+                    + "\", is more than a period ahead of this host's clock; fix the wrong clock or zone, "
+                    + "and if it was that host's, run `ticketing checkpoints forget " + printable(key) + "`");
+            this.checkpoint = checkpoint;
+        }
+
+        /** Returns the checkpoint that is ahead. */
+        public Checkpoint checkpoint() {
+            return checkpoint;
         }
     }
 
