@@ -188,9 +188,7 @@ func TestTicketExpiresBeforeTheLease(t *testing.T) {
 func TestSuspendCountsAgainstTheLease(t *testing.T) {
 	simulate(t, Config{}, func(m *mock) {
 		ticket := m.hold(Options{})
-		m.mutex.Lock()
-		m.suspended = time.Hour
-		m.mutex.Unlock()
+		m.suspend(time.Hour)
 		<-ticket.Context().Done()
 		m.equal(time.Since(m.start), second)
 	})
@@ -288,9 +286,7 @@ func TestExpiredGrantQueuesAgainWhileTheWaitLasts(t *testing.T) {
 		for range 2 {
 			e := m.expect("acquire")
 			ids = append(ids, e.body["request_id"])
-			m.mutex.Lock()
-			m.suspended += 40 * second
-			m.mutex.Unlock()
+			m.suspend(40 * second)
 			e.grant(7, 0)
 			m.expect("renew").refuse(409, "not_held")
 		}
@@ -441,9 +437,7 @@ func TestWaitForeverOutlastsTheLongestWaitAndKeepsItsPosition(t *testing.T) {
 		e := m.expect("acquire")
 		id := e.body["request_id"]
 		for range 3 {
-			m.mutex.Lock()
-			m.suspended += MaxWait
-			m.mutex.Unlock()
+			m.suspend(MaxWait)
 			e.respond(409, `{"code": "still_waiting", "position": "p"}`)
 			e = m.expect("acquire")
 			m.equal(e.body, fields{"key": "k", "lease": 30, "request_id": id, "wait": 65535, "poll": 10, "position": "p"})
@@ -545,9 +539,7 @@ func TestAPauseOfTheProcessIsNotBlamedOnTheNode(t *testing.T) {
 	simulate(t, Config{}, func(m *mock) {
 		result := m.acquire(Options{})
 		e := m.expect("acquire")
-		m.mutex.Lock()
-		m.suspended = 4 * second
-		m.mutex.Unlock()
+		m.suspend(4 * second)
 		time.Sleep(responseTimeout + time.Millisecond)
 		e.grant(7, 0)
 		_, err := result()

@@ -34,6 +34,21 @@ var (
 // ErrStale means that no node has confirmed the state of a watched key for 9 s. See [Client.WatchFresh].
 var ErrStale = errors.New("watch is stale")
 
+// Errors from [Client.Once] and [Client.OncePer].
+var (
+	// ErrUnrecorded means that the work ran, but its number may not be recorded, so it may run again.
+	ErrUnrecorded = errors.New("the job ran but may not be recorded")
+	// ErrNotRun means that the work did not start, but its number may be recorded, so it may never run. It needs
+	// [OnceOptions.AtMostOnce].
+	ErrNotRun = errors.New("the job did not run but may be recorded")
+	// ErrClockAhead means that the checkpoint is in the future, because some host's clock or zone is wrong.
+	ErrClockAhead = errors.New("the checkpoint is ahead of the clock")
+	// ErrNoStateDir means that the server has nowhere to store checkpoints.
+	ErrNoStateDir = fmt.Errorf("%w: checkpoints need a server with --state-dir", ErrRejected)
+	// ErrTooManyCheckpoints means that the key is new, and the server is at its limit of checkpoints.
+	ErrTooManyCheckpoints = fmt.Errorf("%w: forget unused checkpoints or raise --max-checkpoints", ErrRejected)
+)
+
 // Reasons for the end of a ticket, as returned by [Ticket.Err].
 var (
 	// ErrReleased means that the caller released the ticket.
@@ -85,6 +100,10 @@ func (e *ServerError) Unwrap() error {
 		return ErrAuth
 	case "unsupported", "unknown_field":
 		return ErrUnsupported
+	case "no_state_dir":
+		return ErrNoStateDir
+	case "too_many_checkpoints":
+		return ErrTooManyCheckpoints
 	}
 	return ErrRejected
 }

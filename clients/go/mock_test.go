@@ -60,6 +60,12 @@ func (m *mock) now() time.Duration {
 	return time.Since(m.start) + m.suspended
 }
 
+func (m *mock) suspend(d time.Duration) {
+	m.mutex.Lock()
+	defer m.mutex.Unlock()
+	m.suspended += d
+}
+
 func (m *mock) RoundTrip(request *http.Request) (*http.Response, error) {
 	if m.refusing {
 		return nil, errors.New("connection refused")

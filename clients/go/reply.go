@@ -23,6 +23,10 @@ type reply struct {
 	Released  *bool
 	Cancelled string
 
+	Number *uint64
+	Label  string
+	Time   int64
+
 	Version string
 	Holders []struct {
 		Holder

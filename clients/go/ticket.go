@@ -109,6 +109,13 @@ func (t *Ticket) startRelease() task {
 	return t.released
 }
 
+// lose ends the ticket, unless it has already ended.
+func (t *Ticket) lose(cause error) {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	t.end(cause)
+}
+
 // knownLoss returns the loss that ended the ticket before its release, if any.
 func (t *Ticket) knownLoss() error {
 	if cause := context.Cause(t.ctx); errors.Is(cause, ErrLost) {

@@ -1,0 +1,36 @@
+package ticketing
+
+import "time"
+
+const (
+	week        = 7 * 24 * time.Hour
+	firstMonday = 4 * 24 * 60 * 60 // 1970-01-05
+)
+
+// A schedule numbers the periods of a job, as ON-5 and ON-6 of conformance/CHECKPOINTS.md specify.
+type schedule struct {
+	period time.Duration
+	zone   *time.Location
+}
+
+// clock returns t in seconds: on the zone's wall clock for a period over an hour, and otherwise in UTC.
+func (s schedule) clock(t time.Time) int64 {
+	if s.period <= time.Hour {
+		return t.Unix()
+	}
+	_, offset := t.In(s.zone).Zone()
+	return t.Unix() + int64(offset)
+}
+
+// number returns the start of the period that a trigger at t belongs to.
+func (s schedule) number(t time.Time) int64 {
+	clock, length := s.clock(t.Add(min(s.period/10, time.Second))), int64(s.period/time.Second)
+	elapsed := clock
+	if s.period%week == 0 {
+		elapsed -= firstMonday
+	}
+	return clock - (elapsed%length+length)%length
+}
+
+// ceiling returns the highest checkpoint that a correct clock can have set by t.
+func (s schedule) ceiling(t time.Time) int64 { return s.clock(t) + int64(s.period/time.Second) + 60 }
