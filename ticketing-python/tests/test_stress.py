@@ -185,6 +185,7 @@ class Leaks(ServerTest):
     def test_every_error_can_be_pickled_and_logged(self) -> None:
         kinds = [kind for kind in vars(ticketing_client).values() if inspect.isclass(kind)]
         values = {"rule": "space", "key": "k", "why": "why", "reason": "why", "field": "wait"}
+        values["checkpoint"] = ticketing_client.Checkpoint(1, 1, "", 0)
         for kind in (kind for kind in kinds if issubclass(kind, TicketingError)):
             parameters = list(inspect.signature(kind.__init__).parameters.values())[1:]
             needed = [each for each in parameters if each.default is each.empty and each.name not in ("args", "kwargs")]

@@ -1,38 +1,49 @@
-"""The published test vectors of the extended protocol, and of sharing and watching."""
+"""The published test vectors of the extended protocol and its features, and of periods."""
 
 from __future__ import annotations
 
+import os
+import time
 import unittest
 from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import datetime
+from unittest import mock
 
 from support import PACKAGE
 
 from ticketing_client import Holder
 from ticketing_client._config import Config, Secret
 from ticketing_client._frames import (
+    CHECKPOINTS,
     EXTENDED,
     GRANT,
     SHARING,
     Frame,
     acquire_payload,
     acquire_request,
+    advance_payload,
     encode,
     query_payload,
     release_payload,
     renew_payload,
     take_frame,
 )
+from ticketing_client._periods import Period
 from ticketing_client._requests import Link
 from ticketing_client._wire import ProtocolError
 
 NAMES = "acquired queued timed_out busy finished superseded stale released renewed not_held cancelled pong unknown"
-REPLIES = dict(zip(f"{NAMES} moved error leader_changed acquired_slot blocked holders".split(), "AQTBFUSRKNCPIMELATO"))
+NAMES += " moved error leader_changed acquired_slot blocked holders checkpoint"
+REPLIES = dict(zip(NAMES.split(), "AQTBFUSRKNCPIMELATOV"))
+VECTORS = PACKAGE.parent / "conformance/vectors"
 
 
 def cases(marker: str) -> list[dict[str, str]]:
     found = []
-    for file, selected in (("extension.txt", EXTENDED), ("sharing.txt", SHARING)):
-        for block in (PACKAGE.parent / "conformance/vectors" / file).read_text("utf-8").split("\n\n"):
+    for file, selected in (("extension.txt", EXTENDED), ("sharing.txt", SHARING), ("checkpoints.txt", CHECKPOINTS)):
+        for block in (VECTORS / file).read_text("utf-8").split("\n\n"):
             if f"\n{marker}" in block:
                 case: dict[str, str] = defaultdict(str)
                 for line in block.splitlines():
@@ -54,10 +65,12 @@ class Vectors(unittest.TestCase):
             link = Link("a:1", "a", 1, 0)
             link.receive(bytes.fromhex(case["bytes"]))
             link.greet(0, Config([], Secret(bytes.fromhex(case["secret"]))))
-            # The answers in extension.txt are those of a client that knows only bit 0.
-            mask = {0: " AB", 4: " AF", 8: " AJ", 12: " AN"}[int(case["offered"]) & 12]
-            expected = case["answer"].replace(" AB", mask)
-            self.assertEqual(link.output.decode(), expected + "\n", case["case"])
+            # The answers in each file are those of a client that knows only bit 0 and that file's feature.
+            digest, _, is_extended = case["answer"].partition(" ")
+            mask = dict(zip(range(0, 32, 4), ["AB", "AF", "AJ", "AN", "AR", "AV", "AZ", "Ad"]))[
+                int(case["offered"]) & 28
+            ]
+            self.assertEqual(link.output.decode(), f"{digest} {mask}\n" if is_extended else f"{digest}\n", case["case"])
 
     def test_requests(self) -> None:
         raw = bytes.fromhex
@@ -92,6 +105,9 @@ class Vectors(unittest.TestCase):
             ("renew", b"K"): lambda f: renew_payload(
                 raw(f["request"]), int(f["token"]), int(f["lease"]), raw(f["key"])
             ),
+            ("advance", b"V"): lambda f: advance_payload(
+                raw(f["request"]), int(f["token"]), int(f["number"]), int(f["time"]), raw(f["key"])
+            ),
             ("cancel", b"C"): lambda f: raw(f["request"]),
             ("ping", b"P"): lambda _: b"",
         }
@@ -114,6 +130,28 @@ class Vectors(unittest.TestCase):
                 self.assertEqual((frame.op, frame.id), (REPLIES[case["frame"].split()[0]], int(expected.pop("id", 0))))
                 self.assertEqual((describe(frame), data), (" ".join(expected.values()), b""))
 
+    def test_periods(self) -> None:
+        lines = [line.split() for line in (VECTORS / "periods.txt").read_text().splitlines() if line[:1].isalpha()]
+        self.assertTrue(lines)
+        for name, length, zone, clock, number, highest, text in lines:
+            with self.subTest(name), mock.patch("ticketing_client._periods.time", return_value=int(clock) / 1000):
+                for given, local in ((zone, "Pacific/Chatham"), (None, zone)):
+                    with local_zone(local):
+                        period = Period.check(int(length), given)
+                        self.assertEqual((period.number(None), period.highest()), (int(number), int(highest)))
+                        scheduled = datetime.fromisoformat(text.replace("Z", "+00:00"))
+                        self.assertEqual(period.number(scheduled), int(number))
+
+
+@contextmanager
+def local_zone(name: str) -> Iterator[None]:
+    try:
+        with mock.patch.dict(os.environ, TZ=name):
+            time.tzset()
+            yield
+    finally:
+        time.tzset()
+
 
 def describe_holder(holder: Holder) -> str:
     numbers = (holder.token, holder.slot, holder.limit, round(holder.age * 1000), int(holder.renews))
@@ -127,6 +165,8 @@ def describe(frame: Frame) -> str:
     if (state := frame.state) is not None:
         needs, holders = ",".join(key.encode().hex() for key in state.needs), map(describe_holder, state.holders)
         return f"{state.version.hex()} {state.holder_count} {state.waiting} {needs} {','.join(holders)}"
+    if checkpoint := frame.checkpoint:
+        return f"{checkpoint.number} {checkpoint.token} {checkpoint.time} {checkpoint.label.encode().hex()}"
     if frame.op == "A":
         return " ".join(map(str, GRANT.unpack(frame.payload))) + (f" {frame.slot}" if frame.slot else "")
     if frame.op in "SC":

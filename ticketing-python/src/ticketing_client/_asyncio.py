@@ -9,15 +9,18 @@ import sys
 import weakref
 from collections.abc import Awaitable, Coroutine, Generator, Iterator
 from contextlib import suppress
+from datetime import datetime, tzinfo
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast, overload
 
-from ._base import BaseClient, BaseTicket, acquiring, claim, querying
+from ._base import BaseClient, BaseTicket, acquiring, advancing, claim, querying
 from ._broker import Broker
 from ._client import Client, Ticket
 from ._driver import Driver, Question
 from ._lock import BaseLock, ExitMethod
-from ._requests import Acquire, Tell
+from ._once import NO_WORK, BaseOnce, Job, OnceOptions, OnceResult, PeriodOptions, Run
+from ._periods import Period
+from ._requests import Acquire, Advance, QueryOutcome, Tell
 from ._results import AcquireError, Loss, Rejected, Released, TicketingError, Timeout
 from ._runtime import now
 from ._scope import scoped_acquires
@@ -25,6 +28,11 @@ from ._state import KeyState
 from ._terms import Duration, Keys, Terms, seconds, wrong_type
 from ._uwsgi import is_uwsgi_master
 from ._watch import BaseWatch
+
+if TYPE_CHECKING:
+    from typing_extensions import ParamSpec, Unpack
+
+    P = ParamSpec("P")
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
@@ -42,15 +50,15 @@ def _has_finished(owner: Any) -> bool:
     return task is None or task.done()
 
 
-def _promise() -> tuple[asyncio.Future[Any], Tell[Any]]:
-    """Returns a future and a thread-safe function that completes it with a result or an error."""
+def _promise(raises: bool = True) -> tuple[asyncio.Future[Any], Tell[Any]]:
+    """Returns a future and a thread-safe function that completes it. Unless it `raises`, an error is its result."""
     loop = asyncio.get_running_loop()
     future: asyncio.Future[Any] = loop.create_future()
 
     def hear(outcome: object) -> None:
         if future.done():
             return
-        if isinstance(outcome, TicketingError):
+        if raises and isinstance(outcome, TicketingError):
             future.set_exception(outcome)
         else:
             future.set_result(outcome)
@@ -60,6 +68,11 @@ def _promise() -> tuple[asyncio.Future[Any], Tell[Any]]:
             loop.call_soon_threadsafe(hear, outcome)
 
     return future, tell
+
+
+def _wake(future: asyncio.Future[None]) -> None:
+    if not future.done():
+        future.set_result(None)
 
 
 def _ask(driver: Driver, question: Question[T | TicketingError]) -> asyncio.Future[T]:
@@ -101,6 +114,78 @@ class AsyncClient(BaseClient):
             raise wrong_type("work", "callable", work)
         acquires = scoped_acquires(key, min_work_budget, wait, lease, label, max_hold, limit, shared)
         return await (await self._acquire_any(acquires))._run(work)
+
+    @overload
+    def once(
+        self, key: str, number: int, work: Callable[[AsyncTicket], Awaitable[T]], **options: Unpack[OnceOptions]
+    ) -> Coroutine[Any, Any, OnceResult[T]]: ...
+
+    @overload
+    def once(self, key: str, number: int, **options: Unpack[OnceOptions]) -> AsyncOnce: ...
+
+    def once(self, key: str, number: int, work: Any = NO_WORK, **options: Any) -> object:
+        """Like `Client.once`, but runs `await work(ticket)` as `with_lock` does.
+
+        Work that is cancelled is not recorded, even if it returns. If the call is cancelled after the work has
+        returned, it records the number before it raises `CancelledError`.
+        """
+        job = Job(key, number, **options)
+        return AsyncOnce(self, job) if work is NO_WORK else self._run_once(job, work)
+
+    @overload
+    def once_per(
+        self,
+        key: str,
+        period: Duration,
+        work: Callable[[AsyncTicket], Awaitable[T]],
+        *,
+        at: datetime | float | None = None,
+        **options: Unpack[PeriodOptions],
+    ) -> Coroutine[Any, Any, OnceResult[T]]: ...
+
+    @overload
+    def once_per(self, key: str, period: Duration, **options: Unpack[PeriodOptions]) -> AsyncOnce: ...
+
+    def once_per(
+        self,
+        key: str,
+        period: Duration,
+        work: Any = NO_WORK,
+        *,
+        at: datetime | float | None = None,
+        zone: str | tzinfo | None = None,
+        **options: Any,
+    ) -> object:
+        """Like `Client.once_per`, but runs `await work(ticket)` as `once` does."""
+        job = Job(key, Period.check(period, zone), **options)
+        return AsyncOnce(self, job, at) if work is NO_WORK else self._run_once(job, work, at)
+
+    async def _run_once(
+        self, job: Job, work: Callable[[AsyncTicket], Awaitable[T]], at: datetime | float | None = None
+    ) -> OnceResult[T]:
+        async def steps(ticket: AsyncTicket) -> None:
+            if not run.is_due(await ticket._advance(run.read(ticket))):
+                return
+            if (advance := run.claim(ticket)) and not run.is_claimed(ticket, await ticket._advance(advance)):
+                return
+            value = await work(ticket)
+            if not ticket._call.cancelled() and (advance := run.record(ticket, value)):
+                reply = ticket._advance(advance)
+                while not reply.done():
+                    with suppress(asyncio.CancelledError):  # the scoped call raises it afterwards
+                        await asyncio.shield(reply)
+                run.recorded(ticket, reply.result())
+
+        if not callable(work):
+            raise wrong_type("work", "callable", work)
+        run = Run(job, at)
+        try:
+            ticket = await self._acquire_any(run.acquires())
+        except Timeout as error:
+            return run.blocked(error)
+        with run.holding():
+            await ticket._run(steps)
+        return run.result()
 
     def acquire(
         self,
@@ -199,7 +284,7 @@ class AsyncClient(BaseClient):
     async def holders(self, key: str, *, timeout: Duration = 5) -> KeyState:
         engine, query = self._engine, self._holders_query(key, timeout)
         try:
-            return await _ask(engine.driver, querying(query))
+            return cast(KeyState, await _ask(engine.driver, querying(query)))
         finally:
             engine.stop(query)
 
@@ -232,6 +317,8 @@ class AsyncTicket(BaseTicket):
     A garbage-collected ticket is released in the background, with an `UnreleasedTicketWarning`.
     """
 
+    _call: asyncio.Future[None]  # what the scoped call awaits while its work runs
+
     def release(self) -> asyncio.Future[Released]:
         """Starts releasing the lock immediately. The returned future resolves to the outcome within 5 s."""
         self._invalidate()
@@ -262,6 +349,11 @@ class AsyncTicket(BaseTicket):
         """
         self._on_lost(callback, asyncio.get_running_loop())
 
+    def _advance(self, advance: Advance) -> asyncio.Future[QueryOutcome]:
+        reply, tell = _promise(raises=False)
+        self._engine.driver.ask(advancing(advance), tell)
+        return reply
+
     async def _run(self, work: Callable[[AsyncTicket], Awaitable[T]]) -> T:
         async def run() -> T:
             self._enter(_current_owner())
@@ -270,14 +362,17 @@ class AsyncTicket(BaseTicket):
             finally:
                 self._invalidate()  # a later loss does not affect the work
 
+        # Cancelling the call cancels this future immediately, before either task runs again.
+        call = self._call = asyncio.get_running_loop().create_future()
         task = asyncio.ensure_future(run())
+        task.add_done_callback(lambda _: _wake(call))
         ended, tell = _promise()
         ended.add_done_callback(lambda _: ended.result() and task.cancel())
         self._watch(tell)
         cancelled = None
         while not task.done():
             try:
-                await asyncio.wait([task])
+                await (asyncio.wait([task]) if call.done() else call)
             except asyncio.CancelledError as error:  # noqa: PERF203
                 cancelled = error
                 task.cancel()
@@ -410,3 +505,28 @@ class AsyncLock(BaseLock[AsyncTicket]):
                 return await function(*args, **kwargs)
 
         return cast(F, locked)
+
+
+class AsyncOnce(BaseOnce[AsyncTicket]):
+    """A decorator, created by `AsyncClient.once` or `AsyncClient.once_per`."""
+
+    def __init__(self, client: AsyncClient, job: Job, at: object = None) -> None:
+        super().__init__(job, at)
+        self._client = client
+
+    def __call__(
+        self, function: Callable[P, Coroutine[Any, Any, T]]
+    ) -> Callable[P, Coroutine[Any, Any, OnceResult[T]]]:
+        """Returns a coroutine function that calls `function` if the job is due, and returns a `OnceResult`."""
+        if not inspect.iscoroutinefunction(function):
+            raise TypeError("function must be an `async def` without `yield`; use Client for regular functions")
+
+        @functools.wraps(function)
+        async def job(*args: P.args, **kwargs: P.kwargs) -> OnceResult[T]:
+            async def work(ticket: AsyncTicket) -> T:
+                with self._providing(ticket):
+                    return await function(*args, **kwargs)
+
+            return await self._client._run_once(self._job, work)
+
+        return job

@@ -20,7 +20,7 @@ from ._direct import Direct
 from ._driver import Driver, Question
 from ._holds import Hold
 from ._jobs import watch_owner
-from ._requests import Acquire, AcquireOutcome, Query, QueryOutcome, ReleaseOutcome, Tell
+from ._requests import Acquire, AcquireOutcome, Advance, Query, QueryOutcome, ReleaseOutcome, Tell
 from ._results import (
     AcquireError,
     Closed,
@@ -211,8 +211,12 @@ def acquiring(acquire: Acquire) -> Question[AcquireOutcome]:
     return lambda broker, _, tell: broker.acquire(acquire, tell)
 
 
-def querying(query: Query) -> Question[QueryOutcome]:
+def querying(query: Query) -> Question[Any]:
     return lambda broker, at, tell: broker.query(at, query, tell)
+
+
+def advancing(advance: Advance) -> Question[QueryOutcome]:
+    return lambda broker, at, tell: broker.advance(at, advance, tell)
 
 
 def claim(acquire: Acquire, outcome: Hold) -> Hold:

@@ -14,14 +14,26 @@ from typing import Callable, NamedTuple
 from ._channel import Failure, Kind, State
 from ._config import Config
 from ._extension import Extension
-from ._frames import BASE, SHARING, release_payload, take_frame
+from ._frames import BASE, release_payload, take_frame
 from ._holds import Hold, Holds
 from ._links import Links
 from ._outages import Outages
 from ._queries import Queries
 from ._releases import Releases, retry_pause
 from ._renewals import Renewals
-from ._requests import Acquire, AcquireOutcome, Link, Query, QueryOutcome, Release, ReleaseOutcome, Renewal, Tell
+from ._requests import (
+    Acquire,
+    AcquireOutcome,
+    Advance,
+    Link,
+    Query,
+    QueryOutcome,
+    Release,
+    ReleaseOutcome,
+    Renewal,
+    Tell,
+    unsupported,
+)
 from ._results import (
     AcquireError,
     Busy,
@@ -34,7 +46,6 @@ from ._results import (
     Rejected,
     Released,
     Timeout,
-    Unsupported,
 )
 from ._resuming import Resuming
 from ._sessions import ANSWER_TIMEOUT, Action, Sessions
@@ -123,12 +134,23 @@ class Broker:
         else:
             self.queries.start(query, tell)
 
+    def advance(self, now: float, advance: Advance, tell: Tell[QueryOutcome]) -> None:
+        """Repeats an advance until it is answered or its hold ends (ON-4)."""
+        hold = advance.hold
+        if self.is_closing:
+            hold.lose(Loss.CLOSED)
+        if not hold.remaining(now):
+            tell(hold.lost_error(hold.loss))
+            return
+        self.queries.start(advance, tell)
+        self.renewals.watch(now, hold, lambda loss: self.queries.finish(advance, hold.lost_error(loss)))
+
     def _refusal(self, features: int) -> AcquireError | None:
         if self._closing_until is not None:
             return Closed()
         if self.links.are_refused:
             return self.links.auth_error()
-        return Unsupported(features == SHARING) if features != BASE and self.config.base_protocol else None
+        return unsupported(features) if features != BASE and self.config.base_protocol else None
 
     def _capacity_refusal(self, acquire: Acquire) -> AcquireError | None:
         in_flight = len(self._acquires) + len(self.direct) + len(self.releases.backlog)
@@ -177,6 +199,9 @@ class Broker:
             self._closers.append(tell)
         if self._closing_until is None:
             self._closing_until = now + CLOSE_TIMEOUT
+            for hold in self.holds.snapshot():
+                if hold.terms.is_scoped:  # stops the work now, so that its release arrives before the client has closed
+                    hold.lose(Loss.CLOSED)
             self.queries.fail_all(Closed())
             for acquire in self.direct.copy():
                 if self.direct.pop(acquire, False):
@@ -186,9 +211,6 @@ class Broker:
                 if acquire.link is None:
                     self._fail(now, acquire, Closed())
                 acquire.fail(Indeterminate())
-            for hold in self.holds.snapshot():
-                if hold.terms.is_scoped:  # stops the work now, so that its release arrives before the client has closed
-                    hold.lose(Loss.CLOSED)
 
     def abandon(self, now: float, holds: list[Hold], release: bool) -> None:
         """Invalidates live tickets so that closing does not wait for them. Unless released, their leases expire."""
@@ -355,7 +377,7 @@ class Broker:
         while self._unsent and (found := self._route_acquire(now)):
             acquire, link = found
             if link is None:
-                self._end(acquire, Unsupported(acquire.features == SHARING))
+                self._end(acquire, unsupported(acquire.features))
             elif link.is_extended:
                 del self._unsent[acquire.owner]
                 self._resuming.adopt(acquire)

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from ._config import Config
-from ._frames import BASE, EXTENDED, FORWARDED, RESTRICTED, SELECTIONS, SHARING, select
+from ._frames import BASE, CHECKPOINTS, FORWARDED, RESTRICTED, SHARING, select, selection
 from ._probe import Probe
 from ._wire import ProtocolError, response, take_line
 
@@ -135,14 +135,13 @@ class Channel:
             if self.is_forwarded and line in (b"Eauth_failed", b"Eno_leader"):
                 return line[1:].decode()
             self.secret = config.secret.value
-            if self.wants_forwarding and not self.is_forwarded and select(line, FORWARDED):
+            if self.wants_forwarding and not self.is_forwarded and select(line, FORWARDED) == FORWARDED:
                 self.is_forwarded = True
-                self.write(response(self.secret, line, SELECTIONS[FORWARDED]))
+                self.write(response(self.secret, line, selection(FORWARDED)))
                 continue
-            self.features = BASE if config.base_protocol else select(line, SHARING, EXTENDED)
+            self.features = BASE if config.base_protocol else select(line, SHARING | CHECKPOINTS | RESTRICTED)
             self.is_extended = self.features != BASE
-            restricted = select(line, RESTRICTED) if self.is_extended else BASE
-            self.write(response(self.secret, line, SELECTIONS[self.features | restricted]))
+            self.write(response(self.secret, line, selection(self.features)))
             self.state, self.until, self.ready_at, self.failure = State.READY, None, now, None
             break
         return None

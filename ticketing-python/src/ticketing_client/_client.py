@@ -10,18 +10,26 @@ import threading
 import weakref
 from collections.abc import Iterator
 from contextlib import suppress
+from datetime import datetime, tzinfo
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast, overload
 
-from ._base import BaseClient, BaseTicket, acquiring, claim, querying, unwrap
+from ._base import BaseClient, BaseTicket, acquiring, advancing, claim, querying, unwrap
 from ._lock import BaseLock, ExitMethod
-from ._requests import Acquire
+from ._once import NO_WORK, BaseOnce, Job, OnceOptions, OnceResult, PeriodOptions, Run
+from ._periods import Period
+from ._requests import Acquire, Advance, QueryOutcome
 from ._results import AcquireError, Closed, Indeterminate, Loss, Rejected, Released, Timeout, Unconfirmed
 from ._runtime import Mailbox, active_gevent, now, thread_id
 from ._scope import Stop, scoped_acquires
 from ._state import KeyState
 from ._terms import Duration, Keys, Terms, seconds, wrong_type
 from ._watch import BaseWatch
+
+if TYPE_CHECKING:
+    from typing_extensions import ParamSpec, Unpack
+
+    P = ParamSpec("P")
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
@@ -81,17 +89,93 @@ class Client(BaseClient):
             LockLost: The hold ended before `work` did. Its `__cause__` is the exception of `work`, if any.
         """
         _check_eager("work", work)
-        ticket = self._acquire_any(scoped_acquires(key, min_work_budget, wait, lease, label, max_hold, limit, shared))
-        stop = Stop(ticket._hold)
+        acquires = scoped_acquires(key, min_work_budget, wait, lease, label, max_hold, limit, shared)
+        return self._acquire_any(acquires)._run(work)
+
+    @overload
+    def once(
+        self, key: str, number: int, work: Callable[[Ticket, threading.Event], T], **options: Unpack[OnceOptions]
+    ) -> OnceResult[T]: ...
+
+    @overload
+    def once(self, key: str, number: int, **options: Unpack[OnceOptions]) -> Once: ...
+
+    def once(self, key: str, number: int, work: Any = NO_WORK, **options: Any) -> object:
+        """Runs `work(ticket, stop)` as `with_lock` does, unless some client has recorded `number` or a higher one.
+
+        The number, from 1 to 2^53 - 1, is recorded when the work returns. If the work raises or its host dies, the
+        next caller runs it. With `at_most_once=True` the number is recorded first, so a failed run is not repeated.
+        The other options are `wait`, `lease`, `min_work_budget`, `max_hold` and `label`, which defaults to `host:pid`.
+        Without `work`, this returns a decorator.
+
+        Raises:
+            AcquireError: The work did not run, and nothing was recorded.
+            LockLost: The hold ended before the work could start or finish.
+            Unrecorded: The work returned, but the number may not be recorded.
+            NotRun: With `at_most_once`, the work did not run, but the number may be recorded.
+        """
+        job = Job(key, number, **options)
+        return Once(self, job) if work is NO_WORK else self._run_once(job, work)
+
+    @overload
+    def once_per(
+        self,
+        key: str,
+        period: Duration,
+        work: Callable[[Ticket, threading.Event], T],
+        *,
+        at: datetime | float | None = None,
+        **options: Unpack[PeriodOptions],
+    ) -> OnceResult[T]: ...
+
+    @overload
+    def once_per(self, key: str, period: Duration, **options: Unpack[PeriodOptions]) -> Once: ...
+
+    def once_per(
+        self,
+        key: str,
+        period: Duration,
+        work: Any = NO_WORK,
+        *,
+        at: datetime | float | None = None,
+        zone: str | tzinfo | None = None,
+        **options: Any,
+    ) -> object:
+        """Calls `once` with the start of the current period as the number. A decorator derives it at each call.
+
+        Args:
+            period: A whole number of seconds. Periods of up to an hour follow UTC, and longer ones the wall clock.
+                Weeks start on Monday.
+            at: The scheduled time, for a call that may be late enough to reach the next period. It is a `datetime`,
+                which is in `zone` if naive, or seconds since the Unix epoch.
+            zone: The scheduler's time zone, as an IANA name or a `tzinfo`. The default is the local zone.
+
+        Raises:
+            ClockAhead: The checkpoint is in the future, so some host's clock or zone is wrong.
+        """
+        job = Job(key, Period.check(period, zone), **options)
+        return Once(self, job, at) if work is NO_WORK else self._run_once(job, work, at)
+
+    def _run_once(
+        self, job: Job, work: Callable[[Ticket, threading.Event], T], at: datetime | float | None = None
+    ) -> OnceResult[T]:
+        def steps(ticket: Ticket, stop: threading.Event) -> None:
+            if not run.is_due(ticket._advance(run.read(ticket))):
+                return
+            if (advance := run.claim(ticket)) and not run.is_claimed(ticket, ticket._advance(advance)):
+                return
+            if advance := run.record(ticket, _finished(work(ticket, stop))):
+                run.recorded(ticket, ticket._advance(advance))
+
+        _check_eager("work", work)
+        run = Run(job, at)
         try:
-            ticket._enter(_current_owner())
-            ticket._watch(lambda _: stop.set())
-            result = _finished(work(ticket, stop))
-        except BaseException as error:
-            ticket._leave(stop, error)
-            raise
-        ticket._leave(stop, None)
-        return result
+            ticket = self._acquire_any(run.acquires())
+        except Timeout as error:
+            return run.blocked(error)
+        with run.holding():
+            ticket._run(steps)
+        return run.result()
 
     def acquire(
         self,
@@ -224,7 +308,7 @@ class Client(BaseClient):
         """
         engine, query = self._engine, self._holders_query(key, timeout)
         try:
-            return unwrap(engine.driver.wait(querying(query), Closed()))
+            return cast(KeyState, unwrap(engine.driver.wait(querying(query), Closed())))
         finally:
             engine.stop(query)
 
@@ -306,6 +390,21 @@ class Ticket(BaseTicket):
         Any exception is logged. `sys.exit()` exits the program, unless the reason is `Loss.CLOSED`.
         """
         self._on_lost(callback, None)
+
+    def _run(self, work: Callable[[Ticket, threading.Event], T]) -> T:
+        stop = Stop(self._hold)
+        try:
+            self._enter(_current_owner())
+            self._watch(lambda _: stop.set())
+            result = _finished(work(self, stop))
+        except BaseException as error:
+            self._leave(stop, error)
+            raise
+        self._leave(stop, None)
+        return result
+
+    def _advance(self, advance: Advance) -> QueryOutcome:
+        return self._engine.driver.wait(advancing(advance), Closed())
 
     def _leave(self, stop: Stop, error: BaseException | None) -> None:
         try:
@@ -396,3 +495,25 @@ class Lock(BaseLock[Ticket]):
             return _finished(result)
 
         return cast(F, locked)
+
+
+class Once(BaseOnce[Ticket]):
+    """A decorator, created by `Client.once` or `Client.once_per`."""
+
+    def __init__(self, client: Client, job: Job, at: object = None) -> None:
+        super().__init__(job, at)
+        self._client = client
+
+    def __call__(self, function: Callable[P, T]) -> Callable[P, OnceResult[T]]:
+        """Returns a function that calls `function` if the job is due, and returns a `OnceResult`."""
+        _check_eager("function", function)
+
+        @functools.wraps(function)
+        def job(*args: P.args, **kwargs: P.kwargs) -> OnceResult[T]:
+            def work(ticket: Ticket, _: threading.Event) -> T:
+                with self._providing(ticket):
+                    return function(*args, **kwargs)
+
+            return self._client._run_once(self._job, work)
+
+        return job

@@ -2,22 +2,45 @@
 
 from __future__ import annotations
 
+from typing import Callable
+
 from ._frames import EXTENDED, Frame
 from ._links import Links
 from ._queries import Queries
 from ._releases import Releases, retry_pause
 from ._renewals import Renewals
 from ._requests import Acquire, Link, Query, Release, Renewal, Request, Sent
-from ._results import AcquireError, AcquireStorageFailed, Forbidden, Rejected, StorageFailed
+from ._results import (
+    AcquireError,
+    AcquireStorageFailed,
+    Forbidden,
+    NoStateDir,
+    Rejected,
+    StorageFailed,
+    TooManyCheckpoints,
+)
 from ._resuming import Resuming
 from ._wire import ProtocolError
 
-_REPLIES = {b"A": "AQTBFUSIME", b"G": "AQTBFUSIME", b"R": "RNIME", b"K": "KNBIME", b"C": "CIME", b"O": "OTBIME"}
+_REPLIES = {
+    b"A": "AQTBFUSIME",
+    b"G": "AQTBFUSIME",
+    b"R": "RNIME",
+    b"K": "KNBIME",
+    b"C": "CIME",
+    b"O": "OTBIME",
+    b"V": "VNIME",
+}
+_ERRORS: dict[str, Callable[[], AcquireError]] = {
+    "storage_failed": AcquireStorageFailed,
+    "no_state_dir": NoStateDir,
+    "too_many_checkpoints": TooManyCheckpoints,
+}
 
 
 def _error(request: Request, reason: str) -> AcquireError:
-    if reason == "storage_failed":
-        return AcquireStorageFailed()
+    if reason in _ERRORS:
+        return _ERRORS[reason]()
     if reason != "forbidden":
         return Rejected(reason)
     if isinstance(request, Release):

@@ -1,4 +1,4 @@
-"""Encoding and decoding of the extended protocol. Clause ids refer to EXTENSION.md and SHARING.md in conformance."""
+"""Encoding and decoding of the extended protocol. Clause ids refer to the specifications in conformance."""
 
 from __future__ import annotations
 
@@ -6,23 +6,16 @@ import base64
 import re
 import struct
 
-from ._state import Blocker, Holder, KeyState
+from ._state import Blocker, Checkpoint, Holder, KeyState
 from ._wire import ProtocolError, is_address, is_key
 
 MAX_BODY = 2304
 MAX_ATTEMPT = 65535
 MAX_KEYS = 16  # XA-8
 MAX_LABEL = 128
-# Feature masks (XN-4, XP-2, SH-10, XC-2), and the suffix of the handshake response that selects each.
-BASE, EXTENDED, FORWARDED, SHARING, RESTRICTED = 0b000, 0b001, 0b011, 0b101, 0b1001
-SELECTIONS = {
-    BASE: b"",
-    EXTENDED: b" AB",
-    FORWARDED: b" AD",
-    SHARING: b" AF",
-    RESTRICTED: b" AJ",
-    SHARING | RESTRICTED: b" AN",
-}
+MAX_NUMBER = 2**53 - 1  # CP-1
+# Feature masks (XN-4, XP-2, SH-10, XC-2, CP-7).
+BASE, EXTENDED, FORWARDED, SHARING, RESTRICTED, CHECKPOINTS = 0b0, 0b1, 0b11, 0b101, 0b1001, 0b10001
 
 _OFFER = re.compile(rb"sha256 Tkt-Ext_([A-Za-z0-9_-]{2})[A-Za-z0-9_-]{33}")
 _HEADER = struct.Struct(">cHQ")
@@ -32,14 +25,17 @@ GRANT = struct.Struct(">QI")
 _BLOCKED = struct.Struct(">HIB")
 _STATE = struct.Struct(">16sHIB")
 _HOLDER = struct.Struct(">QHHQB")
+_CHECKPOINT = struct.Struct(">QQQ")
 
 # The body length of each reply, or None if it varies.
 _LENGTHS: dict[str, int | None] = {
     **dict.fromkeys("TBFURKNPI", 8),
     **dict.fromkeys("MEL"),
     **{"A": 20, "Q": 24, "S": 12, "C": 9},
+    **{"G": 22, "D": None, "O": None, "V": None},
 }
-_SHARING_LENGTHS = {**_LENGTHS, "G": 22, "D": None, "O": None}
+# The replies that need a feature besides the extension.
+_FEATURES = {"G": SHARING, "D": SHARING, "O": SHARING, "V": CHECKPOINTS}
 
 
 class Frame:
@@ -51,16 +47,22 @@ class Frame:
     slot = 0
     blocker: Blocker | None = None
     state: KeyState | None = None  # of an `O` reply, which does not repeat the key
+    checkpoint: Checkpoint | None = None  # of a `V` reply
 
     def __init__(self, op: str, number: int, payload: bytes) -> None:
         self.op, self.id, self.payload = op, number, payload
 
 
-def select(challenge: bytes, *preferences: int) -> int:
-    """Returns the first feature mask in `preferences` that the challenge offers, or `BASE` (XN-1, XN-4)."""
+def select(challenge: bytes, wanted: int) -> int:
+    """Returns the features in `wanted` that the challenge offers, or `BASE` (XN-1, XN-4)."""
     match = _OFFER.fullmatch(challenge)
     offered = base64.urlsafe_b64decode(b"AA" + match[1])[2] if match else BASE
-    return next((features for features in preferences if offered & features == features), BASE)
+    return offered & wanted if offered & EXTENDED else BASE
+
+
+def selection(features: int) -> bytes:
+    """Returns the suffix of the handshake response that selects `features` (XN-2)."""
+    return b" " + base64.urlsafe_b64encode(features.to_bytes(3, "big"))[2:] if features else b""
 
 
 def encode(op: bytes, number: int, payload: bytes = b"") -> bytes:
@@ -101,16 +103,20 @@ def query_payload(wait: int, key: bytes, version: bytes) -> bytes:
     return struct.pack(">HB", wait, len(key)) + key + version
 
 
+def advance_payload(request_id: bytes, token: int, number: int, time: int, key: bytes) -> bytes:
+    return struct.pack(">16sQQQB", request_id, token, number, time, len(key)) + key
+
+
 def take_frame(buffer: bytearray, features: int) -> Frame | None:
     """Removes and returns the first reply in `buffer`, if it is complete. `features` is the connection's mask."""
     if not buffer:
         return None
-    op, lengths = chr(buffer[0]), _SHARING_LENGTHS if features == SHARING else _LENGTHS
-    if op not in lengths:
+    op = chr(buffer[0])
+    if op not in _LENGTHS or (op in _FEATURES and _FEATURES[op] & ~features):
         raise ProtocolError(f"unknown op {op!r}")
     if len(buffer) < 3:
         return None
-    end, expected = 3 + (buffer[1] << 8 | buffer[2]), lengths[op]
+    end, expected = 3 + (buffer[1] << 8 | buffer[2]), _LENGTHS[op]
     start = 3 if op == "L" else 11
     if not start <= end <= 3 + MAX_BODY or expected not in (None, end - 3):
         raise ProtocolError(f"invalid length {end - 3} in {op!r} reply")
@@ -121,9 +127,9 @@ def take_frame(buffer: bytearray, features: int) -> Frame | None:
     if not (number or op in "EL") or (op in "AGCEML" and not _is_valid(op, payload)):
         raise ProtocolError(f"malformed {op!r} reply")
     frame = Frame(op, number, payload)
-    if op in "GDO":
+    if op in _FEATURES:
         try:
-            _decode_sharing(frame)
+            _decode(frame)
         except (ValueError, IndexError, struct.error):
             raise ProtocolError(f"malformed {op!r} reply") from None
     return frame
@@ -141,11 +147,17 @@ def _is_valid(op: str, payload: bytes) -> bool:
     return True
 
 
-def _decode_sharing(frame: Frame) -> None:
-    """Decodes the fields of a `G`, `D` or `O` reply (SH-11)."""
+def _decode(frame: Frame) -> None:
+    """Decodes the fields of a `G`, `D`, `O` or `V` reply (SH-11, CP-8)."""
     payload = frame.payload
     if frame.op == "G":
         frame.op, frame.payload, frame.slot = "A", payload[:-2], int.from_bytes(payload[-2:], "big")
+    elif frame.op == "V":
+        number, token, time = _CHECKPOINT.unpack_from(payload)
+        label, at = _field(payload, _CHECKPOINT.size)
+        if max(number, time) > MAX_NUMBER or len(label) > MAX_LABEL or at != len(payload):
+            raise ValueError("invalid checkpoint")
+        frame.checkpoint = Checkpoint(number, token, label.decode(), time)
     elif frame.op == "D":
         key, at = _key(payload, 0)
         holds, waiters, flags = _BLOCKED.unpack_from(payload, at)

@@ -7,9 +7,9 @@ from collections.abc import Collection, Iterator
 
 from ._channel import NO_CHALLENGE, Failure, Kind, State
 from ._config import Config, secret_hint
-from ._frames import EXTENDED, SHARING
-from ._requests import Acquire, Link, Query
-from ._results import AcquireError, Auth, Protocol, Timeout, Unavailable, Unsupported
+from ._frames import EXTENDED
+from ._requests import Acquire, Link, Query, unsupported
+from ._results import AcquireError, Auth, Protocol, Timeout, Unavailable
 from ._timers import Timers
 
 RENEGOTIATE_AGE = 1.0  # XN-3, SH-10
@@ -130,13 +130,13 @@ class Links:
     def any_lacks(self, features: int) -> bool:
         return any(not link.supports(features) for link in self._ready())
 
-    def has_lost_sharing(self, now: float, request: Acquire | Query) -> bool:
+    def has_lost_features(self, now: float, request: Acquire | Query) -> bool:
         """Renegotiates for a request that was supported before. Returns whether to fail it as unsupported.
 
         A restarted node may offer a lower feature level until it has caught up, so only a lasting downgrade counts.
         """
-        self.replace_lacking(now, SHARING)
-        if not self.lacks(SHARING):
+        self.replace_lacking(now, request.features)
+        if not self.lacks(request.features):
             return False
         request.lacking_since = min(request.lacking_since, now)
         return now >= request.lacking_since + DOWNGRADE_TIMEOUT
@@ -277,7 +277,7 @@ class Links:
                 return self.auth_error()
             return self.redirect_timeout(request.sent_away)
         if is_any_ready and not any(link.supports(request.features) for link in self._links):
-            return Unsupported(request.features == SHARING)
+            return unsupported(request.features)
         if is_any_ready:
             return Timeout()
         if any(failure.kind is Kind.REDIRECTED for failure in failures):

@@ -1,4 +1,4 @@
-"""Queries for the holders of a key (WA)."""
+"""Queries for the holders of a key (WA), and advances of its checkpoint (CP)."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ import dataclasses
 import math
 from collections import deque
 
-from ._frames import SHARING, Frame, query_payload
+from ._frames import Frame
 from ._links import Links
 from ._outages import REPEAT
 from ._releases import retry_pause
-from ._requests import Query, QueryOutcome, Tell
-from ._results import AcquireError, Closed, Timeout, Unavailable, Unsupported
+from ._requests import Advance, Query, QueryOutcome, Tell, unsupported
+from ._results import AcquireError, Closed, Loss, Timeout, Unavailable
 from ._timers import Timers
 
 BUSY_PAUSE = 1.0
@@ -41,25 +41,29 @@ class Queries:
             self._timers.wake(query.deadline, query)
 
     def transmit(self, now: float) -> None:
-        while self.due and (link := self._links.route_extended(features=SHARING)):
-            query = next(iter(self.due))
-            del self.due[query]
-            query.latest = link.request(now, query, b"O", query_payload(query.wait, query.key, query.version))
-            query.lacking_since = math.inf
-        if self.due and self._links.any_lacks(SHARING):
-            for query in list(self.due):
-                if self._is_unsupported(now, query):
-                    self.finish(query, Unsupported(sharing=True))
+        for query in list(self.due):
+            if link := self._links.route_extended(features=query.features):
+                del self.due[query]
+                query.latest = link.request(now, query, *query.next_copy())
+                query.lacking_since = math.inf
+            elif not self._links.any_lacks(query.features):
+                return
+            elif self._is_unsupported(now, query):
+                self.finish(query, unsupported(query.features))
 
     def _is_unsupported(self, now: float, query: Query) -> bool:
-        if query.version or query.sent_away:
-            return self._links.has_lost_sharing(now, query)
-        self._links.replace_lacking(now, SHARING, query.started)
-        return self._links.lacks(SHARING)
+        if query.was_supported:
+            return self._links.has_lost_features(now, query)
+        self._links.replace_lacking(now, query.features, query.started)
+        return self._links.lacks(query.features)
 
     def handle_reply(self, now: float, query: Query, frame: Frame) -> None:
         if frame.state is not None:
             self.finish(query, dataclasses.replace(frame.state, key=query.key.decode()))
+        elif frame.checkpoint:
+            self.finish(query, frame.checkpoint)
+        elif isinstance(query, Advance):
+            query.hold.lose(Loss.NOT_HELD)  # the hold's watcher finishes the advance
         elif frame.op == "B":
             # A query without a wait does not count towards the server's limit, so the watcher can still poll.
             query.latest, query.sent_away, query.wait = None, None, 0
@@ -91,7 +95,7 @@ class Queries:
             if query.latest and not query.sent_away:
                 query.sent_away = f"{query.latest.link.address}: no reply"
             error = self._links.why_unsent(query)
-            self.finish(query, Unavailable("no connection accepted the query") if type(error) is Timeout else error)
+            self.finish(query, Unavailable("no connection accepted the request") if type(error) is Timeout else error)
         elif now >= query.pauses_until and query.latest is None:
             self.due[query] = None
 

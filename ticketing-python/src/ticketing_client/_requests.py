@@ -8,10 +8,19 @@ from contextlib import suppress
 from typing import Callable, TypeVar, Union
 
 from ._channel import Channel
-from ._frames import MAX_ATTEMPT, SHARING, acquire_payload, acquire_request, encode
+from ._frames import (
+    CHECKPOINTS,
+    MAX_ATTEMPT,
+    SHARING,
+    acquire_payload,
+    acquire_request,
+    advance_payload,
+    encode,
+    query_payload,
+)
 from ._holds import DRIFT, Hold
-from ._results import AcquireError, Released, TicketingError
-from ._state import Blocker, KeyState
+from ._results import AcquireError, Released, TicketingError, Unsupported
+from ._state import Blocker, Checkpoint, KeyState
 from ._terms import Terms
 
 T = TypeVar("T")
@@ -27,10 +36,15 @@ TRY_TIMEOUT = 5.0  # of a wait of 0, for connecting and the round trip (CA-6)
 EXTENDED_GRACE = 0.5  # the most time for a reply after a deadline that has moved
 PAUSE = 0.5  # a timer that is this late shows that the process was not running
 RESUME_TIME = 1.0
+ADVANCE_TIMEOUT = 60.0  # ON-4
 
 AcquireOutcome = Union[Hold, AcquireError]
 ReleaseOutcome = Union[Released, AcquireError]
-QueryOutcome = Union[KeyState, AcquireError]
+QueryOutcome = Union[KeyState, Checkpoint, TicketingError]
+
+
+def unsupported(features: int) -> Unsupported:
+    return Unsupported(sharing=features == SHARING, checkpoints=features == CHECKPOINTS)
 
 
 class Deadlined:
@@ -71,7 +85,7 @@ class Acquire(Deadlined):
     blocker: Blocker | None = None  # explains a timeout
     wait_ends_at = 0.0  # the earliest time at which the server times out the latest copy
     explain_at = math.inf  # when to query for the blocker
-    lacking_since = math.inf  # see `Links.has_lost_sharing`
+    lacking_since = math.inf  # see `Links.has_lost_features`
 
     def __init__(self, terms: Terms, now: float, exact_deadline: float | None = None) -> None:
         self.terms, self.started, self.features = terms, now, terms.features
@@ -211,7 +225,30 @@ class Query(Deadlined):
         self.pauses = 0
         self.pauses_until = 0.0
         self.sent_away: str | None = None  # why the previous copy got no result
-        self.lacking_since = math.inf  # see `Links.has_lost_sharing`
+        self.lacking_since = math.inf  # see `Links.has_lost_features`
+
+    @property
+    def was_supported(self) -> bool:
+        """Whether a server has offered the request's features before."""
+        return bool(self.version or self.sent_away)
+
+    def next_copy(self) -> tuple[bytes, bytes]:
+        """Returns the op and payload to send."""
+        return b"O", query_payload(self.wait, self.key, self.version)
+
+
+class Advance(Query):
+    """An advance of a hold's checkpoint. It is repeated like a query, because a repeat is harmless (CP-2)."""
+
+    features = CHECKPOINTS
+    was_supported = True  # by the connection that carried the acquire
+
+    def __init__(self, hold: Hold, now: float, number: int, time: int) -> None:
+        super().__init__(hold.key, now, timeout=ADVANCE_TIMEOUT)
+        self.hold, self.number, self.time = hold, number, time
+
+    def next_copy(self) -> tuple[bytes, bytes]:
+        return b"V", advance_payload(self.hold.request_id, self.hold.token, self.number, self.time, self.key)
 
 
 Request = Union[Acquire, Release, Renewal, Query]

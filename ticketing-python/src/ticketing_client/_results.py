@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import enum
+import shlex
 from typing import Any
 
-from ._state import Blocker
+from ._state import Blocker, Checkpoint
 
 
 class Released(enum.Enum):
@@ -92,8 +93,44 @@ class Unconfirmed(TicketingError):
         super().__init__(f"renewal not confirmed: {why}; retry while the ticket is valid")
 
 
+class _UncertainRun(TicketingError):
+    _WHAT: str
+
+    def __init__(self, key: str, number: int, cause: TicketingError | None = None) -> None:
+        super().__init__(f"job {key!r}, number {number}, {self._WHAT}" + (f": {cause}" if cause else ""))
+        self.key, self.number, self.__cause__ = key, number, cause
+
+
+class Unrecorded(_UncertainRun):
+    """A job's work returned, but its number may not be recorded. The `__cause__` says why.
+
+    If the cause is `LockLost`, the work may have returned early because it was told to stop.
+    """
+
+    _WHAT = "ran but may not be recorded, so the next call may run it again"
+
+
+class NotRun(_UncertainRun):
+    """With `at_most_once`, the work did not start, but its number may be recorded. The `__cause__` says why."""
+
+    _WHAT = "did not run but may be recorded, so later calls may skip it; check `ticketing checkpoints list`"
+
+
+class ClockAhead(TicketingError):
+    """The checkpoint of `once_per` is in the future, so some host's clock or zone is wrong. The work did not run."""
+
+    def __init__(self, key: str, checkpoint: Checkpoint) -> None:
+        word = shlex.quote(key) if key.isprintable() else repr(key)
+        super().__init__(
+            f"checkpoint {checkpoint.number} of job {key!r}, set by {checkpoint.label!r}, is over a period ahead of "
+            f"this host's clock; fix the wrong clock or zone, and if it was that holder's, run "
+            f"`ticketing checkpoints forget {word}`"
+        )
+        self.key, self.checkpoint = key, checkpoint
+
+
 class AcquireError(TicketingError):
-    """An acquire failed to produce a ticket. `holders` and `watch` raise the subclasses that apply to them."""
+    """An acquire failed to produce a ticket. `holders`, `watch` and `once` raise the subclasses that apply to them."""
 
     is_certain = True
     """Whether it is certain that no lock is held, apart from a grant that is already being released."""
@@ -120,12 +157,12 @@ class Unavailable(Timeout):
 class Unsupported(AcquireError):
     """The call needs a protocol feature that the servers do not offer. No lock was taken."""
 
-    def __init__(self, sharing: bool = False) -> None:
-        what = (
-            "limit, shared, holders and watch need servers that support sharing and watching"
-            if sharing
-            else "renewal, labels and key sets need the extended protocol"
-        )
+    def __init__(self, sharing: bool = False, checkpoints: bool = False) -> None:
+        what = "renewal, labels and key sets need the extended protocol"
+        if sharing:
+            what = "limit, shared, holders and watch need servers that support sharing and watching"
+        elif checkpoints:
+            what = "once and once_per need servers that support checkpoints"
         super().__init__(f"{what}; upgrade every server and do not force the base protocol")
 
 
@@ -149,6 +186,13 @@ class InvalidLimit(AcquireError, ValueError):
 
     def __init__(self, why: str) -> None:
         super().__init__(f"invalid limit: {why}")
+
+
+class InvalidJob(AcquireError, ValueError):
+    """The number, period, zone or scheduled time of a job is invalid. Nothing was sent."""
+
+    def __init__(self, why: str) -> None:
+        super().__init__(f"invalid job: {why}")
 
 
 class Busy(AcquireError):
@@ -263,6 +307,23 @@ class Forbidden(Rejected):
         what = f"at least one of the keys {names}" if len(keys) > 1 else names or "every key of the lock"
         advice = "check its key prefixes on the server, and whether it is read-only"
         self.args = (f"forbidden: the credential does not cover {what}; {advice}",)
+
+
+class NoStateDir(Rejected):
+    """The server has nowhere to store checkpoints. The work did not run."""
+
+    def __init__(self) -> None:
+        super().__init__("no_state_dir")
+        self.args = ("the server has nowhere to store checkpoints; start it with --state-dir",)
+
+
+class TooManyCheckpoints(Rejected):
+    """The key has no checkpoint yet, and the server is at its limit. The work did not run."""
+
+    def __init__(self) -> None:
+        super().__init__("too_many_checkpoints")
+        advice = "raise --max-checkpoints, or remove unused ones with `ticketing checkpoints forget`"
+        self.args = (f"the server has too many checkpoints to add one; {advice}",)
 
 
 class Protocol(AcquireError):

@@ -10,8 +10,8 @@ from ._holds import DRIFT, Hold, Holds
 from ._links import Links
 from ._queries import Queries
 from ._releases import BACKGROUND_TIMEOUT, SECOND_TRY, Releases, retry_pause
-from ._requests import TRY_TIMEOUT, Acquire, Query, QueryOutcome, Sent
-from ._results import AcquireError, Busy, Indeterminate, InsufficientLease, Timeout, Unsupported
+from ._requests import TRY_TIMEOUT, Acquire, Query, QueryOutcome, Sent, unsupported
+from ._results import AcquireError, Busy, Indeterminate, InsufficientLease, Timeout
 from ._state import KeyState, find_blocker
 from ._timers import Timers
 
@@ -68,7 +68,7 @@ class Resuming:
         self._timers.wake(acquire.answer_by, acquire)
 
     def transmit(self, now: float) -> None:
-        stalled: dict[Acquire, None] = {}  # those that need sharing, which must not hold up the others
+        stalled: dict[Acquire, None] = {}  # those that need a missing feature, which must not hold up the others
         while self.due:
             acquire = next(iter(self.due))
             self.excuse_pause(now, acquire)
@@ -77,12 +77,12 @@ class Resuming:
                 continue
             features = acquire.features | EXTENDED if acquire.cancel_until is None else EXTENDED
             link = self._links.route_extended(acquire.latest.link if acquire.latest else None, features)
-            if link is None and not (features == SHARING and self._links.any_lacks(SHARING)):
+            if link is None and not (features != EXTENDED and self._links.any_lacks(features)):
                 break
             del self.due[acquire]
             if link is None:
-                if self._links.has_lost_sharing(now, acquire):
-                    self.give_up(now, acquire, Unsupported(sharing=True))
+                if self._links.has_lost_features(now, acquire):
+                    self.give_up(now, acquire, unsupported(features))
                 else:
                     stalled[acquire] = None
             elif acquire.cancel_until is None:

@@ -7,6 +7,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import suppress
 
+from ._frames import BASE
 from ._holds import Hold
 from ._requests import TRY_TIMEOUT, Acquire
 from ._runtime import Mailbox, now
@@ -22,6 +23,7 @@ def scoped_acquires(
     max_hold: Duration | None,
     limit: int | None,
     shared: bool,
+    features: int = BASE,
 ) -> Iterator[Acquire]:
     """Yields the acquires to attempt until one does not time out.
 
@@ -29,7 +31,7 @@ def scoped_acquires(
     than the timeout of a try starts with one, and therefore never does worse than no wait.
     """
     terms = Terms.check(key, min_work_budget, wait, lease, 1, False, label, True, max_hold, False, limit, shared)
-    terms, exact = terms._replace(is_scoped=True), seconds("wait", wait)
+    terms, exact = terms._replace(is_scoped=True, features=terms.features | features), seconds("wait", wait)
     deadline = now() + exact
     tries_first = exact < TRY_TIMEOUT
     if tries_first:

@@ -1,4 +1,4 @@
-"""Descriptions of a key and its holders, as a server reports them."""
+"""Descriptions of a key, its holders and its checkpoint, as a server reports them."""
 
 from __future__ import annotations
 
@@ -84,6 +84,20 @@ class Blocker:
             name = repr(holder.label) if holder.label else "one without a label"
             return f"has {self.holder_count} holders, including {name} {details}"
         return f"is held by {holder.label!r} {details}" if holder.label else f"is held {details}"
+
+
+@dataclass(frozen=True)
+class Checkpoint:
+    """The durable record of a job's latest run."""
+
+    number: int
+    """The highest number that was recorded."""
+    token: int
+    """The fencing token of the hold that recorded it, or 0 if it was imported."""
+    label: str
+    """The label of that hold."""
+    time: int
+    """When it was recorded, in seconds since the Unix epoch on that holder's clock, or 0 if unknown."""
 
 
 def find_blocker(states: list[KeyState]) -> Blocker | None:

@@ -1,0 +1,250 @@
+"""The rules of `once` and `once_per` (ON), which the blocking and asyncio clients share."""
+
+from __future__ import annotations
+
+import enum
+import os
+import socket
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import asdict, dataclass
+from datetime import datetime, tzinfo
+from typing import Any, Generic, TypedDict, TypeVar
+
+from ._base import BaseTicket, Handle
+from ._frames import CHECKPOINTS, MAX_LABEL, MAX_NUMBER
+from ._periods import Period
+from ._requests import Acquire, Advance, QueryOutcome
+from ._results import ClockAhead, InvalidJob, LockLost, NotRun, TicketingError, Timeout, Unavailable, Unrecorded
+from ._runtime import log, now
+from ._scope import scoped_acquires
+from ._state import Blocker, Checkpoint
+from ._terms import Duration, Terms, wrong_type
+
+T = TypeVar("T")
+K = TypeVar("K", bound=BaseTicket)
+
+NO_WORK = object()
+"""Selects the decorator. `None` is refused instead, because it is usually the result of calling the work by mistake."""
+
+
+class OnceStatus(str, enum.Enum):
+    """What a call of `once` or `once_per` did."""
+
+    RAN = "ran"
+    """This call ran the work, and the number is recorded."""
+    ALREADY_DONE = "already_done"
+    """This number or a higher one was already recorded."""
+    RUNNING_ELSEWHERE = "running_elsewhere"
+    """The lock did not become free within `wait`. The work may still fail there."""
+
+
+@dataclass(frozen=True)
+class OnceResult(Generic[T]):
+    """The result of `once` or `once_per`."""
+
+    status: OnceStatus
+    number: int
+    """The number that this call was for."""
+    value: T | None = None
+    """The result of the work, if this call ran it."""
+    checkpoint: Checkpoint | None = None
+    """The key's checkpoint, unless the work is running elsewhere."""
+    blocker: Blocker | None = None
+    """The holder of the lock, if the work is running elsewhere and a server reported it."""
+
+    def __json__(self) -> dict[str, Any]:
+        """Lets Celery store the result of a decorated task."""
+        return {
+            **vars(self),
+            "checkpoint": self.checkpoint and asdict(self.checkpoint),
+            "blocker": self.blocker and asdict(self.blocker),
+        }
+
+
+class OnceOptions(TypedDict, total=False):
+    wait: Duration
+    lease: Duration
+    min_work_budget: Duration
+    label: str | None
+    max_hold: Duration | None
+    at_most_once: bool
+
+
+class PeriodOptions(OnceOptions, total=False):
+    zone: str | tzinfo | None
+
+
+class Job:
+    """The validated arguments of `once` or `once_per`."""
+
+    def __init__(
+        self,
+        key: str,
+        numbering: int | Period,
+        *,
+        wait: Duration = 0,
+        lease: Duration = 30,
+        min_work_budget: Duration = 0,
+        label: str | None = None,
+        max_hold: Duration | None = None,
+        at_most_once: bool = False,
+        **others: object,
+    ) -> None:
+        if not isinstance(key, str) or others.keys() & {"limit", "shared"}:
+            raise TypeError("a job needs an exclusive lock on one key; pass a str as key, and omit limit and shared")
+        if others:
+            raise TypeError(f"unexpected keyword argument {next(iter(others))!r}")
+        if not isinstance(at_most_once, bool):
+            raise wrong_type("at_most_once", "a bool", at_most_once)
+        if not isinstance(numbering, Period):
+            if not isinstance(numbering, int) or isinstance(numbering, bool):
+                raise wrong_type("number", "an int", numbering)
+            if not 1 <= numbering <= MAX_NUMBER:
+                raise InvalidJob(f"number is {numbering}; it must be between 1 and 2^53 - 1")
+        Terms.check(key, min_work_budget, wait, lease, 1, False, label, True, max_hold)
+        self.key, self.numbering, self.at_most_once = key, numbering, at_most_once
+        self._budget, self._wait, self._lease = min_work_budget, wait, lease
+        self._label, self._max_hold = label, max_hold
+
+    def acquires(self) -> Iterator[Acquire]:
+        # The default label is computed for each call, because a decorator outlives a fork.
+        label = self._label or f"{socket.gethostname()[: MAX_LABEL // 2]}:{os.getpid()}"
+        return scoped_acquires(
+            self.key, self._budget, self._wait, self._lease, label, self._max_hold, None, False, CHECKPOINTS
+        )
+
+
+class Run:
+    """One call of a job. It decides each step, and the client performs the step under the lock.
+
+    The outcome is stored instead of raised, so that the scoped call cannot replace it with `LockLost`.
+    """
+
+    def __init__(self, job: Job, at: datetime | float | None) -> None:
+        self._job, self._is_sent = job, False
+        self._number = job.numbering.number(at) if isinstance(job.numbering, Period) else job.numbering
+        self._checkpoint: Checkpoint | None = None
+        self._value: object = None
+        self._outcome: OnceResult[Any] | TicketingError | None = None
+
+    def acquires(self) -> Iterator[Acquire]:
+        for acquire in self._job.acquires():
+            yield acquire
+            self._is_sent |= acquire.attempt > 0
+
+    def blocked(self, error: Timeout) -> OnceResult[Any]:
+        """Returns the result for an acquire that timed out, or raises `error` if no holder was the cause."""
+        if isinstance(error, Unavailable) or not self._is_sent:
+            raise error
+        self._outcome = OnceResult(OnceStatus.RUNNING_ELSEWHERE, self._number, blocker=error.blocker)
+        return self.result()
+
+    def read(self, ticket: BaseTicket) -> Advance:
+        return Advance(ticket._hold, now(), 0, 0)
+
+    def is_due(self, reply: QueryOutcome) -> bool:
+        """Takes the reply to `read`, and returns whether to continue."""
+        job = self._job
+        if isinstance(reply, TicketingError):
+            self._outcome = reply
+        elif isinstance(reply, Checkpoint) and reply.number >= self._number:
+            if isinstance(job.numbering, Period) and reply.number > job.numbering.highest():
+                self._outcome = ClockAhead(job.key, reply)
+            else:
+                self._outcome = OnceResult(OnceStatus.ALREADY_DONE, self._number, checkpoint=reply)
+        return self._outcome is None
+
+    def claim(self, ticket: BaseTicket) -> Advance | None:
+        """Returns the advance that must precede the work, if any (ON-3)."""
+        if not self._job.at_most_once:
+            return None
+        self._outcome = NotRun(self._job.key, self._number)
+        return self._advance(ticket)
+
+    def is_claimed(self, ticket: BaseTicket, reply: QueryOutcome) -> bool:
+        """Takes the reply to `claim`, and returns whether to start the work."""
+        if isinstance(reply, Checkpoint) and reply.number >= self._number and reply.token != ticket.token:
+            self._outcome = OnceResult(OnceStatus.ALREADY_DONE, self._number, checkpoint=reply)
+        elif isinstance(reply, Checkpoint) and reply.number == self._number and ticket.remaining():
+            self._outcome, self._checkpoint = None, reply
+        else:
+            self._outcome = NotRun(self._job.key, self._number, _cause(ticket, reply))
+        return self._outcome is None
+
+    def record(self, ticket: BaseTicket, value: object) -> Advance | None:
+        """Takes the result of the work, and returns the advance that must follow it, if any."""
+        self._value = value
+        if self._checkpoint is None:
+            self._outcome = Unrecorded(self._job.key, self._number)
+            return self._advance(ticket)
+        if ticket.remaining():  # otherwise the loss may have cut the work short
+            self._outcome = OnceResult(OnceStatus.RAN, self._number, value, self._checkpoint)
+        return None
+
+    def recorded(self, ticket: BaseTicket, reply: QueryOutcome) -> None:
+        """Takes the reply to `record`."""
+        if isinstance(reply, Checkpoint) and reply.number >= self._number:
+            self._outcome = OnceResult(OnceStatus.RAN, self._number, self._value, reply)
+        else:
+            self._outcome = Unrecorded(self._job.key, self._number, _cause(ticket, reply))
+
+    def _advance(self, ticket: BaseTicket) -> Advance:
+        return Advance(ticket._hold, now(), self._number, max(int(time.time()), 0))
+
+    @contextmanager
+    def holding(self) -> Iterator[None]:
+        """Surrounds the scoped call. Once the outcome is known, a lost lock no longer matters."""
+        try:
+            yield
+        except LockLost:
+            if self._outcome is None:
+                raise
+        except BaseException:
+            if isinstance(self._outcome, (Unrecorded, NotRun)):
+                log.warning("%s", self._outcome)  # an interrupt or a cancellation must reach the caller
+            raise
+
+    def result(self) -> OnceResult[Any]:
+        # With `at_most_once`, there is no outcome if the work released the ticket itself.
+        result = self._outcome or OnceResult(OnceStatus.RAN, self._number, self._value, self._checkpoint)
+        if isinstance(result, TicketingError):
+            raise result
+        log.info("job %r, number %d: %s", self._job.key, self._number, result.status.value)
+        return result
+
+
+def _cause(ticket: BaseTicket, reply: QueryOutcome) -> TicketingError:
+    if isinstance(reply, TicketingError):
+        return reply
+    return ticket._hold.lost_error(ticket.loss)
+
+
+class BaseOnce(Handle, Generic[K]):
+    """The part of a job's decorator that the blocking and asyncio clients share."""
+
+    _UNPICKLABLE = "use a module-level decorator"
+
+    def __init__(self, job: Job, at: object) -> None:
+        if at is not None:
+            raise TypeError("a decorator derives the period at each call; to pass at, also pass work")
+        self._job = job
+        self._ticket: ContextVar[K] = ContextVar("ticket")
+
+    @property
+    def ticket(self) -> K:
+        """The ticket of the call that is running, inside a decorated function and the functions that it calls."""
+        try:
+            return self._ticket.get()
+        except LookupError:
+            raise RuntimeError(f"no call of job {self._job.key!r} is running in this thread or task") from None
+
+    @contextmanager
+    def _providing(self, ticket: K) -> Iterator[None]:
+        previous = self._ticket.set(ticket)
+        try:
+            yield
+        finally:
+            self._ticket.reset(previous)

@@ -1,0 +1,69 @@
+"""The numbering of periods for `once_per` (ON-5, ON-6)."""
+
+from __future__ import annotations
+
+from datetime import datetime, timezone, tzinfo
+from time import time
+from typing import NamedTuple
+
+from ._frames import MAX_NUMBER
+from ._results import InvalidJob
+from ._terms import Duration, seconds, wrong_type
+
+MICROS = 1_000_000
+HOUR, WEEK = 3600, 7 * 86400
+FIRST_MONDAY = 4 * 86400
+CLOCK_TOLERANCE = 60
+
+
+class Period(NamedTuple):
+    length: int  # in seconds
+    zone: tzinfo | None  # `None` for the local zone
+
+    @classmethod
+    def check(cls, period: Duration, zone: str | tzinfo | None) -> Period:
+        length = seconds("period", period)
+        if not 1 <= length <= MAX_NUMBER or length % 1:
+            raise InvalidJob(f"period is {length!r} s; it must be a whole number of seconds, and at least 1")
+        if isinstance(zone, str):
+            from zoneinfo import ZoneInfo  # slow to import, and rarely needed
+
+            try:
+                zone = ZoneInfo(zone)
+            except (KeyError, ValueError, OSError):
+                raise InvalidJob(
+                    f"unknown zone {zone!r}; use an IANA name such as 'Europe/Berlin', and install tzdata if it is one"
+                ) from None
+        elif not (zone is None or isinstance(zone, tzinfo)):
+            raise wrong_type("zone", "a str or a tzinfo", zone)
+        return cls(int(length), zone)
+
+    def number(self, at: datetime | float | None) -> int:
+        """Returns the number of the period that contains the scheduled time `at`, or else the current time."""
+        if not (at is None or isinstance(at, (datetime, int, float))):
+            raise wrong_type("at", "a datetime or seconds since the Unix epoch", at)
+        try:
+            if isinstance(at, datetime):
+                instant = (at if at.tzinfo else at.replace(tzinfo=self.zone)).timestamp()
+            else:
+                instant = time() if at is None else at
+            margin = min(self.length * MICROS // 10, MICROS)
+            wall = self._wall_clock((round(instant * MICROS) + margin) // MICROS)
+        except (ValueError, OverflowError, OSError):
+            raise InvalidJob(f"at is {at}; it must be a datetime or seconds since the Unix epoch") from None
+        number = wall - (wall - (0 if self.length % WEEK else FIRST_MONDAY)) % self.length
+        if number < 1:
+            raise InvalidJob(f"the period of {self.length} s does not start after 1970-01-01; check period and at")
+        if at is not None and number > self.highest():
+            raise InvalidJob(f"at is {at}, which is over a period ahead of this host's clock; check the time and zone")
+        return number
+
+    def highest(self) -> int:
+        """Returns the highest checkpoint that a host with a correct clock can have set by now."""
+        return self._wall_clock(int(time())) + self.length + CLOCK_TOLERANCE
+
+    def _wall_clock(self, instant: int) -> int:
+        if self.length <= HOUR:
+            return instant
+        offset = datetime.fromtimestamp(instant, timezone.utc).astimezone(self.zone).utcoffset()
+        return instant + (int(offset.total_seconds()) if offset else 0)
