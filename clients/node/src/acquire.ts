@@ -1,17 +1,21 @@
 import { randomBytes } from "node:crypto";
+import { MIN_BACKOFF_MS, RESPONSE_TIMEOUT_MS, type Request } from "./call.js";
 import { isLocked, TicketingError } from "./errors.js";
 import { type LockOptions, MAX_WAIT_MS, normalize } from "./options.js";
 import { hasValidity, type Reply, toError } from "./reply.js";
 import type { Session } from "./session.js";
 import { Ticket } from "./ticket.js";
 import { now, seconds, settledOrAborted, sleep, withSignal } from "./time.js";
-import { MIN_BACKOFF_MS, RESPONSE_TIMEOUT_MS, type Request, SETTLE_TIMEOUT_MS } from "./transport.js";
+import { SETTLE_TIMEOUT_MS } from "./transport.js";
 
 const newRequestId = () => randomBytes(16).toString("hex");
 
 /** The state of one call to `Client.acquire`. */
 export class Acquisition implements Request {
   readonly operation = "acquire";
+  /** It has a lane until it is queued, and then continues with long polls. */
+  lane?: "acquires";
+  mayQueue = false;
   readonly #session: Session;
   readonly #options: ReturnType<typeof normalize>;
   #waitUntil = 0;
@@ -105,6 +109,7 @@ export class Acquisition implements Request {
   async #awaitTicket(waitMs: number, signal: AbortSignal): Promise<Ticket> {
     const { keys, fields, minWorkBudgetMs: budgetMs } = this.#options;
     this.#waitUntil = now() + seconds(waitMs) * 1000;
+    this.mayQueue = waitMs > 0;
     for (;;) {
       this.#restart();
       const timeoutMs = Math.max(this.#waitUntil - now(), 0) + SETTLE_TIMEOUT_MS;
@@ -123,6 +128,7 @@ export class Acquisition implements Request {
 
   #restart(): void {
     [this.#inDoubt, this.#id, this.#position] = [false, newRequestId(), undefined];
+    this.lane = "acquires";
   }
 
   async #awaitGrant(signal: AbortSignal): Promise<Reply> {
@@ -136,6 +142,7 @@ export class Acquisition implements Request {
       }
       if (reply.code === "still_waiting") {
         this.#inDoubt = this.#answered = true;
+        this.lane = undefined;
         this.#position = reply.position ?? this.#position;
       } else if (reply.code === "request_finished") {
         // A reply was lost, or the grant expired before the client collected it.

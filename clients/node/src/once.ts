@@ -1,5 +1,6 @@
 import { hostname } from "node:os";
 import { inspect } from "node:util";
+import { RESPONSE_TIMEOUT_MS, type Request } from "./call.js";
 import type { Client, Work } from "./client.js";
 import { type Blocker, causedBy, check, isLocked, LockLostError, TicketingError } from "./errors.js";
 import { checkKey, checkNumber, checkOptions, type LockOptions } from "./options.js";
@@ -7,7 +8,7 @@ import { Period } from "./period.js";
 import { type Reply, serializable, toError } from "./reply.js";
 import type { Ticket } from "./ticket.js";
 import { withSignal } from "./time.js";
-import { RESPONSE_TIMEOUT_MS, type Request, type Transport } from "./transport.js";
+import type { Transport } from "./transport.js";
 
 const ADVANCE_TIMEOUT_MS = 60_000;
 

@@ -19,6 +19,7 @@ export interface Reply {
   number: number;
   label?: string;
   time?: number;
+  status?: number;
   code?: string;
   detail?: string;
   definite?: boolean;
@@ -27,18 +28,34 @@ export interface Reply {
 }
 
 /** Parses a response body, keeping tokens exact. Returns undefined if it is malformed. */
-export function parseReply(text: string, sent: number): Reply | undefined {
+function parse(text: string) {
   // A quote inside a JSON string is escaped, so this matches only field names.
   const quoted = text.replace(/([{,]\s*"token"\s*:\s*)(\d+)/g, '$1"$2"');
   try {
-    const reply = JSON.parse(quoted, (name, value) => {
+    return JSON.parse(quoted, (name, value) => {
       if (value === null) return undefined;
       return name === "token" && /^\d+$/.test(value) ? BigInt(value) : value;
     });
-    return { ...reply, sent };
   } catch {
     return undefined;
   }
+}
+
+const isProblem = (body?: Reply) => typeof body?.code === "string" && body.code !== "";
+
+/** Returns the reply to each of the `count` operations of an exchange. A malformed one is undefined. */
+export function parseReplies(
+  status: number,
+  text: string,
+  sent: number,
+  count: number,
+  isBatch: boolean,
+): (Reply | undefined)[] {
+  const body = parse(text);
+  if (status >= 400 && isProblem(body)) return Array(count).fill({ ...body, status, sent });
+  const results = isBatch ? body?.results : [body];
+  if (status !== 200 || !Array.isArray(results) || results.length !== count) return [];
+  return results.map((it) => (!it?.code || (isBatch && isProblem(it)) ? { ...it, sent } : undefined));
 }
 
 export function hasValidity(reply: Reply): boolean {

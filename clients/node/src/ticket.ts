@@ -1,9 +1,11 @@
 /// <reference lib="esnext.disposable" preserve="true" />
+
+import { MIN_BACKOFF_MS, RESPONSE_TIMEOUT_MS, type Request } from "./call.js";
 import { LockLostError, type LossReason } from "./errors.js";
 import { hasValidity, type Reply, validUntil } from "./reply.js";
 import type { Session } from "./session.js";
 import { now, withSignal } from "./time.js";
-import { MIN_BACKOFF_MS, RESPONSE_TIMEOUT_MS, type Request, SETTLE_TIMEOUT_MS } from "./transport.js";
+import { SETTLE_TIMEOUT_MS } from "./transport.js";
 
 /** `not_held` means that the hold had already ended. After `unconfirmed`, the lock expires with its lease. */
 export type ReleaseResult = "released" | "not_held" | "unconfirmed";
@@ -42,6 +44,7 @@ export class Ticket implements AsyncDisposable {
     const body = { ...this.credentials(), lease };
     this.#renewal = {
       operation: "renew",
+      lane: "holds",
       build: () => {
         this.#renewableUntil = now() + this.#leaseMs;
         return [body, Math.min(RESPONSE_TIMEOUT_MS, this.#leaseMs / 6)];

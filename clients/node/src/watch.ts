@@ -1,9 +1,10 @@
+import { RESPONSE_TIMEOUT_MS, type Request } from "./call.js";
 import { check } from "./errors.js";
 import { checkKey, checkOptions } from "./options.js";
 import { type Reply, serializable, toError } from "./reply.js";
 import type { Session } from "./session.js";
 import { now, seconds, withSignal } from "./time.js";
-import { RESPONSE_TIMEOUT_MS, type Request, SETTLE_TIMEOUT_MS } from "./transport.js";
+import { SETTLE_TIMEOUT_MS } from "./transport.js";
 
 const STALE_AFTER_MS = 9000;
 /** Leaves time to try two more nodes before the state is stale. */

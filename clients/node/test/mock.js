@@ -19,12 +19,12 @@ export function suspend(ms) {
 export const released = (request) => request.respond(200, { released: true });
 
 /** Replaces `setTimeout`, and returns a function that advances its clock. */
-export function simulateTime(t) {
+export function simulateTime(t, stepMs = 100) {
   t.mock.timers.enable({ apis: ["setTimeout"] });
   let elapsed = 0;
   return async (ms) => {
-    for (const end = elapsed + ms; elapsed < end; elapsed += 100) {
-      t.mock.timers.tick(100);
+    for (const end = elapsed + ms; elapsed < end; elapsed += stepMs) {
+      t.mock.timers.tick(stepMs);
       await new Promise(setImmediate);
     }
   };
@@ -38,26 +38,48 @@ export async function start(t, { hosts = ["127.0.0.1", "127.0.0.1"], ...config }
   const urls = ["a", "b"].map((node, index) => `http://${hosts[index]}:${server.address().port}/${node}`);
   const client = new Client({ urls, onWarning() {}, ...config });
   t.after(async () => {
+    t.mock.timers.reset();
     await client.close();
     server.close().closeAllConnections();
   });
 
-  /** Returns the next request, which must be of the given operation. */
-  async function expect(operation) {
+  /** Returns the next exchange. A batch is answered once each of its operations has a result. */
+  async function receive() {
     const [request, response] = (await requests.next()).value;
-    const [, node, , actual] = request.url.split("/");
-    assert.equal(actual, operation);
-    const body = JSON.parse(await text(request));
+    const [, node, , route] = request.url.split("/");
+    const content = await text(request);
+    const fields = JSON.parse(content);
+    const list = route === "batch" ? fields.operations : [{ op: route, ...fields }];
     const send = (status, content) => void response.writeHead(status).end(content);
-    const respond = (status, fields) => send(status, JSON.stringify(fields));
-    const refuse = (status, code, fields) => respond(status, { code, definite: true, ...fields });
-    const grant = (token = 7n, validFor = body.lease) =>
-      send(
-        200,
-        `{"token": ${token}, "request_id": "${body.request_id}", "waited": 0, "valid_for": ${validFor}}`,
-      );
     const { socket, headers } = request;
-    return { node, body, socket, authorization: headers.authorization, send, respond, refuse, grant };
+    const exchange = { node, route, socket, authorization: headers.authorization, send };
+    const results = list.map(() => undefined);
+    const operations = list.map(({ op, ...body }, index) => {
+      const answer = (status, result) => {
+        if (route !== "batch") return send(status, result);
+        results[index] = result;
+        if (results.every(Boolean)) send(200, `{"results": [${results}]}`);
+      };
+      const respond = (status, fields) =>
+        answer(status, JSON.stringify(status === 200 ? fields : { status, ...fields }));
+      const refuse = (status, code, fields) => respond(status, { code, definite: true, ...fields });
+      const grant = (token = 7n, validFor = body.lease) =>
+        answer(
+          200,
+          `{"token": ${token}, "request_id": "${body.request_id}", "waited": 0, "valid_for": ${validFor}}`,
+        );
+      return { ...exchange, op, body, respond, refuse, grant };
+    });
+    return { ...exchange, bytes: Buffer.byteLength(content), operations };
+  }
+
+  const unread = [];
+
+  /** Returns the next operation, which must be of the given kind. */
+  async function expect(op) {
+    if (unread.length === 0) unread.push(...(await receive()).operations);
+    assert.equal(unread[0].op, op);
+    return unread.shift();
   }
 
   async function hold(options) {
@@ -73,5 +95,5 @@ export async function start(t, { hosts = ["127.0.0.1", "127.0.0.1"], ...config }
     await sentinel;
   }
 
-  return { client, server, expect, hold, expectSilence };
+  return { client, server, receive, expect, hold, expectSilence };
 }

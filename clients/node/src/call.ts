@@ -1,0 +1,170 @@
+import type { Post } from "./connections.js";
+import type { Reply } from "./reply.js";
+import { now, startTimeout } from "./time.js";
+import type { Transport } from "./transport.js";
+
+/** Counted from when a response is due. */
+export const RESPONSE_TIMEOUT_MS = 2000;
+export const MIN_BACKOFF_MS = 60;
+const MAX_BACKOFF_MS = 500;
+const MAX_COPIES = 4;
+
+/** An operation that is safe to repeat on any node. */
+export interface Request {
+  operation: string;
+  /** The lane in which copies may share an exchange. A long poll has none. */
+  lane?: "acquires" | "holds";
+  /** No copy overtakes an earlier, unfinished request of the lane that has one of these keys. */
+  keys?: readonly string[];
+  /** Even a lone copy is sent as a batch, whose response does not wait for the lock. */
+  mayQueue?: boolean;
+  /** Returns the body of the next copy, and the time after which to try another node. */
+  build(isRetry: boolean): [body: object, timeoutMs: number];
+  /** Returns true if a 200 response has the required fields. */
+  isComplete(reply: Reply): boolean;
+  /** Returns true if a definite error ends the request. */
+  isFinal(code: string): boolean;
+}
+
+export interface Outcome {
+  /** A 200, `still_waiting` or a final error. If the signal aborted first, a 401 that was being retried. */
+  reply?: Reply;
+  lastFailure: string;
+  /** Another copy may have been executed. */
+  inDoubt: boolean;
+}
+
+/** One attempt of a call. */
+export interface Copy {
+  call: Call;
+  body: string;
+  timeoutMs: number;
+  /** The copy got a definite error, or the reply that ends its call. */
+  isDecided: boolean;
+}
+
+/** The copies that one HTTP request carries to a node. */
+export class Exchange {
+  readonly copies: Copy[] = [];
+  bytes = 0;
+  post?: Post;
+  /** It no longer holds up its lane. */
+  isStalled = false;
+  /** One of its copies has timed out. */
+  isOverdue = false;
+  #dropped = 0;
+
+  constructor(readonly node: number) {}
+
+  add(copy: Copy): this {
+    this.copies.push(copy);
+    copy.call.onSent(copy, this);
+    return this;
+  }
+
+  /** Gives up one copy, and the connection with the last one. */
+  drop(): void {
+    if (++this.#dropped === this.copies.length) this.post?.abort();
+  }
+}
+
+/**
+ * Repeats a request until it has a reply or the signal aborts. A copy that times out stays in flight beside the
+ * next one, so neither a frozen node nor a slow cluster defeats the request.
+ */
+export class Call {
+  /** Where the next copy must go. The transport chooses for the first one. */
+  node?: number;
+  /** The next copy is waiting in a lane. */
+  isDue = false;
+  isDone = false;
+  /** A copy that is no longer in `#sent` may have been executed. */
+  inDoubt = false;
+  /** A 401 that would be final if no rotation could be in progress. */
+  refusal?: Reply;
+  readonly #transport: Transport;
+  readonly #signal: AbortSignal;
+  readonly #resolve: (outcome: Outcome) => void;
+  readonly #start = now();
+  readonly #sent: [Copy, Exchange][] = [];
+  #latest?: Copy;
+  #retries = 0;
+  #backoff = MIN_BACKOFF_MS;
+  #lastFailure = "no response";
+  #cancelRetry?: () => void;
+
+  constructor(
+    transport: Transport,
+    readonly request: Request,
+    signal: AbortSignal,
+    resolve: (outcome: Outcome) => void,
+  ) {
+    this.#transport = transport;
+    this.#signal = signal;
+    this.#resolve = resolve;
+    signal.addEventListener("abort", this.#abort);
+  }
+
+  /** Builds the next copy, which has no effect until it is added to an exchange. */
+  build(): Copy {
+    const [body, timeoutMs] = this.request.build(this.#retries > 0);
+    return { call: this, body: JSON.stringify(body), timeoutMs, isDecided: false };
+  }
+
+  onSent(copy: Copy, exchange: Exchange): void {
+    this.#latest = copy;
+    if (this.#sent.push([copy, exchange]) > MAX_COPIES)
+      this.#drop(...(this.#sent.shift() as [Copy, Exchange]));
+    this.#retryAfter(copy.timeoutMs, exchange);
+  }
+
+  onFailure(copy: Copy, exchange: Exchange, failure: string): void {
+    // An earlier copy fails when the latest supersedes it, which is no reason to send another.
+    if (copy !== this.#latest) return;
+    this.#lastFailure = `${this.#transport.urls[exchange.node]}: ${failure}`;
+    const hasTriedAll = this.#retries + 1 >= this.#transport.urls.length;
+    this.#retryAfter(hasTriedAll ? (this.#backoff * (1 + Math.random())) / 2 : 0, exchange, failure);
+    if (hasTriedAll) this.#backoff = Math.min(2 * this.#backoff, MAX_BACKOFF_MS, copy.timeoutMs);
+  }
+
+  /** Sends a copy again without a pause, because its node has no batch route. */
+  onNoBatch(copy: Copy, node: number): void {
+    if (copy === this.#latest) this.#repeat(node);
+  }
+
+  finish(reply?: Reply): void {
+    this.isDone = true;
+    this.#cancelRetry?.();
+    this.#signal.removeEventListener("abort", this.#abort);
+    this.#transport.withdraw(this);
+    for (const [copy, exchange] of this.#sent) this.#drop(copy, exchange);
+    this.#resolve({ reply, lastFailure: this.#lastFailure, inDoubt: this.inDoubt });
+  }
+
+  readonly #abort = () => this.finish(this.refusal);
+
+  #drop(copy: Copy, exchange: Exchange): void {
+    if (exchange.post?.isConnected && !copy.isDecided) this.inDoubt = true;
+    exchange.drop();
+  }
+
+  #repeat(node: number): void {
+    this.#cancelRetry?.();
+    this.#latest = undefined;
+    this.node = node;
+    this.#transport.dispatch(this);
+  }
+
+  #retryAfter(ms: number, exchange: Exchange, failure?: string): void {
+    const transport = this.#transport;
+    this.#cancelRetry?.();
+    this.#cancelRetry = startTimeout(ms, () => {
+      const { node } = exchange;
+      this.#lastFailure = `${transport.urls[node]}: ${failure ?? transport.onTimeout(exchange)}`;
+      this.#retries++;
+      this.#repeat(transport.leave(node));
+      if (now() - this.#start >= RESPONSE_TIMEOUT_MS)
+        transport.warn(this.request.operation, this.#lastFailure);
+    });
+  }
+}

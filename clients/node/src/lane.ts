@@ -1,0 +1,131 @@
+import { type Call, Exchange } from "./call.js";
+import { startTimeout } from "./time.js";
+import type { Transport } from "./transport.js";
+
+/** For each of the two lanes. */
+export const MAX_EXCHANGES = 8;
+/** After this time, an exchange no longer holds up its lane, because its node may be frozen. */
+const STALL_MS = 100;
+const MAX_OPERATIONS = 256;
+/** HAProxy can resend only a request that fits in its buffer. */
+const MAX_BYTES = 14_000;
+/** What the envelope adds to each operation, at most. */
+const OVERHEAD_BYTES = 16;
+/** So many calls about fill a batch, and gain nothing by waiting. */
+const BACKLOG = 100;
+
+/** Sends a lone call immediately, and batches the calls that accumulate behind an exchange in flight. */
+export class Lane {
+  /** In call order: those that are due, and the unfinished ones that later calls must not overtake. */
+  readonly #calls = new Set<Call>();
+  /** In flight, oldest first. */
+  exchanges: Exchange[] = [];
+  readonly #transport: Transport;
+  #due = 0;
+  #isScheduled = false;
+
+  constructor(transport: Transport) {
+    this.#transport = transport;
+  }
+
+  add(call: Call): void {
+    this.#calls.add(call);
+    call.isDue = true;
+    this.#due++;
+    this.#schedule();
+  }
+
+  delete(call: Call): void {
+    if (call.isDue) this.#due--;
+    call.isDue = false;
+    if (this.#calls.delete(call)) this.#schedule();
+  }
+
+  /** Flushes in this turn of the event loop, after the other callers that are ready to run. */
+  #schedule(): void {
+    if (this.#isScheduled || this.#due === 0) return;
+    this.#isScheduled = true;
+    setImmediate(this.#flush);
+  }
+
+  readonly #flush = () => {
+    this.#isScheduled = false;
+    if (this.#due < BACKLOG && this.exchanges.some((exchange) => !exchange.isStalled)) return;
+    const opened: Exchange[] = [];
+    /** The exchange that the next call for a key must join, or null if that call must wait. */
+    const leaders = new Map<string, Exchange | null>();
+    const healthiest = this.#healthiest();
+    for (const call of this.#calls) {
+      const { keys = [] } = call.request;
+      let exchange: Exchange | null | undefined = call.isDue ? undefined : null;
+      for (const key of keys) {
+        const leader = leaders.get(key);
+        if (leader !== undefined) exchange = exchange === undefined || exchange === leader ? leader : null;
+      }
+      const node = call.node ?? healthiest;
+      if (call.isDue && !this.#transport.hasBatch(node)) {
+        this.#transport.sendAlone(call, node);
+        continue;
+      }
+      if (exchange !== null) {
+        const copy = call.build();
+        const bytes = Buffer.byteLength(copy.body) + OVERHEAD_BYTES;
+        const fits = (batch: Exchange) =>
+          batch.copies.length < MAX_OPERATIONS && batch.bytes + bytes + OVERHEAD_BYTES <= MAX_BYTES;
+        exchange ??= opened.find((batch) => batch.node === node && fits(batch)) ?? this.#open(node, opened);
+        if (!exchange) break;
+        if (fits(exchange)) {
+          exchange.add(copy).bytes += bytes;
+          call.isDue = false;
+          if (keys.length === 0) this.#calls.delete(call);
+          this.#due--;
+        } else exchange = null;
+      }
+      if (this.#due === 0) break;
+      for (const key of keys) leaders.set(key, exchange);
+    }
+    for (const exchange of opened) this.#send(exchange);
+  };
+
+  /** Returns the node with the fewest stalled exchanges, starting at the preferred one. */
+  #healthiest(): number {
+    const { urls, preferred } = this.#transport;
+    const stalls = (node: number) => this.exchanges.filter((it) => it.isStalled && it.node === node).length;
+    const nodes = urls.map((_, offset) => (preferred + offset) % urls.length);
+    return nodes.reduce((best, node) => (stalls(node) < stalls(best) ? node : best));
+  }
+
+  /**
+   * In a full lane, the youngest overdue exchange gives way. The older ones stay, so a slow cluster can still
+   * respond, while dead connections cannot block the lane.
+   */
+  #open(node: number, opened: Exchange[]): Exchange | undefined {
+    if (this.exchanges.length === MAX_EXCHANGES) {
+      const overdue = this.exchanges.findLast((exchange) => exchange.isOverdue);
+      if (!overdue) return undefined;
+      overdue.post?.abort();
+      this.#forget(overdue);
+    }
+    const exchange = new Exchange(node);
+    this.exchanges.push(exchange);
+    opened.push(exchange);
+    return exchange;
+  }
+
+  #forget(exchange: Exchange): void {
+    this.exchanges = this.exchanges.filter((other) => other !== exchange);
+  }
+
+  #send(exchange: Exchange): void {
+    const cancelTimeout = startTimeout(STALL_MS, () => {
+      exchange.isStalled = true;
+      this.#schedule();
+    });
+    const isBatch = exchange.copies.length > 1 || exchange.copies[0]?.call.request.mayQueue === true;
+    void this.#transport.send(exchange, isBatch).then(() => {
+      cancelTimeout();
+      this.#forget(exchange);
+      this.#schedule();
+    });
+  }
+}
