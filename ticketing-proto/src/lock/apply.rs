@@ -22,7 +22,8 @@ impl Holds {
     /// Applies a change atomically and returns its effect.
     ///
     /// A renewal returns [`Effect::Granted`] with the hold's unchanged token. Finishing an id returns
-    /// [`Effect::Ended`], or [`Effect::NotCurrent`] if the id was already finished.
+    /// [`Effect::Ended`], or [`Effect::NotCurrent`] if the id was already finished. Changing a checkpoint
+    /// returns [`Effect::Ended`].
     pub fn apply_change(&mut self, change: &Change<'_>) -> Effect {
         match *change {
             Change::Base(ref command) => self.apply(command),
@@ -49,6 +50,14 @@ impl Holds {
                 true => Effect::Ended,
                 false => Effect::NotCurrent,
             },
+            Change::Checkpoint { key, ref checkpoint } => {
+                self.checkpoints.set(key, Some(checkpoint));
+                Effect::Ended
+            }
+            Change::Forget { key } => {
+                self.checkpoints.set(key, None);
+                Effect::Ended
+            }
         }
     }
 

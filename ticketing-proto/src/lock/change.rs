@@ -3,8 +3,10 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::checkpoints::{read_checkpoint, write_checkpoint};
 use super::command::Command;
 use super::encoding::{Format, Input, Malformed, Millis, write_bytes, write_keys, write_label};
+use crate::checkpoint::Checkpoint;
 use crate::id::{RequestId, Token};
 use crate::key::{KeyRef, Keys};
 use crate::label::Label;
@@ -16,11 +18,13 @@ const RENEW: u8 = b'K';
 const EXPIRE: u8 = b'E';
 const FINISH: u8 = b'F';
 const SHARE: u8 = b'S';
+const CHECKPOINT: u8 = b'V';
+const FORGET: u8 = b'D';
 
 /// Any change to [`Holds`](super::Holds): a [`Command`], or a command of the extended protocol.
 ///
 /// An extended command is encoded as its [`Format`] (u8), its kind (u8), and its fields in the order below.
-/// The kinds are `G`, `K` and `E` in format 2, `F` in format 3, and `S` in format 4.
+/// The kinds are `G`, `K` and `E` in format 2, `F` in format 3, `S` in format 4, and `V` and `D` in format 5.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Change<'a> {
@@ -81,9 +85,26 @@ pub enum Change<'a> {
         /// The hold's limit, which is above 1.
         limit: Limit,
     },
+    /// Creates or replaces a key's checkpoint. The leader has checked the hold, the number and the limit.
+    Checkpoint {
+        /// The key.
+        key: KeyRef<'a>,
+        /// The new checkpoint, encoded as its number, token or 0, time and label.
+        checkpoint: Checkpoint,
+    },
+    /// Removes a key's checkpoint (`CP-6`).
+    Forget {
+        /// The key.
+        key: KeyRef<'a>,
+    },
 }
 
 impl<'a> Change<'a> {
+    /// Returns the change that leaves `key` with this checkpoint, or with none.
+    pub(super) fn of_checkpoint(key: KeyRef<'a>, checkpoint: Option<Checkpoint>) -> Self {
+        checkpoint.map_or(Self::Forget { key }, |checkpoint| Self::Checkpoint { key, checkpoint })
+    }
+
     /// Appends the encoded change to `out`.
     pub fn write(&self, out: &mut Vec<u8>) {
         match self {
@@ -120,6 +141,14 @@ impl<'a> Change<'a> {
                 out.extend_from_slice(&request.expose());
                 write_label(label.as_ref(), out);
                 out.extend_from_slice(&limit.get().to_be_bytes());
+            }
+            Self::Checkpoint { key, checkpoint } => {
+                out.extend_from_slice(&[Format::Checkpoints as u8, CHECKPOINT]);
+                write_checkpoint(*key, checkpoint, out);
+            }
+            Self::Forget { key } => {
+                out.extend_from_slice(&[Format::Checkpoints as u8, FORGET]);
+                write_bytes(key.as_bytes(), out);
             }
         }
     }
@@ -161,6 +190,14 @@ impl<'a> Change<'a> {
                 label: input.label()?,
                 limit: input.limit()?,
             },
+            (Format::Checkpoints, [CHECKPOINT]) => {
+                // A copy keeps `input` in registers for the other commands.
+                let mut rest = Input(input.0);
+                let (key, checkpoint) = read_checkpoint(&mut rest)?;
+                input = rest;
+                Self::Checkpoint { key, checkpoint }
+            }
+            (Format::Checkpoints, [FORGET]) => Self::Forget { key: input.key()? },
             (_, [found]) => return Err(Malformed::Op { found }),
         };
         *bytes = input.0;

@@ -25,11 +25,13 @@ pub enum Format {
     FinishedIds = 3,
     /// Adds holds with a limit above 1 (`SH-1`).
     Sharing = 4,
+    /// Adds checkpoints (`CP-1`).
+    Checkpoints = 5,
 }
 
 impl Format {
     /// The newest version that this build reads and writes.
-    pub const LATEST: Self = Self::Sharing;
+    pub const LATEST: Self = Self::Checkpoints;
 }
 
 /// An error decoding a [`Command`](super::Command) or [`Holds`](super::Holds).
@@ -92,6 +94,9 @@ pub enum Malformed {
     /// A shared hold has a limit below 2 or several keys, or its slot is in use or not below its limit.
     #[error("invalid limit or slot")]
     Share,
+    /// A checkpoint's number or time is out of range, its key is out of order, or another command is in its place.
+    #[error("invalid checkpoint")]
+    Checkpoint,
 }
 
 /// A duration as 48 big-endian bits of milliseconds.
@@ -153,6 +158,7 @@ impl<'a> Input<'a> {
             [2] => Ok(Format::Extended),
             [3] => Ok(Format::FinishedIds),
             [4] => Ok(Format::Sharing),
+            [5] => Ok(Format::Checkpoints),
             [found] => Err(Malformed::Version { found }),
         }
     }

@@ -7,6 +7,7 @@ use core::time::Duration;
 
 use siphasher::sip::SipHasher13;
 
+use super::Checkpoints;
 use super::encoding::Millis;
 use super::group::Groups;
 use super::index::{Found, HashHints, Index, RequestHasher};
@@ -31,8 +32,8 @@ pub struct Hold {
     pub lease: LeaseSecs,
 }
 
-/// The replicated state machine: each hold's keys, token and lease, the token counter, and finished request
-/// ids.
+/// The replicated state machine: each hold's keys, token and lease, the token counter, finished request ids
+/// and checkpoints.
 ///
 /// Only a [`Change`](super::Change) modifies the holds. The same commands produce the same effects and
 /// [encoding](Self::write), regardless of the hash seed. There is no clock, and no limit except token
@@ -53,6 +54,7 @@ pub struct Holds<X = ()> {
     by_request: Index,
     request_hasher: RequestHasher,
     pub(super) tombstones: Tombstones,
+    pub(super) checkpoints: Checkpoints,
     held_len: usize,
     extended_len: usize,
     /// The last token issued, or one less than the first.
@@ -125,6 +127,7 @@ impl<X: Default> Holds<X> {
             by_request: Index::new(),
             request_hasher: RequestHasher::new(hash_seed),
             tombstones: Tombstones::new(hash_seed),
+            checkpoints: Checkpoints::default(),
             held_len: 0,
             extended_len: 0,
             last_token,
@@ -146,6 +149,12 @@ impl<X: Default> Holds<X> {
     #[must_use]
     pub const fn finished_len(&self) -> usize {
         self.tombstones.len()
+    }
+
+    /// Returns the checkpoints.
+    #[must_use]
+    pub const fn checkpoints(&self) -> &Checkpoints {
+        &self.checkpoints
     }
 
     /// Returns whether no key is held.

@@ -12,9 +12,10 @@ use super::operation::{Caller, Cancelled, Completion, Detail, Operation, Operati
 use super::results::{Pending, Reply, Results};
 use super::table::{LockStatistics, Table, TableConfig, Usage};
 use super::{
-    Acquire, Answer, Asked, GateUsage, Grant, HoldView, Keys, LostHold, Notice, Outcome, Oversight, Release,
-    ReservedView, WaiterView,
+    Acquire, Answer, Asked, CheckpointError, Checkpoints, Durability, GateUsage, Grant, HoldView, Keys,
+    LostHold, Notice, Outcome, Oversight, Receipt, Release, ReservedView, WaiterView,
 };
+use crate::checkpoint::Checkpoint;
 use crate::id::{ConnectionId, Token};
 use crate::key::{Key, KeyRef};
 use crate::label::Label;
@@ -56,6 +57,8 @@ pub struct Leader {
     entry: u64,
     /// The number of the last committed entry.
     committed: u64,
+    /// The number of the last entry before the current leader epoch.
+    abandoned: u64,
     /// Whether a reply waits for the entry that is being written, even if it has no commands.
     is_needed: bool,
     /// Replies, in order, with the entries that must commit first.
@@ -70,11 +73,14 @@ impl Leader {
     /// counter is replicated.
     #[must_use]
     pub fn new(now: Instant, config: TableConfig) -> Self {
+        let mut table = Table::with_journal(now, config, Entry::default());
+        table.journal_checkpoints();
         Self {
-            table: Table::with_journal(now, config, Entry::default()),
+            table,
             is_leading: false,
             entry: 1,
             committed: 0,
+            abandoned: 0,
             is_needed: false,
             withheld: VecDeque::new(),
             ready: Results::default(),
@@ -96,6 +102,11 @@ impl Leader {
     /// See [`Table::limit_watchers`].
     pub const fn limit_watchers(&mut self, limit: u32) {
         self.table.limit_watchers(limit);
+    }
+
+    /// See [`Table::limit_checkpoints`].
+    pub const fn limit_checkpoints(&mut self, limit: u32) {
+        self.table.limit_checkpoints(limit);
     }
 
     /// Starts leading with the committed holds in `with`. The previous state is swapped into `with`, so the
@@ -122,7 +133,7 @@ impl Leader {
                 Reply::Extended(pending) => Reply::Extended(pending.failed(Status::Unknown)),
             });
         }
-        self.committed = self.entry;
+        (self.committed, self.abandoned) = (self.entry, self.entry);
         self.entry += 1;
         self.is_needed = false;
     }
@@ -170,6 +181,17 @@ impl Leader {
                 self.ready.push(reply);
             }
         }
+    }
+
+    /// Runs an operator's change of checkpoints. Its receipt is the next entry, which also confirms leadership.
+    fn administer<T>(
+        &mut self,
+        change: impl FnOnce(&mut Table<Entry>) -> Result<(T, Receipt), CheckpointError>,
+    ) -> Result<(T, Receipt), CheckpointError> {
+        self.checkpoints()?;
+        let (result, _) = change(&mut self.table)?;
+        self.is_needed = true;
+        Ok((result, Receipt(self.entry)))
     }
 
     /// Takes over the table's deferred results.
@@ -234,11 +256,15 @@ fn needs_commit(pending: Pending) -> bool {
         | Status::Cancelled(Cancelled::Hold) => true,
         // The commit makes the described state durable, and confirms the leadership (`WA-3`).
         Status::Holders => true,
+        // A later leader may have created or raised the checkpoint (`CP-3`).
+        Status::Checkpoint | Status::TooManyCheckpoints => true,
         // Another copy of a shared request may hold the lock at a later leader.
         Status::TimedOut | Status::Busy | Status::StorageFailed | Status::Mismatch => pending.is_shared,
         Status::Queued(_)
         | Status::Superseded
         | Status::Forbidden
+        | Status::NotExclusive
+        | Status::NoStateDir
         | Status::Unavailable
         | Status::Unknown => false,
     }
@@ -308,6 +334,10 @@ impl Locks for Leader {
 
     fn supports_sharing(&self) -> bool {
         self.table.supports_sharing()
+    }
+
+    fn supports_checkpoints(&self) -> bool {
+        self.table.supports_checkpoints()
     }
 
     fn take_detail(&mut self, connection: ConnectionId, id: u64) -> Option<Detail> {
@@ -457,6 +487,40 @@ impl Oversight for Leader {
 
     fn break_hold(&mut self, now: Instant, key: KeyRef<'_>, token: Token) -> bool {
         self.is_leading && self.table.break_hold(now, key, token)
+    }
+
+    fn checkpoints(&self) -> Result<&Checkpoints, CheckpointError> {
+        if self.is_leading { self.table.checkpoints() } else { Err(CheckpointError::NotLeader) }
+    }
+
+    fn max_checkpoints(&self) -> u32 {
+        self.table.max_checkpoints()
+    }
+
+    fn forget_checkpoint(
+        &mut self,
+        now: Instant,
+        key: KeyRef<'_>,
+    ) -> Result<(Option<Checkpoint>, Receipt), CheckpointError> {
+        self.administer(|table| table.forget_checkpoint(now, key))
+    }
+
+    fn import_checkpoints(
+        &mut self,
+        now: Instant,
+        from: &Checkpoints,
+    ) -> Result<(usize, Receipt), CheckpointError> {
+        self.administer(|table| table.import_checkpoints(now, from))
+    }
+
+    fn durability(&self, Receipt(entry): Receipt) -> Durability {
+        if entry <= self.abandoned {
+            Durability::Unknown
+        } else if entry <= self.committed {
+            Durability::Durable
+        } else {
+            Durability::Pending
+        }
     }
 
     fn last_token(&self) -> u64 {

@@ -15,7 +15,7 @@ use super::list::{Links, List, Queue};
 use super::record::{Extension, HoldId, KeyId, Owner, Record, Terms};
 use super::slab::Slab;
 use super::tombstones::Retention;
-use super::{Change, Command, Grant};
+use super::{Change, Checkpoints, Command, Grant};
 use crate::id::{RequestId, Token};
 use crate::key::Keys;
 use crate::limits::LeaseSecs;
@@ -117,10 +117,15 @@ impl<J: Journal> Leases<J> {
         &self.deadlines
     }
 
-    /// Encodes the live holds, each with its remaining lease rounded up to whole seconds.
+    /// Encodes the live holds, each with its remaining lease rounded up to whole seconds. Omits the
+    /// checkpoints, which have their own store.
     pub(super) fn snapshot(&self, now: Instant) -> Vec<u8> {
         let mut bytes = Vec::new();
-        self.holds.write_with(|hold| self.deadline(hold).saturating_since(now), &mut bytes);
+        self.holds.write_with(
+            &Checkpoints::default(),
+            |hold| self.deadline(hold).saturating_since(now),
+            &mut bytes,
+        );
         bytes
     }
 

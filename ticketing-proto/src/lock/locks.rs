@@ -94,10 +94,24 @@ pub trait Locks: Debug {
         false
     }
 
+    /// Returns whether the server may offer checkpoints (`CP-7`). The default is `false`.
+    #[must_use]
+    fn supports_checkpoints(&self) -> bool {
+        false
+    }
+
+    /// Returns whether [`Table::take_checkpoint_changes`](super::Table::take_checkpoint_changes) has records
+    /// to save. The default is `false`.
+    #[must_use]
+    fn has_unsaved_checkpoints(&self) -> bool {
+        false
+    }
+
     /// Takes the [`Detail`] of the request with this connection and ID, once its final result is returned.
     ///
-    /// Call it for every final result of a query, and of an acquire that has a limit above 1 or explains its
-    /// timeout, even if the connection has closed. Ignore a detail that does not match the status.
+    /// Call it for every final result of a query or an advance, and of an acquire that has a limit above 1 or
+    /// explains its timeout, even if the connection has closed. Ignore a detail that does not match the
+    /// status.
     #[must_use]
     fn take_detail(&mut self, connection: ConnectionId, id: u64) -> Option<Detail> {
         let _ = (connection, id);

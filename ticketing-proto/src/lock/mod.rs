@@ -87,11 +87,18 @@
 //! A grant or the end of a hold wakes the key's watchers. They are answered with the next deadlines, from one
 //! shared description. In a cluster that reply waits for the next log entry, which commits the state that it
 //! shows and confirms the leadership for all queries together (`WA-3`).
+//!
+//! # Checkpoints
+//!
+//! [`Checkpoints`] are part of [`Holds`], in a map of their own that acquires never read. A checkpoint is sent
+//! only when every earlier change is durable (`CP-3`). A [`Leader`] waits for the next commit, and a standalone
+//! [`Table`] until its host has [saved](Table::keep_checkpoints) the changes.
 
 mod admission;
 mod answer;
 mod apply;
 mod change;
+mod checkpoints;
 mod column;
 mod command;
 mod compat;
@@ -127,6 +134,7 @@ pub use crate::key::{InvalidKeys, Keys, MAX_KEYS};
 pub use admission::GateUsage;
 pub use answer::{Acquire, Answer, Asked, Grant, Outcome, Release};
 pub use change::Change;
+pub use checkpoints::{Checkpoints, DEFAULT_MAX_CHECKPOINTS};
 pub use command::{Command, Effect};
 #[expect(deprecated, reason = "re-exports the deprecated API")]
 pub use compat::{MalformedHolds, NotGranted, Verdict};
@@ -139,7 +147,9 @@ pub use leases::Inheritance;
 pub use locks::{Left, Locks};
 pub use notice::{Event, Notice};
 pub use operation::{Caller, Cancelled, Completion, Detail, Operation, OperationKind, Resumable, Status};
-pub use oversight::{HoldView, LostHold, Oversight, ReservedView, WaiterView};
+pub use oversight::{
+    CheckpointError, Durability, HoldView, LostHold, Oversight, Receipt, ReservedView, WaiterView,
+};
 pub use table::{LockStatistics, RESUME_PERIOD, Table, TableConfig, Usage};
 pub use tokens::TokenRange;
 pub use tombstones::{FINISHED_RETENTION, MAX_REPLICATED_FINISHED};

@@ -6,6 +6,7 @@ use core::fmt;
 use core::time::Duration;
 
 use super::{Grant, Keys};
+use crate::checkpoint::Checkpoint;
 use crate::id::{ConnectionId, Position, RequestId, Token};
 use crate::key::KeyRef;
 use crate::label::Label;
@@ -155,6 +156,19 @@ pub enum Operation<'a> {
         /// The [ID](Caller::id) of the query.
         query: u64,
     },
+    /// Raises a key's checkpoint, and reads it (`CP-2`).
+    Advance {
+        /// The id of the request that acquired the hold.
+        request: RequestId,
+        /// The hold's token.
+        token: u64,
+        /// The number to record, up to [`MAX_NUMBER`](crate::checkpoint::MAX_NUMBER). 0 only reads.
+        number: u64,
+        /// The time to store with the number, which has the same maximum.
+        time: u64,
+        /// The key of the hold.
+        key: KeyRef<'a>,
+    },
 }
 
 impl Operation<'_> {
@@ -169,6 +183,7 @@ impl Operation<'_> {
             Self::Withdraw { .. } => OperationKind::Withdraw,
             Self::Query { .. } => OperationKind::Query,
             Self::Stop { .. } => OperationKind::Stop,
+            Self::Advance { .. } => OperationKind::Advance,
         }
     }
 }
@@ -195,6 +210,8 @@ pub enum OperationKind {
     Watch,
     /// The removal of a waiting query.
     Stop,
+    /// An advance of a checkpoint.
+    Advance,
 }
 
 impl OperationKind {
@@ -242,13 +259,21 @@ pub enum Status {
     Forbidden,
     /// Nothing was executed, because the extension is disabled or the node is not the leader.
     Unavailable,
-    /// The result is indeterminate: leadership was lost, a found hold could not be renewed, or there is no
-    /// room to record a finished request id.
+    /// The result is indeterminate: leadership was lost, a found hold could not be renewed, there is no
+    /// room to record a finished request id, or a checkpoint could not be saved.
     Unknown,
     /// The lease or a token reservation cannot be persisted. Nothing was granted or extended (`XR-2`).
     StorageFailed,
     /// A query completed. Its reply is the [`Detail::Holders`].
     Holders,
+    /// An advance completed. Its reply is the [`Detail::Checkpoint`].
+    Checkpoint,
+    /// The hold of an advance has a limit above 1, or several keys (`CP-2`).
+    NotExclusive,
+    /// The server has nowhere to store checkpoints (`CP-3`).
+    NoStateDir,
+    /// The key has no checkpoint, and the server is at its limit (`CP-5`).
+    TooManyCheckpoints,
 }
 
 /// The part of a result that does not fit in its [`Status`]. See [`Locks::take_detail`](super::Locks::take_detail).
@@ -261,6 +286,8 @@ pub enum Detail {
     Blocker(Box<Blocker>),
     /// With `Holders`: the state of the key. The watchers that one change wakes share it.
     Holders(Arc<KeyState>),
+    /// With `Checkpoint`: the key's checkpoint after the advance.
+    Checkpoint(Box<Checkpoint>),
 }
 
 /// What a cancellation or withdrawal removed.

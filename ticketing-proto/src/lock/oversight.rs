@@ -1,6 +1,8 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::Checkpoints;
+use crate::checkpoint::Checkpoint;
 use crate::id::{ConnectionId, Token};
 use crate::key::{Key, KeyRef};
 use crate::label::Label;
@@ -75,6 +77,47 @@ pub struct LostHold {
     pub held_for: Duration,
     /// The time since the end.
     pub ago: Duration,
+}
+
+/// The reason why an admin operation on checkpoints was refused. Nothing was changed.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum CheckpointError {
+    /// The backend does not support checkpoints, or not at the cluster's feature level (`CP-7`).
+    #[error("checkpoints are not available; in a cluster, upgrade every node to reach feature level 6")]
+    Unsupported,
+    /// The server has nowhere to store checkpoints (`CP-3`).
+    #[error("the server has no state directory for checkpoints; start it with --state-dir")]
+    NoStateDir,
+    /// The node is not the leader.
+    #[error("this node is not the leader; try again")]
+    NotLeader,
+    /// This key is held (`CP-6`).
+    #[error("the key {0:?} is held; try again when it is released")]
+    Held(Key),
+    /// An import would exceed the limit (`CP-5`).
+    #[error("the import needs {needed} checkpoints, but the limit is {limit}; raise --max-checkpoints")]
+    TooMany {
+        /// The limit on checkpoints.
+        limit: u32,
+        /// The number of checkpoints after the import.
+        needed: usize,
+    },
+}
+
+/// Identifies an operator's change of checkpoints, for [`Oversight::durability`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Receipt(pub(super) u64);
+
+/// Whether a change is durable (`CP-3`).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Durability {
+    /// The sync or commit has not finished.
+    Pending,
+    /// The change and all earlier ones are durable.
+    Durable,
+    /// The sync failed or leadership was lost. The change may or may not last, and is safe to repeat.
+    Unknown,
 }
 
 /// The admin interface for inspecting and breaking locks. Inspection does not affect holds or leases.
@@ -166,6 +209,54 @@ pub trait Oversight {
     ///
     /// The holder is not notified, and finds out when it renews or releases.
     fn break_hold(&mut self, now: Instant, key: KeyRef<'_>, token: Token) -> bool;
+
+    /// Returns the checkpoints, including changes that are not durable yet.
+    ///
+    /// # Errors
+    /// Fails if this node cannot serve checkpoints, as the default implementation does.
+    fn checkpoints(&self) -> Result<&Checkpoints, CheckpointError> {
+        Err(CheckpointError::Unsupported)
+    }
+
+    /// Returns the limit on checkpoints (`CP-5`). The default implementation returns 0.
+    #[must_use]
+    fn max_checkpoints(&self) -> u32 {
+        0
+    }
+
+    /// Removes the checkpoint of `key` and returns it, if there is one (`CP-6`).
+    ///
+    /// # Errors
+    /// Fails like [`checkpoints`](Self::checkpoints), or if the key is held.
+    fn forget_checkpoint(
+        &mut self,
+        now: Instant,
+        key: KeyRef<'_>,
+    ) -> Result<(Option<Checkpoint>, Receipt), CheckpointError> {
+        let _ = (now, key);
+        Err(CheckpointError::Unsupported)
+    }
+
+    /// Creates or raises checkpoints without their tokens, and returns how many changed (`CP-6`). The work is
+    /// linear in the size of `from`.
+    ///
+    /// # Errors
+    /// Fails like [`checkpoints`](Self::checkpoints), or if any key is held or the limit would be exceeded.
+    fn import_checkpoints(
+        &mut self,
+        now: Instant,
+        from: &Checkpoints,
+    ) -> Result<(usize, Receipt), CheckpointError> {
+        let _ = (now, from);
+        Err(CheckpointError::Unsupported)
+    }
+
+    /// Returns whether the change with this receipt is durable.
+    #[must_use]
+    fn durability(&self, receipt: Receipt) -> Durability {
+        let _ = receipt;
+        Durability::Unknown
+    }
 
     /// Returns the last token issued, or one less than the first if none was.
     #[must_use]

@@ -14,12 +14,16 @@
 //!
 //! Version 4 is used only while a hold has a limit above 1. Such a hold has kind 2: the fields of kind 1, then
 //! its limit (u16) and slot (u16).
+//!
+//! Version 5 is used only while a checkpoint exists. It follows the finished ids with the number of checkpoints
+//! (u64), and the fields of each one's [command](super::Change::Checkpoint) in key order.
 
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use sha2::{Digest, Sha256};
 
+use super::Checkpoints;
 use super::encoding::{Format, Input, Malformed, Millis, rounded_up, write_keys, write_label};
 use super::holds::Holds;
 use super::record::{Extension, HoldId, KeyId, Owner, Record, Terms};
@@ -31,16 +35,22 @@ use crate::sharing::Limit;
 const CHECKSUM_LEN: usize = 32;
 
 impl<X: Default> Holds<X> {
-    /// Appends the [encoding](Holds::write), with each lease set to the time `left`, rounded up. Omits holds
-    /// that have no time left.
-    pub(super) fn write_with(&self, left: impl Fn(Record) -> Duration, out: &mut Vec<u8>) {
+    /// Appends the [encoding](Holds::write), with these `checkpoints` and each lease set to the time `left`,
+    /// rounded up. Omits holds that have no time left.
+    pub(super) fn write_with(
+        &self,
+        checkpoints: &Checkpoints,
+        left: impl Fn(Record) -> Duration,
+        out: &mut Vec<u8>,
+    ) {
         let start = out.len();
         let live = self.in_order().filter_map(|hold| Some((hold, rounded_up(left(hold))?)));
         let live: Vec<_> = live.map(|(hold, lease)| (hold.id, lease)).collect();
         let is_extended = |&(id, _): &(HoldId, _)| self.extension(self.record(id)).is_some();
         let is_shared = |&(id, _): &(HoldId, _)| self.shared_key(self.record(id)).is_some();
         let has_shared = !self.groups.is_empty() && live.iter().any(is_shared);
-        let format = self.format(self.has_extended() && live.iter().any(is_extended), has_shared);
+        let format =
+            self.format(self.has_extended() && live.iter().any(is_extended), has_shared, checkpoints);
         out.push(format as u8);
         out.extend_from_slice(&self.last_given().to_be_bytes());
         out.extend_from_slice(&(live.len() as u64).to_be_bytes());
@@ -57,13 +67,17 @@ impl<X: Default> Holds<X> {
             out.extend_from_slice(&(self.finished_len() as u64).to_be_bytes());
             self.tombstones.iter().for_each(|request| out.extend_from_slice(&request.expose()));
         }
+        if format >= Format::Checkpoints {
+            checkpoints.write_section(out);
+        }
         let checksum = Sha256::digest(&out[start..]);
         out.extend_from_slice(&checksum);
     }
 
     /// Returns the lowest format that can express this state.
-    const fn format(&self, has_extended: bool, has_shared: bool) -> Format {
+    fn format(&self, has_extended: bool, has_shared: bool, checkpoints: &Checkpoints) -> Format {
         match (self.finished_len(), has_extended) {
+            _ if !checkpoints.is_empty() => Format::Checkpoints,
             _ if has_shared => Format::Sharing,
             (0, false) => Format::Base,
             (0, true) => Format::Extended,
@@ -89,7 +103,7 @@ impl<X: Default> Holds<X> {
 impl Holds {
     /// Appends the canonical encoding of all holds and the token counter. Equal states produce equal bytes.
     pub fn write(&self, out: &mut Vec<u8>) {
-        self.write_with(|hold| hold.lease.duration(), out);
+        self.write_with(&self.checkpoints, |hold| hold.lease.duration(), out);
     }
 
     /// Decodes holds from the whole of `bytes`. See [`new`](Self::new) for `hash_seed`.
@@ -135,8 +149,11 @@ impl Holds {
                 }
             }
         }
+        if format >= Format::Checkpoints {
+            holds.checkpoints = Checkpoints::read_section(&mut input)?;
+        }
         input.end()?;
-        if format != holds.format(holds.has_extended(), !holds.groups.is_empty()) {
+        if format != holds.format(holds.has_extended(), !holds.groups.is_empty(), &holds.checkpoints) {
             return Err(Malformed::HoldKind);
         }
         Ok(holds)
@@ -339,7 +356,7 @@ mod tests {
         let cases = [
             (
                 error_after(&|bytes| bytes[0] = 9),
-                "unsupported format version 9; this build reads versions 1 to 4",
+                "unsupported format version 9; this build reads versions 1 to 5",
             ),
             (error_after(&|bytes| bytes[16] = 3), "unexpected end of data"),
             (error_after(&|bytes| bytes[23..25].fill(0)), "token 0 is out of order"),

@@ -3,6 +3,7 @@
 mod acquire;
 mod admin;
 mod bound;
+mod checkpoint;
 mod deadlines;
 mod events;
 mod lost;
@@ -14,6 +15,7 @@ mod renew;
 mod reservation;
 mod retry;
 mod sweep;
+mod unsaved;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -32,7 +34,8 @@ use super::request::{Kind, Request};
 use super::results::{Pending, Reply, Results, outcome_of};
 use super::waiting::Waiting;
 use super::watchers::{DEFAULT_MAX_WATCHERS, Watchers};
-use super::{Acquire, Answer, Grant, Keys, Notice, Outcome, Release};
+use super::{Acquire, Answer, DEFAULT_MAX_CHECKPOINTS, Grant, Keys, Notice, Outcome, Release};
+use crate::checkpoint::MAX_NUMBER;
 use crate::histogram::Histogram;
 use crate::id::{ConnectionId, Token};
 use crate::key::KeyRef;
@@ -40,6 +43,7 @@ use crate::limits::{LeaseSecs, Limits};
 use crate::time::Instant;
 
 use bound::LeaseBound;
+use checkpoint::Storage;
 pub use reservation::RESUME_PERIOD;
 use sweep::Sweep;
 
@@ -113,6 +117,8 @@ pub struct Table<J = ()> {
     reserved_until: Option<Instant>,
     watchers: Watchers,
     max_watchers: u32,
+    storage: Storage,
+    max_checkpoints: u32,
     /// The details of results that the server has not taken, by connection and request.
     details: BTreeMap<(ConnectionId, u64), Detail>,
 }
@@ -139,6 +145,14 @@ pub struct LockStatistics {
     pub resumed_waiters: u64,
     /// Acquires and renewals that failed because the state cannot be written.
     pub storage_failures: u64,
+    /// Advances that were executed, including those that only read (`CP-2`).
+    pub advances: u64,
+    /// Advances that raised a number.
+    pub checkpoints_raised: u64,
+    /// Advances that were refused by the limit on checkpoints (`CP-5`).
+    pub checkpoints_refused: u64,
+    /// Failed attempts to save checkpoints on a standalone server (`CP-3`).
+    pub checkpoint_sync_failures: u64,
 }
 
 impl Table {
@@ -179,6 +193,8 @@ impl<J: Journal> Table<J> {
             reserved_until: None,
             watchers: Watchers::default(),
             max_watchers: DEFAULT_MAX_WATCHERS,
+            storage: Storage::None,
+            max_checkpoints: DEFAULT_MAX_CHECKPOINTS,
             details: BTreeMap::new(),
         }
     }
@@ -314,6 +330,11 @@ impl<J: Journal> Locks for Table<J> {
                 self.query(now, caller, key, version, wait, connection_limit)
             }
             Operation::Stop { query } => Some(self.stop(caller.connection, query)),
+            Operation::Advance { request, token, number, time, key }
+                if self.supports_checkpoints() && number.max(time) <= MAX_NUMBER =>
+            {
+                self.advance(now, caller, (request, token), (number, time), key)
+            }
             _ => Some(unavailable(self, operation)),
         }
     }
@@ -325,6 +346,14 @@ impl<J: Journal> Locks for Table<J> {
 
     fn supports_sharing(&self) -> bool {
         self.supports_extension && self.format >= Format::Sharing
+    }
+
+    fn supports_checkpoints(&self) -> bool {
+        self.supports_extension && self.format >= Format::Checkpoints
+    }
+
+    fn has_unsaved_checkpoints(&self) -> bool {
+        matches!(&self.storage, Storage::Host(unsaved) if unsaved.has_batch())
     }
 
     #[inline(always)]

@@ -4,6 +4,7 @@ use alloc::vec::Vec;
 
 use super::credentials::Credential;
 use super::exchange::{Notice, WireRole};
+use crate::checkpoint::Checkpoint;
 use crate::lock::{self, Asked, Detail, Grant, Horizon, OperationKind, Status};
 use crate::sharing::KeyState;
 use crate::wire::extended::{Cancelled, Decoder, Reason, Reply, encode_blocked, encode_holders};
@@ -81,6 +82,10 @@ pub(super) fn encode(
     match (status, detail) {
         (Status::TimedOut, Some(Detail::Blocker(blocker))) => encode_blocked(id, blocker, out),
         (Status::Holders, Some(Detail::Holders(state))) => encode_visible(id, state, scope, out),
+        (Status::Checkpoint, Some(Detail::Checkpoint(checkpoint))) => {
+            let Checkpoint { number, token, time, ref label } = **checkpoint;
+            Reply::Checkpoint { id, number, token, time, label: label.as_str() }.encode(out);
+        }
         (_, Some(&Detail::Slot(slot))) => reply(id, status, slot).encode(out),
         _ => reply(id, status, 0).encode(out),
     }
@@ -119,7 +124,10 @@ pub(super) fn reply(id: u64, status: &Status, slot: u16) -> Reply<'static> {
         Status::Forbidden => Reply::Error { id, reason: Reason::Forbidden },
         Status::Unavailable => Reply::Error { id, reason: Reason::NotActive },
         Status::StorageFailed => Reply::Error { id, reason: Reason::StorageFailed },
-        Status::Unknown | Status::Holders => Reply::Unknown { id },
+        Status::NotExclusive => Reply::Error { id, reason: Reason::NotExclusive },
+        Status::NoStateDir => Reply::Error { id, reason: Reason::NoStateDir },
+        Status::TooManyCheckpoints => Reply::Error { id, reason: Reason::TooManyCheckpoints },
+        Status::Unknown | Status::Holders | Status::Checkpoint => Reply::Unknown { id },
     }
 }
 

@@ -191,6 +191,8 @@ impl<L: Locks> Hub<L> {
         let features = if can_forward { Features::FORWARDED } else { Features::EXTENDED };
         let features =
             if self.locks.supports_sharing() { features.union(Features::SHARING) } else { features };
+        let features =
+            if self.locks.supports_checkpoints() { features.union(Features::CHECKPOINTS) } else { features };
         let features = if is_restricted { features.union(Features::RESTRICTED) } else { features };
         let offer =
             is_offered.then(|| (features, Session::new(self.locks.horizon(), origin == Origin::Gateway)));

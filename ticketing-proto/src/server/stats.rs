@@ -88,6 +88,14 @@ pub struct Statistics {
     /// Acquires and renewals that failed because the state cannot be written. Those of the base protocols
     /// also count as [`busy`](Self::busy), which is their reply.
     pub storage_failures: u64,
+    /// Advances that were executed, including those that only read (`CP-2`).
+    pub advances: u64,
+    /// Advances that raised a number.
+    pub checkpoints_raised: u64,
+    /// Advances that were refused by the limit on checkpoints (`CP-5`).
+    pub checkpoints_refused: u64,
+    /// Failed attempts to save checkpoints on a standalone server (`CP-3`).
+    pub checkpoint_sync_failures: u64,
 }
 
 /// Statistics for one protocol variant.
@@ -218,6 +226,10 @@ impl Statistics {
             resumed_holds: locks.resumed_holds,
             resumed_waiters: locks.resumed_waiters,
             storage_failures: locks.storage_failures,
+            advances: locks.advances,
+            checkpoints_raised: locks.checkpoints_raised,
+            checkpoints_refused: locks.checkpoints_refused,
+            checkpoint_sync_failures: locks.checkpoint_sync_failures,
             waits: locks.waits.clone(),
             holds: locks.holds.clone(),
             ..self.clone()
@@ -262,7 +274,7 @@ impl Statistics {
             (Status::Cancelled(Cancelled::Waiter | Cancelled::Hold), _) => &mut self.cancelled,
             (Status::Unknown, _) => &mut self.unknown,
             (Status::Forbidden, _) => &mut self.forbidden,
-            (Status::Mismatch, _) => &mut self.errors[Reason::BadRequest as usize],
+            (Status::Mismatch | Status::NotExclusive, _) => &mut self.errors[Reason::BadRequest as usize],
             (Status::Unavailable, _) => &mut self.errors[Reason::NotActive as usize],
             _ => return,
         };

@@ -54,7 +54,7 @@ fn start() -> (Rig, Id, Id) {
 fn the_offer_is_opt_in_and_only_made_on_the_text_port() {
     let offers = |rig: &mut Rig, wire| {
         let id = rig.try_connect_over(wire).unwrap();
-        rig.take(id).starts_with(b"sha256 Tkt-Ext_AF")
+        rig.take(id).starts_with(b"sha256 Tkt-Ext_AV")
     };
     let mut rig = Rig::new();
     assert!(!offers(&mut rig, Wire::Text));

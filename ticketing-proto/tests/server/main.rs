@@ -2,6 +2,7 @@
 
 mod actions;
 mod back_pressure;
+mod checkpoints;
 mod compat;
 mod credentials;
 mod deferred;

@@ -1,10 +1,11 @@
 //! Connections beyond the connection limit (`XC`).
 
 use ticketing_proto::limits::Limits;
+use ticketing_proto::lock::Checkpoints;
 use ticketing_proto::server::{CloseReason, Connection, Hub, NotReady, Refused};
 
 use crate::forwarding::{SECRET, output, respond};
-use crate::messages::{acquire, cancel, query, release, renew, replies};
+use crate::messages::{acquire, advance, cancel, query, release, renew, replies};
 use crate::rig::{self, START, config, millis, secs};
 
 /// The mask that selects sharing and the cause of a restriction.
@@ -55,6 +56,15 @@ fn a_connection_over_the_limit_serves_only_holders() {
             assert_eq!(hub.statistics().refused_connections, 1);
         }
     }
+}
+
+#[test]
+fn a_connection_over_the_limit_can_advance() {
+    let (mut hub, _first, token) = full();
+    hub.with(START, |table| table.keep_checkpoints(Checkpoints::default()));
+    let mut late = connect(&mut hub, Hub::accept, "AV");
+    assert!(late.is_restricted() && ask(&mut hub, &mut late, &[advance(1, 1, token, "k", 3)]).is_empty());
+    assert_eq!(hub.statistics().checkpoints_raised, 1);
 }
 
 #[test]

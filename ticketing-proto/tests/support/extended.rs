@@ -82,6 +82,12 @@ pub(crate) fn renew(id: u64, request: u64, token: u64, name: &str) -> Vec<u8> {
     })
 }
 
+/// Encodes an advance whose time is ten times its number.
+pub(crate) fn advance(id: u64, request: u64, token: u64, name: &str, number: u64) -> Vec<u8> {
+    let (request, time) = (request_id(request), number.saturating_mul(10));
+    encoded(&Request::Advance { id, request, token, number, time, key: key(name) })
+}
+
 pub(crate) fn cancel(id: u64, request: u64) -> Vec<u8> {
     encoded(&Request::Cancel { id, request: request_id(request) })
 }
@@ -104,7 +110,8 @@ pub(crate) fn stop(id: u64, query: u64) -> Vec<u8> {
 
 /// Describes a sequence of complete replies, without the opaque positions.
 pub(crate) fn replies(mut bytes: &[u8]) -> Vec<String> {
-    let (mut decoder, mut replies) = (Decoder::<FromServer>::with_features(Features::SHARING), Vec::new());
+    let features = Features::SHARING.union(Features::CHECKPOINTS);
+    let (mut decoder, mut replies) = (Decoder::<FromServer>::with_features(features), Vec::new());
     while let Some(frame) = decoder.next(&mut bytes).unwrap() {
         replies.push(match Reply::parse(frame).unwrap() {
             Reply::Queued { id, .. } => format!("queued id={id}"),

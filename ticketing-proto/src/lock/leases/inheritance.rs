@@ -13,8 +13,8 @@ use crate::time::Instant;
 
 /// The committed holds that a new leader starts with, with deadlines on its own clock.
 ///
-/// Building this value visits every hold and finished id, but [installing it](crate::lock::Leader::lead) does
-/// not. Build it off the request path.
+/// Building this value visits every hold, finished id and checkpoint, but
+/// [installing it](crate::lock::Leader::lead) does not. Build it off the request path.
 #[derive(Debug)]
 pub struct Inheritance {
     pub(super) holds: Holds<Local>,
@@ -41,6 +41,7 @@ impl Inheritance {
             epoch: holds.last_given().saturating_add(1),
         };
         new.holds.tombstones.clone_from(&holds.tombstones);
+        new.holds.checkpoints.clone_from(&holds.checkpoints);
         let (mut starts, mut keys) = (Vec::with_capacity(holds.len()), Vec::new());
         for hold in holds.in_order() {
             keys.clear();

@@ -4,12 +4,17 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::Table;
+use super::checkpoint::Storage;
 use super::release::End;
+use crate::checkpoint::Checkpoint;
 use crate::id::Token;
 use crate::key::{Key, KeyRef};
 use crate::label::Label;
 use crate::lock::record::{KeyId, Record};
-use crate::lock::{Grant, HoldView, Journal, LostHold, Oversight, ReservedView, WaiterView};
+use crate::lock::{
+    CheckpointError, Checkpoints, Durability, Grant, HoldView, Journal, LostHold, Oversight, Receipt,
+    ReservedView, WaiterView,
+};
 use crate::sharing::{Blocker, Holder, Limit};
 use crate::time::Instant;
 
@@ -165,6 +170,38 @@ impl<J: Journal> Oversight for Table<J> {
         let Some(hold) = hold else { return false };
         self.end_hold(now, hold, End::Broken, None);
         true
+    }
+
+    fn checkpoints(&self) -> Result<&Checkpoints, CheckpointError> {
+        self.usable_checkpoints()
+    }
+
+    fn max_checkpoints(&self) -> u32 {
+        self.max_checkpoints
+    }
+
+    fn forget_checkpoint(
+        &mut self,
+        now: Instant,
+        key: KeyRef<'_>,
+    ) -> Result<(Option<Checkpoint>, Receipt), CheckpointError> {
+        Ok((self.forget(now, key)?, self.receipt()))
+    }
+
+    fn import_checkpoints(
+        &mut self,
+        now: Instant,
+        from: &Checkpoints,
+    ) -> Result<(usize, Receipt), CheckpointError> {
+        Ok((self.import(now, from)?, self.receipt()))
+    }
+
+    fn durability(&self, receipt: Receipt) -> Durability {
+        if let Storage::Host(unsaved) = &self.storage {
+            unsaved.durability(receipt)
+        } else {
+            Durability::Unknown
+        }
     }
 
     fn last_token(&self) -> u64 {

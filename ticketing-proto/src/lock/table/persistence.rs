@@ -26,7 +26,7 @@ impl<J: Journal> Table<J> {
     /// Restores the complete set of holds saved before a restart (`FI-8`), and swaps the previous state into
     /// `with`. Call it after [`keep_record`](Self::keep_record) and before serving requests.
     pub fn go_on_with(&mut self, now: Instant, with: &mut Inheritance) {
-        self.restart(now, with);
+        self.keeping_checkpoints(|table| table.restart(now, with));
         self.bound.earlier_until = Instant::ORIGIN;
     }
 

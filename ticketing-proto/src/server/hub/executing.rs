@@ -133,8 +133,8 @@ impl<L: Locks> Serving<'_, L> {
                 self.reject(Reply::Error { id, reason: batch.restriction }, batch.delivery);
                 None
             }
-            // An empty node offers sharing before it knows the cluster's feature level (`SH-10`).
-            Request::AcquireLimited { .. } | Request::Query { .. } if !self.locks.supports_sharing() => {
+            // An empty node offers every feature before it knows the cluster's feature level (`SH-10`, `CP-7`).
+            _ if !self.supports(&request) => {
                 self.statistics.frames_in += 1;
                 return Err(CloseReason::NotActive);
             }
@@ -154,7 +154,9 @@ impl<L: Locks> Serving<'_, L> {
                 Some(Operation::Query { key, version, wait, connection_limit: limit })
             }
             Request::Stop { query, .. } => Some(Operation::Stop { query }),
-            Request::Advance { .. } => return Err(CloseReason::NotActive),
+            Request::Advance { request, token, number, time, key, .. } => {
+                Some(Operation::Advance { request, token, number, time, key })
+            }
         };
         if let Some(operation) = operation {
             self.execute(id, &operation, batch);
@@ -181,6 +183,15 @@ impl<L: Locks> Serving<'_, L> {
         self.is_serving()
             && !(self.is_shutting_down
                 && matches!(request, Request::Acquire(_) | Request::AcquireLimited { .. }))
+    }
+
+    #[inline]
+    fn supports(&self, request: &Request<'_>) -> bool {
+        match request {
+            Request::AcquireLimited { .. } | Request::Query { .. } => self.locks.supports_sharing(),
+            Request::Advance { .. } => self.locks.supports_checkpoints(),
+            _ => true,
+        }
     }
 
     /// Counts an acquire as in flight and returns its operation, or rejects it because its stamp is stale.

@@ -1,6 +1,7 @@
 //! Scenarios for the extended protocol. `tests/lock_model` covers random sequences.
 
 mod admin;
+mod checkpoints;
 mod encoding;
 mod failover;
 mod finishing;

@@ -1,0 +1,198 @@
+//! Advancing and administering checkpoints (`CP-2`, `CP-5`, `CP-6`).
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::mem::take;
+
+use super::Table;
+use super::unsaved::Unsaved;
+use crate::checkpoint::Checkpoint;
+use crate::id::RequestId;
+use crate::key::KeyRef;
+use crate::lock::results::{Pending, Reply};
+use crate::lock::{
+    Caller, Change, CheckpointError, Checkpoints, Completion, Detail, Journal, Locks as _, OperationKind,
+    Receipt, Status,
+};
+use crate::time::Instant;
+
+/// What makes a table's checkpoints durable (`CP-3`).
+#[derive(Debug)]
+pub(super) enum Storage {
+    None,
+    /// The [`Leader`](crate::lock::Leader) that owns the table withholds replies until the journal commits.
+    Journal,
+    /// The host syncs the changes.
+    Host(Box<Unsaved>),
+}
+
+impl<J: Journal> Table<J> {
+    /// Sets the limit on checkpoints, which is [`DEFAULT_MAX_CHECKPOINTS`](crate::lock::DEFAULT_MAX_CHECKPOINTS)
+    /// at first. Existing checkpoints are unaffected (`CP-5`).
+    pub const fn limit_checkpoints(&mut self, limit: u32) {
+        self.max_checkpoints = limit;
+    }
+
+    /// Enables checkpoints, starting from the `stored` ones. Call it before serving requests. Without it,
+    /// advances fail with [`Status::NoStateDir`].
+    ///
+    /// While [`has_unsaved_checkpoints`](crate::lock::Locks::has_unsaved_checkpoints) is true, the host must
+    /// save the result of [`take_checkpoint_changes`](Self::take_checkpoint_changes).
+    pub fn keep_checkpoints(&mut self, stored: Checkpoints) {
+        self.leases.holds.checkpoints = stored;
+        self.storage = Storage::Host(Box::default());
+    }
+
+    pub(in crate::lock) fn journal_checkpoints(&mut self) {
+        self.storage = Storage::Journal;
+    }
+
+    /// Takes the records to append to the store and sync. [`Checkpoints::apply`] reads them.
+    ///
+    /// Returns `None` if nothing has changed, and until the previous records are
+    /// [reported](Self::handle_checkpoints_saved).
+    #[must_use]
+    pub fn take_checkpoint_changes(&mut self) -> Option<Vec<u8>> {
+        let Storage::Host(unsaved) = &mut self.storage else { return None };
+        let mut records = Vec::new();
+        for key in unsaved.begin_batch()? {
+            let key = key.as_key_ref();
+            Change::of_checkpoint(key, self.leases.holds.checkpoints.get(key)).write(&mut records);
+        }
+        Some(records)
+    }
+
+    /// Reports whether the records last [taken](Self::take_checkpoint_changes) are durable.
+    ///
+    /// If not, the advances that waited for them complete with [`Status::Unknown`], and the next records
+    /// include their keys again. Those records are available immediately, so the host must pace its attempts.
+    pub fn handle_checkpoints_saved(&mut self, is_durable: bool) {
+        let Storage::Host(unsaved) = &mut self.storage else { return };
+        self.statistics.checkpoint_sync_failures += u64::from(!is_durable);
+        let status = if is_durable { Status::Checkpoint } else { Status::Unknown };
+        for (connection, id) in unsaved.end_batch(is_durable) {
+            let completion = Completion { connection, id, kind: OperationKind::Advance, status };
+            self.results.push(Reply::Extended(Pending { completion, hold: None, is_shared: false }));
+        }
+    }
+
+    /// Executes an advance, or returns `None` if its reply waits for a sync.
+    #[inline(never)]
+    pub(super) fn advance(
+        &mut self,
+        now: Instant,
+        caller: Caller<'_>,
+        owner: (RequestId, u64),
+        (number, time): (u64, u64),
+        key: KeyRef<'_>,
+    ) -> Option<Status> {
+        match &self.storage {
+            Storage::None => return Some(Status::NoStateDir),
+            Storage::Host(unsaved) if unsaved.is_full() => return Some(Status::Unknown),
+            Storage::Host(_) | Storage::Journal => {}
+        }
+        let hold = match self.own_hold(now, caller, owner, key) {
+            Ok(hold) => hold,
+            Err(failure) => return Some(failure),
+        };
+        let holds = &self.leases.holds;
+        if holds.key_set(hold).is_some() {
+            return Some(Status::NotExclusive);
+        }
+        let stored = holds.checkpoints.get(key);
+        let is_new = stored.is_none();
+        if is_new && holds.checkpoints.len() >= self.max_checkpoints as usize {
+            self.statistics.checkpoints_refused += 1;
+            return Some(Status::TooManyCheckpoints);
+        }
+        let mut checkpoint = stored.unwrap_or_default();
+        let is_raised = number > checkpoint.number;
+        if is_raised {
+            let label = holds.label(hold).cloned().unwrap_or_default();
+            checkpoint = Checkpoint { number, token: Some(hold.token), time, label };
+        }
+        if is_new || is_raised {
+            self.set_checkpoint(key, Some(&checkpoint));
+        }
+        self.statistics.advances += 1;
+        self.statistics.checkpoints_raised += u64::from(is_raised);
+        let origin = (caller.connection, caller.id);
+        self.details.insert(origin, Detail::Checkpoint(Box::new(checkpoint)));
+        if let Storage::Host(unsaved) = &mut self.storage
+            && unsaved.withhold(origin)
+        {
+            return None;
+        }
+        Some(Status::Checkpoint)
+    }
+
+    pub(super) fn usable_checkpoints(&self) -> Result<&Checkpoints, CheckpointError> {
+        match self.storage {
+            _ if !self.supports_checkpoints() => Err(CheckpointError::Unsupported),
+            Storage::None => Err(CheckpointError::NoStateDir),
+            Storage::Journal | Storage::Host(_) => Ok(&self.leases.holds.checkpoints),
+        }
+    }
+
+    pub(super) fn forget(
+        &mut self,
+        now: Instant,
+        key: KeyRef<'_>,
+    ) -> Result<Option<Checkpoint>, CheckpointError> {
+        let forgotten = self.usable_checkpoints()?.get(key);
+        self.check_not_held(now, key)?;
+        if forgotten.is_some() {
+            self.set_checkpoint(key, None);
+        }
+        Ok(forgotten)
+    }
+
+    pub(super) fn import(&mut self, now: Instant, from: &Checkpoints) -> Result<usize, CheckpointError> {
+        let (stored, limit) = (self.usable_checkpoints()?, self.max_checkpoints);
+        let added = from.iter().filter(|&(key, _)| stored.get(key).is_none()).count();
+        let needed = stored.len() + added;
+        if added > 0 && needed > limit as usize {
+            return Err(CheckpointError::TooMany { limit, needed });
+        }
+        from.iter().try_for_each(|(key, _)| self.check_not_held(now, key))?;
+        let mut changed = 0;
+        for (key, checkpoint) in from.iter() {
+            if self.leases.holds.checkpoints.is_below(key, checkpoint.number) {
+                // A token of another server could equal a later one of this server (`ON-3`).
+                let imported = (checkpoint.number > 0).then_some(Checkpoint { token: None, ..checkpoint });
+                self.set_checkpoint(key, Some(&imported.unwrap_or_default()));
+                changed += 1;
+            }
+        }
+        Ok(changed)
+    }
+
+    /// Returns the receipt for all changes so far.
+    pub(super) fn receipt(&self) -> Receipt {
+        if let Storage::Host(unsaved) = &self.storage { unsaved.receipt() } else { Receipt(0) }
+    }
+
+    /// Keeps the checkpoints while `replace` swaps the holds, because a standalone server stores them apart.
+    pub(super) fn keeping_checkpoints(&mut self, replace: impl FnOnce(&mut Self)) {
+        let checkpoints = take(&mut self.leases.holds.checkpoints);
+        replace(self);
+        self.leases.holds.checkpoints = checkpoints;
+    }
+
+    fn check_not_held(&mut self, now: Instant, key: KeyRef<'_>) -> Result<(), CheckpointError> {
+        let now = self.begin(now);
+        let entry = self.look_up(now, key).id();
+        match entry.is_some_and(|entry| self.leases.holds.is_held(entry)) {
+            true => Err(CheckpointError::Held(key.to_key())),
+            false => Ok(()),
+        }
+    }
+
+    fn set_checkpoint(&mut self, key: KeyRef<'_>, checkpoint: Option<&Checkpoint>) {
+        self.leases.journal.append(|entry| Change::of_checkpoint(key, checkpoint.cloned()).write(entry));
+        self.leases.holds.checkpoints.set(key, checkpoint);
+        if let Storage::Host(unsaved) = &mut self.storage {
+            unsaved.mark(key);
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! The checkpoints that a standalone server has yet to sync, and the replies that wait for them (`CP-3`).
+
+use alloc::collections::{BTreeSet, VecDeque};
+use core::mem::take;
+
+use crate::id::ConnectionId;
+use crate::key::{Key, KeyRef};
+use crate::lock::{Durability, Receipt};
+
+/// The most replies that may wait for the disk. Each connection has a limit too, but clients can reconnect.
+const MAX_WITHHELD: usize = 65_536;
+
+/// A reply's connection and request.
+type Origin = (ConnectionId, u64);
+
+/// Groups changes into batches, which are numbered from 1 and written one at a time.
+///
+/// A batch has the latest state of each changed key, so a failing disk costs at most one entry per key.
+#[derive(Default, Debug)]
+pub(super) struct Unsaved {
+    /// The keys of the next batch.
+    changed: BTreeSet<Key>,
+    /// The keys of the batch that is being written.
+    writing: BTreeSet<Key>,
+    /// The last batch that was taken, and the last that became durable.
+    taken: u64,
+    durable: u64,
+    /// Replies, in order, with the batches that must be durable first.
+    withheld: VecDeque<(u64, Origin)>,
+}
+
+impl Unsaved {
+    pub(super) fn mark(&mut self, key: KeyRef<'_>) {
+        self.changed.insert(key.to_key());
+    }
+
+    /// Returns the batch that makes all changes so far durable.
+    pub(super) fn receipt(&self) -> Receipt {
+        Receipt(self.taken + u64::from(!self.changed.is_empty()))
+    }
+
+    pub(super) fn durability(&self, Receipt(batch): Receipt) -> Durability {
+        if batch <= self.durable {
+            Durability::Durable
+        } else if batch <= self.last_ended() {
+            Durability::Unknown
+        } else {
+            Durability::Pending
+        }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.withheld.len() >= MAX_WITHHELD
+    }
+
+    /// Keeps a reply unless all changes are durable, and returns whether it did.
+    pub(super) fn withhold(&mut self, origin: Origin) -> bool {
+        let Receipt(batch) = self.receipt();
+        let is_withheld = batch > self.durable;
+        if is_withheld {
+            self.withheld.push_back((batch, origin));
+        }
+        is_withheld
+    }
+
+    pub(super) fn has_batch(&self) -> bool {
+        self.writing.is_empty() && !self.changed.is_empty()
+    }
+
+    /// Starts the next batch and returns its keys.
+    pub(super) fn begin_batch(&mut self) -> Option<&BTreeSet<Key>> {
+        if !self.has_batch() {
+            return None;
+        }
+        self.writing = take(&mut self.changed);
+        self.taken += 1;
+        Some(&self.writing)
+    }
+
+    /// Ends the batch that is being written, and takes the replies that waited for it.
+    pub(super) fn end_batch(&mut self, is_durable: bool) -> impl Iterator<Item = Origin> {
+        let mut written = take(&mut self.writing);
+        if !is_durable {
+            self.changed.append(&mut written);
+        } else if !written.is_empty() {
+            self.durable = self.taken;
+        }
+        let count = self.withheld.partition_point(|&(batch, _)| batch <= self.taken);
+        self.withheld.drain(..count).map(|(_, origin)| origin)
+    }
+
+    fn last_ended(&self) -> u64 {
+        self.taken - u64::from(!self.writing.is_empty())
+    }
+}
