@@ -16,6 +16,7 @@ use ticketing_host::input::{
     MAX_CONFIG_FILE, MIN_SECRET, check_address, read_file, read_pem, read_text, with_lookalike_hint,
 };
 use ticketing_proto::id::Token;
+use ticketing_proto::lock::Checkpoints;
 use ticketing_proto::server::{NodeNames, Nodes};
 use ticketing_proto::wire::auth::Secret;
 
@@ -366,6 +367,11 @@ pub struct NodeConfig {
     /// waits for this long, and the node cannot join an existing cluster (`CL-18`). `first_token` must exceed
     /// that server's tokens.
     pub earlier_leases: Option<Duration>,
+    /// The checkpoints that a new cluster starts with, from a standalone server or an export (`CP-4`, `CP-6`).
+    ///
+    /// The cluster commits the highest numbers of all its initial members before it serves. Pass them on every
+    /// start until then. They are ignored afterwards, and by a node that joins an existing cluster.
+    pub checkpoints: Arc<Checkpoints>,
     /// How long the node waits after starting before it bootstraps a cluster. This lets an existing cluster
     /// contact a member that has lost its state, even if the member's file lists no other nodes.
     ///
@@ -420,6 +426,7 @@ impl NodeConfig {
             first_token: first_token.into(),
             least_token: None,
             earlier_leases: None,
+            checkpoints: Arc::default(),
             listen: None,
             network: Arc::new(Tcp),
             environment: Environment::default(),

@@ -100,3 +100,4 @@ pub use self::order::{CertificateExpiry, MembersError, Order, Report, Survey, Su
 pub use self::peer::{PeerTls, PeerTlsError};
 pub use self::record::Member;
 pub use self::state::Ages;
+pub use self::store::read_checkpoints;

@@ -19,11 +19,14 @@ const FINISHED_IDS_LEVEL: u16 = 4;
 /// The feature level that adds holds with a limit above 1, and queries (`SH-10`).
 const SHARING_LEVEL: u16 = 5;
 
+/// The feature level that adds checkpoints (`CP-7`).
+pub(crate) const CHECKPOINTS_LEVEL: u16 = 6;
+
 /// The highest feature level that this build supports. Level 2 adds [`Change::Level`] and snapshot version 2.
 ///
 /// A change to a stored format needs a new level, and must stay unused until the cluster reaches that level.
 /// Enums in this module are encoded by variant index, so add variants only at the end.
-pub(crate) const MAX_LEVEL: u16 = SHARING_LEVEL;
+pub(crate) const MAX_LEVEL: u16 = CHECKPOINTS_LEVEL;
 
 /// Returns the newest format of lock commands and holds that may be written at a feature level.
 pub(crate) const fn lock_format(level: u16) -> Format {
@@ -31,7 +34,8 @@ pub(crate) const fn lock_format(level: u16) -> Format {
         ..EXTENSION_LEVEL => Format::Base,
         EXTENSION_LEVEL => Format::Extended,
         FINISHED_IDS_LEVEL => Format::FinishedIds,
-        SHARING_LEVEL.. => Format::Sharing,
+        SHARING_LEVEL => Format::Sharing,
+        CHECKPOINTS_LEVEL.. => Format::Checkpoints,
     }
 }
 
@@ -98,7 +102,8 @@ pub enum Change {
     },
     /// Commands that the leader has already executed.
     Batch {
-        /// The index of the [`Lead`](Self::Lead) entry that started the batch's epoch.
+        /// The index of the [`Lead`](Self::Lead) entry that started the batch's epoch, or 0 for the
+        /// checkpoints that precede the first epoch.
         leadership: u64,
         /// The batch's sequence number in its epoch. A batch that is out of sequence has no effect.
         number: u64,
@@ -130,7 +135,8 @@ pub struct Member {
     pub peer_address: String,
     /// The address that clients connect to.
     pub client_address: String,
-    /// The first token that the node proposes for a new cluster, or 0 if it has none.
+    /// The first token that the node proposes for a new cluster, or 0 if it has none. In an initial member, 0
+    /// means that the cluster starts with checkpoints (`node/seed.rs`).
     pub(crate) first_token: u64,
 }
 

@@ -12,6 +12,7 @@
 //! zeroed page *followed by data*: out-of-order writeback can cause it, but the later data may also have been
 //! acknowledged.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Read as _};
@@ -22,7 +23,7 @@ use raft_log::{RaftLogAction, RaftLogRecord, WALRecord, chunked_wal};
 
 use super::format::{LogHeader, LogTypes};
 use crate::files::at;
-use crate::record::{MAX_LEVEL, Place, unsupported};
+use crate::record::{Content, MAX_LEVEL, Place, unsupported};
 
 /// The smallest unit that a disk writes atomically.
 const SECTOR: usize = 512;
@@ -43,6 +44,8 @@ pub(crate) struct Scan {
     /// The last entry before the oldest segment.
     preceding: Option<Place>,
     torn: Vec<TornTail>,
+    /// The entries by index, if they are collected.
+    pub(crate) entries: Option<BTreeMap<u64, Content>>,
 }
 
 struct TornTail {
@@ -71,6 +74,15 @@ pub(crate) fn segments(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 impl Scan {
     /// Validates the log without modifying or locking it. A running node may be writing to it.
     pub(crate) fn of(directory: &Path) -> io::Result<Self> {
+        Self::default().read(directory)
+    }
+
+    /// Like [`of`](Self::of), and collects the entries.
+    pub(crate) fn with_entries(directory: &Path) -> io::Result<Self> {
+        Self { entries: Some(BTreeMap::new()), ..Self::default() }.read(directory)
+    }
+
+    fn read(self, directory: &Path) -> io::Result<Self> {
         // Measuring the newest file first gives a consistent view: once a segment has data, the older ones
         // are complete.
         let (mut files, mut is_purging) = (Vec::new(), false);
@@ -85,7 +97,7 @@ impl Scan {
             };
             files.push((offset, file.metadata().map_err(at(&path))?.len(), file, path));
         }
-        let mut scan = Self::default();
+        let mut scan = self;
         for (offset, len, file, path) in files.into_iter().rev() {
             let mut bytes = Vec::new();
             file.take(len).read_to_end(&mut bytes).map_err(at(&path))?;
@@ -149,7 +161,17 @@ impl Scan {
                 }
                 Ok(WALRecord::Action(action)) => {
                     self.is_used = true;
-                    if let RaftLogAction::PurgeUpto(id) = action { Some(id) } else { None }
+                    let purged = if let RaftLogAction::PurgeUpto(id) = action { Some(id) } else { None };
+                    match (action, &mut self.entries) {
+                        (RaftLogAction::Append((_, index), content), Some(entries)) => {
+                            entries.insert(index, content);
+                        }
+                        (RaftLogAction::TruncateAfter(last), Some(entries)) => {
+                            entries.split_off(&last.map_or(0, |(_, index)| index + 1));
+                        }
+                        _ => {}
+                    }
+                    purged
                 }
                 Err(_) if is_torn(bytes, start) => return Ok(start),
                 Err(_) => return Err(corrupt(path, start as u64, "invalid record or checksum")),

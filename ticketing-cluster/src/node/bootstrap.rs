@@ -8,6 +8,7 @@ use openraft::Raft;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use super::seed;
 use crate::config::NodeAddresses;
 use crate::peer::{Candidate, HandshakeError, PeerConnector, Request, Response};
 use crate::raft_types::TypeConfig;
@@ -103,7 +104,7 @@ async fn collect_members(
 ) -> Result<BTreeMap<u64, Member>, Blocker> {
     let Candidate { member, initial_members, .. } = candidate;
     let me = connector.handshake.me.id;
-    let mut members = BTreeMap::new();
+    let (mut members, mut is_seeded) = (BTreeMap::new(), !candidate.seed.is_empty());
     let mut blockers =
         Vec::from_iter(candidate.check_bootstrap().err().map(|why| format!("this node: {why}")));
     for (id, peer, _) in initial_members {
@@ -112,12 +113,16 @@ async fn collect_members(
             continue;
         }
         let call = Request::Bootstrap { nodes: initial_members.clone() };
-        let reason = match connector.call(peer, call, RESPONSE_TIMEOUT).await {
-            Ok((found, Response::Ready(member))) if found.id == *id => {
+        let response = connector.call(peer, call, RESPONSE_TIMEOUT).await;
+        is_seeded |= matches!(response, Ok((_, Response::Seeded(_))));
+        let reason = match response {
+            Ok((found, Response::Ready(member) | Response::Seeded(member))) if found.id == *id => {
                 members.insert(*id, member);
                 continue;
             }
-            Ok((found, Response::Ready(_))) => format!("found node {} at that address instead", found.id),
+            Ok((found, Response::Ready(_) | Response::Seeded(_))) => {
+                format!("found node {} at that address instead", found.id)
+            }
             Ok((_, Response::Member)) => return Err(Blocker::ClusterExists),
             Ok((_, Response::Refused(why))) => why,
             Ok(_) => "unexpected response".to_owned(),
@@ -125,6 +130,16 @@ async fn collect_members(
             Err(error) => error.to_string(),
         };
         blockers.push(format!("node {id} at {peer}: {reason}"));
+    }
+    if is_seeded && blockers.is_empty() {
+        // An older node would ignore the mark if it became the first leader.
+        for (id, peer, _) in initial_members.iter().filter(|(id, ..)| *id != me) {
+            let refusal =
+                connector.call(peer, Request::Seed { after: Vec::new() }, RESPONSE_TIMEOUT).await.err();
+            blockers
+                .extend(refusal.map(|why| format!("node {id} at {peer} must support checkpoints: {why}")));
+        }
+        seed::mark(&mut members);
     }
     if !blockers.is_empty() {
         return Err(Blocker::NotReady(blockers.join("; ")));

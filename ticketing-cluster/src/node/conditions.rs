@@ -12,10 +12,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use ticketing_proto::checkpoint::Checkpoint;
 use ticketing_proto::id::Token;
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::limits::LeaseSecs;
-use ticketing_proto::lock::{Command, Keys};
+use ticketing_proto::lock::{Checkpoints, Command, Keys};
 use ticketing_proto::wire::auth::Secret;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -40,6 +41,8 @@ struct Cluster {
     is_hung: Arc<AtomicBool>,
     environment: Environment,
     election_timeout: Duration,
+    /// The checkpoints of the next node to start.
+    seed: Checkpoints,
 }
 
 /// Removes the jitter from election timers, which makes runs repeatable.
@@ -94,6 +97,7 @@ impl Cluster {
             is_hung: Arc::default(),
             environment,
             election_timeout,
+            seed: Checkpoints::default(),
         };
         for id in 1..=3 {
             cluster.start_node(id).await;
@@ -111,6 +115,7 @@ impl Cluster {
         let mut config = NodeConfig::new(cluster, id, Storage::Memory, Token::new(1));
         config.network = Arc::new(self.network.host(peer(id)));
         config.environment = Environment { random: Arc::new(NoJitter), ..self.environment.clone() };
+        config.checkpoints = Arc::new(std::mem::take(&mut self.seed));
         let (fsync, is_hung) = (self.fsync, Arc::clone(&self.is_hung));
         let journal = Scripted::new(move |durable| {
             let is_hung = Arc::clone(&is_hung);
@@ -352,8 +357,26 @@ async fn the_feature_level_rises_only_when_all_members_respond() {
     let all_at = |level| cluster.nodes.values().all(|node| node.status().feature_level == level);
     assert!(all_at(1) && !cluster.leader().await.0.offers_extension());
     cluster.network.heal();
-    until("level 5", 15 * SECOND, || all_at(5)).await;
+    until("level 6", 15 * SECOND, || all_at(6)).await;
     assert!(cluster.nodes.values().all(Node::offers_extension));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_cluster_waits_for_the_member_that_has_its_checkpoints() {
+    let mut cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    cluster.nodes.remove(&3).unwrap().stop().await;
+    cluster.seed.raise(KeyRef::new(b"job").unwrap(), &Checkpoint::default());
+    cluster.start_node(3).await;
+    until("the bootstrap", 5 * SECOND, || !cluster.nodes[&1].status().members.is_empty()).await;
+    cluster.network.isolate(peer(3));
+    let is_waiting =
+        |node: &Node| node.status().warnings.iter().any(|it| it.contains("cluster's checkpoints"));
+    until("the warning", 30 * SECOND, || cluster.nodes.values().any(is_waiting)).await;
+    assert!(!cluster.nodes.values().any(|node| node.context.state.has_epoch()));
+    cluster.network.heal();
+    assert_eq!(cluster.leader().await.0.inspect(|holds, _| holds.checkpoints().len()), 1);
+    cluster.serves().await;
+    assert!(!cluster.nodes.values().any(is_waiting));
 }
 
 #[tokio::test(start_paused = true)]
@@ -364,7 +387,7 @@ async fn a_new_cluster_offers_the_extension_from_the_start() {
         cluster.nodes.values().all(|node| node.context.state.has_epoch())
     })
     .await;
-    assert_eq!(cluster.leader().await.0.status().feature_level, 5);
+    assert_eq!(cluster.leader().await.0.status().feature_level, 6);
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use openraft::Raft;
+use ticketing_proto::lock::Checkpoints;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -28,6 +29,8 @@ pub(super) struct NodeContext {
     pub(super) state: StateView,
     /// Whether the node started without a log.
     pub(super) started_empty: bool,
+    /// The checkpoints that a new cluster starts with.
+    pub(super) seed: Arc<Checkpoints>,
     pub(super) connector: Arc<PeerConnector>,
     pub(super) proposals: Arc<Proposals>,
     pub(super) role: watch::Receiver<Role>,
@@ -40,7 +43,7 @@ pub(super) struct NodeContext {
     pub(super) peer_time: Mutex<PeerTime>,
     /// The warning about a leader that this node cannot connect to.
     pub(super) connect_failure: Mutex<Option<String>>,
-    /// The warning that says what this node is waiting for, until it joins a cluster.
+    /// The warning that says what this node is waiting for, until it joins a cluster that can serve.
     pub(super) join_blocker: watch::Sender<Option<String>>,
     pub(super) certificates: watch::Sender<CertificateExpiry>,
     /// Cancelled once the role is final.

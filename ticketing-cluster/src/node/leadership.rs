@@ -143,6 +143,7 @@ impl RoleTracker {
         let mut server = self.raft.server_metrics();
         let begin = async {
             context.set_initial_level(term).await;
+            context.commit_seeds(term).await.then_some(())?;
             self.proposals.lead(term, change).await
         };
         let deposed = async {

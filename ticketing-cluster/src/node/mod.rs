@@ -18,6 +18,7 @@ mod proposals;
 mod reachability;
 mod retention;
 mod role;
+mod seed;
 mod stall;
 mod status;
 #[cfg(test)]
@@ -176,6 +177,7 @@ impl Node {
             state: state.clone(),
             connector: Arc::clone(&connector),
             started_empty: members.nodes().next().is_none(),
+            seed: Arc::clone(&config.checkpoints),
             proposals: Arc::clone(&proposals),
             role: role_receiver,
             role_changed: Arc::default(),
@@ -209,6 +211,7 @@ impl Node {
             started: Instant::now(),
             earlier_leases: config.earlier_leases,
             founding_delay: config.founding_delay,
+            seed: config.checkpoints,
         });
         let (leader_contact, state_lost) = (Arc::new(LeaderContact::default()), Arc::new(Notify::new()));
         let service = Service {

@@ -98,7 +98,8 @@ impl NodeContext {
         let disk = self.timing.disk_warning(self.log.sync_latency(), self.connector.longest_round_trip());
         let slow = links.filter_map(|(id, time)| self.timing.link_warning(id, time)).chain(disk);
         let faults = self.connector.clones.warnings().into_iter().chain(self.drifts.warnings());
-        let own = [self.join_blocker.borrow().clone(), self.expiry_warning(), self.connect_failure()];
+        let join_blocker = self.join_blocker.borrow().clone().filter(|_| !self.state.has_epoch());
+        let own = [join_blocker, self.expiry_warning(), self.connect_failure()];
         faults.chain(own.into_iter().flatten()).chain(slow).collect()
     }
 

@@ -125,7 +125,7 @@ impl NodeContext {
     }
 
     /// Returns the highest level that all members support, or `None` if one does not respond.
-    async fn supported_level(&self) -> Option<u16> {
+    pub(super) async fn supported_level(&self) -> Option<u16> {
         let links = self.links();
         let answers = join_all(links.values().map(|link| link.call(Request::Report)));
         let mut level = MAX_LEVEL;

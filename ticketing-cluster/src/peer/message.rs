@@ -62,12 +62,16 @@ pub(crate) enum Request {
     Clock,
     /// Carries a request of the embedding program, such as an admin query. Since protocol 5.
     Application(Vec<u8>),
+    /// Requests a page of the checkpoints that the receiver has for a new cluster, after this key or from the
+    /// start if it is empty. Since protocol 6.
+    Seed { after: Vec<u8> },
 }
 
 impl Request {
     /// Returns the protocol version that introduced the request.
     pub(super) const fn protocol(&self) -> u16 {
         match self {
+            Self::Seed { .. } => 6,
             Self::Application(_) => 5,
             Self::Trunk | Self::Clock => 4,
             Self::Tunnel => 3,
@@ -119,12 +123,21 @@ pub(crate) enum Response {
     ReportV5(Report, CertificateExpiry),
     /// Has one expiry for each report in the survey.
     SurveyV5(Survey, Vec<CertificateExpiry>),
+    // Since protocol 6:
+    /// Like `Ready`, from a node that has checkpoints for the new cluster.
+    Seeded(Member),
+    /// Encoded checkpoints in key order, or none after the last page.
+    Seed(Vec<u8>),
 }
 
 impl Response {
     /// Converts a response to the form that `protocol` has for it.
     pub(super) fn downgrade(self, protocol: u16) -> Self {
         match self {
+            Self::Seeded(_) if protocol < 6 => Self::Refused(
+                "it has checkpoints for the new cluster, which this release cannot store; upgrade this node"
+                    .to_owned(),
+            ),
             Self::Report(report) if protocol == 1 => Self::ReportV1(report.into()),
             Self::Survey(survey) if protocol == 1 => Self::SurveyV1(survey.into()),
             Self::Report(report @ Report { certificates, .. }) if protocol >= 5 => {

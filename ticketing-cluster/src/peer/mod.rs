@@ -25,7 +25,7 @@ pub(crate) use self::link::{CONNECT_ROUND_TRIPS, Link, PeerConnector, timeout_er
 pub(crate) use self::message::{Request, Response};
 pub(crate) use self::purpose::Purpose;
 pub(crate) use self::remote::Remotes;
-pub(crate) use self::service::{AdminHandler, Candidate, LeaderContact, Service};
+pub(crate) use self::service::{AdminHandler, Candidate, LeaderContact, Service, seed_page};
 pub use self::tls::{PeerTls, PeerTlsError};
 pub(crate) use self::trunk::CHUNK;
 #[cfg(test)]

@@ -17,6 +17,8 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest,
 };
 use ticketing_host::server::Limiter;
+use ticketing_proto::key::KeyRef;
+use ticketing_proto::lock::{Change, Checkpoints};
 use tokio::sync::{Mutex, Notify, oneshot};
 use tokio::task::{coop::unconstrained, yield_now};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
@@ -50,6 +52,9 @@ const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 const RECONNECT_GRACE: Duration = Duration::from_secs(1);
 /// The pause after a failed accept, which usually means a temporary lack of descriptors or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The number of checkpoints in a [`Response::Seed`], which then has at most 71 KiB.
+const SEED_PAGE: usize = 256;
 
 /// The last leader that contacted this node, and the time of the contact.
 #[derive(Debug, Default)]
@@ -100,6 +105,17 @@ pub(crate) struct Candidate {
     pub(crate) earlier_leases: Option<Duration>,
     /// How long after `started` the node waits for an existing cluster to contact it.
     pub(crate) founding_delay: Duration,
+    /// The checkpoints that a new cluster starts with.
+    pub(crate) seed: Arc<Checkpoints>,
+}
+
+/// Encodes the next checkpoints of `seed` after a key, or the first ones if `after` is empty.
+pub(crate) fn seed_page(seed: &Checkpoints, after: &[u8]) -> Vec<u8> {
+    let mut records = Vec::new();
+    for (key, checkpoint) in seed.list(&[], KeyRef::new(after).ok()).take(SEED_PAGE) {
+        Change::Checkpoint { key, checkpoint }.write(&mut records);
+    }
+    records
 }
 
 /// Handles status queries and orders from peers.
@@ -391,8 +407,12 @@ impl Service {
                             .to_owned())
                     }
                 };
-                return self.join(checked).await;
+                return match self.join(checked).await {
+                    Response::Ready(member) if !self.candidate.seed.is_empty() => Response::Seeded(member),
+                    response => response,
+                };
             }
+            Request::Seed { after } => return Response::Seed(seed_page(&self.candidate.seed, &after)),
             Request::Join => return self.join(self.candidate.check_joining()).await,
             Request::Report => return Response::Report(self.admin.report()),
             Request::Survey => return Response::Survey(self.admin.survey().await),

@@ -285,6 +285,7 @@ fn a_node_without_a_first_token_cannot_bootstrap() {
             started,
             earlier_leases: None,
             founding_delay,
+            seed: Default::default(),
         }
         .check_bootstrap()
     };

@@ -7,6 +7,7 @@ mod replica;
 mod snapshot;
 mod snapshots;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -16,7 +17,7 @@ use futures_util::{Stream, TryStreamExt as _};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{RaftSnapshotBuilder, SnapshotMeta, StoredMembership};
-use ticketing_proto::lock::Holds;
+use ticketing_proto::lock::{Checkpoints, Holds};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -30,14 +31,14 @@ pub use self::snapshots::Snapshots;
 pub(crate) use self::snapshots::{SnapshotFile, SnapshotInMemory};
 use crate::environment::Environment;
 use crate::raft_types::{RaftLogId, RaftMembership, TypeConfig, to_members, to_raft_membership};
-use crate::record::{Content, Place, Record};
+use crate::record::{Change, Content, Place, Record};
 
 type RaftSnapshot = SnapshotOf<TypeConfig, Bytes>;
 
 /// While applying a backlog, the state machine yields to other tasks after this many bytes.
 const YIELD_AFTER: usize = 16 << 10;
 
-/// The most held keys that the Raft thread encodes for a snapshot.
+/// The most held keys and checkpoints that the Raft thread encodes for a snapshot.
 const MAX_ENCODED_KEYS: usize = 8192;
 /// This many finished request ids count as one key.
 const FINISHED_IDS_PER_KEY: usize = 4;
@@ -142,6 +143,18 @@ impl StateView {
         read(state.replica.holds(), &ages)
     }
 
+    /// Returns the next batch, with the commands that `write` derives from the checkpoints. Returns `None` if
+    /// there are no commands, or an epoch has begun.
+    pub(crate) fn batch_before_first_epoch(
+        &self,
+        write: impl FnOnce(&Checkpoints) -> Vec<u8>,
+    ) -> Option<Change> {
+        let replica = &self.state().replica;
+        let commands = Bytes::from(write(replica.holds().checkpoints()));
+        let is_needed = replica.leadership() == 0 && !commands.is_empty();
+        is_needed.then(|| Change::Batch { leadership: 0, number: replica.batches(), commands })
+    }
+
     /// Like [`inspect`](Self::inspect), but on a blocking thread, for slow inspections.
     pub(crate) async fn inspect_blocking<T: Send + 'static>(
         &self,
@@ -188,7 +201,8 @@ impl StateView {
         let applied = self.progress().applied;
         let State { members, replica } = &*self.state();
         let limit = MAX_ENCODED_KEYS.min(self.environment.snapshot_after / LOG_BYTES_PER_KEY);
-        let size = replica.holds().len() + replica.holds().finished_len() / FINISHED_IDS_PER_KEY;
+        let holds = replica.holds();
+        let size = holds.len() + holds.checkpoints().len() + holds.finished_len() / FINISHED_IDS_PER_KEY;
         (size <= limit).then(|| {
             let members = (members.log_id().map(Into::into), to_members(members.membership()));
             snapshot::write(applied, members, replica)
@@ -252,6 +266,30 @@ impl State {
         };
         Ok(is_effective)
     }
+}
+
+/// Returns the checkpoints after a snapshot and the log entries that follow it, committed or not.
+pub(crate) fn replay_checkpoints(
+    latest: Option<Bytes>,
+    purged: Option<Place>,
+    log: &BTreeMap<u64, Content>,
+) -> io::Result<Checkpoints> {
+    let hash_seed = Environment::default().hash_seed();
+    let (header, mut replica) = match latest {
+        Some(latest) => snapshot::read(&latest, hash_seed)?,
+        None => (Header::default(), Replica::new(hash_seed)),
+    };
+    let first = header.applied.map_or(0, |applied| applied.index + 1);
+    if purged > header.applied || log.range(first..).next().is_some_and(|(&index, _)| index != first) {
+        let problem = format!("the snapshot is missing or outdated: the Raft log lacks entry {first}");
+        return Err(io::Error::new(io::ErrorKind::InvalidData, problem));
+    }
+    for (&index, content) in log.range(first..) {
+        if let Content::Change(change) = content {
+            replica.apply(index, change)?;
+        }
+    }
+    Ok(replica.holds().checkpoints().clone())
 }
 
 /// Decodes the state in a snapshot.

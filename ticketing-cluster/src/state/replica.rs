@@ -14,24 +14,16 @@ pub(crate) struct Replica {
     leadership: u64,
     /// The number of batches applied in this epoch.
     batches: u64,
-    /// Empty before the first epoch.
+    /// Has only checkpoints before the first epoch.
     holds: Holds,
     /// The cluster's feature level.
     level: u16,
-    /// Local to this node; not part of the replicated state.
-    hash_seed: [u64; 2],
 }
 
 impl Replica {
     /// Creates the state of a cluster that has not had a leader yet.
     pub(crate) fn new(hash_seed: [u64; 2]) -> Self {
-        Self {
-            leadership: 0,
-            batches: 0,
-            holds: Holds::new(first(1), hash_seed),
-            level: BASE_LEVEL,
-            hash_seed,
-        }
+        Self { leadership: 0, batches: 0, holds: Holds::new(first(1), hash_seed), level: BASE_LEVEL }
     }
 
     /// Restores the state from a snapshot's header fields and encoded holds.
@@ -43,7 +35,7 @@ impl Replica {
         hash_seed: [u64; 2],
     ) -> Result<Self, Malformed> {
         let holds = Holds::read(holds, hash_seed)?;
-        Ok(Self { leadership, batches, holds, level, hash_seed })
+        Ok(Self { leadership, batches, holds, level })
     }
 
     /// Applies a change, and returns whether it had an effect.
@@ -62,7 +54,7 @@ impl Replica {
             }
             Change::Lead { first_token, least_token } => {
                 if self.leadership == 0 {
-                    self.holds = Holds::new(first(*first_token), self.hash_seed);
+                    self.holds.skip_to(first(*first_token));
                 }
                 self.holds.skip_to(first(*least_token));
                 (self.leadership, self.batches) = (index, 0);

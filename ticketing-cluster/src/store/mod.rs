@@ -9,13 +9,17 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
+use ticketing_proto::lock::Checkpoints;
+
 use crate::config::{NodeConfig, Storage};
 use crate::environment::Environment;
 use crate::files::{at, check_writable, sync_ancestors, sync_directory, sync_existing};
 use crate::log::{Disk, Log, LogHeader, Mark, Memory, Scan, WatermarkFile, segments};
 use crate::opened::{Opened, check_complete, check_synced};
 use crate::record::BASE_LEVEL;
-use crate::state::{Archive, SnapshotFile, SnapshotInMemory, StateMachine};
+use crate::state::{
+    Archive, SnapshotFile, SnapshotInMemory, Snapshots as _, StateMachine, replay_checkpoints,
+};
 
 /// The log's subdirectory in the state directory.
 const LOG: &str = "log";
@@ -40,6 +44,23 @@ pub(crate) fn check(config: &NodeConfig) -> io::Result<()> {
     validate(directory, config)?;
     let files = segments(&log)?.into_iter().map(|(_, path)| path);
     files.chain([log, directory.clone()]).try_for_each(|path| check_writable(&path))
+}
+
+/// Reads the checkpoints in the state directory of a stopped node, without modifying it (`CP-6`). Blocks.
+///
+/// The result includes entries that may not have committed, whose jobs did run or start. It lacks what the node
+/// had not received, so merge the results of all surviving nodes.
+///
+/// # Errors
+/// Fails with [`ErrorKind::NotFound`] if the directory has no Raft log, and otherwise if the log or the snapshot
+/// is unreadable or damaged.
+pub fn read_checkpoints(directory: &Path) -> io::Result<Checkpoints> {
+    let scan = Scan::with_entries(&directory.join(LOG))?;
+    if scan.header.is_none() {
+        return Err(at(directory)(io::Error::new(ErrorKind::NotFound, "the directory has no Raft log")));
+    }
+    let latest = SnapshotFile::new(directory).load()?;
+    replay_checkpoints(latest, scan.purged, &scan.entries.unwrap_or_default()).map_err(at(directory))
 }
 
 fn open_blocking(config: &NodeConfig) -> io::Result<Opened> {

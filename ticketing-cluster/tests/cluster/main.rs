@@ -1,5 +1,6 @@
 //! Tests of elections, commits, failures and restarts, with all nodes in one process.
 
+mod checkpoints;
 mod members;
 #[expect(dead_code, reason = "shared with the unit tests")]
 mod network;
@@ -207,6 +208,6 @@ async fn a_restarted_node_knows_its_feature_level_without_peers() {
         world.stop(id).await;
     }
     world.start(2).await;
-    assert_eq!(world.nodes[&2].status().feature_level, 5);
+    assert_eq!(world.nodes[&2].status().feature_level, 6);
     assert!(world.nodes[&2].offers_extension());
 }
