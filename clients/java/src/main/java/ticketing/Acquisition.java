@@ -123,9 +123,11 @@ final class Acquisition {
     }
 
     private Reply awaitGrant() throws InterruptedException {
-        var request = new Call.Request("acquire", this::build, this::isGrant, code -> true);
         long delay = 0;
         while (true) {
+            Call.Route route = options.waitSeconds == 0 ? Call.Route.LANE
+                    : isAnswered ? Call.Route.DIRECT : Call.Route.BATCH;
+            var request = new Call.Request("acquire", route, keys, this::build, this::isGrant, code -> true);
             Call call = session.start(request, delay, nextDeadline(), isInterruptible);
             Reply reply;
             try {

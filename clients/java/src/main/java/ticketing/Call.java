@@ -1,6 +1,7 @@
 package ticketing;
 
 import java.util.ArrayDeque;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ThreadLocalRandom;
@@ -25,29 +26,50 @@ final class Call {
     /** The body of a copy, and the time after which to try another node. */
     record Copy(Map<String, Object> body, long timeoutMs) { }
 
+    /** How the copies of a request travel. */
+    enum Route {
+        /** On a connection of its own, as for a long poll. */
+        DIRECT,
+        /** In a lane, and in a batch unless it is alone. */
+        LANE,
+        /** In a batch even if it is alone, because only a batch reports that an acquire is queued. */
+        BATCH
+    }
+
     /**
      * An operation that is safe to repeat on any node.
      *
+     * @param keys the keys in whose queues the request must not overtake an earlier one
      * @param build makes a copy, given whether it is a retry
      * @param isComplete tests that a 200 response has the required fields
      * @param isFinal tests whether the code of a definite error ends the request
      */
-    record Request(String operation, Function<Boolean, Copy> build, Predicate<Reply> isComplete,
-            Predicate<String> isFinal) { }
+    record Request(String operation, Route route, List<String> keys, Function<Boolean, Copy> build,
+            Predicate<Reply> isComplete, Predicate<String> isFinal) {
+        Request(String operation, Function<Boolean, Copy> build, Predicate<Reply> isComplete,
+                Predicate<String> isFinal) {
+            this(operation, operation.equals("watch") || operation.equals("advance") ? Route.DIRECT
+                    : Route.LANE, List.of(), build, isComplete, isFinal);
+        }
+    }
 
     /**
      * A 200, still_waiting or a final error. At the deadline, it is a 401 that the call was retrying, or
      * null. After an abort, it is null.
      */
     final CompletableFuture<Reply> result = new CompletableFuture<>();
+    final Request request;
     String lastFailure = "no response";
     boolean hasTimedOut;
     private final Transport transport;
     private final Loop loop;
-    private final Request request;
+    /** Null for a direct request. */
+    private final Lane lane;
     private final long start;
     private final long deadline;
-    private final ArrayDeque<Node.Exchange> inFlight = new ArrayDeque<>();
+    private final ArrayDeque<Batch.Part> inFlight = new ArrayDeque<>(MAX_COPIES);
+    /** The next copy is waiting in the lane. */
+    private boolean isQueued;
     private int node;
     private int count;
     private long backoff = MIN_BACKOFF_MS;
@@ -66,9 +88,11 @@ final class Call {
         this.request = request;
         this.deadline = deadline;
         loop = transport.loop;
+        lane = request.route() == Route.DIRECT ? null
+                : request.operation().equals("acquire") ? transport.acquires : transport.upkeep;
         start = loop.now() + delayMs;
         try {
-            loop.execute(() -> sendAt(start));
+            loop.execute(delayMs > 0 ? () -> sendAt(start) : this::sendNext);
         } catch (TicketingException.Unavailable e) {
             result.completeExceptionally(e);
         }
@@ -100,12 +124,11 @@ final class Call {
         long now = loop.now();
         boolean isDue = now >= due;
         sendAt(now + MAX_BACKOFF_MS); // In case the rest fails, as when the heap is full.
-        if (inFlight.isEmpty()) {
-            node = transport.preferred;
-        } else if (inFlight.getLast().isDeferred() && now < deadline) {
-            sendAt(now + RESPONSE_TIMEOUT_MS); // Another copy would only add a handshake.
-            return;
-        } else {
+        if (!isQueued && !inFlight.isEmpty()) {
+            if (inFlight.getLast().isDeferred() && now < deadline) {
+                sendAt(now + RESPONSE_TIMEOUT_MS); // Another copy would only add a handshake.
+                return;
+            }
             lastFailure = transport.urls.get(node) + ": "
                     + (failure == null ? inFlight.getLast().delay() : failure);
             if (isDue || failure != null) {
@@ -115,22 +138,58 @@ final class Call {
         if (now >= deadline) {
             hasTimedOut = true;
             if (count == 0) {
-                lastFailure = Transport.BUSY + ", and sent no request in time";
+                lastFailure = isQueued && lane.exchanges() > 0 ? "no response to earlier requests"
+                        : Transport.BUSY + ", and sent no request in time";
             }
             finish(refusal);
-            return;
+        } else if (lane == null) {
+            transport.send(this, count == 0 ? transport.preferred : node);
+        } else if (isQueued) {
+            lane.flushSoon();
+        } else if (count == 0) {
+            lane.add(this);
+            isQueued = true;
+        } else {
+            lane.retry(this, node);
+            isQueued = true;
         }
-        Copy copy = request.build().apply(count > 0);
-        int number = ++count;
-        int target = node;
+    }
+
+    Copy nextCopy() {
+        return request.build().apply(count > 0);
+    }
+
+    /** Starts the timeout of a copy that is about to be sent. */
+    void departed(Batch.Part copy) {
+        isQueued = false;
+        count++;
+        node = copy.node();
         failure = null;
-        sendAt(now + copy.timeoutMs());
+        sendAt(loop.now() + copy.timeoutMs);
         if (inFlight.size() == MAX_COPIES) {
             retire(inFlight.remove());
         }
-        inFlight.add(transport.prepare(target, request.operation(), copy.body(),
-                response -> handle(number, target, copy, response)));
-        inFlight.getLast().start();
+        inFlight.add(copy);
+    }
+
+    /** Returns true until the call has ended or failed over. */
+    boolean isOnFirstAttempt() {
+        return count == 1 && isAwaiting(inFlight.peekLast());
+    }
+
+    /**
+     * Repeats a copy singly, because its node has no batches. The copy stays in doubt, as a proxy may have
+     * sent it to a newer node first.
+     */
+    void resend(Batch.Part copy) {
+        if (isAwaiting(copy)) {
+            count--;
+            transport.send(this, node);
+        }
+    }
+
+    private boolean isAwaiting(Batch.Part copy) {
+        return !isQueued && copy != null && copy == inFlight.peekLast();
     }
 
     private void moveOn(long now) {
@@ -145,29 +204,28 @@ final class Call {
         }
     }
 
-    private void handle(int number, int source, Copy copy, Transport.Response response) {
+    void handle(Batch.Part copy, Transport.Response response) {
         if (result.isDone()) {
             return;
         }
         String outcome = failureOf(response);
         if (outcome == null) {
-            transport.preferred = source;
+            transport.preferred = copy.node();
             finish(response.reply());
-        } else if (number == count) {
+        } else if (isAwaiting(copy)) {
             // An earlier copy fails when the latest supersedes it, which is no reason to send another.
             failure = outcome;
             long pause = 0;
             if (count >= transport.urls.size()) {
                 pause = ThreadLocalRandom.current().nextLong(backoff / 2, backoff);
-                backoff = Math.min(2 * backoff, Math.min(MAX_BACKOFF_MS, copy.timeoutMs()));
+                backoff = Math.min(2 * backoff, Math.min(MAX_BACKOFF_MS, copy.timeoutMs));
             }
             sendAt(loop.now() + pause);
         }
     }
 
-    private void retire(Node.Exchange copy) {
-        copy.cancel();
-        copiesInDoubt += copy.isSent() ? 1 : 0;
+    private void retire(Batch.Part copy) {
+        copiesInDoubt += copy.retire() ? 1 : 0;
     }
 
     private void finish(Reply reply) {
@@ -176,6 +234,10 @@ final class Call {
             retire(inFlight.remove());
         }
         result.complete(reply);
+        if (isQueued) {
+            isQueued = false;
+            lane.flushSoon();
+        }
     }
 
     /** Describes why a response does not end the request, or returns null if it does. */

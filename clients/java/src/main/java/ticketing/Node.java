@@ -22,6 +22,7 @@ final class Node {
     private static final long IDLE_MS = 30_000;
     /** After this, a new connection uses the previous address, so that slow DNS cannot delay a renewal. */
     private static final long LOOKUP_MS = 100;
+    private static final long SUSPENSION_MS = 60_000;
 
     private record Idle(Connection connection, Loop.Timer expiry) { }
 
@@ -38,6 +39,7 @@ final class Node {
     private InetAddress address;
     private boolean isResolving;
     private boolean isClosed;
+    private long batchesFrom = Long.MIN_VALUE;
 
     Node(Loop loop, Host.Resolver resolver, String url, SSLContext tls) {
         this.loop = loop;
@@ -51,6 +53,7 @@ final class Node {
 
     /** One request. Its listener gets the response or the failure, unless it is cancelled first. */
     final class Exchange {
+        private final String head;
         private final ByteBuffer request;
         private final BiConsumer<HttpResponse, Exception> listener;
         private final boolean isUrgent;
@@ -60,11 +63,21 @@ final class Node {
         Exchange(String operation, String secret, String json, BiConsumer<HttpResponse, Exception> listener) {
             this.listener = listener;
             isUrgent = !operation.equals("acquire") && !operation.equals("watch");
-            request = StandardCharsets.UTF_8.encode("POST " + uri.getRawPath() + "/v1/" + operation
-                    + " HTTP/1.1\r\nHost: " + uri.getRawAuthority()
-                    + (secret.isEmpty() ? "" : "\r\nAuthorization: Bearer " + secret)
-                    + "\r\nUser-Agent: ticketing-java\r\nContent-Type: application/json\r\nContent-Length: "
-                    + json.getBytes(StandardCharsets.UTF_8).length + "\r\n\r\n" + json);
+            head = "POST " + uri.getRawPath() + "/v1/" + operation + " HTTP/1.1\r\nHost: "
+                    + uri.getRawAuthority() + (secret.isEmpty() ? "" : "\r\nAuthorization: Bearer " + secret)
+                    + "\r\nUser-Agent: ticketing-java\r\nContent-Type: application/json\r\nContent-Length: ";
+            request = encode(json);
+        }
+
+        /** Replaces the body of a request that is not yet {@linkplain #isSent sent} with a shorter one. */
+        void shorten(String json) {
+            request.clear().put(encode(json)).flip();
+        }
+
+        private ByteBuffer encode(String json) {
+            byte[] body = json.getBytes(StandardCharsets.UTF_8);
+            byte[] start = (head + body.length + "\r\n\r\n").getBytes(StandardCharsets.UTF_8);
+            return ByteBuffer.allocate(start.length + body.length).put(start).put(body).flip();
         }
 
         void start() {
@@ -132,6 +145,19 @@ final class Node {
             cancel();
             listener.accept(response, failure);
         }
+    }
+
+    boolean takesBatches() {
+        return loop.now() >= batchesFrom;
+    }
+
+    /** Uses single requests for a while, after which the server may have been upgraded. */
+    void suspendBatches() {
+        batchesFrom = loop.now() + SUSPENSION_MS;
+    }
+
+    int idleConnections() {
+        return idle.size();
     }
 
     void discardIdleConnections() {

@@ -1,9 +1,11 @@
 package ticketing;
 
+import com.google.gson.JsonParseException;
 import com.google.gson.annotations.SerializedName;
 import java.math.BigInteger;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.Collections;
 import java.util.List;
 import java.util.Optional;
 import java.util.OptionalLong;
@@ -28,6 +30,8 @@ final class Reply {
     @SerializedName("holder_count") int holderCount;
     int waiting;
     List<String> needs;
+    List<Reply> results;
+    int status;
     String code;
     String detail;
     boolean definite;
@@ -60,6 +64,25 @@ final class Reply {
             return new TicketingException.Blocker(
                     key, holders, waiting, holder, label, duration(age), reserved);
         }
+    }
+
+    /** Returns the reply to each of some operations, or null for one that is not the API's. */
+    static List<Reply> parse(HttpResponse response, boolean isBatch, int count) {
+        Reply whole;
+        try {
+            whole = Transport.GSON.fromJson(response.body(), Reply.class);
+        } catch (JsonParseException | NumberFormatException e) {
+            whole = null;
+        }
+        if (whole == null || (whole.code == null ? response.status() != 200 : response.status() < 400)) {
+            return Collections.nCopies(count, null);
+        }
+        if (isBatch && whole.code == null) {
+            boolean isComplete = whole.results != null && whole.results.size() == count;
+            return isComplete ? whole.results : Collections.nCopies(count, null);
+        }
+        whole.status = response.status();
+        return Collections.nCopies(count, whole);
     }
 
     boolean hasValidity() {

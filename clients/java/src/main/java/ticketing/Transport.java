@@ -1,31 +1,32 @@
 package ticketing;
 
 import com.google.gson.Gson;
-import com.google.gson.JsonParseException;
 import java.nio.file.Files;
 import java.util.List;
-import java.util.Map;
 import java.util.concurrent.atomic.AtomicLong;
-import java.util.function.Consumer;
+import java.util.function.BiConsumer;
 import javax.net.ssl.SSLContext;
 
-/** Posts single requests, and holds the state that all calls of a client share. */
+/** The state that all calls of a client share. */
 final class Transport {
     static final System.Logger LOG = System.getLogger("ticketing");
     /** Starts the description of a failure that is not the server's. */
     static final String BUSY = "this process is busy";
-    private static final Gson GSON = new Gson();
+    static final Gson GSON = new Gson();
     /** For all nodes to load a new secret. */
     private static final long ROTATION_GRACE_MS = 10_000;
 
     final List<String> urls;
     final Loop loop;
+    final List<Node> nodes;
+    final Lane acquires;
+    /** For renewals, releases and cancels, which must not wait behind acquires. */
+    final Lane upkeep;
+    volatile String secret;
     /** The index of the node that last responded. Only the loop uses it. */
     int preferred;
-    private final List<Node> nodes;
     private final Config config;
     private final AtomicLong nextWarning = new AtomicLong(Long.MIN_VALUE);
-    private volatile String secret;
     /** The API has responded at least once. */
     private volatile boolean isReached;
     /** A server has accepted the secret since the last refusal. */
@@ -50,6 +51,8 @@ final class Transport {
         nodes = urls.stream()
                 .map(url -> new Node(loop, host.resolver(), url, url.startsWith("https:") ? tls : null))
                 .toList();
+        acquires = new Lane(this);
+        upkeep = new Lane(this);
     }
 
     static Thread daemon(Runnable task) {
@@ -58,41 +61,54 @@ final class Transport {
         return thread;
     }
 
-    /** Returns one copy, which is ready to start. The listener runs on the loop. */
-    Node.Exchange prepare(int node, String operation, Map<String, Object> body, Consumer<Response> listener) {
-        String used = secret;
-        long sent = loop.now();
-        return nodes.get(node).new Exchange(operation, used, GSON.toJson(body), (response, failure) -> {
-            if (response == null) {
-                discardIdleConnections();
-                listener.accept(new Response(null, failure.toString(), false));
-            } else {
-                interpret(response, used, sent, listener);
-            }
-        });
+    /** Sends the next copy of a call on a connection of its own. */
+    void send(Call call, int node) {
+        var batch = new Batch(this, null, node);
+        batch.add(call);
+        batch.send();
     }
 
-    private void interpret(HttpResponse response, String used, long sent, Consumer<Response> listener) {
-        int status = response.status();
-        Reply reply = parse(response.body());
-        if (reply == null || (reply.code == null ? status != 200 : status < 400)) {
-            listener.accept(new Response(null, "unexpected response with HTTP status " + status, false));
-            return;
+    /** Closes the idle connections if a lane's new one would exceed the limit. */
+    void makeRoomFor(int node) {
+        if (nodes.get(node).idleConnections() == 0 && acquires.exchanges() + upkeep.exchanges()
+                + nodes.stream().mapToInt(Node::idleConnections).sum() >= 2 * Lane.MAX_EXCHANGES) {
+            discardIdleConnections();
         }
-        reply.sent = sent;
-        reply.received = loop.now();
-        isReached = true;
-        if (reply.code == null || reply.code.equals("still_waiting")) {
-            isAccepted = true;
+    }
+
+    /**
+     * Passes each reply of one exchange to the listener, on the loop, with its index.
+     *
+     * @param replies null where the response is not the API's
+     * @param used the secret that the request carried
+     */
+    void interpret(int status, List<Reply> replies, String used, long sent,
+            BiConsumer<Integer, Response> listener) {
+        long received = loop.now();
+        boolean isRefused = false;
+        for (Reply reply : replies) {
+            if (reply != null) {
+                reply.sent = sent;
+                reply.received = received;
+                isReached = true;
+                isAccepted |= reply.code == null || reply.code.equals("still_waiting");
+                isRefused |= reply.status == 401;
+            }
         }
-        Runnable deliver =
-                () -> listener.accept(new Response(reply, null, status == 401 && mayBeRotating(used)));
+        Runnable deliver = () -> {
+            for (int index = 0; index < replies.size(); index++) {
+                Reply reply = replies.get(index);
+                listener.accept(index, reply == null
+                        ? new Response(null, "unexpected response with HTTP status " + status, false)
+                        : new Response(reply, null, reply.status == 401 && mayBeRotating(used)));
+            }
+        };
         Runnable reload = () -> {
             reloadSecret();
             loop.resume(deliver);
         };
         // Reading the file may block.
-        if (status != 401 || config.secretFile == null) {
+        if (!isRefused || config.secretFile == null) {
             deliver.run();
         } else if (!loop.spawn(reload)) {
             reload.run();
@@ -129,14 +145,6 @@ final class Transport {
     /** Logs a warning from another thread, because the application's handler may block. */
     void log(String message) {
         loop.callback(() -> LOG.log(System.Logger.Level.WARNING, message));
-    }
-
-    private static Reply parse(String body) {
-        try {
-            return GSON.fromJson(body, Reply.class);
-        } catch (JsonParseException | NumberFormatException e) {
-            return null;
-        }
     }
 
     /**

@@ -87,6 +87,7 @@ class HostTest extends Fixture {
         var pending = new ArrayList<Future<Ticket>>();
         for (int count = 0; count < 100; count++) {
             pending.add(waiters.submit(() -> client.acquire("k", DEFAULTS.waitFor(ofSeconds(60)))));
+            server.expect("acquire").respond(409, "{'code': 'still_waiting'}");
             server.expect("acquire");
         }
         var closed = caller.submit(client::close);

@@ -7,13 +7,19 @@ import com.sun.net.httpserver.HttpServer;
 import java.io.IOException;
 import java.net.InetSocketAddress;
 import java.nio.charset.StandardCharsets;
+import java.util.Arrays;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
 
 /** A scripted server. Its nodes are the path prefixes a and b. */
 final class MockServer implements AutoCloseable {
-    /** A request that the test has to answer. */
-    record Exchange(HttpExchange http, String node, String operation, JsonObject body) {
+    /**
+     * An operation that the test has to answer.
+     *
+     * @param results those of the operation's batch, which is answered with the last; null outside a batch
+     */
+    record Exchange(HttpExchange http, String node, String operation, JsonObject body, String[] results,
+            int index) {
         String field(String name) {
             return body.get(name).getAsString();
         }
@@ -25,6 +31,17 @@ final class MockServer implements AutoCloseable {
 
         /** Responds with JSON in which single quotes stand for double quotes. */
         void respond(int status, String json) throws IOException {
+            if (results == null || !json.startsWith("{")) {
+                respondToAll(status, json);
+                return;
+            }
+            results[index] = status == 200 ? json : "{'status': " + status + ", " + json.substring(1);
+            if (!Arrays.asList(results).contains(null)) {
+                respondToAll(200, "{'results': [" + String.join(",", results) + "]}");
+            }
+        }
+
+        void respondToAll(int status, String json) throws IOException {
             byte[] content = json.replace('\'', '"').getBytes(StandardCharsets.UTF_8);
             http.sendResponseHeaders(status, content.length);
             http.getResponseBody().write(content);
@@ -58,7 +75,17 @@ final class MockServer implements AutoCloseable {
             String[] path = http.getRequestURI().getPath().split("/");
             String body = new String(http.getRequestBody().readAllBytes(), StandardCharsets.UTF_8);
             var fields = JsonParser.parseString(body).getAsJsonObject();
-            requests.add(new Exchange(http, path[1], path[3], fields));
+            if (!path[3].equals("batch")) {
+                requests.add(new Exchange(http, path[1], path[3], fields, null, 0));
+                return;
+            }
+            var operations = fields.getAsJsonArray("operations");
+            var results = new String[operations.size()];
+            for (int index = 0; index < results.length; index++) {
+                var operation = operations.get(index).getAsJsonObject();
+                String name = operation.get("op").getAsString();
+                requests.add(new Exchange(http, path[1], name, operation, results, index));
+            }
         });
         server.start();
     }
