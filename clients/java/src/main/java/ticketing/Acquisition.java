@@ -2,7 +2,6 @@ package ticketing;
 
 import java.time.Duration;
 import java.util.Collections;
-import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -16,7 +15,6 @@ final class Acquisition {
     private final Session session;
     private final List<String> keys;
     private final LockOptions options;
-    private final Map<String, Object> fields;
     private final boolean isInterruptible;
     private final long waitUntil;
     /** This client's earlier acquires of these keys, which may still hold them until they are cancelled. */
@@ -38,7 +36,7 @@ final class Acquisition {
         this.keys = keys;
         this.options = options;
         this.isInterruptible = isInterruptible;
-        fields = options.fields(keys);
+        options.checkWith(keys);
         waitUntil = session.loop.now() + options.waitSeconds * 1000;
         deadline = waitUntil + Call.SETTLE_TIMEOUT_MS;
         earlier = session.cancels.entrySet().stream().filter(e -> !Collections.disjoint(e.getValue(), keys))
@@ -185,11 +183,10 @@ final class Acquisition {
     private Call.Copy build(boolean isRetry) {
         long wait = (Math.max(waitUntil - session.loop.now(), 0) + 999) / 1000;
         long poll = Math.min((wait + 1) / 2, isAnswered && !isRetry ? session.pollSeconds : 1);
-        var body = new HashMap<>(fields);
-        body.put("request_id", id);
-        body.put("wait", wait);
-        body.put("poll", poll > 0 ? poll : null);
-        body.put("position", position);
+        Fields body = options.fields(keys).add("request_id", id).add("wait", wait).add("position", position);
+        if (poll > 0) {
+            body.add("poll", poll);
+        }
         return new Call.Copy(body, poll * 1000 + Call.RESPONSE_TIMEOUT_MS);
     }
 
@@ -199,7 +196,8 @@ final class Acquisition {
     }
 
     private CompletableFuture<Session.Settled> cancel() {
-        var cancel = session.settle("cancel", Map.of("request_id", id), reply -> reply.cancelled != null);
+        Fields body = new Fields().add("request_id", id);
+        var cancel = session.settle("cancel", body, reply -> reply.cancelled != null);
         session.cancels.put(cancel, keys);
         cancel.thenRun(() -> session.cancels.remove(cancel));
         return cancel;

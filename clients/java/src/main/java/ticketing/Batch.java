@@ -1,9 +1,9 @@
 package ticketing;
 
+import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.StringJoiner;
 
 /**
  * One HTTP exchange with one copy each of some calls. A lone copy normally takes its operation's own route.
@@ -31,12 +31,12 @@ final class Batch {
     final class Part {
         final Call call;
         final long timeoutMs;
-        private final String json;
+        private final byte[] fields;
 
         private Part(Call call, Call.Copy copy) {
             this.call = call;
             timeoutMs = copy.timeoutMs();
-            json = Transport.GSON.toJson(copy.body());
+            fields = copy.fields();
         }
 
         int node() {
@@ -64,10 +64,6 @@ final class Batch {
             }
             return isSent;
         }
-
-        private String operation() {
-            return "{\"op\":\"" + call.request.operation() + "\"," + json.substring(1);
-        }
     }
 
     Batch(Transport transport, Lane lane, int node) {
@@ -80,7 +76,7 @@ final class Batch {
     /** Adds the next copy of a call, or returns false if there is no room. */
     boolean add(Call call) {
         var part = new Part(call, call.nextCopy());
-        int size = part.operation().getBytes(StandardCharsets.UTF_8).length + 1;
+        int size = "{'op':'',},".length() + call.request.operation().length() + part.fields.length;
         if (!parts.isEmpty() && (parts.size() == MAX_OPERATIONS || bytes + size > MAX_BYTES)) {
             return false;
         }
@@ -106,13 +102,22 @@ final class Batch {
         parts.forEach(part -> part.call.handle(part, new Transport.Response(null, failure, false)));
     }
 
-    private String body() {
+    private ByteBuffer body() {
+        var body = ByteBuffer.allocate(bytes);
         if (!isEnveloped) {
-            return parts.get(0).json;
+            return body.put((byte) '{').put(parts.get(0).fields).put((byte) '}').flip();
         }
-        var body = new StringJoiner(",", "{\"operations\":[", "]}");
-        parts.forEach(part -> body.add(part.operation()));
-        return body.toString();
+        String separator = "{\"operations\":[{\"op\":\"";
+        for (Part part : parts) {
+            body.put(ascii(separator)).put(ascii(part.call.request.operation())).put(ascii("\","));
+            body.put(part.fields);
+            separator = "},{\"op\":\"";
+        }
+        return body.put(ascii("}]}")).flip();
+    }
+
+    private static byte[] ascii(String text) {
+        return text.getBytes(StandardCharsets.ISO_8859_1);
     }
 
     private void end() {

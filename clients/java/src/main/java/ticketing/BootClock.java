@@ -13,9 +13,9 @@ final class BootClock implements LongSupplier {
     private final LongSupplier monotonic;
     private final LongSupplier wall;
     private final LongSupplier uptime;
-    private long wallOffset;
+    private volatile long wallOffset;
     private long uptimeOffset;
-    private long suspended;
+    private volatile long suspended;
 
     BootClock() {
         this(() -> System.nanoTime() / 1_000_000, System::currentTimeMillis, BootClock::uptime);
@@ -30,16 +30,27 @@ final class BootClock implements LongSupplier {
     }
 
     @Override
-    public synchronized long getAsLong() {
+    public long getAsLong() {
+        long now = monotonic.getAsLong();
+        if (hasJumped(wall.getAsLong() - now)) {
+            handleJump();
+        }
+        return now + suspended;
+    }
+
+    /** The wall clock jumps when it is set and when the host resumes. The uptime jumps only on resuming. */
+    private synchronized void handleJump() {
         long offset = offsetOf(wall);
-        // The wall clock jumps when it is set and when the host resumes. The uptime jumps only on resuming.
-        if (Math.abs(offset - wallOffset) > 100) {
+        if (hasJumped(offset)) {
             long previous = uptimeOffset;
-            wallOffset = offset;
             uptimeOffset = offsetOf(uptime);
             suspended += Math.max(uptimeOffset - previous, 0);
+            wallOffset = offset; // Last, so that no thread skips the lock and misses the suspension.
         }
-        return monotonic.getAsLong() + suspended;
+    }
+
+    private boolean hasJumped(long offset) {
+        return Math.abs(offset - wallOffset) > 100;
     }
 
     private long offsetOf(LongSupplier clock) {

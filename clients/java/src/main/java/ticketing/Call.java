@@ -2,7 +2,6 @@ package ticketing;
 
 import java.util.ArrayDeque;
 import java.util.List;
-import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.Function;
@@ -24,7 +23,11 @@ final class Call {
     private static final int MAX_COPIES = 4;
 
     /** The body of a copy, and the time after which to try another node. */
-    record Copy(Map<String, Object> body, long timeoutMs) { }
+    record Copy(byte[] fields, long timeoutMs) {
+        Copy(Fields fields, long timeoutMs) {
+            this(fields.bytes(), timeoutMs);
+        }
+    }
 
     /** How the copies of a request travel. */
     enum Route {
@@ -92,7 +95,8 @@ final class Call {
                 : request.operation().equals("acquire") ? transport.acquires : transport.upkeep;
         start = loop.now() + delayMs;
         try {
-            loop.execute(delayMs > 0 ? () -> sendAt(start) : this::sendNext);
+            loop.execute(delayMs > 0 ? () -> sendAt(start) : this::sendNext,
+                    () -> lane == null || !lane.isBusy || delayMs > 0 || deadline - start < Lane.STALL_MS);
         } catch (TicketingException.Unavailable e) {
             result.completeExceptionally(e);
         }
@@ -116,8 +120,22 @@ final class Call {
 
     private void sendAt(long time) {
         due = time;
-        loop.cancel(timer);
-        timer = loop.schedule(Math.min(due, deadline), this::sendNext);
+        // Most calls end before their first timer, so it is not moved to a later time.
+        if (timer == null || Math.min(due, deadline) < timer.time()) {
+            Loop.Timer previous = timer;
+            timer = loop.schedule(Math.min(due, deadline), this::handleTimer);
+            loop.cancel(previous);
+        }
+    }
+
+    private void handleTimer() {
+        boolean isEarly = timer.time() < Math.min(due, deadline);
+        timer = null;
+        if (isEarly) {
+            sendAt(due);
+        } else {
+            sendNext();
+        }
     }
 
     private void sendNext() {

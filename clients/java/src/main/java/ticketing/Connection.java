@@ -46,7 +46,7 @@ final class Connection {
         this.tls = tls;
         int size = tls == null ? 0 : tls.getSession().getPacketBufferSize();
         encrypted = ByteBuffer.allocate(size).flip();
-        received = ByteBuffer.allocate(Math.max(size, 2048));
+        received = ByteBuffer.allocate(Math.max(size, isUrgent ? 16_384 : 2048));
         decrypted = ByteBuffer.allocate(size);
     }
 
@@ -57,9 +57,18 @@ final class Connection {
     void send(ByteBuffer bytes, BiConsumer<HttpResponse, Exception> onResult) {
         request = bytes;
         listener = onResult;
-        if (key != null) {
-            key.interestOps(SelectionKey.OP_READ | SelectionKey.OP_WRITE);
+        if (key == null || !bytes.hasRemaining()) {
+            return;
         }
+        try {
+            write();
+            if (!request.hasRemaining() && !encrypted.hasRemaining()) {
+                return;
+            }
+        } catch (IOException | RuntimeException e) {
+            // The next step meets the failure again, and reports it.
+        }
+        key.interestOps(SelectionKey.OP_READ | SelectionKey.OP_WRITE);
     }
 
     /** Follows the first {@link #send}. */
@@ -100,7 +109,8 @@ final class Connection {
             if (!channel.finishConnect()) {
                 return;
             }
-            while (!isAtEnd && (write() | read())) {
+            for (boolean hasProgressed = true; hasProgressed && !isAtEnd;) {
+                hasProgressed = write() | read();
                 if (input.size() > MAX_RESPONSE_BYTES) {
                     throw new ProtocolException("the response is larger than 1 MiB");
                 }
@@ -130,7 +140,7 @@ final class Connection {
     /** Returns true after any progress, like {@link #read}. */
     private boolean write() throws IOException {
         if (tls == null) {
-            return channel.write(request) > 0;
+            return request.hasRemaining() && channel.write(request) > 0;
         }
         if (!encrypted.hasRemaining()) {
             // The engine takes nothing from the request until it has verified the server.
@@ -145,6 +155,7 @@ final class Connection {
         boolean hasProgressed = count > 0;
         if (tls == null) {
             input.write(received.array(), 0, received.position());
+            hasProgressed = !received.hasRemaining(); // Otherwise the socket is drained.
             received.clear();
         } else {
             SSLEngineResult result = tls.unwrap(received.flip(), decrypted.clear());

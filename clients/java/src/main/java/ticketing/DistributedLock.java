@@ -27,7 +27,7 @@ public final class DistributedLock implements Lock {
         this.session = session;
         this.options = options;
         keys = List.of(key);
-        options.fields(keys); // Checks the arguments.
+        options.checkWith(keys);
         identity = options.limit > 1 ? this : List.of(key, options.shared);
     }
 

@@ -16,8 +16,8 @@ record HttpResponse(int status, String body, boolean isReusable) {
      */
     static HttpResponse parse(String input, boolean isAtEnd) throws ProtocolException {
         for (int start = 0, end; (end = input.indexOf("\r\n\r\n", start)) >= 0; start = end + 4) {
-            String[] lines = input.substring(start, end).split("\r\n");
-            var statusLine = STATUS_LINE.matcher(lines.length == 0 ? "" : lines[0]);
+            String[] lines = input.substring(start, end).split("\n");
+            var statusLine = STATUS_LINE.matcher(lines.length == 0 ? "" : lines[0].stripTrailing());
             if (!statusLine.matches()) {
                 throw new ProtocolException("the response is not HTTP/1");
             }

@@ -14,10 +14,12 @@ import java.util.Set;
 final class Lane {
     static final int MAX_EXCHANGES = 8;
     /** After this, an exchange no longer holds up the lane, and its node is avoided. */
-    private static final long STALL_MS = 100;
+    static final long STALL_MS = 100;
     /** This many calls fill a batch, so they gain nothing by waiting. */
     private static final int BACKLOG = 100;
 
+    /** A new call would have to wait, and the loop wakes by itself when it can go. */
+    volatile boolean isBusy;
     private final Transport transport;
     private final Loop loop;
     /** Calls that any node may get, in call order. */
@@ -54,23 +56,25 @@ final class Lane {
         return inFlight.size();
     }
 
-    /** Sends what it can once the loop has run the tasks that are due, which may add calls. */
+    /** Sends what it can once the loop has run the tasks that are due, as they may add calls. */
     void flushSoon() {
         if (!isFlushDue) {
-            loop.execute(this::flush);
+            loop.afterwards(this::flush);
             isFlushDue = true;
         }
     }
 
     private void flush() {
         isFlushDue = false;
+        isBusy = false;
         loop.cancel(timer);
         long now = loop.now();
         int chosen = chooseNode(now);
         boolean isClear = inFlight.isEmpty() || isStalled(inFlight.get(inFlight.size() - 1), now);
         boolean hasSent = false;
         boolean isWaiting = false;
-        for (int node = 0; node < retries.size(); node++) {
+        for (int step = 0; step < retries.size(); step++) {
+            int node = (chosen + step) % retries.size();
             ArrayDeque<Call> due = retries.get(node);
             if (!transport.nodes.get(node).takesBatches()) {
                 sendSingly(due, node);
@@ -84,18 +88,19 @@ final class Lane {
             }
             isWaiting |= hasCall(due);
         }
-        if (!isWaiting && !hasCall(unsent)) {
-            return;
-        }
-        if (hasSent) {
+        isWaiting |= hasCall(unsent);
+        if (isWaiting && hasSent) {
             flushSoon();
             return;
         }
-        long next = now;
+        long oldest = Call.NEVER;
         for (Batch batch : inFlight) {
-            next = isStalled(batch, now) ? next : Math.min(next, batch.sent);
+            oldest = isStalled(batch, now) ? oldest : Math.min(oldest, batch.sent);
         }
-        timer = loop.schedule(next + STALL_MS, this::flush);
+        if (isWaiting || oldest != Call.NEVER) {
+            timer = loop.schedule(Math.min(oldest, now) + STALL_MS, this::flushSoon);
+        }
+        isBusy = oldest != Call.NEVER;
     }
 
     /** Returns the node with the fewest stalled exchanges, starting from the one that last responded. */

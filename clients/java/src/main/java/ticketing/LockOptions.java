@@ -2,9 +2,7 @@ package ticketing;
 
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
-import java.util.HashMap;
 import java.util.List;
-import java.util.Map;
 import java.util.function.Consumer;
 
 /** The options of an acquire. Each method checks its argument and returns a modified copy. */
@@ -82,36 +80,42 @@ public final class LockOptions {
         return copy;
     }
 
-    /** Checks the options together, and returns the part of an acquire that is the same in every copy. */
-    Map<String, Object> fields(List<String> keys) {
-        check(!keys.isEmpty() && keys.size() <= 16, "a lock needs 1 to 16 keys, not " + keys.size());
+    /** Checks the options together. It builds a message only on failure, as every acquire calls it. */
+    void checkWith(List<String> keys) {
+        if (keys.isEmpty() || keys.size() > 16) {
+            throw new IllegalArgumentException("a lock needs 1 to 16 keys, not " + keys.size());
+        }
         keys.forEach(LockOptions::checkKey);
         // The server deducts 0.2% for clock drift.
         long usableMs = leaseSeconds * 998 - Reply.TIMER_MARGIN_MS;
-        check(minWorkBudget.compareTo(Duration.ofMillis(usableMs)) < 0,
-                "this lease needs a work budget below " + usableMs + " ms, not " + minWorkBudget);
+        if (minWorkBudget.compareTo(Duration.ofMillis(usableMs)) >= 0) {
+            throw new IllegalArgumentException(
+                    "this lease needs a work budget below " + usableMs + " ms, not " + minWorkBudget);
+        }
         check(minWorkBudget.compareTo(maxHold) <= 0, "the work budget exceeds the maximum hold");
         check(limit == 0 || !shared, "set either a limit or shared, not both");
         check(keys.size() == 1 || limit <= 1 && !shared,
                 "a set of keys cannot be shared or have a limit above 1");
-        // Null values are not sent.
-        var fields = new HashMap<String, Object>();
-        fields.put(keys.size() == 1 ? "key" : "keys", keys.size() == 1 ? keys.get(0) : keys);
-        fields.put("lease", leaseSeconds);
-        fields.put("label", label.isEmpty() ? null : label);
-        fields.put("limit", limit > 1 ? limit : null);
-        fields.put("shared", shared ? true : null);
-        return fields;
+    }
+
+    /** Returns the part of an acquire that is the same in every copy. */
+    Fields fields(List<String> keys) {
+        return new Fields().add(keys.size() == 1 ? "key" : "keys", keys.size() == 1 ? keys.get(0) : keys)
+                .add("lease", leaseSeconds).add("label", label.isEmpty() ? null : label)
+                .add("limit", limit > 1 ? limit : null).add("shared", shared ? true : null);
     }
 
     static void checkKey(String key) {
-        check(isText(key) && key.matches("[^ \r\n]+"),
-                "key \"" + key + "\" must be 1 to 128 bytes of UTF-8 without space, CR or LF");
+        if (key.isEmpty() || !isText(key) || key.contains(" ") || key.contains("\r") || key.contains("\n")) {
+            throw new IllegalArgumentException(
+                    "key \"" + key + "\" must be 1 to 128 bytes of UTF-8 without space, CR or LF");
+        }
     }
 
+    /** Encoding replaces an unpaired surrogate. */
     private static boolean isText(String text) {
-        var utf8 = StandardCharsets.UTF_8;
-        return text.getBytes(utf8).length <= 128 && utf8.newEncoder().canEncode(text);
+        byte[] bytes = text.getBytes(StandardCharsets.UTF_8);
+        return bytes.length <= 128 && new String(bytes, StandardCharsets.UTF_8).equals(text);
     }
 
     /** Rounds up to whole seconds and checks the range. */

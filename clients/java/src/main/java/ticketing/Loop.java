@@ -4,12 +4,14 @@ import java.io.IOException;
 import java.nio.channels.SelectionKey;
 import java.nio.channels.Selector;
 import java.nio.channels.SocketChannel;
+import java.util.ArrayDeque;
 import java.util.Comparator;
 import java.util.TreeSet;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.SynchronousQueue;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
+import java.util.function.BooleanSupplier;
 
 /**
  * The thread that runs a client's sockets and timers, so that no request, renewal or loss needs a new one. It
@@ -20,8 +22,8 @@ final class Loop {
     record Timer(long time, long sequence, Runnable task) { }
 
     private static final long LINGER_MS = 60_000;
-    private static final Comparator<Timer> ORDER =
-            Comparator.comparingLong(Timer::time).thenComparingLong(Timer::sequence);
+    private static final Comparator<Timer> ORDER = (first, second) -> first.time == second.time
+            ? Long.compare(first.sequence, second.sequence) : Long.compare(first.time, second.time);
 
     private final Host host;
     /** For what may block. It is private, so that the application's tasks cannot fill it. */
@@ -29,8 +31,13 @@ final class Loop {
     /** Guarded by this object, like the fields below. */
     private final TreeSet<Timer> timers = new TreeSet<>(ORDER);
     private final TreeSet<Timer> alarms = new TreeSet<>(ORDER);
+    private final ArrayDeque<Runnable> tasks = new ArrayDeque<>();
+    /** Only the loop uses it. */
+    private final ArrayDeque<Runnable> afterwards = new ArrayDeque<>();
     private long sequence;
     private long lingerUntil;
+    /** When the thread wakes by itself. While it is awake, this is in the past. */
+    private long wakeAt = Long.MIN_VALUE;
     private boolean isClosed;
     /** Null while there is no thread. */
     private Selector selector;
@@ -50,7 +57,28 @@ final class Loop {
 
     /** Runs a task soon. Like each timer, it throws Unavailable if the thread cannot be started. */
     void execute(Runnable task) {
-        schedule(now(), task);
+        execute(task, () -> true);
+    }
+
+    /** Runs a task soon if the condition holds once it is queued, and otherwise when the loop next wakes. */
+    void execute(Runnable task, BooleanSupplier isUrgent) {
+        Selector sleeper;
+        synchronized (this) {
+            if (selector == null) {
+                start();
+            }
+            tasks.add(task);
+            sleeper = wakeAt != Long.MIN_VALUE && isUrgent.getAsBoolean() ? selector : null;
+            wakeAt = sleeper == null ? wakeAt : Long.MIN_VALUE;
+        }
+        if (sleeper != null) {
+            sleeper.wakeup();
+        }
+    }
+
+    /** Runs a task after the timers and tasks that are due. Only the loop's own tasks call this. */
+    void afterwards(Runnable task) {
+        afterwards.add(task);
     }
 
     /** Runs a task soon. Without a thread it runs here, as the loop then has no request or connection. */
@@ -123,8 +151,7 @@ final class Loop {
         }
         var timer = new Timer(time, sequence++, task);
         queue.add(timer);
-        lingerUntil = now() + LINGER_MS;
-        if (queue.first() == timer) {
+        if (time < wakeAt) {
             selector.wakeup();
         }
         return timer;
@@ -164,15 +191,39 @@ final class Loop {
                 } else {
                     own.select(left);
                 }
+                awake();
                 advanceConnections(own);
                 do {
                     soundAlarms();
                 } while (fire(timers, now));
+                runTasks();
             } catch (IOException | RuntimeException | Error e) {
                 // Tickets depend on this thread, so it outlives any one task.
                 report(e);
             }
         }
+    }
+
+    private synchronized void awake() {
+        wakeAt = Long.MIN_VALUE;
+    }
+
+    /** Leaves the tasks that arrive meanwhile for the next turn, so that they cannot starve the sockets. */
+    private void runTasks() {
+        int count;
+        synchronized (this) {
+            count = tasks.size();
+        }
+        for (; count > 0; count--) {
+            nextTask().run();
+        }
+        while (!afterwards.isEmpty()) {
+            afterwards.remove().run();
+        }
+    }
+
+    private synchronized Runnable nextTask() {
+        return tasks.remove();
     }
 
     /** Advances only the oldest handshake that can wait, so that a burst of waiters delays no renewal. */
@@ -204,12 +255,18 @@ final class Loop {
 
     /** Returns how long to wait, or -1 to exit. It is at most 1 s, as a wait ignores a suspension. */
     private synchronized long timeLeft(long now) {
-        if (timers.isEmpty() && alarms.isEmpty() && (isClosed || now >= lingerUntil)) {
+        if (!tasks.isEmpty() || !afterwards.isEmpty()) {
+            lingerUntil = now + LINGER_MS;
+            return 0;
+        }
+        if (!timers.isEmpty() || !alarms.isEmpty()) {
+            lingerUntil = now + LINGER_MS;
+        } else if (isClosed || now >= lingerUntil) {
             stop();
             return -1;
         }
-        long next = Math.min(now + 1000, Math.min(firstTime(timers), firstTime(alarms)));
-        return Math.max(next - now, 0);
+        wakeAt = Math.min(now + 1000, Math.min(firstTime(timers), firstTime(alarms)));
+        return Math.max(wakeAt - now, 0);
     }
 
     private static long firstTime(TreeSet<Timer> queue) {

@@ -60,24 +60,24 @@ final class Node {
         private Connection connection;
         private Loop.Timer fallback;
 
-        Exchange(String operation, String secret, String json, BiConsumer<HttpResponse, Exception> listener) {
+        Exchange(String operation, String secret, ByteBuffer body,
+                BiConsumer<HttpResponse, Exception> listener) {
             this.listener = listener;
             isUrgent = !operation.equals("acquire") && !operation.equals("watch");
             head = "POST " + uri.getRawPath() + "/v1/" + operation + " HTTP/1.1\r\nHost: "
                     + uri.getRawAuthority() + (secret.isEmpty() ? "" : "\r\nAuthorization: Bearer " + secret)
                     + "\r\nUser-Agent: ticketing-java\r\nContent-Type: application/json\r\nContent-Length: ";
-            request = encode(json);
+            request = encode(body);
         }
 
         /** Replaces the body of a request that is not yet {@linkplain #isSent sent} with a shorter one. */
-        void shorten(String json) {
-            request.clear().put(encode(json)).flip();
+        void shorten(ByteBuffer body) {
+            request.clear().put(encode(body)).flip();
         }
 
-        private ByteBuffer encode(String json) {
-            byte[] body = json.getBytes(StandardCharsets.UTF_8);
-            byte[] start = (head + body.length + "\r\n\r\n").getBytes(StandardCharsets.UTF_8);
-            return ByteBuffer.allocate(start.length + body.length).put(start).put(body).flip();
+        private ByteBuffer encode(ByteBuffer body) {
+            byte[] start = (head + body.remaining() + "\r\n\r\n").getBytes(StandardCharsets.UTF_8);
+            return ByteBuffer.allocate(start.length + body.remaining()).put(start).put(body).flip();
         }
 
         void start() {

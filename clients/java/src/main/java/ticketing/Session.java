@@ -94,8 +94,7 @@ final class Session {
     }
 
     /** Sends a release or cancel, which neither an interruption nor closing stops. */
-    CompletableFuture<Settled> settle(
-            String operation, Map<String, Object> body, Predicate<Reply> isComplete) {
+    CompletableFuture<Settled> settle(String operation, Fields body, Predicate<Reply> isComplete) {
         var copy = new Call.Copy(body, Call.RESPONSE_TIMEOUT_MS);
         var request = new Call.Request(operation, isRetry -> copy, isComplete, Call::unlessBusy);
         var call = new Call(transport, request, 0, loop.now() + Call.SETTLE_TIMEOUT_MS);

@@ -1,7 +1,6 @@
 package ticketing;
 
 import java.time.Duration;
-import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
@@ -29,7 +28,6 @@ public final class Ticket implements AutoCloseable {
     private final long token;
     private final int slot;
     private final long leaseMs;
-    private final Call.Request renewal;
     private final LossFutures lost = new LossFutures();
     private final Runnable onClose = () -> end(Loss.CLOSED);
 
@@ -54,10 +52,6 @@ public final class Ticket implements AutoCloseable {
         slot = grant.slot;
         leaseMs = leaseSeconds * 1000;
         validUntil = grant.validUntil();
-        var copy = new Call.Copy(
-                Map.of("key", key, "token", grant.token, "request_id", id, "lease", leaseSeconds),
-                Math.min(Call.RESPONSE_TIMEOUT_MS, leaseMs / 6));
-        renewal = new Call.Request("renew", isRetry -> copy, Reply::hasValidity, "not_held"::equals);
     }
 
     /** Returns the fencing token, which is unsigned. Pass it to the protected resource with every write. */
@@ -108,8 +102,7 @@ public final class Ticket implements AutoCloseable {
             remaining();
             end(null);
             if (release == null) {
-                Map<String, Object> body = Map.of("key", key, "token", Long.toUnsignedString(token));
-                release = session.settle("release", body, reply -> reply.released != null);
+                release = session.settle("release", fields(), reply -> reply.released != null);
             }
         }
         Session.Settled result = release.join();
@@ -163,7 +156,7 @@ public final class Ticket implements AutoCloseable {
         long left = validUntil - session.loop.now();
         if (left <= budget.toMillis()) {
             long deadline = session.loop.now() + Call.SETTLE_TIMEOUT_MS;
-            Call call = session.start(renewal, 0, deadline, isInterruptible);
+            Call call = session.start(renewal(), 0, deadline, isInterruptible);
             Reply reply = session.await(call, isInterruptible);
             if (reply != null && reply.code != null) {
                 return Optional.empty();
@@ -177,8 +170,8 @@ public final class Ticket implements AutoCloseable {
 
     /** Starts to raise the key's checkpoint, or with 0 to read it. The call ends with the ticket. */
     Call advance(long number, long time, Predicate<String> isFinal) {
-        var copy = new Call.Copy(Map.of("key", key, "token", Long.toUnsignedString(token), "request_id", id,
-                "number", number, "time", time), Call.RESPONSE_TIMEOUT_MS);
+        var copy = new Call.Copy(fields().add("request_id", id).add("number", number).add("time", time),
+                Call.RESPONSE_TIMEOUT_MS);
         var request = new Call.Request("advance", isRetry -> copy, r -> r.hasCheckpoint(number), isFinal);
         synchronized (mutex) {
             if (remaining().isZero()) {
@@ -199,6 +192,17 @@ public final class Ticket implements AutoCloseable {
                 session.removeOnClose(onClose);
             }
         }
+    }
+
+    private Fields fields() {
+        var fields = new Fields().add("key", key);
+        return token >= 0 ? fields.add("token", token) : fields.add("token", Long.toUnsignedString(token));
+    }
+
+    private Call.Request renewal() {
+        var copy = new Call.Copy(fields().add("request_id", id).add("lease", leaseMs / 1000),
+                Math.min(Call.RESPONSE_TIMEOUT_MS, leaseMs / 6));
+        return new Call.Request("renew", isRetry -> copy, Reply::hasValidity, "not_held"::equals);
     }
 
     /** Ends the ticket with a loss, or with null for a release. */
@@ -247,7 +251,7 @@ public final class Ticket implements AutoCloseable {
             timer = session.loop.alarm(renewAt > now ? Math.min(next, renewAt) : next, this::tick);
             session.loop.cancel(previous);
             if (now >= renewAt && validUntil < holdUntil) {
-                renewing = new Call(session.transport, renewal, 0, Call.NEVER);
+                renewing = new Call(session.transport, renewal(), 0, Call.NEVER);
                 renewAt = Call.NEVER;
                 renewing.result.thenAccept(this::renewed);
             }

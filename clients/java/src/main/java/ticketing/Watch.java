@@ -1,6 +1,5 @@
 package ticketing;
 
-import java.util.Map;
 import java.util.Optional;
 
 /** Follows the holders of a key. It uses no resources between calls, and is not thread-safe. */
@@ -71,8 +70,9 @@ public final class Watch {
     }
 
     private Call.Copy copy(long wait) {
-        return version == null ? new Call.Copy(Map.of("key", key), Call.RESPONSE_TIMEOUT_MS)
-                : new Call.Copy(Map.of("key", key, "version", version, "wait", wait),
+        Fields body = new Fields().add("key", key);
+        return version == null ? new Call.Copy(body, Call.RESPONSE_TIMEOUT_MS)
+                : new Call.Copy(body.add("version", version).add("wait", wait),
                         wait * 1000 + Call.RESPONSE_TIMEOUT_MS);
     }
 

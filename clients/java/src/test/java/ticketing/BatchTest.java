@@ -186,6 +186,7 @@ class BatchTest extends Fixture {
 
     @Test
     void stalledLaneOpensFewConnectionsAndStillSends() throws Exception {
+        client = new Client(new Config().urls(server.config().urls.get(0)), clock::get);
         for (int count = 0; count < Lane.MAX_EXCHANGES; count++) {
             begin(() -> client.acquire("k" + clock.get(), WAITING));
             server.expect("acquire");
@@ -194,7 +195,7 @@ class BatchTest extends Fixture {
         acquire("last");
         expectSilence();
         clock.addAndGet(2600);
-        batch("last");
+        batch("k0", "k100", "k200", "k300", "k400", "last");
     }
 
     @Test
@@ -217,7 +218,7 @@ class BatchTest extends Fixture {
         var transport = new Transport(new Config().urls(url), host(name -> address.join()));
         var calls = new CompletableFuture<List<Call>>();
         transport.loop.execute(() -> calls.complete(List.of("cancelled", "kept").stream().map(key -> {
-            var copy = new Call.Copy(Map.of("key", key), 2000);
+            var copy = new Call.Copy(new Fields().add("key", key), 2000);
             var request = new Call.Request("acquire", isRetry -> copy, reply -> true, code -> true);
             return new Call(transport, request, 0, Call.NEVER);
         }).toList()));

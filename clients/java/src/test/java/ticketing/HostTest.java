@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.UnknownHostException;
+import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.List;
@@ -221,7 +222,8 @@ class HostTest extends Fixture {
             var node = new Node(loop, InetAddress::getByName, url, new Config().sslContext());
             var exchanges = new ArrayList<Node.Exchange>();
             for (int count = 0; count < 4; count++) {
-                exchanges.add(node.new Exchange(count < 3 ? "acquire" : "renew", "", "{}", (ok, no) -> { }));
+                String operation = count < 3 ? "acquire" : "renew";
+                exchanges.add(node.new Exchange(operation, "", ByteBuffer.allocate(0), (ok, no) -> { }));
             }
             var deferred = new CompletableFuture<List<Boolean>>();
             loop.execute(() -> {
