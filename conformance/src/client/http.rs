@@ -8,6 +8,8 @@ use super::protocol::number_or_text;
 
 /// The maximum size of a request's head and body together.
 const MAX_REQUEST: usize = 32 * 1024;
+/// The maximum size of a batch's body, and its maximum number of operations (`HB-1`).
+const MAX_BATCH: (usize, usize) = (14_000, 256);
 
 /// An operation of the API.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -17,6 +19,7 @@ pub(super) enum Route {
     Release,
     Cancel,
     Watch,
+    Advance,
 }
 
 impl Route {
@@ -27,6 +30,7 @@ impl Route {
             "/v1/release" => Some(Self::Release),
             "/v1/cancel" => Some(Self::Cancel),
             "/v1/watch" => Some(Self::Watch),
+            "/v1/advance" => Some(Self::Advance),
             _ => None,
         }
     }
@@ -50,11 +54,19 @@ impl Route {
             Self::Release => &["key", "keys", "token", "request_id"],
             Self::Cancel => &["request_id"],
             Self::Watch => &["key", "version", "wait"],
+            Self::Advance => &["key", "token", "request_id", "number", "time"],
         }
     }
 }
 
-/// A well-formed request.
+/// The contents of an HTTP request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Message {
+    Single(Box<Request>),
+    Batch(Vec<Request>),
+}
+
+/// A well-formed request to an operation's own route, or an operation of a batch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Request {
     pub(super) route: Route,
@@ -86,6 +98,8 @@ pub(super) struct Body {
     #[serde(deserialize_with = "number_or_text")]
     pub(super) token: Option<u64>,
     pub(super) version: Option<String>,
+    pub(super) number: Option<u64>,
+    pub(super) time: Option<u64>,
 }
 
 impl Body {
@@ -112,7 +126,7 @@ fn request_id<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::E
     }
 }
 
-impl Request {
+impl Message {
     /// Removes the first request from `received`, or returns `None` if it is incomplete. The error describes
     /// a request that a server would reject as malformed.
     pub(super) fn take_from(received: &mut Vec<u8>) -> Result<Option<Self>, String> {
@@ -138,12 +152,19 @@ impl Request {
         let Some((body, body_len)) = body else { return Ok(None) };
         let (method, path) = (head.method.unwrap_or_default(), head.path.unwrap_or_default());
         let text = format!("{method} {path} {}", String::from_utf8_lossy(&body).trim_end());
-        let route = Route::from_path(path).filter(|_| method == "POST");
-        let route = route.ok_or_else(|| format!("an unknown route: {text}"))?;
-        let body = parse_body(route, &body).map_err(|error| format!("{error}: {text}"))?;
-        let request = Self { route, authorization: header("authorization"), body, text };
+        let authorization = header("authorization");
+        let message = match Route::from_path(path) {
+            Some(route) if method == "POST" => serde_json::from_slice(&body)
+                .map_err(|error| error.to_string())
+                .and_then(|fields| parse_body(route, fields))
+                .map(|body| Self::Single(Request { route, authorization, body, text: text.clone() }.into())),
+            _ if (method, path) == ("POST", "/v1/batch") => {
+                parse_batch(&body, authorization.as_ref()).map(Self::Batch)
+            }
+            _ => Err("an unknown route".to_owned()),
+        };
         received.drain(..head_len + body_len);
-        Ok(Some(request))
+        message.map(Some).map_err(|error| format!("{error}: {text}"))
     }
 }
 
@@ -164,8 +185,32 @@ fn chunked_body(bytes: &[u8]) -> Result<Option<(Vec<u8>, usize)>, String> {
     }
 }
 
-fn parse_body(route: Route, bytes: &[u8]) -> Result<Body, String> {
-    let mut fields: Map<String, Value> = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+fn parse_batch(bytes: &[u8], authorization: Option<&String>) -> Result<Vec<Request>, String> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Envelope {
+        operations: Vec<Map<String, Value>>,
+    }
+    let Envelope { operations } = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+    if bytes.len() > MAX_BATCH.0 || !(1..=MAX_BATCH.1).contains(&operations.len()) {
+        return Err(format!("a batch of {} operations and {} bytes", operations.len(), bytes.len()));
+    }
+    let count = operations.len();
+    let parse = |(index, mut fields): (usize, Map<String, Value>)| {
+        let text = format!("POST /v1/batch, {} of {count}: {}", index + 1, Value::from(fields.clone()));
+        let route = fields.remove("op").and_then(|op| Route::from_path(&format!("/v1/{}", op.as_str()?)));
+        let route =
+            route.filter(|it| !matches!(it, Route::Watch | Route::Advance)).ok_or("an unknown `op`")?;
+        let body = parse_body(route, fields)?;
+        if route == Route::Acquire && body.request_id.is_none() {
+            return Err("a batched acquire without `request_id`".to_owned());
+        }
+        Ok(Request { route, authorization: authorization.cloned(), body, text })
+    };
+    operations.into_iter().enumerate().map(parse).collect()
+}
+
+fn parse_body(route: Route, mut fields: Map<String, Value>) -> Result<Body, String> {
     fields.retain(|_, value| !value.is_null());
     if let Some(name) = fields.keys().find(|name| !route.fields().contains(&name.as_str())) {
         return Err(format!("unknown field `{name}`"));
@@ -201,8 +246,9 @@ impl Response {
             "invalid_field" | "unknown_field" => 400,
             "unauthorized" => 401,
             "forbidden" => 403,
+            "not_found" => 404,
             "busy" => 429,
-            "unsupported" => 501,
+            "unsupported" | "no_state_dir" => 501,
             "storage_failed" | "unavailable" => 503,
             _ => 409,
         };
@@ -221,6 +267,13 @@ impl Response {
     pub(super) fn page(status: u16) -> Self {
         let body = format!("<html><body><h1>{status}</h1></body></html>");
         Self { status, headers: "Content-Type: text/html\r\n".to_owned(), body }
+    }
+
+    /// Returns the response as one result of a batch, or `None` if it can only answer a whole request.
+    pub(super) fn to_result(&self) -> Option<Value> {
+        let body: Value = serde_json::from_str(&self.body).ok()?;
+        let is_api_error = body["definite"].is_boolean() && !matches!(self.status, 401 | 404);
+        (is_api_error || self.status == 200 && body["results"].is_null()).then_some(body)
     }
 
     pub(super) fn with_status(self, status: u16) -> Self {
@@ -248,9 +301,9 @@ impl Response {
 mod tests {
     use super::*;
 
-    fn parse(path: &str, body: &str) -> Result<Option<Request>, String> {
+    fn parse(path: &str, body: &str) -> Result<Option<Message>, String> {
         let text = format!("POST {path} HTTP/1.1\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-        Request::take_from(&mut text.into_bytes())
+        Message::take_from(&mut text.into_bytes())
     }
 
     #[test]
@@ -258,10 +311,12 @@ mod tests {
         let text = "POST /v1/watch HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n\
                     7\r\n{\"key\":\r\n4\r\n\"k\"}\r\n0\r\n\r\n";
         for len in 0..text.len() {
-            assert_eq!(Request::take_from(&mut text.as_bytes()[..len].to_vec()), Ok(None));
+            assert_eq!(Message::take_from(&mut text.as_bytes()[..len].to_vec()), Ok(None));
         }
         let mut received = format!("{text}POST").into_bytes();
-        let request = Request::take_from(&mut received).unwrap().unwrap();
+        let Ok(Some(Message::Single(request))) = Message::take_from(&mut received) else {
+            panic!("no request")
+        };
         assert_eq!((request.body.keys(), &received[..]), (vec!["k"], &b"POST"[..]));
     }
 
@@ -276,6 +331,9 @@ mod tests {
             ("/v1/release", r#"{"key":"k","token":-1}"#),
             ("/v1/release", r#"{"key":"k","token":1,"lease":5}"#),
             ("/v1/cancel", r#"{"request_id":"1"}"#),
+            ("/v1/batch", r#"{"operations":[]}"#),
+            ("/v1/batch", r#"{"operations":[{"op":"watch","key":"k"}]}"#),
+            ("/v1/batch", r#"{"operations":[{"op":"acquire","key":"k"}]}"#),
         ] {
             assert!(parse(path, body).is_err(), "{path} {body}");
         }

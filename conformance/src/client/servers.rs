@@ -1,5 +1,7 @@
 //! Scripted servers. They send a configured greeting and record requests; the case sends the replies.
 
+mod batches;
+
 use std::io::{self, Read as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Instant;
 
-use super::http;
+use super::http::Message;
 use super::socket::{Security, Socket};
 use super::timeline::{AcquireFrame, Event, ExtendedFrame, HttpRequest, Peer, ReleaseFrame, Timeline};
 use crate::transcript::{Transcript, readable};
@@ -53,6 +55,7 @@ struct State {
     greetings: Vec<Greeting>,
     connections: Vec<Connection>,
     nonces: u64,
+    batches: batches::Batches,
 }
 
 struct Connection {
@@ -65,6 +68,13 @@ struct Connection {
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn send_text(&self, peer: Peer, text: &str, meaning: String) {
+        self.transcript.sent(&name(peer), &[], meaning);
+        if let Some(connection) = self.lock().connections.iter().find(|it| it.peer == peer) {
+            connection.stream.clone().send(text.as_bytes());
+        }
     }
 }
 
@@ -128,8 +138,7 @@ impl Servers {
 
     /// Sends HTTP, which the transcript shows by its `meaning` alone.
     pub(super) fn send_text(&self, peer: Peer, text: &str, meaning: impl Into<String>) {
-        self.shared.transcript.sent(&name(peer), &[], meaning);
-        self.with(peer, |stream| stream.clone().send(text.as_bytes()));
+        self.shared.send_text(peer, text, meaning.into());
     }
 
     /// Closes a connection gracefully: shuts down writing and keeps reading (`TR-9`).
@@ -319,7 +328,7 @@ fn read(shared: &Shared, peer: Peer, mut stream: Socket, last_bytes: Option<&[u8
     }
 }
 
-fn read_http(shared: &Shared, peer: Peer, mut stream: Socket) {
+fn read_http(shared: &Arc<Shared>, peer: Peer, mut stream: Socket) {
     let who = name(peer);
     let mut received = Vec::new();
     let mut buffer = [0; 4096];
@@ -327,11 +336,12 @@ fn read_http(shared: &Shared, peer: Peer, mut stream: Socket) {
         let at = Instant::now();
         received.extend_from_slice(&buffer[..len]);
         loop {
-            match http::Request::take_from(&mut received) {
+            match Message::take_from(&mut received) {
                 Ok(None) => break,
-                Ok(Some(request)) => {
+                Ok(Some(Message::Batch(requests))) => batches::receive(shared, peer, at, requests),
+                Ok(Some(Message::Single(request))) => {
                     shared.transcript.received(at, &who, &[], &request.text);
-                    shared.timeline.add(at, Event::Http(HttpRequest { peer, at, request: request.into() }));
+                    shared.timeline.add(at, Event::Http(HttpRequest { peer, at, request, part: None }));
                 }
                 Err(what) => {
                     shared.transcript.received(at, &who, &received, &what);

@@ -56,6 +56,16 @@ pub(super) struct HttpRequest {
     pub(super) peer: Peer,
     pub(super) at: Instant,
     pub(super) request: Box<Request>,
+    /// The place of an operation that arrived through `/v1/batch`.
+    pub(super) part: Option<Part>,
+}
+
+/// Identifies an operation of a batch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Part {
+    /// The number of earlier batches at all nodes.
+    pub(super) batch: usize,
+    pub(super) index: usize,
 }
 
 impl std::ops::Deref for HttpRequest {

@@ -42,7 +42,7 @@ impl HttpRequest {
             Route::Renew => Response::renewed(HTTP_LEASE),
             Route::Release => Response::ok(&json!({"released": true})),
             Route::Cancel => Response::ok(&json!({"cancelled": "waiter"})),
-            Route::Acquire | Route::Watch => Response::error("busy"),
+            Route::Acquire | Route::Watch | Route::Advance => Response::error("busy"),
         }
     }
 
@@ -213,8 +213,7 @@ impl Harness {
     }
 
     pub(in crate::client) fn respond(&self, request: &HttpRequest, response: &Response) {
-        let meaning = format!("{} {}", response.status, response.body);
-        self.servers.send_text(request.peer, &response.encode(), meaning);
+        self.servers.respond(request, response);
     }
 
     /// Grants an acquire for `valid_for`, and checks that `call` returns the ticket. Returns the token.

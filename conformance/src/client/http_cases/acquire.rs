@@ -132,7 +132,17 @@ fn acquires_get(code: &str) -> impl Fn(&HttpRequest) -> Response {
 }
 
 fn results(harness: &mut Harness) -> Verdict {
-    harness.open_http(1)?;
+    // A 401 is immediately final only while the secret has never worked, so nothing may precede it (`HT-5`).
+    let options = harness.http_nodes(1)?;
+    harness.open_as(options)?;
+    harness.servers.show_first_copies(true);
+    let call = harness.acquire(&http_args("unauthorized"))?;
+    let first = harness.next_http_for(&call, Route::Acquire)?;
+    harness.respond(&first, &Response::error("unauthorized"));
+    let outcome = harness.serve(&call, "auth", acquires_get("unauthorized"))?;
+    harness.not_after("auth", outcome.at, first.at)?;
+    harness.servers.show_first_copies(false);
+
     let call = harness.acquire(&http_args("k").wait(Duration::ZERO))?;
     let blocker =
         json!({"key": "k", "holders": 1, "waiting": 0, "label": "a", "age": 1.5, "reserved": false});
@@ -140,7 +150,6 @@ fn results(harness: &mut Harness) -> Verdict {
     for (code, result) in [
         ("busy", "busy"),
         ("storage_failed", "unavailable"),
-        ("unauthorized", "auth"),
         ("forbidden", "auth"),
         ("unsupported", "unsupported"),
         ("unknown_field", "unsupported"),
