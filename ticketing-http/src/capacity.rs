@@ -1,13 +1,11 @@
 //! Divides the connections among the kinds of request, so that no kind can shut out a more important one.
 
-use std::sync::Arc;
-
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::problem::Problem;
 use crate::request::{Kind, Request};
 
-/// Nested limits on pending requests. Renewals, releases and cancels count towards none of them.
+/// Nested limits on pending requests. Renewals, releases, cancels and advances count towards none of them.
 pub(crate) struct Capacity {
     /// All acquires and watches. The other connections are left to holders.
     requests: Slots,
@@ -17,8 +15,8 @@ pub(crate) struct Capacity {
     watches: Slots,
 }
 
-/// A request's share of the [`Capacity`].
-pub(crate) type Permits = [Option<OwnedSemaphorePermit>; 3];
+/// The share of the [`Capacity`] that the operations of one HTTP request use.
+pub(crate) struct Permits<'a>([(&'a Slots, usize); 3]);
 
 impl Capacity {
     pub(crate) fn new(connections: u32) -> Self {
@@ -30,36 +28,53 @@ impl Capacity {
         }
     }
 
-    pub(crate) fn admit(&self, request: &Request) -> Result<Permits, Problem> {
-        let is_watch = matches!(request.0, Kind::Watch { .. });
-        Ok([
-            self.watches.take_if(is_watch && request.may_wait())?,
-            self.waiting.take_if(request.may_wait())?,
-            self.requests.take_if(!request.is_for_hold())?,
-        ])
+    /// Returns an empty share.
+    pub(crate) const fn permits(&self) -> Permits<'_> {
+        Permits([(&self.watches, 0), (&self.waiting, 0), (&self.requests, 0)])
     }
 }
 
-/// A semaphore that knows its limit.
+impl Permits<'_> {
+    /// Adds the share of `request`. If that fails, the rest of its share stays in use until this is dropped.
+    pub(crate) fn admit(&mut self, request: &Request) -> Result<(), Problem> {
+        let is_watch = matches!(request.0, Kind::Watch { .. });
+        let needs = [is_watch && request.may_wait(), request.may_wait(), !request.is_for_hold()];
+        for ((slots, taken), _) in self.0.iter_mut().zip(needs).filter(|&(_, is_needed)| is_needed) {
+            slots.take()?;
+            *taken += 1;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Permits<'_> {
+    fn drop(&mut self) {
+        for (slots, taken) in self.0.into_iter().filter(|&(_, taken)| taken > 0) {
+            slots.used.fetch_sub(taken, Ordering::Relaxed);
+        }
+    }
+}
+
+/// A counter with a limit.
 pub(crate) struct Slots {
     users: &'static str,
     limit: usize,
-    free: Arc<Semaphore>,
+    used: AtomicUsize,
 }
 
 impl Slots {
     fn new(users: &'static str, limit: u32) -> Self {
-        let limit = (limit as usize).clamp(1, Semaphore::MAX_PERMITS);
-        Self { users, limit, free: Arc::new(Semaphore::new(limit)) }
+        Self { users, limit: limit.max(1) as usize, used: AtomicUsize::new(0) }
     }
 
     pub(crate) fn used(&self) -> usize {
-        self.limit - self.free.available_permits()
+        self.used.load(Ordering::Relaxed)
     }
 
-    fn take_if(&self, is_needed: bool) -> Result<Option<OwnedSemaphorePermit>, Problem> {
-        let Self { users, limit, free } = self;
-        is_needed.then(|| Arc::clone(free).try_acquire_owned()).transpose().map_err(|_| {
+    fn take(&self) -> Result<usize, Problem> {
+        let Self { users, limit, used } = self;
+        let increment = |used| (used < *limit).then_some(used + 1);
+        used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment).map_err(|_| {
             Problem::unavailable(format_args!(
                 "this node is at its limit of {limit} {users} (--http-max-connections)"
             ))
@@ -80,8 +95,10 @@ mod tests {
     fn each_kind_of_request_leaves_room_for_the_next() {
         for (connections, expected) in [(4, [1, 1, 1]), (10, [6, 2, 1]), (10_000, [6750, 2250, 500])] {
             let capacity = Capacity::new(connections);
-            let admit = |operation, body: &str| {
-                capacity.admit(&Request::parse(operation, body.as_bytes(), || Ok([1; 16])).unwrap())
+            let admit = |operation: Operation, body: &str| {
+                let (mut permits, parsed) =
+                    (capacity.permits(), operation.parse(body.as_bytes(), || Ok([1; 16])));
+                permits.admit(parsed.unwrap()[0].as_ref().unwrap()).map(|()| permits)
             };
             let fill =
                 |(operation, body)| repeat_with(|| admit(operation, body)).map_while(Result::ok).collect();

@@ -13,7 +13,7 @@ use ticketing_proto::time::Instant;
 pub type PeerTime = Option<RangeInclusive<Duration>>;
 
 /// The arrival of a request's headers. The caller sent the request before then.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Arrival {
     pub(crate) at: Instant,
     pub(crate) peer_time: PeerTime,

@@ -7,22 +7,29 @@ use std::mem;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use ticketing_proto::checkpoint::Checkpoint;
 use ticketing_proto::client::{AcquireId, Broker, CallError, CallId, Cancelled, Event, ReleaseId, Released};
+use ticketing_proto::id::Token;
 use ticketing_proto::key::Key;
 use ticketing_proto::limits::Lease;
 use ticketing_proto::sharing::{Holder, KeyState};
 use ticketing_proto::time::Instant;
 
 use crate::deadline::{Arrival, PeerTime};
-use crate::limits::{LEADER_TIMEOUT, PROMPT_GRANT, RETRY_WINDOW, UNCOLLECTED_LEASE};
+use crate::limits::{BATCH_TIMEOUT, LEADER_TIMEOUT, PROMPT_GRANT, RETRY_WINDOW, UNCOLLECTED_LEASE};
 use crate::problem::{Code, Problem};
 use crate::request::{AcquireTerms, Kind, Request};
 
-/// A request in flight. Call [`poll`](Self::poll) until it returns a response, or else [`abandon`](Self::abandon).
+/// The broker's only address. It is never resolved: the backend picks the destination.
+pub(crate) const LEADER: &str = "leader.invalid:1";
+
+/// A request in flight. Call [`finish`](Self::finish) once it [is settled](Self::is_settled), or else
+/// [`abandon`](Self::abandon).
 #[derive(Debug)]
-pub struct Exchange {
+pub(crate) struct Exchange {
     arrival: Arrival,
     pending: Pending,
+    is_batched: bool,
     /// When a long poller may have gone unnoticed, so that it must repeat the request to collect a grant.
     in_doubt_from: Option<Instant>,
     is_lease_shortened: bool,
@@ -35,26 +42,23 @@ enum Pending {
     Release(ReleaseId),
     Cancel(CallId),
     Watch(CallId),
+    Advance(CallId),
 }
 
 impl Exchange {
-    /// Passes a request, whose headers arrived at `received`, to the broker. `peer_time` is the
-    /// [backend's](crate::Backend::peer_time), read after `received`.
-    ///
-    /// # Errors
-    /// Returns the response if the broker rejects an acquire.
-    pub fn start(
+    /// Passes a request to the broker, which may reject an acquire.
+    pub(crate) fn start(
         now: Instant,
         broker: &mut Broker,
         request: &Request,
-        received: Instant,
-        peer_time: PeerTime,
+        arrival: Arrival,
+        is_batched: bool,
     ) -> Result<Self, Problem> {
         let pending = match &request.0 {
             Kind::Acquire { keys, options, terms } => {
                 let keys: Vec<_> = keys.iter().map(Key::as_str).collect();
                 let started = broker.acquire_with(now, &keys, options);
-                Pending::Acquire(started.map_err(|error| request.interrupted(error.into()))?, *terms)
+                Pending::Acquire(started?, *terms)
             }
             Kind::Renew { keys, token, request_id, lease } => {
                 let lease = lease.duration();
@@ -62,6 +66,9 @@ impl Exchange {
             }
             Kind::Release { keys, token } => Pending::Release(broker.release(now, &keys[0], *token)),
             Kind::Cancel(request_id) => Pending::Cancel(broker.cancel_by_id(now, *request_id)),
+            Kind::Advance { key, token, request_id, number, time } => {
+                Pending::Advance(broker.advance_by_id(now, key, *token, *request_id, *number, *time))
+            }
             Kind::Watch { key, version, wait } => {
                 Pending::Watch(broker.query(now, key.as_str(), *version, *wait))
             }
@@ -73,35 +80,29 @@ impl Exchange {
             }
             _ => None,
         };
-        Ok(Self {
-            arrival: Arrival { at: received, peer_time },
-            pending,
-            in_doubt_from,
-            is_lease_shortened: false,
-        })
+        Ok(Self { arrival, pending, is_batched, in_doubt_from, is_lease_shortened: false })
     }
 
     /// Returns the broker event after which to poll again.
-    #[must_use]
-    pub const fn awaited_event(&self) -> Event {
+    pub(crate) const fn awaited_event(&self) -> Event {
         match self.pending {
             Pending::Acquire(id, _) => Event::AcquireEnded(id),
             Pending::Renew(id, _) => Event::RenewEnded(id),
             Pending::Release(id) => Event::ReleaseEnded(id),
             Pending::Cancel(id) => Event::CancelEnded(id),
             Pending::Watch(id) => Event::QueryEnded(id),
+            Pending::Advance(id) => Event::AdvanceEnded(id),
         }
     }
 
     /// Returns when to call [`handle_timeout`](Self::handle_timeout) and poll again, even without that event.
-    #[must_use]
-    pub fn poll_timeout(&self) -> Option<Instant> {
-        self.in_doubt_from.filter(|_| !self.is_lease_shortened).into_iter().chain(self.poll_ends_at()).min()
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
+        self.in_doubt_from.filter(|_| !self.is_lease_shortened).into_iter().chain(self.ends_at()).min()
     }
 
     /// Shortens the lease of a long poll that is no longer prompt. The repeat that collects its grant renews the
     /// hold with the full lease (`XA-2`).
-    pub fn handle_timeout(&mut self, now: Instant, broker: &mut Broker) {
+    pub(crate) fn handle_timeout(&mut self, now: Instant, broker: &mut Broker) {
         if let Pending::Acquire(id, _) = self.pending
             && self.is_in_doubt(now)
             && !mem::replace(&mut self.is_lease_shortened, true)
@@ -114,22 +115,52 @@ impl Exchange {
         self.in_doubt_from.is_some_and(|from| from <= at)
     }
 
-    fn poll_ends_at(&self) -> Option<Instant> {
-        let Pending::Acquire(_, terms) = self.pending else { return None };
-        terms.poll.filter(|&poll| poll < terms.wait).map(|poll| self.arrival.at + poll)
+    /// Returns when the caller gets a response even if the broker has no result.
+    fn ends_at(&self) -> Option<Instant> {
+        let limit = match self.pending {
+            _ if self.is_batched => Some(BATCH_TIMEOUT),
+            Pending::Acquire(_, terms) => terms.poll.filter(|&poll| poll < terms.wait),
+            _ => None,
+        };
+        Some(self.arrival.at + limit?)
     }
 
-    /// Returns the response, once there is one. `peer_time` is the backend's, read before `now`.
-    pub fn poll(
+    /// Returns whether the response is due.
+    pub(crate) fn is_settled(&self, now: Instant, broker: &Broker) -> bool {
+        let is_queued = || {
+            matches!(self.pending, Pending::Acquire(id, terms)
+                if !terms.wait.is_zero() && broker.has_reached(Event::AcquireQueued(id)))
+        };
+        broker.has_reached(self.awaited_event())
+            || self.is_batched && is_queued()
+            || self.ends_at().is_some_and(|at| at <= now)
+    }
+
+    /// Returns the response. `peer_time` is the backend's, read before `now`.
+    pub(crate) fn finish(
+        &self,
+        now: Instant,
+        peer_time: &PeerTime,
+        broker: &mut Broker,
+    ) -> Result<Value, Problem> {
+        let response = self.claim(now, peer_time, broker).unwrap_or_else(|| {
+            self.abandon(now, broker);
+            Err(Problem::unconfirmed())
+        });
+        response.map_err(|problem| match broker.connect_error() {
+            Some(error) => problem.with_cause(error.trim_start_matches(LEADER).trim_start_matches(": ")),
+            None => problem,
+        })
+    }
+
+    fn claim(
         &self,
         now: Instant,
         peer_time: &PeerTime,
         broker: &mut Broker,
     ) -> Option<Result<Value, Problem>> {
         Some(match self.pending {
-            Pending::Acquire(id, terms) => self
-                .poll_acquire(now, peer_time, broker, id, terms)?
-                .map_err(|it| it.with_request_id(terms.request_id)),
+            Pending::Acquire(id, terms) => self.finish_acquire(now, peer_time, broker, id, terms),
             Pending::Renew(id, lease) => broker
                 .claim_renew(id)?
                 .map(|until| self.arrival.renewed(now, until, lease))
@@ -145,6 +176,9 @@ impl Exchange {
                 }
                 Err(error) => Err(error.into()),
             },
+            Pending::Advance(id) => {
+                broker.claim_advance(id)?.map(|it| checkpoint(&it)).map_err(Problem::from)
+            }
             Pending::Cancel(id) => match broker.claim_cancel(id)? {
                 Ok(Cancelled::Waiter) => Ok(json!({ "cancelled": "waiter" })),
                 Ok(Cancelled::Hold) => Ok(json!({ "cancelled": "hold" })),
@@ -154,19 +188,19 @@ impl Exchange {
         })
     }
 
-    fn poll_acquire(
+    fn finish_acquire(
         &self,
         now: Instant,
         peer_time: &PeerTime,
         broker: &mut Broker,
         id: AcquireId,
         terms: AcquireTerms,
-    ) -> Option<Result<Value, Problem>> {
+    ) -> Result<Value, Problem> {
         // A proxy can hide the caller's disconnect, so end the poll instead of returning a late grant. A
         // caller that is still connected repeats the request and receives the grant then.
         let sent_at = broker.granted_copy_sent_at(id).unwrap_or(self.arrival.at);
         if self.is_in_doubt(if broker.is_granted_from_queue(id) { now } else { sent_at }) {
-            return Some(Err(self.end_poll(now, broker, id, terms)));
+            return Err(self.end_poll(now, broker, id, terms));
         }
         match broker.claim(now, id) {
             Some(Ok(grant)) => {
@@ -176,20 +210,17 @@ impl Exchange {
                 reply["token"] = grant.token.value().into();
                 reply["slot"] = slot.into();
                 reply["request_id"] = terms.request_id.expose_uuid().into();
-                Some(Ok(reply))
+                Ok(reply)
             }
-            Some(Err(error)) => Some(Err(error.into())),
-            None => self
-                .poll_ends_at()
-                .filter(|&at| at <= now)
-                .map(|_| Err(self.end_poll(now, broker, id, terms))),
+            Some(Err(error)) => Err(error.into()),
+            None => Err(self.end_poll(now, broker, id, terms)),
         }
     }
 
     fn end_poll(&self, now: Instant, broker: &mut Broker, id: AcquireId, terms: AcquireTerms) -> Problem {
         let left = (self.arrival.at + terms.wait).saturating_since(now).as_secs_f64().ceil() as u64;
         let position = broker.position(id).or(terms.position);
-        // Each repeated request restarts the leader timeout, so short polls would keep a caller on a
+        // Each repeated request restarts the leader timeout, so batches and short polls would keep a caller on a
         // partitioned node. A 503 cannot carry `position`, so report a changed position before failing.
         let is_cut_off = terms.poll <= Some(LEADER_TIMEOUT) && !broker.is_ready();
         broker.cancel_after(now, id, RETRY_WINDOW);
@@ -199,18 +230,37 @@ impl Exchange {
         Problem::still_waiting(left, position)
     }
 
+    /// Gives up a request, and withdraws an acquire without time for a repeat.
+    pub(crate) fn withdraw(&self, now: Instant, broker: &mut Broker) {
+        match self.pending {
+            Pending::Acquire(id, _) => broker.cancel(now, id),
+            _ => self.abandon(now, broker),
+        }
+    }
+
     /// Gives up a request whose caller has disconnected.
     ///
     /// Withdraws an acquire, after `RETRY_WINDOW` if the caller can repeat the request. Cancelling by request
     /// id would be unsafe, because a repeat through another node may hold the lock (`XA-5`).
-    pub fn abandon(&self, now: Instant, broker: &mut Broker) {
+    pub(crate) fn abandon(&self, now: Instant, broker: &mut Broker) {
         match self.pending {
             Pending::Acquire(id, terms) if terms.may_repeat => broker.cancel_after(now, id, RETRY_WINDOW),
             Pending::Acquire(id, _) => broker.cancel(now, id),
             Pending::Release(id) => broker.forget_release(now, id),
-            Pending::Renew(id, _) | Pending::Cancel(id) | Pending::Watch(id) => broker.forget_call(now, id),
+            Pending::Renew(id, _) | Pending::Cancel(id) | Pending::Watch(id) | Pending::Advance(id) => {
+                broker.forget_call(now, id)
+            }
         }
     }
+}
+
+fn checkpoint(checkpoint: &Checkpoint) -> Value {
+    json!({
+        "number": checkpoint.number,
+        "token": checkpoint.token.map_or(0, Token::value),
+        "label": checkpoint.label.as_str(),
+        "time": checkpoint.time,
+    })
 }
 
 fn key_state(state: &KeyState) -> Value {

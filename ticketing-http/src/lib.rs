@@ -11,12 +11,14 @@
 
 mod access;
 mod backend;
+mod batch;
 mod capacity;
 mod connection;
 mod deadline;
 mod exchange;
 mod fields;
 mod gateway;
+mod json;
 mod limits;
 mod locks;
 mod metrics;
@@ -35,8 +37,8 @@ pub use ticketing_host::server::{RejectedBy, Rejection};
 /// The sans-IO request handling, for the cluster simulation. It is not a stable API.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::batch::{Batch, Results};
     pub use crate::deadline::PeerTime;
-    pub use crate::exchange::Exchange;
     pub use crate::problem::Problem;
-    pub use crate::request::{Operation, Request};
+    pub use crate::request::Operation;
 }

@@ -6,6 +6,11 @@ use std::time::Duration;
 pub(crate) const HEAD_LEN: usize = 16 * 1024;
 /// The maximum size of a request body, in bytes. The largest valid request fits even if fully escaped.
 pub(crate) const BODY_LEN: usize = 16 * 1024;
+/// The maximum number of operations in a batch.
+pub(crate) const BATCH_LEN: usize = 256;
+/// How long a batch waits for its operations. The API promises a response within 1 s, and a grant must be claimed
+/// before the shortest wait ends.
+pub(crate) const BATCH_TIMEOUT: Duration = Duration::from_millis(900);
 /// The time allowed for the TLS handshake and the first request's headers, and for each request body.
 pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time allowed between a response and the next request's headers. It exceeds the 60 s after which load

@@ -1,15 +1,16 @@
-//! Runs an authenticated lock operation on the caller's client.
+//! Runs the operations of an authenticated request on the caller's client.
 
 use std::sync::Arc;
 
-use serde_json::Value;
 use ticketing_proto::server::Credential;
 use ticketing_proto::time::Instant;
 use tokio::sync::watch;
 
 use crate::access::Access;
+use crate::batch::{Batch, Results};
+use crate::exchange::Exchange;
 use crate::problem::Problem;
-use crate::request::{Kind, Operation, Request};
+use crate::request::{Operation, Request};
 use crate::state::State;
 use crate::upstream::{Client, Lane};
 
@@ -24,62 +25,64 @@ pub(crate) struct Call<'a> {
 }
 
 impl Call<'_> {
-    /// Returns the response body for a request body.
-    pub(crate) async fn execute(&mut self, operation: Operation, body: Vec<u8>) -> Result<Value, Problem> {
-        let request = Request::parse(operation, &body, random_bytes)?;
-        drop(body);
-        self.forward(&request).await.map_err(|problem| request.interrupted(problem))
-    }
-
-    async fn forward(&mut self, request: &Request) -> Result<Value, Problem> {
+    /// Returns the result of each operation in a request body, or the problem of the whole request.
+    pub(crate) async fn execute(&mut self, operation: Operation, body: Vec<u8>) -> Result<Results, Problem> {
         let state = self.state;
-        let client = self.client(request)?;
-        let _permits = state.capacity.admit(request)?;
-        let is_acquire = matches!(request.0, Kind::Acquire { .. });
-        let mut pending =
-            client.start(request, self.received, is_acquire.then_some(&state.metrics.interrupted))?;
-        let revoked = tokio::select! {
-            biased;
-            problem = self.revoked(request), if is_acquire || request.may_wait() => problem,
-            response = pending.response() => return response,
-            () = state.stopping(), if request.may_wait() => return Err(Problem::shutting_down()),
-        };
-        pending.withdraw();
-        Err(revoked.indeterminate())
-    }
-
-    /// Completes when a reload removes the caller's access to the request's keys.
-    async fn revoked(&mut self, request: &Request) -> Problem {
+        let mut batch = Batch::parse(operation, &body, random_bytes)?;
+        drop(body);
+        let client = self.client(&mut batch)?;
+        let mut permits = state.capacity.permits();
+        batch.admit(|request| permits.admit(request));
+        let mut pending = client.start(batch, self.received, &state.metrics.interrupted);
         loop {
-            self.access.changed().await.expect("the state owns the sender");
-            self.access.mark_changed();
-            if let Err(problem) = self.authorize(request, |_| Ok(())) {
-                return problem;
+            let may_wait = pending.batch.requests().any(Request::may_wait);
+            tokio::select! {
+                biased;
+                _ = self.access.changed() => {
+                    let access = self.access.borrow_and_update().clone();
+                    pending.interrupt(|request| revoked(request, &access, &self.credential), Exchange::withdraw);
+                }
+                results = pending.results() => return Ok(results),
+                () = state.stopping(), if may_wait => {
+                    let cause = |request: &Request| request.may_wait().then(|| self.shut_out(request));
+                    pending.interrupt(cause, Exchange::abandon);
+                }
             }
         }
     }
 
-    fn client(&mut self, request: &Request) -> Result<Arc<Client>, Problem> {
-        let (pool, lane) = (&self.state.pool, if request.is_for_hold() { Lane::Holds } else { Lane::Other });
-        self.authorize(request, |credential| pool.client(credential.secret(), lane))
+    fn shut_out(&self, request: &Request) -> Problem {
+        if request.is_acquire() {
+            self.state.metrics.interrupted.increment();
+        }
+        Problem::shutting_down()
     }
 
-    /// Calls `then` if the caller may make `request`. No reload can revoke the credential meanwhile.
-    fn authorize<T>(
-        &mut self,
-        request: &Request,
-        then: impl FnOnce(&Credential) -> Result<T, Problem>,
-    ) -> Result<T, Problem> {
+    /// Fails the requests that the caller may not make, and returns the client for the others.
+    fn client(&mut self, batch: &mut Batch) -> Result<Arc<Client>, Problem> {
+        // No reload can revoke the credential while this is borrowed.
         let access = self.access.borrow_and_update();
         // A lookup hashes every secret, so it is only repeated after a reload.
         if access.has_changed() {
             self.credential = access.find(self.credential.secret())?.clone();
         }
-        if !request.is_allowed_by(&self.credential) {
-            return Err(Problem::forbidden().by_gateway());
-        }
-        then(&self.credential)
+        batch.admit(|request| authorize(request, &self.credential));
+        let is_for_holds = batch.requests().map(Request::is_for_hold).min().unwrap_or(false);
+        self.state.pool.client(self.credential.secret(), if is_for_holds { Lane::Holds } else { Lane::Other })
     }
+}
+
+/// Returns the problem of an acquire or a waiting watch whose access a reload has removed.
+fn revoked(request: &Request, access: &Access, credential: &Credential) -> Option<Problem> {
+    if !request.is_acquire() && !request.may_wait() {
+        return None;
+    }
+    let checked = access.find(credential.secret()).and_then(|current| authorize(request, current));
+    checked.err().map(Problem::indeterminate)
+}
+
+fn authorize(request: &Request, credential: &Credential) -> Result<(), Problem> {
+    if request.is_allowed_by(credential) { Ok(()) } else { Err(Problem::forbidden().by_gateway()) }
 }
 
 fn random_bytes() -> Result<[u8; 16], Problem> {

@@ -21,17 +21,22 @@ impl Counter {
 
 #[derive(Default)]
 pub(crate) struct Metrics {
-    pub(crate) successes: Counter,
+    successes: Counter,
     /// Indexed by [`Code`].
-    pub(crate) problems: [Counter; Code::ALL.len()],
+    problems: [Counter; Code::ALL.len()],
     pub(crate) interrupted: Counter,
 }
 
 impl Metrics {
+    /// Returns the counter of the responses with this error, or of the successful ones.
+    pub(crate) fn responses(&self, code: Option<Code>) -> &Counter {
+        code.map_or(&self.successes, |code| &self.problems[code as usize])
+    }
+
     pub(crate) fn write(&self, page: &mut MetricsPage) {
         let problems = Code::ALL.iter().zip(&self.problems).map(|(code, count)| (code.name(), count.value()));
         let responses = [("ok", self.successes.value())].into_iter().chain(problems);
-        let help = "HTTP API responses by error code, excluding health checks.";
+        let help = "HTTP API responses by error code: one for each operation of a batch, and none for health checks.";
         page.counters("ticketing_http_responses_total", help, "code", responses);
         let help = "HTTP acquires interrupted by a disconnect or a shutdown.";
         page.counter("ticketing_http_interrupted_acquires_total", help, self.interrupted.value());

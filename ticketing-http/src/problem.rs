@@ -70,6 +70,9 @@ codes! {
     Unsupported = "unsupported", NOT_IMPLEMENTED;
     Unavailable = "unavailable", SERVICE_UNAVAILABLE;
     StorageFailed = "storage_failed", SERVICE_UNAVAILABLE;
+    NotExclusive = "not_exclusive", CONFLICT;
+    TooManyCheckpoints = "too_many_checkpoints", CONFLICT;
+    NoStateDir = "no_state_dir", NOT_IMPLEMENTED;
 }
 
 /// A failed request. `detail` never contains a request id or a bearer token.
@@ -154,7 +157,7 @@ impl Problem {
         Self { rejected_by: RejectedBy::Gateway, ..self }
     }
 
-    fn unconfirmed() -> Self {
+    pub(crate) fn unconfirmed() -> Self {
         Self::unavailable("no leader confirmed the request in time, so its outcome is unknown")
     }
 
@@ -283,6 +286,18 @@ impl From<CallError> for Problem {
                 Code::StorageFailed,
                 "the server cannot write its state, so the lease was not extended; retry before it expires",
             ),
+            CallError::NotExclusive => Self::new(
+                Code::NotExclusive,
+                "a checkpoint needs an exclusive hold on one key; acquire without `limit`, `shared` or further keys",
+            ),
+            CallError::TooManyCheckpoints => Self::new(
+                Code::TooManyCheckpoints,
+                "the server is at its limit of checkpoints; raise --max-checkpoints, or remove unused ones with \
+                 `ticketing checkpoints forget`",
+            ),
+            CallError::NoStateDir => {
+                Self::new(Code::NoStateDir, "the server cannot store checkpoints; start it with --state-dir")
+            }
             CallError::Forbidden => Self::forbidden(),
             CallError::Auth => Self::rejected_by_leader(),
             CallError::Unsupported => Self::unsupported(),

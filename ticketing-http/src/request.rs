@@ -9,9 +9,10 @@ use ticketing_proto::limits::Lease;
 use ticketing_proto::server::Credential;
 use ticketing_proto::sharing::Version;
 
-use crate::fields::{self, Fields};
-use crate::limits::{LEADER_TIMEOUT, RESPONSE_GRACE};
-use crate::problem::{Code, Problem};
+use crate::fields::{self, Fields, invalid};
+use crate::json::Json;
+use crate::limits::{BATCH_LEN, LEADER_TIMEOUT, RESPONSE_GRACE};
+use crate::problem::Problem;
 
 /// A lock operation of the API.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,11 +28,58 @@ pub enum Operation {
     Cancel,
     /// `POST /v1/watch`
     Watch,
+    /// `POST /v1/advance`
+    Advance,
+    /// `POST /v1/batch`
+    Batch,
+}
+
+impl Operation {
+    const fn fields(self) -> &'static [&'static str] {
+        match self {
+            Self::Acquire => &[
+                "key",
+                "keys",
+                "wait",
+                "lease",
+                "label",
+                "request_id",
+                "poll",
+                "position",
+                "limit",
+                "shared",
+            ],
+            Self::Renew => &["key", "keys", "token", "request_id", "lease"],
+            Self::Release => &["key", "keys", "token", "request_id"],
+            Self::Cancel => &["request_id"],
+            Self::Watch => &["key", "version", "wait"],
+            Self::Advance => &["key", "token", "request_id", "number", "time"],
+            Self::Batch => &["operations"],
+        }
+    }
+
+    /// Parses a JSON body into its requests. `random` supplies the request id of a lone acquire that has none.
+    pub(crate) fn parse(
+        self,
+        body: &[u8],
+        random: impl FnOnce() -> Result<[u8; 16], Problem>,
+    ) -> Result<Vec<Result<Request, Problem>>, Problem> {
+        let mut given = Fields::parse(body, self.fields())?;
+        if self != Self::Batch {
+            return Ok(vec![Ok(Request::new(self, &given, random)?)]);
+        }
+        match given.take("operations") {
+            Json::Array(items) if (1..=BATCH_LEN).contains(&items.len()) => {
+                Ok(items.into_iter().map(Request::batched).collect())
+            }
+            _ => Err(invalid("operations", format_args!("must be an array of 1 to {BATCH_LEN} operations"))),
+        }
+    }
 }
 
 /// A validated request.
 #[derive(Debug)]
-pub struct Request(pub(crate) Kind);
+pub(crate) struct Request(pub(crate) Kind);
 
 #[derive(Debug)]
 pub(crate) enum Kind {
@@ -39,6 +87,7 @@ pub(crate) enum Kind {
     Renew { keys: Vec<Key>, token: Token, request_id: RequestId, lease: Lease },
     Release { keys: Vec<Key>, token: Token },
     Cancel(RequestId),
+    Advance { key: Key, token: Token, request_id: RequestId, number: u64, time: u64 },
     Watch { key: Key, version: Option<Version>, wait: Duration },
 }
 
@@ -55,44 +104,53 @@ pub(crate) struct AcquireTerms {
 }
 
 impl Request {
-    /// Parses a JSON body. `random` supplies the request id of an acquire that has none.
-    ///
-    /// # Errors
-    /// Returns the response for an invalid body, or the error of `random`.
-    pub fn parse(
+    fn new(
         operation: Operation,
-        body: &[u8],
+        given: &Fields<'_>,
         random: impl FnOnce() -> Result<[u8; 16], Problem>,
     ) -> Result<Self, Problem> {
         Ok(Self(match operation {
-            Operation::Acquire => parse_acquire(body, random)?,
-            Operation::Renew => {
-                let given = Fields::parse(body, &["key", "keys", "token", "request_id", "lease"])?;
-                Kind::Renew {
-                    keys: given.key_set()?,
-                    token: given.required("token", fields::token)?,
-                    request_id: given.required("request_id", fields::request_id)?,
-                    lease: given.optional("lease", fields::lease)?.unwrap_or_default(),
-                }
-            }
+            Operation::Acquire => parse_acquire(given, random)?,
+            Operation::Renew => Kind::Renew {
+                keys: given.key_set()?,
+                token: given.required("token", fields::token)?,
+                request_id: given.required("request_id", fields::request_id)?,
+                lease: given.optional("lease", fields::lease)?.unwrap_or_default(),
+            },
             Operation::Release => {
-                let given = Fields::parse(body, &["key", "keys", "token", "request_id"])?;
                 // The token identifies the hold. The id is accepted so that one body can serve renewal and release.
                 given.optional("request_id", fields::request_id)?;
                 Kind::Release { keys: given.key_set()?, token: given.required("token", fields::token)? }
             }
-            Operation::Cancel => Kind::Cancel(
-                Fields::parse(body, &["request_id"])?.required("request_id", fields::request_id)?,
-            ),
-            Operation::Watch => {
-                let given = Fields::parse(body, &["key", "version", "wait"])?;
-                Kind::Watch {
-                    key: given.required("key", fields::key)?,
-                    version: given.optional("version", fields::version)?,
-                    wait: given.optional("wait", fields::wait)?.unwrap_or_default(),
-                }
-            }
+            Operation::Cancel => Kind::Cancel(given.required("request_id", fields::request_id)?),
+            Operation::Watch => Kind::Watch {
+                key: given.required("key", fields::key)?,
+                version: given.optional("version", fields::version)?,
+                wait: given.optional("wait", fields::wait)?.unwrap_or_default(),
+            },
+            Operation::Advance => Kind::Advance {
+                key: given.required("key", fields::key)?,
+                token: given.required("token", fields::token)?,
+                request_id: given.required("request_id", fields::request_id)?,
+                number: given.required("number", fields::number)?,
+                time: given.optional("time", fields::number)?.unwrap_or_default(),
+            },
+            Operation::Batch => unreachable!("a batch contains no batch"),
         }))
+    }
+
+    fn batched(item: Json<'_>) -> Result<Self, Problem> {
+        let mut given = Fields::of_operation(item)?;
+        let operation = match given.take("op").as_str() {
+            Some("acquire") => Operation::Acquire,
+            Some("renew") => Operation::Renew,
+            Some("release") => Operation::Release,
+            Some("cancel") => Operation::Cancel,
+            _ => return Err(invalid("op", "must be `acquire`, `renew`, `release` or `cancel`")),
+        };
+        let mut given = given.only(operation.fields())?;
+        given.take("poll");
+        Self::new(operation, &given, || Err(invalid("request_id", "this field is required in a batch")))
     }
 
     /// Checks the keys in the request. The leader checks the other keys of a hold, and those of a cancelled request.
@@ -101,14 +159,19 @@ impl Request {
             Kind::Acquire { keys, .. } | Kind::Renew { keys, .. } | Kind::Release { keys, .. } => {
                 keys.iter().all(|key| credential.covers(key.as_key_ref()))
             }
+            Kind::Advance { key, .. } => credential.covers(key.as_key_ref()),
             Kind::Watch { key, .. } => credential.can_watch(key.as_key_ref()),
             Kind::Cancel(_) => !credential.is_read_only(),
         }
     }
 
-    /// Returns whether the request keeps or ends a hold, and therefore must get through under any load.
+    /// Returns whether the request keeps, uses or ends a hold, and therefore must get through under any load.
     pub(crate) const fn is_for_hold(&self) -> bool {
-        matches!(self.0, Kind::Renew { .. } | Kind::Release { .. } | Kind::Cancel(_))
+        matches!(self.0, Kind::Renew { .. } | Kind::Release { .. } | Kind::Cancel(_) | Kind::Advance { .. })
+    }
+
+    pub(crate) const fn is_acquire(&self) -> bool {
+        matches!(self.0, Kind::Acquire { .. })
     }
 
     /// Returns whether the request can stay pending for more than a few seconds.
@@ -129,11 +192,10 @@ impl Request {
     }
 }
 
-fn parse_acquire(body: &[u8], random: impl FnOnce() -> Result<[u8; 16], Problem>) -> Result<Kind, Problem> {
-    let given = Fields::parse(
-        body,
-        &["key", "keys", "wait", "lease", "label", "request_id", "poll", "position", "limit", "shared"],
-    )?;
+fn parse_acquire(
+    given: &Fields<'_>,
+    random: impl FnOnce() -> Result<[u8; 16], Problem>,
+) -> Result<Kind, Problem> {
     let keys = given.key_set()?;
     let chosen_id = given.optional("request_id", fields::request_id)?;
     let terms = AcquireTerms {
@@ -145,11 +207,7 @@ fn parse_acquire(body: &[u8], random: impl FnOnce() -> Result<[u8; 16], Problem>
         position: given.optional("position", fields::position)?,
     };
     if terms.poll.is_some() && !terms.may_repeat {
-        return Err(Problem::of_field(
-            Code::InvalidField,
-            "request_id",
-            "this field is required with `poll`",
-        ));
+        return Err(invalid("request_id", "this field is required with `poll`"));
     }
     let mut options = LockOptions::new(Duration::ZERO)
         .wait(terms.wait)

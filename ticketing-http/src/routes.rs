@@ -36,6 +36,8 @@ impl Route {
             "/v1/release" => Self::Lock(Operation::Release),
             "/v1/cancel" => Self::Lock(Operation::Cancel),
             "/v1/watch" => Self::Lock(Operation::Watch),
+            "/v1/advance" => Self::Lock(Operation::Advance),
+            "/v1/batch" => Self::Lock(Operation::Batch),
             "/v1/openapi.json" => Self::OpenApi,
             "/readyz" => Self::Ready,
             _ => return None,
@@ -62,7 +64,10 @@ pub(crate) async fn respond(
     let result = dispatch(state, peer, slot, route, request).await;
     let code = result.as_ref().err().map(|problem| problem.code);
     if route != Some(Route::Ready) {
-        code.map_or(&state.metrics.successes, |code| &state.metrics.problems[code as usize]).increment();
+        // The operations of a successful request have been counted one by one.
+        if code.is_some() || route == Some(Route::OpenApi) {
+            state.metrics.responses(code).increment();
+        }
         // Log no text from the request: a caller may have put a secret anywhere in it.
         debug!(%peer, ?route, code = code.map_or("ok", Code::name), "HTTP request completed");
     }
@@ -105,7 +110,7 @@ async fn dispatch(
             let credential = access.borrow_and_update().authenticate(request.headers());
             let credential = credential.inspect_err(|problem| report(state, peer, problem, None))?;
             let mut call = Call { state, credential, access, received: clock::now() };
-            let result = execute(&mut call, slot, operation, request).await;
+            let result = execute(&mut call, peer, slot, operation, request).await;
             result.inspect_err(|problem| report(state, peer, problem, Some(&call.credential)))
         }
         Route::OpenApi => Ok(response(JSON, include_str!("openapi.json"))),
@@ -128,6 +133,7 @@ fn report(state: &State, peer: SocketAddr, problem: &Problem, credential: Option
 
 async fn execute(
     call: &mut Call<'_>,
+    peer: SocketAddr,
     slot: &Slot,
     operation: Operation,
     request: Request<Incoming>,
@@ -145,10 +151,20 @@ async fn execute(
         Problem::new(Code::InvalidBody, format_args!("the body did not arrive within {READ_TIMEOUT:?}"))
     })??;
     slot.set_busy();
-    let reply = call.execute(operation, body).await?;
-    let mut body = serde_json::to_vec(&reply).expect("a JSON value is serializable");
-    body.push(b'\n');
-    Ok(response(JSON, body))
+    let results = call.execute(operation, body).await?;
+    let mut is_unavailable = false;
+    for result in results.each.iter().filter(|result| operation == Operation::Batch || result.is_ok()) {
+        let problem = result.as_ref().err();
+        call.state.metrics.responses(problem.map(|problem| problem.code)).increment();
+        problem.inspect(|problem| report(call.state, peer, problem, Some(&call.credential)));
+        is_unavailable |= problem.is_some_and(|problem| problem.code == Code::Unavailable);
+    }
+    let mut response = response(JSON, results.into_body()?);
+    // A retry through a TCP load balancer should reach another node.
+    if is_unavailable {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    Ok(response)
 }
 
 /// Copies the body out of the connection's read buffers, which tiny chunks would otherwise keep alive.

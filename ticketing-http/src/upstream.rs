@@ -10,7 +10,7 @@ pub(crate) use pool::Pool;
 /// The requests that share a client, and with it the connections to the leader and their flow control.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lane {
-    /// Renewals, releases and cancels.
+    /// Renewals, releases, cancels and advances.
     Holds,
     /// Acquires and watches, whose replies can fill a connection for seconds.
     Other,

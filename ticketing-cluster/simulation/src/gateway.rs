@@ -5,9 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
 use ticketing_cluster::NodeHandle;
-use ticketing_http::internal::{Exchange, Operation, Problem, Request};
+use ticketing_http::internal::{Batch, Operation};
 use ticketing_proto::client::{Broker, BrokerConfig, Event};
 use ticketing_proto::id::ConnectionId;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
@@ -19,17 +18,18 @@ use super::clock::Clock;
 use super::pipe::{Incoming, Pipe};
 use super::random;
 
-const OPERATIONS: [(&str, Operation); 5] = [
+const OPERATIONS: [(&str, Operation); 6] = [
     ("acquire", Operation::Acquire),
     ("renew", Operation::Renew),
     ("release", Operation::Release),
     ("cancel", Operation::Cancel),
     ("watch", Operation::Watch),
+    ("batch", Operation::Batch),
 ];
 
 /// A message from a connection's task.
 enum Input {
-    Request(String, oneshot::Sender<Value>),
+    Request(String, oneshot::Sender<Vec<u8>>),
     /// A caller has disconnected, which has closed the channel of its response.
     CallerGone,
     Connected(ConnectionId),
@@ -44,7 +44,7 @@ struct Gateway {
     inputs: UnboundedSender<Input>,
     /// The output of each tunnel, and its task. An empty message shuts the tunnel down.
     tunnels: BTreeMap<ConnectionId, (UnboundedSender<Vec<u8>>, AbortHandle)>,
-    exchanges: Vec<(Exchange, Option<oneshot::Sender<Value>>)>,
+    exchanges: Vec<(Batch, Option<oneshot::Sender<Vec<u8>>>)>,
 }
 
 pub(crate) fn address(node: u64) -> String {
@@ -54,7 +54,8 @@ pub(crate) fn address(node: u64) -> String {
 /// Serves callers until the node's process exits.
 pub(crate) async fn run(node: NodeHandle, clock: Clock, mut incoming: Incoming) {
     let config = BrokerConfig::new(["leader.invalid:1"], random::u64());
-    let broker = Broker::with_extension(clock.now(), config, [0; 32]).expect("the address is valid");
+    let mut broker = Broker::with_extension(clock.now(), config, [0; 32]).expect("the address is valid");
+    broker.serve_gateway();
     let (inputs, mut received) = unbounded_channel();
     let mut gateway =
         Gateway { clock, node, broker, inputs, tunnels: BTreeMap::new(), exchanges: Vec::new() };
@@ -79,18 +80,10 @@ impl Gateway {
                 let (name, body) = line.split_once(' ').expect("callers send an operation and a body");
                 let (_, operation) =
                     OPERATIONS.into_iter().find(|it| it.0 == name).expect("a known operation");
-                let request =
-                    Request::parse(operation, body.as_bytes(), || panic!("callers choose their ids"));
-                match Exchange::start(
-                    now,
-                    &mut self.broker,
-                    &request.expect("callers send valid bodies"),
-                    now,
-                    self.node.peer_time(),
-                ) {
-                    Ok(exchange) => self.exchanges.push((exchange, Some(respond))),
-                    Err(problem) => drop(respond.send(problem.to_json())),
-                }
+                let batch = Batch::parse(operation, body.as_bytes(), || panic!("callers choose their ids"));
+                let mut batch = batch.expect("callers send valid bodies");
+                batch.start(now, &mut self.broker, now, self.node.peer_time());
+                self.exchanges.push((batch, Some(respond)));
             }
             Input::CallerGone => {}
             Input::Connected(id) => self.broker.handle_connected(now, id),
@@ -107,8 +100,8 @@ impl Gateway {
             exchange.handle_timeout(now, broker);
             if respond.take_if(|respond| respond.is_closed()).is_some() {
                 exchange.abandon(now, broker);
-            } else if let Some(response) = exchange.poll(now, &peer_time, broker) {
-                let body = response.unwrap_or_else(|problem: Problem| problem.to_json());
+            } else if let Ok(results) = exchange.poll(now, &peer_time, broker) {
+                let body = results.into_body().unwrap_or_else(|it| format!("{}\n", it.to_json()).into());
                 drop(respond.take().map(|respond| respond.send(body)));
             }
             respond.is_some()
@@ -179,7 +172,7 @@ async fn serve_caller(pipe: Pipe, inputs: UnboundedSender<Input>) {
         response = response => response.ok(),
     };
     match response {
-        Some(body) => drop(pipe.get_ref().write(format!("{body}\n").as_bytes())),
+        Some(body) => drop(pipe.get_ref().write(&body)),
         None => drop(inputs.send(Input::CallerGone)),
     }
 }

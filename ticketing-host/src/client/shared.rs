@@ -275,6 +275,29 @@ impl Shared {
         })
     }
 
+    /// Like [`poll_request`](Self::poll_request), for several requests. `claim` returns their result, or else the
+    /// event to wait for next, which replaces the one in `awaited`.
+    ///
+    /// # Panics
+    /// Panics if that event does not announce the result of a request.
+    pub fn poll_requests<R>(
+        &self,
+        cx: &Context<'_>,
+        awaited: &mut Option<Event>,
+        claim: impl FnOnce(&mut Broker, Instant) -> Result<R, Event>,
+    ) -> Poll<R> {
+        let wait = |event| Wait::ended_by(event).expect("the event completes a request");
+        let (outcome, _old) = self.with_state(|state, now| {
+            let old = awaited.take().and_then(|event| state.wakers.remove(wait(event)));
+            let outcome = claim(&mut state.broker, now).inspect_err(|&event| {
+                state.wakers.insert(wait(*awaited.insert(event)), cx.waker().clone());
+            });
+            let wakes_driver = outcome.is_ok();
+            ((outcome, old), wakes_driver)
+        });
+        outcome.map_or(Poll::Pending, Poll::Ready)
+    }
+
     /// Ends a [`poll_request`](Self::poll_request) that has no result. `abandon` must give the request up.
     pub fn abandon_request(&self, event: Event, abandon: impl FnOnce(&mut Broker, Instant)) {
         let _waker = self.with_state(|state, now| {

@@ -33,7 +33,7 @@ impl Wait {
     /// Returns the wait that `event` ends, if the event announces the result of a request.
     pub(super) const fn ended_by(event: Event) -> Option<Self> {
         match event {
-            Event::AcquireEnded(id) => Some(Self::Acquire(id)),
+            Event::AcquireEnded(id) | Event::AcquireQueued(id) => Some(Self::Acquire(id)),
             Event::ReleaseEnded(id) => Some(Self::Release(id)),
             Event::RenewEnded(id)
             | Event::CancelEnded(id)

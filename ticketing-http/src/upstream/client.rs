@@ -4,10 +4,9 @@ use std::future::{pending, poll_fn};
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use serde_json::Value;
 use ticketing_host::client::internal::{Shared, drive, start_extended};
 use ticketing_host::clock;
-use ticketing_proto::client::{BrokerConfig, Event};
+use ticketing_proto::client::{Broker, BrokerConfig, Event};
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_tokio::runtime::Tokio;
@@ -16,14 +15,12 @@ use tokio::time::sleep;
 use super::Lane;
 use super::stream::BackendConnector;
 use crate::backend::Backend;
-use crate::exchange::Exchange;
+use crate::batch::{Batch, Results};
+use crate::exchange::{Exchange, LEADER};
 use crate::limits::RETRY_WINDOW;
 use crate::metrics::Counter;
 use crate::problem::Problem;
 use crate::request::Request;
-
-/// The broker's only address. It is never resolved: the backend picks the destination.
-const LEADER: &str = "leader.invalid:1";
 
 /// A client with one credential. Dropping it closes its connections gracefully.
 pub(crate) struct Client {
@@ -43,6 +40,7 @@ impl Client {
     ) -> io::Result<(Self, impl Future<Output = ()> + Send + 'static)> {
         let config = BrokerConfig { secret, max_in_flight, ..BrokerConfig::new([LEADER], 0) };
         let shared = start_extended(config).map_err(io::Error::other)?;
+        shared.call(|broker, _| broker.serve_gateway());
         let driver = drive::<Tokio, _>(
             Arc::clone(&shared),
             vec![LEADER.into()],
@@ -56,17 +54,16 @@ impl Client {
         clock::now() <= *self.used_at.lock().unwrap_or_else(PoisonError::into_inner) + RETRY_WINDOW
     }
 
-    /// Starts a request. `interruptions` counts it if it is dropped before its response.
+    /// Starts a batch. `interruptions` counts its acquires if it is dropped before its results.
     pub(crate) fn start<'a>(
         &'a self,
-        request: &Request,
+        mut batch: Batch,
         received: Instant,
-        interruptions: Option<&'a Counter>,
-    ) -> Result<Pending<'a>, Problem> {
+        interruptions: &'a Counter,
+    ) -> Pending<'a> {
         let peer_time = self.backend.peer_time();
-        let exchange =
-            self.shared.call(|broker, now| Exchange::start(now, broker, request, received, peer_time))?;
-        Ok(Pending { client: self, exchange, is_complete: false, interruptions })
+        self.shared.call(|broker, now| batch.start(now, broker, received, peer_time));
+        Pending { client: self, batch, awaited: None, interruptions }
     }
 }
 
@@ -76,20 +73,20 @@ impl Drop for Client {
     }
 }
 
-/// An exchange that is abandoned when dropped, unless it has completed.
+/// A batch that is abandoned when dropped, unless it has completed.
 pub(crate) struct Pending<'a> {
     client: &'a Client,
-    exchange: Exchange,
-    is_complete: bool,
-    interruptions: Option<&'a Counter>,
+    pub(crate) batch: Batch,
+    /// The event that wakes this task.
+    awaited: Option<Event>,
+    interruptions: &'a Counter,
 }
 
 impl Pending<'_> {
-    pub(crate) async fn response(&mut self) -> Result<Value, Problem> {
-        let Self { client: Client { shared, backend, .. }, exchange, .. } = self;
-        let event = exchange.awaited_event();
-        let response = loop {
-            let due = exchange.poll_timeout();
+    pub(crate) async fn results(&mut self) -> Results {
+        let Self { client: Client { shared, backend, .. }, batch, awaited, .. } = self;
+        loop {
+            let due = batch.poll_timeout();
             let timeout = async {
                 match due {
                     Some(at) => sleep(at.saturating_since(clock::now())).await,
@@ -98,40 +95,40 @@ impl Pending<'_> {
             };
             let polled = poll_fn(|cx| {
                 let peer_time = backend.peer_time();
-                shared.poll_request(cx, event, |broker, now| exchange.poll(now, &peer_time, broker))
+                shared.poll_requests(cx, awaited, |broker, now| batch.poll(now, &peer_time, broker))
             });
             tokio::select! {
                 biased;
-                response = polled => break response,
+                results = polled => return results,
                 () = timeout => {}
             }
-            shared.call(|broker, now| exchange.handle_timeout(now, broker));
-        };
-        self.is_complete = true;
-        response.map_err(|problem| match shared.connect_error() {
-            Some(error) => problem.with_cause(error.trim_start_matches(LEADER).trim_start_matches(": ")),
-            None => problem,
-        })
+            shared.call(|broker, now| batch.handle_timeout(now, broker));
+        }
     }
 
-    /// Withdraws an acquire immediately, without time for a repeat.
-    pub(crate) fn withdraw(mut self) {
-        if let event @ Event::AcquireEnded(id) = self.exchange.awaited_event() {
-            self.client.shared.abandon_request(event, |broker, now| broker.cancel(now, id));
-            self.is_complete = true;
-        }
+    /// Fails the requests for which `cause` returns a problem, and calls `give_up` on their exchanges.
+    pub(crate) fn interrupt(
+        &mut self,
+        mut cause: impl FnMut(&Request) -> Option<Problem>,
+        give_up: fn(&Exchange, Instant, &mut Broker),
+    ) {
+        self.batch.interrupt(|request, exchange| {
+            cause(request).inspect(|_| self.client.shared.call(|broker, now| give_up(exchange, now, broker)))
+        });
     }
 }
 
 impl Drop for Pending<'_> {
     fn drop(&mut self) {
         *self.client.used_at.lock().unwrap_or_else(PoisonError::into_inner) = clock::now();
-        if !self.is_complete {
-            self.interruptions.into_iter().for_each(Counter::increment);
-            let exchange = &self.exchange;
-            self.client
-                .shared
-                .abandon_request(exchange.awaited_event(), |broker, now| exchange.abandon(now, broker));
+        let Self { client: Client { shared, .. }, batch, .. } = self;
+        batch.requests().filter(|it| it.is_acquire()).for_each(|_| self.interruptions.increment());
+        match self.awaited {
+            Some(event) => shared.abandon_request(event, |broker, now| batch.abandon(now, broker)),
+            None if batch.requests().next().is_some() => {
+                shared.call(|broker, now| batch.abandon(now, broker))
+            }
+            None => {}
         }
     }
 }

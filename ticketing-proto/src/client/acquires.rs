@@ -53,6 +53,8 @@ pub(super) struct Acquires {
     next_owner: Option<Owner>,
     max_in_flight: usize,
     pub(super) excuse: Excuse,
+    /// Whether to emit [`Event::AcquireQueued`].
+    pub(super) reports_queueing: bool,
     /// The acquire of each unanswered copy.
     copies: IdMap<u64, Owner>,
     last_copy: u64,

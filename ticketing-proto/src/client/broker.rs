@@ -16,6 +16,7 @@ use crate::wire::auth::Secret;
 
 mod checkpoints;
 mod extended;
+mod gateway;
 mod sharing;
 
 /// A sans-IO client that manages all connections and pending requests.

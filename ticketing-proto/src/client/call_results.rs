@@ -33,6 +33,10 @@ impl CallResults {
         }
     }
 
+    pub(super) fn has_result(&self, id: CallId) -> bool {
+        matches!(self.claims.get(&id), Some(Claim::Ended(_)))
+    }
+
     /// Takes the result of a call, if it has ended and `extract` accepts its answer.
     pub(super) fn claim<T>(
         &mut self,

@@ -108,6 +108,9 @@ pub enum Event {
     },
     /// A query completed. Take its result with [`Broker::claim_query`](super::Broker::claim_query).
     QueryEnded(CallId),
+    /// A server has queued an acquire. Only emitted after [`Broker::serve_gateway`](super::Broker::serve_gateway).
+    #[doc(hidden)]
+    AcquireQueued(AcquireId),
     /// An advance completed. Take its result with [`Broker::claim_advance`](super::Broker::claim_advance).
     AdvanceEnded(CallId),
 }

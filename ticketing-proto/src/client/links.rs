@@ -55,6 +55,8 @@ pub(super) struct Links {
     restricted: Option<usize>,
     /// The next link in round-robin order.
     round_robin: usize,
+    /// Whether the link of the previous request wins a tie, so that acquires reach the leader in call order.
+    pub(super) is_sticky: bool,
     jitter: Jitter,
     pub(super) timers: Timers<usize>,
     events: VecDeque<Event>,
@@ -98,6 +100,7 @@ impl Links {
             hint: None,
             restricted: None,
             round_robin: 0,
+            is_sticky: false,
             jitter: Jitter::new(config.jitter_seed),
             timers: Timers::default(),
             events: VecDeque::new(),

@@ -255,6 +255,10 @@ impl Releases {
         id
     }
 
+    pub(super) fn has_result(&self, id: ReleaseId) -> bool {
+        self.claims.get(&id).is_some_and(|claim| claim.outcome.is_some())
+    }
+
     /// Takes the result of a release.
     pub(super) fn claim(&mut self, id: ReleaseId) -> Option<Outcome> {
         let outcome = self.claims.get(&id)?.outcome?;

@@ -69,6 +69,7 @@ fn a_read_only_token_only_watches_until_a_reload_widens_it() {
         ("renew", json!({"key": "k", "token": token, "request_id": ID})),
         ("release", json!({"key": "k", "token": token})),
         ("cancel", json!({"request_id": ID})),
+        ("advance", json!({"key": "k", "token": token, "request_id": ID, "number": 0})),
     ] {
         viewer.send(operation, body).problem(403, "forbidden");
     }

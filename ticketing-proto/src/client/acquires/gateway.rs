@@ -20,6 +20,16 @@ impl Acquires {
         self.requests.get(&id.0)?.copies.as_ref()?.position
     }
 
+    pub(in crate::client) fn has_result(&self, id: AcquireId) -> bool {
+        self.requests
+            .get(&id.0)
+            .is_some_and(|it| matches!(it.caller, Caller::Granted { .. } | Caller::Failed(_)))
+    }
+
+    pub(in crate::client) fn is_queued(&self, id: AcquireId) -> bool {
+        self.requests.get(&id.0).and_then(|it| it.copies.as_ref()?.sent.last()).is_some_and(|it| it.is_queued)
+    }
+
     pub(in crate::client) fn is_granted_from_queue(&self, id: AcquireId) -> bool {
         let granted = self.requests.get(&id.0).filter(|acquire| acquire.stage == Stage::Granted);
         granted.and_then(|acquire| acquire.copies.as_ref()).is_some_and(|copies| copies.is_granted_from_queue)

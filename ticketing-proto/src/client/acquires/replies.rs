@@ -7,6 +7,7 @@ use super::{Acquires, Context, Unwanted};
 use crate::client::acquire::{Acquire, Caller, Stage};
 use crate::client::copies::Ending;
 use crate::client::error::{AcquireError, ProtocolError};
+use crate::client::event::{AcquireId, Event};
 use crate::client::send_outcome::SendOutcome;
 use crate::client::sender::Item;
 use crate::client::terms::Grant;
@@ -54,6 +55,9 @@ impl Acquires {
                     copies.position = Some(position);
                 }
                 let must_requeue = acquire.next_lease.is_some();
+                if self.reports_queueing {
+                    self.events.push_back(Event::AcquireQueued(AcquireId(owner)));
+                }
                 self.update(owner, |acquire| acquire.allow_for_reservation(cx.now));
                 if must_requeue {
                     self.requeue(owner, cx);

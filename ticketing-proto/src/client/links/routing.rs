@@ -123,7 +123,9 @@ impl Links {
 
     /// Makes `link` win the next tie between connections.
     pub(in crate::client) const fn prefer(&mut self, link: usize) {
-        self.round_robin = link;
+        if !self.is_sticky {
+            self.round_robin = link;
+        }
     }
 
     /// Returns the usable connection that most likely reaches the leader. Ties are broken round-robin.
@@ -160,7 +162,7 @@ impl Links {
             link += 1;
         }
         let best = best.1?;
-        self.round_robin = best + 1;
+        self.round_robin = best + usize::from(!self.is_sticky);
         Some(best)
     }
 

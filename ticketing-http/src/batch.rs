@@ -1,0 +1,152 @@
+//! Runs the operations of one HTTP request together, without I/O. The cluster simulation runs this code too.
+//!
+//! A request to an operation's own route is a batch of one. No result is claimed before all are due, so a caller
+//! that disconnects leaves no grant behind, and each `valid_for` counts from the response.
+
+use std::mem;
+
+use serde_json::{Value, json};
+use ticketing_proto::client::{Broker, Event};
+use ticketing_proto::time::Instant;
+
+use crate::deadline::{Arrival, PeerTime};
+use crate::exchange::Exchange;
+use crate::problem::Problem;
+use crate::request::{Operation, Request};
+
+/// The operations of a request. [`start`](Self::start) them, and call [`poll`](Self::poll) until it returns their
+/// results, or else [`abandon`](Self::abandon).
+#[derive(Debug)]
+pub struct Batch {
+    /// The request of each operation, or the problem that ended it early.
+    requests: Vec<Result<Request, Problem>>,
+    /// The exchange of each request that is in flight, by the same index.
+    exchanges: Vec<Option<Exchange>>,
+    /// The exchanges from this index on are settled. Replies mostly arrive in order, so waiting for the last
+    /// unsettled one usually takes a single wake-up.
+    settled_from: usize,
+    /// Whether the request came through `/v1/batch`.
+    is_list: bool,
+}
+
+/// The result of each operation of a [`Batch`].
+#[derive(Debug)]
+pub struct Results {
+    pub(crate) each: Vec<Result<Value, Problem>>,
+    is_list: bool,
+}
+
+impl Batch {
+    /// Parses a JSON body. `random` supplies the request id of a lone acquire that has none.
+    ///
+    /// # Errors
+    /// Returns the response for an invalid body, or the error of `random`.
+    pub fn parse(
+        operation: Operation,
+        body: &[u8],
+        random: impl FnOnce() -> Result<[u8; 16], Problem>,
+    ) -> Result<Self, Problem> {
+        let (requests, is_list) = (operation.parse(body, random)?, operation == Operation::Batch);
+        Ok(Self { requests, exchanges: Vec::new(), settled_from: 0, is_list })
+    }
+
+    /// Returns the requests that have not failed.
+    pub(crate) fn requests(&self) -> impl Iterator<Item = &Request> {
+        self.requests.iter().flatten()
+    }
+
+    /// Fails the requests that `check` rejects, before they start.
+    pub(crate) fn admit(&mut self, mut check: impl FnMut(&Request) -> Result<(), Problem>) {
+        for slot in &mut self.requests {
+            if let Ok(request) = slot
+                && let Err(problem) = check(request)
+            {
+                *slot = Err(request.interrupted(problem));
+            }
+        }
+    }
+
+    /// Passes the requests to the broker in order. The headers arrived at `received`, and `peer_time` is the
+    /// [backend's](crate::Backend::peer_time), read after that.
+    pub fn start(&mut self, now: Instant, broker: &mut Broker, received: Instant, peer_time: PeerTime) {
+        let arrival = Arrival { at: received, peer_time };
+        let start = |slot: &mut Result<Request, Problem>| {
+            let request = slot.as_ref().ok()?;
+            let started = Exchange::start(now, broker, request, arrival.clone(), self.is_list);
+            started.map_err(|problem| request.interrupted(problem)).map_err(|it| *slot = Err(it)).ok()
+        };
+        self.exchanges = self.requests.iter_mut().map(start).collect();
+        self.settled_from = self.exchanges.len();
+    }
+
+    /// Calls `end` for each request in flight. If it returns a problem, it must have given the exchange up.
+    pub(crate) fn interrupt(&mut self, mut end: impl FnMut(&Request, &Exchange) -> Option<Problem>) {
+        for (slot, running) in self.requests.iter_mut().zip(&mut self.exchanges) {
+            if let (Ok(request), Some(exchange)) = (&*slot, &*running)
+                && let Some(problem) = end(request, exchange)
+            {
+                (*slot, *running) = (Err(request.interrupted(problem)), None);
+            }
+        }
+    }
+
+    /// Returns when to call [`handle_timeout`](Self::handle_timeout) and poll again, even without an event.
+    #[must_use]
+    pub fn poll_timeout(&self) -> Option<Instant> {
+        // The operations of a batch share their only timeout.
+        self.exchanges.iter().flatten().next()?.poll_timeout()
+    }
+
+    /// Handles the timeouts that are due at `now`.
+    pub fn handle_timeout(&mut self, now: Instant, broker: &mut Broker) {
+        self.exchanges.iter_mut().flatten().for_each(|exchange| exchange.handle_timeout(now, broker));
+    }
+
+    /// Takes the results. `peer_time` is the backend's, read before `now`.
+    ///
+    /// # Errors
+    /// Returns the broker event after which to poll again.
+    pub fn poll(
+        &mut self,
+        now: Instant,
+        peer_time: &PeerTime,
+        broker: &mut Broker,
+    ) -> Result<Results, Event> {
+        while let Some(last) = self.exchanges[..self.settled_from].last() {
+            match last {
+                Some(exchange) if !exchange.is_settled(now, broker) => return Err(exchange.awaited_event()),
+                _ => self.settled_from -= 1,
+            }
+        }
+        let finish = |(request, exchange): (Result<Request, Problem>, Option<Exchange>)| {
+            let (request, exchange) =
+                (request?, exchange.expect("a request that has not failed is in flight"));
+            exchange.finish(now, peer_time, broker).map_err(|problem| request.interrupted(problem))
+        };
+        let operations = mem::take(&mut self.requests).into_iter().zip(mem::take(&mut self.exchanges));
+        Ok(Results { each: operations.map(finish).collect(), is_list: self.is_list })
+    }
+
+    /// Gives up the requests of a caller that has disconnected.
+    pub fn abandon(&self, now: Instant, broker: &mut Broker) {
+        self.exchanges.iter().flatten().for_each(|exchange| exchange.abandon(now, broker));
+    }
+}
+
+impl Results {
+    /// Returns the body of a 200 response.
+    ///
+    /// # Errors
+    /// Returns the problem of an operation that came through its own route.
+    pub fn into_body(mut self) -> Result<Vec<u8>, Problem> {
+        let value = if self.is_list {
+            let results = self.each.into_iter().map(|result| result.unwrap_or_else(|it| it.to_json()));
+            json!({"results": results.collect::<Value>()})
+        } else {
+            self.each.pop().expect("a batch is not empty")?
+        };
+        let mut body = serde_json::to_vec(&value).expect("a JSON value is serializable");
+        body.push(b'\n');
+        Ok(body)
+    }
+}
