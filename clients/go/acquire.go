@@ -42,7 +42,7 @@ func (c *Client) AcquireAll(ctx context.Context, keys []string, options Options)
 	cancelled := make(chan error, 1)
 	go func() {
 		defer done()
-		_, _, err := c.settle("cancel", fields{"request_id": a.id}, (*reply).isCancel)
+		_, _, err := c.settle("cancel", newFields().text("request_id", a.id), (*reply).isCancel)
 		cancelled <- err
 	}()
 	select {
@@ -63,8 +63,8 @@ type acquisition struct {
 	options      Options
 	id, position string
 	waitUntil    time.Duration
-	answered     bool // A node has just responded, so the next copy may wait longer.
-	inDoubt      bool // The server may have a waiter or hold for id.
+	queued       *reply // the latest still_waiting for id
+	inDoubt      bool   // The server may have a waiter or hold for id.
 }
 
 func (a *acquisition) run(caller context.Context) (*Ticket, error) {
@@ -117,7 +117,7 @@ func (a *acquisition) awaitTicket(ctx context.Context, wait time.Duration) (*Tic
 	// The cap, which is over a century, keeps sums from overflowing.
 	a.waitUntil = now() + roundUp(min(wait, never/2))
 	for {
-		a.inDoubt, a.id, a.position = false, newRequestID(), ""
+		a.restart()
 		grant, err := a.awaitGrant(ctx)
 		if err != nil {
 			return nil, err
@@ -149,10 +149,10 @@ func (a *acquisition) awaitGrant(ctx context.Context) (*reply, error) {
 			a.inDoubt = true
 			return r, nil
 		case "still_waiting":
-			a.inDoubt, a.answered, a.position = true, true, cmp.Or(r.Position, a.position)
+			a.inDoubt, a.queued, a.position = true, r, cmp.Or(r.Position, a.position)
 		case "request_finished":
 			// A reply was lost, or the grant expired before the client collected it.
-			a.inDoubt, a.id, a.position = false, newRequestID(), ""
+			a.restart()
 			sleep(ctx, minBackoff)
 		case "locked", "busy", "storage_failed":
 			a.inDoubt = false
@@ -165,28 +165,31 @@ func (a *acquisition) awaitGrant(ctx context.Context) (*reply, error) {
 
 // build polls briefly until a node has responded, and then for at most half of the remaining wait. A frozen
 // node therefore cannot use up the wait.
-func (a *acquisition) build(isRetry bool) (fields, time.Duration) {
-	// Each copy replaces the wait of the previous one, so a longer wait keeps its position.
-	left := min(roundUp(a.waitUntil-a.client.transport.now()), MaxWait)
+func (a *acquisition) build(isRetry bool) message {
+	t := a.client.transport
+	m := message{fields: a.options.fields(a.keys).text("request_id", a.id), waitUntil: a.waitUntil}
+	left := min(roundUp(a.waitUntil-t.now()), MaxWait)
 	poll := min(left, time.Second)
-	if a.answered && !isRetry {
-		poll = min(roundUp(left/2), a.client.poll)
+	if a.queued == nil {
+		m.lane, m.keys = t.acquires, a.keys
+	} else if !isRetry {
+		m.follows, poll = a.queued, min(roundUp(left/2), a.client.poll)
 	}
-	body := a.options.fields(a.keys)
-	body["request_id"], body["wait"] = a.id, seconds(left)
 	if poll > 0 {
-		body["poll"] = seconds(poll)
+		m.fields = m.fields.seconds("poll", poll)
 	}
 	if a.position != "" {
-		body["position"] = a.position
+		m.fields = m.fields.text("position", a.position)
 	}
-	return body, poll + responseTimeout
+	m.timeout = poll + responseTimeout
+	return m
 }
 
-func newRequestID() string {
+// restart makes the next copy a new request.
+func (a *acquisition) restart() {
 	var id [16]byte
 	if _, err := rand.Read(id[:]); err != nil {
 		panic("ticketing: no random numbers: " + err.Error())
 	}
-	return hex.EncodeToString(id[:])
+	a.inDoubt, a.id, a.position, a.queued = false, hex.EncodeToString(id[:]), "", nil
 }

@@ -46,7 +46,7 @@ func (c *Client) Close() error {
 	await(ctx, c.calls.running())
 	await(context.Background(), c.settling.running())
 	c.transport.closed.Store(true)
-	c.transport.http.CloseIdleConnections()
+	c.transport.pool.closeIdle()
 	return nil
 }
 
@@ -74,7 +74,7 @@ func (c *Client) interruption(ctx context.Context) error {
 func (c *Client) settle(operation string, body fields, isComplete func(*reply) bool) (*reply, bool, error) {
 	ctx, cancel := withTimeout(context.Background(), settleTimeout)
 	defer cancel()
-	build := fixed(body, responseTimeout)
+	build := fixed(message{fields: body, timeout: responseTimeout, lane: c.transport.holds})
 	r, inDoubt, err := c.transport.call(ctx, request{operation, build, isComplete, unlessBusy})
 	if err == nil && r.Code != "" {
 		err = r.err()

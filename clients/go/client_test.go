@@ -54,7 +54,7 @@ func TestLongWaitKeepsItsPositionAndLease(t *testing.T) {
 			time.Sleep(second)
 			e.respond(409, `{"code": "still_waiting", "position": "p%d"}`, turn)
 			e = m.expect("acquire")
-			m.equal(e.body, fields{
+			m.equal(e.body, object{
 				"key": "k", "lease": 30, "request_id": id, "wait": 3600 - turn, "poll": 10,
 				"position": fmt.Sprint("p", turn),
 			})
@@ -241,9 +241,9 @@ func TestRefusedSecretIsReadAgain(t *testing.T) {
 	simulate(t, Config{SecretFile: path}, func(m *mock) {
 		m.is(os.WriteFile(path, []byte("new\n"), 0o600), nil)
 		result := m.acquire(Options{})
-		for _, want := range []string{"Bearer old", "Bearer new", "Bearer new"} {
+		for _, want := range []string{"old", "new", "new"} {
 			e := m.expect("acquire")
-			m.equal(e.authorization, want)
+			m.equal(e.secret, want)
 			e.refuse(401, "unauthorized")
 		}
 		e := m.expect("acquire")
@@ -358,7 +358,7 @@ func TestWatchYieldsOnlyChanges(t *testing.T) {
 		m.expect("watch").respond(200, held)
 		m.expect("watch").refuse(429, "busy")
 		e := m.expect("watch")
-		m.equal(e.body, fields{"key": "k", "version": "1", "wait": 10})
+		m.equal(e.body, object{"key": "k", "version": "1", "wait": 10})
 		e.respond(200, `{"version": "2", "holders": []}`)
 		m.expect("watch").refuse(403, "forbidden")
 		states, err := result()
@@ -440,7 +440,7 @@ func TestWaitForeverOutlastsTheLongestWaitAndKeepsItsPosition(t *testing.T) {
 			m.suspend(MaxWait)
 			e.respond(409, `{"code": "still_waiting", "position": "p"}`)
 			e = m.expect("acquire")
-			m.equal(e.body, fields{"key": "k", "lease": 30, "request_id": id, "wait": 65535, "poll": 10, "position": "p"})
+			m.equal(e.body, object{"key": "k", "lease": 30, "request_id": id, "wait": 65535, "poll": 10, "position": "p"})
 		}
 		cancel()
 		_, err := result()

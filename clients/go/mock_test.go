@@ -3,13 +3,14 @@
 package ticketing
 
 import (
+	"bytes"
+	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
-	"net/http"
-	"net/http/httptrace"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -17,11 +18,31 @@ import (
 	"time"
 )
 
-// An exchange is a request that the test has to answer.
+type object = map[string]any
+
+// An exchange is an operation that the test has to answer.
 type exchange struct {
-	node, operation, authorization string
-	body                           map[string]any
-	response                       chan *http.Response
+	*post
+	operation string
+	body      object
+	index     int
+}
+
+// A post is an HTTP request, and the connection that carries it.
+type post struct {
+	mock                *mock
+	node, route, secret string
+	size                int
+	results             []string // of a batch
+	response            chan response
+	ctx                 context.Context
+	cancel              context.CancelFunc
+}
+
+type response struct {
+	status  int
+	content string
+	err     error
 }
 
 // A mock is a cluster of the nodes a and b, in simulated time.
@@ -37,6 +58,7 @@ type mock struct {
 	// Each of these idle connections fails one request, with a reset or by never responding.
 	deadConnections int
 	resetting       bool
+	open, peak      int // connections
 }
 
 func simulate(t *testing.T, config Config, test func(*mock)) {
@@ -49,7 +71,7 @@ func simulate(t *testing.T, config Config, test func(*mock)) {
 		}
 		defer client.Close()
 		m := &mock{T: t, client: client, requests: make(chan exchange, 1000), start: time.Now()}
-		client.transport.http, client.transport.now = m, m.now
+		client.transport.pool, client.transport.now = m, m.now
 		test(m)
 	})
 }
@@ -66,32 +88,64 @@ func (m *mock) suspend(d time.Duration) {
 	m.suspended += d
 }
 
-func (m *mock) RoundTrip(request *http.Request) (*http.Response, error) {
+func (m *mock) reserve(f *flight) connection {
+	p := &post{mock: m, node: string(rune('a' + f.node)), response: make(chan response, 1)}
+	p.ctx, p.cancel = context.WithCancel(context.Background())
+	m.count(1)
+	return p
+}
+
+func (m *mock) count(opened int) (peak int) {
+	m.mutex.Lock()
+	defer m.mutex.Unlock()
+	m.open += opened
+	m.peak = max(m.peak, m.open)
+	return m.peak
+}
+
+func (p *post) abort(*flight) { p.cancel() }
+
+func (p *post) send(f *flight) {
+	go func() {
+		r := p.roundTrip(f)
+		p.mock.count(-1)
+		f.finish(r.status, []byte(r.content), r.err)
+	}()
+}
+
+func (p *post) roundTrip(f *flight) response {
+	m := p.mock
 	if m.refusing {
-		return nil, errors.New("connection refused")
+		return response{err: errors.New("connection refused")}
 	}
-	httptrace.ContextClientTrace(request.Context()).GotConn(httptrace.GotConnInfo{})
-	if m.takeDeadConnection() {
+	route, secret, body := f.encode()
+	if body == nil || m.takeDeadConnection() {
 		if !m.resetting {
-			<-request.Context().Done()
+			<-p.ctx.Done()
 		}
-		return nil, errors.New("connection reset")
+		return response{err: errors.New("connection reset")}
 	}
-	e := exchange{
-		node: request.URL.Host, operation: strings.TrimPrefix(request.URL.Path, "/v1/"),
-		authorization: request.Header.Get("Authorization"), response: make(chan *http.Response, 1),
+	p.route, p.secret, p.size = route, secret, len(body)
+	if route != "batch" {
+		body = fmt.Appendf(nil, `{"operations": [%s]}`, body)
 	}
-	decoder := json.NewDecoder(request.Body)
+	var batch struct{ Operations []object }
+	decoder := json.NewDecoder(bytes.NewReader(body))
 	decoder.UseNumber()
-	if err := decoder.Decode(&e.body); err != nil {
-		return nil, err
+	if err := decoder.Decode(&batch); err != nil {
+		panic(err)
 	}
-	m.requests <- e
+	p.results = make([]string, len(batch.Operations))
+	for i, operation := range batch.Operations {
+		name, _ := operation["op"].(string)
+		delete(operation, "op")
+		m.requests <- exchange{p, cmp.Or(name, route), operation, i}
+	}
 	select {
-	case response := <-e.response:
-		return response, nil
-	case <-request.Context().Done():
-		return nil, request.Context().Err()
+	case r := <-p.response:
+		return r
+	case <-p.ctx.Done():
+		return response{err: p.ctx.Err()}
 	}
 }
 
@@ -102,7 +156,7 @@ func (m *mock) takeDeadConnection() bool {
 	return m.deadConnections >= 0
 }
 
-func (m *mock) CloseIdleConnections() {
+func (m *mock) closeIdle() {
 	m.mutex.Lock()
 	defer m.mutex.Unlock()
 	m.deadConnections = 0
@@ -168,9 +222,14 @@ func spawn[T any](task func() (T, error)) func() (T, error) {
 	}
 }
 
+// respond answers an operation. A batch is answered once all of its operations are.
 func (e exchange) respond(status int, format string, arguments ...any) {
-	body := io.NopCloser(strings.NewReader(fmt.Sprintf(format, arguments...)))
-	e.response <- &http.Response{StatusCode: status, Body: body}
+	content := fmt.Sprintf(format, arguments...)
+	if e.route != "batch" || status == 401 {
+		e.response <- response{status: status, content: content}
+	} else if e.results[e.index] = content; !slices.Contains(e.results, "") {
+		e.response <- response{status: 200, content: `{"results": [` + strings.Join(e.results, ",") + "]}"}
+	}
 }
 
 func (e exchange) grant(token uint64, waited float64) {

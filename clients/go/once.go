@@ -214,10 +214,11 @@ func (j *job) skip() (OnceStatus, error) {
 // error, inDoubt reports whether the number may be recorded.
 func (j *job) advance(ctx context.Context, ticket *Ticket, number uint64) (inDoubt bool, _ error) {
 	t := ticket.client.transport
-	body := fields{"key": j.key, "token": ticket.token, "request_id": *ticket.id, "number": number}
+	body := ticket.fields().text("request_id", *ticket.id).number("number", number)
 	if number > 0 {
-		body["time"] = max(time.Now().Unix(), 0)
+		body = body.number("time", uint64(max(time.Now().Unix(), 0)))
 	}
+	build := fixed(message{fields: body, timeout: ticket.responseTimeout()})
 	isComplete := func(r *reply) bool { return r.Token != nil && r.Number != nil && *r.Number >= number }
 	// A node that predates checkpoints does not know the route, but another node may.
 	oldNodes := 0
@@ -232,7 +233,7 @@ func (j *job) advance(ctx context.Context, ticket *Ticket, number uint64) (inDou
 	}
 	limited, cancel := withTimeout(ctx, advanceTimeout)
 	defer cancel()
-	r, unanswered, err := t.call(limited, request{"advance", fixed(body, min(responseTimeout, ticket.lease/6)), isComplete, isFinal})
+	r, unanswered, err := t.call(limited, request{"advance", build, isComplete, isFinal})
 	inDoubt = inDoubt || unanswered
 	switch {
 	case err != nil:

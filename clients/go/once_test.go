@@ -123,7 +123,7 @@ func TestFiveLateHostsRunAnHourlyJobOnce(t *testing.T) {
 			m.expectAdvance(0).checkpoint(stored, 1)
 			if want == Ran {
 				e := m.expect("advance")
-				m.equal(e.body, map[string]any{
+				m.equal(e.body, object{
 					"key": "k", "token": 1, "request_id": acquire.body["request_id"], "number": hour, "time": hour,
 				})
 				stored = e.body["number"]

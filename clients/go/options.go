@@ -76,20 +76,20 @@ func (o *Options) normalize(keys []string) error {
 
 // fields returns the part of an acquire that is the same in every copy.
 func (o *Options) fields(keys []string) fields {
-	body := fields{"lease": seconds(o.Lease)}
+	body := newFields().seconds("lease", o.Lease)
 	if len(keys) == 1 {
-		body["key"] = keys[0]
+		body = body.text("key", keys[0])
 	} else {
-		body["keys"] = keys
+		body = body.value("keys", keys)
 	}
 	if o.Label != "" {
-		body["label"] = o.Label
+		body = body.text("label", o.Label)
 	}
 	if o.Limit > 1 {
-		body["limit"] = o.Limit
+		body = body.number("limit", uint64(o.Limit))
 	}
 	if o.Shared {
-		body["shared"] = true
+		body = body.value("shared", true)
 	}
 	return body
 }

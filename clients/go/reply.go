@@ -14,6 +14,7 @@ var requestIDAdvice = regexp.MustCompile(`; [a-z ]+ a new request_id$`)
 // A reply has the fields of every response of the HTTP API. Pointers mark the required ones.
 type reply struct {
 	sent time.Duration // when the copy that got this reply was sent
+	node int
 
 	Token     *uint64
 	Slot      int
@@ -37,6 +38,7 @@ type reply struct {
 	Needs       []string
 
 	Code, Detail, Position string
+	Status                 int
 	Definite               bool
 	Blocker                *struct {
 		Blocker

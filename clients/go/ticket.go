@@ -98,7 +98,7 @@ func (t *Ticket) startRelease() task {
 	go func() {
 		defer close(t.released)
 		defer done()
-		body := fields{"key": t.keys[0], "token": t.token}
+		body := t.fields()
 		r, inDoubt, err := t.client.settle("release", body, (*reply).isRelease)
 		if err != nil {
 			t.releaseErr = failure(ErrIndeterminate, err)
@@ -244,8 +244,14 @@ func (t *Ticket) renew() {
 }
 
 func (t *Ticket) sendRenewal(ctx context.Context) (*reply, error) {
-	body := fields{"key": t.keys[0], "token": t.token, "request_id": *t.id, "lease": seconds(t.lease)}
-	build := fixed(body, min(responseTimeout, t.lease/6))
+	body := t.fields().text("request_id", *t.id).seconds("lease", t.lease)
+	build := fixed(message{fields: body, timeout: t.responseTimeout(), lane: t.client.transport.holds})
 	r, _, err := t.client.transport.call(ctx, request{"renew", build, (*reply).hasValidity, onlyNotHeld})
 	return r, err
 }
+
+// fields identifies the hold.
+func (t *Ticket) fields() fields { return newFields().text("key", t.keys[0]).number("token", t.token) }
+
+// responseTimeout leaves time to try several nodes within the lease.
+func (t *Ticket) responseTimeout() time.Duration { return min(responseTimeout, t.lease/6) }

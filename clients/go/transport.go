@@ -1,19 +1,15 @@
 package ticketing
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"math/rand/v2"
-	"net"
 	"net/http"
-	"net/http/httptrace"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -26,53 +22,62 @@ const (
 	minBackoff      = 50 * time.Millisecond
 	maxBackoff      = 500 * time.Millisecond
 	maxCopies       = 4 // of one request in flight
-	maxResponse     = 4 << 20
 )
-
-type fields map[string]any
 
 // A request is an operation that is safe to repeat on any node.
 type request struct {
 	operation string
-	// build returns the body of the next copy, and the time after which to try another node.
-	build func(isRetry bool) (fields, time.Duration)
+	// build returns the next copy.
+	build func(isRetry bool) message
 	// isComplete reports whether a 200 response has the required fields.
 	isComplete func(*reply) bool
 	// isFinal reports whether a definite error ends the request.
 	isFinal func(code string) bool
 }
 
-func fixed(body fields, timeout time.Duration) func(bool) (fields, time.Duration) {
-	return func(bool) (fields, time.Duration) { return body, timeout }
+// A message is the content of one copy of a request.
+type message struct {
+	fields  fields
+	timeout time.Duration // after which to try another node
+	lane    *lane         // nil for a copy that is never batched
+
+	// These are for an acquire.
+	keys      []string      // to queue for in call order
+	waitUntil time.Duration // gives the wait when the copy is sent
+	follows   *reply        // a still_waiting, whose node keeps the place
 }
+
+func fixed(m message) func(bool) message { return func(bool) message { return m } }
 
 func anyCode(string) bool          { return true }
 func unlessBusy(code string) bool  { return code != "busy" }
 func onlyNotHeld(code string) bool { return code == "not_held" }
 
-// An attempt is one copy of a request.
+// An attempt is one copy of a request. The transport's mutex guards it until it is sent to results.
 type attempt struct {
-	node     int
-	abort    context.CancelFunc
-	reply    *reply
-	err      error
-	inDoubt  bool // The copy may have been executed, and its result is unknown.
-	rotating bool // The server refused the secret, but a rotation may be in progress.
-}
+	message
+	operation string
+	results   chan<- *attempt
+	node      int
+	flight    *flight // nil while the attempt waits in its lane
 
-// A pool is the part of [http.Transport] that the client uses. If one connection has died silently, as in a
-// load balancer's failover, the idle ones may have too. Trying them one by one could use up a lease, so a
-// copy without a response closes them.
-type pool interface {
-	http.RoundTripper
-	CloseIdleConnections()
+	sent   time.Duration
+	secret string
+	status int
+	reply  *reply
+	err    error
+
+	isBlocking bool // Its keys are counted in lane.blocked.
+	isDone     bool // It has a result or was withdrawn.
+	wasSent    bool
+	wasResent  bool // A batch with this attempt got a 404.
 }
 
 // A transport sends requests to whichever node responds.
 type transport struct {
 	config      Config
 	urls        []string
-	http        pool
+	pool        pool
 	now         func() time.Duration
 	secret      atomic.Pointer[string]
 	preferred   atomic.Int64
@@ -80,8 +85,14 @@ type transport struct {
 	reached     atomic.Bool // The API has responded at least once.
 	closed      atomic.Bool // The client has closed, so a late request keeps no connection.
 
+	mutex sync.Mutex
+	// Renewals, releases and cancels have their own lane, so that they never wait behind acquires.
+	acquires, holds *lane
+	unbatchedUntil  []time.Duration // by node
+	unsent          []*flight
+
 	accepted   atomic.Bool // A server has accepted the secret since the last refusal.
-	mutex      sync.Mutex  // guards graceUntil
+	graceMutex sync.Mutex
 	graceUntil time.Duration
 }
 
@@ -89,19 +100,12 @@ func newTransport(config Config) (*transport, error) {
 	urls, urlErr := config.baseURLs()
 	tlsConfig, tlsErr := config.tlsConfig()
 	secret, secretErr := config.readSecret()
-	if err := errors.Join(urlErr, tlsErr, secretErr); err != nil {
+	pool, poolErr := newSocketPool(urls, tlsConfig)
+	if err := errors.Join(urlErr, tlsErr, secretErr, poolErr); err != nil {
 		return nil, err
 	}
-	// HTTP/1.1 without a connection limit: a renewal never queues behind a long poll, and a second copy uses
-	// another connection, which a load balancer can route to another node.
-	t := &transport{config: config, urls: urls, now: now, http: &http.Transport{
-		DialContext:         (&net.Dialer{Timeout: settleTimeout}).DialContext,
-		TLSClientConfig:     tlsConfig,
-		TLSHandshakeTimeout: settleTimeout,
-		MaxIdleConnsPerHost: 256,
-		IdleConnTimeout:     30 * time.Second,
-		DisableCompression:  true,
-	}}
+	t := &transport{config: config, urls: urls, pool: pool, now: now, unbatchedUntil: make([]time.Duration, len(urls))}
+	t.acquires, t.holds = newLane(t), newLane(t)
 	t.secret.Store(&secret)
 	return t, nil
 }
@@ -111,22 +115,20 @@ func newTransport(config Config) (*transport, error) {
 // first, call returns a 401 that it was retrying, or else the last failure. inDoubt reports whether any other
 // copy may have been executed.
 func (t *transport) call(ctx context.Context, r request) (_ *reply, inDoubt bool, _ error) {
-	var copies []*attempt
-	results, pending := make(chan *attempt), 0
+	var latest *attempt
+	pending := make([]*attempt, 0, maxCopies)
+	// Results are received before the next copy starts, so this never blocks a flight.
+	results := make(chan *attempt, maxCopies+1)
 	defer func() {
-		for _, a := range copies {
-			a.abort()
-		}
-		for ; pending > 0; pending-- {
-			a := <-results
-			inDoubt = inDoubt || a.inDoubt || a.reply != nil && !a.reply.Definite
+		for _, a := range pending {
+			inDoubt = t.withdraw(a) || inDoubt
 		}
 		if t.closed.Load() {
-			t.http.CloseIdleConnections()
+			t.pool.closeIdle()
 		}
 	}()
 	start, node, backoff := t.now(), int(t.preferred.Load()), minBackoff
-	lastErr := errors.New("no response")
+	lastErr := errNoResponse
 	var refusal *reply
 	giveUp := func() (*reply, bool, error) {
 		if refusal != nil {
@@ -136,64 +138,72 @@ func (t *transport) call(ctx context.Context, r request) (_ *reply, inDoubt bool
 	}
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
-	for count := 1; ctx.Err() == nil; count++ {
-		body, timeout := r.build(count > 1)
-		lateAt := t.now() + timeout + maxBackoff
-		copyCtx, abort := context.WithCancel(ctx)
-		latest := &attempt{node: node, abort: abort}
-		if copies = append(copies, latest); len(copies) > maxCopies {
-			copies[0].abort()
-			copies = copies[1:]
+	for count, now := 1, start; ctx.Err() == nil; count++ {
+		if len(pending) == maxCopies {
+			inDoubt = t.withdraw(pending[0]) || inDoubt
+			pending = pending[1:]
 		}
-		pending++
-		go func() {
-			t.send(copyCtx, latest, r, body)
-			results <- latest
-		}()
-		timer.Reset(timeout)
-		for failed, due := false, false; !due; {
+		previous := latest
+		latest = &attempt{message: r.build(count > 1), operation: r.operation, results: results, node: node}
+		if latest.follows != nil {
+			latest.node = latest.follows.node
+		}
+		pending = append(pending, latest)
+		timer.Reset(latest.timeout)
+		t.submit(latest, previous, now)
+		for failed, due, wasPaused := false, false, false; !due || len(results) > 0; {
 			select {
 			case <-ctx.Done():
 				return giveUp()
 			case <-timer.C:
-				if t.now() > lateAt {
+				var dueAt time.Duration
+				now := t.now()
+				switch node, dueAt = t.progress(latest, now); {
+				case failed:
+					due = true
+				case now < dueAt:
+					timer.Reset(dueAt - now)
+				case now > dueAt+maxBackoff && !wasPaused:
 					// The process was paused, so a response may be waiting to be read.
-					lateAt = never
-					timer.Reset(min(timeout/4, maxBackoff))
-				} else if due = true; !failed {
-					lastErr = fmt.Errorf("%s did not respond", t.urls[node])
-					t.http.CloseIdleConnections()
+					wasPaused = true
+					timer.Reset(min(latest.timeout/4, maxBackoff))
+				default:
+					due, lastErr = true, fmt.Errorf("%s did not respond", t.urls[node])
+					t.pool.closeIdle()
 				}
 			case a := <-results:
-				pending--
-				inDoubt = inDoubt || a.inDoubt
+				pending = slices.DeleteFunc(pending, func(other *attempt) bool { return other == a })
+				inDoubt = t.classify(a, r) || a.wasResent || inDoubt
+				isRotating := a.reply != nil && a.status == http.StatusUnauthorized && t.mayBeRotating(a.secret)
 				if a.err == nil || a.reply != nil && r.isFinal(a.reply.Code) {
-					if !a.rotating {
+					if !isRotating {
 						t.preferred.Store(int64(a.node))
 						return a.reply, inDoubt, nil
 					}
 					refusal = a.reply
 				}
 				// An earlier copy fails when the latest supersedes it, which is no reason to send another.
-				if a != latest || ctx.Err() != nil {
+				if a != latest || due || ctx.Err() != nil {
 					continue
 				}
-				failed, lastErr = true, fmt.Errorf("%s: %w", t.urls[node], a.err)
+				failed, node, lastErr = true, a.node, fmt.Errorf("%s: %w", t.urls[a.node], a.err)
 				if due = count < len(t.urls); !due {
 					timer.Reset(backoff/2 + rand.N(backoff/2))
-					backoff = min(2*backoff, maxBackoff, timeout)
+					backoff = min(2*backoff, maxBackoff, latest.timeout)
 				}
 			}
 		}
 		next := (node + 1) % len(t.urls)
 		t.preferred.CompareAndSwap(int64(node), int64(next))
-		node = next
-		if t.now()-start >= responseTimeout {
+		if node = next; t.now()-start >= responseTimeout {
 			t.warn(r.operation, lastErr)
 		}
+		now = t.now()
 	}
 	return giveUp()
 }
+
+var errNoResponse = errors.New("no response")
 
 // unavailable returns the error for a request that got no final response.
 func (t *transport) unavailable(cause error) error {
@@ -203,74 +213,40 @@ func (t *transport) unavailable(cause error) error {
 	return failure(ErrUnavailable, cause)
 }
 
-// send posts one copy and records its outcome in a. A definite error sets both a.reply and a.err.
-func (t *transport) send(ctx context.Context, a *attempt, r request, body fields) {
-	var connected atomic.Bool
-	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
-	secret := *t.secret.Load()
-	result := &reply{sent: t.now()}
-	url := t.urls[a.node] + "/v1/" + r.operation
-	status, err := t.post(httptrace.WithClientTrace(ctx, trace), url, secret, body, result)
+// classify leaves a.reply for a success, a.err for a failure, and both for a definite error. It reports whether
+// a failed attempt may have been executed.
+func (t *transport) classify(a *attempt, r request) (inDoubt bool) {
+	result := a.reply
 	switch {
-	case status == 0:
-		a.err, a.inDoubt = err, connected.Load()
-		if a.inDoubt && ctx.Err() == nil {
-			t.http.CloseIdleConnections()
-		}
-		return
-	case err == nil && status == http.StatusOK && result.Code == "" && r.isComplete(result):
-		a.reply = result
-	case err != nil || status < http.StatusBadRequest || result.Code == "":
-		a.err, a.inDoubt = fmt.Errorf("unexpected response with HTTP status %d", status), true
-		return
+	case a.err != nil:
+		return a.wasSent
+	case result != nil && a.status == http.StatusOK && result.Code == "" && r.isComplete(result):
+	case result == nil || a.status < http.StatusBadRequest || result.Code == "":
+		a.reply, a.err = nil, fmt.Errorf("unexpected response with HTTP status %d", a.status)
+		return true
 	case result.Code == "still_waiting" && r.operation == "acquire":
-		a.reply = result
 	case result.Definite:
-		a.reply, a.err = result, result.err()
-		a.rotating = status == http.StatusUnauthorized && t.mayBeRotating(secret)
+		a.err = result.err()
 	default:
-		a.err, a.inDoubt = result.err(), true
+		a.reply, a.err, inDoubt = nil, result.err(), true
 	}
+	result.sent, result.node = a.sent, a.node
 	t.reached.Store(true)
 	if a.err == nil {
 		t.accepted.Store(true)
 	}
+	return inDoubt
 }
 
 // mayBeRotating reports whether to retry after a server refused a secret. Nodes load a new secret one by one,
 // so a secret that has worked or has just changed gets a grace period.
 func (t *transport) mayBeRotating(refused string) bool {
-	t.mutex.Lock()
-	defer t.mutex.Unlock()
+	t.graceMutex.Lock()
+	defer t.graceMutex.Unlock()
 	if isChanged := t.reloadSecret() != refused; t.accepted.Swap(false) || isChanged {
 		t.graceUntil = t.now() + rotationGrace
 	}
 	return t.now() < t.graceUntil
-}
-
-func (t *transport) post(ctx context.Context, url, secret string, body fields, into *reply) (int, error) {
-	encoded, err := json.Marshal(body)
-	if err != nil {
-		return 0, err
-	}
-	post, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(encoded))
-	if err != nil {
-		return 0, err
-	}
-	post.Header.Set("Content-Type", "application/json")
-	if secret != "" {
-		post.Header.Set("Authorization", "Bearer "+secret)
-	}
-	response, err := t.http.RoundTrip(post)
-	if err != nil {
-		return 0, err
-	}
-	defer response.Body.Close()
-	content, err := io.ReadAll(io.LimitReader(response.Body, maxResponse))
-	if err == nil {
-		err = json.Unmarshal(content, into)
-	}
-	return response.StatusCode, err
 }
 
 // reloadSecret returns the current secret. It keeps the old one if the file is a pipe or is being rewritten.

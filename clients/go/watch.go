@@ -96,15 +96,15 @@ type query struct {
 	wait, retryWait, timeout time.Duration
 }
 
-func (q query) build(isRetry bool) (fields, time.Duration) {
+func (q query) build(isRetry bool) message {
 	if isRetry {
 		q.wait = q.retryWait
 	}
-	body := fields{"key": q.key}
+	body := newFields().text("key", q.key)
 	if q.version != "" {
-		body["version"], body["wait"] = q.version, seconds(q.wait)
+		body = body.text("version", q.version).seconds("wait", q.wait)
 	}
-	return body, q.wait + responseTimeout
+	return message{fields: body, timeout: q.wait + responseTimeout}
 }
 
 func (c *Client) query(caller context.Context, q query) (_ *reply, timedOut bool, _ error) {

@@ -1,22 +1,22 @@
-// Command bench is the load generator of `performance.py --only go`. It locks and unlocks through this client
-// or through etcd's HTTP lock API, with two requests on either system. Any failed request ends it.
+// Command bench is the Go load generator of ticketing-cli/benches/performance.py. Usage: bench SYSTEM ADDRESS
+//
+// For each line "TASKS SECONDS" of its input, it prints the rate of lock and unlock pairs, and its own CPU time
+// per pair. Any failed request ends it. CPUPROFILE names a file for a profile.
 package main
 
 import (
-	"bytes"
-	"context"
-	"encoding/json"
-	"flag"
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
 	"fmt"
 	"io"
 	"log"
-	"math/rand/v2"
-	"net/http"
+	"os"
+	"runtime/pprof"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
-
-	"ticketing"
 )
 
 // A system prepares a key, and returns a function that locks and unlocks it.
@@ -28,77 +28,69 @@ func check(err error) {
 	}
 }
 
-func ticketingAt(url string) system {
-	client, err := ticketing.New(ticketing.Config{URLs: []string{url}})
+func randomText() string {
+	var bytes [8]byte
+	_, err := rand.Read(bytes[:])
 	check(err)
-	return func(key string) func() {
-		return func() {
-			ticket, err := client.Acquire(context.Background(), key, ticketing.Options{Wait: 10 * time.Second})
-			check(err)
-			check(ticket.Release(context.Background()))
-		}
-	}
+	return hex.EncodeToString(bytes[:])
 }
 
-func etcdAt(url string) system {
-	client := http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 256, DisableCompression: true}}
-	post := func(path string, body map[string]string) (reply struct{ ID, Key string }) {
-		encoded, err := json.Marshal(body)
-		check(err)
-		response, err := client.Post(url+path, "application/json", bytes.NewReader(encoded))
-		check(err)
-		content, err := io.ReadAll(response.Body)
-		check(err)
-		check(response.Body.Close())
-		if response.StatusCode != http.StatusOK {
-			log.Fatalf("%s: %s: %s", path, response.Status, content)
-		}
-		check(json.Unmarshal(content, &reply))
-		return reply
-	}
-	return func(key string) func() {
-		// The lease is granted before the measurement and reused, as in an etcd session.
-		lease := post("/v3/lease/grant", map[string]string{"TTL": "3600"}).ID
-		return func() {
-			held := post("/v3/lock/lock", map[string]string{"name": key, "lease": lease})
-			post("/v3/lock/unlock", map[string]string{"key": held.Key})
-		}
-	}
+func cpuTime() time.Duration {
+	var usage syscall.Rusage
+	check(syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
-func main() {
-	name := flag.String("system", "ticketing", "ticketing or etcd")
-	url := flag.String("url", "http://127.0.0.1:5280", "base URL of one node")
-	tasks := flag.Int("tasks", 64, "goroutines, each with its own key")
-	duration := flag.Duration("duration", time.Second, "length of the measurement")
-	flag.Parse()
-	connect, ok := map[string]func(string) system{"ticketing": ticketingAt, "etcd": etcdAt}[*name]
-	if !ok {
-		log.Fatalf("unknown system %q", *name)
-	}
-
-	prepare := connect(*url)
+func measure(prepare system, tasks int, duration time.Duration) {
 	var ready, done sync.WaitGroup
-	var pairs atomic.Int64
+	var count atomic.Int64
 	var start time.Time
 	started := make(chan struct{})
-	for range *tasks {
+	for task := 0; task < tasks; task++ {
 		ready.Add(1)
 		done.Add(1)
 		go func() {
 			defer done.Done()
-			// The key is valid base64, which etcd requires. It is new, so that etcd scans no old tombstones.
-			lockAndUnlock := prepare(fmt.Sprintf("%016x", rand.Uint64()))
+			// The key is new, so that etcd scans no old tombstones.
+			lockAndUnlock := prepare(randomText())
 			lockAndUnlock()
 			ready.Done()
-			for <-started; time.Since(start) < *duration; pairs.Add(1) {
+			<-started
+			for isDue := true; isDue; isDue = time.Since(start) < duration {
 				lockAndUnlock()
+				count.Add(1)
 			}
 		}()
 	}
 	ready.Wait()
+	cpu := cpuTime()
 	start = time.Now()
 	close(started)
 	done.Wait()
-	fmt.Println(float64(pairs.Load()) / time.Since(start).Seconds())
+	pairs := float64(count.Load())
+	rate, micros := pairs/time.Since(start).Seconds(), float64((cpuTime()-cpu).Microseconds())/pairs
+	fmt.Printf("{\"rate\": %.1f, \"cpu_us\": %.2f}\n", rate, micros)
+}
+
+func main() {
+	if len(os.Args) != 3 || systems[os.Args[1]] == nil {
+		log.Fatal("usage: bench SYSTEM ADDRESS")
+	}
+	if path := os.Getenv("CPUPROFILE"); path != "" {
+		file, err := os.Create(path)
+		check(err)
+		check(pprof.StartCPUProfile(file))
+		defer pprof.StopCPUProfile()
+	}
+	prepare := systems[os.Args[1]](os.Args[2])
+	for {
+		var tasks int
+		var seconds float64
+		_, err := fmt.Scanln(&tasks, &seconds)
+		if errors.Is(err, io.EOF) {
+			return
+		}
+		check(err)
+		measure(prepare, tasks, time.Duration(seconds*float64(time.Second)))
+	}
 }
