@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
-"""Runs the benchmarks and updates docs/internals/performance.md and the README's headline figures.
+"""Runs the benchmarks, and updates docs/internals/performance.md and the figures in docs/comparison.md.
 
-Builds release binaries as needed. The comparisons need etcd, Redis, PostgreSQL, Go and the Python packages redis
-and hiredis. A section whose program is missing is skipped and keeps its earlier results.
+Builds the programs that it is not given. The comparisons need Go, a JDK, Node with tsc, the Python packages redis
+and hiredis, and these Debian packages: etcd-server, golang-etcd-server-dev, golang-github-gomodule-redigo-dev,
+libgoogle-gson-java, node-redis, postgresql and redis-server. A section that fails keeps its earlier results.
 """
 
 from __future__ import annotations
@@ -10,16 +11,21 @@ from __future__ import annotations
 import argparse
 import signal
 import sys
+import time
 from pathlib import Path
 
-from harness import page, programs, replicated, standalone
+from harness import libraries, page, programs, replicated, standalone
 from harness.lab import ROOT, Lab, built
 
-CLUSTER = [replicated.replication, replicated.etcd, replicated.go, replicated.renewals, replicated.failover]
-STANDALONE = [standalone.loads, standalone.settings, standalone.overhead, standalone.rust, standalone.databases]
-PROGRAMS = [programs.python, programs.http, programs.sharing, programs.watchers]
-SIZES = [programs.memory, programs.allocations, programs.minimal]
-SECTIONS = {section.__name__: section for section in [*STANDALONE, *CLUSTER, *PROGRAMS, *SIZES]}
+LIBRARIES = [libraries.rust, libraries.go, libraries.node, libraries.python, libraries.java]
+STANDALONE = [standalone.loads, standalone.settings, standalone.postgresql]
+CLUSTER = [replicated.etcd, replicated.go_etcd, replicated.replication, replicated.renewals, replicated.failover]
+SIZES = [programs.memory, programs.minimal]
+SECTIONS = {section.__name__: section for section in [*LIBRARIES, *STANDALONE, *CLUSTER, *SIZES]}
+
+
+def absolute(text: str) -> Path:
+    return Path(text).resolve()
 
 
 def main(words: list[str]) -> None:
@@ -28,34 +34,40 @@ def main(words: list[str]) -> None:
     cluster = [section.__name__ for section in CLUSTER]
     parser.add_argument("--nodes", dest="only", action="store_const", const=cluster, help="measure only the cluster")
     parser.add_argument("--print", action="store_true", help="print the results without updating any file")
-    parser.add_argument("--rounds", type=int, default=7)
-    parser.add_argument("--seconds", type=float, default=1, help="duration of each load")
-    parser.add_argument("--disk", type=Path, default=ROOT / "target", help="directory on the disk to measure")
-    parser.add_argument("--memory", type=Path, default=Path("/dev/shm"), help="directory on a tmpfs")
-    parser.add_argument("--program", type=Path, help="use this `ticketing` binary")
-    parser.add_argument("--bare", type=Path, help="use this `three_nodes` binary")
-    parser.add_argument("--from", dest="earlier", type=Path, help="regenerate the page from this results file")
+    parser.add_argument("--rounds", type=int, default=6)
+    parser.add_argument("--seconds", type=float, default=1.5, help="duration of each load")
+    parser.add_argument("--disk", type=absolute, default=ROOT / "target", help="directory on the disk to measure")
+    parser.add_argument("--program", type=absolute, help="use this `ticketing` binary")
+    parser.add_argument("--minimal", type=absolute, help="use this `ticketing-mio` binary")
+    parser.add_argument("--tools", type=absolute, help="directory with the built examples of ticketing-testkit")
+    parser.add_argument("--from", dest="earlier", type=Path, help="regenerate the pages from this results file")
     options = parser.parse_args(words)
     if options.rounds < 1 or not options.seconds > 0:
         parser.error("--rounds and --seconds must be positive")
     if options.earlier:
-        page.save(page.load(options.earlier))
+        page.save(page.load(options.earlier), SECTIONS)
         return
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    program = str(options.program.resolve()) if options.program else built("--bin=ticketing")
-    bare = str(options.bare.resolve()) if options.bare else None
-    lab = Lab(program, bare, options.disk.resolve(), options.memory.resolve(), options.rounds, options.seconds)
+    options.disk.mkdir(parents=True, exist_ok=True)
+    # This is the build that `cargo install` makes.
+    program = options.program or built("--release", "--package=ticketing-cli", "--bin=ticketing")["ticketing"]
+    lab = Lab(program, options.minimal, options.tools, options.disk, options.rounds, options.seconds)
+    failed = []
     for name in options.only:
+        start = time.monotonic()
         try:
             with lab.cleanup:
-                results, report = SECTIONS[name](lab)
-        except FileNotFoundError as error:
-            print(f"skipped {name}: {error}", file=sys.stderr)
+                report = SECTIONS[name](lab)
+        except OSError as error:
+            print(f"{name} failed: {error}", file=sys.stderr)
+            failed.append(name)
             continue
-        print(f"{name}\n\n{report}\n", flush=True)
+        print(f"{name} ({time.monotonic() - start:.0f} s)", report.text, *map(": ".join, report.comparisons), sep="\n")
+        print(flush=True)
         if not options.print:
-            section = page.Section(conditions=page.conditions(lab), report=report, results=results)
-            page.save(page.load() | {name: section})
+            page.save(page.load() | {name: page.section(lab, report)}, SECTIONS)
+    if failed:
+        sys.exit(f"some sections failed; repeat them with --only {' '.join(failed)}")
 
 
 if __name__ == "__main__":

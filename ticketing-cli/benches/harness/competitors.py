@@ -1,4 +1,4 @@
-"""etcd, Redis and PostgreSQL, each with a native load generator."""
+"""etcd, Redis and PostgreSQL."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import re
 import shutil
 from pathlib import Path
 
-from .lab import HOST, Lab, built, free_port, output, retry
+from .lab import HOST, Lab, free_port, output, retry
 from .rounds import Sample
 
 
@@ -43,18 +43,12 @@ def etcd(lab: Lab, round_trip_ms: int = 0) -> int:
     return retry(leader)
 
 
-class Redis:
-    """Locks with SET NX PX, and unlocks with a compare-and-delete script."""
-
-    def __init__(self, lab: Lab) -> None:
-        self.lab, self.port = lab, free_port()
-        lab.start(lab.directory(None), "redis-server", "--bind", HOST, "--port", self.port, "--save", "")
-        script = "return redis.call('get', KEYS[1]) == ARGV[1] and redis.call('del', KEYS[1]) or 0"
-        self.unlock = retry(lambda: output("redis-cli", "-p", self.port, "script", "load", script)).strip()
-
-    def load(self, connections: int, window: int) -> Sample:
-        load = [f"{HOST}:{self.port}", self.unlock, connections, window, self.lab.seconds]
-        return {"rate": float(output(built("--example=redis_load"), *load))}
+def redis(lab: Lab) -> int:
+    """Starts Redis without persistence and returns its port."""
+    port = free_port()
+    lab.start(lab.directory(None), "redis-server", "--bind", HOST, "--port", port, "--save", "")
+    retry(lambda: output("redis-cli", "-h", HOST, "-p", port, "ping"))
+    return port
 
 
 def postgres() -> Path:

@@ -8,19 +8,24 @@ import functools
 import itertools
 import json
 import os
+import resource
 import socket
 import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from .rounds import Sample
 
 ROOT = Path(__file__).resolve().parents[3]
 HOST = "127.0.0.1"
+TOOLS = ["delay_relay", "lock_load", "renewals", "three_nodes"]
 T = TypeVar("T")
+
+Load = Callable[[int], Sample]
+"""Runs one round with a number of tasks."""
 
 # Below the ephemeral range, so that no outgoing connection takes a port before its server binds it.
 _ports = itertools.count(20_000 + os.getpid() % 100 * 100)
@@ -52,27 +57,41 @@ def retry(attempt: Callable[[], T], pause: float = 0.1) -> T:
     return attempt()
 
 
+def timed_json(*command: object) -> tuple[Any, float]:
+    """Runs a command, and returns its output and its CPU time in microseconds."""
+    before = resource.getrusage(resource.RUSAGE_CHILDREN)
+    text = output(*command)
+    after = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return json.loads(text), (after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime) * 1e6
+
+
 @functools.cache
-def built(target: str) -> str:
-    """Builds a release target such as `--example=lock_load` and returns its path."""
-    # Naming an example keeps dev-dependencies, and thus every crate's features, the same for all targets.
-    selection = ["--workspace", "--features=ticketing-testkit/lock-load", "--example=delay_relay", target]
-    lines = output("cargo", "build", "--release", "--message-format=json", *selection).splitlines()
-    programs = {item["target"]["name"]: item["executable"] for item in map(json.loads, lines) if item.get("executable")}
-    return str(programs[target.partition("=")[2]])
+def built(*selection: str) -> dict[str, Path]:
+    """Runs `cargo build` and returns the path of each program."""
+    lines = output("cargo", "build", "--locked", "--message-format=json", *selection).splitlines()
+    return {
+        item["target"]["name"]: Path(item["executable"]) for item in map(json.loads, lines) if item.get("executable")
+    }
 
 
 @dataclasses.dataclass
 class Lab:
     """The settings of a run. Closing `cleanup` stops its processes and removes its directories."""
 
-    program: str
-    bare: str | None
+    program: Path
+    minimal: Path | None
+    tools: Path | None
     disk: Path
-    memory: Path
     rounds: int
     seconds: float
     cleanup: contextlib.ExitStack = dataclasses.field(default_factory=contextlib.ExitStack)
+
+    def tool(self, name: str) -> Path:
+        """Returns the path of an example of ticketing-testkit."""
+        if self.tools:
+            return self.tools / name
+        examples = (f"--example={tool}" for tool in TOOLS)
+        return built("--release", "--workspace", "--features=ticketing-testkit/lock-load", *examples)[name]
 
     def directory(self, parent: Path | None) -> Path:
         return Path(self.cleanup.enter_context(tempfile.TemporaryDirectory(prefix="bench-", dir=parent)))
@@ -90,18 +109,46 @@ class Lab:
             return ports
         fronts = [free_port() for _ in ports]
         routes = [f"{HOST}:{front}={HOST}:{port}" for front, port in zip(fronts, ports)]
-        self.start(self.directory(None), built("--example=delay_relay"), round_trip_ms * 500, *routes)
+        self.start(self.directory(None), self.tool("delay_relay"), round_trip_ms * 500, *routes)
         return fronts
 
     def bench(self, port: int, connections: int, window: int, *options: str) -> Sample:
         """Runs `ticketing bench`."""
         load = [f"--connections={connections}", f"--window={window}", f"--duration={self.seconds}", *options]
-        report = json.loads(output(self.program, "bench", "--quiet", "--json", f"--server={HOST}:{port}", *load))
+        report, cpu = timed_json(self.program, "bench", "--quiet", "--json", f"--server={HOST}:{port}", *load)
         if any(report["errors"].values()):
             raise ChildProcessError(f"the load had errors: {report['errors']}")
-        return {"rate": report["operations_per_second"]} | {key: report["acquire"][key] / 1e6 for key in ("p50", "p99")}
+        rate, latencies = report["operations_per_second"], {key: report["acquire"][key] / 1e6 for key in ("p50", "p99")}
+        return {"rate": rate, "cpu_us": cpu / (rate * self.seconds), **latencies}
 
-    def lock_load(self, service: str, port: int, tasks: int, keys: int) -> Sample:
-        """Runs the load generator that Ticketing's Rust client, etcd and the `redis` crate share."""
-        program = built("--example=lock_load")
-        return dict(json.loads(output(program, service, f"{HOST}:{port}", tasks, keys, self.seconds)))
+    def lock_load(self, service: str, port: int, keys: int | None = None) -> Load:
+        """Returns the load of the program that Ticketing's Rust client, etcd and the `redis` crate share."""
+        program = self.tool("lock_load")
+
+        def load(tasks: int) -> Sample:
+            sample, cpu = timed_json(program, service, f"{HOST}:{port}", tasks, keys or tasks, self.seconds)
+            return {**sample, "cpu_us": cpu / (sample["rate"] * self.seconds)}
+
+        return load
+
+    def generator(self, command: Sequence[object], system: str, port: int, tasks: int = 64, warm_up: float = 1) -> Load:
+        """Starts a library's load generator, and runs `tasks` for `warm_up` times the length of a round.
+
+        The program takes the arguments `SYSTEM ADDRESS`. It answers each input line `TASKS SECONDS` with a line of JSON
+        that has `rate` and `cpu_us`.
+        """
+        words = [*map(str, command), system, f"{HOST}:{port}"]
+        process = subprocess.Popen(words, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
+        self.cleanup.enter_context(process)
+        self.cleanup.callback(process.kill)
+
+        def load(tasks: int, seconds: float = self.seconds) -> Sample:
+            assert process.stdin
+            assert process.stdout
+            process.stdin.write(f"{tasks} {seconds}\n".encode())
+            if not (line := process.stdout.readline()):
+                raise ChildProcessError(f"{' '.join(words)} failed")
+            return dict(json.loads(line))
+
+        load(tasks, warm_up * self.seconds)
+        return load

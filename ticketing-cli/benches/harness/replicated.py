@@ -1,4 +1,4 @@
-"""Benchmarks of a three-node cluster. Each returns its raw results and a Markdown report."""
+"""Benchmarks of a three-node cluster."""
 
 from __future__ import annotations
 
@@ -7,69 +7,54 @@ import dataclasses
 import json
 from functools import partial
 
-from . import competitors
-from .lab import HOST, Lab, built, output
-from .rounds import Results, Sample, Subjects, interleave, latencies, median, rate, ratio, spread, table
+from . import competitors, libraries
+from .lab import Lab, output
+from .rounds import Report, interleave, latencies, median, rate, ratio, spread, table
 from .servers import Cluster, bare_replication
 
-
-def replication(lab: Lab) -> tuple[Results, str]:
-    subjects: Subjects = {}
-    for storage, parent in (("Disk", lab.disk), ("Memory", lab.memory)):
-        leader, bare = Cluster(lab, parent).port(), bare_replication(lab, parent)
-        for tasks in (64, 512):
-            subjects[f"{storage}, {tasks}"] = partial(lab.bench, leader, 4, tasks // 4)
-            subjects[f"{storage}, {tasks}: bare"] = partial(lab.bench, bare, 4, tasks // 4)
-    results = interleave(subjects, lab.rounds)
-    rows = (
-        [name, rate(results[name]), *latencies(results[name]), ratio(results[name], results[f"{name}: bare"])]
-        for name in list(results)[::2]
-    )
-    return results, table(["Log, tasks", "Operations/s", "p50 (ms)", "p99 (ms)", "Ratio to bare replication"], rows)
+# For each added round trip between peers, in milliseconds: the numbers of tasks and keys.
+ETCD_LOADS = {0: [(64, 64), (64, 1)], 2: [(64, 64)], 50: [(64, 64)]}
 
 
-def etcd(lab: Lab) -> tuple[Results, str]:
-    results: Results = {}
-    rows = []
-    for round_trip, loads in {0: [(1, 1), (64, 64), (64, 1)], 2: [(64, 64), (8, 1)], 50: [(64, 64), (8, 1)]}.items():
+def replication(lab: Lab) -> Report:
+    ports = {"ticketing": Cluster(lab).port(), "bare": bare_replication(lab)}
+    results = interleave({name: partial(lab.bench, port, 4, 128) for name, port in ports.items()}, lab.rounds)
+    ours, bare = results.values()
+    head = ["Tasks", "Operations/s", "p50 (ms)", "p99 (ms)", "Ratio to bare replication"]
+    return Report(results, table(head, [["512", rate(ours), *latencies(ours), ratio(ours, bare)]]))
+
+
+def etcd(lab: Lab) -> Report:
+    report, rows = Report({}, ""), []
+    other = f"etcd {competitors.version('etcd')}, gRPC lock service"
+    for round_trip, loads in ETCD_LOADS.items():
         with contextlib.ExitStack() as cleanup:
             scoped = dataclasses.replace(lab, cleanup=cleanup)
-            ports = {"ticketing": Cluster(scoped, lab.disk, round_trip).port()}
-            ports["etcd"] = competitors.etcd(scoped, round_trip)
+            ports = {"ticketing": Cluster(scoped, round_trip).port(), "etcd": competitors.etcd(scoped, round_trip)}
             for tasks, keys in loads:
-                subjects = {name: partial(lab.lock_load, name, port, tasks, keys) for name, port in ports.items()}
+                subjects = {name: partial(lab.lock_load(name, port, keys), tasks) for name, port in ports.items()}
                 ours, theirs = interleave(subjects, lab.rounds).values()
-                load = f"{round_trip} ms, {tasks}, {keys}"
-                results |= {load: ours, f"{load}: etcd": theirs}
+                name = f"{tasks} tasks" + " on one key" * (keys == 1)
+                name += f", {round_trip} ms round trip between nodes" * (round_trip > 0)
+                report.results |= {name: ours, f"{name}: other": theirs}
+                report.comparisons.append([f"Three nodes, Rust, {name}", other, ratio(ours, theirs)])
                 latency = f"{median(ours, 'p50'):.1f} / {median(theirs, 'p50'):.1f}"
-                rows.append([*load.split(", "), f"{rate(ours)} / {rate(theirs)}", latency, ratio(ours, theirs)])
-    head = ["Added peer round trip", "Tasks", "Keys", "Operations/s", "p50 (ms)", "Speed-up"]
-    return results, f"Pairs are Ticketing / etcd {competitors.version('etcd')}.\n\n{table(head, rows)}"
+                rows.append([name, f"{rate(ours)} / {rate(theirs)}", latency])
+    report.text = table(["Load", "Operations/s", "p50 (ms)"], rows)
+    return report
 
 
-def go(lab: Lab) -> tuple[Results, str]:
-    program = lab.directory(None) / "bench"
-    output("go", "-C", "clients/go", "build", "-o", program, "./internal/bench")
-    cluster = Cluster(lab, lab.disk, has_http=True)
-    ports = {"ticketing": cluster.http[cluster.leader()], "etcd": competitors.etcd(lab)}
-
-    def load(system: str, tasks: int) -> Sample:
-        options = [f"-system={system}", f"-url=http://{HOST}:{ports[system]}", f"-tasks={tasks}"]
-        return {"rate": float(output(program, *options, f"-duration={lab.seconds}s"))}
-
-    results: Results = {}
-    rows = []
-    for tasks in (1, 64):
-        ours, theirs = interleave({system: partial(load, system, tasks) for system in ports}, lab.rounds).values()
-        results |= {str(tasks): ours, f"{tasks}: etcd": theirs}
-        rows.append([str(tasks), f"{rate(ours)} / {rate(theirs)}", ratio(ours, theirs)])
-    head = ["Tasks", "Operations/s", "Speed-up"]
-    return results, f"Pairs are Ticketing / etcd {competitors.version('etcd')}.\n\n{table(head, rows)}"
+def go_etcd(lab: Lab) -> Report:
+    program, other, cluster = libraries.go_program(lab), libraries.go_competitors(lab), Cluster(lab, has_http=True)
+    ours = lab.generator([program], "ticketing", cluster.http[cluster.leader()])
+    theirs = lab.generator([other], "etcd", competitors.etcd(lab))
+    name = f"etcd {competitors.version('etcd')}, `clientv3/concurrency`"
+    return libraries.compare(lab, "Three nodes, Go", name, [ours, theirs], [1, 64])
 
 
-def renewals(lab: Lab) -> tuple[Results, str]:
-    command = ["env", f"TMPDIR={lab.disk}", built("--example=renewals"), lab.program, "--interval=20"]
-    results = {f"{holds:,} holds": [json.loads(output(*command, f"--holds={holds}"))] for holds in (10**5, 10**6)}
+def renewals(lab: Lab) -> Report:
+    command = ["env", f"TMPDIR={lab.disk}", lab.tool("renewals"), lab.program, "--holds=100000", "--interval=10"]
+    results = {"100,000 holds": [json.loads(output(*command))]}
     figures = {
         "Renewals/s": "{rate:,.0f}",
         "Peak memory of the leader / a follower (MB)": "{leader_mb:.0f} / {follower_mb:.0f}",
@@ -81,12 +66,12 @@ def renewals(lab: Lab) -> tuple[Results, str]:
         "Holds lost": "{lost}",
     }
     rows = ([name, *(form.format_map(sample) for [sample] in results.values())] for name, form in figures.items())
-    return results, table(["Figure", *results], rows)
+    return Report(results, table(["Figure", *results], rows))
 
 
-def failover(lab: Lab) -> tuple[Results, str]:
-    cluster = Cluster(lab, lab.disk)
+def failover(lab: Lab) -> Report:
+    cluster = Cluster(lab)
     subjects = {"`kill -9` of the leader": cluster.kill_leader, "Leadership transfer": cluster.transfer}
     results = interleave(subjects, lab.rounds)
     rows = ([name, spread(sample["ms"] for sample in samples)] for name, samples in results.items())
-    return results, table(["Event", "Time without grants (ms)"], rows)
+    return Report(results, table(["Event", "Time without grants (ms)"], rows))

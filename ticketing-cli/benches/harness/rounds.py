@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import statistics
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
@@ -12,6 +13,22 @@ Results = dict[str, list[Sample]]
 """One sample per round for each subject."""
 
 Subjects = dict[str, Callable[[], Sample]]
+
+
+@dataclasses.dataclass
+class Report:
+    """The outcome of one section."""
+
+    results: Results
+    text: str
+    """Markdown for the performance page."""
+    comparisons: list[list[str]] = dataclasses.field(default_factory=list)
+    """Rows for the comparison page: Ticketing's setup, the competitor and the ratio."""
+
+    def joined(self, other: Report) -> Report:
+        """Appends a report whose text is a table with the same columns."""
+        rows = other.text.split("\n", 2)[2]
+        return Report(self.results | other.results, f"{self.text}\n{rows}", self.comparisons + other.comparisons)
 
 
 def interleave(subjects: Mapping[str, Callable[[], Sample]], rounds: int) -> Results:
@@ -51,6 +68,7 @@ def ratio(samples: Sequence[Sample], baseline: Sequence[Sample]) -> str:
     return spread(one["rate"] / other["rate"] for one, other in zip(samples, baseline))
 
 
-def table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    alignment = ["---"] + ["---:"] * (len(head) - 1)
+def table(head: Sequence[str], rows: Iterable[Sequence[str]], labels: int = 1) -> str:
+    """Formats a table whose first `labels` columns are text."""
+    alignment = ["---"] * labels + ["---:"] * (len(head) - labels)
     return "\n".join(f"| {' | '.join(row)} |" for row in [head, alignment, *rows])

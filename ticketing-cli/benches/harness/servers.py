@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
+import os
 import secrets
 import socket
 import struct
@@ -11,7 +13,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from .lab import HOST, Lab, built, free_port, retry
+from .lab import HOST, Lab, free_port, retry
 from .rounds import Sample
 
 
@@ -26,28 +28,38 @@ def probe(port: int) -> float:
         return time.monotonic()
 
 
-def standalone(lab: Lab, *options: str, variables: Sequence[str] = ()) -> int:
-    """Starts a server with a state directory and returns its port."""
+@dataclasses.dataclass
+class Standalone:
+    port: int
+    pid: int
+
+    def cpu_us(self) -> float:
+        fields = Path(f"/proc/{self.pid}/stat").read_text().rpartition(")")[2].split()
+        return (int(fields[11]) + int(fields[12])) * 1e6 / os.sysconf("SC_CLK_TCK")
+
+
+def standalone(lab: Lab, *options: str, variables: Sequence[str] = ()) -> Standalone:
+    """Starts a server with a state directory."""
     port = free_port()
     command = [lab.program, "serve", f"--listen={HOST}:{port}", "--state-dir=state", *options]
-    lab.start(lab.directory(lab.disk), "env", *variables, *command)
+    process = lab.start(lab.directory(lab.disk), "env", *variables, *command)
     retry(lambda: socket.create_connection((HOST, port)).close())
-    return port
+    return Standalone(port, process.pid)
 
 
-def bare_replication(lab: Lab, parent: Path) -> int:
+def bare_replication(lab: Lab) -> int:
     """Starts the replication baseline and returns its port."""
     port = free_port()
-    lab.start(lab.directory(parent), lab.bare or built("--example=three_nodes"), f"{HOST}:{port}", ".")
+    lab.start(lab.directory(lab.disk), lab.tool("three_nodes"), f"{HOST}:{port}", ".")
     retry(lambda: probe(port))
     return port
 
 
 class Cluster:
-    """Three nodes whose logs are in `parent`."""
+    """Three nodes whose logs are on the disk."""
 
-    def __init__(self, lab: Lab, parent: Path, round_trip_ms: int = 0, *, has_http: bool = False) -> None:
-        self.lab, self.directory = lab, lab.directory(parent)
+    def __init__(self, lab: Lab, round_trip_ms: int = 0, *, has_http: bool = False) -> None:
+        self.lab, self.directory = lab, lab.directory(lab.disk)
         self.http = [free_port() for _ in range(3)] if has_http else []
         self.clients, self.admins, self.peers = ([free_port() for _ in range(3)] for _ in range(3))
         (self.directory / "peers.secret").write_text(secrets.token_hex())
@@ -94,7 +106,7 @@ class Cluster:
     def transfer(self) -> Sample:
         """Measures the gap between two grants during a leadership transfer."""
         node, last = self.leader(), time.monotonic()
-        command = [self.lab.program, "cluster", "transfer", "--yes", f"--admin={self.admins[node]}"]
+        command = [str(self.lab.program), "cluster", "transfer", "--yes", f"--admin={self.admins[node]}"]
         with subprocess.Popen(command, stdout=subprocess.DEVNULL) as transfer:
             with contextlib.suppress(OSError):
                 while transfer.poll() is None:
