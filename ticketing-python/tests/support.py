@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import socket
 import subprocess
@@ -14,7 +15,7 @@ from pathlib import Path
 from typing import Any, Callable
 from unittest import mock
 
-from ticketing_client import Client, Timeout
+from ticketing_client import AsyncClient, Client, Timeout
 
 PROGRAM = os.environ.get("TICKETING", "ticketing")
 PACKAGE = Path(__file__).resolve().parent.parent
@@ -37,6 +38,17 @@ def warm_up(client: Client, prefix: str = "") -> Client:
         until(
             lambda: client.acquire(f"{prefix}warm-up-{os.getpid()}", **TERMS).release() and client._engine.direct._idle
         )
+    return client
+
+
+async def warm_up_async(client: AsyncClient) -> AsyncClient:
+    """Uses the client until its next request takes the direct connection."""
+    deadline = time.monotonic() + PATIENCE
+    with mock.patch.multiple("ticketing_client._direct", FAST=PATIENCE, WARM_UP=1, REOPEN_PAUSE=0.05):
+        while not client._engine.direct.admits_exchange():
+            assert time.monotonic() < deadline, "timed out"
+            await (await client.acquire("warm-up", **TERMS)).release()
+            await asyncio.sleep(0.01)
     return client
 
 

@@ -176,10 +176,10 @@ class Processes(ServerTest):
     def test_write_to_a_closed_socket_raises_no_sigpipe(self) -> None:
         program = """
             import signal
-            from ticketing_client._direct import _Connection
+            from ticketing_client._direct import Connection
             signal.signal(signal.SIGPIPE, signal.SIG_DFL)
             driver = warm_up(client)._engine.driver
-            with mock.patch.object(_Connection, "is_alive", return_value=True):
+            with mock.patch.object(Connection, "is_alive", return_value=True):
                 for connection in (client._engine.direct._idle[0].stream, *list(driver._sockets.values())):
                     connection.shutdown(socket.SHUT_WR)
                 client.acquire("k", **TERMS).release()

@@ -13,13 +13,16 @@ from datetime import datetime, tzinfo
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast, overload
 
-from ._base import BaseClient, BaseTicket, acquiring, advancing, claim, querying
+from ._base import BaseClient, BaseTicket, acquiring, advancing, claim, querying, unwrap
 from ._broker import Broker
 from ._client import Client, Ticket
+from ._direct import Direct
 from ._driver import Driver, Question
+from ._holds import Hold
 from ._lock import BaseLock, ExitMethod
 from ._once import NO_WORK, BaseOnce, Job, OnceOptions, OnceResult, PeriodOptions, Run
 from ._periods import Period
+from ._reader import Reader
 from ._requests import Acquire, Advance, QueryOutcome, Tell
 from ._results import AcquireError, Loss, Rejected, Released, TicketingError, Timeout
 from ._runtime import now
@@ -39,10 +42,11 @@ F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
 
 
 def _current_owner() -> object:
-    with suppress(RuntimeError):  # no running event loop
-        if task := asyncio.current_task():
-            return weakref.ref(task)
-    return None
+    try:
+        task = asyncio.current_task()
+    except RuntimeError:  # no running event loop
+        return None
+    return weakref.ref(task) if task else None
 
 
 def _has_finished(owner: Any) -> bool:
@@ -81,6 +85,33 @@ def _ask(driver: Driver, question: Question[T | TicketingError]) -> asyncio.Futu
         future.add_done_callback(lambda _: driver.settle())
     driver.ask(question, tell)
     return future
+
+
+async def _acquire_directly(direct: Direct, acquire: Acquire) -> Hold | None:
+    """Returns the hold, or `None` if the broker must continue."""
+    outcome, tell = _promise(raises=False)
+    exchange = direct.start_acquire(acquire, tell)
+    if exchange is None:
+        return None
+    loop = outcome.get_loop()
+    ready = loop.create_future()
+    outcome.add_done_callback(lambda _: _wake(ready))
+
+    def read() -> None:
+        if exchange:
+            direct.read(exchange)
+            _wake(ready)
+
+    try:
+        Reader.call(loop, exchange.connection, read)
+        await ready
+        # The task takes the reply, not the callback, so that a loop that stops in between leaves no grant unclaimed.
+        if frame := direct.take(exchange, "ATB"):
+            return direct.conclude_acquire(acquire, exchange.connection, frame)
+        return claim(acquire, unwrap(await outcome))
+    finally:
+        exchange = None
+        del outcome, tell  # an error would form a cycle through them, which keeps the caller's tickets alive
 
 
 class AsyncClient(BaseClient):
@@ -272,7 +303,11 @@ class AsyncClient(BaseClient):
     async def _claim(self, acquire: Acquire, owner: object) -> AsyncTicket:
         engine = self._engine
         try:
-            return AsyncTicket(engine, claim(acquire, await _ask(engine.driver, acquiring(acquire))), owner)
+            hold = await _acquire_directly(engine.direct, acquire) if engine.direct.admits_exchange() else None
+            if hold is None:
+                hold = claim(acquire, await _ask(engine.driver, acquiring(acquire)))
+                engine.direct.record(acquire)
+            return AsyncTicket(engine, hold, owner)
         except BaseException:
             engine.cancel(acquire)
             raise
@@ -321,8 +356,27 @@ class AsyncTicket(BaseTicket):
 
     def release(self) -> asyncio.Future[Released]:
         """Starts releasing the lock immediately. The returned future resolves to the outcome within 5 s."""
+        engine = self._engine
         self._invalidate()
-        return _ask(self._engine.driver, self._give_back)
+        is_direct = not self._is_given_back and self._hold.request_id and engine.direct.admits_exchange()
+        outcome = self._release_directly(engine.direct) if is_direct and not engine.driver.is_inherited else None
+        return outcome or _ask(engine.driver, self._give_back)
+
+    def _release_directly(self, direct: Direct) -> asyncio.Future[Released] | None:
+        outcome, tell = _promise()
+        exchange = direct.start_release(self._hold, self._recording(tell))
+        if exchange is None:
+            return None
+        self._is_given_back = True
+
+        def read() -> None:
+            if frame := direct.take(exchange, "RN"):
+                released = self._record(direct.conclude_release(self._hold, exchange.connection, frame))
+                if not outcome.done():
+                    outcome.set_result(released)
+
+        Reader.call(outcome.get_loop(), exchange.connection, read)
+        return outcome
 
     async def renew(self, lease: Duration | None = None) -> float:
         await _ask(self._engine.driver, self._renew(lease))
@@ -368,7 +422,8 @@ class AsyncTicket(BaseTicket):
         task.add_done_callback(lambda _: _wake(call))
         ended, tell = _promise()
         ended.add_done_callback(lambda _: ended.result() and task.cancel())
-        self._watch(tell)
+        hold = self._hold
+        self._engine.direct.defer(lambda broker, at: None if hold.is_released else broker.watch(at, hold, tell))
         cancelled = None
         while not task.done():
             try:

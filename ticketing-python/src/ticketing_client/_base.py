@@ -323,15 +323,7 @@ class BaseTicket(Handle):
 
     def _watch(self, tell: Tell[Loss | None]) -> None:
         hold = self._hold
-
-        def watch(broker: Broker, at: float, tell: Tell[Loss | None]) -> None:
-            if broker.is_closed:
-                hold.lose(Loss.CLOSED)
-                tell(hold.loss)
-            else:
-                broker.renewals.watch(at, hold, tell)
-
-        self._engine.driver.ask(watch, tell)
+        self._engine.driver.ask(lambda broker, at, tell: broker.watch(at, hold, tell), tell)
 
     def _unwatch(self, tell: Tell[Loss | None]) -> None:
         hold = self._hold
@@ -351,16 +343,21 @@ class BaseTicket(Handle):
     def _give_back(self, broker: Broker, at: float, tell: Tell[ReleaseOutcome]) -> None:
         """Starts or joins the ticket's release, or repeats its outcome once the hold has certainly ended."""
 
-        def end(outcome: ReleaseOutcome) -> None:
-            if outcome is Released.NOT_HELD and self._outcome is Released.UNCONFIRMED:
-                outcome = Released.OVER  # the earlier, unconfirmed release may have ended the hold
-            tell(self._record(outcome) if isinstance(outcome, Released) else outcome)
-
         self._is_given_back = True
         if self._outcome and self._outcome.is_certain:
             tell(self._outcome)
         else:
-            broker.release(at, self._hold.key, self._hold.token, end)
+            broker.release(at, self._hold.key, self._hold.token, self._recording(tell))
+
+    def _recording(self, tell: Tell[ReleaseOutcome]) -> Tell[ReleaseOutcome]:
+        def end(outcome: ReleaseOutcome) -> None:
+            if self._outcome and self._outcome.is_certain:
+                outcome = self._outcome
+            elif outcome is Released.NOT_HELD and self._outcome is Released.UNCONFIRMED:
+                outcome = Released.OVER  # the earlier, unconfirmed release may have ended the hold
+            tell(self._record(outcome) if isinstance(outcome, Released) else outcome)
+
+        return end
 
     def _record(self, outcome: Released) -> Released:
         """Stores and returns the outcome of the release. After a loss, an unanswered attempt is no sign of success."""

@@ -125,6 +125,12 @@ class Broker:
         if acquire.terms.grace:
             self._timers.wake(acquire.deadline + acquire.terms.grace, acquire)
 
+    def offer_grant(self, acquire: Acquire, hold: Hold, tell: Tell[AcquireOutcome]) -> None:
+        """Passes on a grant from the direct connection, and releases it unless the caller claims it in time."""
+        acquire.tell, acquire.is_answered = tell, True
+        acquire.succeed(hold)
+        self._timers.wake(acquire.claim_until, acquire)
+
     def query(self, now: float, query: Query, tell: Tell[QueryOutcome]) -> None:
         if self.links.are_refused:
             self._reread_secret(now)
@@ -144,6 +150,14 @@ class Broker:
             return
         self.queries.start(advance, tell)
         self.renewals.watch(now, hold, lambda loss: self.queries.finish(advance, hold.lost_error(loss)))
+
+    def watch(self, now: float, hold: Hold, tell: Tell[Loss | None]) -> None:
+        """Calls `tell` when the hold ends."""
+        if self.is_closed:
+            hold.lose(Loss.CLOSED)
+            tell(hold.loss)
+        else:
+            self.renewals.watch(now, hold, tell)
 
     def _refusal(self, features: int) -> AcquireError | None:
         if self._closing_until is not None:

@@ -64,6 +64,8 @@ class Driver:
         self._broker = broker
         self.pid = os.getpid()
         self.on_stop: Callable[[], None] = lambda: None
+        self.before_order: Callable[[], None] = lambda: None
+        self.supervise: Callable[[float], float] = lambda _: math.inf  # returns when to call it again
         self._orders: deque[Order] = deque()
         self._is_over = self._is_obeying = False
         self._has_warned = False  # about a uWSGI master
@@ -106,7 +108,10 @@ class Driver:
         self._orders.append(order)
         if self._is_over:
             self._obey()
-            return
+        else:
+            self.wake()
+
+    def wake(self) -> None:
         # The send fails only if the socket is closed, or is full and will wake the thread anyway.
         try:
             self._waker.send(b"!", NO_SIGPIPE)
@@ -204,12 +209,14 @@ class Driver:
                 order = self._orders.popleft()
             except IndexError:  # after the thread has stopped, callers run their own orders concurrently
                 return
+            self.before_order()
             order(self._broker, now())
 
     def _serve(self, at: float) -> float | None:
         """Runs all pending work, and returns the timeout for the next poll."""
         self._is_obeying = True  # a direct acquire must not overtake the cancel or release that an order starts
         self._obey()
+        supervise_at = self.supervise(at)
         self._is_obeying = False
         self._broker.handle_timeout(at)
         is_master = is_uwsgi_master()
@@ -230,13 +237,14 @@ class Driver:
                 self._broker.warnings.append(warning)
         if self._broker.warnings:
             self._log_warnings()
-        due = self._broker.poll_timeout()
+        timer = self._broker.poll_timeout()
+        due = min(supervise_at, math.inf if timer is None else timer)
         if self.workers.retry():
-            due = min(now() + RETRY_INTERVAL, math.inf if due is None else due)
+            due = min(due, now() + RETRY_INTERVAL)
         if self._checks:
-            due = min(self._checks[0][0], math.inf if due is None else due)
+            due = min(due, self._checks[0][0])
         # A uWSGI master also wakes once a second, so regular wake-ups would tend to coincide with its forks.
-        return None if due is None else min(max(due - now(), 0), math.inf if is_master else LONGEST_SELECT)
+        return None if due == math.inf else min(max(due - now(), 0), math.inf if is_master else LONGEST_SELECT)
 
     def _log_warnings(self) -> None:
         """Logs on another thread, because a slow log handler must not delay renewals."""
