@@ -53,6 +53,10 @@ const commands = {
       respond("holders", { holders: brief, waiting });
     }
   },
+  async once({ key, number, lease_ms, at_most_once }, respond) {
+    const options = { leaseMs: lease_ms, atMostOnce: at_most_once };
+    respond((await client.once(key, number, options, () => respond("started"))).status);
+  },
   cancel({ of }, respond) {
     controllers.get(of).abort();
     respond("cancelled");

@@ -25,6 +25,8 @@ pub(super) enum Command {
     Remaining { id: u64, of: u64 },
     /// Watches the holders of a key.
     Watch { id: u64, key: String },
+    /// For HTTP: runs work that reports `started`, unless the key's checkpoint has reached `number`.
+    Once { id: u64, key: String, number: u64, lease_ms: u64, at_most_once: bool },
     /// Cancels the acquire or watch with id `of`.
     Cancel { id: u64, of: u64 },
     /// Checks that the shim supports an optional feature.

@@ -8,6 +8,7 @@ import (
 	"log"
 	"os"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -27,6 +28,8 @@ type command struct {
 	MaxHold                *int64 `json:"max_hold_ms"`
 	Limit                  *int64
 	Shared                 bool
+	Number                 uint64
+	AtMostOnce             bool `json:"at_most_once"`
 }
 
 type response map[string]any
@@ -101,6 +104,24 @@ func (c command) acquire(ctx context.Context) {
 	}
 }
 
+func (c command) once(ctx context.Context) {
+	options := ticketing.OnceOptions{Options: ticketing.Options{Lease: millis(*c.Lease)}, AtMostOnce: c.AtMostOnce}
+	result, err := client.Once(ctx, c.Key, c.Number, options, func(context.Context, *ticketing.Ticket) error {
+		c.respond("started", response{})
+		return nil
+	})
+	switch {
+	case err == nil:
+		c.respond(strings.ReplaceAll(string(result.Status), " ", "_"), response{})
+	case errors.Is(err, ticketing.ErrUnrecorded):
+		c.respond("unrecorded", response{})
+	case errors.Is(err, ticketing.ErrNotRun):
+		c.respond("not_run", response{})
+	default:
+		c.respond(name(err), response{"detail": err.Error()})
+	}
+}
+
 func blocker(err error) response {
 	var refusal *ticketing.ServerError
 	if !errors.As(err, &refusal) || refusal.Blocker == nil {
@@ -165,6 +186,8 @@ func main() {
 			go c.release()
 		case "watch":
 			go c.watch(ctx)
+		case "once":
+			go c.once(ctx)
 		case "cancel":
 			cancels[c.Of]()
 			c.respond("cancelled", response{})

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use super::super::http::{Response, Route};
-use super::super::protocol::ClientOptions;
+use super::super::protocol::{ClientOptions, Command};
 use super::super::servers::Greeting;
 use super::super::timeline::{Event, HttpRequest};
 use super::args::AcquireArgs;
@@ -108,6 +108,17 @@ impl Harness {
         let request = self.next_http_where("an acquire of \"sentinel\"", is_sentinel)?;
         self.respond(&request, &Response::error("locked"));
         self.result_of(&call).map(drop)
+    }
+
+    /// Starts a job with the lease [`HTTP_LEASE`].
+    pub(in crate::client) fn once(
+        &mut self,
+        key: &str,
+        number: u64,
+        at_most_once: bool,
+    ) -> Result<Call, Stop> {
+        let (key, lease_ms) = (key.to_owned(), HTTP_LEASE.as_secs() * 1000);
+        self.call("the job", |id| Command::Once { id, key, number, lease_ms, at_most_once })
     }
 
     /// Waits for the next request on `route`.

@@ -2,7 +2,9 @@
 
 mod acquire;
 mod arguments;
+mod batch;
 mod cancel;
+mod once;
 mod release;
 mod renewal;
 mod security;
@@ -23,6 +25,8 @@ pub(super) fn all() -> impl Iterator<Item = Case<Harness>> {
         renewal::CASES,
         release::CASES,
         watch::CASES,
+        batch::CASES,
+        once::CASES,
     ];
     groups.into_iter().flatten().copied()
 }

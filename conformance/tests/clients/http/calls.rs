@@ -1,13 +1,14 @@
 //! Acquires and watches of the model HTTP client.
 
 use std::sync::Arc;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
 use super::fault::Fault;
 use super::ticket::{GRACE, Ticket};
-use super::transport::{Outcome, Transport};
+use super::transport::{Outcome, TICK, Transport};
 
 /// An acquire or a watch in progress.
 pub(super) struct Operation<'a> {
@@ -20,7 +21,7 @@ pub(super) struct Operation<'a> {
 }
 
 impl Operation<'_> {
-    fn has(&self, fault: Fault) -> bool {
+    pub(super) fn has(&self, fault: Fault) -> bool {
         self.transport.fault == fault
     }
 
@@ -66,8 +67,18 @@ impl Operation<'_> {
         let mut call =
             self.transport.call("acquire", || is_interrupted() || Instant::now() >= deadline + GRACE);
         let mut is_in_doubt = false;
+        let (turns, turn) =
+            (|| self.transport.turns.lock().expect("no panic"), (body["keys"].clone(), new_id()));
+        if self.transport.fault.batches() && !self.has(Fault::IgnoresCallOrder) {
+            turns().push(turn.clone());
+        }
+        while turns().iter().find(|it| it.0 == turn.0).is_some_and(|it| *it != turn) && !call.is_interrupted()
+        {
+            thread::sleep(TICK);
+        }
         let error = loop {
             if call.is_interrupted() {
+                turns().retain(|it| *it != turn);
                 break (self.interruption)().unwrap_or("unavailable");
             }
             let wait = whole_seconds(deadline.saturating_duration_since(Instant::now()));
@@ -75,6 +86,7 @@ impl Operation<'_> {
                 body["wait"] = wait.into();
             }
             let outcome = call.send(&body, Duration::from_secs(wait.min(self.poll)));
+            turns().retain(|it| *it != turn);
             let has_wait_ended = Instant::now() >= deadline;
             if continues && (self.interruption)().is_some() {
                 self.cancel(&body);
@@ -182,7 +194,7 @@ impl Operation<'_> {
         "cancelled"
     }
 
-    fn result_of(&self, code: &str) -> &'static str {
+    pub(super) fn result_of(&self, code: &str) -> &'static str {
         match code {
             "locked" => "timeout",
             "busy" if self.has(Fault::BusyIsTimeout) => "timeout",

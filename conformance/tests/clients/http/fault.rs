@@ -5,6 +5,8 @@
 pub(crate) enum Fault {
     /// The correct client.
     None,
+    /// The correct client, with batches.
+    Batches,
     /// Reads a proxy's 4xx page as a definite error (`HT-1`).
     TrustsProxyPages,
     /// Does not compare the request id of a grant (`HT-1`).
@@ -99,6 +101,41 @@ pub(crate) enum Fault {
     RepeatsStates,
     /// Ends a watch on `busy` (`HW-2`).
     BusyEndsWatch,
+    /// Gives every operation the first result of its batch (`HB-1`).
+    SharesResults,
+    /// Assumes that a failed batch was not executed (`HB-2`).
+    LostBatchIsUnsent,
+    /// Assumes that a batch with a 404 was not executed (`HB-3`).
+    TrustsNotFound,
+    /// Batches releases with acquires (`HB-4`).
+    OneLane,
+    /// Sends the next batch only after a response or a timeout (`HB-4`).
+    BlockingLane,
+    /// Sends the acquires of a key concurrently (`HB-5`).
+    IgnoresCallOrder,
+    /// Runs a job whose number equals the checkpoint (`HC-1`).
+    RepeatsJob,
+    /// Starts an at-most-once job that another hold has recorded (`HC-1`).
+    IgnoresAdvanceToken,
+    /// Does not repeat a failed advance (`HC-2`).
+    AdvancesOnce,
+    /// Gives up on the first node without checkpoints (`HC-3`).
+    StopsAtOldNode,
+}
+
+impl Fault {
+    pub(crate) const fn batches(self) -> bool {
+        matches!(
+            self,
+            Self::Batches
+                | Self::SharesResults
+                | Self::LostBatchIsUnsent
+                | Self::TrustsNotFound
+                | Self::OneLane
+                | Self::BlockingLane
+                | Self::IgnoresCallOrder
+        )
+    }
 }
 
 /// Each mutant with cases that it must fail.
@@ -162,4 +199,14 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
     (Fault::LostReleaseIsNotHeld, &["http/release/repeated"]),
     (Fault::RepeatsStates, &["http/watch/changes"]),
     (Fault::BusyEndsWatch, &["http/watch/errors"]),
+    (Fault::SharesResults, &["http/batch/own-results"]),
+    (Fault::LostBatchIsUnsent, &["http/batch/lost"]),
+    (Fault::TrustsNotFound, &["http/batch/fallback-acquire", "http/batch/fallback-release"]),
+    (Fault::OneLane, &["http/batch/lanes"]),
+    (Fault::BlockingLane, &["http/batch/lanes"]),
+    (Fault::IgnoresCallOrder, &["http/batch/call-order"]),
+    (Fault::RepeatsJob, &["http/once/steps"]),
+    (Fault::IgnoresAdvanceToken, &["http/once/at-most-once"]),
+    (Fault::AdvancesOnce, &["http/once/lost-advance"]),
+    (Fault::StopsAtOldNode, &["http/once/old-server"]),
 ];

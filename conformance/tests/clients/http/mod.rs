@@ -1,8 +1,10 @@
 //! Mutation tests of the HTTP client cases. The correct model passes every case, and every case detects a
 //! mutant.
 
+mod batch;
 mod calls;
 mod fault;
+mod once;
 mod shim;
 mod ticket;
 mod transport;
@@ -14,7 +16,7 @@ use fault::{FAULTS, Fault};
 use ticketing_conformance::client::{self, Suite};
 use ticketing_conformance::select::Selection;
 
-use crate::support::check_staggered;
+use crate::support::{check_all, check_staggered};
 use crate::{MACHINE, check_suite};
 
 fn check(fault: Fault, failing: &[&str]) -> Option<String> {
@@ -25,9 +27,7 @@ fn check(fault: Fault, failing: &[&str]) -> Option<String> {
 
 #[test]
 fn a_correct_client_passes_every_case() {
-    if let Some(mismatch) = check(Fault::None, &[]) {
-        panic!("{mismatch}");
-    }
+    check_all(&[Fault::None, Fault::Batches], |&fault| check(fault, &[]));
 }
 
 #[test]

@@ -68,6 +68,12 @@ impl Client {
             }
             (Some("release"), Some(ticket)) => ticket.release(),
             (Some("watch"), _) => operation.watch(|state| self.respond(command, "holders", state)),
+            (Some("once"), _) => {
+                let mut job = command.clone();
+                (job["wait_ms"], job["min_work_budget_ms"]) = (0.into(), 0.into());
+                let work = || self.respond(command, "started", json!({}));
+                Operation { command: &job, ..operation }.once(work).unwrap_or_else(|error| error)
+            }
             (Some("cancel"), ticket) => {
                 if fault != Fault::IgnoresCancellation {
                     self.cancelled.lock().expect("no panic").insert(command["of"].clone());

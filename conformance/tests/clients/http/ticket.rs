@@ -17,7 +17,7 @@ pub(super) const GRACE: Duration = Duration::from_secs(5);
 pub(super) struct Ticket {
     transport: Arc<Transport>,
     /// The body of a renewal.
-    renewal: Value,
+    pub(super) renewal: Value,
     lease: Duration,
     pub(super) token: u64,
     pub(super) slot: u64,

@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
@@ -11,6 +11,7 @@ use httparse::Status;
 use rustls::ClientConfig;
 use serde_json::Value;
 
+use super::batch::{Lane, Response};
 use super::fault::Fault;
 use crate::fault::Fault as TlsFault;
 use crate::tls;
@@ -41,6 +42,10 @@ pub(super) struct Transport {
     secret_file: Option<String>,
     tls: Option<(Arc<ClientConfig>, TlsFault)>,
     in_flight: AtomicUsize,
+    /// For each address: whether it takes batches, and the lanes of acquires and of other operations.
+    lanes: Vec<(AtomicBool, [Lane; 2])>,
+    /// The keys and a unique id of each acquire that has had no response, in call order (`HB-5`).
+    pub(super) turns: Mutex<Vec<(Value, Value)>>,
     /// Set when the shim exits, to end all threads.
     pub(super) is_stopped: AtomicBool,
 }
@@ -56,6 +61,8 @@ impl Transport {
         };
         Self {
             fault,
+            lanes: urls.clone().map(|_| (fault.batches().into(), Default::default())).collect(),
+            turns: Mutex::default(),
             addresses: urls.filter_map(|url| Some(url.split_once("://")?.1.to_owned())).collect(),
             current: AtomicUsize::new(0),
             secret: secret_file.as_deref().map_or_else(|| text(&open["secret"]), read_line),
@@ -78,33 +85,63 @@ impl Transport {
         if self.fault == Fault::ForgetsTheAddress {
             self.current.store(0, SeqCst);
         }
-        Call { transport: Arc::clone(self), route, is_interrupted, failures: 0, sent: Instant::now() }
+        Call {
+            transport: Arc::clone(self),
+            route,
+            is_interrupted,
+            is_polling: false,
+            failures: 0,
+            sent: Instant::now(),
+        }
     }
 
-    fn exchange(&self, address: &str, request: &str, until: Instant) -> Outcome {
+    fn exchange(&self, node: usize, route: &str, headers: &str, body: &Value, until: Instant) -> Response {
+        let (address, body) = (&self.addresses[node], body.to_string());
         let stream = TcpStream::connect(address).ok().and_then(|stream| match &self.tls {
             Some((config, fault)) => tls::proxy(stream, config, address, *fault),
             None => Some(stream),
         });
-        let Some(mut stream) = stream else { return Outcome::Unsent };
+        let mut stream = stream.ok_or(false)?;
         _ = stream.set_read_timeout(Some(until.saturating_duration_since(Instant::now()) + TICK));
-        _ = stream.write_all(request.as_bytes());
+        let head = format!("POST /v1/{route} HTTP/1.1\r\nHost: {address}\r\n{headers}");
+        _ = stream.write_all(format!("{head}Content-Length: {}\r\n\r\n{body}", body.len()).as_bytes());
         let (mut received, mut buffer) = (Vec::new(), [0; 4096]);
         while let Ok(len @ 1..) = stream.read(&mut buffer) {
             received.extend_from_slice(&buffer[..len]);
-            let Some((status, body)) = parse(&received) else { continue };
-            let body: Value = serde_json::from_slice(&body).unwrap_or_default();
-            let is_final = body["definite"] == true || body["code"] == "still_waiting";
-            return match (status, body["code"].as_str()) {
-                (200, _) => Outcome::Success(body),
-                (_, Some(code)) if is_final => Outcome::Error(code.to_owned(), body),
-                (400..500, None) if self.fault == Fault::TrustsProxyPages => {
-                    Outcome::Error(String::new(), body)
-                }
-                _ => Outcome::Failed,
-            };
+            if let Some((status, body)) = parse(&received) {
+                return Ok((status, serde_json::from_slice(&body).unwrap_or_default()));
+            }
         }
-        Outcome::Failed
+        Err(true)
+    }
+
+    /// Sends an operation in a batch.
+    fn batch(&self, node: usize, route: &str, headers: &str, mut body: Value, until: Instant) -> Response {
+        let (takes_batches, lanes) = &self.lanes[node];
+        body["op"] = route.into();
+        let lane = &lanes[usize::from(route != "acquire" && self.fault != Fault::OneLane)];
+        let response =
+            lane.exchange(self.fault, body, |batch| self.exchange(node, "batch", headers, batch, until))?;
+        if response.0 == 404 {
+            takes_batches.store(false, SeqCst);
+            return Err(self.fault != Fault::TrustsNotFound);
+        }
+        Ok(response)
+    }
+
+    fn outcome(&self, response: Response) -> Outcome {
+        let (status, body) = match response {
+            Ok(response) => response,
+            Err(true) => return Outcome::Failed,
+            Err(false) => return Outcome::Unsent,
+        };
+        let is_final = body["definite"] == true || body["code"] == "still_waiting";
+        match (status, body["code"].as_str()) {
+            (200, _) => Outcome::Success(body),
+            (_, Some(code)) if is_final => Outcome::Error(code.to_owned(), body),
+            (400..500, None) if self.fault == Fault::TrustsProxyPages => Outcome::Error(String::new(), body),
+            _ => Outcome::Failed,
+        }
     }
 }
 
@@ -113,6 +150,8 @@ pub(super) struct Call<F> {
     transport: Arc<Transport>,
     route: &'static str,
     is_interrupted: F,
+    /// Whether an acquire has got `still_waiting`, so that it is no longer batched.
+    is_polling: bool,
     failures: usize,
     /// The time of the latest attempt.
     pub(super) sent: Instant,
@@ -138,6 +177,7 @@ impl<F: Fn() -> bool> Call<F> {
             Outcome::Success(response) if !self.is_complete(body, &response) => Outcome::Failed,
             outcome => outcome,
         };
+        self.is_polling |= matches!(&outcome, Outcome::Error(code, _) if code == "still_waiting");
         if matches!(outcome, Outcome::Failed | Outcome::Unsent) && !self.is_interrupted() {
             if self.transport.fault != Fault::FirstAddressOnly {
                 self.transport.current.store((node + 1) % self.transport.addresses.len(), SeqCst);
@@ -150,6 +190,12 @@ impl<F: Fn() -> bool> Call<F> {
         outcome
     }
 
+    pub(super) fn next_address(&mut self) {
+        let current = &self.transport.current;
+        current.store((current.load(SeqCst) + 1) % self.transport.addresses.len(), SeqCst);
+        self.failures += 1;
+    }
+
     pub(super) fn pause(&self) {
         if self.transport.fault != Fault::NoBackoff {
             thread::sleep(Duration::from_millis(100));
@@ -157,7 +203,7 @@ impl<F: Fn() -> bool> Call<F> {
     }
 
     fn attempt(&mut self, node: usize, secret: &str, body: &Value, due: Duration) -> Outcome {
-        let (transport, route, body) = (Arc::clone(&self.transport), self.route, body.to_string());
+        let (transport, route, body) = (Arc::clone(&self.transport), self.route, body.clone());
         let fault = transport.fault;
         while fault == Fault::SmallPool && transport.in_flight.load(SeqCst) >= 64 && !self.is_interrupted() {
             thread::sleep(TICK);
@@ -166,17 +212,19 @@ impl<F: Fn() -> bool> Call<F> {
             (Fault::AnonymousCancel, "cancel") => String::new(),
             _ => format!("Authorization: Bearer {secret}\r\n"),
         };
-        let address = transport.addresses[node].clone();
-        let request = format!(
-            "POST /v1/{route} HTTP/1.1\r\nHost: {address}\r\n{authorization}Content-Length: {}\r\n\r\n{body}",
-            body.len()
-        );
+        let is_batched =
+            transport.lanes[node].0.load(SeqCst) && !self.is_polling && !matches!(route, "watch" | "advance");
+        let due = if is_batched { Duration::ZERO } else { due };
         self.sent = Instant::now();
         let until = self.sent + due + if fault == Fault::LongTimeouts { MARGIN * 10 } else { MARGIN };
         let (sender, receiver) = mpsc::channel();
         transport.in_flight.fetch_add(1, SeqCst);
         thread::spawn(move || {
-            _ = sender.send(transport.exchange(&address, &request, until));
+            let response = match is_batched {
+                true => transport.batch(node, route, &authorization, body, until),
+                false => transport.exchange(node, route, &authorization, &body, until),
+            };
+            _ = sender.send(transport.outcome(response));
             transport.in_flight.fetch_sub(1, SeqCst);
         });
         while Instant::now() < until && !self.is_interrupted() {
@@ -193,6 +241,7 @@ impl<F: Fn() -> bool> Call<F> {
             "renew" => &["waited", "valid_for"],
             "release" => &["released"],
             "cancel" => &["cancelled"],
+            "advance" => &["number", "token"],
             _ => &["holders", "waiting", "version"],
         };
         let is_own_grant = match self.transport.fault {

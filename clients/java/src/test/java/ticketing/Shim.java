@@ -70,6 +70,7 @@ final class Shim {
                         Map.of("remaining_ms", TICKETS.get(number("of")).remaining().toMillis()));
                 case "release" -> respond(name(TICKETS.get(number("of")).release().name()), Map.of());
                 case "watch" -> watch();
+                case "once" -> once();
                 case "cancel" -> {
                     THREADS.get(number("of")).interrupt();
                     respond("cancelled", Map.of());
@@ -121,6 +122,16 @@ final class Shim {
                 respond("lost", Map.of("reason", name(loss.name())));
             }
         });
+    }
+
+    private void once() throws InterruptedException {
+        var options = new OnceOptions(new LockOptions().lease(duration("lease_ms").orElseThrow()));
+        options = text("at_most_once").orElse("").equals("true") ? options.atMostOnce() : options;
+        var result = client.once(text("key").orElseThrow(), number("number"), options, ticket -> {
+            respond("started", Map.of());
+            return ticket;
+        });
+        respond(name(result.status().name()), Map.of());
     }
 
     private void watch() throws InterruptedException {
