@@ -42,6 +42,29 @@ tests:
           - exp_labels: {severity: warning, job: ticketing, instance: a}
             exp_annotations:
               summary: "Leases on a are expiring before release. Check for slow jobs or failed client hosts."
+  - interval: 1m
+    input_series:
+      - series: 'ticketing_checkpoints{job="ticketing", instance="a"}'
+        values: "75x20 76x20"
+      - series: 'ticketing_checkpoints_limit{job="ticketing", instance="a"}'
+        values: "100x41"
+      - series: 'ticketing_checkpoint_sync_failures_total{job="ticketing", instance="a"}'
+        values: "0x20 1x20"
+    alert_rule_test:
+      - eval_time: 22m
+        alertname: TicketingCheckpointsNotSaved
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ticketing, instance: a}
+            exp_annotations: {summary: "a cannot save checkpoints, so jobs fail or may repeat. Check its disk and log."}
+      - eval_time: 20m
+        alertname: TicketingCheckpointsNearlyFull
+        exp_alerts: []
+      - eval_time: 35m
+        alertname: TicketingCheckpointsNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ticketing, instance: a}
+            exp_annotations:
+              summary: "a is above 75% of --max-checkpoints, at which new jobs are refused. See `ticketing checkpoints list`."
   # Node 1 leads and loses sight of 3 from minute 3 on; it has never seen 2. From minute 20 on nobody leads.
   - interval: 1m
     input_series:

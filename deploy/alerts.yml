@@ -33,6 +33,19 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} is above 75% of its limit for {{ $labels.gate }}."
+      - alert: TicketingCheckpointsNearlyFull
+        expr: ticketing_checkpoints / ticketing_checkpoints_limit > 0.75
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is above 75% of --max-checkpoints, at which new jobs are refused. See `ticketing checkpoints list`."
+      - alert: TicketingCheckpointsNotSaved
+        expr: rate(ticketing_checkpoint_sync_failures_total[5m]) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} cannot save checkpoints, so jobs fail or may repeat. Check its disk and log."
       - alert: TicketingHoldsExpire
         expr: >
           rate(ticketing_holds_expired_total[15m])

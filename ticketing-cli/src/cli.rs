@@ -6,6 +6,7 @@ use crate::acquire::AcquireArgs;
 use crate::arguments::{PingArgs, ServeArgs};
 use crate::bench::args::BenchArgs;
 use crate::operate::args::{LocksArgs, StatusArgs, TopArgs};
+use crate::operate::checkpoints::args::CheckpointsArgs;
 use crate::operate::cluster::args::ClusterArgs;
 use crate::packaging::{CompletionsArgs, ManArgs};
 use crate::release::ReleaseArgs;
@@ -38,6 +39,7 @@ pub(crate) enum Command {
     Who(WhoArgs),
     Ping(PingArgs),
     Locks(LocksArgs),
+    Checkpoints(CheckpointsArgs),
     Status(StatusArgs),
     Top(TopArgs),
     Cluster(ClusterArgs),

@@ -98,6 +98,7 @@ fn main() -> ExitCode {
         Command::Completions(args) => packaging::completions(args, cli::command()),
         Command::Man(args) => packaging::man(args, cli::command()),
         Command::Locks(args) => operate::locks::locks(args),
+        Command::Checkpoints(args) => operate::checkpoints::checkpoints(args),
         Command::Status(args) => operate::status::status(args),
         Command::Top(args) => operate::top::top(args),
         Command::Cluster(args) => operate::cluster::cluster(args),

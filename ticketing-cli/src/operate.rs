@@ -1,6 +1,7 @@
 //! The subcommands that use the admin API (`ticketing serve --admin`).
 
 pub(crate) mod args;
+pub(crate) mod checkpoints;
 pub(crate) mod cluster;
 mod confirm;
 mod details;

@@ -6,8 +6,10 @@
 Needs Debian's packages chromium, chromium-driver and python3-selenium.
 """
 
+import json
 import os
 import re
+import shutil
 import socket
 import struct
 import subprocess
@@ -38,6 +40,7 @@ class Server:
         self.command = [program, "serve", "--listen", "127.0.0.2:0", "--admin", self.admin, "--admin-token-file", token]
         (directory / "read-token").write_text(READ_TOKEN)
         self.command += ["--admin-read-token-file", directory / "read-token"]
+        self.command += ["--state-dir", directory / "state"]
         self.start()
 
     def start(self):
@@ -147,6 +150,7 @@ def break_a_lock(page, server, waiting):
 def restart(page, server):
     server.stop()
     page.says("trouble", "Showing data from ")
+    shutil.rmtree(server.log.with_name("state"))
     server.start()
     page.until("news", lambda: not page.at("trouble").is_displayed())
     page.says("keys", "0")
@@ -236,6 +240,23 @@ def sharing(page: Page, server: Server) -> None:
     page.until("the other holders", lambda: all(name in page.at("locks").text for name in ["lenient", "third"]))
 
 
+def jobs(page: Page, server: Server) -> None:
+    page.says("checkpoints-remark", "None")
+    names = [f"job/{number:02}" for number in range(25)]
+    entries = [{"key": name, "number": 42, "time": 1796040000, "label": "<i>web-1</i>:77"} for name in names]
+    command = [server.command[0], "checkpoints", "import", "-", "--admin", server.admin]
+    export = json.dumps({"checkpoints": [{"key": "<i>new</i>", "number": 0}, *entries]})
+    subprocess.run([*command, "--admin-token-file", server.log.with_name("token")], input=export, text=True, check=True)
+    for text in ["<i>new</i> never", "job/18", "/2026", "<i>web-1</i>:77"]:
+        page.says("checkpoints", text)
+    assert not page.browser.find_elements(By.TAG_NAME, "i")
+    page.says("checkpoints-remark", "26 of at most 100,000")
+    page.at("next-jobs").click()
+    page.says("checkpoints", "job/24")
+    page.at("job-prefix").send_keys("job/0")
+    page.until("the search result", lambda: re.findall(r"job/\d+", page.at("checkpoints").text) == names[:10])
+
+
 def main():
     with tempfile.TemporaryDirectory() as directory:
         server = Server(sys.argv[1], Path(directory))
@@ -253,13 +274,14 @@ def main():
             labels(page, server)
             read_only_token(page)
             sharing(page, server)
+            jobs(page, server)
             faults = [entry for entry in page.browser.get_log("browser") if "Content Security Policy" in entry["message"]]
             assert not faults, faults
         finally:
             if page:
                 page.browser.quit()
             server.process.kill()
-    print("Web UI: sign-in, search, breaking locks, reconnecting, labels, sharing and the read-only token passed.")
+    print("Web UI: sign-in, search, breaking locks, reconnecting, labels, sharing, jobs and the read-only token passed.")
 
 
 if __name__ == "__main__":

@@ -6,12 +6,13 @@
 //! connections hold none.
 //!
 //! One further task expires leases and waits. Another persists state through a [`Record`] and reserves
-//! fencing tokens before they run out.
+//! fencing tokens before they run out. A third saves checkpoints, so that neither write waits for the other.
 
 mod accept;
 mod addresses;
 mod admin;
 mod background;
+mod checkpoints;
 mod compat;
 mod forward;
 mod handle;
@@ -36,13 +37,15 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ticketing_proto::id::Token;
 use ticketing_proto::limits::Limits;
-use ticketing_proto::lock::{DEFAULT_MAX_WATCHERS, Holds, TokenRange};
+use ticketing_proto::lock::{Checkpoints, DEFAULT_MAX_CHECKPOINTS, DEFAULT_MAX_WATCHERS, Holds, TokenRange};
 use ticketing_proto::server::{Credentials, Wire, Wires};
 use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::{NONCE_LEN, Secret};
 
 pub use addresses::{Addresses, Via};
 pub use admin::{KeyView, Labeled, Overseen, Overview, Page, Selection, inspect_labeled, list_labeled};
+#[doc(hidden)]
+pub use checkpoints::CheckpointWriter;
 pub use compat::*;
 pub use handle::ServerHandle;
 pub use leader::LeadHandle;
@@ -90,6 +93,11 @@ pub struct ServerConfig {
     pub limits: Limits,
     /// The limit on queries that wait for a key's holders to change (`WA-7`). Further ones get `busy`.
     pub max_watchers: u32,
+    /// The limit on keys that have a checkpoint (`CP-5`).
+    pub max_checkpoints: u32,
+    /// Set by [`with_checkpoints`](Self::with_checkpoints), and taken by the adapter.
+    #[doc(hidden)]
+    pub checkpoints: Option<(Checkpoints, CheckpointWriter)>,
     /// If set, all client connections require TLS (`TR-2`).
     pub tls: Option<ServerTls>,
     /// Additional listen addresses, each with its protocol. All protocols share the same locks and fencing
@@ -118,6 +126,8 @@ impl ServerConfig {
             is_base_only: false,
             limits: Limits::default(),
             max_watchers: DEFAULT_MAX_WATCHERS,
+            max_checkpoints: DEFAULT_MAX_CHECKPOINTS,
+            checkpoints: None,
             tls: None,
             listen: Vec::new(),
             wires: Wires::default(),
@@ -183,10 +193,26 @@ impl ServerConfig {
         self
     }
 
+    /// Makes a standalone server keep checkpoints, starting with `stored` (`CP-3`). Without this, it refuses
+    /// advances with `no_state_dir`.
+    ///
+    /// `save` must durably append a batch of records, which [`Checkpoints::apply`] replays after a restart. It
+    /// runs on its own thread. If it fails, the advances in the batch are indeterminate, and the server passes
+    /// their keys again in the next batch.
+    #[must_use]
+    pub fn with_checkpoints(
+        mut self,
+        stored: Checkpoints,
+        save: impl FnMut(&[u8]) -> io::Result<()> + Send + 'static,
+    ) -> Self {
+        self.checkpoints = Some((stored, CheckpointWriter::new(Box::new(save))));
+        self
+    }
+
     /// Splits the configuration for use by an adapter and generates a random seed for key hashing.
     ///
-    /// The adapter first takes `credentials` and reads `is_base_only` and `max_watchers`, and applies them to
-    /// its hub.
+    /// The adapter first takes `credentials` and reads `is_base_only`, `max_watchers` and `max_checkpoints`,
+    /// and applies them to its hub.
     ///
     /// # Errors
     /// Fails if `credentials` was not taken, or the OS random source is unavailable.
@@ -225,6 +251,7 @@ impl fmt::Debug for ServerConfig {
             .field("is_base_only", &self.is_base_only)
             .field("limits", &self.limits)
             .field("max_watchers", &self.max_watchers)
+            .field("max_checkpoints", &self.max_checkpoints)
             .field("tls", &self.tls)
             .field("listen", &self.listen)
             .field("wires", &self.wires)

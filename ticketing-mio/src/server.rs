@@ -1,5 +1,6 @@
 //! The mio server, which adds sockets and a clock to the core's [`Server`](ticketing_proto::server::Server).
 
+mod checkpoints;
 mod embedded;
 mod handle;
 mod peers;
@@ -14,7 +15,7 @@ use std::time::Instant;
 
 use mio::net::TcpListener;
 use mio::{Events, Poll, Registry, Token, Waker};
-use ticketing_host::server::{Listening, Log, Parts, Recorder};
+use ticketing_host::server::{CheckpointWriter, Listening, Log, Parts, Recorder};
 use ticketing_proto::server::{Server as Core, Wire};
 
 use handle::Shared;
@@ -37,6 +38,7 @@ pub struct Server {
     clock: Clock,
     connections: u32,
     recorder: Option<Recorder>,
+    checkpoints: Option<CheckpointWriter>,
     shared: Arc<Shared>,
 }
 
@@ -54,7 +56,8 @@ impl Server {
         let is_base_only = config.is_base_only;
         let (secret, credentials) = (config.secret.clone(), config.credentials.take());
         let invalid = |what: &dyn fmt::Display| io::Error::new(io::ErrorKind::InvalidInput, what.to_string());
-        let max_watchers = config.max_watchers;
+        let ServerConfig { max_watchers, max_checkpoints, .. } = config;
+        let (stored, checkpoints) = config.checkpoints.take().unzip();
         let Parts { core: config, listen, wires, is_overseen, mut recorder } = config.into_parts()?;
         let connections = config.limits.connections;
         let clock = Clock(Instant::now());
@@ -64,7 +67,13 @@ impl Server {
         let now = clock.now();
         core.change(now, |hub| {
             hub.set_wires(wires);
-            hub.with(now, |locks| locks.limit_watchers(max_watchers));
+            hub.with(now, |locks| {
+                locks.limit_watchers(max_watchers);
+                locks.limit_checkpoints(max_checkpoints);
+                if let Some(stored) = stored {
+                    locks.keep_checkpoints(stored);
+                }
+            });
             hub.offer_extension(!is_base_only);
             hub.set_credentials(secret, credentials);
             recorder.as_mut().map_or(Ok(()), |recorder| recorder.recall(now, hub, &Log::new()))
@@ -74,7 +83,16 @@ impl Server {
             shared.track_holders();
         }
         let shared = Arc::new(shared);
-        Ok(Self { listeners: listeners.collect(), addresses, others, clock, connections, recorder, shared })
+        Ok(Self {
+            listeners: listeners.collect(),
+            addresses,
+            others,
+            clock,
+            connections,
+            recorder,
+            checkpoints,
+            shared,
+        })
     }
 
     /// Returns the bound addresses of the text protocol, in configuration order.

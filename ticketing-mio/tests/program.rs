@@ -311,6 +311,36 @@ fn a_watcher_over_the_limit_is_refused() {
     assert_eq!(&reply, b"B\0\x08\0\0\0\0\0\0\0\x02");
 }
 
+/// `CP-3`, `CP-4`
+#[test]
+fn confirmed_checkpoint_survives_a_kill() {
+    let dir = tempfile::tempdir().expect("a directory");
+    for number in 0..3_u64 {
+        let server = Server::start(&["--no-quarantine", "--state-dir", dir.path().to_str().expect("UTF-8")]);
+        let mut peer = TcpStream::connect(&server.address).expect("connected");
+        peer.set_read_timeout(Some(Duration::from_secs(60))).expect("TCP");
+        let mut replies = BufReader::new(peer.try_clone().expect("a socket"));
+        replies.read_line(&mut String::new()).expect("the challenge");
+        peer.write_all(&[&[b'A'; 43][..], b" AV\n"].concat()).expect("written");
+        // Returns the first field after the reply's id: a token or a number.
+        let mut call = |op: u8, fields: &[&[u8]]| {
+            let body = [&[1; 8][..], &fields.concat()].concat();
+            peer.write_all(&[&[op, 0, body.len() as u8][..], &body].concat()).expect("written");
+            let mut head = [0; 3];
+            replies.read_exact(&mut head).expect("a reply");
+            let mut body = vec![0; head[2].into()];
+            replies.read_exact(&mut body).expect("a reply");
+            assert_eq!(head[0], op, "{body:?}");
+            body[8..16].to_vec()
+        };
+        let token = call(b'A', &[&[0; 4], &[7; 16], &[0, 0, 0, 250, 250], b"\0\x01\x01k"]);
+        for (sent, stored) in [(0, number), (number + 1, number + 1)] {
+            let reply = call(b'V', &[&[7; 16], &token, &sent.to_be_bytes(), &[0; 8], b"\x01k"]);
+            assert_eq!(reply, stored.to_be_bytes());
+        }
+    }
+}
+
 /// `FI-8`
 #[test]
 fn lock_is_granted_after_a_crash_only_when_the_old_lease_has_expired() {

@@ -29,6 +29,8 @@
 //! same complete snapshot to up to 16 subscribers. A slow subscriber skips events instead of building a
 //! backlog, and is disconnected after 20 s without progress. A hidden tab gives up its subscription.
 
+#[doc(hidden)]
+pub mod checkpoints;
 mod cluster;
 mod diagnostics;
 mod error;

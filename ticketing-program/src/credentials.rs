@@ -36,8 +36,9 @@ pub struct Credentials {
     pub(crate) named: Option<PathBuf>,
     /// Whether handshakes offer only the base protocol. It is here because `Settings` is exhaustive.
     pub(crate) is_base_protocol: bool,
-    /// The value of `--max-watchers`, which is here for the same reason.
+    /// The values of `--max-watchers` and `--max-checkpoints`, which are here for the same reason.
     pub(crate) max_watchers: Option<u32>,
+    pub(crate) max_checkpoints: Option<u32>,
     at_startup: Access,
     /// With `--reload-on-change`, a digest of the files from just before they were loaded at startup.
     loaded_digest: Option<u64>,

@@ -59,6 +59,8 @@ pub use secret::{
 };
 pub use settings::{Life, NodeStart, Settings, ready_line};
 pub use sources::{Source, resolve, resolve_http};
+#[doc(hidden)]
+pub use state::checkpoints::{create_checkpoints, read_checkpoints};
 pub use thread::start_thread;
 pub use ticketing_host::input;
 pub use values::{HttpAddress, switch, words};

@@ -73,6 +73,7 @@ pub(crate) struct Draft {
     pub(crate) credentials_file: Option<PathBuf>,
     pub(crate) is_base_protocol: bool,
     pub(crate) max_watchers: Option<u32>,
+    pub(crate) max_checkpoints: Option<u32>,
     pub(crate) tls_cert: Option<PathBuf>,
     pub(crate) tls_key: Option<PathBuf>,
     pub(crate) reload_on_change: bool,
@@ -191,8 +192,8 @@ pub const OPTIONS: &[ServerOption] = &[
         earlier_name: None,
         group: "State",
         summary: "Directory for persistent state",
-        help: "Directory for persistent state. It keeps fencing tokens increasing across restarts and \
-               prevents granting a lock that may still be held. Only one server can use it at a time. \
+        help: "Directory for persistent state. It keeps fencing tokens increasing across restarts, \
+               prevents granting a lock that may still be held, and stores checkpoints. Only one server can use it at a time. \
                Without it, the first token is derived from the clock and a random number: tokens are very \
                unlikely to repeat, but their order across restarts is not guaranteed",
         kind: ValueKind::Path("DIR", |draft| &mut draft.settings.state_dir),
@@ -299,6 +300,20 @@ pub const OPTIONS: &[ServerOption] = &[
         help: "Limit on watches that are waiting for a key's holders to change, across all keys",
         kind: ValueKind::Number(|draft, text| {
             draft.max_watchers = Some(limit(text)?.get());
+            Ok(())
+        }),
+        default: Some("100000"),
+    },
+    ServerOption {
+        name: "max-checkpoints",
+        earlier_name: None,
+        group: "Limits",
+        summary: "Keys with a checkpoint",
+        help: "Limit on keys that have a checkpoint, which records that a job has run. At the limit, a job with \
+               a new key is refused before it starts, and existing keys keep working. Nothing is evicted; see \
+               `ticketing checkpoints forget`. In a cluster, the leader's value applies",
+        kind: ValueKind::Number(|draft, text| {
+            draft.max_checkpoints = Some(limit(text)?.get());
             Ok(())
         }),
         default: Some("100000"),
@@ -519,7 +534,10 @@ mod tests {
             let Some(default) = option.default() else { continue };
             let mut draft = Draft::default();
             option.set(&mut draft, default.as_ref()).expect("the default is valid");
-            let Draft { mut settings, listen, max_watchers, .. } = draft;
+            let Draft { mut settings, listen, max_watchers, max_checkpoints, .. } = draft;
+            assert!(
+                max_checkpoints.is_none_or(|limit| limit == ticketing_proto::lock::DEFAULT_MAX_CHECKPOINTS)
+            );
             assert!(max_watchers.is_none_or(|limit| limit == ticketing_proto::lock::DEFAULT_MAX_WATCHERS));
             if option.name == "listen" {
                 settings.listen = listen;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use ticketing_host::server::{Earlier, ServerConfig};
 use ticketing_proto::id::Token;
 use ticketing_proto::limits::{DEFAULT_PORT, Limits, MAX_LEASE};
-use ticketing_proto::lock::{Left, TokenRange};
+use ticketing_proto::lock::{Checkpoints, Left, TokenRange};
 use ticketing_proto::server::{Wire, Wires};
 use tracing::{Level, error, info, warn};
 
@@ -18,6 +18,7 @@ use crate::credentials::{Credentials, Loaded};
 use crate::failure::{Failure, SYSTEM, output};
 use crate::first_token;
 use crate::log::{Log, LogFormat, LogHandle};
+use crate::state::checkpoints::Stored;
 use crate::state::{self, StandaloneState, StateDir, has_node_log};
 
 /// The server configuration, as produced by [`resolve`](crate::resolve).
@@ -165,7 +166,9 @@ impl Settings {
         self.check_certificate()?;
         self.check_distinct(&self.listen)?;
         match (&self.state_dir, self.first_token) {
-            (Some(path), given) => state::check(path, given),
+            (Some(path), given) => {
+                state::check(path, given).and_then(|()| Stored::read(path, given).map(drop))
+            }
             (None, None) => first_token::from_clock().map(drop),
             (None, Some(_)) => Ok(()),
         }
@@ -183,6 +186,7 @@ impl Settings {
     pub fn check_node_files(&self) -> Result<(), Failure> {
         self.check_certificate()?;
         let standalone = self.state_dir.as_deref().map_or(Ok(None), state::check_for_node)?;
+        self.stored_checkpoints()?;
         self.bootstrap_token(standalone.as_ref()).map(drop)
     }
 
@@ -254,8 +258,9 @@ impl Settings {
     /// directory is unusable.
     pub fn node_start(&self) -> Result<NodeStart, Failure> {
         let standalone = self.state_dir.as_deref().map_or(Ok(None), StandaloneState::open)?;
-        let first = self.bootstrap_token(standalone.as_ref())?;
-        if let Some(warning) = self.copy_warning() {
+        let stored = self.stored_checkpoints()?;
+        let first = self.bootstrap_token(standalone.as_ref())?.map(|first| first.max(stored.least_token));
+        if let Some(warning) = self.copy_warning().as_ref().or(stored.warning.as_ref()) {
             warn!("{warning}");
         }
         let leases = |standalone: &StandaloneState| {
@@ -265,8 +270,14 @@ impl Settings {
             first_token: first.map(token).transpose()?,
             least_token: self.first_token.map(token).transpose()?,
             earlier_leases: standalone.as_ref().map(leases),
+            checkpoints: Arc::new(stored.into_checkpoints()),
             _lock: standalone.and_then(|standalone| standalone.lock),
         })
+    }
+
+    /// Reads the checkpoints that a standalone server or an import left in the state directory.
+    fn stored_checkpoints(&self) -> Result<Stored, Failure> {
+        self.state_dir.as_deref().map_or(Ok(Stored::default()), |path| Stored::read(path, self.first_token))
     }
 
     /// Returns the first token of a new cluster, given the state of a former standalone server.
@@ -296,7 +307,8 @@ impl Settings {
             ),
         };
         Some(format!(
-            "the state directory {} is a copy, such as a restored backup; {consequence}",
+            "the state directory {} is a copy, such as a restored backup; {consequence}, and jobs that ran \
+             since then may repeat",
             path.display()
         ))
     }
@@ -318,6 +330,7 @@ impl Settings {
         config.is_base_only = self.is_base_protocol();
         config.limits = self.limits;
         config.max_watchers = self.credentials.max_watchers.unwrap_or(config.max_watchers);
+        config.max_checkpoints = self.credentials.max_checkpoints.unwrap_or(config.max_checkpoints);
         config.is_overseen = self.admin.is_some();
         config.tls = self.loaded.tls.clone();
         config.listen.clone_from(&self.listen_over);
@@ -345,8 +358,9 @@ impl Settings {
             }
             Some(path) => {
                 let mut dir = StateDir::open(path)?;
-                let first = dir.first(self.first_token)?;
-                if let Some(warning) = self.copy_warning() {
+                let stored = self.stored_checkpoints()?;
+                let first = dir.first(self.first_token)?.max(stored.least_token);
+                if let Some(warning) = self.copy_warning().as_ref().or(stored.warning.as_ref()) {
                     warn!("{warning}");
                 }
                 if dir.is_copy() && !self.no_quarantine {
@@ -363,7 +377,14 @@ impl Settings {
                 let tokens = TokenRange { next: token(first)?, last: token(last)? };
                 let dir = Arc::new(Mutex::new(dir));
                 let config = ServerConfig::new(secret, tokens).with_record(Arc::clone(&dir), earlier);
-                (if self.no_quarantine { config.without_quarantine() } else { config }, Life(Some(dir)))
+                let config = if self.no_quarantine { config.without_quarantine() } else { config };
+                match (stored.attach(config, Arc::clone(&dir)), Life(Some(dir))) {
+                    (Ok(config), life) => (config, life),
+                    (Err(error), life) => {
+                        life.not_begun();
+                        return Err(Failure::new(SYSTEM, error));
+                    }
+                }
             }
         };
         self.apply_common(&mut config);
@@ -380,6 +401,8 @@ pub struct NodeStart {
     pub least_token: Option<Token>,
     /// If a standalone server used the state directory, how long its locks may still be held.
     pub earlier_leases: Option<Duration>,
+    /// The checkpoints of that server or of an import, with which a new cluster starts (`CP-4`).
+    pub checkpoints: Arc<Checkpoints>,
     _lock: Option<File>,
 }
 

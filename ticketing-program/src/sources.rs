@@ -105,6 +105,7 @@ pub fn resolve(
     settings.credentials.named = draft.credentials_file;
     settings.credentials.is_base_protocol = draft.is_base_protocol;
     settings.credentials.max_watchers = draft.max_watchers;
+    settings.credentials.max_checkpoints = draft.max_checkpoints;
     settings.loaded = settings.credentials.load(draft.reload_on_change)?;
     settings.loaded.warnings.extend(overrides.into_iter().flatten());
     settings.check()

@@ -19,6 +19,8 @@
 //!   the last few minutes. After a clean shutdown, it is the longest remaining lease.
 //! - `file` is the inode number and, where known, the birth time of the state file itself. A mismatch shows
 //!   that the file is a copy, such as a restored backup. Releases that do not write this line ignore it.
+//! - A line `checkpoints stored` follows once the directory has the file `checkpoints` (see [`store`]). Older
+//!   releases ignore that file and drop the line.
 //! - `check` is the first 8 bytes of the SHA-256 of the preceding lines.
 //!
 //! Format 1 has only the `tokens` line, and implies the protocol's maximum lease.
@@ -46,12 +48,15 @@
 //! takes effect immediately, but its response waits until the new value is durable. Other requests do not
 //! wait. If the write fails, the server revokes the grant and responds with `busy`.
 
+pub(crate) mod checkpoints;
+mod disk;
 mod format;
+mod store;
 
 use std::fmt;
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::io::{self, Read as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -63,6 +68,7 @@ use ticketing_proto::limits::MAX_LEASE;
 use ticketing_proto::lock::{Holds, Left};
 use tracing::warn;
 
+use self::disk::{Disk, System};
 use self::format::{FileId, State};
 use crate::failure::{Failure, SYSTEM};
 use crate::first_token;
@@ -87,25 +93,6 @@ struct Found {
     /// made.
     is_copy: bool,
 }
-
-/// The I/O steps of a file replacement. Tests implement this trait to inject a fault at each step.
-trait Disk: Send {
-    fn write(&mut self, file: &mut File, bytes: &[u8]) -> io::Result<usize> {
-        file.write(bytes)
-    }
-
-    fn sync(&mut self, file: &File) -> io::Result<()> {
-        file.sync_all()
-    }
-
-    fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to)
-    }
-}
-
-struct System;
-
-impl Disk for System {}
 
 /// An open state directory, locked until this value is dropped.
 pub(crate) struct StateDir {
@@ -259,34 +246,25 @@ impl StateDir {
         Ok(())
     }
 
+    /// Persists that the directory has a checkpoint store, so that a later run notices its loss.
+    fn record_checkpoints(&mut self) -> io::Result<()> {
+        let state = self.state.unwrap_or_default();
+        if state.has_checkpoints {
+            Ok(())
+        } else {
+            self.persist(State { has_checkpoints: true, file: None, ..state })
+        }
+    }
+
     /// Writes and syncs the temporary file.
     fn write(&mut self, mode: u32, contents: impl FnOnce(FileId) -> Vec<u8>) -> io::Result<()> {
-        let path = self.path.join(TEMPORARY);
-        let write = || {
-            // A file left by a failed write would keep its permissions.
-            if path.is_file() {
-                fs::remove_file(&path)?;
-            }
-            let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(&path)?;
-            let bytes = contents(FileId::of(&file)?);
-            DiskWriter { disk: &mut *self.disk, file: &mut file }.write_all(&bytes)?;
-            self.disk.sync(&file)
-        };
-        write().map_err(|error| with_path("write", &path, &error))
+        self.disk.create(&self.path.join(TEMPORARY), mode, contents).map(drop)
     }
 
     /// Renames the temporary file to `name` and syncs the directory.
     fn rename_into_place(&mut self, name: &str) -> io::Result<()> {
-        let path = self.path.join(name);
-        self.disk
-            .rename(&self.path.join(TEMPORARY), &path)
-            .map_err(|error| with_path("replace", &path, &error))?;
-        self.disk.sync(&self.dir).map_err(|error| with_path("sync", &self.path, &error))
+        self.disk.replace(&self.dir, &self.path, TEMPORARY, name)
     }
-}
-
-fn with_path(action: &str, path: &Path, error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("cannot {action} {}: {error}", path.display()))
 }
 
 /// Reads the state file, and makes sure that what was read survives a power failure.
@@ -376,22 +354,6 @@ impl Record for StateDir {
 
     fn leases_on_record(&self) -> Duration {
         Duration::from_secs(self.leases)
-    }
-}
-
-/// Adapts [`Disk::write`] to `io::Write`.
-struct DiskWriter<'a> {
-    disk: &'a mut dyn Disk,
-    file: &'a mut File,
-}
-
-impl io::Write for DiskWriter<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.disk.write(self.file, bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
     }
 }
 

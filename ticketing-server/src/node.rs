@@ -63,6 +63,7 @@ pub(crate) async fn start(
     let mut config = setup.config(start.first_token);
     config.least_token = start.least_token;
     config.earlier_leases = start.earlier_leases;
+    config.checkpoints = Arc::clone(&start.checkpoints);
     let bound = ClusterServer::bind_node(listen.as_slice(), server_config, &client).await;
     let (server, lead) = bound.map_err(|error| system(&error))?;
     let node = runtime.spawn(Node::start(config)).await.map_err(Failure::internal)?;

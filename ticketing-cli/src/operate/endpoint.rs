@@ -24,7 +24,7 @@ use tokio::time::timeout;
 
 use crate::destination::SERVERS_VARIABLE;
 use crate::destination::file::ClientFile;
-use crate::exit::{AUTH, Failure, NO_SERVER, NOT_ACQUIRED, UNKNOWN};
+use crate::exit::{AUTH, Failure, NO_SERVER, NOT_ACQUIRED, UNKNOWN, UNSUPPORTED};
 use crate::operate::args::EndpointArgs;
 use crate::tls;
 use crate::values::List;
@@ -132,7 +132,8 @@ impl AdminClient {
             }
             StatusCode::FORBIDDEN => Failure::new(AUTH, error),
             StatusCode::NOT_FOUND | StatusCode::CONFLICT => Failure::new(NOT_ACQUIRED, error),
-            StatusCode::BAD_REQUEST => Failure::usage(error),
+            StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE => Failure::usage(error),
+            StatusCode::NOT_IMPLEMENTED => Failure::new(UNSUPPORTED, error),
             StatusCode::SERVICE_UNAVAILABLE => Failure::new(NO_SERVER, error),
             StatusCode::GATEWAY_TIMEOUT => Failure::new(UNKNOWN, error),
             _ => Failure::internal(error),

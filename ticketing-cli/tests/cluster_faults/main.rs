@@ -8,6 +8,7 @@
 
 mod balancer;
 mod capacity;
+mod checkpoints;
 mod cluster;
 mod disks;
 mod failover;

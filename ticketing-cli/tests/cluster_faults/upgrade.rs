@@ -17,7 +17,7 @@ use crate::gateways::{Gateways, credentials};
 use crate::jobs::{Holder, run_jobs};
 
 /// Restarts a node with `program`, and checks that it works first as a follower and then as the leader.
-fn switch(cluster: &mut Cluster, id: usize, program: &Path) {
+pub(crate) fn switch(cluster: &mut Cluster, id: usize, program: &Path) {
     switch_with(cluster, id, program, &[]);
 }
 
@@ -33,7 +33,7 @@ fn switch_with(cluster: &mut Cluster, id: usize, program: &Path, options: &[&str
     assert_eq!(cluster.leader(), id);
 }
 
-fn level_rises(cluster: &Cluster) -> usize {
+pub(crate) fn level_rises(cluster: &Cluster) -> usize {
     IDS.map(|id| cluster.log(id)).concat().matches("raised the cluster's feature level").count()
 }
 
@@ -90,16 +90,16 @@ fn a_741c9fa_cluster_is_upgraded_and_rolled_back_under_load() {
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
 fn renewed_jobs_survive_an_upgrade_from_b4c5df6_and_a_rollback() {
-    renewed_jobs_survive_an_upgrade_and_a_rollback("b4c5df6", true);
+    renewed_jobs_survive_an_upgrade_and_a_rollback("b4c5df6");
 }
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
 fn renewed_jobs_survive_an_upgrade_from_55d642a7_and_a_rollback() {
-    renewed_jobs_survive_an_upgrade_and_a_rollback("55d642a7", false);
+    renewed_jobs_survive_an_upgrade_and_a_rollback("55d642a7");
 }
 
-fn renewed_jobs_survive_an_upgrade_and_a_rollback(release: &str, raises_level: bool) {
+fn renewed_jobs_survive_an_upgrade_and_a_rollback(release: &str) {
     let released = released(release);
     let mut cluster = Cluster::new("election-timeout = 3");
     cluster.start_all(&released);
@@ -118,11 +118,7 @@ fn renewed_jobs_survive_an_upgrade_and_a_rollback(release: &str, raises_level: b
     for id in IDS {
         switch(&mut cluster, id, &current());
     }
-    if raises_level {
-        wait_until("the feature level rises", || level_rises(&cluster) > rises_before);
-    } else {
-        IDS.into_iter().for_each(|id| switch(&mut cluster, id, &released));
-    }
+    wait_until("the feature level rises", || level_rises(&cluster) > rises_before);
     for finish in jobs {
         finish();
     }

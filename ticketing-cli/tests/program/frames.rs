@@ -22,6 +22,10 @@ impl Frames {
         Self::selecting(address, secret, b" AF\n")
     }
 
+    pub(crate) fn checkpoints(address: SocketAddr) -> Self {
+        Self::selecting(address, "", b" AV\n")
+    }
+
     fn selecting(address: SocketAddr, secret: &str, features: &[u8]) -> Self {
         let mut peer = Peer::connect(address);
         let response = respond(&Secret::new(secret.as_bytes()), &peer.challenge());

@@ -4,6 +4,7 @@ mod backups;
 mod bench;
 mod causes;
 mod certificates;
+mod checkpoints;
 mod client_file;
 mod cluster;
 mod cluster_status;

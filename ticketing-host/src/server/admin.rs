@@ -5,7 +5,9 @@ use std::time::Duration;
 use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::label::Label;
-use ticketing_proto::lock::{HoldView, Locks, LostHold, Oversight, ReservedView, Usage, WaiterView};
+use ticketing_proto::lock::{
+    Checkpoints, HoldView, Locks, LostHold, Oversight, ReservedView, Usage, WaiterView,
+};
 use ticketing_proto::server::{Hub, NotReady, Statistics};
 use ticketing_proto::sharing::{Holder, Limit};
 use ticketing_proto::time::Instant;
@@ -100,6 +102,13 @@ pub trait Overseen: Send + Sync {
     /// Returns [`NotReady::NotServing`] if the server is not running. Its holds may already be
     /// [saved](super::ServerHandle::left), and a restart would restore them.
     fn break_hold(&self, key: KeyRef<'_>, token: Token) -> Result<bool, NotReady>;
+
+    /// Calls `act` with the lock table, under the server's mutex. Does nothing if the server is not running,
+    /// and by default.
+    #[doc(hidden)]
+    fn with_locks(&self, act: &mut dyn FnMut(Instant, &mut dyn Oversight)) {
+        let _ = act;
+    }
 
     /// Returns up to `at_most` connections after `id`, in ID order, and whether each is authenticated.
     #[must_use]
@@ -242,6 +251,10 @@ pub struct Overview {
     pub usage: Usage,
     /// The number of queries that wait for a key's holders to change.
     pub watchers: usize,
+    /// The number of checkpoints. In a cluster, only the leader counts them.
+    pub checkpoints: usize,
+    /// The limit on checkpoints.
+    pub max_checkpoints: u32,
     /// The number of connections.
     pub connections: usize,
     /// The number of connections that have not authenticated.
@@ -265,6 +278,8 @@ impl Overview {
             readiness,
             usage: hub.usage(),
             watchers: hub.locks().watchers(),
+            checkpoints: hub.locks().checkpoints().map_or(0, Checkpoints::len),
+            max_checkpoints: hub.locks().max_checkpoints(),
             connections: hub.connections(),
             unauthenticated: hub.unauthenticated(),
             oldest_wait: hub.locks().oldest_wait(now),
@@ -338,6 +353,13 @@ impl<L: Locks + Oversight + Send> Overseen for Shared<L> {
             true => Ok(hub.with(now, |locks| locks.break_hold(now, key, token))),
             false => Err(NotReady::NotServing),
         })
+    }
+
+    fn with_locks(&self, act: &mut dyn FnMut(Instant, &mut dyn Oversight)) {
+        if self.is_serving() && !self.is_poisoned() {
+            let now = self.clock.now();
+            self.call(|hub| hub.with(now, |locks| act(now, locks)));
+        }
     }
 
     fn connections_behind(&self, id: Option<ConnectionId>, at_most: usize) -> Vec<(ConnectionId, bool)> {

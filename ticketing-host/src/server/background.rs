@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use ticketing_proto::lock::Locks;
+use ticketing_proto::lock::{Locks, Table};
 
 use super::shared::Shared;
-use super::{Entry, Recorder};
+use super::{CheckpointWriter, Entry, Recorder};
 use crate::runtime::{Alarm, Runtime, Threads, sleep, yield_now};
 
 /// The delay before retrying a failed write.
@@ -51,6 +51,26 @@ pub(super) async fn run_recorder<R: Runtime>(shared: Arc<Shared>, recorder: Reco
         let recorded = put.unwrap_or_else(|error| recorder.not_attempted(entry, error));
         let now = shared.clock.now();
         if !shared.call(|hub| recorded.apply(now, hub, &shared.log)) {
+            sleep::<R>(RETRY_DELAY).await;
+        }
+    }
+}
+
+/// Saves changed checkpoints. Those that accumulate during one write share the next. Never returns.
+pub(super) async fn run_checkpoint_writer<R: Runtime>(shared: Arc<Shared>, writer: CheckpointWriter) {
+    let threads = Threads::new("ticketing-checkpoints", 1);
+    loop {
+        let now = shared.clock.now();
+        let Some(changes) = shared.call(|hub| hub.with(now, Table::take_checkpoint_changes)) else {
+            shared.checkpoints_changed.notified().await;
+            continue;
+        };
+        let writer = writer.clone();
+        let saved = threads.run(move || writer.save(&changes)).await;
+        let (now, is_durable) = (shared.clock.now(), matches!(saved, Ok(true)));
+        shared.call(|hub| hub.with(now, |locks| locks.handle_checkpoints_saved(is_durable)));
+        if saved.is_err() {
+            // No thread could be started.
             sleep::<R>(RETRY_DELAY).await;
         }
     }

@@ -28,8 +28,8 @@ pub struct Server<R: Runtime, L: Locks = Table> {
     addresses: Vec<SocketAddr>,
     others: Vec<(Wire, SocketAddr)>,
     shared: Arc<Shared<L>>,
-    /// Spawns the task that persists state, if the server has a store. Called when serving starts.
-    spawn_recorder: Option<SpawnTask<L>>,
+    /// Each spawns a task that persists state. Called when serving starts.
+    spawn_writers: Vec<SpawnTask<L>>,
 }
 
 type SpawnTask<L> = Box<dyn FnOnce(Arc<Shared<L>>) -> Task + Send>;
@@ -46,21 +46,32 @@ impl<R: Runtime> Server<R> {
     /// unavailable.
     pub async fn bind(addresses: impl ToSocketAddrs, mut config: ServerConfig) -> io::Result<Self> {
         let (credentials, is_base_only) = (config.credentials.take(), config.is_base_only);
+        let (checkpoints, max_checkpoints) = (config.checkpoints.take(), config.max_checkpoints);
         let (max_watchers, parts) = (config.max_watchers, config.into_parts()?);
         let mut recorder = parts.recorder.clone();
         let low_water = if recorder.is_some() { ServerConfig::LOW_TOKENS } else { 0 };
         let mut server = Self::listen(addresses, low_water, credentials, parts, Hub::new)?;
         server.shared.call(|hub| {
             hub.offer_extension(!is_base_only);
-            hub.with(server.shared.clock.now(), |locks| locks.limit_watchers(max_watchers));
+            hub.with(server.shared.clock.now(), |locks| {
+                locks.limit_watchers(max_watchers);
+                locks.limit_checkpoints(max_checkpoints);
+            });
         });
         if let Some(recorder) = &mut recorder {
             let Shared { clock, log, .. } = &*server.shared;
             server.shared.call(|hub| recorder.recall(clock.now(), hub, log))?;
         }
-        server.spawn_recorder = recorder.map(|recorder| -> SpawnTask<Table> {
+        server.spawn_writers.extend(recorder.map(|recorder| -> SpawnTask<Table> {
             Box::new(|shared| Task::spawn::<R>(background::run_recorder::<R>(shared, recorder)))
-        });
+        }));
+        if let Some((stored, writer)) = checkpoints {
+            server
+                .shared
+                .call(|hub| hub.with(server.shared.clock.now(), |locks| locks.keep_checkpoints(stored)));
+            let spawn = |shared| Task::spawn::<R>(background::run_checkpoint_writer::<R>(shared, writer));
+            server.spawn_writers.push(Box::new(spawn));
+        }
         Ok(server)
     }
 }
@@ -79,11 +90,12 @@ impl<R: Runtime> Server<R, Leader> {
         mut config: ServerConfig,
         address: &str,
     ) -> io::Result<(Self, LeadHandle)> {
-        let (is_base_only, max_watchers) = (config.is_base_only, config.max_watchers);
+        let ServerConfig { is_base_only, max_watchers, max_checkpoints, .. } = config;
         let server =
             Self::listen(addresses, 0, config.credentials.take(), config.into_parts()?, |now, config| {
                 let mut locks = Leader::new(now, config.table());
                 locks.limit_watchers(max_watchers);
+                locks.limit_checkpoints(max_checkpoints);
                 let mut hub = Hub::with_locks(now, config, locks)?;
                 hub.enable_reserve();
                 hub.set_address(address.into());
@@ -116,7 +128,7 @@ impl<R: Runtime, L: Locks + Oversight + Send + 'static> Server<R, L> {
             shared.track_holders();
         }
         let local = LocalListener::default();
-        Ok(Self { listeners, local, addresses, others, shared: Arc::new(shared), spawn_recorder: None })
+        Ok(Self { listeners, local, addresses, others, shared: Arc::new(shared), spawn_writers: Vec::new() })
     }
 
     /// Returns the bound addresses of the text protocol, in configuration order.
@@ -144,11 +156,11 @@ impl<R: Runtime, L: Locks + Oversight + Send + 'static> Server<R, L> {
     /// # Errors
     /// Fails, and closes all connections, if the server panics internally.
     pub async fn serve(self) -> io::Result<()> {
-        let Self { listeners, local, addresses, others, shared, spawn_recorder } = self;
+        let Self { listeners, local, addresses, others, shared, spawn_writers } = self;
         let _abort = AbortOnDrop(Arc::clone(&shared));
         shared.is_serving.store(true, Ordering::Release);
         let _timer = Task::spawn::<R>(background::run_timer::<R>(Arc::clone(&shared)));
-        let _recorder = spawn_recorder.map(|spawn| spawn(Arc::clone(&shared)));
+        let _writers: Vec<Task> = spawn_writers.into_iter().map(|spawn| spawn(Arc::clone(&shared))).collect();
         let accept =
             |(wire, listener)| Task::spawn::<R>(accept::accept::<R, L>(wire, listener, Arc::clone(&shared)));
         let local = Task::spawn::<R>(local::accept::<R, L>(local, Arc::clone(&shared)));

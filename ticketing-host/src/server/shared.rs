@@ -55,6 +55,8 @@ pub(super) struct Shared<L = Table> {
     pub(super) tokens_low: Signal,
     /// Notified when the lock backend has an entry to persist or replicate.
     pub(super) entry_ready: Signal,
+    /// Notified when a standalone server has checkpoints to save.
+    pub(super) checkpoints_changed: Signal,
     /// Wakes `serve` when a shutdown starts, the last connection closes, or the hub panics.
     pub(super) changed: Signal,
 }
@@ -84,6 +86,7 @@ impl<L: Locks> Shared<L> {
             deadline_moved: Signal::default(),
             tokens_low: Signal::default(),
             entry_ready: Signal::default(),
+            checkpoints_changed: Signal::default(),
             changed: Signal::default(),
         }
     }
@@ -215,6 +218,7 @@ impl<L: Locks> Shared<L> {
         let is_earlier = core.arm();
         let is_low = core.hub.tokens_left() < core.low_water;
         let has_entry = core.hub.locks().has_entry();
+        let has_unsaved = core.hub.locks().has_unsaved_checkpoints();
         let notices = if is_watched { core.hub.take_notices() } else { Vec::new() };
         drop(core);
         self.log.locks(notices);
@@ -227,6 +231,9 @@ impl<L: Locks> Shared<L> {
         }
         if has_entry {
             self.entry_ready.notify();
+        }
+        if has_unsaved {
+            self.checkpoints_changed.notify();
         }
         result
     }

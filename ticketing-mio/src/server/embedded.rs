@@ -16,9 +16,11 @@ use ticketing_host::server::{Log, fresh_nonce};
 use ticketing_host::socket::{self, ACCEPT_PAUSE, ACCEPTS_PER_TURN, READS_OF_OVERDUE};
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::limits::READ_BUFFER_LEN;
+use ticketing_proto::lock::Locks as _;
 use ticketing_proto::server::{CloseReason, Hub, Server as Core, ServerEvent, Wire};
 use ticketing_proto::time::Instant;
 
+use super::checkpoints::CheckpointThread;
 use super::handle::{ServerHandle, Shared};
 use super::peers::{Peer, Peers};
 use super::record::StateWriter;
@@ -61,6 +63,7 @@ pub struct EmbeddedServer {
     log: Log,
     shared: Arc<Shared>,
     state_writer: Option<StateWriter>,
+    checkpoints: Option<CheckpointThread>,
     registry: Registry,
     tokens: Range<usize>,
     /// The listeners use the first mio tokens of the range, and connections use the rest.
@@ -91,12 +94,14 @@ impl EmbeddedServer {
         tokens: Range<usize>,
         waker: Arc<Waker>,
     ) -> io::Result<Self> {
-        let Server { listeners, addresses, others, clock, recorder, shared, .. } = server;
+        let Server { listeners, addresses, others, clock, recorder, checkpoints, shared, .. } = server;
         let log = Log::new();
         log.serving(&addresses, &others);
         // This cannot fail, because a server is embedded only once.
         let _ = shared.waker.set(Arc::clone(&waker));
         let state_writer = recorder.map(|recorder| StateWriter::start(recorder, waker)).transpose()?;
+        let checkpoints =
+            checkpoints.map(|it| CheckpointThread::start(it, Arc::clone(&shared))).transpose()?;
         let mut listeners: Vec<_> =
             listeners.into_iter().map(|(wire, socket)| Listener { wire, socket, is_ready: true }).collect();
         for (listener, token) in listeners.iter_mut().zip(tokens.clone()) {
@@ -109,6 +114,7 @@ impl EmbeddedServer {
             log,
             shared,
             state_writer,
+            checkpoints,
             registry,
             first_slot: tokens.start + listeners.len(),
             tokens,
@@ -167,6 +173,9 @@ impl EmbeddedServer {
         if let Some(state_writer) = &mut self.state_writer {
             state_writer.turn(now, core, &self.log);
         }
+        if let Some(checkpoints) = &self.checkpoints {
+            checkpoints.turn(now, core);
+        }
         // Write last, so that all replies to one read go out in one write.
         self.handle_core_events(core);
         self.send_all(core);
@@ -192,7 +201,8 @@ impl EmbeddedServer {
         let core = self.shared.lock();
         let state_writer =
             self.state_writer.as_ref().and_then(|state_writer| state_writer.next_timeout(now, &core));
-        let next = [core.poll_timeout(), accept, read, state_writer].into_iter().flatten().min();
+        let save = core.hub().locks().has_unsaved_checkpoints().then_some(now);
+        let next = [core.poll_timeout(), accept, read, state_writer, save].into_iter().flatten().min();
         next.map(|at| at.saturating_since(now))
     }
 

@@ -13,6 +13,7 @@ use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::lock::{HoldView, Left, Locks as _, LostHold, Oversight, Usage, WaiterView};
 use ticketing_proto::server::{Credentials, Hub, NotReady, Server as Core, Statistics};
+use ticketing_proto::time::Instant;
 use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::Secret;
 
@@ -174,6 +175,11 @@ impl Shared {
         self.core.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Reports the result of saving a batch of checkpoints, and wakes the loop.
+    pub(super) fn handle_checkpoints_saved(&self, is_durable: bool) {
+        self.change(|hub| hub.with(self.clock.now(), |locks| locks.handle_checkpoints_saved(is_durable)));
+    }
+
     /// Applies a handle's change to the hub and wakes the loop.
     fn change<R>(&self, change: impl FnOnce(&mut Hub) -> R) -> R {
         let result = self.with_core(|core| core.change(self.clock.now(), change));
@@ -245,6 +251,13 @@ impl Overseen for Shared {
             true => Ok(hub.with(now, |locks| locks.break_hold(now, key, token))),
             false => Err(NotReady::NotServing),
         })
+    }
+
+    fn with_locks(&self, act: &mut dyn FnMut(Instant, &mut dyn Oversight)) {
+        if self.is_serving.load(Ordering::Acquire) {
+            let now = self.clock.now();
+            self.change(|hub| hub.with(now, |locks| act(now, locks)));
+        }
     }
 
     fn connections_behind(&self, id: Option<ConnectionId>, at_most: usize) -> Vec<(ConnectionId, bool)> {

@@ -16,6 +16,8 @@ const USAGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a follower retries a request that no leader has executed, which covers an election.
 const RETRY_PERIOD: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// The maximum size of a forwarded request, which must fit in one peer message of 8 MiB.
+const MAX_FORWARDED: usize = 7 << 20;
 
 /// The lock table of this server, or of its cluster's leader.
 #[derive(Clone)]
@@ -44,10 +46,15 @@ impl LockTable {
     async fn ask_once(&self, request: LockRequest) -> Result<String> {
         let Some(why) = self.local.why_elsewhere() else { return self.local.execute(request).await };
         let no_state = |why: &str| unavailable(&format!("lock state is unavailable on this node: {why}"));
-        let asked = self.node.as_ref().and_then(|node| node.ask_leader(to_json(&request).into_bytes()));
+        let encoded = to_json(&request).into_bytes();
+        if encoded.len() > MAX_FORWARDED {
+            let why = "the request is too large to forward; send it to the leader, which `ticketing cluster status` names";
+            return Err(ApiError(StatusCode::PAYLOAD_TOO_LARGE, why.to_owned()));
+        }
+        let asked = self.node.as_ref().and_then(|node| node.ask_leader(encoded));
         let reply = match asked.ok_or_else(|| no_state(&format!("{why}; query the leader")))?.await {
             Ok(reply) => serde_json::from_slice::<Reply>(&reply).map_err(|error| internal(&error))?,
-            Err(unknown @ NotDone::Unknown(_)) if matches!(request, LockRequest::Break { .. }) => {
+            Err(unknown @ NotDone::Unknown(_)) if request.is_change() => {
                 return Err(unknown.into());
             }
             Err(NotDone::Refused(why) | NotDone::Unknown(why)) => return Err(no_state(&why)),

@@ -87,8 +87,8 @@ impl Refusal {
                 "cross-origin requests are not allowed; a reverse proxy must preserve the Host header"
             }
             Self::ReadOnly => {
-                "this admin token is read-only; breaking locks and changing the cluster need the token from \
-                 the server's --admin-token-file"
+                "this admin token is read-only; changing locks, checkpoints or the cluster needs the token \
+                 from the server's --admin-token-file"
             }
             Self::Token => {
                 "missing or wrong admin token; send the token from --admin-token-file as `Authorization: \

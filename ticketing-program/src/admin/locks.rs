@@ -14,10 +14,11 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
+use super::checkpoints::{self, Forget, Import};
 use super::error::{ApiError, Result, bad_request, internal, unavailable};
 use super::labeled::{KeyDetails, LabeledLocks, ReservedKey};
 use super::scan::{self, Entry, Filter, Order};
-use super::schema::{Break, Broken, EndedHolds, Recent, Usage};
+use super::schema::{Break, Broken, EndedHolds, Recent, Usage, truncated};
 use super::view::{self, names};
 use crate::escape::EscapedKey;
 
@@ -31,8 +32,6 @@ const LISTED_HOLDS: usize = 2000;
 /// The number of queues in the web UI's summary, and the number of waiters shown for each.
 const SUMMARY_QUEUES: usize = 6;
 const SUMMARY_WAITERS: usize = 5;
-/// The maximum number of characters logged for an operator's name or reason.
-const MAX_LOGGED_CHARS: usize = 200;
 
 /// A request for the lock table. Followers send it to the leader as JSON, so keep it compatible with releases.
 #[derive(Clone, Serialize, Deserialize)]
@@ -44,6 +43,15 @@ pub(super) enum LockRequest {
     Usage,
     Queues,
     Recent,
+    Checkpoints { prefix: String, after: Option<String>, limit: usize },
+    Forget { what: Forget, operator: SocketAddr },
+    Import { what: Import, operator: SocketAddr },
+}
+
+impl LockRequest {
+    pub(super) const fn is_change(&self) -> bool {
+        matches!(self, Self::Break { .. } | Self::Forget { .. } | Self::Import { .. })
+    }
 }
 
 /// The parameters of `GET /api/locks`.
@@ -139,10 +147,24 @@ impl LockService {
             LockRequest::Break { key, what, operator } => {
                 Ok(to_json(&break_hold(server, key, what, operator)?))
             }
+            LockRequest::Checkpoints { prefix, after, limit } => {
+                Ok(to_json(&checkpoints::list(server, &prefix, after.as_deref(), limit)?))
+            }
+            LockRequest::Forget { what, operator } => {
+                Ok(to_json(&checkpoints::forget(server, what, operator).await?))
+            }
+            LockRequest::Import { what, operator } => {
+                let import = self.scan(move |server| checkpoints::import(server, what, operator));
+                let (imported, receipt) = import.await??;
+                checkpoints::durable(server, receipt).await.map(|()| to_json(&imported))
+            }
         }
     }
 
-    async fn scan(&self, scan: impl FnOnce(&dyn Overseen) -> String + Send + 'static) -> Result<String> {
+    async fn scan<T: Send + 'static>(
+        &self,
+        scan: impl FnOnce(&dyn Overseen) -> T + Send + 'static,
+    ) -> Result<T> {
         let (permit, server) = (Arc::clone(&self.scans).acquire_owned().await, Arc::clone(&self.server));
         let scanned = spawn_blocking(move || {
             let _permit = permit;
@@ -225,11 +247,6 @@ fn break_hold(server: &dyn Overseen, key: String, what: Break, peer: SocketAddr)
     // Keys contain no spaces.
     warn!(%peer, by, reason, key, token, others = format!("[{}]", others.join(" ")), "lock broken by an operator");
     Ok(Broken { key, token, others })
-}
-
-/// Shortens an operator's text for the log.
-pub(super) fn truncated(text: Option<String>) -> String {
-    text.unwrap_or_default().chars().take(MAX_LOGGED_CHARS).collect()
 }
 
 fn parse_key(key: &str) -> Result<KeyRef<'_>> {

@@ -31,6 +31,7 @@ pub(super) fn render(
     requests(&mut page, overview);
     extension(&mut page, overview);
     locks(&mut page, overview);
+    checkpoints(&mut page, overview);
     connections(&mut page, overview);
     if let Some(node) = node {
         cluster(&mut page, node);
@@ -121,6 +122,21 @@ fn locks(page: &mut Page, overview: &Overview) {
     page.gauges("ticketing_gate_limit", "Admission limit. Rejection starts at 90% of it.", "gate", limits);
     page.gauge("ticketing_last_token", "Last fencing token granted.", overview.last_token);
     page.gauge("ticketing_tokens_left", "Fencing tokens still available.", overview.tokens_left);
+}
+
+fn checkpoints(page: &mut Page, overview: &Overview) {
+    let help = "Keys that have a checkpoint. In a cluster, only the leader counts them.";
+    page.gauge("ticketing_checkpoints", help, overview.checkpoints);
+    let help = "Limit on checkpoints, at which jobs with new keys are refused.";
+    page.gauge("ticketing_checkpoints_limit", help, overview.max_checkpoints);
+    let stats = &overview.statistics;
+    page.counter("ticketing_advances_total", "Advances that read or raised a checkpoint.", stats.advances);
+    let help = "Advances that raised a checkpoint, each of which records a job.";
+    page.counter("ticketing_checkpoints_raised_total", help, stats.checkpoints_raised);
+    let help = "Advances refused because of the limit on checkpoints.";
+    page.counter("ticketing_checkpoints_refused_total", help, stats.checkpoints_refused);
+    let help = "Failed writes of a standalone server's checkpoints.";
+    page.counter("ticketing_checkpoint_sync_failures_total", help, stats.checkpoint_sync_failures);
 }
 
 fn connections(page: &mut Page, overview: &Overview) {

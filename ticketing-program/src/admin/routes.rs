@@ -25,9 +25,9 @@ use super::error::{ApiError, Result, bad_request};
 use super::exchange::Exchange;
 use super::gate::{check_host, check_page, check_token};
 use super::live::MAX_STREAMS;
-use super::locks::{Listing, LockRequest, Showing, to_json, truncated};
+use super::locks::{Listing, LockRequest, Showing, to_json};
 use super::scan::{Filter, Order};
-use super::schema::{Connection, Connections, Fault, FullStatus, LeaderFigures};
+use super::schema::{Connection, Connections, Fault, FullStatus, LeaderFigures, truncated};
 use super::view::{self, peer_of};
 use super::{State, web};
 
@@ -37,6 +37,8 @@ const DEFAULT_PAGE: usize = 100;
 const MAX_PAGE: usize = 1000;
 /// The maximum size of a request body, in bytes.
 const MAX_BODY: usize = 4096;
+/// The maximum size of an import, which is enough for 100,000 checkpoints with the longest keys and labels.
+const MAX_IMPORT: usize = 64 << 20;
 
 /// A response with either a complete body or an event stream.
 pub(super) type ApiResponse = Response<Either<Full<Bytes>, Channel<Bytes>>>;
@@ -89,9 +91,20 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
         return change_cluster(state, exchange, request).await;
     }
     if request.method() == Method::POST {
-        let key = named_key(path, "/break", query)?;
-        let what = read_json(request).await?;
-        return ask(state, LockRequest::Break { key, what, operator: exchange.peer }).await;
+        let operator = exchange.peer;
+        let change = match path {
+            "/api/checkpoints/forget" => {
+                LockRequest::Forget { what: read_json(request, MAX_BODY).await?, operator }
+            }
+            "/api/checkpoints/import" => {
+                LockRequest::Import { what: read_json(request, MAX_IMPORT).await?, operator }
+            }
+            _ => {
+                let key = named_key(path, "/break", query)?;
+                LockRequest::Break { key, what: read_json(request, MAX_BODY).await?, operator }
+            }
+        };
+        return ask(state, change).await;
     }
     if !is_read {
         return Err(ApiError(
@@ -119,6 +132,11 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
         "/api/cluster" => json(StatusCode::OK, &node(state)?.survey_with_diagnostics().await?),
         "/api/locks" => ask(state, LockRequest::List(listing(query)?)).await?,
         "/api/recent" => ask(state, LockRequest::Recent).await?,
+        "/api/checkpoints" => {
+            let [prefix, after] = ["prefix", "after"].map(|name| query.text(name).map(Cow::into_owned));
+            let (prefix, limit) = (prefix.unwrap_or_default(), query.limit()?);
+            ask(state, LockRequest::Checkpoints { prefix, after, limit }).await?
+        }
         "/api/connections" => json(StatusCode::OK, &connections(&*state.server, query)?),
         _ => ask(state, LockRequest::Show(showing(path, query)?)).await?,
     })
@@ -168,14 +186,14 @@ async fn change_cluster(
     request: Request<Incoming>,
 ) -> Result<ApiResponse> {
     let node = node(state)?;
-    let Change { change, by } = read_json(request).await?;
+    let Change { change, by } = read_json(request, MAX_BODY).await?;
     warn!(peer = %exchange.peer, by = truncated(by), %change, "cluster change requested");
     node.change(change.clone()).await?;
     Ok(json(StatusCode::OK, &change))
 }
 
 /// Reads and parses a JSON request body.
-async fn read_json<T: DeserializeOwned>(request: Request<Incoming>) -> Result<T> {
+async fn read_json<T: DeserializeOwned>(request: Request<Incoming>, limit: usize) -> Result<T> {
     // HTML forms cannot send this content type, which prevents cross-site form posts.
     let is_json = request.headers().get(CONTENT_TYPE).is_some_and(|given| {
         given.as_bytes().split(|&byte| byte == b';').next().is_some_and(|given| given == b"application/json")
@@ -184,7 +202,7 @@ async fn read_json<T: DeserializeOwned>(request: Request<Incoming>) -> Result<T>
         let why = "the Content-Type must be application/json".to_owned();
         return Err(ApiError(StatusCode::UNSUPPORTED_MEDIA_TYPE, why));
     }
-    let body = Limited::new(request.into_body(), MAX_BODY).collect().await;
+    let body = Limited::new(request.into_body(), limit).collect().await;
     let body = body.map_err(|error| ApiError(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()))?;
     serde_json::from_slice(&body.to_bytes()).map_err(|error| bad_request(&error))
 }

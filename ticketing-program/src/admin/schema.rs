@@ -284,3 +284,9 @@ pub struct Fault {
     /// The error message.
     pub error: String,
 }
+
+/// Shortens an operator's text for the log.
+pub(super) fn truncated(text: Option<String>) -> String {
+    const MAX_CHARS: usize = 200;
+    text.unwrap_or_default().chars().take(MAX_CHARS).collect()
+}

@@ -14,6 +14,7 @@ pub(super) fn file(path: &str) -> Option<(&'static str, &'static str)> {
         "/page.css" => ("text/css; charset=utf-8", include_str!("web/page.css")),
         "/page.js" => (script, include_str!("web/page.js")),
         "/locks.js" => (script, include_str!("web/locks.js")),
+        "/checkpoints.js" => (script, include_str!("web/checkpoints.js")),
         "/recent.js" => (script, include_str!("web/recent.js")),
         "/server.js" => (script, include_str!("web/server.js")),
         "/elements.js" => (script, include_str!("web/elements.js")),

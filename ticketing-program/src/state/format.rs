@@ -14,6 +14,7 @@ const CURRENT: &str = "2";
 const TOKENS: &str = "tokens up to ";
 const LEASES: &str = "leases up to ";
 const FILE: &str = "file ";
+const CHECKPOINTS: &str = "checkpoints stored";
 const CHECK: &str = "check ";
 /// The number of hexadecimal digits in the checksum.
 const CHECK_LEN: usize = 16;
@@ -27,6 +28,8 @@ pub(super) struct State {
     pub(super) leases: u64,
     /// The file that this state was first written to. Older releases do not record it.
     pub(super) file: Option<FileId>,
+    /// Whether the directory has had a checkpoint store.
+    pub(super) has_checkpoints: bool,
 }
 
 /// Distinguishes a file from its copies. Renaming it or changing its owner or mode has no effect.
@@ -67,9 +70,10 @@ impl fmt::Display for FileId {
 
 impl State {
     pub(super) fn encode(self) -> String {
-        let Self { tokens, leases, file } = self;
+        let Self { tokens, leases, file, has_checkpoints } = self;
         let file = file.map(|file| format!("{FILE}{file}\n")).unwrap_or_default();
-        let text = format!("{VERSION}{CURRENT}\n{TOKENS}{tokens}\n{LEASES}{leases} s\n{file}");
+        let checkpoints = if has_checkpoints { format!("{CHECKPOINTS}\n") } else { String::new() };
+        let text = format!("{VERSION}{CURRENT}\n{TOKENS}{tokens}\n{LEASES}{leases} s\n{file}{checkpoints}");
         let check = check_line(&text);
         text + &check
     }
@@ -83,7 +87,7 @@ impl State {
             // Format 1 does not store the lease duration, so assume the maximum.
             let tokens = number(Some(text), TOKENS, "\n");
             return tokens
-                .map(|tokens| Self { tokens, leases: MAX_LEASE.as_secs(), file: None })
+                .map(|tokens| Self { tokens, leases: MAX_LEASE.as_secs(), ..Self::default() })
                 .ok_or_else(corrupt);
         };
         match versioned.split_once('\n') {
@@ -98,8 +102,11 @@ impl State {
         let mut lines = body.lines().skip(1);
         let (tokens, leases) = (number(lines.next(), TOKENS, ""), number(lines.next(), LEASES, " s"));
         let file = lines.next().and_then(|line| FileId::parse(line.strip_prefix(FILE)?));
+        let has_checkpoints = body.lines().any(|line| line == CHECKPOINTS);
         match (tokens, leases) {
-            (Some(tokens), Some(leases)) if check == check_line(body) => Ok(Self { tokens, leases, file }),
+            (Some(tokens), Some(leases)) if check == check_line(body) => {
+                Ok(Self { tokens, leases, file, has_checkpoints })
+            }
             _ => Err(corrupt()),
         }
     }

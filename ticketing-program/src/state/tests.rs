@@ -1,3 +1,4 @@
+use std::io::Write as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -178,20 +179,29 @@ fn check_rejects_a_missing_parent_or_a_non_directory() {
 
 #[test]
 fn state_file_matches_the_documented_format() {
-    let state =
-        State { tokens: 1_867_348_242_432, leases: 30, file: Some(FileId { inode: 7, born: Some(9) }) };
+    let state = State {
+        tokens: 1_867_348_242_432,
+        leases: 30,
+        file: Some(FileId { inode: 7, born: Some(9) }),
+        ..State::default()
+    };
     let written = "ticketing state 2\ntokens up to 1867348242432\nleases up to 30 s\nfile 7 9\ncheck ";
     assert!(state.encode().starts_with(written), "{}", state.encode());
     assert_eq!(State::parse(&state.encode()), Ok(state));
-    let first_version = State { tokens: 5, leases: 250, file: None };
+    let first_version = State { tokens: 5, leases: 250, ..State::default() };
     assert_eq!(State::parse("tokens up to 5\n"), Ok(first_version), "format 1 implies the maximum lease");
     assert!(State::parse("ticketing state 3\nwhatever").expect_err("a newer format").contains("version 3"));
 }
 
 #[test]
 fn truncated_torn_or_bit_flipped_file_is_rejected() {
-    let text =
-        State { tokens: 1_867_348_242_432, leases: 30, file: Some(FileId { inode: 7, born: None }) }.encode();
+    let text = State {
+        tokens: 1_867_348_242_432,
+        leases: 30,
+        file: Some(FileId { inode: 7, born: None }),
+        has_checkpoints: true,
+    }
+    .encode();
     let refused = |bytes: &[u8]| State::parse(&String::from_utf8_lossy(bytes)).is_err();
     for at in 0..text.len() {
         assert!(refused(&text.as_bytes()[..at]), "cut at {at}");
@@ -392,7 +402,10 @@ fn a_released_state_file_with_an_identity_is_recognized_as_a_copy() {
     assert_eq!(state.earlier_leases(), secs(250));
     let released = include_str!("../../tests/fixtures/55d642a7-crash/tokens");
     let file = Some(FileId { inode: 5_490_605, born: Some(1_798_290_693_016_060_281) });
-    assert_eq!(State { tokens: 999 + (1 << 20), leases: 250, file }.encode(), released);
+    assert_eq!(
+        State { tokens: 999 + (1 << 20), leases: 250, file, has_checkpoints: false }.encode(),
+        released
+    );
 }
 
 #[test]

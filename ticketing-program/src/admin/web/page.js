@@ -4,6 +4,7 @@ import {
   count, displayName, draw, duration, fillCells, find, make,
   plural, renderList, showMessage, timeOfDay, write,
 } from "./elements.js";
+import { refreshCheckpoints } from "./checkpoints.js";
 import { isBlockedByAll, isReserved, keyButton, refreshLocks, refreshOpened, reservation } from "./locks.js";
 import { refreshRecent } from "./recent.js";
 import { ApiError, events, getJson, hasToken, useToken, whenVisible } from "./server.js";
@@ -54,11 +55,12 @@ function show(server) {
   showGates(server);
   write(find("connections"), plural(server.connections, "connection", "connections") + here);
 
-  for (const id of ["queues-section", "locks-section", "recent-section", "links"]) find(id).hidden = !knowsLocks;
+  for (const id of ["queues-section", "locks-section", "checkpoints-section", "recent-section", "links"]) find(id).hidden = !knowsLocks;
   showMessage(find("elsewhere"), knowsLocks ? null : elsewhere(node));
   showQueues(server.queues);
   if (knowsLocks) {
     refreshLocks();
+    refreshCheckpoints();
     refreshRecent();
   }
   refreshOpened();
