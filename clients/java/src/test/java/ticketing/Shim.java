@@ -71,7 +71,6 @@ final class Shim {
                 case "release" -> respond(name(TICKETS.get(number("of")).release().name()), Map.of());
                 case "watch" -> watch();
                 case "once" -> once();
-                case "once" -> once();
                 case "cancel" -> {
                     THREADS.get(number("of")).interrupt();
                     respond("cancelled", Map.of());
@@ -131,16 +130,6 @@ final class Shim {
         var result = client.once(text("key").orElseThrow(), number("number"), options, ticket -> {
             respond("started", Map.of());
             return ticket;
-        });
-        respond(name(result.status().name()), Map.of());
-    }
-
-    private void once() throws InterruptedException {
-        var options = new OnceOptions(new LockOptions().lease(duration("lease_ms").orElseThrow()));
-        options = text("at_most_once").orElse("").equals("true") ? options.atMostOnce() : options;
-        var result = client.once(text("key").orElseThrow(), number("number"), options, ticket -> {
-            respond("started", Map.of());
-            return null;
         });
         respond(name(result.status().name()), Map.of());
     }
