@@ -32,16 +32,16 @@ func (c *Client) AcquireAll(ctx context.Context, keys []string, options Options)
 		return nil, err
 	}
 	keys = slices.Clone(keys)
-	defer c.calls.add(keys)()
+	defer c.calls.remove(keys, c.calls.add(keys))
 	a := &acquisition{client: c, keys: keys, options: options}
 	ticket, err := a.run(ctx)
 	if err == nil || !a.inDoubt {
 		return ticket, err
 	}
-	done := c.settling.add(keys)
+	settling := c.settling.add(keys)
 	cancelled := make(chan error, 1)
 	go func() {
-		defer done()
+		defer c.settling.remove(keys, settling)
 		_, _, err := c.settle("cancel", newFields().text("request_id", a.id), (*reply).isCancel)
 		cancelled <- err
 	}()
@@ -113,25 +113,28 @@ func (a *acquisition) tryThenQueue(ctx context.Context, wait time.Duration) (*Ti
 
 // awaitTicket queues again if a grant expires before it arrives, as when the process is paused.
 func (a *acquisition) awaitTicket(ctx context.Context, wait time.Duration) (*Ticket, error) {
-	now := a.client.transport.now
+	now := a.client.transport.now()
 	// The cap, which is over a century, keeps sums from overflowing.
-	a.waitUntil = now() + roundUp(min(wait, never/2))
+	a.waitUntil = now + roundUp(min(wait, never/2))
 	for {
 		a.restart()
-		grant, err := a.awaitGrant(ctx)
+		grant, err := a.awaitGrant(ctx, now)
 		if err != nil {
 			return nil, err
 		}
 		ticket := newTicket(a.client, a.keys, a.id, a.options.Lease, grant)
 		isGone, err := ticket.ensureBudget(ctx, a.options.MinWorkBudget)
-		if !isGone || now() >= a.waitUntil {
+		if !isGone {
 			return ticket, err
+		}
+		if now = a.client.transport.now(); now >= a.waitUntil {
+			return nil, err
 		}
 	}
 }
 
-func (a *acquisition) awaitGrant(ctx context.Context) (*reply, error) {
-	ctx, cancel := withTimeout(ctx, max(a.waitUntil-a.client.transport.now(), 0)+settleTimeout)
+func (a *acquisition) awaitGrant(ctx context.Context, now time.Duration) (*reply, error) {
+	ctx, cancel := withTimeout(ctx, max(a.waitUntil-now, 0)+settleTimeout)
 	defer cancel()
 	for {
 		id := a.id
@@ -165,13 +168,12 @@ func (a *acquisition) awaitGrant(ctx context.Context) (*reply, error) {
 
 // build polls briefly until a node has responded, and then for at most half of the remaining wait. A frozen
 // node therefore cannot use up the wait.
-func (a *acquisition) build(isRetry bool) message {
-	t := a.client.transport
+func (a *acquisition) build(isRetry bool, now time.Duration) message {
 	m := message{fields: a.options.fields(a.keys).text("request_id", a.id), waitUntil: a.waitUntil}
-	left := min(roundUp(a.waitUntil-t.now()), MaxWait)
+	left := min(roundUp(a.waitUntil-now), MaxWait)
 	poll := min(left, time.Second)
 	if a.queued == nil {
-		m.lane, m.keys = t.acquires, a.keys
+		m.lane, m.keys = a.client.transport.acquires, a.keys
 	} else if !isRetry {
 		m.follows, poll = a.queued, min(roundUp(left/2), a.client.poll)
 	}

@@ -30,7 +30,8 @@ func (c *Client) WithLockAll(
 	if work == nil {
 		return invalid("the work must not be nil")
 	}
-	defer c.calls.add(slices.Clone(keys))()
+	keys = slices.Clone(keys)
+	defer c.calls.remove(keys, c.calls.add(keys))
 	ticket, err := c.AcquireAll(ctx, keys, options)
 	if err != nil {
 		return err

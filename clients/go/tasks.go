@@ -13,33 +13,34 @@ type task chan struct{}
 // A taskSet holds the running tasks of each key. The zero value is empty.
 type taskSet struct {
 	mutex sync.Mutex
-	byKey map[string]map[task]bool
+	byKey map[string][]task
 }
 
-// add starts a task, which runs until the returned function is called.
-func (s *taskSet) add(keys []string) (done func()) {
+// add starts a task, which runs until it is removed.
+func (s *taskSet) add(keys []string) task {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
 	if s.byKey == nil {
-		s.byKey = map[string]map[task]bool{}
+		s.byKey = map[string][]task{}
 	}
 	t := make(task)
 	for _, key := range keys {
-		if s.byKey[key] == nil {
-			s.byKey[key] = map[task]bool{}
-		}
-		s.byKey[key][t] = true
+		s.byKey[key] = append(s.byKey[key], t)
 	}
-	return func() {
-		s.mutex.Lock()
-		defer s.mutex.Unlock()
-		for _, key := range keys {
-			if delete(s.byKey[key], t); len(s.byKey[key]) == 0 {
-				delete(s.byKey, key)
-			}
+	return t
+}
+
+func (s *taskSet) remove(keys []string, t task) {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	for _, key := range keys {
+		if rest := slices.DeleteFunc(s.byKey[key], func(other task) bool { return other == t }); len(rest) > 0 {
+			s.byKey[key] = rest
+		} else {
+			delete(s.byKey, key)
 		}
-		close(t)
 	}
+	close(t)
 }
 
 // running returns the tasks of the given keys, or of all keys if none is given.
@@ -50,7 +51,7 @@ func (s *taskSet) running(keys ...string) (tasks []task) {
 		keys = slices.Collect(maps.Keys(s.byKey))
 	}
 	for _, key := range keys {
-		tasks = slices.AppendSeq(tasks, maps.Keys(s.byKey[key]))
+		tasks = append(tasks, s.byKey[key]...)
 	}
 	return tasks
 }

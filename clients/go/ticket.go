@@ -53,7 +53,7 @@ func (t *Ticket) Context() context.Context { return t.ctx }
 func (t *Ticket) Remaining() time.Duration {
 	t.mutex.Lock()
 	defer t.mutex.Unlock()
-	return t.checkValidity()
+	return t.checkValidity(t.client.transport.now())
 }
 
 // Err returns nil while the lock is held, and then [ErrReleased] or an error that matches [ErrLost].
@@ -72,7 +72,7 @@ func (t *Ticket) String() string { return fmt.Sprintf("%s (token %d)", t.keys[0]
 // If ctx ends first, the error matches ctx.Err(), and the release continues in the background. The end of
 // [Ticket.Context] does not count, so ctx may be that context or derive from it.
 func (t *Ticket) Release(ctx context.Context) error {
-	released := t.startRelease()
+	released := t.startRelease(ctx.Done() != nil)
 	await(ctx, []task{released})
 	if errors.Is(context.Cause(ctx), context.Cause(t.ctx)) {
 		<-released
@@ -85,28 +85,34 @@ func (t *Ticket) Release(ctx context.Context) error {
 	}
 }
 
-func (t *Ticket) startRelease() task {
+// startRelease ends the ticket and releases it, unless that has begun. A caller that would wait for the result
+// in any case saves a goroutine.
+func (t *Ticket) startRelease(inBackground bool) task {
 	t.mutex.Lock()
-	defer t.mutex.Unlock()
 	if t.released != nil {
+		defer t.mutex.Unlock()
 		return t.released
 	}
-	t.released = make(task)
-	t.checkValidity()
+	t.checkValidity(t.client.transport.now())
 	t.end(ErrReleased)
-	done := t.client.settling.add(t.keys)
-	go func() {
-		defer close(t.released)
-		defer done()
-		body := t.fields()
-		r, inDoubt, err := t.client.settle("release", body, (*reply).isRelease)
-		if err != nil {
-			t.releaseErr = failure(ErrIndeterminate, err)
-		} else if !*r.Released && (!inDoubt || t.knownLoss() != nil) {
-			t.releaseErr = ErrNotHeld
-		}
-	}()
+	t.released = t.client.settling.add(t.keys)
+	t.mutex.Unlock()
+	if inBackground {
+		go t.release()
+	} else {
+		t.release()
+	}
 	return t.released
+}
+
+func (t *Ticket) release() {
+	defer t.client.settling.remove(t.keys, t.released)
+	r, inDoubt, err := t.client.settle("release", t.fields(), (*reply).isRelease)
+	if err != nil {
+		t.releaseErr = failure(ErrIndeterminate, err)
+	} else if !*r.Released && (!inDoubt || t.knownLoss() != nil) {
+		t.releaseErr = ErrNotHeld
+	}
 }
 
 // lose ends the ticket, unless it has already ended.
@@ -135,7 +141,7 @@ func (t *Ticket) withLoss(err error) error {
 
 // finish releases the lock, and returns the loss if the hold had already ended.
 func (t *Ticket) finish() error {
-	<-t.startRelease()
+	<-t.startRelease(false)
 	if loss := t.knownLoss(); loss != nil || !errors.Is(t.releaseErr, ErrNotHeld) {
 		return loss
 	}
@@ -180,24 +186,25 @@ func (t *Ticket) ensureBudget(ctx context.Context, budget time.Duration) (isGone
 func (t *Ticket) start(values context.Context, maxHold time.Duration) {
 	t.mutex.Lock()
 	defer t.mutex.Unlock()
-	t.ctx, t.end = context.WithCancelCause(context.WithoutCancel(values))
-	if now := t.client.transport.now(); maxHold > 0 {
+	ctx, cancel := context.WithCancelCause(context.WithoutCancel(values))
+	now := t.client.transport.now()
+	if maxHold > 0 {
 		t.holdUntil = now + min(maxHold, never-now)
 	}
 	t.renewAt = t.validUntil - t.lease*2/3
 	t.timer = time.AfterFunc(never, func() {
 		t.mutex.Lock()
 		defer t.mutex.Unlock()
-		t.tick()
+		t.tick(t.client.transport.now())
 	})
 	stop := context.AfterFunc(t.client.open, func() { t.Remaining() })
-	context.AfterFunc(t.ctx, func() { stop(); t.timer.Stop() })
-	t.tick()
+	t.ctx, t.end = ctx, func(cause error) { cancel(cause); stop(); t.timer.Stop() }
+	t.tick(now)
 }
 
 // checkValidity returns the time left, and ends the ticket if there is none. The caller holds the mutex.
-func (t *Ticket) checkValidity() time.Duration {
-	left := min(t.validUntil, t.holdUntil) - t.client.transport.now()
+func (t *Ticket) checkValidity(now time.Duration) time.Duration {
+	left := min(t.validUntil, t.holdUntil) - now
 	switch {
 	case t.client.open.Err() != nil:
 		t.end(errLostAtClose)
@@ -213,8 +220,8 @@ func (t *Ticket) checkValidity() time.Duration {
 }
 
 // tick starts a renewal if one is due, and sets the timer. The caller holds the mutex.
-func (t *Ticket) tick() {
-	left, now := t.checkValidity(), t.client.transport.now()
+func (t *Ticket) tick(now time.Duration) {
+	left := t.checkValidity(now)
 	if left == 0 {
 		return
 	}
@@ -232,14 +239,14 @@ func (t *Ticket) renew() {
 	r, err := t.sendRenewal(t.ctx)
 	t.mutex.Lock()
 	defer t.mutex.Unlock()
-	switch {
-	case t.checkValidity() == 0 || err != nil:
+	switch now := t.client.transport.now(); {
+	case t.checkValidity(now) == 0 || err != nil:
 	case r.Code != "":
 		t.end(ErrNotHeld)
 	default:
 		t.validUntil = max(t.validUntil, r.validUntil())
-		t.renewAt = max(t.validUntil-t.lease*2/3, t.client.transport.now()+minBackoff)
-		t.tick()
+		t.renewAt = max(t.validUntil-t.lease*2/3, now+minBackoff)
+		t.tick(now)
 	}
 }
 

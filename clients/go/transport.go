@@ -28,7 +28,7 @@ const (
 type request struct {
 	operation string
 	// build returns the next copy.
-	build func(isRetry bool) message
+	build func(isRetry bool, now time.Duration) message
 	// isComplete reports whether a 200 response has the required fields.
 	isComplete func(*reply) bool
 	// isFinal reports whether a definite error ends the request.
@@ -47,7 +47,9 @@ type message struct {
 	follows   *reply        // a still_waiting, whose node keeps the place
 }
 
-func fixed(m message) func(bool) message { return func(bool) message { return m } }
+func fixed(m message) func(bool, time.Duration) message {
+	return func(bool, time.Duration) message { return m }
+}
 
 func anyCode(string) bool          { return true }
 func unlessBusy(code string) bool  { return code != "busy" }
@@ -144,7 +146,7 @@ func (t *transport) call(ctx context.Context, r request) (_ *reply, inDoubt bool
 			pending = pending[1:]
 		}
 		previous := latest
-		latest = &attempt{message: r.build(count > 1), operation: r.operation, results: results, node: node}
+		latest = &attempt{message: r.build(count > 1, now), operation: r.operation, results: results, node: node}
 		if latest.follows != nil {
 			latest.node = latest.follows.node
 		}

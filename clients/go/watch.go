@@ -96,7 +96,7 @@ type query struct {
 	wait, retryWait, timeout time.Duration
 }
 
-func (q query) build(isRetry bool) message {
+func (q query) build(isRetry bool, _ time.Duration) message {
 	if isRetry {
 		q.wait = q.retryWait
 	}
