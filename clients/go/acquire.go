@@ -67,10 +67,7 @@ type acquisition struct {
 	inDoubt      bool   // The server may have a waiter or hold for id.
 }
 
-func (a *acquisition) run(caller context.Context) (*Ticket, error) {
-	c := a.client
-	ctx, stop := c.untilClose(caller)
-	defer stop()
+func (a *acquisition) run(ctx context.Context) (*Ticket, error) {
 	var ticket *Ticket
 	var err error
 	if wait := a.options.Wait; wait < time.Second {
@@ -78,13 +75,13 @@ func (a *acquisition) run(caller context.Context) (*Ticket, error) {
 	} else {
 		ticket, err = a.awaitTicket(ctx, wait)
 	}
-	if interruption := c.interruption(caller); interruption != nil {
+	if interruption := a.client.interruption(ctx); interruption != nil {
 		err = interruption
 	}
 	if err != nil {
 		return nil, err
 	}
-	ticket.start(caller, a.options.MaxHold)
+	ticket.start(ctx, a.options.MaxHold)
 	return ticket, nil
 }
 
@@ -96,7 +93,9 @@ func (a *acquisition) tryThenQueue(ctx context.Context, wait time.Duration) (*Ti
 	ticket, refusal := a.awaitTicket(ctx, 0)
 	if errors.Is(refusal, ErrLocked) && len(settling) > 0 {
 		// The blocker may be a hold that this client had already given up.
-		await(ctx, settling)
+		open, stop := a.client.untilClose(ctx)
+		defer stop()
+		await(open, settling)
 		ticket, refusal = a.awaitTicket(ctx, 0)
 	}
 	if !errors.Is(refusal, ErrLocked) || now() >= deadline {
@@ -134,15 +133,14 @@ func (a *acquisition) awaitTicket(ctx context.Context, wait time.Duration) (*Tic
 }
 
 func (a *acquisition) awaitGrant(ctx context.Context, now time.Duration) (*reply, error) {
-	ctx, cancel := withTimeout(ctx, max(a.waitUntil-now, 0)+settleTimeout)
-	defer cancel()
+	limit := a.client.limit(max(a.waitUntil-now, 0) + settleTimeout)
 	for {
 		id := a.id
 		isGrant := func(r *reply) bool {
 			isOurs := strings.EqualFold(strings.ReplaceAll(r.RequestID, "-", ""), id)
 			return isOurs && r.Token != nil && r.hasValidity()
 		}
-		r, inDoubt, err := a.client.transport.call(ctx, request{"acquire", a.build, isGrant, anyCode})
+		r, inDoubt, err := a.client.transport.call(ctx, limit, request{"acquire", a.build, isGrant, anyCode})
 		a.inDoubt = a.inDoubt || inDoubt
 		if err != nil {
 			return nil, a.client.transport.unavailable(err)

@@ -41,9 +41,7 @@ func New(config Config) (*Client, error) {
 // Close always returns nil.
 func (c *Client) Close() error {
 	c.close()
-	ctx, cancel := withTimeout(context.Background(), settleTimeout)
-	defer cancel()
-	await(ctx, c.calls.running())
+	newLimit(settleTimeout, nil).await(c.calls.running())
 	await(context.Background(), c.settling.running())
 	c.transport.closed.Store(true)
 	c.transport.pool.closeIdle()
@@ -52,12 +50,12 @@ func (c *Client) Close() error {
 
 var errLostAtClose = fmt.Errorf("%w: %w", ErrLost, ErrClosed)
 
+// limit returns a limit that is also reached when the client closes.
+func (c *Client) limit(timeout time.Duration) *limit { return newLimit(timeout, c.open.Done()) }
+
 // untilClose returns a context that also ends when the client closes.
 func (c *Client) untilClose(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
-	if c.open.Err() != nil {
-		cancel()
-	}
 	stop := context.AfterFunc(c.open, cancel)
 	return ctx, func() { stop(); cancel() }
 }
@@ -72,10 +70,9 @@ func (c *Client) interruption(ctx context.Context) error {
 
 // settle sends a release or cancel, which no context may interrupt.
 func (c *Client) settle(operation string, body fields, isComplete func(*reply) bool) (*reply, bool, error) {
-	ctx, cancel := withTimeout(context.Background(), settleTimeout)
-	defer cancel()
+	limit := newLimit(settleTimeout, nil)
 	build := fixed(message{fields: body, timeout: responseTimeout, lane: c.transport.holds})
-	r, inDoubt, err := c.transport.call(ctx, request{operation, build, isComplete, unlessBusy})
+	r, inDoubt, err := c.transport.call(context.Background(), limit, request{operation, build, isComplete, unlessBusy})
 	if err == nil && r.Code != "" {
 		err = r.err()
 	}

@@ -231,9 +231,8 @@ func (j *job) advance(ctx context.Context, ticket *Ticket, number uint64) (inDou
 		inDoubt = true
 		return number == 0 && oldNodes >= len(t.urls)
 	}
-	limited, cancel := withTimeout(ctx, advanceTimeout)
-	defer cancel()
-	r, unanswered, err := t.call(limited, request{"advance", build, isComplete, isFinal})
+	limit := ticket.client.limit(advanceTimeout)
+	r, unanswered, err := t.call(ctx, limit, request{"advance", build, isComplete, isFinal})
 	inDoubt = inDoubt || unanswered
 	switch {
 	case err != nil:

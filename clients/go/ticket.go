@@ -168,9 +168,7 @@ func (t *Ticket) ensureBudget(ctx context.Context, budget time.Duration) (isGone
 	if t.validUntil-now() > budget {
 		return false, nil
 	}
-	ctx, cancel := withTimeout(ctx, settleTimeout)
-	defer cancel()
-	r, err := t.sendRenewal(ctx)
+	r, err := t.sendRenewal(ctx, settleTimeout)
 	if isGone = err == nil && r.Code != ""; err == nil && !isGone {
 		t.validUntil = max(t.validUntil, r.validUntil())
 	}
@@ -236,7 +234,7 @@ func (t *Ticket) tick(now time.Duration) {
 }
 
 func (t *Ticket) renew() {
-	r, err := t.sendRenewal(t.ctx)
+	r, err := t.sendRenewal(t.ctx, never)
 	t.mutex.Lock()
 	defer t.mutex.Unlock()
 	switch now := t.client.transport.now(); {
@@ -250,10 +248,11 @@ func (t *Ticket) renew() {
 	}
 }
 
-func (t *Ticket) sendRenewal(ctx context.Context) (*reply, error) {
+func (t *Ticket) sendRenewal(ctx context.Context, timeout time.Duration) (*reply, error) {
 	body := t.fields().text("request_id", *t.id).seconds("lease", t.lease)
 	build := fixed(message{fields: body, timeout: t.responseTimeout(), lane: t.client.transport.holds})
-	r, _, err := t.client.transport.call(ctx, request{"renew", build, (*reply).hasValidity, onlyNotHeld})
+	renewal := request{"renew", build, (*reply).hasValidity, onlyNotHeld}
+	r, _, err := t.client.transport.call(ctx, t.client.limit(timeout), renewal)
 	return r, err
 }
 

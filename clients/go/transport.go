@@ -114,9 +114,9 @@ func newTransport(config Config) (*transport, error) {
 
 // call repeats a request until it gets a 200, still_waiting or a final error. A copy that times out stays in
 // flight beside the next one, so neither a frozen node nor a slow cluster defeats the request. If ctx ends
-// first, call returns a 401 that it was retrying, or else the last failure. inDoubt reports whether any other
-// copy may have been executed.
-func (t *transport) call(ctx context.Context, r request) (_ *reply, inDoubt bool, _ error) {
+// or the limit is reached first, call returns a 401 that it was retrying, or else the last failure. inDoubt
+// reports whether any other copy may have been executed.
+func (t *transport) call(ctx context.Context, limit *limit, r request) (_ *reply, inDoubt bool, _ error) {
 	var latest *attempt
 	pending := make([]*attempt, 0, maxCopies)
 	// Results are received before the next copy starts, so this never blocks a flight.
@@ -140,7 +140,12 @@ func (t *transport) call(ctx context.Context, r request) (_ *reply, inDoubt bool
 	}
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
-	for count, now := 1, start; ctx.Err() == nil; count++ {
+	var dueAt time.Duration
+	setTimer := func(now, delay time.Duration) {
+		dueAt = now + delay
+		timer.Reset(min(delay, limit.untilCheck()))
+	}
+	for count, now := 1, start; ctx.Err() == nil && !limit.isReached(); count++ {
 		if len(pending) == maxCopies {
 			inDoubt = t.withdraw(pending[0]) || inDoubt
 			pending = pending[1:]
@@ -151,24 +156,29 @@ func (t *transport) call(ctx context.Context, r request) (_ *reply, inDoubt bool
 			latest.node = latest.follows.node
 		}
 		pending = append(pending, latest)
-		timer.Reset(latest.timeout)
+		setTimer(now, latest.timeout)
 		t.submit(latest, previous, now)
 		for failed, due, wasPaused := false, false, false; !due || len(results) > 0; {
 			select {
 			case <-ctx.Done():
 				return giveUp()
+			case <-limit.closing:
+				return giveUp()
 			case <-timer.C:
-				var dueAt time.Duration
-				now := t.now()
-				switch node, dueAt = t.progress(latest, now); {
+				if now = t.now(); !failed && !wasPaused {
+					node, dueAt = t.progress(latest, now)
+				}
+				switch {
+				case limit.isReached():
+					return giveUp()
+				case now < dueAt:
+					setTimer(now, dueAt-now)
 				case failed:
 					due = true
-				case now < dueAt:
-					timer.Reset(dueAt - now)
 				case now > dueAt+maxBackoff && !wasPaused:
 					// The process was paused, so a response may be waiting to be read.
 					wasPaused = true
-					timer.Reset(min(latest.timeout/4, maxBackoff))
+					setTimer(now, min(latest.timeout/4, maxBackoff))
 				default:
 					due, lastErr = true, fmt.Errorf("%s did not respond", t.urls[node])
 					t.pool.closeIdle()
@@ -190,7 +200,7 @@ func (t *transport) call(ctx context.Context, r request) (_ *reply, inDoubt bool
 				}
 				failed, node, lastErr = true, a.node, fmt.Errorf("%s: %w", t.urls[a.node], a.err)
 				if due = count < len(t.urls); !due {
-					timer.Reset(backoff/2 + rand.N(backoff/2))
+					setTimer(t.now(), backoff/2+rand.N(backoff/2))
 					backoff = min(2*backoff, maxBackoff, latest.timeout)
 				}
 			}

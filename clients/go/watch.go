@@ -107,26 +107,23 @@ func (q query) build(isRetry bool, _ time.Duration) message {
 	return message{fields: body, timeout: q.wait + responseTimeout}
 }
 
-func (c *Client) query(caller context.Context, q query) (_ *reply, timedOut bool, _ error) {
+func (c *Client) query(ctx context.Context, q query) (_ *reply, timedOut bool, _ error) {
 	if err := checkKey(q.key); err != nil {
 		return nil, false, err
 	}
-	ctx, stop := c.untilClose(caller)
-	defer stop()
-	ctx, cancel := withTimeout(ctx, q.timeout)
-	defer cancel()
-	r, _, err := c.transport.call(ctx, request{"watch", q.build, (*reply).isState, unlessBusy})
+	limit := c.limit(q.timeout)
+	r, _, err := c.transport.call(ctx, limit, request{"watch", q.build, (*reply).isState, unlessBusy})
 	switch {
 	case err == nil && r.Code == "":
 		return r, false, nil
-	case c.interruption(caller) != nil:
-		return nil, false, c.interruption(caller)
+	case c.interruption(ctx) != nil:
+		return nil, false, c.interruption(ctx)
 	case err != nil:
 		return nil, true, c.transport.unavailable(err)
 	}
 	// At the timeout, call returns a refusal of the secret that it was still retrying.
 	err = r.err()
-	return nil, ctx.Err() != nil && errors.Is(err, ErrAuth), err
+	return nil, limit.isReached() && errors.Is(err, ErrAuth), err
 }
 
 func (r *reply) state() KeyState {
