@@ -73,14 +73,14 @@ final class Once<T> {
             throws E, InterruptedException {
         Checkpoint checkpoint = read(ticket);
         if (checkpoint.number() >= number) {
-            if (period != null && checkpoint.number() > period.highestAt(options.clock.instant())) {
-                throw decide(new TicketingException.ClockAhead(key, checkpoint));
-            }
-            return new OnceResult<>(OnceResult.Status.ALREADY_DONE, number, null, checkpoint, null);
+            return alreadyDone(checkpoint);
         }
         throwIfInterrupted();
         if (options.isAtMostOnce) {
             checkpoint = claim(ticket);
+            if (checkpoint.number() != number || checkpoint.token() != ticket.token()) {
+                return alreadyDone(checkpoint);
+            }
         } else {
             throwIfLost(ticket);
         }
@@ -93,6 +93,13 @@ final class Once<T> {
         return new OnceResult<>(OnceResult.Status.RAN, number, value, checkpoint, null);
     }
 
+    private OnceResult<T> alreadyDone(Checkpoint checkpoint) {
+        if (period != null && checkpoint.number() > period.highestAt(options.clock.instant())) {
+            throw decide(new TicketingException.ClockAhead(key, checkpoint));
+        }
+        return new OnceResult<>(OnceResult.Status.ALREADY_DONE, number, null, checkpoint, null);
+    }
+
     private Checkpoint read(Ticket ticket) throws InterruptedException {
         // A server without the route may be one node of a cluster that is being upgraded.
         var untried = new AtomicInteger(session.transport.urls.size());
@@ -102,16 +109,13 @@ final class Once<T> {
         return checkpointOf(call, session.await(call, true), ticket);
     }
 
-    /** Records the number before the work, and returns only if the work may start. */
+    /** Records the number before the work, and returns only while the ticket is still valid. */
     private Checkpoint claim(Ticket ticket) throws InterruptedException {
         Call call = raise(ticket);
-        Exception cause = null;
         try {
             Checkpoint checkpoint = checkpointOf(call, session.await(call, true), ticket);
             throwIfLost(ticket);
-            if (checkpoint.number() == number && checkpoint.token() == ticket.token()) {
-                return checkpoint;
-            }
+            return checkpoint;
         } catch (InterruptedException | TicketingException e) {
             Reply reply = call.result.join();
             if (!call.inDoubt() && (reply == null || reply.code != null)) {
@@ -120,9 +124,8 @@ final class Once<T> {
             if (e instanceof InterruptedException) {
                 Thread.currentThread().interrupt();
             }
-            cause = e;
+            throw decide(new TicketingException.NotRun(key, number, e));
         }
-        throw decide(new TicketingException.NotRun(key, number, cause));
     }
 
     /** Records work that has returned. An interruption no longer stops that, and stays pending. */

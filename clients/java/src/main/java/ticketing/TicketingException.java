@@ -123,8 +123,7 @@ public abstract class TicketingException extends RuntimeException {
     public static final class NotRun extends TicketingException {
         NotRun(String key, long number, Exception cause) {
             super(printable(key) + " did not run, but number " + number + " may be recorded: "
-                    + (cause == null ? "another hold recorded it"
-                    : cause instanceof InterruptedException ? "interrupted" : cause.getMessage())
+                    + (cause instanceof InterruptedException ? "interrupted" : cause.getMessage())
                     + "; check with `ticketing checkpoints list`");
             initCause(cause);
         }

@@ -175,11 +175,7 @@ class OnceTest extends Fixture {
             assertEquals(0, runs.get());
             answer(claim, 42, token);
             confirmRelease();
-            if (token == 7) {
-                assertEquals(Optional.of(1), pending.get().value());
-            } else {
-                failure(TicketingException.NotRun.class, pending);
-            }
+            assertEquals(token == 7 ? RAN : ALREADY_DONE, pending.get().status());
         }
     }
 
