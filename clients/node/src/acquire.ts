@@ -5,8 +5,9 @@ import { type LockOptions, MAX_WAIT_MS, normalize } from "./options.js";
 import { hasValidity, type Reply, toError } from "./reply.js";
 import type { Session } from "./session.js";
 import { Ticket } from "./ticket.js";
-import { now, seconds, settledOrAborted, sleep, withSignal } from "./time.js";
+import { now, seconds, sleep } from "./time.js";
 import { SETTLE_TIMEOUT_MS } from "./transport.js";
+import { settledOrAborted, type Trigger, withSignal } from "./trigger.js";
 
 const newRequestId = () => randomBytes(16).toString("hex");
 
@@ -48,7 +49,7 @@ export class Acquisition implements Request {
         return ticket;
       });
     } catch (failure) {
-      const error = closed.aborted ? closed.reason : failure;
+      const error = closed.aborted ? (closed.reason as Error) : (failure as Error);
       const cancelFailure = this.#inDoubt ? await this.#cancel(caller) : undefined;
       caller?.throwIfAborted();
       if (cancelFailure === undefined) throw error;
@@ -84,7 +85,7 @@ export class Acquisition implements Request {
    * Serves a wait below 1 s, which the server would round up. The try runs to its response, so a short wait
    * never does worse than none.
    */
-  async #tryThenQueue(waitMs: number, signal: AbortSignal): Promise<Ticket> {
+  async #tryThenQueue(waitMs: number, signal: Trigger): Promise<Ticket> {
     const [deadline, settling] = [now() + waitMs, this.#session.settling.running(this.keys)];
     const attempt = () =>
       this.#awaitTicket(0, signal).catch((error) => {
@@ -106,7 +107,7 @@ export class Acquisition implements Request {
   }
 
   /** Queues again if a grant expires before it arrives, as when the process is paused. */
-  async #awaitTicket(waitMs: number, signal: AbortSignal): Promise<Ticket> {
+  async #awaitTicket(waitMs: number, signal: Trigger): Promise<Ticket> {
     const { keys, fields, minWorkBudgetMs: budgetMs } = this.#options;
     this.#waitUntil = now() + seconds(waitMs) * 1000;
     this.mayQueue = waitMs > 0;
@@ -131,7 +132,7 @@ export class Acquisition implements Request {
     this.lane = "acquires";
   }
 
-  async #awaitGrant(signal: AbortSignal): Promise<Reply> {
+  async #awaitGrant(signal: Trigger): Promise<Reply> {
     for (;;) {
       const { reply, inDoubt, lastFailure } = await this.#session.transport.call(this, signal);
       this.#inDoubt ||= inDoubt;
@@ -147,7 +148,7 @@ export class Acquisition implements Request {
       } else if (reply.code === "request_finished") {
         // A reply was lost, or the grant expired before the client collected it.
         this.#restart();
-        await sleep(MIN_BACKOFF_MS, signal);
+        await sleep(MIN_BACKOFF_MS, signal.signal);
       } else {
         if (["locked", "busy", "storage_failed"].includes(reply.code)) this.#inDoubt = false;
         throw toError(reply);

@@ -2,6 +2,7 @@ import type { Post } from "./connections.js";
 import type { Reply } from "./reply.js";
 import { now, startTimeout } from "./time.js";
 import type { Transport } from "./transport.js";
+import type { Trigger } from "./trigger.js";
 
 /** Counted from when a response is due. */
 export const RESPONSE_TIMEOUT_MS = 2000;
@@ -83,7 +84,7 @@ export class Call {
   /** A 401 that would be final if no rotation could be in progress. */
   refusal?: Reply;
   readonly #transport: Transport;
-  readonly #signal: AbortSignal;
+  readonly #signal: Trigger;
   readonly #resolve: (outcome: Outcome) => void;
   readonly #start = now();
   readonly #sent: [Copy, Exchange][] = [];
@@ -96,13 +97,13 @@ export class Call {
   constructor(
     transport: Transport,
     readonly request: Request,
-    signal: AbortSignal,
+    signal: Trigger,
     resolve: (outcome: Outcome) => void,
   ) {
     this.#transport = transport;
     this.#signal = signal;
     this.#resolve = resolve;
-    signal.addEventListener("abort", this.#abort);
+    signal.subscribe(this.#abort);
   }
 
   /** Builds the next copy, which has no effect until it is added to an exchange. */
@@ -135,7 +136,7 @@ export class Call {
   finish(reply?: Reply): void {
     this.isDone = true;
     this.#cancelRetry?.();
-    this.#signal.removeEventListener("abort", this.#abort);
+    this.#signal.unsubscribe(this.#abort);
     this.#transport.withdraw(this);
     for (const [copy, exchange] of this.#sent) this.#drop(copy, exchange);
     this.#resolve({ reply, lastFailure: this.#lastFailure, inDoubt: this.inDoubt });

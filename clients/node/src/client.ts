@@ -5,7 +5,8 @@ import { Job, type OnceOptions, type OncePerOptions, type OnceResult } from "./o
 import { checkOptions, type LockOptions } from "./options.js";
 import { Session } from "./session.js";
 import type { Ticket } from "./ticket.js";
-import { sleep, withSignal } from "./time.js";
+import { sleep } from "./time.js";
+import { withSignal } from "./trigger.js";
 import { holders, type KeyState, type WatchOptions, watch } from "./watch.js";
 
 /** A key, or up to 16 keys that are granted together or not at all. */
@@ -128,7 +129,7 @@ export class Client implements AsyncDisposable {
           "campaign",
           cause instanceof Error ? `${message}; the work failed: ${cause.message}` : message,
         );
-        if (!term) await withSignal([options.signal, closed], Infinity, (signal) => sleep(1000, signal));
+        if (!term) await withSignal([options.signal, closed], Infinity, ({ signal }) => sleep(1000, signal));
       }
     }
   }
@@ -162,7 +163,7 @@ export class Client implements AsyncDisposable {
 }
 
 function runScope<T>(ticket: Ticket, caller: AbortSignal | undefined, work: Work<T>): Promise<T> {
-  return withSignal([ticket.signal, caller], Infinity, async (signal) => {
+  return withSignal([ticket.ended, caller], Infinity, async ({ signal }) => {
     let result: T;
     try {
       result = await work(ticket, signal);

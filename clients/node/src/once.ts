@@ -7,8 +7,8 @@ import { checkKey, checkNumber, checkOptions, type LockOptions } from "./options
 import { Period } from "./period.js";
 import { type Reply, serializable, toError } from "./reply.js";
 import type { Ticket } from "./ticket.js";
-import { withSignal } from "./time.js";
 import type { Transport } from "./transport.js";
+import { type Trigger, withSignal } from "./trigger.js";
 
 const ADVANCE_TIMEOUT_MS = 60_000;
 
@@ -159,7 +159,7 @@ export class Job<T> {
       isFinal: (code) =>
         code === "not_found" ? ++oldServers >= this.transport.urls.length : code !== "busy",
     };
-    const call = (signal: AbortSignal) => this.transport.call(request, signal);
+    const call = (signal: Trigger) => this.transport.call(request, signal);
     const { reply, inDoubt, lastFailure } = await withSignal([signal], ADVANCE_TIMEOUT_MS, call);
     if (!reply) return [this.transport.unavailable(lastFailure), inDoubt];
     return [reply.code ? toRefusal(reply) : toCheckpoint(reply), inDoubt];

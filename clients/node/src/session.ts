@@ -1,9 +1,9 @@
-import { setMaxListeners } from "node:events";
 import { type Config, checkNames } from "./config.js";
 import { check, TicketingError } from "./errors.js";
 import { checkNumber } from "./options.js";
-import { seconds, settledOrAborted, withSignal } from "./time.js";
+import { seconds } from "./time.js";
 import { SETTLE_TIMEOUT_MS, Transport } from "./transport.js";
+import { settledOrAborted, Trigger, withSignal } from "./trigger.js";
 
 /** The running tasks of each key. */
 class Tasks {
@@ -29,8 +29,7 @@ export class Session {
   readonly transport: Transport;
   /** In seconds. */
   readonly poll: number;
-  readonly #closer = new AbortController();
-  readonly closed = this.#closer.signal;
+  readonly closed = new Trigger();
   /** Acquires and scoped calls. */
   readonly calls = new Tasks();
   /** Cancels and releases, which can outlive their callers. */
@@ -43,11 +42,10 @@ export class Session {
     check(pollMs > 0 && pollMs <= 20_000, `pollMs must be from 1 to 20000, not ${pollMs}`);
     this.poll = seconds(pollMs);
     this.transport = new Transport(config);
-    setMaxListeners(0, this.closed);
   }
 
   async close(): Promise<void> {
-    this.#closer.abort(new TicketingError("closed", "the client is closed"));
+    this.closed.abort(new TicketingError("closed", "the client is closed"));
     const calls = Promise.allSettled(this.calls.running());
     await withSignal([], SETTLE_TIMEOUT_MS, (signal) => settledOrAborted(calls, signal));
     while (this.settling.running().length > 0) await Promise.allSettled(this.settling.running());

@@ -4,17 +4,25 @@ import { MIN_BACKOFF_MS, RESPONSE_TIMEOUT_MS, type Request } from "./call.js";
 import { LockLostError, type LossReason } from "./errors.js";
 import { hasValidity, type Reply, validUntil } from "./reply.js";
 import type { Session } from "./session.js";
-import { now, withSignal } from "./time.js";
+import { now } from "./time.js";
 import { SETTLE_TIMEOUT_MS } from "./transport.js";
+import { Trigger, withSignal } from "./trigger.js";
 
 /** `not_held` means that the hold had already ended. After `unconfirmed`, the lock expires with its lease. */
 export type ReleaseResult = "released" | "not_held" | "unconfirmed";
 
+const LAZY_SIGNAL = {
+  enumerable: true,
+  get(this: Ticket) {
+    return this.ended.signal;
+  },
+};
+
 /** A held lock. It renews its lease, and keeps the process running, until it is released or lost. */
 export class Ticket implements AsyncDisposable {
-  readonly #controller = new AbortController();
+  readonly #ended = new Trigger();
   /** Aborts when the ticket is released, or with a {@link LockLostError} when it is lost. */
-  readonly signal: AbortSignal = this.#controller.signal;
+  declare readonly signal: AbortSignal;
   /** The fencing token. Pass it to the protected resource with every write. */
   readonly token: bigint;
   /** A number below the limit that no other holder of the key has. It is 0 for an exclusive lock. */
@@ -34,6 +42,7 @@ export class Ticket implements AsyncDisposable {
 
   /** @internal */
   constructor(session: Session, keys: readonly string[], id: string, lease: number, grant: Reply) {
+    Object.defineProperty(this, "signal", LAZY_SIGNAL);
     this.token = grant.token;
     this.slot = grant.slot ?? 0;
     this.#session = session;
@@ -54,17 +63,22 @@ export class Ticket implements AsyncDisposable {
     };
   }
 
+  /** @internal */
+  get ended(): Trigger {
+    return this.#ended;
+  }
+
   /** Returns how long the lock stays held without another renewal, or 0 once the ticket has ended. */
   remainingMs(): number {
     const left = Math.min(this.#validUntil, this.#holdUntil) - now();
     if (left <= 0) this.#end(this.#holdUntil <= this.#validUntil ? "max_hold" : "expired");
-    return this.signal.aborted ? 0 : left;
+    return this.ended.aborted ? 0 : left;
   }
 
   /** Throws the reason of {@link signal} if the ticket has ended, even if a blocked event loop delayed it. */
   throwIfEnded(): void {
     this.remainingMs();
-    this.signal.throwIfAborted();
+    this.ended.throwIfAborted();
   }
 
   /** Stops renewal and frees the lock, within 5 s. It never rejects, and later calls have the same result. */
@@ -78,7 +92,7 @@ export class Ticket implements AsyncDisposable {
   /** Releases the lock at the end of an `await using` block. Rejects if the lock was lost before that. */
   async [Symbol.asyncDispose](): Promise<void> {
     const result = await this.release();
-    if (this.signal.reason instanceof LockLostError) throw this.signal.reason;
+    if (this.ended.reason instanceof LockLostError) throw this.ended.reason;
     if (result === "not_held") throw new LockLostError(result);
   }
 
@@ -91,10 +105,10 @@ export class Ticket implements AsyncDisposable {
    * @internal Renews a grant that arrived with too little validity, as it can after a proxy resent the
    * request. Returns the validity, or undefined if the server no longer has the hold.
    */
-  async renewIfBelow(budgetMs: number, signal: AbortSignal): Promise<number | undefined> {
+  async renewIfBelow(budgetMs: number, signal: Trigger): Promise<number | undefined> {
     const left = this.#validUntil - now();
     if (left > budgetMs) return left;
-    const renew = (signal: AbortSignal) => this.#session.transport.call(this.#renewal, signal);
+    const renew = (signal: Trigger) => this.#session.transport.call(this.#renewal, signal);
     const { reply } = await withSignal([signal], SETTLE_TIMEOUT_MS, renew);
     if (reply?.code) return undefined;
     if (reply) this.#validUntil = Math.max(this.#validUntil, validUntil(reply));
@@ -110,7 +124,7 @@ export class Ticket implements AsyncDisposable {
   start(maxHoldMs: number): void {
     this.#holdUntil = now() + maxHoldMs;
     this.#renewAt = this.#validUntil - (this.#leaseMs * 2) / 3;
-    this.#session.closed.addEventListener("abort", this.#onClose);
+    this.#session.closed.subscribe(this.#onClose);
     this.#tick();
   }
 
@@ -118,8 +132,8 @@ export class Ticket implements AsyncDisposable {
 
   #end(loss?: LossReason): void {
     clearTimeout(this.#timer);
-    this.#session.closed.removeEventListener("abort", this.#onClose);
-    if (!this.signal.aborted) this.#controller.abort(loss && new LockLostError(loss));
+    this.#session.closed.unsubscribe(this.#onClose);
+    if (!this.ended.aborted) this.ended.abort(loss && new LockLostError(loss));
   }
 
   /** Starts a renewal if one is due, and sets the timer. */
@@ -144,8 +158,8 @@ export class Ticket implements AsyncDisposable {
   };
 
   async #renew(): Promise<void> {
-    const { reply } = await this.#session.transport.call(this.#renewal, this.signal);
-    if (!reply || this.signal.aborted) return;
+    const { reply } = await this.#session.transport.call(this.#renewal, this.ended);
+    if (!reply || this.ended.aborted) return;
     if (reply.code) return this.#end("not_held");
     this.#validUntil = Math.max(this.#validUntil, validUntil(reply));
     this.#renewAt = Math.max(this.#validUntil - (this.#leaseMs * 2) / 3, now() + MIN_BACKOFF_MS);
@@ -158,7 +172,7 @@ export class Ticket implements AsyncDisposable {
     const { reply, inDoubt } = await this.#session.transport.settle("release", body, isComplete);
     if (!reply) return "unconfirmed";
     // Another copy may have ended the hold, unless it is known to have ended before.
-    return reply.released || (inDoubt && !(this.signal.reason instanceof LockLostError))
+    return reply.released || (inDoubt && !(this.ended.reason instanceof LockLostError))
       ? "released"
       : "not_held";
   }

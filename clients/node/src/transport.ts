@@ -7,7 +7,8 @@ import { TicketingError } from "./errors.js";
 import { Lane, MAX_EXCHANGES } from "./lane.js";
 import { parseReplies, type Reply, toError } from "./reply.js";
 import { Resolver } from "./resolver.js";
-import { now, withSignal } from "./time.js";
+import { now } from "./time.js";
+import { type Trigger, withSignal } from "./trigger.js";
 
 /** For a release or cancel, an acquire after its wait, and work after `close`. */
 export const SETTLE_TIMEOUT_MS = 5000;
@@ -45,7 +46,7 @@ export class Transport {
   }
 
   /** Repeats a request until it has a reply or the signal aborts. */
-  call(request: Request, signal: AbortSignal): Promise<Outcome> {
+  call(request: Request, signal: Trigger): Promise<Outcome> {
     return new Promise((resolve) => {
       const call = new Call(this, request, signal, resolve);
       if (signal.aborted) return call.finish();

@@ -3,8 +3,9 @@ import { check } from "./errors.js";
 import { checkKey, checkOptions } from "./options.js";
 import { type Reply, serializable, toError } from "./reply.js";
 import type { Session } from "./session.js";
-import { now, seconds, withSignal } from "./time.js";
+import { now, seconds } from "./time.js";
 import { SETTLE_TIMEOUT_MS } from "./transport.js";
+import { withSignal } from "./trigger.js";
 
 const STALE_AFTER_MS = 9000;
 /** Leaves time to try two more nodes before the state is stale. */
