@@ -1,4 +1,4 @@
-import { randomBytes } from "node:crypto";
+import { randomUUID } from "node:crypto";
 import { MIN_BACKOFF_MS, RESPONSE_TIMEOUT_MS, type Request } from "./call.js";
 import { isLocked, TicketingError } from "./errors.js";
 import { type LockOptions, MAX_WAIT_MS, normalize } from "./options.js";
@@ -9,7 +9,7 @@ import { now, seconds, sleep } from "./time.js";
 import { SETTLE_TIMEOUT_MS } from "./transport.js";
 import { settledOrAborted, type Trigger, withSignal } from "./trigger.js";
 
-const newRequestId = () => randomBytes(16).toString("hex");
+const digits = (id: unknown) => String(id).replaceAll("-", "").toLowerCase();
 
 /** The state of one call to `Client.acquire`. */
 export class Acquisition implements Request {
@@ -68,13 +68,26 @@ export class Acquisition implements Request {
     // Each copy replaces the wait of the previous one, so a longer wait keeps its position.
     const wait = seconds(Math.min(this.#waitUntil - now(), MAX_WAIT_MS));
     const poll = Math.min(Math.ceil(wait / 2), this.#answered && !isRetry ? this.#session.poll : 1);
-    const varying = { request_id: this.#id, wait, poll: poll || undefined, position: this.#position };
-    return [{ ...this.#options.fields, ...varying }, poll * 1000 + RESPONSE_TIMEOUT_MS];
+    const { key, keys, lease, label, limit, shared } = this.#options.fields;
+    const [request_id, position] = [this.#id, this.#position];
+    const body = {
+      key,
+      keys,
+      lease,
+      label,
+      limit,
+      shared,
+      request_id,
+      wait,
+      poll: poll || undefined,
+      position,
+    };
+    return [body, poll * 1000 + RESPONSE_TIMEOUT_MS];
   }
 
   isComplete(reply: Reply): boolean {
-    const id = String(reply.request_id).replaceAll("-", "").toLowerCase();
-    return typeof reply.token === "bigint" && hasValidity(reply) && id === this.#id;
+    const isOurs = reply.request_id === this.#id || digits(reply.request_id) === digits(this.#id);
+    return typeof reply.token === "bigint" && hasValidity(reply) && isOurs;
   }
 
   isFinal(): boolean {
@@ -128,7 +141,7 @@ export class Acquisition implements Request {
   }
 
   #restart(): void {
-    [this.#inDoubt, this.#id, this.#position] = [false, newRequestId(), undefined];
+    [this.#inDoubt, this.#id, this.#position] = [false, randomUUID(), undefined];
     this.lane = "acquires";
   }
 

@@ -97,7 +97,7 @@ export function isLocked(error: unknown): error is TicketingError {
   return error instanceof TicketingError && error.code === "locked";
 }
 
-/** @internal */
-export function check(condition: unknown, message: string): asserts condition {
-  if (!condition) throw new TicketingError("invalid", message);
+/** @internal A function defers the formatting of the message. */
+export function check(condition: unknown, message: string | (() => string)): asserts condition {
+  if (!condition) throw new TicketingError("invalid", typeof message === "string" ? message : message());
 }

@@ -24,6 +24,8 @@ export interface LockOptions {
   signal?: AbortSignal;
 }
 
+const NAMES = new Set("waitMs leaseMs minWorkBudgetMs maxHoldMs label limit shared signal".split(" "));
+
 function isText(value: unknown): value is string {
   return typeof value === "string" && Buffer.byteLength(value) <= 128 && !/\p{Surrogate}/u.test(value);
 }
@@ -35,12 +37,12 @@ function isWithin(value: number, min: number, max: number): boolean {
 /** @internal */
 export function checkKey(key: unknown): void {
   const isValid = isText(key) && /^[^ \r\n]+$/.test(key);
-  check(isValid, `key "${String(key)}" must be 1 to 128 bytes of UTF-8 without space, CR or LF`);
+  check(isValid, () => `key "${String(key)}" must be 1 to 128 bytes of UTF-8 without space, CR or LF`);
 }
 
 /** @internal */
 export function checkNumber(name: string, value: unknown): void {
-  check(typeof value === "number", `${name} must be a number, but its type is ${typeof value}`);
+  check(typeof value === "number", () => `${name} must be a number, but its type is ${typeof value}`);
 }
 
 /** @internal Checks what the options of all operations have in common. */
@@ -58,34 +60,37 @@ export function normalize(key: string | readonly string[], options: LockOptions)
   checkOptions(options);
   const keys: string[] = Array.isArray(key) ? [...key] : [key];
   const { waitMs = 0, leaseMs = 30_000, minWorkBudgetMs = 0, maxHoldMs = Infinity } = options;
-  const { label = "", limit = 1, shared = false, signal, ...rest } = options;
-  for (const name of Object.keys(rest)) {
-    check(["waitMs", "leaseMs", "minWorkBudgetMs", "maxHoldMs"].includes(name), `unknown option ${name}`);
-  }
-  for (const [name, value] of Object.entries({ waitMs, leaseMs, minWorkBudgetMs, maxHoldMs, limit })) {
-    checkNumber(name, value);
-  }
+  const { label = "", limit = 1, shared = false, signal } = options;
+  for (const name of Object.keys(options)) check(NAMES.has(name), () => `unknown option ${name}`);
+  checkNumber("waitMs", waitMs);
+  checkNumber("leaseMs", leaseMs);
+  checkNumber("minWorkBudgetMs", minWorkBudgetMs);
+  checkNumber("maxHoldMs", maxHoldMs);
+  checkNumber("limit", limit);
   const lease = Math.ceil(leaseMs / 1000);
-  check(isWithin(keys.length, 1, 16), `a lock needs 1 to 16 keys, not ${keys.length}`);
+  check(isWithin(keys.length, 1, 16), () => `a lock needs 1 to 16 keys, not ${keys.length}`);
   keys.forEach(checkKey);
   check(
     isWithin(waitMs, 0, MAX_WAIT_MS) || waitMs === Infinity,
-    `waitMs must be from 0 to ${MAX_WAIT_MS} or Infinity, not ${waitMs}`,
+    () => `waitMs must be from 0 to ${MAX_WAIT_MS} or Infinity, not ${waitMs}`,
   );
-  check(isWithin(leaseMs, 1000, 250_000), `leaseMs must be from 1000 to 250000, not ${leaseMs}`);
+  check(isWithin(leaseMs, 1000, 250_000), () => `leaseMs must be from 1000 to 250000, not ${leaseMs}`);
   // The server deducts 0.2% for clock drift.
   const usableMs = lease * 998 - TIMER_MARGIN_MS;
   check(
     minWorkBudgetMs >= 0 && minWorkBudgetMs < usableMs,
-    `this lease needs a minWorkBudgetMs from 0 to below ${usableMs}, not ${minWorkBudgetMs}`,
+    () => `this lease needs a minWorkBudgetMs from 0 to below ${usableMs}, not ${minWorkBudgetMs}`,
   );
   const minHoldMs = Math.max(minWorkBudgetMs, 1);
   check(
     isWithin(maxHoldMs, minHoldMs, Infinity),
-    `maxHoldMs must be at least ${minHoldMs}, not ${maxHoldMs}`,
+    () => `maxHoldMs must be at least ${minHoldMs}, not ${maxHoldMs}`,
   );
   check(isText(label), "the label must be at most 128 bytes of UTF-8");
-  check(Number.isInteger(limit) && isWithin(limit, 1, 65_535), `limit must be from 1 to 65535, not ${limit}`);
+  check(
+    Number.isInteger(limit) && isWithin(limit, 1, 65_535),
+    () => `limit must be from 1 to 65535, not ${limit}`,
+  );
   check(typeof shared === "boolean", "shared must be a boolean");
   check(!shared || options.limit === undefined, "set either limit or shared, not both");
   check(
@@ -94,7 +99,8 @@ export function normalize(key: string | readonly string[], options: LockOptions)
   );
   /** The part of an acquire that is the same in every copy. */
   const fields = {
-    ...(keys.length === 1 ? { key: keys[0] } : { keys }),
+    key: keys.length === 1 ? keys[0] : undefined,
+    keys: keys.length === 1 ? undefined : keys,
     lease,
     label: label || undefined,
     limit: limit > 1 ? limit : undefined,

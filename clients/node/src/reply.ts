@@ -29,16 +29,29 @@ export interface Reply {
 
 /** Parses a response body, keeping tokens exact. Returns undefined if it is malformed. */
 function parse(text: string) {
-  // A quote inside a JSON string is escaped, so this matches only field names.
-  const quoted = text.replace(/([{,]\s*"token"\s*:\s*)(\d+)/g, '$1"$2"');
+  // A quote inside a JSON string is escaped, so this matches only field names. Smaller tokens are below 2^53.
+  const quoted = text.replace(/([{,]\s*"token"\s*:\s*)(\d{17,}|9\d{15})/g, '$1"$2"');
   try {
-    return JSON.parse(quoted, (name, value) => {
-      if (value === null) return undefined;
-      return name === "token" && /^\d+$/.test(value) ? BigInt(value) : value;
-    });
+    const body = JSON.parse(quoted);
+    revive(body);
+    return body;
   } catch {
     return undefined;
   }
+}
+
+/** Removes nulls, and converts tokens. `JSON.parse` is several times slower with a reviver. */
+function revive(object: Record<string, unknown>): void {
+  for (const name of Object.keys(object)) {
+    const value = object[name];
+    if (value === null) delete object[name];
+    else if (typeof value === "object") revive(value as typeof object);
+    else if (name === "token" && isToken(value)) object[name] = BigInt(value);
+  }
+}
+
+function isToken(value: unknown): value is string | number {
+  return typeof value === "string" ? /^\d+$/.test(value) : Number.isSafeInteger(value) && Number(value) >= 0;
 }
 
 const isProblem = (body?: Reply) => typeof body?.code === "string" && body.code !== "";
@@ -55,7 +68,11 @@ export function parseReplies(
   if (status >= 400 && isProblem(body)) return Array(count).fill({ ...body, status, sent });
   const results = isBatch ? body?.results : [body];
   if (status !== 200 || !Array.isArray(results) || results.length !== count) return [];
-  return results.map((it) => (!it?.code || (isBatch && isProblem(it)) ? { ...it, sent } : undefined));
+  return results.map((result) => {
+    if (typeof result !== "object" || (result.code && !(isBatch && isProblem(result)))) return undefined;
+    result.sent = sent;
+    return result;
+  });
 }
 
 export function hasValidity(reply: Reply): boolean {

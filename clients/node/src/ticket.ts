@@ -31,7 +31,6 @@ export class Ticket implements AsyncDisposable {
   readonly #keys: readonly string[];
   readonly #id: string;
   readonly #leaseMs: number;
-  readonly #renewal: Request;
   #validUntil: number;
   #holdUntil = Infinity;
   #renewAt = Infinity;
@@ -50,17 +49,6 @@ export class Ticket implements AsyncDisposable {
     this.#id = id;
     this.#leaseMs = lease * 1000;
     this.#validUntil = validUntil(grant);
-    const body = { ...this.credentials(), lease };
-    this.#renewal = {
-      operation: "renew",
-      lane: "holds",
-      build: () => {
-        this.#renewableUntil = now() + this.#leaseMs;
-        return [body, Math.min(RESPONSE_TIMEOUT_MS, this.#leaseMs / 6)];
-      },
-      isComplete: hasValidity,
-      isFinal: (code) => code === "not_held",
-    };
   }
 
   /** @internal */
@@ -108,7 +96,7 @@ export class Ticket implements AsyncDisposable {
   async renewIfBelow(budgetMs: number, signal: Trigger): Promise<number | undefined> {
     const left = this.#validUntil - now();
     if (left > budgetMs) return left;
-    const renew = (signal: Trigger) => this.#session.transport.call(this.#renewal, signal);
+    const renew = (signal: Trigger) => this.#session.transport.call(this.#renewal(), signal);
     const { reply } = await withSignal([signal], SETTLE_TIMEOUT_MS, renew);
     if (reply?.code) return undefined;
     if (reply) this.#validUntil = Math.max(this.#validUntil, validUntil(reply));
@@ -157,8 +145,22 @@ export class Ticket implements AsyncDisposable {
     else this.#tick();
   };
 
+  #renewal(): Request {
+    const body = { ...this.credentials(), lease: this.#leaseMs / 1000 };
+    return {
+      operation: "renew",
+      lane: "holds",
+      build: () => {
+        this.#renewableUntil = now() + this.#leaseMs;
+        return [body, Math.min(RESPONSE_TIMEOUT_MS, this.#leaseMs / 6)];
+      },
+      isComplete: hasValidity,
+      isFinal: (code) => code === "not_held",
+    };
+  }
+
   async #renew(): Promise<void> {
-    const { reply } = await this.#session.transport.call(this.#renewal, this.ended);
+    const { reply } = await this.#session.transport.call(this.#renewal(), this.ended);
     if (!reply || this.ended.aborted) return;
     if (reply.code) return this.#end("not_held");
     this.#validUntil = Math.max(this.#validUntil, validUntil(reply));
