@@ -176,7 +176,7 @@ export class Acquisition implements Request {
   async #cancel(caller?: AbortSignal): Promise<string | undefined> {
     const { transport, settling } = this.#session;
     const isComplete = (reply: Reply) => typeof reply.cancelled === "string";
-    const sent = settling.add(this.keys, transport.settle("cancel", { request_id: this.#id }, isComplete));
+    const sent = settling.add(transport.settle("cancel", { request_id: this.#id }, isComplete), this.keys);
     if (caller) await settledOrAborted(sent, caller);
     if (caller?.aborted) return undefined;
     const { reply, lastFailure } = await sent;

@@ -1,4 +1,5 @@
 import type { Post } from "./connections.js";
+import type { Link } from "./list.js";
 import type { Reply } from "./reply.js";
 import { now, startTimeout } from "./time.js";
 import type { Transport } from "./transport.js";
@@ -78,13 +79,15 @@ export class Call {
   node?: number;
   /** The next copy is waiting in a lane. */
   isDue = false;
+  /** The call's entry in its lane, if it has one. */
+  link?: Link<Call>;
   isDone = false;
   /** A copy that is no longer in `#sent` may have been executed. */
   inDoubt = false;
   /** A 401 that would be final if no rotation could be in progress. */
   refusal?: Reply;
   readonly #transport: Transport;
-  readonly #signal: Trigger;
+  readonly #unsubscribe: () => void;
   readonly #resolve: (outcome: Outcome) => void;
   readonly #start = now();
   readonly #sent: [Copy, Exchange][] = [];
@@ -101,9 +104,8 @@ export class Call {
     resolve: (outcome: Outcome) => void,
   ) {
     this.#transport = transport;
-    this.#signal = signal;
     this.#resolve = resolve;
-    signal.subscribe(this.#abort);
+    this.#unsubscribe = signal.subscribe(() => this.finish(this.refusal));
   }
 
   /** Builds the next copy, which has no effect until it is added to an exchange. */
@@ -136,13 +138,11 @@ export class Call {
   finish(reply?: Reply): void {
     this.isDone = true;
     this.#cancelRetry?.();
-    this.#signal.unsubscribe(this.#abort);
+    this.#unsubscribe();
     this.#transport.withdraw(this);
     for (const [copy, exchange] of this.#sent) this.#drop(copy, exchange);
     this.#resolve({ reply, lastFailure: this.#lastFailure, inDoubt: this.inDoubt });
   }
-
-  readonly #abort = () => this.finish(this.refusal);
 
   #drop(copy: Copy, exchange: Exchange): void {
     if (exchange.post?.isConnected && !copy.isDecided) this.inDoubt = true;

@@ -30,8 +30,7 @@ export class Client implements AsyncDisposable {
    * aborts, it rejects with the signal's reason and withdraws the request in the background.
    */
   async acquire(key: Keys, options: LockOptions = {}): Promise<Ticket> {
-    const acquisition = new Acquisition(this.#session, key, options);
-    return this.#session.calls.add(acquisition.keys, acquisition.run());
+    return this.#session.calls.add(new Acquisition(this.#session, key, options).run());
   }
 
   /** Makes one attempt, and returns undefined if the lock is held. */
@@ -62,10 +61,7 @@ export class Client implements AsyncDisposable {
     const [options = {}, work] = rest.length === 1 ? [{}, rest[0]] : rest;
     check(typeof work === "function", "the last argument of withLock must be a function");
     const acquiring = this.acquire(key, options);
-    return this.#session.calls.add(
-      [key].flat(),
-      acquiring.then((ticket) => runScope(ticket, options.signal, work)),
-    );
+    return this.#session.calls.add(acquiring.then((ticket) => runScope(ticket, options.signal, work)));
   }
 
   /**

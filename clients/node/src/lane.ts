@@ -1,4 +1,5 @@
 import { type Call, Exchange } from "./call.js";
+import { List } from "./list.js";
 import { startTimeout } from "./time.js";
 import type { Transport } from "./transport.js";
 
@@ -17,7 +18,7 @@ const BACKLOG = 100;
 /** Sends a lone call immediately, and batches the calls that accumulate behind an exchange in flight. */
 export class Lane {
   /** In call order: those that are due, and the unfinished ones that later calls must not overtake. */
-  readonly #calls = new Set<Call>();
+  readonly #calls = new List<Call>();
   /** In flight, oldest first. */
   exchanges: Exchange[] = [];
   readonly #transport: Transport;
@@ -29,7 +30,7 @@ export class Lane {
   }
 
   add(call: Call): void {
-    this.#calls.add(call);
+    call.link ??= this.#calls.push(call);
     call.isDue = true;
     this.#due++;
     this.#schedule();
@@ -38,7 +39,13 @@ export class Lane {
   delete(call: Call): void {
     if (call.isDue) this.#due--;
     call.isDue = false;
-    if (this.#calls.delete(call)) this.#schedule();
+    this.#unlink(call);
+    this.#schedule();
+  }
+
+  #unlink(call: Call): void {
+    if (call.link) this.#calls.remove(call.link);
+    call.link = undefined;
   }
 
   /** Flushes in this turn of the event loop, after the other callers that are ready to run. */
@@ -55,7 +62,9 @@ export class Lane {
     /** The exchange that the next call for a key must join, or null if that call must wait. */
     const leaders = new Map<string, Exchange | null>();
     const healthiest = this.#healthiest();
-    for (const call of this.#calls) {
+    for (let link = this.#calls.first; link; ) {
+      const call = link.value;
+      link = link.next;
       const { keys = [] } = call.request;
       let exchange: Exchange | null | undefined = call.isDue ? undefined : null;
       for (const key of keys) {
@@ -77,7 +86,7 @@ export class Lane {
         if (fits(exchange)) {
           exchange.add(copy).bytes += bytes;
           call.isDue = false;
-          if (keys.length === 0) this.#calls.delete(call);
+          if (keys.length === 0) this.#unlink(call);
           this.#due--;
         } else exchange = null;
       }

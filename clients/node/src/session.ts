@@ -1,26 +1,36 @@
 import { type Config, checkNames } from "./config.js";
 import { check, TicketingError } from "./errors.js";
+import { List } from "./list.js";
 import { checkNumber } from "./options.js";
 import { seconds } from "./time.js";
 import { SETTLE_TIMEOUT_MS, Transport } from "./transport.js";
 import { settledOrAborted, Trigger, withSignal } from "./trigger.js";
 
-/** The running tasks of each key. */
+/** Running tasks, some of which concern keys. */
 class Tasks {
-  readonly #byKey = new Map<string, Set<Promise<unknown>>>();
+  readonly #all = new List<Promise<unknown>>();
+  /** Not a `Map`, for the reason that {@link List} gives. */
+  readonly #byKey: Record<string, List<Promise<unknown>>> = Object.create(null);
 
-  add<T>(keys: readonly string[], task: Promise<T>): Promise<T> {
-    for (const key of new Set(keys)) {
-      const tasks = this.#byKey.get(key) ?? new Set();
-      this.#byKey.set(key, tasks.add(task));
-      const forget = () => tasks.delete(task) && tasks.size === 0 && this.#byKey.delete(key);
-      task.then(forget, forget);
-    }
+  add<T>(task: Promise<T>, keys: readonly string[] = []): Promise<T> {
+    const link = this.#all.push(task);
+    const links = keys.map((key) => {
+      this.#byKey[key] ??= new List();
+      return [key, this.#byKey[key], this.#byKey[key].push(task)] as const;
+    });
+    const forget = () => {
+      this.#all.remove(link);
+      for (const [key, tasks, link] of links) {
+        tasks.remove(link);
+        if (!tasks.first) delete this.#byKey[key];
+      }
+    };
+    task.then(forget, forget);
     return task;
   }
 
-  running(keys: readonly string[] = [...this.#byKey.keys()]): Promise<unknown>[] {
-    return keys.flatMap((key) => [...(this.#byKey.get(key) ?? [])]);
+  running(keys?: readonly string[]): Promise<unknown>[] {
+    return keys ? keys.flatMap((key) => this.#byKey[key]?.values() ?? []) : this.#all.values();
   }
 }
 

@@ -37,6 +37,7 @@ export class Ticket implements AsyncDisposable {
   /** The most validity that the pending renewal can bring. */
   #renewableUntil = 0;
   #timer?: ReturnType<typeof setTimeout>;
+  #unsubscribe?: () => void;
   #release?: Promise<ReleaseResult>;
 
   /** @internal */
@@ -71,7 +72,7 @@ export class Ticket implements AsyncDisposable {
 
   /** Stops renewal and frees the lock, within 5 s. It never rejects, and later calls have the same result. */
   release(): Promise<ReleaseResult> {
-    this.#release ??= this.#session.settling.add(this.#keys, this.#sendRelease());
+    this.#release ??= this.#session.settling.add(this.#sendRelease(), this.#keys);
     this.remainingMs();
     this.#end();
     return this.#release;
@@ -112,15 +113,13 @@ export class Ticket implements AsyncDisposable {
   start(maxHoldMs: number): void {
     this.#holdUntil = now() + maxHoldMs;
     this.#renewAt = this.#validUntil - (this.#leaseMs * 2) / 3;
-    this.#session.closed.subscribe(this.#onClose);
+    this.#unsubscribe = this.#session.closed.subscribe(() => this.#end("closed"));
     this.#tick();
   }
 
-  readonly #onClose = () => this.#end("closed");
-
   #end(loss?: LossReason): void {
     clearTimeout(this.#timer);
-    this.#session.closed.unsubscribe(this.#onClose);
+    this.#unsubscribe?.();
     if (!this.ended.aborted) this.ended.abort(loss && new LockLostError(loss));
   }
 

@@ -1,10 +1,11 @@
+import { List } from "./list.js";
 import { startTimeout } from "./time.js";
 
 /** An `AbortController` for internal use. Node's own costs more to create and abort than a batched request. */
 export class Trigger {
   aborted = false;
   reason: unknown;
-  #subscribers?: Set<() => void>;
+  readonly #subscribers = new List<() => void>();
   #controller?: AbortController;
 
   /** The equivalent for callers, which is created on first use. */
@@ -19,47 +20,43 @@ export class Trigger {
     this.aborted = true;
     this.reason = reason;
     this.#controller?.abort(reason);
-    if (this.#subscribers) for (const subscriber of this.#subscribers) subscriber();
+    notify(this.#subscribers);
   }
 
   throwIfAborted(): void {
     if (this.aborted) throw this.signal.reason;
   }
 
-  subscribe(subscriber: () => void): void {
-    this.#subscribers ??= new Set();
-    this.#subscribers.add(subscriber);
-  }
-
-  unsubscribe(subscriber: () => void): void {
-    this.#subscribers?.delete(subscriber);
+  /** Calls `subscriber` when the trigger aborts. Returns a function that unsubscribes. */
+  subscribe(subscriber: () => void): () => void {
+    const link = this.#subscribers.push(subscriber);
+    return () => this.#subscribers.remove(link);
   }
 }
 
 export type Signal = Trigger | AbortSignal;
 
+function notify(subscribers?: List<() => void>): void {
+  for (let link = subscribers?.first; link; link = subscribers?.first) {
+    subscribers?.remove(link);
+    link.value();
+  }
+}
+
 /** Tasks share one listener per signal, because Node warns of a leak when a signal has more than 10. */
-const subscribers = new WeakMap<EventTarget, Set<() => void>>();
+const listeners = new WeakMap<EventTarget, List<() => void>>();
+const onAbort = (event: Event) => notify(listeners.get(event.target as EventTarget));
 
-function notify(event: Event): void {
-  for (const subscriber of subscribers.get(event.target as EventTarget) ?? []) subscriber();
-}
-
-function subscribe(signal: Signal, subscriber: () => void): void {
-  if (signal instanceof Trigger) signal.subscribe(subscriber);
-  else {
-    const all = subscribers.get(signal) ?? new Set();
-    subscribers.set(signal, all.add(subscriber));
-    if (all.size === 1) signal.addEventListener("abort", notify);
-  }
-}
-
-function unsubscribe(signal: Signal, subscriber: () => void): void {
-  if (signal instanceof Trigger) signal.unsubscribe(subscriber);
-  else {
-    const all = subscribers.get(signal);
-    if (all?.delete(subscriber) && all.size === 0) signal.removeEventListener("abort", notify);
-  }
+function subscribe(signal: Signal, subscriber: () => void): () => void {
+  if (signal instanceof Trigger) return signal.subscribe(subscriber);
+  const all = listeners.get(signal) ?? new List();
+  listeners.set(signal, all);
+  if (!all.first) signal.addEventListener("abort", onAbort);
+  const link = all.push(subscriber);
+  return () => {
+    all.remove(link);
+    if (!all.first) signal.removeEventListener("abort", onAbort);
+  };
 }
 
 /** Resolves when `task` has settled or the signal aborts. */
@@ -67,10 +64,10 @@ export function settledOrAborted(task: Promise<unknown>, signal: Signal): Promis
   if (signal.aborted) return Promise.resolve();
   return new Promise((resolve) => {
     const finish = () => {
-      unsubscribe(signal, finish);
+      unsubscribe();
       resolve();
     };
-    subscribe(signal, finish);
+    const unsubscribe = subscribe(signal, finish);
     task.then(finish, finish);
   });
 }
@@ -84,14 +81,12 @@ export async function withSignal<T>(
   const trigger = new Trigger();
   const abort = () => trigger.abort(parents.find((parent) => parent?.aborted)?.reason);
   const cancelTimeout = startTimeout(timeoutMs, abort);
-  for (const parent of parents) {
-    if (parent?.aborted) abort();
-    else if (parent) subscribe(parent, abort);
-  }
+  if (parents.some((parent) => parent?.aborted)) abort();
+  const subscriptions = parents.map((parent) => parent && subscribe(parent, abort));
   try {
     return await task(trigger);
   } finally {
     cancelTimeout();
-    for (const parent of parents) if (parent) unsubscribe(parent, abort);
+    for (const unsubscribe of subscriptions) unsubscribe?.();
   }
 }
