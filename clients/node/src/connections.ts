@@ -1,82 +1,75 @@
-import http from "node:http";
-import https from "node:https";
-import type { Duplex } from "node:stream";
+import net from "node:net";
+import tls from "node:tls";
 import type { Resolver } from "./resolver.js";
+import { concat, parseResponse, type Response } from "./response.js";
 
-const MAX_RESPONSE_LENGTH = 4 << 20;
-
-export interface Response {
-  status: number;
-  text: string;
-}
+const IDLE_TIMEOUT_MS = 30_000;
+const MAX_IDLE = 256;
+const EMPTY: Buffer = Buffer.alloc(0);
 
 /** One HTTP request in flight. */
 export interface Post {
   /** The request may have been sent. */
   isConnected: boolean;
-  isFinished: boolean;
   /** Closes the connection, unless the request has finished. The result is then a failure. */
   abort(): void;
   /** The response, or a description of the failure. */
   result: Promise<Response | string>;
 }
 
-/** A pool of HTTP connections. It has no limit, so a renewal never queues behind a long poll. */
-export class Connections {
-  readonly #http: http.Agent;
-  readonly #https: https.Agent;
+interface Connection {
+  node: number;
+  socket: net.Socket;
+  received: Buffer;
+  /** The request in flight, and the function that resolves its result. */
+  current?: [Post, (result: Response | string) => void];
+}
 
-  constructor(resolver: Resolver, ca?: string) {
-    // The timeout closes idle sockets.
-    const options = { keepAlive: true, noDelay: true, timeout: 30_000, lookup: resolver.lookup };
-    this.#http = new http.Agent(options);
-    this.#https = new https.Agent({ ...options, ca, rejectUnauthorized: true });
+/**
+ * A pool of HTTP/1.1 connections. It has no limit, so a renewal never queues behind a long poll. It does not use
+ * `node:http`, where one exchange costs as much as a whole batch of operations.
+ */
+export class Connections {
+  readonly #urls: URL[];
+  /** For each node, the parts of a request before and after the route. */
+  readonly #heads: [string, string][];
+  readonly #resolver: Resolver;
+  readonly #ca?: string;
+  #context?: tls.SecureContext;
+  /** The most recently used is last. */
+  #idle: Connection[] = [];
+  #isClosed = false;
+
+  constructor(urls: string[], resolver: Resolver, ca?: string) {
+    this.#urls = urls.map((url) => new URL(`${url}/v1/`));
+    this.#heads = this.#urls.map(({ pathname, host }) => [
+      `POST ${pathname}`,
+      ` HTTP/1.1\r\nhost: ${host}\r\ncontent-type: application/json\r\n`,
+    ]);
+    this.#resolver = resolver;
+    this.#ca = ca;
   }
 
   /** Sends a request. If that needs a new connection while more than `maxIdle` are idle, it closes those. */
-  post(url: string, secret: string, body: string, maxIdle: number): Post {
-    const post = { isConnected: false, isFinished: false, abort() {} };
-    const result = new Promise<Response | string>((resolve, reject) => {
-      const isTls = url.startsWith("https:");
-      const headers = {
-        "content-type": "application/json",
-        ...(secret && { authorization: `Bearer ${secret}` }),
-      };
-      const options = { method: "POST", headers, agent: isTls ? this.#https : this.#http };
-      const fail = (error: Error) => {
-        if (post.isConnected && !post.isFinished) this.closeIdle();
-        post.isFinished = true;
-        reject(error);
-      };
-      const pending = (isTls ? https : http).request(url, options, (response) => {
-        let text = "";
-        response.setEncoding("utf8").on("error", fail);
-        response.on("data", (chunk) => {
-          text += chunk;
-          if (text.length > MAX_RESPONSE_LENGTH) pending.destroy(new Error("response too large"));
-        });
-        response.on("end", () => {
-          post.isFinished = true;
-          resolve({ status: response.statusCode ?? 0, text });
-        });
-      });
-      post.abort = () => {
-        if (post.isFinished) return;
-        post.isFinished = true;
-        pending.destroy();
-        resolve("no response");
-      };
-      const connected = () => {
-        post.isConnected = true;
-      };
-      pending.on("error", fail).on("socket", (socket) => {
-        if (pending.reusedSocket) return connected();
-        socket.once(isTls ? "secureConnect" : "connect", connected);
-        if (this.#idle().length > maxIdle) this.closeIdle();
-      });
-      pending.end(body);
+  post(node: number, route: string, secret: string, body: string, maxIdle: number): Post {
+    const post = { isConnected: false, abort() {} } as Post;
+    post.result = new Promise((resolve) => {
+      try {
+        const index = this.#idle.findLastIndex((connection) => connection.node === node);
+        if (index < 0 && this.#idle.length > maxIdle) this.closeIdle();
+        const connection = index < 0 ? this.#connect(node) : (this.#idle.splice(index, 1)[0] as Connection);
+        const [before, after] = this.#heads[node] as [string, string];
+        const authorization = secret && `authorization: Bearer ${secret}\r\n`;
+        const head = `${before}${route}${after}${authorization}content-length: ${Buffer.byteLength(body)}`;
+        post.isConnected = index >= 0;
+        post.abort = () => connection.current?.[0] === post && this.#finish(connection, "no response");
+        connection.current = [post, resolve];
+        connection.socket.ref().write(`${head}\r\n\r\n${body}`);
+      } catch (error) {
+        resolve(describe(error));
+      }
     });
-    return Object.assign(post, { result: result.catch((error) => error.message || String(error.code)) });
+    return post;
   }
 
   /**
@@ -84,18 +77,71 @@ export class Connections {
    * them one by one could use up a lease.
    */
   closeIdle(): void {
-    for (const socket of this.#idle()) socket.destroy();
+    for (const { socket } of this.#idle.splice(0)) socket.destroy();
   }
 
   /** Closes the idle connections, and from now on each connection after its response. */
   close(): void {
-    this.#http.maxFreeSockets = this.#https.maxFreeSockets = 0;
+    this.#isClosed = true;
     this.closeIdle();
   }
 
-  #idle(): Duplex[] {
-    return [this.#http, this.#https].flatMap((agent) =>
-      Object.values(agent.freeSockets).flatMap((s) => s ?? []),
-    );
+  #connect(node: number): Connection {
+    const { protocol, hostname, port } = this.#urls[node] as URL;
+    const [isTls, host] = [protocol === "https:", hostname.replace(/^\[|\]$/g, "")];
+    const address = { host, port: Number(port || (isTls ? 443 : 80)), lookup: this.#resolver.lookup };
+    if (isTls) this.#context ??= tls.createSecureContext({ ca: this.#ca });
+    const servername = net.isIP(host) ? undefined : host;
+    const socket = isTls
+      ? tls.connect({ ...address, servername, secureContext: this.#context, rejectUnauthorized: true })
+      : net.connect(address);
+    const connection: Connection = { node, socket, received: EMPTY };
+    socket.setNoDelay().setKeepAlive(true, 1000).setTimeout(IDLE_TIMEOUT_MS);
+    socket.once(isTls ? "secureConnect" : "connect", () => {
+      if (connection.current) connection.current[0].isConnected = true;
+    });
+    socket.on("data", (bytes: Buffer) => this.#receive(connection, bytes, false));
+    socket.on("end", () => this.#receive(connection, EMPTY, true));
+    socket.on("error", (error) => this.#fail(connection, describe(error)));
+    socket.on("timeout", () => connection.current || this.#finish(connection, "idle"));
+    return connection;
   }
+
+  #receive(connection: Connection, bytes: Buffer, isLast: boolean): void {
+    const { received, current } = connection;
+    connection.received = received.length > 0 ? concat([received, bytes]) : bytes;
+    try {
+      const response = current && parseResponse(connection.received, isLast);
+      if (response) this.#finish(connection, response);
+      else if (isLast || !current) this.#fail(connection, "the connection was closed before the response");
+    } catch (error) {
+      this.#fail(connection, describe(error));
+    }
+  }
+
+  #fail(connection: Connection, failure: string): void {
+    if (connection.current?.[0].isConnected) this.closeIdle();
+    this.#finish(connection, failure);
+  }
+
+  /** Ends the request in flight, if there is one, and keeps or closes the connection. */
+  #finish(connection: Connection, result: Response | string): void {
+    const { socket, current } = connection;
+    connection.current = undefined;
+    connection.received = EMPTY;
+    if (typeof result !== "string" && result.isReusable && !this.#isClosed && this.#idle.length < MAX_IDLE) {
+      socket.unref();
+      this.#idle.push(connection);
+    } else {
+      socket.destroy();
+      this.#idle = this.#idle.filter((other) => other !== connection);
+    }
+    current?.[1](result);
+  }
+}
+
+/** The error after all addresses of a host have failed has only a code. */
+function describe(error: unknown): string {
+  const { message, code } = error as NodeJS.ErrnoException;
+  return message || String(code);
 }

@@ -42,7 +42,7 @@ export class Transport {
     this.urls = baseUrls(config);
     this.#secret = readSecret(config);
     this.#resolver = new Resolver(this.urls);
-    this.#connections = new Connections(this.#resolver, readCa(config));
+    this.#connections = new Connections(this.urls, this.#resolver, readCa(config));
   }
 
   /** Repeats a request until it has a reply or the signal aborts. */
@@ -132,11 +132,11 @@ export class Transport {
   async send(exchange: Exchange, isBatch: boolean): Promise<void> {
     const [{ node, copies }, secret, sent] = [exchange, this.#secret, now()];
     const first = copies[0] as Copy;
-    const url = `${this.urls[node]}/v1/${isBatch ? "batch" : first.call.request.operation}`;
+    const route = isBatch ? "batch" : first.call.request.operation;
     const body = isBatch ? `{"operations":[${copies.map(toOperation).join()}]}` : first.body;
     const { acquires, holds } = this.#lanes;
     const maxIdle = 2 * MAX_EXCHANGES - acquires.exchanges.length - holds.exchanges.length;
-    exchange.post = this.#connections.post(url, secret, body, maxIdle);
+    exchange.post = this.#connections.post(node, route, secret, body, maxIdle);
     const response = await exchange.post.result;
     const { status, text } = typeof response === "string" ? { status: 0, text: "" } : response;
     const hasNoBatch = isBatch && (status === 404 || status === 405);

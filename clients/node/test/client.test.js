@@ -1,5 +1,4 @@
 import assert from "node:assert/strict";
-import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import { getEventListeners, once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import os from "node:os";
@@ -139,13 +138,15 @@ test("an acquire that is aborted as its grant is parsed is withdrawn", async (t)
       for (let turn = 0; turn < microtasks; turn++) await undefined;
       controller.abort();
     };
-    const onResponse = ({ request, response }) =>
-      request.path.endsWith("/acquire") && response.on("end", abortLater);
-    subscribe("http.client.response.finish", onResponse);
+    const { parse } = JSON;
+    const spy = t.mock.method(JSON, "parse", (text) => {
+      if (text.includes("valid_for")) abortLater();
+      return parse(text);
+    });
     const pending = client.acquire("k", { signal: controller.signal }).catch(() => {});
     (await expect("acquire")).grant();
     ticket = await pending;
-    unsubscribe("http.client.response.finish", onResponse);
+    spy.mock.restore();
     if (!ticket) (await expect("cancel")).respond(200, { cancelled: "hold" });
   }
 });

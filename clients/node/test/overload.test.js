@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import dns from "node:dns";
 import { getEventListeners, once } from "node:events";
 import http from "node:http";
+import net from "node:net";
 import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import { Client } from "ticketing-client";
@@ -71,7 +72,7 @@ test("a renewal that throws is repeated, and the loss is still reported", async 
   const { hold } = await start(t);
   const ticket = await hold();
   let count = 0;
-  t.mock.method(http, "request", () => {
+  t.mock.method(net.Socket.prototype, "ref", () => {
     if (++count === 2) suspend(30_000);
     throw new Error("out of resources");
   });
