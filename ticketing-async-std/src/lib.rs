@@ -38,13 +38,15 @@ pub mod tls {
 
 use runtime::AsyncIo;
 pub use ticketing_host::client::{
-    Acquiring, Call, Client, ClientClosed, KeyWatch, LockError, LossWatch, Releasing, Ticket,
+    Acquiring, Call, Client, ClientClosed, InvalidJob, KeyWatch, LockError, LossWatch, OnceError,
+    OnceOptions, OnceOutcome, Releasing, Ticket,
 };
 pub use ticketing_host::clock::now;
 pub use ticketing_host::server::LocalStream;
 pub use ticketing_host::server::{Earlier, Record, ServerConfig, ServerHandle, fresh_tokens};
 #[expect(deprecated, reason = "kept for compatibility")]
 pub use ticketing_host::server::{ReloadHandle, ShutdownHandle};
+pub use ticketing_proto::checkpoint::Checkpoint;
 pub use ticketing_proto::client::{
     AcquireError, AcquireOptions, CallError, Cancelled, ConfigError, DEFAULT_MAX_IN_FLIGHT, Failure,
     InvalidLimit, LockOptions, Loss, ProtocolError, ReleaseError, Released, Stats, Unreached,

@@ -27,6 +27,12 @@ pub(crate) const LEASE_OVER: u8 = 79;
 pub(crate) const LOST: u8 = 80;
 /// `bench` saw two valid holds of one key, or a token that did not increase.
 pub(crate) const VIOLATION: u8 = 81;
+/// The command of a job exited with 0, but its number may not be recorded.
+pub(crate) const UNRECORDED: u8 = 82;
+/// The command of a job did not start, but its number may be recorded.
+pub(crate) const NOT_RUN: u8 = 83;
+/// A job's recorded number is in the future.
+pub(crate) const CLOCK_AHEAD: u8 = 84;
 /// The command was found and could not be executed.
 pub(crate) const NOT_EXECUTABLE: u8 = 126;
 /// The command was not found.

@@ -19,6 +19,7 @@ mod leases;
 mod loss;
 #[cfg(all(test, loom))]
 mod models;
+mod once;
 mod outgoing;
 mod reload;
 mod scope;
@@ -40,6 +41,7 @@ pub use compat::*;
 pub use handle::{Client, ClientBuilder};
 pub use key_watch::KeyWatch;
 pub use loss::LossWatch;
+pub use once::{InvalidJob, OnceError, OnceOptions, OnceOutcome};
 pub use scope::LockError;
 pub use ticket::{Acquiring, Releasing, Ticket};
 pub use watch::ClientClosed;
@@ -52,6 +54,7 @@ pub mod internal {
     use std::sync::Arc;
 
     pub use super::addresses::{Addresses, split_addresses};
+    pub use super::once::{Job, Verdict, enter_job, leave_job};
     pub use super::outgoing::{Connections, Outgoing, READS_PER_TURN, WRITES_PER_TURN};
     pub use super::reload::SecretLoader;
     pub use super::scope::{enter_scope, leave_scope};

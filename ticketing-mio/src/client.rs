@@ -5,6 +5,7 @@ mod connect;
 mod embedded;
 mod key_watch;
 mod lookup;
+mod once;
 mod scope;
 mod ticket;
 

@@ -43,7 +43,8 @@ pub use client::{
 };
 pub use compat::*;
 pub use server::{Earlier, EmbeddedServer, Record, Server, ServerConfig, ServerHandle, fresh_tokens};
-pub use ticketing_host::client::{ClientClosed, LockError};
+pub use ticketing_host::client::{ClientClosed, InvalidJob, LockError, OnceError, OnceOptions, OnceOutcome};
+pub use ticketing_proto::checkpoint::Checkpoint;
 pub use ticketing_proto::client::{
     AcquireError, AcquireOptions, CallError, Cancelled, ConfigError, DEFAULT_MAX_IN_FLIGHT, Failure,
     InvalidLimit, LockOptions, Loss, ProtocolError, ReleaseError, Released, Stats, Unreached,

@@ -17,11 +17,12 @@ const FOR_CLIENTS: [&str; 6] = [
     "TICKETING_URL",
 ];
 /// The variables that `ticketing run` and `ticketing acquire --shell` set for a lock's holder.
-const FOR_HOLDERS: [&str; 6] = [
+const FOR_HOLDERS: [&str; 7] = [
     "TICKETING_KEY",
     "TICKETING_KEYS",
     "TICKETING_FENCE",
     "TICKETING_SLOT",
+    "TICKETING_NUMBER",
     "TICKETING_VALID_UNTIL",
     "TICKETING_REQUEST_ID",
 ];

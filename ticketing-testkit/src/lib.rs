@@ -10,6 +10,7 @@ pub mod client;
 pub mod cluster;
 pub mod echo;
 pub mod history;
+pub mod job_server;
 pub mod openssl;
 pub mod own_loop;
 pub mod peer;

@@ -11,7 +11,7 @@ use super::blocker;
 use super::client::{Client, Held, NotAcquired};
 use super::plan::{Plan, seconds};
 use super::progress::{Progress, ProgressMode};
-use super::report::ReportFields;
+use super::report::{JobResult, ReportFields};
 use super::request::Request;
 use super::signals::{Signal, Signals};
 use crate::exit::{self, say};
@@ -117,6 +117,8 @@ impl Acquisition<'_> {
             }
             Ok(Err(missed)) => {
                 fields.acquired = missed.is_definite().then_some(false);
+                let is_held = matches!(&missed, NotAcquired::Definite(why) if why.is_timeout());
+                fields.result = is_held.then_some(JobResult::RunningElsewhere);
                 let code = self.describe_failure(missed, waited, client.has_used_extension());
                 // This is the last chance to release a grant that arrived too late.
                 let left = (begun + self.plan.wait + BEYOND_WAIT).saturating_since(now());

@@ -479,6 +479,10 @@ async fn retry_release(
 }
 
 impl Held {
+    pub(crate) const fn ticket(&self) -> &Ticket {
+        &self.ticket
+    }
+
     pub(crate) fn token(&self) -> Token {
         self.ticket.token()
     }

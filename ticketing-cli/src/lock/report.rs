@@ -10,7 +10,10 @@ use std::path::Path;
 use std::process::ExitStatus;
 use std::time::Duration;
 
+use serde::Serialize;
+use serde_json::json;
 use ticketing_program::{Escaped, Json};
+use ticketing_tokio::{Checkpoint, Token};
 
 use crate::exit::Failure;
 
@@ -35,6 +38,22 @@ pub(crate) struct ReportFields {
     pub(crate) min_hold_kept: Option<bool>,
     /// The command's exit status.
     pub(crate) status: Option<ExitStatus>,
+    /// The number of `--once` or `--once-per`. Without one, `result` and `checkpoint` are omitted.
+    pub(crate) number: Option<u64>,
+    pub(crate) result: Option<JobResult>,
+    pub(crate) checkpoint: Option<Checkpoint>,
+}
+
+/// What became of a job (`ON-4`).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum JobResult {
+    Ran,
+    AlreadyDone,
+    RunningElsewhere,
+    Failed,
+    Unrecorded,
+    NotRun,
 }
 
 /// The report file, which stays empty until the run ends.
@@ -68,9 +87,13 @@ fn line(key: &str, fields: &ReportFields, code: u8) -> String {
     let min_hold =
         fields.has_min_hold.then(|| format!("\"min_hold_kept\":{},", OrNull(fields.min_hold_kept)));
     let slot = fields.has_limit.then(|| format!("\"slot\":{},", OrNull(fields.slot)));
+    let job = fields.number.map(|number| {
+        let checkpoint = OrNull(fields.checkpoint.as_ref().map(checkpoint));
+        format!("\"number\":{number},\"result\":{},\"checkpoint\":{checkpoint},", json!(fields.result))
+    });
     format!(
         "{{\"key\":{},\"acquired\":{},\"waited\":{},\"token\":{},{}\"lease_left\":{},\"lost\":{},\"lease_over\":{},\
-         {}\"command_code\":{},\"command_signal\":{},\"code\":{code}}}\n",
+         {}{}\"command_code\":{},\"command_signal\":{},\"code\":{code}}}\n",
         Json(key),
         OrNull(fields.acquired),
         OrNull(seconds(fields.waited)),
@@ -80,9 +103,15 @@ fn line(key: &str, fields: &ReportFields, code: u8) -> String {
         OrNull(fields.lost),
         OrNull(fields.lease_over),
         min_hold.unwrap_or_default(),
+        job.unwrap_or_default(),
         OrNull(fields.status.and_then(|status| status.code())),
         OrNull(fields.status.and_then(|status| status.signal())),
     )
+}
+
+fn checkpoint(Checkpoint { number, token, time, label, .. }: &Checkpoint) -> String {
+    let (token, label) = (token.map_or(0, Token::value), Json(label.as_str()));
+    format!("{{\"number\":{number},\"token\":{token},\"label\":{label},\"time\":{time}}}")
 }
 
 /// Formats a JSON value, or `null` for `None`.

@@ -6,10 +6,12 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
+use clap::builder::ArgPredicate::IsPresent;
+use clap::{ArgGroup, Args};
 use ticketing_program::Escaped;
 
 use super::mistakes::{self, FORM};
+use super::once::OnceArgs;
 use super::search::find;
 use crate::arguments::ClientArgs;
 use crate::exit::Failure;
@@ -28,6 +30,9 @@ use crate::values::seconds;
 /// renewal is confirmed in time, the command is stopped in the same way. If the server reports that the lock
 /// is lost, SIGTERM is sent immediately. Suspending `ticketing run` (Ctrl-Z) also suspends renewal.
 ///
+/// With --once or --once-per, the command runs one time across all hosts: it is skipped if the server has
+/// recorded that it already succeeded. Both imply --renew.
+///
 /// The command runs without a shell, in its own process group. Signals are forwarded to that group, except
 /// KILL, STOP, CHLD, PIPE and faults such as SEGV. On a terminal, the command runs in the foreground. If
 /// stdin or stdout is a pipe, it moves to the foreground only when it accesses the terminal. Processes of
@@ -43,6 +48,8 @@ use crate::values::seconds;
 /// group, such as daemons, keep running.
 #[derive(Args, Debug)]
 #[command(after_long_help = RUN_EXIT_CODES, override_usage = "ticketing run [OPTIONS] <KEY> <COMMAND>...")]
+#[command(group = ArgGroup::new("renewing").args(["renew", "once", "once_per"]).multiple(true))]
+#[command(mut_arg("wait", |wait| wait.default_value_ifs([("once", IsPresent, "0"), ("once_per", IsPresent, "0")])))]
 pub(crate) struct RunArgs {
     /// Lock name: 1 to 128 bytes of UTF-8, without spaces or line breaks
     ///
@@ -52,12 +59,12 @@ pub(crate) struct RunArgs {
 
     /// Renew the lease for as long as the command runs
     #[arg(short, long, conflicts_with = "base_protocol", help_heading = "Lock")]
-    pub(crate) renew: bool,
+    renew: bool,
 
     /// With --renew, limit the total time that the lock is held
     ///
     /// The command is stopped as if its lease expired at that time.
-    #[arg(long, value_name = "SECS", requires = "renew", value_parser = seconds, help_heading = "Lock")]
+    #[arg(long, value_name = "SECS", requires = "renewing", value_parser = seconds, help_heading = "Lock")]
     pub(crate) max_hold: Option<Duration>,
 
     #[command(flatten)]
@@ -79,13 +86,16 @@ pub(crate) struct RunArgs {
 
     /// Hold the lock this long even if the command exits sooner
     ///
-    /// Prevents a short scheduled job from running again on a host whose clock is behind. `ticketing run`
-    /// keeps running until the time has passed. If it receives a signal or is killed, the lock is released
+    /// Prevents a short scheduled job from running again on a host whose clock is behind, though --once-per
+    /// does that better. `ticketing run` keeps running until the time has passed. If it receives a signal or is killed, the lock is released
     /// early. With --renew, the lease is extended to cover the remaining time, up to 250 s ahead, so that an
     /// outage does not end the hold. If the lock is lost anyway, a successful command results in exit code
     /// 80.
     #[arg(long, value_name = "SECS", default_value = "0", value_parser = seconds, help_heading = "Lock")]
     pub(crate) hold_at_least: Duration,
+
+    #[command(flatten)]
+    pub(super) once: OnceArgs,
 
     /// Exit code if the lock is held or the server is busy
     #[arg(short = 'E', long, value_name = "CODE", default_value_t = crate::exit::NOT_ACQUIRED, help_heading = "Output")]
@@ -109,6 +119,10 @@ pub(crate) struct RunArgs {
     /// executed), `command_signal` and `code` (the exit code). Times are in seconds. Unknown or inapplicable
     /// values are null. The file is truncated before the lock is requested and filled with a single write on
     /// exit.
+    ///
+    /// --once and --once-per add `number`, `result` and `checkpoint`. The result is "ran", "already_done",
+    /// "running_elsewhere", "failed", "unrecorded" (exit code 82), "not_run" (83), or null after another error. The
+    /// checkpoint has the `number`, `token`, `label` and `time` (Unix seconds) of the recorded run.
     #[arg(long, value_name = "FILE", help_heading = "Output")]
     pub(crate) report: Option<PathBuf>,
 
@@ -137,24 +151,28 @@ Environment of the command:
                          only for planning: it is computed once from the wall
                          clock and is invalid after a clock change or suspend.
                          It does not reflect renewals
+  TICKETING_NUMBER       with --once or --once-per, the number of this run
 TICKETING_SECRET and TICKETING_SECRET_FILE are removed. Give a nested
 `ticketing run` its secret with --secret-file or `env TICKETING_SECRET_FILE=FILE`.
 
 Exit codes:
   The command's exit code, or 128+n if signal n ended the command or the wait.
+  0    also if the number of --once or --once-per is already done
   64   invalid arguments or environment, or waiting used up too much of the
        lease (base protocol, with --lease less than --wait plus --budget)
   69   no server was reachable or granting locks before the deadline; the lock
        may be free or held
   70   internal error
-  74   not acquired: the server cannot write its state
+  74   not started: the server cannot write its state, or has reached
+       --max-checkpoints
   75   not acquired: the wait timed out or the server is busy (-E changes this
        code; with -n, add -v to see the reason)
   76   indeterminate: the command did not run, but the lock may stay held until
        its lease expires
   77   wrong or missing secret, or every server's certificate was rejected
        (reported without waiting), or the secret does not cover a key
-  78   the server does not support --renew, --key, --label, --limit or --shared
+  78   the server does not support --renew, --key, --label, --limit, --shared
+       or --once, or needs --state-dir for --once
   79   the command was stopped because the lease expired, --max-hold was
        reached or the lock was lost. Also used if it left processes of another
        user running. A command that exited on its own keeps its code, even if
@@ -162,6 +180,13 @@ Exit codes:
   80   the command succeeded, but the server lost the lock or an operator broke
        it, or it expired before --hold-at-least had passed, so another client
        may have held it. A failed command keeps its code
+  82   with --once or --once-per: the command exited with 0, but its number may
+       not be recorded, so it may run again. Also used if it had been asked to
+       stop
+  83   with --at-most-once: the command did not run, but its number may be
+       recorded, so it may be skipped
+  84   with --once-per: the recorded number is in the future, because some
+       host's clock or time zone is wrong
   126  the command cannot be executed
   127  the command was not found";
 
@@ -169,7 +194,7 @@ impl RunArgs {
     /// Validates the durations.
     pub(super) fn plan(&self) -> Result<Plan, Failure> {
         let (wait, lease) = (self.lock.wait(), self.lock.lease);
-        let plan = if self.renew {
+        let plan = if self.renew || self.once.is_given() {
             Plan::renewed(wait, lease, self.budget, self.grace, self.max_hold)
         } else {
             Plan::of(wait, lease, self.budget, self.grace).map_err(|why| suggest("--renew", &self.lock, why))

@@ -13,7 +13,7 @@ use super::{End, Run};
 use crate::exit;
 use crate::lock::client::{Held, Outcome};
 use crate::lock::plan::seconds;
-use crate::lock::report::ReportFields;
+use crate::lock::report::{JobResult, ReportFields};
 use crate::lock::signals::Signals;
 
 /// The consequence of a minimum hold that ended early.
@@ -33,12 +33,18 @@ impl Run<'_> {
         if !end.lease_over && end.seen_at >= held.valid_until() && !held.is_lost() {
             self.detail("the command exited on its own, but this was noticed after the lease expired");
         }
+        let is_recorded = self.record_job(&held, end, signals, fields).await;
         let mut stop_message = end.lease_over.then(|| self.stop_message(&held, end));
         if end.others == Leftovers::Dying {
             self.warn("some of the command's processes had not exited when the lease expired");
         }
         let has_failed_hold = if matches!(end.others, Leftovers::StillRunning | Leftovers::Dying) {
             held.keep();
+            false
+        } else if is_recorded {
+            // The record proves that the lock outlasted the command, so the release cannot reveal an overlap.
+            fields.lost = Some(false);
+            self.release_quietly(held, signals).await;
             false
         } else {
             // The minimum hold can be long, so do not postpone the news until after it.
@@ -57,6 +63,8 @@ impl Run<'_> {
             End::Code(exit::LEASE_OVER)
         } else if let Some(interrupt) = end.interrupted {
             End::Interrupted(interrupt)
+        } else if fields.result == Some(JobResult::Unrecorded) {
+            End::Code(exit::UNRECORDED)
         } else if (has_failed_hold || fields.lost == Some(true)) && end.status.success() {
             End::Code(exit::LOST)
         } else {
@@ -145,6 +153,14 @@ impl Run<'_> {
         let outcome = held.release(signals.next_terminating()).await;
         signals.note_pending().await;
         outcome
+    }
+
+    /// Releases a lock whose loss would not matter.
+    pub(super) async fn release_quietly(&self, held: Held, signals: &mut Signals) {
+        match self.release(held, signals).await {
+            Outcome::Lost => self.detail("the lock was lost before the release"),
+            outcome => self.detail(&outcome.to_string()),
+        }
     }
 
     /// Prints the outcome of the release. Returns whether the lock had been lost, if that is known.

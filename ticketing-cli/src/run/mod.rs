@@ -50,6 +50,7 @@ pub(crate) mod guard;
 mod hold;
 mod lease;
 mod mistakes;
+mod once;
 mod pipe;
 mod processes;
 mod reaper;
@@ -67,7 +68,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use nix::sys::signal::Signal;
 use nix::unistd::{Pid, getpgrp, getpid};
 use ticketing_program::Escaped;
-use ticketing_tokio::{Instant, now};
+use ticketing_tokio::{Instant, Job, now};
 
 use self::args::RunArgs;
 use self::guard::Guard;
@@ -97,12 +98,14 @@ pub(crate) fn run(args: &RunArgs) -> Result<u8, Failure> {
     let verbosity = Verbosity::new(args.quiet, args.verbose);
     let (key, command) = args.key_and_command(|warning| verbosity.warn(warning))?;
     let request = Request::new(key, &args.lock, plan, getpid())?;
+    let job = args.once.job(&request)?;
     let (destination, origin) = Destination::resolve(&args.client, |warning| verbosity.detail(warning))?;
     verbosity.detail(format_args!("{}", destination.describe(&origin)));
-    let run = Run { args, request, command, plan, verbosity, destination: &destination };
+    let run = Run { args, request, job, command, plan, verbosity, destination: &destination };
     let mut fields = ReportFields {
         has_min_hold: !plan.hold_at_least.is_zero(),
         has_limit: args.lock.limit().is_some(),
+        number: run.job.as_ref().map(Job::number),
         ..ReportFields::default()
     };
     let end = block_on(async {
@@ -156,6 +159,7 @@ enum End {
 struct Run<'a> {
     args: &'a RunArgs,
     request: Request,
+    job: Option<Job>,
     command: Vec<OsString>,
     plan: Plan,
     verbosity: Verbosity,
@@ -187,13 +191,33 @@ impl Run<'_> {
                 };
             }
         };
+        let end = match self.check_job(&held, &processes.guard, &mut granted_until, signals, fields).await {
+            None => self.work_and_conclude(held, granted_until, &mut processes, signals, fields).await,
+            Some(end) => {
+                self.release_quietly(held, signals).await;
+                end
+            }
+        };
+        processes.guard.end();
+        // The shell also received the Ctrl-C, but aborts its script only if `run` dies by SIGINT.
+        if signals.has_interrupt && is_job_in_foreground() { End::Interrupted(Interrupt::OfJob) } else { end }
+    }
+
+    async fn work_and_conclude(
+        &self,
+        held: Held,
+        valid_until: Instant,
+        processes: &mut Processes<'_>,
+        signals: &mut Signals,
+        fields: &mut ReportFields,
+    ) -> End {
         let hold = MinimumHold::new(&held, self.plan);
         hold.secure().await;
         let result = tokio::select! {
-            result = self.work(&held, granted_until, &mut processes, signals) => result,
+            result = self.work(&held, valid_until, processes, signals) => result,
             never = hold.maintain() => match never {},
         };
-        let end = match result {
+        match result {
             Ok(end) => self.conclude(held, &end, &processes.guard, signals, fields).await,
             Err(failure) => {
                 let outcome = self.release(held, signals).await;
@@ -201,10 +225,7 @@ impl Run<'_> {
                 self.verbosity.warn(format_args!("{}", failure.message));
                 End::Code(failure.code)
             }
-        };
-        processes.guard.end();
-        // The shell also received the Ctrl-C, but aborts its script only if `run` dies by SIGINT.
-        if signals.has_interrupt && is_job_in_foreground() { End::Interrupted(Interrupt::OfJob) } else { end }
+        }
     }
 
     fn deadlines(&self, valid_until: Instant) -> Deadlines {
@@ -247,6 +268,7 @@ impl Run<'_> {
             fence: held.token().value(),
             slot: held.slot(),
             valid_until: wall_clock(held.valid_until()),
+            number: self.job.as_ref().map(Job::number),
         };
         // Handle stop signals before the command starts, so that it cannot keep running while `run` is
         // suspended.

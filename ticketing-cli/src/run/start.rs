@@ -33,9 +33,15 @@ pub(crate) const START: &str = "__start";
 /// The number of bytes of a `#!` line that the kernel reads.
 const LONGEST_FIRST_LINE: u64 = 256;
 
-/// The variables that describe the lock, in the order in which [`launch`] sends their values.
-const VARIABLES: [&str; 5] =
-    ["TICKETING_KEY", "TICKETING_KEYS", "TICKETING_FENCE", "TICKETING_SLOT", "TICKETING_VALID_UNTIL"];
+/// The variables that describe the lock, in the order in which [`launch`] sends their values. An empty one is not set.
+const VARIABLES: [&str; 6] = [
+    "TICKETING_KEY",
+    "TICKETING_KEYS",
+    "TICKETING_FENCE",
+    "TICKETING_SLOT",
+    "TICKETING_VALID_UNTIL",
+    "TICKETING_NUMBER",
+];
 
 /// The lock details passed to the command in its environment.
 #[derive(Debug)]
@@ -45,6 +51,7 @@ pub(crate) struct LockInfo<'a> {
     pub(crate) fence: u64,
     pub(crate) slot: u16,
     pub(crate) valid_until: u64,
+    pub(crate) number: Option<u64>,
 }
 
 /// Creates the process that becomes the command, in the caller's process group and with `mask` blocked.
@@ -69,7 +76,8 @@ pub(super) fn launch(
     put(&mut fields, &[foreground, was_ignored(Signal::SIGPIPE as i32)].map(u8::from));
     let [fence, slot, until] =
         [info.fence, info.slot.into(), info.valid_until].map(|number| number.to_string());
-    for value in [info.key, &info.keys.join(" "), &fence, &slot, &until] {
+    let number = info.number.map(|number| number.to_string()).unwrap_or_default();
+    for value in [info.key, &info.keys.join(" "), &fence, &slot, &until, &number] {
         put(&mut fields, value.as_bytes());
     }
     for word in command {
@@ -109,7 +117,8 @@ pub(crate) fn main(mut arguments: impl Iterator<Item = OsString>) -> u8 {
         say(format_args!("the lease expired before the command started"));
         return LEASE_OVER;
     }
-    match become_command(command, VARIABLES.into_iter().zip(values), is_pipe_ignored == 1) {
+    let variables = VARIABLES.into_iter().zip(values).filter(|(_, value)| !value.is_empty());
+    match become_command(command, variables, is_pipe_ignored == 1) {
         Ok(never) => match never {},
         Err(error) => report(&name, &error),
     }

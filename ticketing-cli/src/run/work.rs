@@ -41,6 +41,8 @@ pub(crate) struct End {
     pub(crate) lease_over: bool,
     /// The command was killed by Ctrl-C.
     pub(crate) interrupted: Option<Interrupt>,
+    /// The command was asked to exit, so even its success does not show that its work is complete.
+    pub(crate) was_interrupted: bool,
     /// The time at which `run` noticed the exit.
     pub(crate) seen_at: Instant,
     pub(crate) others: Leftovers,
@@ -170,7 +172,8 @@ impl<'a> Work<'a> {
         }
         let lease_over = lease_over || others == Leftovers::StillRunning;
         self.finished = true;
-        Ok(End { status, lease_over, interrupted, seen_at, others, out_of_reach: self.out_of_reach })
+        let Self { was_interrupted, out_of_reach, .. } = self;
+        Ok(End { status, lease_over, interrupted, was_interrupted, seen_at, others, out_of_reach })
     }
 
     /// Waits for the command. Returns its status, and whether it was signalled because of the lease.

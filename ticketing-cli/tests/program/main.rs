@@ -24,6 +24,7 @@ mod lease;
 mod members;
 mod metrics;
 mod minimum_hold;
+mod once;
 mod operate;
 mod outcome;
 mod packaging;

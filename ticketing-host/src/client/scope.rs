@@ -70,16 +70,19 @@ impl Client {
         work: impl AsyncFnOnce(&Ticket) -> Result<T, E>,
     ) -> Result<T, LockError<E>> {
         let ticket = enter_scope(self, keys, options).await?;
-        let outcome = {
-            let (mut lost, mut work) = (ticket.watch(), pin!(work(&ticket)));
-            poll_fn(|cx| match Pin::new(&mut lost).poll(cx) {
-                Poll::Ready(_) => Poll::Ready(None),
-                Poll::Pending => work.as_mut().poll(cx).map(Some),
-            })
-            .await
-        };
+        let outcome = unless_lost(&ticket, work).await;
         leave_scope(ticket, outcome).await
     }
+}
+
+/// Runs `work` until it returns or the ticket is lost.
+pub(super) async fn unless_lost<R>(ticket: &Ticket, work: impl AsyncFnOnce(&Ticket) -> R) -> Option<R> {
+    let (mut lost, mut work) = (ticket.watch(), pin!(work(ticket)));
+    poll_fn(|cx| match Pin::new(&mut lost).poll(cx) {
+        Poll::Ready(_) => Poll::Ready(None),
+        Poll::Pending => work.as_mut().poll(cx).map(Some),
+    })
+    .await
 }
 
 /// Acquires a renewing ticket that is lost as soon as the client starts to close.

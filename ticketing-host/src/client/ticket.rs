@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
 
+use ticketing_proto::checkpoint::Checkpoint;
 use ticketing_proto::client::{
     AcquireError, AcquireId, Broker, CallError, Grant, Loss, ReleaseError, ReleaseId, Released,
 };
@@ -157,6 +158,14 @@ impl Ticket {
     fn begin_renew(&self, lease: Option<Duration>) -> Call<Instant> {
         let Grant { key, token, .. } = &self.grant;
         Call::begin(&self.handle, Broker::claim_renew, |broker, now| broker.renew(now, key, *token, lease))
+    }
+
+    /// Raises the key's checkpoint to `number`, or only reads it if `number` is 0 (`CP-2`).
+    pub(super) fn advance(&self, number: u64, time: u64) -> Call<Checkpoint> {
+        let Grant { key, token, .. } = &self.grant;
+        Call::begin(&self.handle, Broker::claim_advance, |broker, now| {
+            broker.advance_checkpoint(now, key, *token, number, time)
+        })
     }
 
     /// Returns the secret that authorizes renewal (`XA-1`), or `None` on the base protocol or after a loss.

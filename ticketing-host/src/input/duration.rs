@@ -6,7 +6,7 @@ const SECOND: u64 = 1_000_000_000;
 
 /// Parses a duration such as `10`, `0.5`, `250ms`, `30s`, `2 min` or `1h30m`.
 ///
-/// A bare number is in seconds. The units are `ms`, `s`, `m`, `h` and `d` or their names, in any case.
+/// A bare number is in seconds. The units are `ms`, `s`, `m`, `h`, `d` and `w` or their names, in any case.
 /// Several parts must be in descending order of unit.
 ///
 /// # Errors
@@ -28,6 +28,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
             b"m" | b"min" | b"mins" | b"minute" | b"minutes" => 60 * SECOND,
             b"h" | b"hr" | b"hrs" | b"hour" | b"hours" => 3600 * SECOND,
             b"d" | b"day" | b"days" => 86_400 * SECOND,
+            b"w" | b"week" | b"weeks" => 7 * 86_400 * SECOND,
             _ => return Err(malformed()),
         };
         if (whole.is_empty() && fraction.is_empty()) || previous.is_some_and(|previous| previous <= unit) {
@@ -73,6 +74,7 @@ mod tests {
             ("250ms", 250),
             ("2 minutes", 120_000),
             ("1.5h", 5_400_000),
+            ("2w", 1_209_600_000),
             ("1d 1h1m 1s1ms", 90_061_001),
         ] {
             assert_eq!(parse_duration(text), Ok(Duration::from_millis(millis)), "{text}");

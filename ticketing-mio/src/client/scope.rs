@@ -26,10 +26,15 @@ impl Client {
         work: impl FnOnce(&Ticket, &Stop) -> Result<T, E>,
     ) -> Result<T, LockError<E>> {
         let ticket = Ticket(block_on(enter_scope(&self.0, keys, options))?);
-        let stop = Stop(ticket.0.watch());
-        let outcome = (!stop.is_set()).then(|| work(&ticket, &stop));
+        let outcome = unless_lost(&ticket, work);
         block_on(leave_scope(ticket.0, outcome))
     }
+}
+
+/// Runs `work`, unless the ticket is already lost.
+pub(super) fn unless_lost<R>(ticket: &Ticket, work: impl FnOnce(&Ticket, &Stop) -> R) -> Option<R> {
+    let stop = Stop(ticket.0.watch());
+    (!stop.is_set()).then(|| work(ticket, &stop))
 }
 
 /// Tells the work of [`Client::with_lock`] to stop, because the lock is lost or the client is closing.

@@ -200,6 +200,20 @@ impl LockOptions {
         self.is_auto_renewed
     }
 
+    /// Returns whether a label is set and not empty.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_label(&self) -> bool {
+        self.label != Ok(Label::EMPTY)
+    }
+
+    /// Returns whether the options are valid for an exclusive lock.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_exclusive(&self) -> bool {
+        self.max_holders(false) == Ok(Limit::EXCLUSIVE)
+    }
+
     fn max_holders(&self, is_set: bool) -> Result<Limit, InvalidLimit> {
         let limit = match (self.limit, self.is_shared) {
             (Some(_), true) => return Err(InvalidLimit::WithShared),

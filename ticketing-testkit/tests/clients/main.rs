@@ -15,6 +15,7 @@ mod dropping;
 mod embedded;
 mod extended;
 mod frozen;
+mod once;
 mod real;
 mod runtimes;
 mod scope;

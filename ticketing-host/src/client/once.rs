@@ -1,0 +1,229 @@
+//! Runs a job one time across all hosts. See `conformance/CHECKPOINTS.md`.
+
+mod error;
+mod job;
+mod period;
+
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::process;
+use std::time::{Duration, SystemTime};
+
+use ticketing_proto::checkpoint::Checkpoint;
+use ticketing_proto::client::{AcquireError, CallError, LockOptions};
+use ticketing_proto::sharing::Blocker;
+
+pub use self::error::{InvalidJob, OnceError};
+pub use self::job::{Job, Verdict};
+use super::scope::{LockError, enter_scope, leave_scope, unless_lost};
+use super::{Client, Ticket};
+
+/// The options of `once` and `once_per`. The default does not wait for the lock.
+///
+/// Convert [`LockOptions`] to set the wait, the lease or the label. The lock is always renewed and must be exclusive.
+/// Without a label, operators see `host:pid`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[must_use]
+pub struct OnceOptions {
+    lock: LockOptions,
+    is_at_most_once: bool,
+    zone: Option<String>,
+    at: Option<SystemTime>,
+}
+
+impl From<LockOptions> for OnceOptions {
+    fn from(lock: LockOptions) -> Self {
+        Self { lock, is_at_most_once: false, zone: None, at: None }
+    }
+}
+
+impl Default for OnceOptions {
+    fn default() -> Self {
+        LockOptions::new(Duration::ZERO).into()
+    }
+}
+
+impl OnceOptions {
+    /// Records the number before the work starts, so that a run that fails is not repeated (`ON-3`).
+    pub fn at_most_once(self) -> Self {
+        Self { is_at_most_once: true, ..self }
+    }
+
+    /// For `once_per`: sets the scheduler's time zone, such as `Europe/Berlin`. The default is the local zone.
+    ///
+    /// Only periods of over an hour depend on it. The name is looked up in the system's time zone database.
+    pub fn zone(self, name: impl Into<String>) -> Self {
+        Self { zone: Some(name.into()), ..self }
+    }
+
+    /// For `once_per`: takes the period from the time for which the run was scheduled, not from the clock. Use it
+    /// if a trigger can be late enough to reach the next period.
+    pub fn at(self, scheduled: SystemTime) -> Self {
+        Self { at: Some(scheduled), ..self }
+    }
+}
+
+/// The result of `once` or `once_per` (`ON-4`).
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum OnceOutcome<T> {
+    /// This call ran the work, and the number is recorded.
+    #[non_exhaustive]
+    Ran {
+        /// The number of this call.
+        number: u64,
+        /// The result of the work.
+        value: T,
+        /// The record of this run.
+        checkpoint: Checkpoint,
+    },
+    /// This number or a higher one was already recorded.
+    #[non_exhaustive]
+    AlreadyDone {
+        /// The number of this call.
+        number: u64,
+        /// The highest recorded number, who recorded it and when.
+        checkpoint: Checkpoint,
+    },
+    /// The lock did not become free within the wait. Its holder may still fail, which leaves the number due.
+    #[non_exhaustive]
+    RunningElsewhere {
+        /// The number of this call.
+        number: u64,
+        /// The holder, if the server named it.
+        blocker: Option<Blocker>,
+    },
+}
+
+impl Client {
+    /// Runs `work` under the lock on `key`, unless `number` or a higher one is recorded as done (`ON-1`).
+    ///
+    /// `number` is 1 to 2^53 − 1, and a key must use one rising numbering. The work runs as in
+    /// [`with_lock`](Self::with_lock), and the number is recorded when it succeeds. If the work fails, or this call's
+    /// future is dropped before the record is confirmed, the number can stay due and the next caller runs it.
+    ///
+    /// ```no_run
+    /// # async fn example(client: ticketing_host::client::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// # use {std::time::Duration, ticketing_host::client::{OnceOptions, OnceOutcome}};
+    /// # use ticketing_proto::client::LockOptions;
+    /// let options = OnceOptions::from(LockOptions::new(Duration::ZERO).wait(Duration::from_secs(600)));
+    /// let outcome = client.once("migrate", 42, &options, async |ticket| std::io::Result::Ok(())).await?;
+    /// if let OnceOutcome::RunningElsewhere { .. } = outcome {
+    ///     return Err("another host is still migrating after 10 minutes".into());
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// See [`OnceError`]. The server needs a state directory, or must be a cluster.
+    pub async fn once<T, E>(
+        &self,
+        key: &str,
+        number: u64,
+        options: &OnceOptions,
+        work: impl AsyncFnOnce(&Ticket) -> Result<T, E>,
+    ) -> Result<OnceOutcome<T>, OnceError<E>> {
+        self.run_job(key, &Job::numbered(number, options)?, options, work).await
+    }
+
+    /// Like [`once`](Self::once), with the start of the current `period` as the number (`ON-5`). The work receives it.
+    ///
+    /// The period is a whole number of seconds. Periods of up to an hour follow UTC. Longer ones follow the wall clock
+    /// of the [zone](OnceOptions::zone), and weeks start on Monday. A call up to 1 s early belongs to the coming
+    /// period.
+    ///
+    /// # Errors
+    /// Fails like `once`, and with [`OnceError::ClockAhead`] if the recorded number is in the future.
+    pub async fn once_per<T, E>(
+        &self,
+        key: &str,
+        period: Duration,
+        options: &OnceOptions,
+        work: impl AsyncFnOnce(&Ticket, u64) -> Result<T, E>,
+    ) -> Result<OnceOutcome<T>, OnceError<E>> {
+        let job = Job::periodic(period, options)?;
+        self.run_job(key, &job, options, async |ticket| work(ticket, job.number()).await).await
+    }
+
+    async fn run_job<T, E>(
+        &self,
+        key: &str,
+        job: &Job,
+        options: &OnceOptions,
+        work: impl AsyncFnOnce(&Ticket) -> Result<T, E>,
+    ) -> Result<OnceOutcome<T>, OnceError<E>> {
+        let (ticket, claim) = match enter_job(self, key, job, options).await? {
+            Continue(entered) => entered,
+            Break(outcome) => return Ok(outcome),
+        };
+        let outcome = unless_lost(&ticket, work).await;
+        leave_job(ticket, job, claim, outcome).await
+    }
+}
+
+/// Acquires the lock and checks the checkpoint. If the work is due, continues with the ticket and, for a job that runs
+/// at most once, its record.
+///
+/// # Errors
+/// Fails if the work must not start, and is neither done nor running.
+pub async fn enter_job<T, E>(
+    client: &Client,
+    key: &str,
+    job: &Job,
+    options: &OnceOptions,
+) -> Result<ControlFlow<OnceOutcome<T>, (Ticket, Option<Checkpoint>)>, OnceError<E>> {
+    if !options.lock.is_exclusive() {
+        return Err(InvalidJob::NotExclusive.into());
+    }
+    let (number, mut lock) = (job.number(), options.lock.clone().explain_timeout());
+    if !lock.has_label() {
+        let host = hostname::get().unwrap_or_default();
+        lock = lock.label_if_supported(format!("{}:{}", host.display(), process::id()));
+    }
+    let ticket = match enter_scope(client, &[key], &lock).await {
+        Ok(ticket) => ticket,
+        Err(LockError::Acquire(error)) if error.is_timeout() && error.unreached().is_none() => {
+            return Ok(Break(OnceOutcome::RunningElsewhere { number, blocker: error.blocker().cloned() }));
+        }
+        Err(LockError::Acquire(AcquireError::Unsupported)) => {
+            return Err(OnceError::Checkpoint(CallError::Unsupported));
+        }
+        Err(error) => return Err(OnceError::Lock(error)),
+    };
+    let result = match job.check(&ticket).await {
+        Ok(Verdict::Due) => return Ok(Continue((ticket, None))),
+        Ok(Verdict::Claimed(checkpoint)) => return Ok(Continue((ticket, Some(checkpoint)))),
+        Ok(Verdict::Done(checkpoint)) => Ok(Break(OnceOutcome::AlreadyDone { number, checkpoint })),
+        Err(error) => Err(error),
+    };
+    release(ticket).await;
+    result
+}
+
+/// Records work that has succeeded, and releases the lock. `outcome` is `None` if a loss cancelled the work.
+///
+/// # Errors
+/// Fails if the work failed, or is not known to be recorded.
+pub async fn leave_job<T, E>(
+    ticket: Ticket,
+    job: &Job,
+    claim: Option<Checkpoint>,
+    outcome: Option<Result<T, E>>,
+) -> Result<OnceOutcome<T>, OnceError<E>> {
+    let (value, record) = match (outcome, claim) {
+        (Some(Ok(value)), None) => (value, job.record(&ticket).await),
+        (Some(Ok(value)), Some(checkpoint)) if ticket.loss().is_none() => (value, Ok(checkpoint)),
+        (outcome, _) => {
+            let error = leave_scope(ticket, outcome).await.err();
+            return Err(OnceError::Lock(error.expect("the work failed or the lock is lost")));
+        }
+    };
+    release(ticket).await;
+    let checkpoint = record.map_err(|cause| job.unrecorded(cause))?;
+    Ok(OnceOutcome::Ran { number: job.number(), value, checkpoint })
+}
+
+/// Releases a ticket whose fate no longer affects the result.
+async fn release(ticket: Ticket) {
+    _ = leave_scope(ticket, Some(Ok::<(), ()>(()))).await;
+}

@@ -1,0 +1,86 @@
+//! Numbers the periods of a scheduled job (`ON-5`, `ON-6`).
+
+use std::env;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+
+use super::error::InvalidJob;
+
+const HOUR: Duration = Duration::from_secs(3600);
+const WEEK: i64 = 7 * 86_400;
+/// Monday 1970-01-05, in Unix seconds.
+const FIRST_MONDAY: i64 = 4 * 86_400;
+const MAX_LENGTH: Duration = Duration::from_secs(50 * 366 * 86_400);
+/// The longest that a trigger may fire before its period.
+const MAX_MARGIN: Duration = Duration::from_secs(1);
+/// The seconds beyond one period by which a checkpoint may be ahead of the clock.
+const MAX_SKEW: i64 = 60;
+
+#[derive(Clone, Debug)]
+pub(super) struct Period {
+    seconds: i64,
+    margin: Duration,
+    zone: TimeZone,
+}
+
+impl Period {
+    pub(super) fn new(length: Duration, zone: Option<&str>) -> Result<Self, InvalidJob> {
+        if length.is_zero() || length.subsec_nanos() > 0 || length > MAX_LENGTH {
+            return Err(InvalidJob::Period(length));
+        }
+        let named = zone.map(|name| TimeZone::get(name).map_err(|_| InvalidJob::Zone(name.to_owned())));
+        let zone = match named.transpose()? {
+            _ if length <= HOUR => TimeZone::UTC,
+            Some(zone) => zone,
+            None => local_zone()?,
+        };
+        Ok(Self { seconds: length.as_secs() as i64, margin: MAX_MARGIN.min(length / 10), zone })
+    }
+
+    /// Returns the start of the period to which a trigger at `time` belongs, unless that is not above 0.
+    pub(super) fn number(&self, time: Timestamp) -> Option<u64> {
+        let seconds = self.wall_clock(time.checked_add(self.margin).ok()?);
+        let origin = if self.seconds % WEEK == 0 { FIRST_MONDAY } else { 0 };
+        u64::try_from(seconds - (seconds - origin).rem_euclid(self.seconds)).ok().filter(|&number| number > 0)
+    }
+
+    /// Returns whether `number` is too far ahead of `now` for both clocks to be right.
+    pub(super) fn is_ahead(&self, number: u64, now: Timestamp) -> bool {
+        i128::from(number) > i128::from(self.wall_clock(now) + self.seconds + MAX_SKEW)
+    }
+
+    fn wall_clock(&self, time: Timestamp) -> i64 {
+        time.as_second() + i64::from(self.zone.to_offset(time).seconds())
+    }
+}
+
+/// Returns the system's zone. A system without one, such as an empty container, runs on UTC.
+fn local_zone() -> Result<TimeZone, InvalidJob> {
+    TimeZone::try_system().or_else(|_| match env::var_os("TZ") {
+        Some(name) => Err(InvalidJob::Zone(name.display().to_string())),
+        None => Ok(TimeZone::UTC),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn periods_match_the_vectors() {
+        let vectors = include_str!("../../../../conformance/vectors/periods.txt");
+        let lines: Vec<_> =
+            vectors.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
+        assert!(lines.len() > 30);
+        for line in lines {
+            let fields: Vec<_> = line.split(' ').collect();
+            let [length, millis, number, highest] = [1, 3, 4, 5].map(|at| fields[at].parse::<u64>().unwrap());
+            let period = Period::new(Duration::from_secs(length), Some(fields[2])).unwrap();
+            let now = Timestamp::from_millisecond(millis as i64).unwrap();
+            assert_eq!(period.number(now), Some(number), "{line}");
+            assert_eq!([highest, highest + 1].map(|it| period.is_ahead(it, now)), [false, true], "{line}");
+        }
+    }
+}
