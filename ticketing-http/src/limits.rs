@@ -1,4 +1,4 @@
-//! The gateway's fixed limits. `docs/http-api.md` lists them for users.
+//! The gateway's fixed limits. `docs/internals/http-gateway.md` lists them.
 
 use std::time::Duration;
 

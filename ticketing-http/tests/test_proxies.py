@@ -108,7 +108,7 @@ class Proxies(unittest.TestCase):
             *(page for top in ("docs", "deploy", "examples") for page in ROOT.glob(f"{top}/**/*.md")),
         ]
         found = [(page.name, proxy) for page in pages for proxy in re.findall("```(nginx|haproxy)", page.read_text())]
-        self.assertCountEqual(found, [("http-api.md", "nginx"), ("http-api.md", "haproxy"), ("cluster.md", "haproxy")])
+        self.assertCountEqual(found, [("http-api.md", "nginx"), ("http-api.md", "haproxy"), ("deploying.md", "haproxy")])
 
     def test_waits_outlast_the_timeouts_while_holders_renew(self) -> None:
         with Deployment() as site, Callers(site) as callers:
@@ -183,10 +183,11 @@ class Proxies(unittest.TestCase):
                 self.assertEqual(len({waiter.result(TIMEOUT) for waiter in waiters}), len(waiters))
 
     def test_a_job_behind_the_tcp_configuration_survives_a_killed_leader(self) -> None:
-        config = replaced(documented("cluster.md", "haproxy"), "127.0.0.1:5225", f"{HOST}:{PROXY}")
+        config = replaced(documented("deploying.md", "haproxy"), "127.0.0.1:5225", f"{HOST}:{PROXY}")
+        config = replaced(config, " check-ssl .*", "")
         config = replaced(
             config,
-            r"127\.0\.0\.1:531(\d) port 532\d",
+            r"10\.0\.0\.(\d):5225 port 5226",
             lambda match: f"{HOST}:{CLIENT + int(match[1])} port {ADMIN + int(match[1])}",
         )
         with Deployment() as site:

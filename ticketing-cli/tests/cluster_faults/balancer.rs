@@ -1,4 +1,4 @@
-//! Clients that only know the address of HAProxy, with the configuration from `docs/cluster.md`.
+//! Clients that only know the address of HAProxy, with the configuration from `docs/deploying.md`.
 
 use std::fs;
 use std::net::TcpStream;
@@ -24,7 +24,7 @@ const CLIENTS: usize = 16;
 
 #[derive(Clone, Copy)]
 enum Checks {
-    Documented,
+    Plain,
     OverTls,
     /// The balancer keeps sending connections to a frozen node.
     None,
@@ -37,7 +37,7 @@ struct Balancer {
 
 impl Balancer {
     fn start(cluster: &Cluster, algorithm: &str, checks: Checks) -> Self {
-        let (_, rest) = include_str!("../../../docs/cluster.md").split_once("```haproxy\n").unwrap();
+        let (_, rest) = include_str!("../../../docs/deploying.md").split_once("```haproxy\n").unwrap();
         let (mut config, port) = (rest.split_once("```").unwrap().0.to_owned(), Port::reserve());
         let mut replace = |old: &str, new: &str| {
             assert!(config.contains(old), "the documented configuration lacks {old:?}");
@@ -47,12 +47,12 @@ impl Balancer {
         replace("leastconn", algorithm);
         for id in IDS {
             let (client, admin) = (cluster.node(id).client.address(), cluster.node(id).admin.address());
-            replace(&format!("127.0.0.1:531{id} port 532{id}"), &format!("{client} port {}", admin.port()));
+            replace(&format!("10.0.0.{id}:5225 port 5226"), &format!("{client} port {}", admin.port()));
         }
         match checks {
-            Checks::Documented => {}
-            Checks::OverTls => replace("default-server", "default-server check-ssl ca-file ca.pem"),
-            Checks::None => replace("default-server check", "default-server no-check"),
+            Checks::OverTls => replace("/etc/ticketing/", ""),
+            Checks::Plain => replace(" check-ssl ca-file /etc/ticketing/ca.pem", ""),
+            Checks::None => replace("check inter 1s fall 2 rise 1 check-ssl ca-file /etc/ticketing/ca.pem", "no-check"),
         }
         fs::write(cluster.path("haproxy.cfg"), config).unwrap();
         let mut command = Command::new("/usr/sbin/haproxy");
@@ -144,7 +144,7 @@ fn jobs_survive_a_frozen_leader_behind_round_robin_without_health_checks() {
 #[ignore = "needs HAProxy: .ci/full faults"]
 fn jobs_that_stick_to_one_node_survive_its_promotion_and_freeze() {
     let mut cluster = Cluster::running("");
-    let balancer = Balancer::start(&cluster, "source", Checks::Documented);
+    let balancer = Balancer::start(&cluster, "source", Checks::Plain);
     let lead_until = |cluster: &Cluster, is_follower| {
         wait_until("the balancer's node has the role", || {
             let has_role = balancer.reaches_follower() == is_follower;
@@ -205,7 +205,7 @@ fn tls_and_scoped_credentials_apply_through_a_follower() {
 #[ignore = "needs HAProxy and 10,000 descriptors: .ci/full faults"]
 fn a_thousand_clients_keep_their_locks_when_the_leader_freezes() {
     let (mut cluster, runtime) = (Cluster::running(""), Runtime::new().unwrap());
-    let balancer = Balancer::start(&cluster, "leastconn", Checks::Documented);
+    let balancer = Balancer::start(&cluster, "leastconn", Checks::Plain);
     let options = LockOptions::new(Duration::ZERO).wait(Duration::from_secs(60)).lease(LEASE).auto_renew();
     let acquire = |number| {
         let (address, options) = (balancer.port.address().to_string(), options.clone());
