@@ -6,15 +6,19 @@ use crate::case::CaseInfo;
 use crate::{client, server};
 
 /// The specification and its optional parts.
-const DOCUMENTS: [&str; 5] = [
+const DOCUMENTS: [&str; 6] = [
     include_str!("../SPEC.md"),
     include_str!("../WIRES.md"),
     include_str!("../EXTENSION.md"),
     include_str!("../SHARING.md"),
+    include_str!("../CHECKPOINTS.md"),
     include_str!("../HTTP.md"),
 ];
 /// The lines that enclose each document's coverage table.
 const MARKERS: [&str; 2] = ["<!-- the table begins -->\n", "<!-- the table ends -->\n"];
+
+const ONCE: &str = "shims do not run a caller's work";
+const PERIODS: &str = "`vectors/periods.txt` covers the calculation";
 
 /// Clauses that no case covers, each with the reason.
 const EXEMPTIONS: &[(&str, &str)] = &[
@@ -42,6 +46,15 @@ const EXEMPTIONS: &[(&str, &str)] = &[
     ("SH-7", "the work per operation is not observable, and the `limits/` cases use only exclusive locks"),
     ("SH-8", "applies to the resources that a lock protects"),
     ("WA-4", "the suite has only one credential"),
+    ("CP-3", "the suite does not crash the server or fail its disk"),
+    ("CP-5", "checkpoints are never evicted, so the suite does not fill the server"),
+    ("CP-6", "specifies administration, not the protocol"),
+    ("ON-1", ONCE),
+    ("ON-2", ONCE),
+    ("ON-3", ONCE),
+    ("ON-4", ONCE),
+    ("ON-5", PERIODS),
+    ("ON-6", PERIODS),
 ];
 
 /// Returns all clause ids of SPEC.md and its companion documents, in document order.
@@ -151,7 +164,7 @@ mod tests {
         let ids = ids();
         assert_eq!((ids[0], ids.len()), ("TR-1", 193));
         assert!(
-            ["ER-1", "ER-8", "OP-11", "CA-13", "CC-6", "WV-1", "W3-9", "W2-7"]
+            ["ER-1", "ER-8", "OP-11", "CA-13", "CC-6", "WV-1", "W3-9", "W2-7", "CP-8", "ON-6"]
                 .iter()
                 .all(|id| ids.contains(id))
         );

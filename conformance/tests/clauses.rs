@@ -16,6 +16,7 @@ fn coverage_tables_are_up_to_date() {
         ("WIRES.md", include_str!("../WIRES.md")),
         ("EXTENSION.md", include_str!("../EXTENSION.md")),
         ("SHARING.md", include_str!("../SHARING.md")),
+        ("CHECKPOINTS.md", include_str!("../CHECKPOINTS.md")),
     ];
     for (name, text) in documents {
         let updated = clauses::updated(text).expect("the document has table markers");

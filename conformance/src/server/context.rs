@@ -74,12 +74,17 @@ impl CaseContext {
 
     /// Opens a connection and selects the extension.
     pub(crate) fn extended(&mut self) -> Result<extended::Peer, Stop> {
-        extended::Peer::select(self.connect()?, &self.settings.secret, EXTENSION)
+        self.selecting(EXTENSION)
     }
 
     /// Opens a connection and selects the extension with sharing.
     pub(crate) fn sharing(&mut self) -> Result<extended::Peer, Stop> {
-        extended::Peer::select(self.connect()?, &self.settings.secret, EXTENSION | SHARING)
+        self.selecting(EXTENSION | SHARING)
+    }
+
+    /// Opens a connection and selects these features.
+    pub(crate) fn selecting(&mut self, features: u16) -> Result<extended::Peer, Stop> {
+        extended::Peer::select(self.connect()?, &self.settings.secret, features)
     }
 
     /// Returns an extended acquire of the [key](Self::key) `name`, with a new request id and a 60 s lease.

@@ -1,4 +1,4 @@
-//! A test connection that uses the extended protocol of `EXTENSION.md` and `SHARING.md`.
+//! A test connection that uses the extended protocol of `EXTENSION.md` and its features.
 
 use std::time::Duration;
 
@@ -186,6 +186,36 @@ impl Peer {
 
     pub(crate) fn withdraw(&mut self, acquire: &Acquire, id: u64, token: u64) -> Result<Reply, Stop> {
         self.call(b'W', &[&acquire.request_id, &id.to_be_bytes(), &token.to_be_bytes()])
+    }
+
+    /// Sends an advance, and returns its id.
+    pub(crate) fn send_advance(
+        &mut self,
+        acquire: &Acquire,
+        token: u64,
+        number: u64,
+        time: u64,
+    ) -> Result<u64, Stop> {
+        let numbers = [token, number, time].map(u64::to_be_bytes);
+        let fields = [&acquire.request_id, numbers.as_flattened(), &with_length(acquire.key())];
+        self.frames.send_request(b'V', fields.concat())
+    }
+
+    /// Returns the reply to an advance. If the server cannot store checkpoints, releases the hold and ends the case.
+    pub(crate) fn advance(
+        &mut self,
+        acquire: &Acquire,
+        token: u64,
+        number: u64,
+        time: u64,
+    ) -> Result<Reply, Stop> {
+        let id = self.send_advance(acquire, token, number, time)?;
+        let reply = self.reply(id)?;
+        if reply.is(b'E', b"no_state_dir").is_ok() {
+            self.release(token, acquire.key())?;
+            return Err(Stop::not_run("requires a server with a state directory"));
+        }
+        Ok(reply)
     }
 
     /// Returns the current state of a key.

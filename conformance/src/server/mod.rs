@@ -24,7 +24,7 @@ use crate::report::Report;
 use crate::run::{RunConfig, Schedule};
 use crate::select::Selection;
 use crate::transcript::Transcript;
-use crate::wire::extended::{EXTENSION, SHARING};
+use crate::wire::extended::{CHECKPOINTS, EXTENSION, SHARING};
 
 use cluster::Cluster;
 pub use cluster::Node;
@@ -70,7 +70,11 @@ impl Settings {
 
     /// Returns the name of the feature that a case needs, if the server does not offer it.
     fn missing_feature(&self, id: &str) -> Option<&'static str> {
-        let groups = [("extension/", EXTENSION, "the extension"), ("sharing/", SHARING, "sharing")];
+        let groups = [
+            ("extension/", EXTENSION, "the extension"),
+            ("sharing/", SHARING, "sharing"),
+            ("checkpoints/", CHECKPOINTS, "checkpoints"),
+        ];
         let (_, feature, name) = groups.into_iter().find(|(prefix, ..)| id.starts_with(prefix))?;
         (!self.offers(feature)).then_some(name)
     }

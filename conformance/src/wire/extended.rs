@@ -8,6 +8,8 @@ pub(crate) const EXTENSION: u16 = 1 << 0;
 pub(crate) const SHARING: u16 = 1 << 2;
 /// Marks a connection over the limit (`XC-2`).
 pub(crate) const RESTRICTED: u16 = 1 << 3;
+/// The feature bit of `CHECKPOINTS.md`.
+pub(crate) const CHECKPOINTS: u16 = 1 << 4;
 /// The start of a nonce that contains an offer (`XN-1`).
 pub(crate) const OFFER: &str = "Tkt-Ext_";
 

@@ -52,7 +52,9 @@ impl Balancer {
         match checks {
             Checks::OverTls => replace("/etc/ticketing/", ""),
             Checks::Plain => replace(" check-ssl ca-file /etc/ticketing/ca.pem", ""),
-            Checks::None => replace("check inter 1s fall 2 rise 1 check-ssl ca-file /etc/ticketing/ca.pem", "no-check"),
+            Checks::None => {
+                replace("check inter 1s fall 2 rise 1 check-ssl ca-file /etc/ticketing/ca.pem", "no-check")
+            }
         }
         fs::write(cluster.path("haproxy.cfg"), config).unwrap();
         let mut command = Command::new("/usr/sbin/haproxy");

@@ -1,4 +1,4 @@
-//! Mutation tests of the extension and sharing cases. A mutant is a real server or client whose frames are
+//! Mutation tests of the extension, sharing and checkpoint cases. A mutant is a real server or client whose frames are
 //! rewritten in transit.
 
 use std::io::{self, BufRead as _, BufReader, Read, Write as _};
@@ -13,6 +13,7 @@ use ticketing_conformance::select::Selection;
 use ticketing_conformance::server::{Suite, cases, tcp};
 use ticketing_conformance::wire::v3::Frame;
 use ticketing_host::server::{ServerConfig, fresh_tokens};
+use ticketing_proto::lock::Checkpoints;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::server::Running;
@@ -117,6 +118,17 @@ const SHARING_SERVERS: &[(&str, Mutant)] = &[
     ("watch-sleeps", Mutant::Request(b'O', ignore_wait)),
     ("versions", Mutant::Reply(b'O', |frame| frame.fields[..8].fill(0))),
     ("stop", Mutant::Request(b'X', |frame| frame.fields[0] ^= 1)),
+];
+
+const CHECKPOINT_SERVERS: &[(&str, Mutant)] = &[
+    ("negotiation", Mutant::Reply(b'E', |frame| frame.fields = b"bad_request".to_vec())),
+    ("outlives-holds", Mutant::Request(b'V', |frame| frame.fields[32..40].fill(0))),
+    // A repeat with a later time overwrites the checkpoint.
+    ("only-rises", Mutant::Request(b'V', |frame| frame.fields[31] += u8::from(frame.fields[39] == 0x25))),
+    ("ordered", Mutant::Reply(b'N', |frame| frame.op = b'I')),
+    ("must-match", Mutant::Reply(b'N', |frame| frame.op = b'V')),
+    ("not-exclusive", Mutant::Reply(b'E', |frame| frame.op = b'N')),
+    ("range", Mutant::Request(b'V', |frame| frame.fields[25] &= 0x1f)),
 ];
 
 const EXTENSION_CLIENTS: &[(&str, Mutant)] = &[
@@ -247,7 +259,8 @@ fn check_group(
 }
 
 fn check_servers(group: &str, mutants: &[(&str, Mutant)]) {
-    let config = ServerConfig::new(Secret::new(SECRET), fresh_tokens().unwrap());
+    let config = ServerConfig::new(Secret::new(SECRET), fresh_tokens().unwrap())
+        .with_checkpoints(Checkpoints::default(), |_| Ok(()));
     let server =
         Running::on(Adapter::Tokio.flavours()[0], &["127.0.0.1:0".parse().unwrap()], config).unwrap();
     let address = server.address();
@@ -272,6 +285,12 @@ fn each_extension_case_for_servers_detects_its_mutant() {
 #[ignore = "some mutants are detected only by a timeout"]
 fn each_sharing_case_for_servers_detects_its_mutant() {
     check_servers("sharing/", SHARING_SERVERS);
+}
+
+#[test]
+#[ignore = "some mutants are detected only by a timeout"]
+fn each_checkpoint_case_for_servers_detects_its_mutant() {
+    check_servers("checkpoints/", CHECKPOINT_SERVERS);
 }
 
 #[test]

@@ -12,6 +12,7 @@ use ticketing_conformance::select::Selection;
 use ticketing_conformance::server::{self, Limits, Suite, TlsConnector};
 use ticketing_host::server::{ServerConfig, fresh_tokens};
 use ticketing_proto::limits;
+use ticketing_proto::lock::Checkpoints;
 use ticketing_proto::server::Wire;
 use ticketing_proto::tls::rustls::time_provider::DefaultTimeProvider;
 use ticketing_proto::wire::auth::Secret;
@@ -73,6 +74,7 @@ fn run_suite(server: &Running, suite: Suite) -> Report {
 
 fn config(secret: &[u8]) -> ServerConfig {
     ServerConfig::new(Secret::new(secret), fresh_tokens().unwrap())
+        .with_checkpoints(Checkpoints::default(), |_| Ok(()))
 }
 
 fn run_plain(

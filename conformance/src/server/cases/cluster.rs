@@ -6,9 +6,10 @@ use super::super::context::CaseContext;
 use super::super::control::find_leader;
 use super::super::extended::Acquire;
 use super::super::peer::{Peer, Received};
+use super::checkpoints::Job;
 use crate::case::{Case, Stop, Verdict, expect_eq};
 use crate::transcript::readable;
-use crate::wire::extended::{EXTENSION, SHARING};
+use crate::wire::extended::{CHECKPOINTS, EXTENSION, SHARING};
 use crate::wire::{self, Reply};
 
 pub(super) const CASES: &[Case<CaseContext>] = &[
@@ -33,10 +34,10 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
     ),
     Case::new(
         "cluster/fail-over",
-        &["RD-1", "RD-3", "OP-6", "FI-6", "XR-2", "SH-4", "WA-3", "WA-5"],
+        &["RD-1", "RD-3", "OP-6", "FI-6", "XR-2", "SH-4", "WA-3", "WA-5", "CP-4"],
         "When the leader stops, its waiters are redirected or disconnected, `L` announces a new leader, \
-         holds survive, and tokens keep increasing. An extended hold can be resumed and renewed. Slots and \
-         versions are unchanged, and a watch continues at the new leader.",
+         holds survive, and tokens keep increasing. An extended hold can be resumed and renewed. Slots, \
+         versions and checkpoints are unchanged, and a watch continues at the new leader.",
         fail_over,
     )
     .last(),
@@ -132,6 +133,8 @@ fn fail_over(context: &mut CaseContext) -> Verdict {
         extended = Some((request, token));
     }
     let shared = context.settings().offers(SHARING).then(|| hold_second_slot(context)).transpose()?;
+    let record = |context: &mut CaseContext| Job::start(context, "before")?.record(42, 1);
+    let checkpoint = context.settings().offers(CHECKPOINTS).then(|| record(context)).transpose()?;
     context.stop_node(old)?;
 
     match waiter.recv("M, Enot_active, Eno_leader, or the connection is closed")? {
@@ -157,6 +160,11 @@ fn fail_over(context: &mut CaseContext) -> Verdict {
         expect_eq("the token that a copy finds", &peer.acquire(&request.resumed())?.token_in(1)?, &token)?;
         peer.release(token, request.key())?;
         expect_eq("the holds that the watch reports", &peer.reply(watch)?.state()?.holds, &0)?;
+    }
+    if let Some(checkpoint) = checkpoint {
+        let mut job = Job::start(context, "after")?;
+        job.expect(0, 0, &checkpoint)?;
+        job.release()?;
     }
     let (mut peer, key) = (context.peer()?, context.key("next"));
     let next = peer.lock(60, 3, &key)?;

@@ -2,6 +2,7 @@
 
 mod back_pressure;
 mod bytes;
+mod checkpoints;
 mod closing;
 mod cluster;
 mod extension;
@@ -50,6 +51,7 @@ pub(super) fn all() -> impl Iterator<Item = Case<CaseContext>> {
         extension::renewal::CASES,
         sharing::limits::CASES,
         sharing::watching::CASES,
+        checkpoints::CASES,
     ]
     .into_iter()
     .flatten()
