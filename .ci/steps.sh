@@ -2,7 +2,8 @@
 # Step runner for .ci/run and .ci/full. The step `a-b` is the function `step_a_b`.
 
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target}
-[ "${CI-}" != true ] || export CARGO_INCREMENTAL=0
+# Incremental state and debug data would take several gigabytes, and CI has no use for them.
+[ "${CI-}" != true ] || export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
 scratch=$(mktemp -d)
 touch "$scratch/summary"
 
