@@ -436,7 +436,7 @@ class Faces(ServerTest):
         self.assertEqual(raised.exception.unreached, f"{address}: connection refused")
 
     def test_the_examples_of_the_readme_work(self) -> None:
-        address = self.serve()
+        address = self.serve("--state-dir", str(self.files / "state"))
         written: list[int] = []
 
         class Done:
@@ -461,7 +461,7 @@ class Faces(ServerTest):
                 running = eval(code, scope)
             if running:
                 asyncio.run(running)
-        self.assertEqual(len(written), 8)
+        self.assertEqual(len(written), 10)
 
     def test_errors_come_back_from_a_pickle(self) -> None:
         for error in (
