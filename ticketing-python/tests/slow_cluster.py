@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import signal
 import socket
 import subprocess
@@ -11,9 +12,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from unittest import mock
 
-from support import LEASE, PATIENCE, PROGRAM, TERMS, ServerTest, until, warm_up
+from support import LEASE, PATIENCE, PROGRAM, TERMS, ServerTest, until, warm_up, warm_up_async
 
-from ticketing_client import Client, Timeout, Unsupported
+from ticketing_client import AsyncClient, Client, OnceStatus, Timeout, Unsupported
 
 RENEWING = {**TERMS, "lease": 15, "auto_renew": True}
 
@@ -93,6 +94,62 @@ class Cluster(ServerTest):
             self.kill(old)
             self.start(old)
         time.sleep(2)
+
+    def test_each_number_of_a_job_runs_once_through_failovers(self) -> None:
+        stop, runs, options = threading.Event(), [], {"wait": PATIENCE, "lease": PATIENCE}
+
+        def blocking() -> None:
+            client, number = warm_up(self.client(self.addresses)), 0
+            while not stop.wait(0.005):
+                number += 1
+                result = client.once("job", number, lambda *_, it=number: runs.append(it), **options)
+                self.assertIsNot(result.status, OnceStatus.RUNNING_ELSEWHERE)
+
+        async def in_loop() -> None:
+            async def work(_: object) -> None:
+                runs.append(number)
+
+            async with AsyncClient(self.addresses, secret_file=self.secret) as client:
+                await warm_up_async(client)
+                number = 0
+                while not stop.is_set():
+                    number += 1
+                    result = await client.once("job", number, work, **options)
+                    self.assertIsNot(result.status, OnceStatus.RUNNING_ELSEWHERE)
+
+        def supports_checkpoints() -> bool:
+            with suppress(Unsupported):
+                return bool(self.observer.once("probe", 1, lambda *_: None, **options))
+            return False
+
+        until(supports_checkpoints)
+        with ThreadPoolExecutor(2) as threads:
+            callers = [threads.submit(blocking), threads.submit(asyncio.run, in_loop())]
+            try:
+                for freeze in (False, True):
+                    target = len(runs) + 10
+                    until(lambda target=target: len(runs) > target or any(it.done() for it in callers))
+                    self.fail_over(freeze)
+            finally:
+                stop.set()
+        for caller in callers:
+            caller.result()
+        self.assertEqual(runs, list(range(1, len(runs) + 1)))
+
+    def test_lone_task_survives_failovers_on_the_direct_connection(self) -> None:
+        async def main() -> None:
+            async with AsyncClient(self.addresses, secret_file=self.secret) as client:
+                for freeze in (False, True):
+                    await warm_up_async(client)
+                    failover = asyncio.ensure_future(asyncio.to_thread(self.fail_over, freeze))
+                    while not failover.done():
+                        async with client.acquire("k", renewable=True, **TERMS) as ticket:
+                            tokens.append(ticket.token)
+                    await failover
+
+        tokens: list[int] = []
+        asyncio.run(main())
+        self.assertEqual(tokens, sorted(set(tokens)))
 
     def test_contenders_and_a_renewed_hold_survive_failovers(self) -> None:
         stop, tokens = threading.Event(), []

@@ -1,0 +1,135 @@
+"""The recipes for APScheduler and Celery, with several real schedulers."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import time
+from collections import defaultdict
+
+from support import PACKAGE, ServerTest, until
+
+PERIOD, PERIODS = 2, 4
+
+
+class Schedulers(ServerTest):
+    def setUp(self) -> None:
+        super().setUp()
+        self.address, self.log = self.serve("--state-dir", str(self.files / "state")), self.files / "log"
+        self.queue = self.files / "queue"
+        self.queue.mkdir()
+        folders = {
+            "data_folder_in": str(self.queue),
+            "data_folder_out": str(self.queue),
+            "control_folder": str(self.files),
+        }
+        (self.files / "settings.py").write_text(
+            f"broker_transport_options = { ({**folders, 'polling_interval': 0.1})!r}\nworker_prefetch_multiplier = 0\n"
+        )
+        self.env = {
+            "REPORT_PERIOD": str(PERIOD),
+            "PYTHONPATH": os.pathsep.join(
+                [str(PACKAGE / "examples"), str(self.files), os.environ.get("PYTHONPATH", "")]
+            ),
+            "CELERY_BROKER_URL": "filesystem://",
+            "CELERY_CONFIG_MODULE": "settings",
+        }
+
+    def start(self, *arguments: str) -> subprocess.Popen[str]:
+        with self.log.open("a") as log:
+            return self.spawn(self.address, *arguments, env=self.env, stdout=log, stderr=log)
+
+    def start_celery(self, command: str) -> subprocess.Popen[str]:
+        return self.start(*f"-m celery -q -A celery_once {command}".split())
+
+    def start_beats(self) -> list[subprocess.Popen[str]]:
+        return [self.start_celery(f"beat --schedule {self.files / name}") for name in "ab"]
+
+    def calls(self) -> dict[int, list[str]]:
+        """Returns the status of each call, by period."""
+        calls = defaultdict(list)
+        for number, status in re.findall(r"job 'report', number (\d+): (\w+)", self.log.read_text()):
+            calls[int(number)].append(status)
+        return calls
+
+    def check_periods(self, processes: list[subprocess.Popen[str]], schedulers: int) -> None:
+        """Waits for enough periods in which every scheduler fired and the job ran. No period may run twice."""
+
+        def has_enough() -> bool:
+            self.assertEqual({process.poll() for process in processes}, {None}, self.log.read_text())
+            return sum(len(calls) >= schedulers and "ran" in calls for calls in self.calls().values()) >= PERIODS
+
+        until(has_enough)
+        for process in processes:
+            process.terminate()
+        for process in processes:
+            process.wait()
+        runs = [calls.count("ran") for calls in self.calls().values()]
+        self.assertEqual(max(runs), 1, self.log.read_text())
+        # Each process may have been stopped between the work and its log line.
+        self.assertIn(self.log.read_text().count("writing the report") - sum(runs), range(len(processes) + 1))
+
+    def test_three_unaligned_apschedulers(self) -> None:
+        processes = []
+        for count in (1, 2, 3):
+            processes.append(self.start("-m", "apscheduler_once"))
+            until(lambda count=count: self.log.read_text().count("Scheduler started") == count)
+            time.sleep(PERIOD / 3)
+        self.check_periods(processes, schedulers=3)
+
+    def test_two_celery_beats(self) -> None:
+        self.check_periods([*self.start_beats(), self.start_celery("worker -c 2 -l info")], schedulers=2)
+
+    def test_celery_backlog_runs_each_period_under_its_own_number(self) -> None:
+        beats = self.start_beats()
+        until(lambda: len(list(self.queue.iterdir())) >= 2 * PERIODS)
+        for beat in beats:
+            beat.terminate()
+            beat.wait()
+        queued, stopped_at = len(list(self.queue.iterdir())), time.time()
+        self.start_celery("worker -P solo -l info")
+        until(lambda: sum(map(len, self.calls().values())) == queued)
+        calls = self.calls()
+        self.assertGreaterEqual(len(calls), PERIODS - 1)
+        self.assertLess(max(calls), stopped_at + 1)
+        self.assertEqual({statuses.count("ran") for statuses in calls.values()}, {1})
+
+    def test_decorated_function_is_a_celery_task_with_a_stored_result(self) -> None:
+        program = f"""
+            from celery import Celery
+            from celery.contrib.testing.worker import start_worker
+            app = Celery(broker="memory://", backend="file://{self.queue}")
+
+            @app.task
+            @client.once("migrate", 1, wait=PATIENCE)
+            def migrate(name):
+                return name
+
+            with start_worker(app, perform_ping_check=False):
+                results = [migrate.delay(name).get(PATIENCE) for name in "ab"]
+            assert [(it["status"], it["value"]) for it in results] == [("ran", "a"), ("already_done", None)], results
+        """
+        self.run_program(self.address, program)
+
+    def test_decorated_coroutine_function_is_an_apscheduler_job(self) -> None:
+        program = """
+            import asyncio
+            from apscheduler.events import EVENT_JOB_ERROR, EVENT_JOB_EXECUTED
+            from apscheduler.schedulers.asyncio import AsyncIOScheduler
+            locks = AsyncClient.from_env()
+
+            @locks.once_per("report", 3600, wait=PATIENCE)
+            async def report(name):
+                return name
+
+            async def main():
+                scheduler, events = AsyncIOScheduler(), asyncio.Queue()
+                scheduler.add_listener(events.put_nowait, EVENT_JOB_ERROR | EVENT_JOB_EXECUTED)
+                scheduler.add_job("__main__:report", args=["a"], misfire_grace_time=None)
+                scheduler.start()
+                assert (await events.get()).retval.value == "a"
+
+            asyncio.run(main())
+        """
+        self.run_program(self.address, program)
