@@ -17,6 +17,7 @@ type Client struct {
 	poll      time.Duration
 	open      context.Context // ends at Close
 	close     context.CancelFunc
+	tickets   ticketSet
 	calls     taskSet // acquires and scoped calls
 	settling  taskSet // cancels and releases, which can outlive their callers
 }
@@ -31,6 +32,7 @@ func New(config Config) (*Client, error) {
 		return nil, err
 	}
 	c := &Client{transport: transport, poll: roundUp(cmp.Or(config.Poll, 10*time.Second))}
+	c.tickets.tickets = map[*Ticket]struct{}{}
 	c.open, c.close = context.WithCancel(context.Background())
 	return c, nil
 }
@@ -41,6 +43,7 @@ func New(config Config) (*Client, error) {
 // Close always returns nil.
 func (c *Client) Close() error {
 	c.close()
+	c.tickets.wakeAll()
 	newLimit(settleTimeout, nil).await(c.calls.running())
 	await(context.Background(), c.settling.running())
 	c.transport.closed.Store(true)

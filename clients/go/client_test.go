@@ -547,3 +547,15 @@ func TestAPauseOfTheProcessIsNotBlamedOnTheNode(t *testing.T) {
 		m.equal(len(m.requests), 0)
 	})
 }
+
+func TestShortSuspensionsAddUp(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		ticket := m.hold(Options{})
+		for range 20 {
+			time.Sleep(second)
+			m.suspend(maxTimerLag / 2)
+		}
+		<-ticket.Context().Done()
+		m.equal(m.now() <= 30*second-timerMargin+maxTimerLag, true)
+	})
+}

@@ -113,7 +113,9 @@ func (f *flight) finish(status int, content []byte, err error) {
 	t.mutex.Lock()
 	defer t.unlock()
 	now := t.now()
-	if err != nil && f.isSent && !f.isAborted {
+	if err != nil && f.isAborted {
+		err = errNoResponse
+	} else if err != nil && f.isSent {
 		t.pool.closeIdle()
 	}
 	if isBatch && (status == http.StatusNotFound || status == http.StatusMethodNotAllowed) {

@@ -190,14 +190,16 @@ func (t *Ticket) start(values context.Context, maxHold time.Duration) {
 		t.holdUntil = now + min(maxHold, never-now)
 	}
 	t.renewAt = t.validUntil - t.lease*2/3
-	t.timer = time.AfterFunc(never, func() {
-		t.mutex.Lock()
-		defer t.mutex.Unlock()
-		t.tick(t.client.transport.now())
-	})
-	stop := context.AfterFunc(t.client.open, func() { t.Remaining() })
-	t.ctx, t.end = ctx, func(cause error) { cancel(cause); stop(); t.timer.Stop() }
+	t.timer = time.AfterFunc(never, t.wake)
+	t.client.tickets.add(t, now)
+	t.ctx, t.end = ctx, func(cause error) { cancel(cause); t.timer.Stop(); t.client.tickets.remove(t) }
 	t.tick(now)
+}
+
+func (t *Ticket) wake() {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	t.tick(t.client.transport.now())
 }
 
 // checkValidity returns the time left, and ends the ticket if there is none. The caller holds the mutex.
@@ -229,8 +231,7 @@ func (t *Ticket) tick(now time.Duration) {
 			go t.renew()
 		}
 	}
-	// Timers stop while the host is suspended, so read the clock every second.
-	t.timer.Reset(min(left, t.renewAt-now, time.Second))
+	t.timer.Reset(min(left, t.renewAt-now))
 }
 
 func (t *Ticket) renew() {

@@ -1,0 +1,59 @@
+package ticketing
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+)
+
+// maxTimerLag is how much of [timerMargin] short suspensions of the host may use up.
+const maxTimerLag = 10 * time.Millisecond
+
+// A ticketSet holds a client's live tickets. Timers stop while the host is suspended, so the set compares the two
+// clocks every second, and resets the tickets' timers if the clocks have diverged.
+type ticketSet struct {
+	mutex    sync.Mutex
+	tickets  map[*Ticket]struct{}
+	hasTimer bool
+}
+
+// add takes a ticket whose timer is about to be set.
+func (s *ticketSet) add(t *Ticket, now time.Duration) {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	if s.tickets[t] = struct{}{}; !s.hasTimer {
+		s.hasTimer = true
+		s.watch(t.client.transport.now, time.Now().Add(-now))
+	}
+}
+
+func (s *ticketSet) remove(t *Ticket) {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	delete(s.tickets, t)
+}
+
+// watch continues until the set is empty. origin is the time, on the timers' clock, at which now was 0.
+func (s *ticketSet) watch(now func() time.Duration, origin time.Time) {
+	time.AfterFunc(time.Second, func() {
+		if latest := time.Now().Add(-now()); latest.Sub(origin).Abs() > maxTimerLag {
+			origin = latest
+			s.wakeAll()
+		}
+		s.mutex.Lock()
+		defer s.mutex.Unlock()
+		if s.hasTimer = len(s.tickets) > 0; s.hasTimer {
+			s.watch(now, origin)
+		}
+	})
+}
+
+func (s *ticketSet) wakeAll() {
+	s.mutex.Lock()
+	tickets := slices.Collect(maps.Keys(s.tickets))
+	s.mutex.Unlock()
+	for _, t := range tickets {
+		t.wake()
+	}
+}
