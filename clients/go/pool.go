@@ -35,7 +35,7 @@ type pool interface {
 // A connection calls the flight's encode when it is ready to write, and then its finish once.
 type connection interface {
 	send(*flight)
-	// abort makes the flight fail soon. It neither blocks nor calls the flight.
+	// abort makes the flight fail soon. It does not wait for the network or call the flight.
 	abort(*flight)
 }
 
@@ -128,8 +128,13 @@ type socket struct {
 	flight   *flight  // guarded by the pool's mutex
 }
 
-// close needs the pool's mutex.
+// close needs the pool's mutex. It sends no TLS alert, which could block.
 func (s *socket) close() {
+	if secure, ok := s.conn.(*tls.Conn); ok {
+		secure.NetConn().Close()
+	} else if s.conn != nil {
+		s.conn.Close()
+	}
 	if s.ctx.Err() == nil {
 		s.cancel()
 		s.pool.count--
@@ -177,8 +182,11 @@ func (s *socket) run(first *flight) {
 		s.endFlight(false).finish(0, nil, err)
 		return
 	}
-	s.conn = conn
-	context.AfterFunc(s.ctx, func() { conn.Close() })
+	s.pool.mutex.Lock()
+	if s.conn = conn; s.ctx.Err() != nil {
+		s.close()
+	}
+	s.pool.mutex.Unlock()
 	s.send(first)
 	expiry := time.AfterFunc(idleTimeout, func() { s.abort(nil) })
 	defer expiry.Stop()
