@@ -1,13 +1,13 @@
 import { randomUUID } from "node:crypto";
-import { MIN_BACKOFF_MS, RESPONSE_TIMEOUT_MS, type Request } from "./call.js";
+import { MIN_BACKOFF_MS, type Outcome, RESPONSE_TIMEOUT_MS, type Request } from "./call.js";
 import { isLocked, TicketingError } from "./errors.js";
 import { type LockOptions, MAX_WAIT_MS, normalize } from "./options.js";
-import { hasValidity, type Reply, toError } from "./reply.js";
+import { hasValidity, type Reply, toError, validUntil } from "./reply.js";
 import type { Session } from "./session.js";
 import { Ticket } from "./ticket.js";
 import { now, seconds, sleep } from "./time.js";
 import { SETTLE_TIMEOUT_MS } from "./transport.js";
-import { settledOrAborted, type Trigger, withSignal } from "./trigger.js";
+import { settledOrAborted, Trigger, withSignal } from "./trigger.js";
 
 const digits = (id: unknown) => String(id).replaceAll("-", "").toLowerCase();
 
@@ -39,15 +39,14 @@ export class Acquisition implements Request {
   async run(): Promise<Ticket> {
     const { waitMs, maxHoldMs, signal: caller } = this.#options;
     const { closed } = this.#session;
+    const signal = new Trigger([caller, closed]);
     try {
-      return await withSignal([caller, closed], Infinity, async (signal) => {
-        const ticket = await (waitMs < 1000
-          ? this.#tryThenQueue(waitMs, signal)
-          : this.#awaitTicket(waitMs, signal));
-        signal.throwIfAborted();
-        ticket.start(maxHoldMs);
-        return ticket;
-      });
+      const ticket = await (waitMs < 1000
+        ? this.#tryThenQueue(waitMs, signal)
+        : this.#awaitTicket(waitMs, signal));
+      signal.throwIfAborted();
+      ticket.start(maxHoldMs);
+      return ticket;
     } catch (failure) {
       const error = closed.aborted ? (closed.reason as Error) : (failure as Error);
       const cancelFailure = this.#inDoubt ? await this.#cancel(caller) : undefined;
@@ -57,6 +56,8 @@ export class Acquisition implements Request {
         "indeterminate",
         `outcome unknown: ${error.message}; cancel failed: ${cancelFailure}`,
       );
+    } finally {
+      signal.detach();
     }
   }
 
@@ -127,9 +128,20 @@ export class Acquisition implements Request {
     for (;;) {
       this.#restart();
       const timeoutMs = Math.max(this.#waitUntil - now(), 0) + SETTLE_TIMEOUT_MS;
-      const grant = await withSignal([signal], timeoutMs, (signal) => this.#awaitGrant(signal));
+      const deadline = new Trigger([signal], timeoutMs);
+      let grant: Reply | undefined;
+      try {
+        while (!grant) {
+          const outcome = await this.#session.transport.call(this, deadline);
+          grant = this.#interpret(outcome);
+          if (outcome.reply?.code === "request_finished") await sleep(MIN_BACKOFF_MS, deadline.signal);
+        }
+      } finally {
+        deadline.detach();
+      }
       const ticket = new Ticket(this.#session, keys, this.#id, fields.lease, grant);
-      const left = await ticket.renewIfBelow(budgetMs, signal);
+      if (validUntil(grant) - now() > budgetMs) return ticket;
+      const left = await ticket.renewGrant(signal);
       if (left !== undefined && left > budgetMs) return ticket;
       if (left !== undefined || now() >= this.#waitUntil) {
         const cause = left
@@ -145,28 +157,26 @@ export class Acquisition implements Request {
     this.lane = "acquires";
   }
 
-  async #awaitGrant(signal: Trigger): Promise<Reply> {
-    for (;;) {
-      const { reply, inDoubt, lastFailure } = await this.#session.transport.call(this, signal);
-      this.#inDoubt ||= inDoubt;
-      if (!reply) throw this.#session.transport.unavailable(lastFailure);
-      if (!reply.code) {
-        this.#inDoubt = true;
-        return reply;
-      }
-      if (reply.code === "still_waiting") {
-        this.#inDoubt = this.#answered = true;
-        this.lane = undefined;
-        this.#position = reply.position ?? this.#position;
-      } else if (reply.code === "request_finished") {
-        // A reply was lost, or the grant expired before the client collected it.
-        this.#restart();
-        await sleep(MIN_BACKOFF_MS, signal.signal);
-      } else {
-        if (["locked", "busy", "storage_failed"].includes(reply.code)) this.#inDoubt = false;
-        throw toError(reply);
-      }
+  /** Returns the grant, or undefined to send another copy. */
+  #interpret({ reply, inDoubt, lastFailure }: Outcome): Reply | undefined {
+    this.#inDoubt ||= inDoubt;
+    if (!reply) throw this.#session.transport.unavailable(lastFailure);
+    if (!reply.code) {
+      this.#inDoubt = true;
+      return reply;
     }
+    if (reply.code === "still_waiting") {
+      this.#inDoubt = this.#answered = true;
+      this.lane = undefined;
+      this.#position = reply.position ?? this.#position;
+    } else if (reply.code === "request_finished") {
+      // A reply was lost, or the grant expired before the client collected it.
+      this.#restart();
+    } else {
+      if (["locked", "busy", "storage_failed"].includes(reply.code)) this.#inDoubt = false;
+      throw toError(reply);
+    }
+    return undefined;
   }
 
   /**

@@ -30,7 +30,7 @@ export class Client implements AsyncDisposable {
    * aborts, it rejects with the signal's reason and withdraws the request in the background.
    */
   async acquire(key: Keys, options: LockOptions = {}): Promise<Ticket> {
-    return this.#session.calls.add(new Acquisition(this.#session, key, options).run());
+    return await this.#session.calls.add(new Acquisition(this.#session, key, options).run());
   }
 
   /** Makes one attempt, and returns undefined if the lock is held. */

@@ -94,9 +94,7 @@ export class Ticket implements AsyncDisposable {
    * @internal Renews a grant that arrived with too little validity, as it can after a proxy resent the
    * request. Returns the validity, or undefined if the server no longer has the hold.
    */
-  async renewIfBelow(budgetMs: number, signal: Trigger): Promise<number | undefined> {
-    const left = this.#validUntil - now();
-    if (left > budgetMs) return left;
+  async renewGrant(signal: Trigger): Promise<number | undefined> {
     const renew = (signal: Trigger) => this.#session.transport.call(this.#renewal(), signal);
     const { reply } = await withSignal([signal], SETTLE_TIMEOUT_MS, renew);
     if (reply?.code) return undefined;

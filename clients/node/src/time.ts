@@ -36,7 +36,6 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
  * three timers that start one after another, and the loop polls once more before the call.
  */
 export function startTimeout(ms: number, expire: () => void): () => void {
-  if (ms === Infinity) return () => {};
   const step = Math.min(ms / 4, 500);
   let immediate: ReturnType<typeof setImmediate> | undefined;
   const next = (steps: number) => {

@@ -8,7 +8,7 @@ import { Lane, MAX_EXCHANGES } from "./lane.js";
 import { parseReplies, type Reply, toError } from "./reply.js";
 import { Resolver } from "./resolver.js";
 import { now } from "./time.js";
-import { type Trigger, withSignal } from "./trigger.js";
+import { Trigger } from "./trigger.js";
 
 /** For a release or cancel, an acquire after its wait, and work after `close`. */
 export const SETTLE_TIMEOUT_MS = 5000;
@@ -65,7 +65,9 @@ export class Transport {
       isComplete,
       isFinal: (code) => code !== "busy",
     };
-    const outcome = await withSignal([], SETTLE_TIMEOUT_MS, (signal) => this.call(request, signal));
+    const deadline = new Trigger([], SETTLE_TIMEOUT_MS);
+    const outcome = await this.call(request, deadline);
+    deadline.detach();
     const { reply, inDoubt } = outcome;
     return reply?.code ? { inDoubt, lastFailure: toError(reply).message } : outcome;
   }

@@ -6,7 +6,22 @@ export class Trigger {
   aborted = false;
   reason: unknown;
   readonly #subscribers = new List<() => void>();
+  readonly #detachers: (() => void)[] = [];
   #controller?: AbortController;
+
+  /** Creates a trigger that aborts with any of `parents`, or after `timeoutMs`, until it is detached. */
+  constructor(parents: (Signal | undefined)[] = [], timeoutMs = Infinity) {
+    const abort = () => this.abort(parents.find((parent) => parent?.aborted)?.reason);
+    if (timeoutMs < Infinity) this.#detachers.push(startTimeout(timeoutMs, abort));
+    for (const parent of parents) {
+      if (parent?.aborted) abort();
+      else if (parent) this.#detachers.push(subscribe(parent, abort));
+    }
+  }
+
+  detach(): void {
+    for (const detach of this.#detachers) detach();
+  }
 
   /** The equivalent for callers, which is created on first use. */
   get signal(): AbortSignal {
@@ -78,15 +93,10 @@ export async function withSignal<T>(
   timeoutMs: number,
   task: (signal: Trigger) => T | Promise<T>,
 ): Promise<T> {
-  const trigger = new Trigger();
-  const abort = () => trigger.abort(parents.find((parent) => parent?.aborted)?.reason);
-  const cancelTimeout = startTimeout(timeoutMs, abort);
-  if (parents.some((parent) => parent?.aborted)) abort();
-  const subscriptions = parents.map((parent) => parent && subscribe(parent, abort));
+  const trigger = new Trigger(parents, timeoutMs);
   try {
     return await task(trigger);
   } finally {
-    cancelTimeout();
-    for (const unsubscribe of subscriptions) unsubscribe?.();
+    trigger.detach();
   }
 }
