@@ -36,6 +36,8 @@ export class Connections {
   readonly #resolver: Resolver;
   readonly #ca?: string;
   #context?: tls.SecureContext;
+  /** For each node, a TLS session that a new connection can resume. */
+  readonly #sessions = new Map<number, Buffer>();
   /** The most recently used is last. */
   #idle: Connection[] = [];
   #isClosed = false;
@@ -90,11 +92,7 @@ export class Connections {
     const { protocol, hostname, port } = this.#urls[node] as URL;
     const [isTls, host] = [protocol === "https:", hostname.replace(/^\[|\]$/g, "")];
     const address = { host, port: Number(port || (isTls ? 443 : 80)), lookup: this.#resolver.lookup };
-    if (isTls) this.#context ??= tls.createSecureContext({ ca: this.#ca });
-    const servername = net.isIP(host) ? undefined : host;
-    const socket = isTls
-      ? tls.connect({ ...address, servername, secureContext: this.#context, rejectUnauthorized: true })
-      : net.connect(address);
+    const socket = isTls ? this.#connectTls(node, address) : net.connect(address);
     const connection: Connection = { node, socket, received: EMPTY };
     socket.setNoDelay().setKeepAlive(true, 1000).setTimeout(IDLE_TIMEOUT_MS);
     socket.once(isTls ? "secureConnect" : "connect", () => {
@@ -105,6 +103,20 @@ export class Connections {
     socket.on("error", (error) => this.#fail(connection, describe(error)));
     socket.on("timeout", () => connection.current || this.#finish(connection, "idle"));
     return connection;
+  }
+
+  #connectTls(node: number, address: tls.ConnectionOptions & { host: string }): net.Socket {
+    this.#context ??= tls.createSecureContext({ ca: this.#ca });
+    const servername = net.isIP(address.host) ? undefined : address.host;
+    const security = {
+      secureContext: this.#context,
+      session: this.#sessions.get(node),
+      rejectUnauthorized: true,
+    };
+    return tls
+      .connect({ ...address, servername, ...security })
+      .on("session", (session) => this.#sessions.set(node, session))
+      .on("error", () => this.#sessions.delete(node));
   }
 
   #receive(connection: Connection, bytes: Buffer, isLast: boolean): void {
