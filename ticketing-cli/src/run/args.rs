@@ -31,7 +31,7 @@ use crate::values::seconds;
 /// is lost, SIGTERM is sent immediately. Suspending `ticketing run` (Ctrl-Z) also suspends renewal.
 ///
 /// With --once or --once-per, the command runs one time across all hosts: it is skipped if the server has
-/// recorded that it already succeeded. Both imply --renew.
+/// recorded that it already succeeded. Both imply --renew, and do not wait unless --wait is given.
 ///
 /// The command runs without a shell, in its own process group. Signals are forwarded to that group, except
 /// KILL, STOP, CHLD, PIPE and faults such as SEGV. On a terminal, the command runs in the foreground. If
