@@ -135,7 +135,7 @@ impl BrokerState {
                     outcome = cx.tickets.handle_renewal(now, ticket, id, outcome, cx.calls, cx.links);
                 }
                 Origin::Advance(ticket) => {
-                    cx.tickets.handle_advance(ticket, id, &outcome, cx.calls, cx.links)
+                    cx.tickets.handle_advance(ticket, id, &outcome, cx.calls, cx.links);
                 }
                 Origin::Acquire(owner) => acquires.handle_cancelled(owner, id, outcome.is_ok(), cx),
                 Origin::Application | Origin::Background => {}
