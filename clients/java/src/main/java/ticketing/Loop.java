@@ -25,6 +25,7 @@ final class Loop {
     private static final Comparator<Timer> ORDER = (first, second) -> first.time == second.time
             ? Long.compare(first.sequence, second.sequence) : Long.compare(first.time, second.time);
 
+    final Wakeups wakeups = new Wakeups();
     private final Host host;
     /** For what may block. It is private, so that the application's tasks cannot fill it. */
     private final ThreadPoolExecutor pool;
@@ -178,10 +179,12 @@ final class Loop {
     }
 
     private void run(Selector own) {
+        wakeups.loop = Thread.currentThread();
         while (true) {
             try {
+                boolean isWaking = wakeups.flush();
                 long now = now();
-                long left = timeLeft(now);
+                long left = timeLeft(now, isWaking);
                 if (left < 0) {
                     return;
                 }
@@ -254,18 +257,19 @@ final class Loop {
     }
 
     /** Returns how long to wait, or -1 to exit. It is at most 1 s, as a wait ignores a suspension. */
-    private synchronized long timeLeft(long now) {
+    private synchronized long timeLeft(long now, boolean isWaking) {
         if (!tasks.isEmpty() || !afterwards.isEmpty()) {
             lingerUntil = now + LINGER_MS;
             return 0;
         }
-        if (!timers.isEmpty() || !alarms.isEmpty()) {
+        if (!timers.isEmpty() || !alarms.isEmpty() || isWaking) {
             lingerUntil = now + LINGER_MS;
         } else if (isClosed || now >= lingerUntil) {
             stop();
             return -1;
         }
-        wakeAt = Math.min(now + 1000, Math.min(firstTime(timers), firstTime(alarms)));
+        long longest = isWaking ? Wakeups.DELAY_MS : 1000;
+        wakeAt = Math.min(now + longest, Math.min(firstTime(timers), firstTime(alarms)));
         return Math.max(wakeAt - now, 0);
     }
 

@@ -75,6 +75,7 @@ final class Session {
         Runnable abort = call::abort;
         onClose(abort);
         try {
+            loop.wakeups.await(call.result, isInterruptible);
             return await(call.result, isInterruptible);
         } catch (InterruptedException e) {
             call.abort();

@@ -105,6 +105,7 @@ public final class Ticket implements AutoCloseable {
                 release = session.settle("release", fields(), reply -> reply.released != null);
             }
         }
+        session.loop.wakeups.await(release, false);
         Session.Settled result = release.join();
         Loss reason = loss().orElse(null);
         if (reason == Loss.EXPIRED || reason == Loss.NOT_HELD) {
