@@ -254,6 +254,18 @@ impl Harness {
         connected.map(|(_, peer)| peer)
     }
 
+    /// Challenges the oldest connection that is still open. A client may close a stalled one after 2 s (`CC-8`).
+    pub(super) fn greet_oldest_open(&self) -> Result<(), Stop> {
+        let closed = self.seen(|event| if let Event::Eof(peer) = event { Some(*peer) } else { None });
+        let connected =
+            self.seen(|event| if let Event::Connected(peer) = event { Some(*peer) } else { None });
+        let open = connected.into_iter().find(|(_, peer)| closed.iter().all(|(_, other)| other != peer));
+        let (_, peer) =
+            open.ok_or_else(|| Stop::failed("every connection was closed", "an open connection"))?;
+        self.servers.greet(peer);
+        Ok(())
+    }
+
     /// Waits for the next connection that answers its challenge.
     pub(super) fn responded(&self) -> Result<Peer, Stop> {
         self.responded_where(|_| true).map(|(_, peer)| peer)

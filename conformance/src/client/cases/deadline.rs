@@ -83,11 +83,11 @@ const DRAIN_BUDGET: Duration = secs(1);
 
 fn late_connection(harness: &mut Harness) -> Verdict {
     harness.open(&[Greeting::Silence])?;
-    let peer = harness.connected()?;
+    harness.connected()?;
     let call = harness.acquire(&AcquireArgs::new("k").wait(secs(10)))?;
     harness.sleep(millis(3_500));
     let greeted_at = Instant::now();
-    harness.servers.greet(peer);
+    harness.greet_oldest_open()?;
     let request = harness.next_acquire_of("k")?;
     harness.expect_remaining_wait(&request, &call, secs(10), greeted_at)?;
     let token = harness.grant(&request);
@@ -96,11 +96,11 @@ fn late_connection(harness: &mut Harness) -> Verdict {
 
 fn unsent(harness: &mut Harness) -> Verdict {
     harness.open(&[Greeting::Silence])?;
-    let peer = harness.connected()?;
-    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(2)))?;
+    harness.connected()?;
+    let call = harness.acquire(&AcquireArgs::new("k").wait(secs(3)))?;
     let outcome = harness.expect(&call, "timeout")?;
-    harness.on_time("timeout", outcome.at, call.at + secs(2))?;
-    harness.servers.greet(peer);
+    harness.on_time("timeout", outcome.at, call.at + secs(3))?;
+    harness.greet_oldest_open()?;
     harness.sentinel()
 }
 
@@ -187,10 +187,10 @@ fn side_stays_open(harness: &mut Harness) -> Verdict {
 
 fn wait_of_zero(harness: &mut Harness) -> Verdict {
     harness.open(&[Greeting::Silence])?;
-    let peer = harness.connected()?;
+    harness.connected()?;
     let call = harness.acquire(&AcquireArgs::new("k").wait(secs(0)))?;
-    harness.sleep(secs(2));
-    harness.servers.greet(peer);
+    harness.sleep(millis(2_500));
+    harness.greet_oldest_open()?;
     let request = harness.next_acquire_of("k")?;
     if request.wait != 0 {
         return Err(Stop::failed(format!("wait {} s in the frame", request.wait), "0 s"));
@@ -201,11 +201,11 @@ fn wait_of_zero(harness: &mut Harness) -> Verdict {
 
 fn wait_of_zero_unsent(harness: &mut Harness) -> Verdict {
     harness.open(&[Greeting::Silence])?;
-    let peer = harness.connected()?;
+    harness.connected()?;
     let call = harness.acquire(&AcquireArgs::new("k").wait(secs(0)))?;
     let outcome = harness.expect(&call, "timeout")?;
     harness.on_time("timeout", outcome.at, call.at + secs(5))?;
-    harness.servers.greet(peer);
+    harness.greet_oldest_open()?;
     harness.sentinel()
 }
 
