@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use ticketing_host::calendar::Second;
 use ticketing_host::server::Overseen;
 use ticketing_proto::checkpoint::{Checkpoint, MAX_NUMBER};
+use ticketing_proto::id::Token;
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::label::Label;
 use ticketing_proto::lock::{CheckpointError, Checkpoints, Durability, Oversight, Receipt};
@@ -48,7 +49,7 @@ impl Entry {
     #[must_use]
     pub fn new((key, checkpoint): (KeyRef<'_>, Checkpoint)) -> Self {
         let Checkpoint { number, token, time, label, .. } = checkpoint;
-        let token = token.map_or(0, |token| token.value());
+        let token = token.map_or(0, Token::value);
         Self { key: key.as_str().to_owned(), number, token, label: label.as_str().to_owned(), time }
     }
 

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ticketing_host::server::ServerConfig;
+use ticketing_proto::id::Token;
 use ticketing_proto::lock::Checkpoints;
 
 use super::disk::System;
@@ -30,7 +31,7 @@ impl Stored {
         let found = read(path)?;
         let contents = read_store(path, found.is_some_and(|found| found.state.has_checkpoints))?;
         let tokens = contents.iter().flat_map(|it| it.checkpoints.iter()).filter_map(|(_, it)| it.token);
-        let highest = tokens.map(|token| token.value()).max();
+        let highest = tokens.map(Token::value).max();
         // Without a token, the store comes from an import, which may precede the first start.
         if let Some(highest) = highest
             && found.is_none()
