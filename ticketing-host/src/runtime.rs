@@ -114,13 +114,18 @@ pub trait Timer: fmt::Debug + Send + Unpin + 'static {
 
 /// Yields to the runtime once.
 pub(crate) async fn yield_now<R: Runtime>() {
+    yield_with(R::give_way).await;
+}
+
+/// Returns `Pending` once, after `reschedule` has arranged the next poll.
+pub(crate) async fn yield_with(reschedule: impl Fn(&mut Context<'_>)) {
     let mut has_yielded = false;
     poll_fn(|cx| {
         if has_yielded {
             return Poll::Ready(());
         }
         has_yielded = true;
-        R::give_way(cx);
+        reschedule(cx);
         Poll::Pending
     })
     .await;

@@ -5,14 +5,18 @@
 
 use std::mem;
 
-use serde_json::{Value, json};
+use serde::Serialize;
 use ticketing_proto::client::{Broker, Event};
 use ticketing_proto::time::Instant;
 
 use crate::deadline::{Arrival, PeerTime};
 use crate::exchange::Exchange;
 use crate::problem::Problem;
+use crate::reply::Reply;
 use crate::request::{Operation, Request};
+
+/// The size of a typical result, in bytes.
+const REPLY_LEN: usize = 128;
 
 /// The operations of a request. [`start`](Self::start) them, and call [`poll`](Self::poll) until it returns their
 /// results, or else [`abandon`](Self::abandon).
@@ -32,7 +36,7 @@ pub struct Batch {
 /// The result of each operation of a [`Batch`].
 #[derive(Debug)]
 pub struct Results {
-    pub(crate) each: Vec<Result<Value, Problem>>,
+    pub(crate) each: Vec<Result<Reply, Problem>>,
     is_list: bool,
 }
 
@@ -139,13 +143,19 @@ impl Results {
     /// # Errors
     /// Returns the problem of an operation that came through its own route.
     pub fn into_body(mut self) -> Result<Vec<u8>, Problem> {
-        let value = if self.is_list {
-            let results = self.each.into_iter().map(|result| result.unwrap_or_else(|it| it.to_json()));
-            json!({"results": results.collect::<Value>()})
+        #[derive(Serialize)]
+        struct List {
+            results: Vec<Reply>,
+        }
+        let mut body = Vec::with_capacity(self.each.len() * REPLY_LEN);
+        let written = if self.is_list {
+            let results =
+                self.each.into_iter().map(|it| it.unwrap_or_else(|problem| Reply::Other(problem.to_json())));
+            serde_json::to_writer(&mut body, &List { results: results.collect() })
         } else {
-            self.each.pop().expect("a batch is not empty")?
+            serde_json::to_writer(&mut body, &self.each.pop().expect("a batch is not empty")?)
         };
-        let mut body = serde_json::to_vec(&value).expect("a JSON value is serializable");
+        written.expect("a reply is serializable");
         body.push(b'\n');
         Ok(body)
     }

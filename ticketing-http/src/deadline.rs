@@ -6,8 +6,9 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use serde_json::{Value, json};
 use ticketing_proto::time::Instant;
+
+use crate::reply::Validity;
 
 /// A result of [`Backend::peer_time`](crate::Backend::peer_time).
 pub type PeerTime = Option<RangeInclusive<Duration>>;
@@ -27,7 +28,7 @@ impl Arrival {
         now: Instant,
         peer_time: &PeerTime,
         valid_until: Instant,
-    ) -> Value {
+    ) -> Validity {
         let elapsed = now.saturating_since(self.at);
         let confirmed = match (&self.peer_time, peer_time) {
             (None, None) => elapsed,
@@ -38,7 +39,7 @@ impl Arrival {
     }
 
     /// Reports the validity of a renewal, which is at most one lease from its arrival.
-    pub(crate) fn renewed(&self, now: Instant, valid_until: Instant, lease: Duration) -> Value {
+    pub(crate) fn renewed(&self, now: Instant, valid_until: Instant, lease: Duration) -> Validity {
         validity(self.at, now, valid_until.min(self.at + lease))
     }
 }
@@ -46,12 +47,12 @@ impl Arrival {
 /// Splits the time from `start` to `valid_until` into the part that has passed and the part that remains.
 ///
 /// Each part is rounded down, after deducting 0.1% for drift between the caller's clock and the gateway's (`CD-3`).
-fn validity(start: Instant, now: Instant, valid_until: Instant) -> Value {
+fn validity(start: Instant, now: Instant, valid_until: Instant) -> Validity {
     let seconds = |span: Duration| (span - span / 1000).as_millis() as f64 / 1000.0;
-    json!({
-        "waited": seconds(now.min(valid_until).saturating_since(start)),
-        "valid_for": seconds(valid_until.saturating_since(now)),
-    })
+    Validity {
+        waited: seconds(now.min(valid_until).saturating_since(start)),
+        valid_for: seconds(valid_until.saturating_since(now)),
+    }
 }
 
 #[cfg(test)]
@@ -72,8 +73,8 @@ mod tests {
         let waited = |earlier, later| {
             let reported =
                 Arrival { at: at(5), peer_time: earlier }.granted(at(95), at(105), &later, at(115));
-            assert_eq!(reported["valid_for"], 9.99);
-            reported["waited"].clone()
+            assert_eq!(reported.valid_for, 9.99);
+            reported.waited
         };
         assert_eq!(waited(None, None), 99.9, "a standalone server");
         assert_eq!(waited(peers(6, 7), peers(106, 107)), 98.901, "a correct clock");
@@ -86,12 +87,12 @@ mod tests {
     #[test]
     fn a_resent_renewal_promises_one_lease_from_its_arrival() {
         let reported = Arrival { at: at(5), peer_time: None }.renewed(at(9), at(19), Duration::from_secs(10));
-        assert_eq!(reported, json!({"waited": 3.996, "valid_for": 5.994}));
+        assert_eq!(reported, Validity { waited: 3.996, valid_for: 5.994 });
     }
 
     #[test]
     fn reported_validity_ends_before_the_hold_even_if_the_gateway_pauses() {
-        assert_eq!(validity(at(5), at(1005), at(1015)), json!({"waited": 999.0, "valid_for": 9.99}));
-        assert_eq!(validity(at(5), at(60), at(15)), json!({"waited": 9.99, "valid_for": 0.0}));
+        assert_eq!(validity(at(5), at(1005), at(1015)), Validity { waited: 999.0, valid_for: 9.99 });
+        assert_eq!(validity(at(5), at(60), at(15)), Validity { waited: 9.99, valid_for: 0.0 });
     }
 }

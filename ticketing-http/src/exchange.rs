@@ -6,18 +6,15 @@
 use std::mem;
 use std::time::Duration;
 
-use serde_json::{Value, json};
-use ticketing_proto::checkpoint::Checkpoint;
 use ticketing_proto::client::{AcquireId, Broker, CallError, CallId, Cancelled, Event, ReleaseId, Released};
-use ticketing_proto::id::Token;
 use ticketing_proto::key::Key;
 use ticketing_proto::limits::Lease;
-use ticketing_proto::sharing::{Holder, KeyState};
 use ticketing_proto::time::Instant;
 
 use crate::deadline::{Arrival, PeerTime};
 use crate::limits::{BATCH_TIMEOUT, LEADER_TIMEOUT, PROMPT_GRANT, RETRY_WINDOW, UNCOLLECTED_LEASE};
 use crate::problem::{Code, Problem};
+use crate::reply::Reply;
 use crate::request::{AcquireTerms, Kind, Request};
 
 /// The broker's only address. It is never resolved: the backend picks the destination.
@@ -142,7 +139,7 @@ impl Exchange {
         now: Instant,
         peer_time: &PeerTime,
         broker: &mut Broker,
-    ) -> Result<Value, Problem> {
+    ) -> Result<Reply, Problem> {
         let response = self.claim(now, peer_time, broker).unwrap_or_else(|| {
             self.abandon(now, broker);
             Err(Problem::unconfirmed())
@@ -158,31 +155,29 @@ impl Exchange {
         now: Instant,
         peer_time: &PeerTime,
         broker: &mut Broker,
-    ) -> Option<Result<Value, Problem>> {
+    ) -> Option<Result<Reply, Problem>> {
         Some(match self.pending {
             Pending::Acquire(id, terms) => self.finish_acquire(now, peer_time, broker, id, terms),
             Pending::Renew(id, lease) => broker
                 .claim_renew(id)?
-                .map(|until| self.arrival.renewed(now, until, lease))
+                .map(|until| Reply::Renewed(self.arrival.renewed(now, until, lease)))
                 .map_err(Problem::from),
             Pending::Release(id) => match broker.claim_release(id)? {
-                Ok(released) => Ok(json!({ "released": released == Released::Released })),
+                Ok(released) => Ok(Reply::Released { released: released == Released::Released }),
                 Err(error) => Err(error.into()),
             },
             Pending::Watch(id) => match broker.claim_query(id)? {
-                Ok(state) => Ok(key_state(&state)),
+                Ok(state) => Ok(state.into()),
                 Err(CallError::Busy) => {
                     Err(Problem::new(Code::Busy, "the leader has reached --max-watchers; retry later"))
                 }
                 Err(error) => Err(error.into()),
             },
-            Pending::Advance(id) => {
-                broker.claim_advance(id)?.map(|it| checkpoint(&it)).map_err(Problem::from)
-            }
+            Pending::Advance(id) => broker.claim_advance(id)?.map(Reply::from).map_err(Problem::from),
             Pending::Cancel(id) => match broker.claim_cancel(id)? {
-                Ok(Cancelled::Waiter) => Ok(json!({ "cancelled": "waiter" })),
-                Ok(Cancelled::Hold) => Ok(json!({ "cancelled": "hold" })),
-                Ok(_) => Ok(json!({ "cancelled": "nothing" })),
+                Ok(Cancelled::Waiter) => Ok(Reply::Cancelled { cancelled: "waiter" }),
+                Ok(Cancelled::Hold) => Ok(Reply::Cancelled { cancelled: "hold" }),
+                Ok(_) => Ok(Reply::Cancelled { cancelled: "nothing" }),
                 Err(error) => Err(error.into()),
             },
         })
@@ -195,7 +190,7 @@ impl Exchange {
         broker: &mut Broker,
         id: AcquireId,
         terms: AcquireTerms,
-    ) -> Result<Value, Problem> {
+    ) -> Result<Reply, Problem> {
         // A proxy can hide the caller's disconnect, so end the poll instead of returning a late grant. A
         // caller that is still connected repeats the request and receives the grant then.
         let sent_at = broker.granted_copy_sent_at(id).unwrap_or(self.arrival.at);
@@ -206,11 +201,13 @@ impl Exchange {
             Some(Ok(grant)) => {
                 let slot = broker.slot(&grant.key, grant.token);
                 broker.detach(now, &grant.key, grant.token);
-                let mut reply = self.arrival.granted(sent_at, now, peer_time, grant.valid_until);
-                reply["token"] = grant.token.value().into();
-                reply["slot"] = slot.into();
-                reply["request_id"] = terms.request_id.expose_uuid().into();
-                Ok(reply)
+                let validity = self.arrival.granted(sent_at, now, peer_time, grant.valid_until);
+                Ok(Reply::Granted {
+                    request_id: terms.request_id,
+                    slot,
+                    token: grant.token.value(),
+                    validity,
+                })
             }
             Some(Err(error)) => Err(error.into()),
             None => Err(self.end_poll(now, broker, id, terms)),
@@ -252,34 +249,4 @@ impl Exchange {
             }
         }
     }
-}
-
-fn checkpoint(checkpoint: &Checkpoint) -> Value {
-    json!({
-        "number": checkpoint.number,
-        "token": checkpoint.token.map_or(0, Token::value),
-        "label": checkpoint.label.as_str(),
-        "time": checkpoint.time,
-    })
-}
-
-fn key_state(state: &KeyState) -> Value {
-    let holder = |holder: &Holder| {
-        json!({
-            "token": holder.token.value(),
-            "slot": holder.slot,
-            "limit": holder.limit.get(),
-            "label": holder.label.as_str(),
-            "age": holder.age.as_secs_f64(),
-            "renews": holder.renews,
-        })
-    };
-    json!({
-        "holders": state.holders.iter().map(holder).collect::<Value>(),
-        "holder_count": state.holder_count,
-        "truncated": state.is_truncated(),
-        "waiting": state.waiting,
-        "needs": state.needs.iter().map(Key::as_str).collect::<Value>(),
-        "version": state.version.to_string(),
-    })
 }

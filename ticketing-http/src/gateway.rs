@@ -15,6 +15,7 @@ use tracing::warn;
 use crate::access::Access;
 use crate::backend::Backend;
 use crate::connection;
+use crate::eager::Eager;
 use crate::limits::SHUTDOWN_TIMEOUT;
 use crate::state::State;
 
@@ -108,6 +109,8 @@ async fn accept(listener: TcpListener, state: &Arc<State>) {
     loop {
         let ((stream, peer, slot), state) =
             (state.connections.accept(&listener, "HTTP").await, Arc::clone(state));
-        tokio::spawn(async move { connection::serve(stream, peer, &slot, &state).await });
+        // hyper wakes its own task when it passes a request's body on.
+        let (_, task) = Eager::new(async move { connection::serve(stream, peer, &slot, &state).await });
+        tokio::spawn(task);
     }
 }

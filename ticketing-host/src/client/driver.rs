@@ -16,7 +16,7 @@ use super::shared::Shared;
 use super::transport::{Connecting, Connector, Transport};
 use crate::clock;
 use crate::names::Turn;
-use crate::runtime::{Alarm, Runtime, yield_now};
+use crate::runtime::{Alarm, Runtime, yield_now, yield_with};
 
 const READ_BUFFER: usize = 4096;
 
@@ -85,7 +85,11 @@ impl<R: Runtime, C: Connector> Driver<R, C> {
             poll_fn(|cx| self.poll_work(cx, next_timeout)).await;
             // Let the tasks that the input woke submit their next requests, so that one write carries them
             // all.
-            yield_now::<R>().await;
+            if C::DELAYS_WRITES {
+                yield_now::<R>().await
+            } else {
+                yield_with(|cx| cx.waker().wake_by_ref()).await
+            }
             poll_fn(|cx| Poll::Ready(self.poll_input(cx))).await;
         }
     }

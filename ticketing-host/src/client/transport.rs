@@ -20,6 +20,10 @@ pub trait Connector: Send + Unpin + 'static {
     /// Whether the driver logs connection failures.
     const LOGS_FAILURES: bool = true;
 
+    /// Whether the driver lets all other tasks run before each write, so that the write carries their requests too.
+    /// That only pays if a write is a system call.
+    const DELAYS_WRITES: bool = true;
+
     /// Starts connecting to a configured address.
     fn connect(&self, address: &str, turns: &Turns) -> Connecting<Self::Transport>;
 }

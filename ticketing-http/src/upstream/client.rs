@@ -16,6 +16,7 @@ use super::Lane;
 use super::stream::BackendConnector;
 use crate::backend::Backend;
 use crate::batch::{Batch, Results};
+use crate::eager::Eager;
 use crate::exchange::{Exchange, LEADER};
 use crate::limits::RETRY_WINDOW;
 use crate::metrics::Counter;
@@ -25,6 +26,7 @@ use crate::request::Request;
 /// A client with one credential. Dropping it closes its connections gracefully.
 pub(crate) struct Client {
     shared: Arc<Shared>,
+    driver: Arc<Eager>,
     backend: Arc<dyn Backend>,
     /// When the last request ended.
     used_at: Mutex<Instant>,
@@ -46,7 +48,8 @@ impl Client {
             vec![LEADER.into()],
             BackendConnector(Arc::clone(&backend), lane),
         );
-        Ok((Self { shared, backend, used_at: Mutex::new(clock::now()) }, driver))
+        let (driver, task) = Eager::new(driver);
+        Ok((Self { shared, driver, backend, used_at: Mutex::new(clock::now()) }, task))
     }
 
     /// Returns whether the client may still keep an acquire for a caller that repeats its request.
@@ -62,7 +65,7 @@ impl Client {
         interruptions: &'a Counter,
     ) -> Pending<'a> {
         let peer_time = self.backend.peer_time();
-        self.shared.call(|broker, now| batch.start(now, broker, received, peer_time));
+        self.driver.run(|| self.shared.call(|broker, now| batch.start(now, broker, received, peer_time)));
         Pending { client: self, batch, awaited: None, interruptions }
     }
 }
@@ -84,7 +87,7 @@ pub(crate) struct Pending<'a> {
 
 impl Pending<'_> {
     pub(crate) async fn results(&mut self) -> Results {
-        let Self { client: Client { shared, backend, .. }, batch, awaited, .. } = self;
+        let Self { client: Client { shared, driver, backend, .. }, batch, awaited, .. } = self;
         loop {
             let due = batch.poll_timeout();
             let timeout = async {
@@ -95,7 +98,9 @@ impl Pending<'_> {
             };
             let polled = poll_fn(|cx| {
                 let peer_time = backend.peer_time();
-                shared.poll_requests(cx, awaited, |broker, now| batch.poll(now, &peer_time, broker))
+                driver.run(|| {
+                    shared.poll_requests(cx, awaited, |broker, now| batch.poll(now, &peer_time, broker))
+                })
             });
             tokio::select! {
                 biased;

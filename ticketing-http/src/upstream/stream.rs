@@ -21,6 +21,9 @@ impl Connector for BackendConnector {
     /// The node logs the loss of its leader, and the broker's address means nothing to an operator.
     const LOGS_FAILURES: bool = false;
 
+    /// The backend is in this process, or multiplexes its streams.
+    const DELAYS_WRITES: bool = false;
+
     fn connect(&self, _: &str, _: &Turns) -> Connecting<Stream> {
         let connecting = if self.1 == Lane::Holds { self.0.connect_for_holders() } else { self.0.connect() };
         Box::pin(async move {

@@ -1,0 +1,75 @@
+//! The bodies of successful responses.
+
+use serde::{Serialize, Serializer};
+use serde_json::{Value, json};
+use ticketing_proto::checkpoint::Checkpoint;
+use ticketing_proto::id::{RequestId, Token};
+use ticketing_proto::key::Key;
+use ticketing_proto::sharing::{Holder, KeyState};
+
+/// The frequent replies have their own variants, because a [`Value`] allocates for each member.
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+pub(crate) enum Reply {
+    Granted {
+        #[serde(serialize_with = "uuid")]
+        request_id: RequestId,
+        slot: Option<u16>,
+        token: u64,
+        #[serde(flatten)]
+        validity: Validity,
+    },
+    Renewed(Validity),
+    Released {
+        released: bool,
+    },
+    Cancelled {
+        cancelled: &'static str,
+    },
+    Other(Value),
+}
+
+/// The seconds from which a caller derives its deadline.
+#[derive(PartialEq, Debug, Serialize)]
+pub(crate) struct Validity {
+    pub(crate) valid_for: f64,
+    pub(crate) waited: f64,
+}
+
+fn uuid<S: Serializer>(id: &RequestId, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&id.expose_uuid())
+}
+
+impl From<Checkpoint> for Reply {
+    fn from(checkpoint: Checkpoint) -> Self {
+        Self::Other(json!({
+            "number": checkpoint.number,
+            "token": checkpoint.token.map_or(0, Token::value),
+            "label": checkpoint.label.as_str(),
+            "time": checkpoint.time,
+        }))
+    }
+}
+
+impl From<KeyState> for Reply {
+    fn from(state: KeyState) -> Self {
+        let holder = |holder: &Holder| {
+            json!({
+                "token": holder.token.value(),
+                "slot": holder.slot,
+                "limit": holder.limit.get(),
+                "label": holder.label.as_str(),
+                "age": holder.age.as_secs_f64(),
+                "renews": holder.renews,
+            })
+        };
+        Self::Other(json!({
+            "holders": state.holders.iter().map(holder).collect::<Value>(),
+            "holder_count": state.holder_count,
+            "truncated": state.is_truncated(),
+            "waiting": state.waiting,
+            "needs": state.needs.iter().map(Key::as_str).collect::<Value>(),
+            "version": state.version.to_string(),
+        }))
+    }
+}
