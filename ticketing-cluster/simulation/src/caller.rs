@@ -1,11 +1,13 @@
 //! A simulated HTTP caller, behind a proxy that duplicates and delays requests and can hide a disconnect.
 //!
-//! The caller follows `docs/http-api.md`, and reports to the oracle what the responses promise.
+//! Some callers share a batcher, as the tasks of one client library do. The caller follows `docs/http-api.md`, and reports to the oracle what the responses promise.
 
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::client::{CONNECT_TIMEOUT, LEASES, SHORTEST_LEASE, Service, slot_name};
@@ -29,7 +31,13 @@ struct Caller {
     random: Random,
     /// The node that receives the next request.
     node: u64,
+    batcher: Option<Batcher>,
 }
+
+/// Takes operations for the next batch.
+pub(crate) type Batcher = UnboundedSender<Queued>;
+/// The node that a caller prefers, its operation, and the channel for the result.
+type Queued = (u64, (Value, oneshot::Sender<Value>));
 
 /// An acquire, with the number that the oracle has given it.
 struct Acquire {
@@ -41,9 +49,35 @@ struct Acquire {
     began: Duration,
 }
 
+/// Returns a batcher, and the task that sends its batches through the proxy.
+pub(crate) fn batcher(number: u64, service: Service, random: Random) -> (Batcher, impl Future<Output = ()>) {
+    let (batcher, operations) = unbounded_channel();
+    (batcher, send_batches(Caller { number, service, random, node: 1, batcher: None }, operations))
+}
+
+async fn send_batches(mut template: Caller, mut queue: UnboundedReceiver<Queued>) {
+    while let Some((node, first)) = queue.recv().await {
+        // There are few callers, so a batch needs some time to fill.
+        sleep(Duration::from_millis(template.random.below(400))).await;
+        let rest = std::iter::from_fn(|| Some(queue.try_recv().ok()?.1));
+        let (operations, callers): (Vec<_>, Vec<_>) = [first].into_iter().chain(rest).unzip();
+        let random = template.random.split();
+        let mut sender =
+            Caller { service: template.service.clone(), random, node, batcher: None, ..template };
+        tokio::spawn(async move {
+            let response = sender.send_alone("batch", &json!({"operations": operations})).await;
+            let is_shared = callers.len() > 1 && !response.is_null();
+            oracle::with(|oracle| oracle.tally.http_batches += u64::from(is_shared));
+            for (index, caller) in callers.into_iter().enumerate() {
+                drop(caller.send(response["results"][index].clone()));
+            }
+        });
+    }
+}
+
 /// Takes locks until the faults end, and then one more.
-pub(crate) async fn run(number: u64, service: Service, random: Random) {
-    let mut caller = Caller { number, service, random, node: 1 };
+pub(crate) async fn run(number: u64, service: Service, random: Random, batcher: Option<Batcher>) {
+    let mut caller = Caller { number, service, random, node: 1, batcher };
     for count in 0.. {
         sleep(Duration::from_millis(caller.random.below(1000))).await;
         let is_last = caller.is_calm();
@@ -81,8 +115,27 @@ impl Caller {
         self.random.between(1, self.service.nodes)
     }
 
-    /// Sends a request through the proxy. Returns `Value::Null` if no response arrives.
+    /// Sends a request, in a batch unless it is a watch or continues a long poll. Returns `Value::Null` if no
+    /// response arrives.
     async fn send(&mut self, operation: &str, body: &Value) -> Value {
+        let is_batched = operation != "watch" && body.get("position").is_none();
+        let response = if let Some(batcher) = self.batcher.as_ref().filter(|_| is_batched) {
+            let (mut body, (respond, response)) = (body.clone(), oneshot::channel());
+            body["op"] = operation.into();
+            drop(batcher.send((self.node, (body, respond))));
+            response.await.unwrap_or_default()
+        } else {
+            self.send_alone(operation, body).await
+        };
+        if response.is_null() || matches!(response["status"].as_u64(), Some(500..)) {
+            self.node = self.node % self.service.addresses.len() as u64 + 1;
+            sleep(RETRY_PAUSE).await;
+        }
+        response
+    }
+
+    /// Sends one HTTP request through the proxy.
+    async fn send_alone(&mut self, operation: &str, body: &Value) -> Value {
         let (line, net, is_faulty) =
             (format!("{operation} {body}\n"), self.service.net.clone(), !self.is_calm());
         if is_faulty && self.random.chance(25) {
@@ -107,10 +160,6 @@ impl Caller {
         oracle::with(|it| {
             it.note(time, format_args!("caller {number}, node {node}: {operation} {body}: {response}"))
         });
-        if response.is_null() || matches!(response["status"].as_u64(), Some(500..)) {
-            self.node = self.node % self.service.addresses.len() as u64 + 1;
-            sleep(RETRY_PAUSE).await;
-        }
         response
     }
 

@@ -20,6 +20,8 @@ pub struct Plan {
     pub forwarded_clients: u64,
     /// The number of additional clients that use the HTTP API.
     pub http_callers: u64,
+    /// Whether the HTTP callers share batches.
+    pub has_batches: bool,
     /// The number of additional clients that watch a key continuously.
     pub watchers: u64,
     /// Whether each initial member has a client that knows no other node and keeps sending it new queries.
@@ -141,6 +143,7 @@ impl Plan {
             extended_clients: 0,
             forwarded_clients: 0,
             http_callers: 0,
+            has_batches: false,
             watchers: 0,
             has_pollers: false,
             limits: Vec::new(),
@@ -164,6 +167,12 @@ impl Plan {
     #[must_use]
     pub fn with_http(seed: u64) -> Self {
         Self { clients: 1, http_callers: 4, ..Self::new(seed) }
+    }
+
+    /// Like [`with_http`](Self::with_http), with more callers, which share batches.
+    #[must_use]
+    pub fn with_batches(seed: u64) -> Self {
+        Self { http_callers: 6, has_batches: true, ..Self::with_http(seed) }
     }
 
     /// Like [`new`](Self::new), but all clients except one are forwarded.

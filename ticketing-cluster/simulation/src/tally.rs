@@ -51,6 +51,8 @@ pub struct Tally {
     pub http_refusals: u64,
     /// Confirmed cancels of HTTP acquires.
     pub http_cancels: u64,
+    /// Answered HTTP batches of several operations.
+    pub http_batches: u64,
 }
 
 impl AddAssign for Tally {
@@ -78,5 +80,6 @@ impl AddAssign for Tally {
         self.http_polls += other.http_polls;
         self.http_refusals += other.http_refusals;
         self.http_cancels += other.http_cancels;
+        self.http_batches += other.http_batches;
     }
 }

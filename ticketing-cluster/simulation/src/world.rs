@@ -160,8 +160,13 @@ impl World {
                 clients.inside(|runtime| runtime.spawn(client))
             })
             .collect();
+        let batcher = self.plan.has_batches.then(|| {
+            let (batcher, task) = caller::batcher(count, service.clone(), self.random.split());
+            clients.inside(|runtime| drop(runtime.spawn(task)));
+            batcher
+        });
         for number in count..count + self.plan.http_callers {
-            let caller = caller::run(number, service.clone(), self.random.split());
+            let caller = caller::run(number, service.clone(), self.random.split(), batcher.clone());
             tasks.push(clients.inside(|runtime| runtime.spawn(caller)));
         }
         self.start_watchers(&clients, &service, tasks.len() as u64);

@@ -19,6 +19,17 @@ fn many_seeds() {
 }
 
 #[test]
+#[ignore = "runs 30 seeds"]
+fn many_seeds_with_batches() {
+    let (first, count) = (number("SIM_SEED").unwrap_or(0), number("SIM_SEEDS").unwrap_or(SEEDS));
+    let total = run_seeds(Plan::with_batches, first, count);
+    println!("{count} seeds from {first}: {total:#?}");
+    let least =
+        [total.http_batches, total.http_tickets, total.http_polls, total.http_cancels].into_iter().min();
+    assert!(least >= Some(2 * count), "the runs exercised too little: {total:#?}");
+}
+
+#[test]
 fn chosen_seed() {
     let plan = Plan::with_http(number("SIM_SEED").unwrap_or(0));
     let report = run_traced(&plan);
@@ -45,4 +56,11 @@ fn a_fast_clock_does_not_extend_the_deadline_of_a_resent_acquire() {
     };
     let total = run_seeds(plan, 0, 6);
     assert!(total.http_tickets > 60 && total.transfers > 60, "{total:?}");
+}
+
+#[test]
+#[ignore = "replays a seed of `many_seeds_with_batches`"]
+fn chosen_seed_with_batches() {
+    let plan = Plan::with_batches(number("SIM_SEED").unwrap_or(0));
+    assert!(run_traced(&plan).tally.http_tickets >= plan.http_callers);
 }
