@@ -51,9 +51,20 @@ async fn holders_get_through_while_other_requests_are_stuck() {
         ("renew", format!(r#"{{"key": "k", "token": 1, {id}}}"#), r#""code":"not_held""#),
         ("release", r#"{"key": "k", "token": 1}"#.to_owned(), r#""released":false"#),
         ("cancel", format!("{{{id}}}"), r#""cancelled":"nothing""#),
+        ("advance", format!(r#"{{"key": "k", "token": 1, "number": 0, {id}}}"#), r#""definite":true"#),
     ] {
         let mut response = String::new();
         send(operation, &body).await.read_to_string(&mut response).await.unwrap();
         assert!(response.contains(expected), "{response}");
     }
+    let batch = async |operation: &str| {
+        let mut response = String::new();
+        let mut stream = send("batch", &format!(r#"{{"operations": [{{{operation}, {id}}}]}}"#)).await;
+        stream.read_to_string(&mut response).await.unwrap();
+        response
+    };
+    let stuck = batch(r#""op": "acquire", "key": "k", "wait": 60"#).await;
+    assert!(stuck.starts_with("HTTP/1.1 200") && stuck.contains(r#""code":"unavailable""#), "{stuck}");
+    let cancelled = batch(r#""op": "cancel""#).await;
+    assert!(cancelled.contains(r#""cancelled":"nothing""#), "{cancelled}");
 }

@@ -19,12 +19,18 @@ def before_call(_context, case, _kwargs):
 
 @schemathesis.hook
 def after_call(_context, case, response):
-    """Releases each grant, so that no generated `wait` blocks. Renews it first to check that response too."""
+    """Releases each grant, so that no generated `wait` blocks. Uses it first to check other responses too."""
     if case.path != "/v1/acquire" or response.status_code != 200:
         return
     held = response.json()
-    hold = {"key": case.body.get("key") or case.body["keys"][0], "token": held["token"]}
-    for path, body in (("/v1/renew", hold | {"request_id": held["request_id"]}), ("/v1/release", hold)):
+    key = case.body.get("key") or case.body["keys"][0]
+    hold = {"key": key, "token": held["token"], "request_id": held["request_id"]}
+    for path, body in (
+        ("/v1/renew", hold),
+        ("/v1/advance", hold | {"number": 1}),
+        ("/v1/batch", {"operations": [hold | {"op": "renew"}]}),
+        ("/v1/release", hold),
+    ):
         operation = case.operation.schema[path]["POST"]
         reply = operation.Case(body=body).call(headers={"Authorization": response.request.headers["Authorization"]})
         operation.validate_response(reply)
@@ -33,6 +39,9 @@ def after_call(_context, case, response):
 @schemathesis.hook
 def filter_failure(_context, failure, case, response):
     """Returns whether a failure is real."""
+    if isinstance(failure, AcceptedNegativeData) and case.path == "/v1/batch":
+        # An invalid operation fails alone, inside a 200.
+        return not any(result.get("status") == 400 for result in response.json()["results"])
     if isinstance(failure, AcceptedNegativeData):
         return not any(is_lenient_form(name, value) for name, value in case.body.items())
     if isinstance(failure, RejectedPositiveData):

@@ -42,6 +42,24 @@ class Forwarding(unittest.TestCase):
             site.replace_leader(signal.SIGTERM)
             self.assert_granted_in_order(site, PROXY, held, waiting)
 
+    def test_a_batch_on_a_follower_queues_in_order_and_keeps_it_when_the_leader_dies(self):
+        with Deployment() as site:
+            site.start(3)
+            port = HTTP + site.leader() % 3 + 1
+            held = site.call(port, "/v1/acquire", key="k", lease=250, wait=60)
+            acquires = [{"key": "k", "lease": 250, "wait": 600, "request_id": str(uuid.uuid4())} for _ in range(12)]
+
+            def positions():
+                results = site.call(port, "/v1/batch", operations=[it | {"op": "acquire"} for it in acquires])[
+                    "results"
+                ]
+                return all("position" in result for result in results) and [result["position"] for result in results]
+
+            polls = zip(acquires, eventually(positions), strict=True)
+            waiting = [site.send(port, "/v1/acquire", **acquire, position=position) for acquire, position in polls]
+            site.stop(site.leader())
+            self.assert_granted_in_order(site, port, held, waiting)
+
     def test_requests_reach_a_leader_that_joined_later_and_has_no_http_port(self):
         with Deployment(tls=True) as site:
             site.start(3)
@@ -67,9 +85,16 @@ class Forwarding(unittest.TestCase):
                 site.send(port, "/v1/acquire", key="k", request_id=held["request_id"]),
                 site.send(port, "/v1/renew", key="k", token=held["token"], request_id=held["request_id"]),
                 site.send(port, "/v1/cancel", request_id=str(uuid.uuid4())),
+                site.send(port, "/v1/advance", key="k", token=held["token"], request_id=held["request_id"], number=1),
             ):
                 problem = receive()
                 self.assertEqual((problem["code"], problem["definite"]), ("unavailable", False))
+            operations = [
+                {"op": "acquire", "key": "free", "wait": 60, "request_id": str(uuid.uuid4())},
+                {"op": "release", "key": "k", "token": held["token"]},
+            ]
+            results = site.call(port, "/v1/batch", operations=operations)["results"]
+            self.assertEqual([(it["code"], it["definite"]) for it in results], [("unavailable", False)] * 2)
             eventually(lambda: site.call(port, "/readyz").get("status") == 503)
             self.assertEqual(site.call(port, "/v1/acquire", key="free", wait=1)["code"], "unavailable")
 

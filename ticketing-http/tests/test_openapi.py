@@ -26,6 +26,7 @@ suppress-health-check = ["too_slow"]
 class OpenApi(unittest.TestCase):
     def test_schemathesis_finds_no_violation(self):
         with Deployment() as site:
+            site.options.append("--state-dir=state")
             site.start(1)
             (site.dir / "schemathesis.toml").write_text(CONFIG)
             hooks = {"SCHEMATHESIS_HOOKS": "schemathesis_hooks", "PYTHONPATH": str(Path(__file__).resolve().parent)}

@@ -182,6 +182,32 @@ class Proxies(unittest.TestCase):
                 callers.finish(holders)
                 self.assertEqual(len({waiter.result(TIMEOUT) for waiter in waiters}), len(waiters))
 
+    def test_a_full_batch_and_an_advance_are_resent_past_a_frozen_node(self) -> None:
+        with Deployment() as site, Callers(site) as callers:
+            site.start(3)
+            site.start_nginx(tuned=True, port=NGINX)
+            site.start_haproxy(tuned=True, port=HAPROXY)
+            hold = {"key": "job", "request_id": str(uuid.uuid4())}
+            hold["token"] = callers.repeat(NGINX, "acquire", **hold, lease=250, wait=60)["token"]
+            frozen = site.nodes[site.leader() % 3 + 1]
+            frozen.send_signal(signal.SIGSTOP)
+
+            def use(port: int, number: int) -> None:
+                acquires = [
+                    {"op": "acquire", "key": f"{port}/{number}/{index:03}", "wait": 60, "request_id": str(uuid.uuid4())}
+                    for index in range(128)
+                ]
+                batch = {"operations": acquires}
+                self.assertGreater(len(json.dumps(batch)), 13_000)
+                results = callers.post(port, "batch", batch).get("results", [])
+                self.assertEqual([it["request_id"] for it in results], [it["request_id"] for it in acquires])
+                self.assertGreaterEqual(callers.repeat(port, "advance", **hold, number=number)["number"], number)
+
+            # Round robin sends some of these to the frozen node before a health check can remove it.
+            for call in [callers.threads.submit(use, port, n) for port in (NGINX, HAPROXY) for n in range(1, 7)]:
+                call.result(TIMEOUT)
+            self.assertFalse(callers.failed)
+
     def test_a_job_behind_the_tcp_configuration_survives_a_killed_leader(self) -> None:
         config = replaced(documented("deploying.md", "haproxy"), "127.0.0.1:5225", f"{HOST}:{PROXY}")
         config = replaced(config, " check-ssl .*", "")
