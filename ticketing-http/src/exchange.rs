@@ -6,6 +6,7 @@
 use std::mem;
 use std::time::Duration;
 
+use smallvec::SmallVec;
 use ticketing_proto::client::{AcquireId, Broker, CallError, CallId, Cancelled, Event, ReleaseId, Released};
 use ticketing_proto::key::Key;
 use ticketing_proto::limits::Lease;
@@ -53,7 +54,7 @@ impl Exchange {
     ) -> Result<Self, Problem> {
         let pending = match &request.0 {
             Kind::Acquire { keys, options, terms } => {
-                let keys: Vec<_> = keys.iter().map(Key::as_str).collect();
+                let keys: SmallVec<[_; 1]> = keys.iter().map(Key::as_str).collect();
                 let started = broker.acquire_with(now, &keys, options);
                 Pending::Acquire(started?, *terms)
             }

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+use smallvec::{SmallVec, smallvec};
 use ticketing_host::input::parse_duration;
 use ticketing_proto::checkpoint::MAX_NUMBER;
 use ticketing_proto::id::{Position, RequestId, Token};
@@ -14,13 +15,15 @@ use ticketing_proto::sharing::Version;
 use crate::json::{Json, Member};
 use crate::problem::{Code, Problem};
 
+/// A key or a key set.
+pub(crate) type Keys = SmallVec<[Key; 1]>;
+
 /// The members of a JSON object. A member whose value is `null` counts as absent.
 pub(crate) struct Fields<'a>(Vec<Member<'a>>);
 
 impl<'a> Fields<'a> {
     /// Parses an object that has only `known` members, each at most once.
     pub(crate) fn parse(body: &'a [u8], known: &[&str]) -> Result<Self, Problem> {
-        let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
         let cause = match serde_json::from_slice(body) {
             Ok(Json::Object(members)) => return Self(members).only(known),
             Ok(_) => "found another JSON type".to_owned(),
@@ -69,9 +72,9 @@ impl<'a> Fields<'a> {
     }
 
     /// Returns the value of `key` or `keys`, exactly one of which must be present.
-    pub(crate) fn key_set(&self) -> Result<Vec<Key>, Problem> {
+    pub(crate) fn key_set(&self) -> Result<Keys, Problem> {
         match (self.optional("key", key)?, self.optional("keys", keys)?) {
-            (Some(key), None) => Ok(vec![key]),
+            (Some(key), None) => Ok(smallvec![key]),
             (None, Some(keys)) => Ok(keys),
             (Some(_), Some(_)) => Err(invalid("keys", "cannot be combined with `key`")),
             (None, None) => Err(invalid("key", "either `key` or `keys` is required")),
@@ -90,7 +93,7 @@ pub(crate) fn key(value: &Json<'_>) -> Result<Key, String> {
     KeyRef::for_client(text).map(KeyRef::to_key).map_err(|error| error.to_string())
 }
 
-fn keys(value: &Json<'_>) -> Result<Vec<Key>, String> {
+fn keys(value: &Json<'_>) -> Result<Keys, String> {
     let items = value.as_array().filter(|items| (1..=MAX_KEYS).contains(&items.len()));
     let items = items.ok_or_else(|| format!("must be an array of 1 to {MAX_KEYS} keys"))?;
     let parse = |(index, item)| key(item).map_err(|reason| format!("at index {index}: {reason}"));

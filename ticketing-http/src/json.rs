@@ -5,6 +5,9 @@ use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 
+/// The most members of a typical request.
+const MEMBERS: usize = 8;
+
 /// Unlike `serde_json::Value`, this keeps duplicate members so that they can be rejected.
 pub(crate) enum Json<'a> {
     Null,
@@ -93,7 +96,7 @@ impl<'de> Visitor<'de> for AnyValue {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Json<'de>, A::Error> {
-        let mut members = Vec::new();
+        let mut members = Vec::with_capacity(MEMBERS);
         while let Some((Json::Text(name), value)) = object.next_entry()? {
             members.push((name, value));
         }

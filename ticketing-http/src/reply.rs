@@ -36,8 +36,14 @@ pub(crate) struct Validity {
     pub(crate) waited: f64,
 }
 
+/// Writes [`RequestId::expose_uuid`] without allocating.
 fn uuid<S: Serializer>(id: &RequestId, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_str(&id.expose_uuid())
+    let mut text = *b"00000000-0000-0000-0000-000000000000";
+    let digits = id.expose().into_iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    for (place, digit) in text.iter_mut().filter(|place| **place != b'-').zip(digits) {
+        *place = b"0123456789abcdef"[usize::from(digit)];
+    }
+    serializer.serialize_str(str::from_utf8(&text).expect("the text is ASCII"))
 }
 
 impl From<Checkpoint> for Reply {

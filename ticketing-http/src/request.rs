@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Deserializer};
 use ticketing_proto::client::LockOptions;
 use ticketing_proto::id::{Position, RequestId, Token};
 use ticketing_proto::key::Key;
@@ -9,7 +10,7 @@ use ticketing_proto::limits::Lease;
 use ticketing_proto::server::Credential;
 use ticketing_proto::sharing::Version;
 
-use crate::fields::{self, Fields, invalid};
+use crate::fields::{self, Fields, Keys, invalid};
 use crate::json::Json;
 use crate::limits::{BATCH_LEN, LEADER_TIMEOUT, RESPONSE_GRACE};
 use crate::problem::Problem;
@@ -64,16 +65,35 @@ impl Operation {
         body: &[u8],
         random: impl FnOnce() -> Result<[u8; 16], Problem>,
     ) -> Result<Vec<Result<Request, Problem>>, Problem> {
-        let mut given = Fields::parse(body, self.fields())?;
+        let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
         if self != Self::Batch {
-            return Ok(vec![Ok(Request::new(self, &given, random)?)]);
+            return Ok(vec![Ok(Request::new(self, &Fields::parse(body, self.fields())?, random)?)]);
         }
-        match given.take("operations") {
-            Json::Array(items) if (1..=BATCH_LEN).contains(&items.len()) => {
-                Ok(items.into_iter().map(Request::batched).collect())
-            }
-            _ => Err(invalid("operations", format_args!("must be an array of 1 to {BATCH_LEN} operations"))),
+        // serde would also read a struct from an array.
+        if body.trim_ascii_start().starts_with(b"{")
+            && let Ok(Envelope { operations }) = serde_json::from_slice(body)
+            && (1..=BATCH_LEN).contains(&operations.len())
+        {
+            return Ok(operations.into_iter().map(|Batched(request)| request).collect());
         }
+        Fields::parse(body, self.fields())?;
+        Err(invalid("operations", format_args!("must be an array of 1 to {BATCH_LEN} operations")))
+    }
+}
+
+/// The body of a batch.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Envelope {
+    operations: Vec<Batched>,
+}
+
+/// An operation that is validated as soon as it is read, so that the next one can reuse its memory.
+struct Batched(Result<Request, Problem>);
+
+impl<'de> Deserialize<'de> for Batched {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Ok(Self(Request::batched(Json::deserialize(deserializer)?)))
     }
 }
 
@@ -83,9 +103,9 @@ pub(crate) struct Request(pub(crate) Kind);
 
 #[derive(Debug)]
 pub(crate) enum Kind {
-    Acquire { keys: Vec<Key>, options: Box<LockOptions>, terms: AcquireTerms },
-    Renew { keys: Vec<Key>, token: Token, request_id: RequestId, lease: Lease },
-    Release { keys: Vec<Key>, token: Token },
+    Acquire { keys: Keys, options: LockOptions, terms: AcquireTerms },
+    Renew { keys: Keys, token: Token, request_id: RequestId, lease: Lease },
+    Release { keys: Keys, token: Token },
     Cancel(RequestId),
     Advance { key: Key, token: Token, request_id: RequestId, number: u64, time: u64 },
     Watch { key: Key, version: Option<Version>, wait: Duration },
@@ -228,7 +248,7 @@ fn parse_acquire(
     if let Some(position) = terms.position {
         options = options.position(position);
     }
-    Ok(Kind::Acquire { keys, options: Box::new(options), terms })
+    Ok(Kind::Acquire { keys, options, terms })
 }
 
 /// Turns random bytes into a version 4 UUID.

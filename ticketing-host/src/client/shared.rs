@@ -276,7 +276,7 @@ impl Shared {
     }
 
     /// Like [`poll_request`](Self::poll_request), for several requests. `claim` returns their result, or else the
-    /// event to wait for next, which replaces the one in `awaited`.
+    /// event to wait for next, which replaces the one in `awaited`. This does not wake the driver.
     ///
     /// # Panics
     /// Panics if that event does not announce the result of a request.
@@ -292,8 +292,7 @@ impl Shared {
             let outcome = claim(&mut state.broker, now).inspect_err(|&event| {
                 state.wakers.insert(wait(*awaited.insert(event)), cx.waker().clone());
             });
-            let wakes_driver = outcome.is_ok();
-            ((outcome, old), wakes_driver)
+            ((outcome, old), false)
         });
         outcome.map_or(Poll::Pending, Poll::Ready)
     }

@@ -88,7 +88,7 @@ pub(crate) struct Pending<'a> {
 impl Pending<'_> {
     pub(crate) async fn results(&mut self) -> Results {
         let Self { client: Client { shared, driver, backend, .. }, batch, awaited, .. } = self;
-        loop {
+        let results = loop {
             let due = batch.poll_timeout();
             let timeout = async {
                 match due {
@@ -98,17 +98,20 @@ impl Pending<'_> {
             };
             let polled = poll_fn(|cx| {
                 let peer_time = backend.peer_time();
-                driver.run(|| {
-                    shared.poll_requests(cx, awaited, |broker, now| batch.poll(now, &peer_time, broker))
-                })
+                shared.poll_requests(cx, awaited, |broker, now| batch.poll(now, &peer_time, broker))
             });
             tokio::select! {
                 biased;
-                results = polled => return results,
+                results = polled => break results,
                 () = timeout => {}
             }
             shared.call(|broker, now| batch.handle_timeout(now, broker));
+        };
+        // Only a request that failed or was given up can leave the broker something to send, or an earlier timer.
+        if results.each.iter().any(Result::is_err) {
+            driver.run(|| shared.call(|_, _| ()));
         }
+        results
     }
 
     /// Fails the requests for which `cause` returns a problem, and calls `give_up` on their exchanges.
