@@ -1,6 +1,7 @@
 //! The HTTP API. `.ci/full http` adds TLS, proxies, generated clients, schemathesis and the examples.
 
 mod access;
+mod advance;
 mod batch;
 mod capacity;
 mod connections;
