@@ -1,7 +1,6 @@
 package ticketing
 
 import (
-	"encoding/json"
 	"net/http"
 	"slices"
 	"time"
@@ -144,23 +143,4 @@ func (f *flight) finish(status int, content []byte, err error) {
 		f.lane.flights = slices.DeleteFunc(f.lane.flights, func(other *flight) bool { return other == f })
 		f.lane.drain(now)
 	}
-}
-
-// decode returns a reply for each of count attempts, or nil if content is not the API's.
-func decode(content []byte, count int, hasResults bool) []reply {
-	if hasResults {
-		batch := struct{ Results []reply }{make([]reply, 0, count)}
-		if json.Unmarshal(content, &batch) != nil || len(batch.Results) != count {
-			return nil
-		}
-		return batch.Results
-	}
-	replies := make([]reply, count)
-	if json.Unmarshal(content, &replies[0]) != nil {
-		return nil
-	}
-	for i := range replies {
-		replies[i] = replies[0]
-	}
-	return replies
 }

@@ -1,0 +1,97 @@
+package ticketing
+
+import (
+	"encoding/json"
+	"strconv"
+	"strings"
+)
+
+// decode returns a reply for each of count attempts, or nil if content is not the API's.
+func decode(content []byte, count int, hasResults bool) []reply {
+	replies := make([]reply, count)
+	if !hasResults {
+		if !replies[0].scan(strings.TrimSpace(string(content))) && json.Unmarshal(content, &replies[0]) != nil {
+			return nil
+		}
+		for i := range replies {
+			replies[i] = replies[0]
+		}
+		return replies
+	}
+	if scanResults(strings.TrimSpace(string(content)), replies) {
+		return replies
+	}
+	clear(replies)
+	batch := struct{ Results []reply }{replies[:0]}
+	if json.Unmarshal(content, &batch) != nil || len(batch.Results) != count {
+		return nil
+	}
+	return batch.Results
+}
+
+func scanResults(text string, replies []reply) bool {
+	separator := `{"results":[`
+	for i := range replies {
+		rest, ok := strings.CutPrefix(text, separator)
+		end := strings.IndexByte(rest, '}') + 1
+		if !ok || !replies[i].scan(rest[:end]) {
+			return false
+		}
+		text, separator = rest[end:], ","
+	}
+	return text == "]}"
+}
+
+// scan reads a grant, renewal or release as the server writes it, several times faster than encoding/json.
+// For any other text it returns false and leaves r empty.
+func (r *reply) scan(text string) bool {
+	text, hasStart := strings.CutPrefix(text, "{")
+	text, hasEnd := strings.CutSuffix(text, "}")
+	for ok, hasMore := hasStart && hasEnd, true; ok; {
+		if !hasMore {
+			return true
+		}
+		var member string
+		member, text, hasMore = strings.Cut(text, ",")
+		name, value, _ := strings.Cut(member, ":")
+		ok = r.set(name, value)
+	}
+	*r = reply{}
+	return false
+}
+
+func (r *reply) set(name, value string) bool {
+	switch name {
+	case `"token"`:
+		token, err := strconv.ParseUint(value, 10, 64)
+		r.Token = &token
+		return err == nil && isDecimal(value)
+	case `"slot"`:
+		slot, err := strconv.Atoi(value)
+		r.Slot = slot
+		return err == nil && isDecimal(value)
+	case `"request_id"`:
+		r.RequestID = strings.Trim(value, `"`)
+		return len(value) == len(r.RequestID)+2 && value[0] == '"' && !strings.ContainsAny(r.RequestID, `"\`)
+	case `"waited"`:
+		waited, err := strconv.ParseFloat(value, 64)
+		r.Waited = &waited
+		return err == nil && isDecimal(value)
+	case `"valid_for"`:
+		validFor, err := strconv.ParseFloat(value, 64)
+		r.ValidFor = &validFor
+		return err == nil && isDecimal(value)
+	case `"released"`:
+		released := value == "true"
+		r.Released = &released
+		return released || value == "false"
+	}
+	return false
+}
+
+// isDecimal excludes what strconv accepts but JSON does not, such as "NaN", "01" and "1.".
+func isDecimal(text string) bool {
+	isDigits := func(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }
+	whole, fraction, hasFraction := strings.Cut(text, ".")
+	return isDigits(whole) && (whole == "0" || whole[0] != '0') && (!hasFraction || isDigits(fraction))
+}
