@@ -9,7 +9,7 @@ const (
 	maxOperations = 256
 	maxBatchSize  = 14_000 // leaves HAProxy room to resend the request
 	envelopeSize  = len(`{"operations":[]}`)
-	fullBatch     = 128 // operations, which need not wait for more
+	fullBatch     = 16 // operations, which are worth an exchange without waiting for the one in flight
 	stallTimeout  = 100 * time.Millisecond
 	maxFlights    = 8 // of one lane
 	spareFlights  = 2 // of maxFlights, for nodes without a flight
