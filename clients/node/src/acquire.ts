@@ -65,25 +65,14 @@ export class Acquisition implements Request {
    * Polls briefly until a node has responded, and then for at most half of the remaining wait. A frozen node
    * therefore cannot use up the wait.
    */
-  build(isRetry: boolean): [object, number] {
+  build(isRetry: boolean): [string, number] {
     // Each copy replaces the wait of the previous one, so a longer wait keeps its position.
     const wait = seconds(Math.min(this.#waitUntil - now(), MAX_WAIT_MS));
     const poll = Math.min(Math.ceil(wait / 2), this.#answered && !isRetry ? this.#session.poll : 1);
-    const { key, keys, lease, label, limit, shared } = this.#options.fields;
-    const [request_id, position] = [this.#id, this.#position];
-    const body = {
-      key,
-      keys,
-      lease,
-      label,
-      limit,
-      shared,
-      request_id,
-      wait,
-      poll: poll || undefined,
-      position,
-    };
-    return [body, poll * 1000 + RESPONSE_TIMEOUT_MS];
+    let body = `{${this.#options.fields},"request_id":"${this.#id}","wait":${wait}`;
+    if (poll > 0) body += `,"poll":${poll}`;
+    if (this.#position !== undefined) body += `,"position":${JSON.stringify(this.#position)}`;
+    return [`${body}}`, poll * 1000 + RESPONSE_TIMEOUT_MS];
   }
 
   isComplete(reply: Reply): boolean {
@@ -122,7 +111,7 @@ export class Acquisition implements Request {
 
   /** Queues again if a grant expires before it arrives, as when the process is paused. */
   async #awaitTicket(waitMs: number, signal: Trigger): Promise<Ticket> {
-    const { keys, fields, minWorkBudgetMs: budgetMs } = this.#options;
+    const { keys, lease, minWorkBudgetMs: budgetMs } = this.#options;
     this.#waitUntil = now() + seconds(waitMs) * 1000;
     this.mayQueue = waitMs > 0;
     for (;;) {
@@ -139,7 +128,7 @@ export class Acquisition implements Request {
       } finally {
         deadline.detach();
       }
-      const ticket = new Ticket(this.#session, keys, this.#id, fields.lease, grant);
+      const ticket = new Ticket(this.#session, keys, this.#id, lease, grant);
       if (validUntil(grant) - now() > budgetMs) return ticket;
       const left = await ticket.renewGrant(signal);
       if (left !== undefined && left > budgetMs) return ticket;
@@ -186,7 +175,10 @@ export class Acquisition implements Request {
   async #cancel(caller?: AbortSignal): Promise<string | undefined> {
     const { transport, settling } = this.#session;
     const isComplete = (reply: Reply) => typeof reply.cancelled === "string";
-    const sent = settling.add(transport.settle("cancel", { request_id: this.#id }, isComplete), this.keys);
+    const sent = settling.add(
+      transport.settle("cancel", `{"request_id":"${this.#id}"}`, isComplete),
+      this.keys,
+    );
     if (caller) await settledOrAborted(sent, caller);
     if (caller?.aborted) return undefined;
     const { reply, lastFailure } = await sent;

@@ -20,8 +20,8 @@ export interface Request {
   keys?: readonly string[];
   /** Even a lone copy is sent as a batch, whose response does not wait for the lock. */
   mayQueue?: boolean;
-  /** Returns the body of the next copy, and the time after which to try another node. */
-  build(isRetry: boolean): [body: object, timeoutMs: number];
+  /** Returns the JSON body of the next copy, and the time after which to try another node. */
+  build(isRetry: boolean): [json: string, timeoutMs: number];
   /** Returns true if a 200 response has the required fields. */
   isComplete(reply: Reply): boolean;
   /** Returns true if a definite error ends the request. */
@@ -49,6 +49,7 @@ export interface Copy {
 export class Exchange {
   readonly copies: Copy[] = [];
   bytes = 0;
+  readonly sent = now();
   post?: Post;
   /** It no longer holds up its lane. */
   isStalled = false;
@@ -62,6 +63,21 @@ export class Exchange {
     this.copies.push(copy);
     copy.call.onSent(copy, this);
     return this;
+  }
+
+  /** Starts one timer for each distinct timeout of the copies. Returns a function that cancels them. */
+  startTimeouts(): () => void {
+    const timeouts = new Map<number, () => void>();
+    for (const { timeoutMs } of this.copies) {
+      if (timeouts.has(timeoutMs)) continue;
+      const expire = () => {
+        for (const copy of this.copies) if (copy.timeoutMs === timeoutMs) copy.call.onTimeout(copy, this);
+      };
+      timeouts.set(timeoutMs, startTimeout(timeoutMs, expire));
+    }
+    return () => {
+      for (const cancel of timeouts.values()) cancel();
+    };
   }
 
   /** Gives up one copy, and the connection with the last one. */
@@ -89,7 +105,7 @@ export class Call {
   readonly #transport: Transport;
   readonly #unsubscribe: () => void;
   readonly #resolve: (outcome: Outcome) => void;
-  readonly #start = now();
+  #start = Infinity;
   readonly #sent: [Copy, Exchange][] = [];
   #latest?: Copy;
   #retries = 0;
@@ -111,14 +127,18 @@ export class Call {
   /** Builds the next copy, which has no effect until it is added to an exchange. */
   build(): Copy {
     const [body, timeoutMs] = this.request.build(this.#retries > 0);
-    return { call: this, body: JSON.stringify(body), timeoutMs, isDecided: false };
+    return { call: this, body, timeoutMs, isDecided: false };
   }
 
   onSent(copy: Copy, exchange: Exchange): void {
     this.#latest = copy;
+    this.#start = Math.min(this.#start, exchange.sent);
     if (this.#sent.push([copy, exchange]) > MAX_COPIES)
       this.#drop(...(this.#sent.shift() as [Copy, Exchange]));
-    this.#retryAfter(copy.timeoutMs, exchange);
+  }
+
+  onTimeout(copy: Copy, exchange: Exchange): void {
+    if (copy === this.#latest && !this.isDone) this.#retry(exchange, this.#transport.onTimeout(exchange));
   }
 
   onFailure(copy: Copy, exchange: Exchange, failure: string): void {
@@ -126,7 +146,8 @@ export class Call {
     if (copy !== this.#latest) return;
     this.#lastFailure = `${this.#transport.urls[exchange.node]}: ${failure}`;
     const hasTriedAll = this.#retries + 1 >= this.#transport.urls.length;
-    this.#retryAfter(hasTriedAll ? (this.#backoff * (1 + Math.random())) / 2 : 0, exchange, failure);
+    const pauseMs = hasTriedAll ? (this.#backoff * (1 + Math.random())) / 2 : 0;
+    this.#cancelRetry = startTimeout(pauseMs, () => this.#retry(exchange, failure));
     if (hasTriedAll) this.#backoff = Math.min(2 * this.#backoff, MAX_BACKOFF_MS, copy.timeoutMs);
   }
 
@@ -150,22 +171,16 @@ export class Call {
   }
 
   #repeat(node: number): void {
-    this.#cancelRetry?.();
     this.#latest = undefined;
     this.node = node;
     this.#transport.dispatch(this);
   }
 
-  #retryAfter(ms: number, exchange: Exchange, failure?: string): void {
+  #retry({ node }: Exchange, failure: string): void {
     const transport = this.#transport;
-    this.#cancelRetry?.();
-    this.#cancelRetry = startTimeout(ms, () => {
-      const { node } = exchange;
-      this.#lastFailure = `${transport.urls[node]}: ${failure ?? transport.onTimeout(exchange)}`;
-      this.#retries++;
-      this.#repeat(transport.leave(node));
-      if (now() - this.#start >= RESPONSE_TIMEOUT_MS)
-        transport.warn(this.request.operation, this.#lastFailure);
-    });
+    this.#lastFailure = `${transport.urls[node]}: ${failure}`;
+    this.#retries++;
+    this.#repeat(transport.leave(node));
+    if (now() - this.#start >= RESPONSE_TIMEOUT_MS) transport.warn(this.request.operation, this.#lastFailure);
   }
 }

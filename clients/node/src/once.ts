@@ -154,7 +154,7 @@ export class Job<T> {
     let oldServers = 0;
     const request: Request = {
       operation: "advance",
-      build: () => [body, RESPONSE_TIMEOUT_MS],
+      build: () => [JSON.stringify(body), RESPONSE_TIMEOUT_MS],
       isComplete: (reply) => typeof reply.token === "bigint" && reply.number >= number,
       isFinal: (code) =>
         code === "not_found" ? ++oldServers >= this.transport.urls.length : code !== "busy",

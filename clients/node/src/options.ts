@@ -97,14 +97,11 @@ export function normalize(key: string | readonly string[], options: LockOptions)
     keys.length === 1 || (limit === 1 && !shared),
     "a set of keys cannot be shared or have a limit above 1",
   );
-  /** The part of an acquire that is the same in every copy. */
-  const fields = {
-    key: keys.length === 1 ? keys[0] : undefined,
-    keys: keys.length === 1 ? undefined : keys,
-    lease,
-    label: label || undefined,
-    limit: limit > 1 ? limit : undefined,
-    shared: shared || undefined,
-  };
-  return { keys, fields, waitMs, minWorkBudgetMs, maxHoldMs, signal };
+  /** The JSON fields that are the same in every copy. */
+  let fields = keys.length === 1 ? `"key":${JSON.stringify(keys[0])}` : `"keys":${JSON.stringify(keys)}`;
+  fields += `,"lease":${lease}`;
+  if (label) fields += `,"label":${JSON.stringify(label)}`;
+  if (limit > 1) fields += `,"limit":${limit}`;
+  if (shared) fields += ',"shared":true';
+  return { keys, lease, fields, waitMs, minWorkBudgetMs, maxHoldMs, signal };
 }

@@ -143,7 +143,7 @@ export class Ticket implements AsyncDisposable {
   };
 
   #renewal(): Request {
-    const body = { ...this.credentials(), lease: this.#leaseMs / 1000 };
+    const body = JSON.stringify({ ...this.credentials(), lease: this.#leaseMs / 1000 });
     return {
       operation: "renew",
       lane: "holds",
@@ -166,7 +166,7 @@ export class Ticket implements AsyncDisposable {
   }
 
   async #sendRelease(): Promise<ReleaseResult> {
-    const body = { key: this.#keys[0], token: String(this.token) };
+    const body = `{"key":${JSON.stringify(this.#keys[0])},"token":"${this.token}"}`;
     const isComplete = (reply: Reply) => typeof reply.released === "boolean";
     const { reply, inDoubt } = await this.#session.transport.settle("release", body, isComplete);
     if (!reply) return "unconfirmed";

@@ -56,7 +56,7 @@ export class Transport {
   }
 
   /** Sends a release or cancel, which no signal may interrupt. */
-  async settle(operation: string, body: object, isComplete: Request["isComplete"]): Promise<Outcome> {
+  async settle(operation: string, body: string, isComplete: Request["isComplete"]): Promise<Outcome> {
     const build: Request["build"] = () => [body, RESPONSE_TIMEOUT_MS];
     const request: Request = {
       operation,
@@ -132,14 +132,16 @@ export class Transport {
 
   /** Posts an exchange, and passes each result to its call. */
   async send(exchange: Exchange, isBatch: boolean): Promise<void> {
-    const [{ node, copies }, secret, sent] = [exchange, this.#secret, now()];
+    const [{ node, copies, sent }, secret] = [exchange, this.#secret];
     const first = copies[0] as Copy;
     const route = isBatch ? "batch" : first.call.request.operation;
     const body = isBatch ? `{"operations":[${copies.map(toOperation).join()}]}` : first.body;
     const { acquires, holds } = this.#lanes;
     const maxIdle = 2 * MAX_EXCHANGES - acquires.exchanges.length - holds.exchanges.length;
     exchange.post = this.#connections.post(node, route, secret, body, maxIdle);
+    const cancelTimeouts = exchange.startTimeouts();
     const response = await exchange.post.result;
+    cancelTimeouts();
     const { status, text } = typeof response === "string" ? { status: 0, text: "" } : response;
     const hasNoBatch = isBatch && (status === 404 || status === 405);
     if (hasNoBatch) this.#nextBatch.set(node, now() + BATCH_RETRY_MS);

@@ -106,7 +106,10 @@ async function send({ transport, closed }: Session, query: Query): Promise<Reply
     operation: "watch",
     build(isRetry) {
       const wait = isRetry ? query.retryWait : query.wait;
-      return [{ key, version, wait: version && wait }, (wait ?? 0) * 1000 + RESPONSE_TIMEOUT_MS];
+      return [
+        JSON.stringify({ key, version, wait: version && wait }),
+        (wait ?? 0) * 1000 + RESPONSE_TIMEOUT_MS,
+      ];
     },
     isComplete: (reply) => typeof reply.version === "string" && Array.isArray(reply.holders),
     isFinal: (code) => code !== "busy",
