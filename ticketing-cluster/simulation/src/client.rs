@@ -1,6 +1,7 @@
 //! A simulated client: the real `Broker` on simulated connections, and an application that takes locks or
 //! watches a key.
 
+mod once;
 mod watcher;
 
 use std::collections::BTreeMap;
@@ -61,6 +62,7 @@ pub(crate) struct Service {
     pub(crate) limits: Vec<u16>,
     pub(crate) abandon_percent: u64,
     pub(crate) is_patient: bool,
+    pub(crate) runs_once: bool,
     /// After this time no faults occur. Each client then acquires and releases one last lock, and exits.
     pub(crate) calm_from: Duration,
 }
@@ -106,6 +108,8 @@ struct Client {
     silenced: Vec<ConnectionId>,
     dialling: FuturesUnordered<BoxFuture<'static, (ConnectionId, io::Result<Pipe>)>>,
     acquires: u64,
+    /// The client keeps its lock until this ends.
+    advance: Option<once::Advance>,
     state: State,
 }
 
@@ -150,6 +154,7 @@ pub(crate) async fn run(number: u64, task: Task, service: Service, mut random: R
         silenced: Vec::new(),
         dialling: FuturesUnordered::new(),
         acquires: 0,
+        advance: None,
         state,
     };
     client.run().await;
@@ -165,9 +170,10 @@ impl Client {
             if matches!(self.state, State::Done) {
                 return;
             }
-            let Self { broker, pipes, dialling, service, state, .. } = self;
+            let Self { broker, pipes, dialling, service, state, advance, .. } = self;
             let core = service.clock.now();
             let acts = match state {
+                _ if advance.is_some() => None,
                 State::Pausing { until } | State::Holding { until, .. } => Some(*until),
                 State::Watching(watcher) => watcher.next_query,
                 _ => None,
@@ -261,6 +267,7 @@ impl Client {
             Event::Disconnect { connection, .. } => drop(self.pipes.remove(&connection)),
             Event::AcquireEnded(id) => self.claim(id),
             Event::ReleaseEnded(id) => self.claim_release(id),
+            Event::AdvanceEnded(id) => self.claim_advance(id),
             Event::QueryEnded(id) => {
                 if let State::Watching(watcher) = &mut self.state {
                     watcher.claim(self.number, id, &mut self.broker, self.service.clock);
@@ -294,7 +301,9 @@ impl Client {
         }
         match std::mem::replace(&mut self.state, State::Done) {
             State::Pausing { until } if until <= time => self.acquire(time),
-            State::Holding { key, token, until, releases, is_last } if until <= time => {
+            State::Holding { key, token, until, releases, is_last }
+                if until <= time && self.advance.is_none() =>
+            {
                 oracle::with(|oracle| oracle.drop_ticket(token));
                 let of = Token::new(token).expect("no token is 0");
                 if releases {
@@ -398,6 +407,7 @@ impl Client {
                 let (releases, used) = self.plan_hold(valid_until.saturating_sub(time), is_last);
                 let until = time + used;
                 self.state = State::Holding { key: grant.key, token, until, releases, is_last };
+                self.start_once();
             }
             // The history needs the slot, which only a ticket has.
             Err(AcquireError::InsufficientLease { granted: Some(_), .. }) if self.limit > 1 => {

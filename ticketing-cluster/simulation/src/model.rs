@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use ticketing_cluster::inject::{Change, Content, Record};
+use ticketing_proto::checkpoint::Checkpoint;
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::label::Label;
 use ticketing_proto::lock::{self, Command, Holds, Keys};
@@ -16,6 +17,7 @@ pub(crate) struct Model {
     last_token: u64,
     /// The holds by key and token.
     pub(crate) holds: BTreeMap<(Vec<u8>, u64), Hold>,
+    pub(crate) checkpoints: BTreeMap<Vec<u8>, Checkpoint>,
     /// The states of keys after each grant and each end of a hold in the latest entry.
     pub(crate) steps: Vec<(Vec<u8>, Vec<Share>)>,
 }
@@ -58,6 +60,8 @@ pub(crate) enum Effect {
         acquire: Option<usize>,
     },
     Renewed(Hold),
+    /// A checkpoint was lowered, or raised without an exclusive hold (`CP-2`).
+    WronglyAdvanced(Checkpoint),
     Released {
         key: Vec<u8>,
         token: u64,
@@ -131,6 +135,18 @@ impl Model {
                 self.expire(first(keys), token.value(), Some(renewal.value()))
             }
             lock::Change::Finish { .. } => None,
+            lock::Change::Checkpoint { key, checkpoint } => {
+                let key = key.as_bytes().to_vec();
+                let hold = checkpoint.token.and_then(|token| self.holds.get(&(key.clone(), token.value())));
+                let is_valid = match self.checkpoints.insert(key, checkpoint.clone()) {
+                    None if checkpoint.number == 0 => true,
+                    old => {
+                        hold.is_some_and(|hold| hold.limit == 1)
+                            && old.map(|old| old.number) < Some(checkpoint.number)
+                    }
+                };
+                (!is_valid).then_some(Effect::WronglyAdvanced(checkpoint))
+            }
             other => panic!("the model does not know {other:?}"),
         }
     }
@@ -179,5 +195,10 @@ impl Model {
         self.last_token == node.last_given()
             && self.holds.len() == node.len()
             && self.holds.keys().all(is_equal)
+            && node
+                .checkpoints()
+                .iter()
+                .map(|(key, it)| (key.as_bytes().to_vec(), it))
+                .eq(self.checkpoints.clone())
     }
 }

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use ticketing_cluster::inject::Environment;
 use ticketing_cluster::{ClusterConfig, Node, NodeAddresses, NodeConfig, NodeHandle, Security, Storage};
+use ticketing_proto::checkpoint::Checkpoint;
 use ticketing_proto::id::Token;
+use ticketing_proto::key::KeyRef;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_server::internal as wiring;
 use tokio::sync::oneshot;
@@ -25,6 +27,9 @@ use super::server::Shared;
 
 /// The time between a node's shutdown and the exit of its process, in which clients receive the last replies.
 const EXIT_DELAY: Duration = Duration::from_millis(500);
+
+/// The key of the checkpoint that the last initial member brings, if clients run numbers once.
+pub(crate) const SEEDED_KEY: &[u8] = b"seeded";
 
 /// A handle for observing a process.
 #[derive(Clone, Default)]
@@ -60,7 +65,7 @@ pub(crate) fn addresses(id: u64) -> NodeAddresses {
 /// Runs a node's process until it exits.
 pub(crate) async fn run(
     id: u64,
-    Plan { nodes: initial_members, election_timeout, snapshot_after, http_callers, .. }: Plan,
+    Plan { nodes: initial_members, election_timeout, snapshot_after, http_callers, runs_once, .. }: Plan,
     disk: Disk,
     net: Net,
     clock: Clock,
@@ -82,6 +87,10 @@ pub(crate) async fn run(
     let first_token = Token::new(1000 * id).expect("not 0");
     let mut config = NodeConfig::new(cluster, id, Storage::Memory, first_token);
     config.founding_delay = Duration::ZERO;
+    if runs_once && id == initial_members {
+        let key = KeyRef::new(SEEDED_KEY).expect("a valid key");
+        Arc::make_mut(&mut config.checkpoints).raise(key, &Checkpoint::default());
+    }
     config.environment = Environment {
         random: Arc::new(Seeded),
         blocking: Arc::new(Inline),

@@ -1,6 +1,7 @@
 //! Checks the invariants of a run. The oracle observes the entries that nodes apply and the results that
 //! clients receive.
 
+mod checkpoints;
 mod extension;
 mod sharing;
 
@@ -276,6 +277,9 @@ impl Oracle {
                 self.tally.renewals += 1;
                 let deadline = self.deadlines.entry(token).or_default();
                 *deadline = (*deadline).max(now + Duration::from_secs(lease.into()));
+            }
+            Effect::WronglyAdvanced(checkpoint) => {
+                self.fail(format_args!("{checkpoint:?} is not a raise by an exclusive holder"));
             }
             Effect::Released { key, token } => {
                 self.free_since.insert(key, now);

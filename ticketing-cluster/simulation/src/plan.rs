@@ -28,6 +28,9 @@ pub struct Plan {
     pub has_pollers: bool,
     /// The limits from which extended clients and HTTP callers choose. If empty, all acquires are exclusive.
     pub limits: Vec<u16>,
+    /// Whether extended clients run a number once under each exclusive lock, in a cluster that starts with a
+    /// checkpoint.
+    pub runs_once: bool,
     /// If not empty, these replace the random clients.
     pub jobs: Vec<Job>,
     /// Whether waiters can always resume promptly, so that grants must follow the order of the acquires
@@ -147,6 +150,7 @@ impl Plan {
             watchers: 0,
             has_pollers: false,
             limits: Vec::new(),
+            runs_once: false,
             jobs: Vec::new(),
             keeps_order: false,
             keys: 8,

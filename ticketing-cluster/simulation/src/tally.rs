@@ -17,6 +17,9 @@ pub struct Tally {
     pub restored_slots: u64,
     /// Replies to queries.
     pub queries: u64,
+    /// Numbers that a client ran, and those that it found recorded.
+    pub numbers_run: u64,
+    pub numbers_skipped: u64,
     /// Committed renewals, including holds found by a resumed acquire.
     pub renewals: u64,
     /// Acquires that clients sent again.
@@ -63,6 +66,8 @@ impl AddAssign for Tally {
         self.concurrent_tickets += other.concurrent_tickets;
         self.restored_slots += other.restored_slots;
         self.queries += other.queries;
+        self.numbers_run += other.numbers_run;
+        self.numbers_skipped += other.numbers_skipped;
         self.renewals += other.renewals;
         self.resumes += other.resumes;
         self.expiries += other.expiries;

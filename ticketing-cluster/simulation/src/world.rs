@@ -146,6 +146,7 @@ impl World {
             limits: self.plan.limits.clone(),
             abandon_percent: self.plan.abandon_percent,
             is_patient: self.plan.is_patient,
+            runs_once: self.plan.runs_once,
             calm_from: self.plan.calm_from + Duration::from_secs(1),
         };
         let count = if self.plan.jobs.is_empty() { self.plan.clients } else { self.plan.jobs.len() as u64 };

@@ -119,4 +119,39 @@ pub const EXTENDED: &[Bug] = &[
             GROUP => self.record(self.member(key, Some(token))?),",
         )],
     ),
+    bug(
+        "CP-2: a second hold that records a number takes the credit for it",
+        50,
+        &[edit(
+            "lock/table/checkpoint.rs",
+            "let mut checkpoint = stored.unwrap_or_default();",
+            "let mut checkpoint = stored.unwrap_or_default();
+            if PLANTED && number > 0 && number == checkpoint.number {
+                checkpoint.token = Some(hold.token);
+            }",
+        )],
+    ),
+    bug(
+        "CP-3: an advance does not wait for a sync that has started",
+        50,
+        &[edit(
+            "lock/table/unsaved.rs",
+            "let is_withheld = batch > self.durable;",
+            "let is_withheld = batch > if PLANTED { self.taken } else { self.durable };",
+        )],
+    ),
+    bug(
+        "CP-3: an advance is confirmed although its sync failed",
+        20,
+        &[edit(
+            "lock/table/checkpoint.rs",
+            "let status = if is_durable {",
+            "let status = if is_durable || PLANTED {",
+        )],
+    ),
+    bug(
+        "CP-3: the changes of a failed sync are not written again",
+        20,
+        &[edit("lock/table/unsaved.rs", "if !is_durable {", "if !is_durable && !PLANTED {")],
+    ),
 ];

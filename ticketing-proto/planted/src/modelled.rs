@@ -69,4 +69,52 @@ pub const MODELLED: &[Bug] = &[
         200,
         &[edit("lock/leader.rs", "Status::Holders => true,", "Status::Holders => !PLANTED,")],
     ),
+    bug(
+        "CP-2: an advance lowers the number",
+        200,
+        &[edit(
+            "lock/table/checkpoint.rs",
+            "let is_raised = number > checkpoint.number",
+            "let is_raised = number > checkpoint.number || PLANTED && number > 0 && number != checkpoint.number",
+        )],
+    ),
+    bug(
+        "CP-2: a shared hold can advance",
+        200,
+        &[edit(
+            "lock/table/checkpoint.rs",
+            "if holds.key_set(hold).is_some() {",
+            "if holds.key_set(hold).is_some() && !(PLANTED && holds.shared_key(hold).is_some()) {",
+        )],
+    ),
+    bug(
+        "CP-2: an advance uses any hold of the key",
+        200,
+        &[edit(
+            "lock/table/checkpoint.rs",
+            "Err(failure) => return Some(failure),",
+            "Err(failure) => match self.leases.holds.look_up(key).id().and_then(|key| self.leases.holds.holder(key)) {
+                Some(hold) if PLANTED => hold,
+                _ => return Some(failure),
+            },",
+        )],
+    ),
+    bug(
+        "CP-3: an advance is answered before the commit",
+        200,
+        &[edit(
+            "lock/leader.rs",
+            "Status::Checkpoint | Status::TooManyCheckpoints => true,",
+            "Status::Checkpoint | Status::TooManyCheckpoints => !PLANTED,",
+        )],
+    ),
+    bug(
+        "CP-4: a new leader does not inherit checkpoints",
+        200,
+        &[edit(
+            "lock/leases/inheritance.rs",
+            "new.holds.checkpoints.clone_from(&holds.checkpoints);",
+            "if !PLANTED { new.holds.checkpoints.clone_from(&holds.checkpoints); }",
+        )],
+    ),
 ];

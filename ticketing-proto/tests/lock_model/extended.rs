@@ -2,24 +2,25 @@
 //!
 //! An exact run compares every reply and hold with the naive model. Other runs add tight limits, scarce
 //! tokens, late timers, late or lost commits and forged positions. All runs check that confirmed leases never
-//! exceed a limit or share a slot, that queries see only committed holds, that each request completes once, that
-//! no grant follows the definite failure of a shared request, and that nothing leaks.
+//! exceed a limit or share a slot, that queries and advances see only committed state, that each request completes
+//! once, that no grant follows the definite failure of a shared request, and that nothing leaks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ticketing_proto::checkpoint::Checkpoint;
 use ticketing_proto::id::{ConnectionId, Position, RequestId, Token};
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::label::Label;
 use ticketing_proto::limits::{LeaseSecs, Limits};
 use ticketing_proto::lock::{
-    Acquire, Caller, Cancelled, Change, Detail, Effect, Format, Grant, Holds, Inheritance, Keys, Leader,
-    Locks as _, Operation, Outcome, Oversight as _, Resumable, Status, TableConfig, TokenRange,
+    Acquire, Caller, Cancelled, Change, Checkpoints, Detail, Effect, Format, Grant, Holds, Inheritance, Keys,
+    Leader, Locks as _, Operation, Outcome, Oversight as _, Resumable, Status, TableConfig, TokenRange,
 };
 use ticketing_proto::sharing::{KeyState, Limit, Version};
 use ticketing_proto::time::Instant;
 
-use super::extended_naive::{Model, Reply, Waiter};
+use super::extended_naive::{MAX_CHECKPOINTS, Model, Reply, Waiter};
 use super::history::History;
 
 const KEYS: [&str; 3] = ["a", "b", "c-is-longer-than-22-bytes"];
@@ -63,6 +64,8 @@ struct Run {
     renewals: BTreeMap<u64, (u64, Waiter, Duration)>,
     histories: [History; 3],
     queries: BTreeMap<u64, Query>,
+    /// The key of each advance, and the least number that it may return. That is `None` if its hold had ended.
+    advances: BTreeMap<u64, (u8, Option<u64>)>,
     /// The limits that acquires of one key choose from.
     limits: [u16; 4],
     /// Each request's latest position in the table and in the model.
@@ -125,6 +128,7 @@ impl Run {
             renewals: BTreeMap::new(),
             histories: [1, 2, 4].map(|bit| History::new(key(bit))),
             queries: BTreeMap::new(),
+            advances: BTreeMap::new(),
             limits: [[1; 4], [1, 2, 3, u16::MAX], [2, 5, 5, 5], [1, u16::MAX, u16::MAX, u16::MAX]]
                 [usize::from(settings[0] % 4)],
             positions: BTreeMap::new(),
@@ -172,7 +176,22 @@ impl Run {
         let Waiter { keys, limit, .. } = if c < 224 { target } else { fresh };
         let bit = 1 << keys.ilog2();
         match op % 32 {
-            0..=3 | 28..=31 => self.acquire(fresh, wait, lease, c),
+            // Forgetting would invalidate the bounds on replies in the other runs.
+            31 if b >= 200 && self.is_exact => self.administer(bit, u64::from(d % 2 * (b % 8))),
+            30..=31 => {
+                let asked = u64::from(b % 8);
+                let holds = self.leader.holders(self.clock(), key(bit), 0, usize::MAX);
+                let is_live = holds.iter().any(|(hold, _)| hold.token.value() == token);
+                let least = self.committed_number(bit).unwrap_or(0).max(asked);
+                self.advances.insert(id, (bit, is_live.then_some(least)));
+                let expected = self.model.advance_checkpoint(number, target.id, bit, (asked, token));
+                self.model.replies.push((id, expected));
+                self.execute(
+                    connection,
+                    &Operation::Advance { request, token, number: asked, time: 0, key: key(bit) },
+                );
+            }
+            0..=3 | 28..=29 => self.acquire(fresh, wait, lease, c),
             4..=5 => self.acquire(Waiter { request: None, attempt: 0, limit: 1, ..fresh }, wait, lease, c),
             6..=10 => self.acquire(
                 Waiter {
@@ -295,6 +314,22 @@ impl Run {
         );
     }
 
+    /// Imports a number, or forgets the checkpoint if it is 0.
+    fn administer(&mut self, bit: u8, number: u64) {
+        let (mut import, mut checkpoint) = (Checkpoints::default(), Checkpoint::default());
+        (checkpoint.number, checkpoint.token) = (number, Token::new(7));
+        import.raise(key(bit), &checkpoint);
+        let is_done = match number {
+            0 => self.leader.forget_checkpoint(self.clock(), key(bit)).is_ok(),
+            _ => self.leader.import_checkpoints(self.clock(), &import).is_ok(),
+        };
+        assert_eq!(is_done, self.model.administer(bit, number), "CP-6");
+    }
+
+    fn committed_number(&self, bit: u8) -> Option<u64> {
+        self.replica.checkpoints().get(key(bit)).map(|checkpoint| checkpoint.number)
+    }
+
     fn check_query(&mut self, query: &Query, state: &KeyState) {
         let history = &mut self.histories[query.key.ilog2() as usize];
         history.check_reply(query.since, state);
@@ -379,6 +414,18 @@ impl Run {
                 self.promise(token, copy, None, sent + lease);
                 Reply::Other(status)
             }
+            (Status::Checkpoint, _) => {
+                let Some(Detail::Checkpoint(checkpoint)) = detail else {
+                    panic!("no checkpoint: {detail:?}")
+                };
+                let (bit, least) = self.advances[&id];
+                assert!(
+                    checkpoint.number >= least.expect("CP-2: the hold had ended"),
+                    "CP-2: a number is lost"
+                );
+                assert!(Some(checkpoint.number) <= self.committed_number(bit), "CP-3: not committed");
+                Reply::Checkpoint(checkpoint.number, checkpoint.token.map_or(0, Token::value))
+            }
             (Status::TimedOut, Some(copy)) if copy.request.is_some() && self.is_exact => {
                 assert!(matches!(detail, Some(Detail::Blocker(_))), "SH-13");
                 Reply::Other(status)
@@ -425,6 +472,7 @@ impl Run {
             self.leader = Leader::new(self.clock(), self.config);
             self.leader.enable_extension(true);
             self.leader.allow_format(Format::LATEST);
+            self.leader.limit_checkpoints(MAX_CHECKPOINTS);
             self.model.finished.clear();
         }
         let mut snapshot = Vec::new();

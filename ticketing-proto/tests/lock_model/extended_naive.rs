@@ -2,16 +2,21 @@
 //!
 //! Keys are the bits of a byte. A hold is named by the ID of the acquire that it was granted to.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ticketing_proto::lock::{Cancelled, Resumable, Status};
+
+/// One less than the number of keys.
+pub(crate) const MAX_CHECKPOINTS: u32 = 2;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Reply {
     Granted,
     /// Names the hold.
     Found(u64),
+    /// The number, and the token that raised it or 0.
+    Checkpoint(u64, u64),
     Other(Status),
 }
 
@@ -54,6 +59,8 @@ pub(crate) struct Model {
     /// The finished requests that only the current node remembers.
     pub(crate) finished: BTreeSet<u8>,
     replicated: BTreeSet<u8>,
+    /// The number and token of each key.
+    checkpoints: BTreeMap<u8, (u64, u64)>,
     reserved: u8,
     reserved_until: Option<Duration>,
 }
@@ -103,6 +110,35 @@ impl Model {
     pub(crate) fn renew(&mut self, request: u8, hold: u64, key: u8, lease: Duration) -> Status {
         let at = self.find(hold, key).filter(|&at| self.holds[at].request == Some(request));
         at.map(|at| self.extend(at, lease)).map_or(Status::NotHeld, |()| Status::Renewed)
+    }
+
+    pub(crate) fn advance_checkpoint(&mut self, request: u8, hold: u64, key: u8, new: (u64, u64)) -> Reply {
+        let hold = self.find(hold, key).map(|at| self.holds[at]).filter(|hold| hold.request == Some(request));
+        match hold {
+            None => Reply::Other(Status::NotHeld),
+            Some(hold) if (hold.keys, hold.limit) != (key, 1) => Reply::Other(Status::NotExclusive),
+            Some(_) => self.raise(key, new).unwrap_or(Reply::Other(Status::TooManyCheckpoints)),
+        }
+    }
+
+    /// Imports a number, or forgets the checkpoint if it is 0. Returns whether that is allowed.
+    pub(crate) fn administer(&mut self, key: u8, number: u64) -> bool {
+        let is_free = self.held() & key == 0;
+        if is_free && number == 0 {
+            self.checkpoints.remove(&key);
+        }
+        is_free && (number == 0 || self.raise(key, (number, 0)).is_some())
+    }
+
+    fn raise(&mut self, key: u8, new: (u64, u64)) -> Option<Reply> {
+        if !self.checkpoints.contains_key(&key) && self.checkpoints.len() == MAX_CHECKPOINTS as usize {
+            return None;
+        }
+        let stored = self.checkpoints.entry(key).or_default();
+        if new.0 > stored.0 {
+            *stored = new;
+        }
+        Some(Reply::Checkpoint(stored.0, stored.1))
     }
 
     pub(crate) fn release(&mut self, hold: u64, key: u8) -> Status {

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use ticketing_proto::checkpoint::Checkpoint;
 use ticketing_proto::id::{ConnectionId, RequestId, Token};
 use ticketing_proto::key::{Key, KeyRef};
+use ticketing_proto::label::Label;
 use ticketing_proto::limits::{LeaseSecs, Limits};
 use ticketing_proto::lock::{
-    Acquire, Caller, Keys, Locks as _, MAX_FINISHED, Operation, Outcome, Release, Resumable, Status, Table,
-    TableConfig, TokenRange,
+    Acquire, Caller, Checkpoints, Keys, Locks as _, MAX_FINISHED, Operation, Outcome, Release, Resumable,
+    Status, Table, TableConfig, TokenRange,
 };
 use ticketing_proto::sharing::Version;
 use ticketing_proto::time::Instant;
@@ -369,4 +371,24 @@ fn a_watcher_takes_less_than_1_kb_and_leaves_nothing() {
         assert!(table.take_detail(completion.connection, completion.id).is_some());
     }
     assert!(live_bytes() - before < KEPT);
+}
+
+/// Keys in ascending order leave the nodes of the tree half empty, which is the worst case.
+#[test]
+fn a_checkpoint_takes_under_400_bytes() {
+    const COUNT: u32 = 10_000;
+    for (len, recorded) in [(24, 108.0), (128, 316.0)] {
+        let (mut checkpoints, mut checkpoint) = (Checkpoints::default(), Checkpoint::default());
+        checkpoint.label = Label::truncated(&"h".repeat(len));
+        let before = live_bytes();
+        for job in 0..COUNT {
+            checkpoints.raise(KeyRef::new(format!("{job:0len$}").as_bytes()).unwrap(), &checkpoint);
+        }
+        let each = (live_bytes() - before) as f64 / f64::from(COUNT);
+        assert_as_recorded(
+            &format!("a checkpoint whose key and label have {len} bytes each"),
+            each,
+            recorded,
+        );
+    }
 }

@@ -9,6 +9,7 @@
 //! | `SIM_LOG` | Makes `chosen_seed` and the scenarios print the nodes' logs too |
 
 mod batch;
+mod checkpoints;
 mod defects;
 mod extension;
 mod forwarding;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use arbitrary::Unstructured;
 use ticketing_proto::id::{ConnectionId, Position, Token};
-use ticketing_proto::lock::{Locks as _, TokenRange};
+use ticketing_proto::key::KeyRef;
+use ticketing_proto::lock::{Checkpoints, Locks as _, TokenRange};
 use ticketing_proto::server::{Role, Server, ServerConfig, ServerEvent};
 use ticketing_proto::sharing::{Blocker, KeyState, Version};
 use ticketing_proto::time::Instant;
@@ -15,10 +16,12 @@ use ticketing_proto::wire::{FromClient, FromServer};
 
 use super::messages;
 
+const ALL_FEATURES: Features = Features::SHARING.union(Features::CHECKPOINTS);
+
 /// Checks that fragmentation changes nothing, and that valid frames encode to the input.
 pub(crate) fn extended_frames(data: &[u8]) {
     let Some((&piece, stream)) = data.split_first() else { return };
-    let features = if piece % 4 == 3 { Features::EXTENDED } else { Features::SHARING };
+    let features = if piece % 4 == 3 { Features::EXTENDED } else { ALL_FEATURES };
     let raw = |op, body: &[u8]| [&[op][..], &(body.len() as u16).to_be_bytes(), body].concat();
     let decode = |is_client: bool, piece| {
         let mut requests = Decoder::<FromClient>::with_features(features);
@@ -49,9 +52,20 @@ pub(crate) fn extended_frames(data: &[u8]) {
     for is_client in [true, false] {
         assert_eq!(decode(is_client, usize::from(piece) + 1), decode(is_client, usize::MAX));
     }
+    records_round_trip(stream);
     if let Ok((blocker, state)) = Unstructured::new(data).arbitrary() {
         holders_round_trip(&blocker, state);
     }
+}
+
+/// Checks that arbitrary records leave checkpoints that can be written and read again.
+fn records_round_trip(records: &[u8]) {
+    let (mut checkpoints, mut copy, mut written) =
+        (Checkpoints::default(), Checkpoints::default(), Vec::new());
+    // The records before an error stay applied.
+    let _ = checkpoints.apply(records);
+    checkpoints.write(&mut written);
+    assert_eq!((copy.apply(&written), copy), (Ok(()), checkpoints));
 }
 
 /// Checks that a blocker decodes to itself, and a key's state to itself with its oldest holders.
@@ -99,6 +113,9 @@ struct World {
     given_up: BTreeMap<u64, u64>,
     /// The version in the latest reply to a query.
     version: Option<Version>,
+    /// The durable checkpoints, and the records that are being written.
+    disk: Checkpoints,
+    unsynced: Option<Vec<u8>>,
 }
 
 fn keys_of(request: u64) -> &'static str {
@@ -114,10 +131,10 @@ impl World {
         let (id, mut challenge) = (self.server.accept(self.now, [0; 32]).unwrap(), Vec::new());
         assert!(self.server.poll_transmit(id, &mut challenge));
         self.server.handle_transmitted(self.now, id, challenge.len());
-        self.server.handle_data(self.now, id, &[&[b'x'; 43][..], b" AF\n"].concat());
+        self.server.handle_data(self.now, id, &[&[b'x'; 43][..], b" AV\n"].concat());
         Client {
             id,
-            decoder: Decoder::with_features(Features::SHARING),
+            decoder: Decoder::with_features(ALL_FEATURES),
             stamp: 0,
             room: usize::MAX,
             pending: BTreeMap::new(),
@@ -139,11 +156,13 @@ impl World {
                     (client.stamp, u16::from(b % 3), u16::from(b / 4));
                 acquire.position = (a > 200).then(|| Position::new(u64::from(a % 3), b.into()));
             }),
+            5 if b % 2 == 1 => messages::advance(id, request, token, key, u64::from(b / 32)),
             5 => messages::renew(id, request, token, key),
             6 => messages::release(id, token, key),
             7 => messages::cancel(id, request),
             8 => messages::withdraw(id, request, id.saturating_sub(u64::from(b % 4)), token),
             9 => return client.room = usize::from(b % 64),
+            10 if b % 2 == 1 => return self.sync(a >= 64),
             10 => return client.room = usize::MAX,
             11 | 12 => {
                 self.server.handle_disconnected(now, client.id);
@@ -171,8 +190,22 @@ impl World {
         self.server.handle_data(now, client.id, &frame);
     }
 
+    /// Ends the current write of checkpoints, and starts the next.
+    fn sync(&mut self, is_durable: bool) {
+        let Self { server, now, disk, unsynced, .. } = self;
+        server.change(*now, |hub| {
+            hub.with(*now, |table| {
+                if let Some(records) = unsynced.take() {
+                    disk.apply(if is_durable { &records } else { &[] }).unwrap();
+                    table.handle_checkpoints_saved(is_durable);
+                }
+                *unsynced = table.take_checkpoint_changes();
+            });
+        });
+    }
+
     fn settle(&mut self) {
-        let Self { server, now, clients, tickets, given_up, version } = self;
+        let Self { server, now, clients, tickets, given_up, version, disk, .. } = self;
         while server.poll_timeout().is_some_and(|due| due <= *now) {
             server.handle_timeout(*now);
         }
@@ -196,6 +229,11 @@ impl World {
                     match reply {
                         Reply::Holders { state, .. } => *version = Some(state.decode().version),
                         Reply::Queued { .. } => continue,
+                        Reply::Checkpoint { number, .. } => {
+                            let durable = disk.get(KeyRef::new(keys_of(request).as_bytes()).unwrap());
+                            assert!(durable.is_some_and(|durable| durable.number >= number), "not durable");
+                            assert_eq!(limit_of(request), 1, "a shared hold has advanced");
+                        }
                         Reply::Stale { stamp, .. } => client.stamp = stamp,
                         Reply::Acquired { token, queued_ms, .. }
                         | Reply::AcquiredSlot { token, queued_ms, .. }
@@ -227,13 +265,14 @@ impl World {
     }
 }
 
-/// Checks limits and slots, one final reply per frame, and that nothing leaks.
+/// Checks limits and slots, durable checkpoints, one final reply per frame, and that nothing leaks.
 pub(crate) fn extended_server(data: &[u8]) {
     let tokens = TokenRange { next: Token::new(1).unwrap(), last: Token::new(u64::MAX).unwrap() };
     let (now, mut config) = (Instant::ORIGIN, ServerConfig::new(Secret::default(), tokens, [1, 2]));
     (config.limits.acquires_per_connection, config.limits.waiters_per_key) = (4, 4);
     let mut server = Server::new(now, config).unwrap();
     server.change(now, |hub| hub.offer_extension(true));
+    server.change(now, |hub| hub.with(now, |table| table.keep_checkpoints(Checkpoints::default())));
     let mut world = World {
         server,
         now,
@@ -241,6 +280,8 @@ pub(crate) fn extended_server(data: &[u8]) {
         tickets: Vec::new(),
         given_up: BTreeMap::new(),
         version: None,
+        disk: Checkpoints::default(),
+        unsynced: None,
     };
     world.clients = (0..3).map(|_| world.connect()).collect();
     for (id, &step) in (1..).zip(data.as_chunks().0) {
@@ -249,6 +290,7 @@ pub(crate) fn extended_server(data: &[u8]) {
     }
     world.clients.iter_mut().for_each(|client| client.room = usize::MAX);
     for _ in 0..4 {
+        world.sync(true);
         world.settle();
         world.now = world.now + Duration::from_secs(100);
     }

@@ -239,8 +239,12 @@ impl World {
                 Ending::Leak => valid_until,
                 _ => self.now + script.works_for,
             };
+            let runs_once = script.extended.as_ref().is_some_and(|plan| plan.runs_once);
             if let Some((after, _)) = script.extended.as_deref().and_then(|plan| plan.renewal) {
                 self.wake_at(self.now + after, Wake::Renew(call));
+            }
+            if runs_once {
+                self.wake_at(self.now, Wake::Advance { call, is_read: true });
             }
             self.wake_at(until, Wake::Dispose(call));
         }
@@ -351,6 +355,7 @@ impl World {
         host.recent_calls.clear();
         host.recent_releases.clear();
         host.releases.clear();
+        host.advances.clear();
         host.back_after = None;
         host.closes_by = None;
         for link in host.links.clone() {

@@ -136,6 +136,7 @@ impl World {
                 }
             }
             BrokerEvent::ReleaseEnded(id) => self.claim_release(client, id),
+            BrokerEvent::AdvanceEnded(id) => self.claim_advance(client, id),
             BrokerEvent::Renewed { ticket, valid_until, .. } => {
                 self.handle_renewed(client, ticket, valid_until);
             }

@@ -1,5 +1,6 @@
 //! The events that the oracle observes.
 
+use ticketing_proto::checkpoint::Checkpoint;
 use ticketing_proto::client::{AcquireError, Grant, Loss, Released};
 use ticketing_proto::limits::Limits;
 use ticketing_proto::lock::{Status, Usage};
@@ -134,6 +135,22 @@ pub(crate) enum Event {
     HoldRenewed {
         token: u64,
         holders: Vec<u64>,
+    },
+    /// A standalone lock table executed an advance. `holders` held the key just before.
+    HoldAdvanced {
+        token: u64,
+        holders: Vec<u64>,
+    },
+    /// The application started an advance.
+    Advancing {
+        call: CallNo,
+    },
+    /// The application received a checkpoint, while `durable` was committed or on the disk.
+    Advanced {
+        call: CallNo,
+        asked: u64,
+        checkpoint: Checkpoint,
+        durable: Option<Checkpoint>,
     },
     /// The tokens that hold each key of a valid ticket at the server.
     Inspected {

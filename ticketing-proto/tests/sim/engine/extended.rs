@@ -3,8 +3,6 @@
 use std::time::Duration;
 
 use ticketing_proto::client::{AcquireId, AcquireOptions, LockOptions, Loss};
-use ticketing_proto::id::Token;
-use ticketing_proto::key::Key;
 use ticketing_proto::lock::Status;
 use ticketing_proto::time::Instant;
 
@@ -14,7 +12,10 @@ use super::random::Random;
 use super::world::{Wake, World};
 
 /// Situations that a batch of extended runs must reach.
-pub(crate) const MARKS: [&str; 8] = [
+pub(crate) const MARKS: [&str; 11] = [
+    "a number was recorded",
+    "a number was done",
+    "a sync failed",
     "a key was shared",
     "a copy found its hold",
     "a copy found its request finished",
@@ -30,6 +31,8 @@ pub(crate) const MARKS: [&str; 8] = [
 pub(crate) struct ExtendedPlan {
     pub(super) second_key: Option<String>,
     pub(super) limit: Option<u16>,
+    /// Whether the caller reads the checkpoint, and records the current number unless it is done.
+    pub(super) runs_once: bool,
     is_auto_renewed: bool,
     max_hold: Option<Duration>,
     /// The delay from the claim to a manual renewal, and that renewal's lease.
@@ -61,6 +64,7 @@ impl Plan {
     pub(super) fn extend(&mut self) {
         let random = &mut Random::split(self.seed, 4);
         let sharing = &mut Random::split(self.seed, 5);
+        let once = &mut Random::split(self.seed, 6);
         let millis = |random: &mut Random, most| Duration::from_millis(random.between(1, most));
         let faults = [CopyFault::DelayedCopy, CopyFault::UndeliveredReply, CopyFault::DelayedReply];
         for (_, action) in &mut self.actions {
@@ -81,6 +85,7 @@ impl Plan {
             plan.extended = Some(Box::new(ExtendedPlan {
                 second_key: second_key.filter(|_| limit.is_none()),
                 limit,
+                runs_once: once.chance(50),
                 is_auto_renewed: random.chance(40),
                 max_hold: random.chance(15).then(|| plan.budget + millis(random, 6000)),
                 renewal: random.chance(50).then(|| (millis(random, 2000), millis(random, 6000))),
@@ -135,17 +140,21 @@ impl World {
     pub(super) fn renew(&mut self, call: CallNo) {
         let Some(client) = self.caller(call, Wake::Renew(call)) else { return };
         let plan = self.scripts[&call].extended.clone().expect("it has a renewal");
-        if let Some((is_up, span)) = plan.renewal_stall {
-            self.open_links(client).into_iter().for_each(|link| self.stall(link, is_up, span));
-            self.faults_end = self.faults_end.max(self.now + span);
-        }
-        let call = &self.oracle.facts.calls[call];
-        let key = Key::new(call.key.as_bytes()).expect("it was granted");
-        let token = call.ticket.and_then(|ticket| Token::new(ticket.token)).expect("it was granted");
+        self.stall_like_renewal(client, call);
+        let (key, token) = self.ticket_of(call);
         self.with_broker(client, |broker, now| {
             let id = broker.renew(now, &key, token, plan.renewal.map(|(_, lease)| lease));
             broker.forget_call(now, id);
         });
+    }
+
+    /// Delays the client's next request or reply, if the call's plan does so for its renewal.
+    pub(super) fn stall_like_renewal(&mut self, client: usize, call: CallNo) {
+        if let Some((is_up, span)) = self.scripts[&call].extended.as_ref().and_then(|plan| plan.renewal_stall)
+        {
+            self.open_links(client).into_iter().for_each(|link| self.stall(link, is_up, span));
+            self.faults_end = self.faults_end.max(self.now + span);
+        }
     }
 
     fn call_of(&self, client: usize, ticket: AcquireId) -> CallNo {

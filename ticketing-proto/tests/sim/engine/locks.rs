@@ -7,9 +7,9 @@ use std::time::Duration;
 use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::lock::{
-    Acquire, Answer, Asked, Caller, Change, Completion, Detail, Format, Grant, Holds, Horizon, Inheritance,
-    Keys, Leader, LockStatistics, Locks, Operation, Outcome, Oversight, Release, Status, Table, TableConfig,
-    Usage,
+    Acquire, Answer, Asked, Caller, Change, Checkpoints, Completion, Detail, Format, Grant, Holds, Horizon,
+    Inheritance, Keys, Leader, LockStatistics, Locks, Operation, Outcome, Oversight, Release, Status, Table,
+    TableConfig, Usage,
 };
 use ticketing_proto::server::Role;
 use ticketing_proto::time::Instant;
@@ -88,6 +88,10 @@ impl Locks for ServerLocks {
         each!(self.supports_sharing())
     }
 
+    fn supports_checkpoints(&self) -> bool {
+        each!(self.supports_checkpoints())
+    }
+
     fn take_detail(&mut self, connection: ConnectionId, id: u64) -> Option<Detail> {
         each!(mut self.take_detail(connection, id))
     }
@@ -97,7 +101,7 @@ impl Locks for ServerLocks {
     }
 
     fn execute(&mut self, now: Instant, caller: Caller<'_>, operation: &Operation<'_>) -> Option<Status> {
-        let mut renewed = None;
+        let (mut renewed, mut advanced) = (None, None);
         match *operation {
             Operation::Acquire(ref copy) => {
                 let call = copy.label.as_ref().and_then(|label| label.as_str().parse::<CallNo>().ok());
@@ -106,9 +110,15 @@ impl Locks for ServerLocks {
             Operation::Renew { token, key, .. } => {
                 renewed = Some(Event::HoldRenewed { token, holders: self.holders(now, key.as_str(), None) });
             }
+            Operation::Advance { token, key, .. } if matches!(self.kind, Kind::Table(_)) => {
+                advanced =
+                    Some(Event::HoldAdvanced { token, holders: self.holders(now, key.as_str(), None) });
+            }
             _ => {}
         }
-        let status = each!(mut self.execute(now, caller, operation))?;
+        let status = each!(mut self.execute(now, caller, operation));
+        self.results.get_mut().extend(advanced.filter(|_| status.is_none_or(|it| it == Status::Checkpoint)));
+        let status = status?;
         self.results.get_mut().extend(renewed.filter(|_| status == Status::Renewed));
         self.record(caller.connection, caller.id, status);
         Some(status)
@@ -172,14 +182,17 @@ impl Locks for ServerLocks {
 }
 
 impl ServerLocks {
-    pub(super) fn new(now: Instant, config: TableConfig, is_replicated: bool) -> Self {
-        let kind = if is_replicated {
+    /// Creates a standalone table with the checkpoints on its `disk`, or else a leader.
+    pub(super) fn new(now: Instant, config: TableConfig, disk: Option<&Checkpoints>) -> Self {
+        let kind = if let Some(stored) = disk {
+            let mut table = Table::new(now, config);
+            table.keep_checkpoints(stored.clone());
+            Kind::Table(Box::new(table))
+        } else {
             let mut leader = Leader::new(now, config);
             leader.enable_extension(true);
             leader.allow_format(Format::LATEST);
             Kind::Leader(Box::new(leader))
-        } else {
-            Kind::Table(Box::new(Table::new(now, config)))
         };
         Self { kind, for_sets: Vec::new(), copies: BTreeMap::new(), results: RefCell::default() }
     }
@@ -200,6 +213,18 @@ impl ServerLocks {
             Kind::Leader(_) => {
                 cluster.iter().flat_map(|it| it.holds.shares(key)).map(|it| it.0.token.value()).collect()
             }
+        }
+    }
+
+    /// Returns whether there are checkpoints to write.
+    pub(super) fn has_changes(&self) -> bool {
+        each!(self.has_unsaved_checkpoints())
+    }
+
+    pub(super) fn table(&mut self) -> &mut Table {
+        match &mut self.kind {
+            Kind::Table(table) => table,
+            Kind::Leader(_) => panic!("the server is clustered"),
         }
     }
 
@@ -261,6 +286,10 @@ impl Cluster {
     /// Returns the token after the last committed one.
     pub(super) fn next_token(&self) -> u64 {
         self.holds.last_given() + 1
+    }
+
+    pub(super) const fn checkpoints(&self) -> &Checkpoints {
+        self.holds.checkpoints()
     }
 
     fn apply_next(&mut self, now: Instant) -> bool {

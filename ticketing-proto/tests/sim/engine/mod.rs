@@ -14,6 +14,7 @@ mod invariants;
 mod link;
 mod locks;
 mod marks;
+mod once;
 mod oracle;
 mod plan;
 mod random;

@@ -53,6 +53,7 @@ impl World {
         loop {
             self.handle_events(&mut turn);
             self.propose();
+            self.start_sync();
             if !self.deliver_set_replies(&mut turn) {
                 break;
             }

@@ -4,10 +4,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::time::Duration;
 
-use ticketing_proto::client::{AcquireId, Broker, BrokerConfig, ReleaseId};
+use ticketing_proto::client::{AcquireId, Broker, BrokerConfig, CallId, ReleaseId};
 use ticketing_proto::id::{ConnectionId, Owner, Token};
 use ticketing_proto::limits::Limits;
-use ticketing_proto::lock::TokenRange;
+use ticketing_proto::lock::{Checkpoints, TokenRange};
 use ticketing_proto::server::{Hub, ServerConfig};
 use ticketing_proto::time::Instant;
 use ticketing_proto::tls::{ClientTls, ServerTls};
@@ -63,6 +63,12 @@ pub(super) enum Wake {
     Cancel(CallNo),
     Dispose(CallNo),
     Renew(CallNo),
+    Advance {
+        call: CallNo,
+        is_read: bool,
+    },
+    /// A standalone server's write of checkpoints ends.
+    Sync,
     /// The client sees a reset, and the server does not.
     Vanish(LinkNo),
     StartClient(usize),
@@ -93,6 +99,8 @@ pub(super) struct Client {
     pub(super) recent_calls: Vec<CallNo>,
     pub(super) recent_releases: Vec<Instant>,
     pub(super) releases: BTreeMap<ReleaseId, (CallNo, Instant)>,
+    /// The call and the number of each unanswered advance.
+    pub(super) advances: BTreeMap<CallId, (CallNo, u64)>,
     pub(super) resumed: Instant,
     pub(super) paused_until: Time,
     pub(super) reads_paused_until: Time,
@@ -119,6 +127,8 @@ pub(super) struct ServerHost {
     /// The delay from the end of a shutdown to the start of the next process.
     pub(super) back_after: Option<Duration>,
     pub(super) incarnations: u64,
+    /// The records of checkpoints that are being written.
+    pub(super) unsynced: Option<Vec<u8>>,
 }
 
 pub(crate) struct World {
@@ -129,6 +139,8 @@ pub(crate) struct World {
     pub(super) limits: Limits,
     pub(super) host: ServerHost,
     pub(super) cluster: Option<Cluster>,
+    /// The synced checkpoints of a standalone server.
+    pub(super) disk: Checkpoints,
     /// The time after which no new action starts.
     pub(super) end: Time,
     pub(super) clients: Vec<Client>,
@@ -169,6 +181,7 @@ impl World {
             now: Time::ZERO,
             oracle: Oracle::new(sees_wire, !transport.is_clustered, watch),
             cluster: transport.is_clustered.then(|| Cluster::new(seed)),
+            disk: Checkpoints::default(),
             end: setting.end,
             network: setting.network,
             transport,
@@ -184,6 +197,7 @@ impl World {
                 refuses_until: Time::ZERO,
                 back_after: None,
                 incarnations: 0,
+                unsynced: None,
             },
             clients: Vec::new(),
             processes: Vec::new(),
@@ -280,6 +294,8 @@ impl World {
             Wake::Cancel(call) => self.cancel_if_unclaimed(call),
             Wake::Dispose(call) => self.dispose(call),
             Wake::Renew(call) => self.renew(call),
+            Wake::Advance { call, is_read } => self.advance(call, is_read),
+            Wake::Sync => self.end_sync(),
             Wake::Vanish(link) => {
                 self.links[link].up.kill();
                 self.lose_end(link, false);
@@ -334,7 +350,8 @@ impl World {
             tls: self.transport.server.clone(),
         };
         let now = self.server_now();
-        let locks = ServerLocks::new(now, config.table(), self.cluster.is_some());
+        let locks = ServerLocks::new(now, config.table(), self.cluster.is_none().then_some(&self.disk));
+        self.host.unsynced = None;
         let mut hub = Hub::with_locks(now, config, locks).expect("good limits");
         hub.offer_extension(self.transport.is_extended);
         self.host.server = Some(Server::with_hub(hub));
@@ -366,6 +383,7 @@ impl World {
             recent_calls: Vec::new(),
             recent_releases: Vec::new(),
             releases: BTreeMap::new(),
+            advances: BTreeMap::new(),
             resumed: Instant::ORIGIN,
             paused_until: Time::ZERO,
             reads_paused_until: Time::ZERO,

@@ -6,6 +6,7 @@ use crate::planting::{Edit, edit};
 const SEEDS: &str = "many_seeds";
 const HTTP_SEEDS: &str = "http::many_seeds";
 const SHARING_SEEDS: &str = "sharing::many_seeds";
+const CHECKPOINT_SEEDS: &str = "checkpoints::many_seeds";
 const RESTARTS: &str = "scenarios::leases_expire_on_time_while_a_node_restarts_every_2_s";
 const RENEWED: &str = "extension::a_new_leader_times_each_lease_from_its_last_renewal";
 
@@ -240,6 +241,33 @@ const CLUSTER: &[Mutant] = &[
                 return Some(status);
             }
             let pending = Pending::new(caller, operation, status);",
+        )],
+    ),
+    in_core(
+        "CP-2: a read resets the number",
+        CHECKPOINT_SEEDS,
+        &[edit(
+            "lock/table/checkpoint.rs",
+            "let is_raised = number > checkpoint.number;",
+            "let is_raised = number > checkpoint.number || PLANTED;",
+        )],
+    ),
+    in_core(
+        "CP-3: an advance is answered before the commit",
+        CHECKPOINT_SEEDS,
+        &[edit(
+            "lock/leader.rs",
+            "Status::Checkpoint | Status::TooManyCheckpoints => true,",
+            "Status::Checkpoint | Status::TooManyCheckpoints => !PLANTED,",
+        )],
+    ),
+    mutant(
+        "CP-4: the first leader ignores the checkpoints of other members",
+        CHECKPOINT_SEEDS,
+        &[edit(
+            "node/bootstrap.rs",
+            "seed::mark(&mut members);",
+            "if !PLANTED { seed::mark(&mut members); }",
         )],
     ),
     mutant(

@@ -3,6 +3,7 @@
 mod answers;
 mod backed;
 mod certainty;
+mod checkpoints;
 mod compensation;
 mod copies;
 mod counters;
@@ -40,6 +41,7 @@ pub(crate) fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(answers::Answers::default()),
         Box::new(backed::Backed),
         Box::new(certainty::Certainty::default()),
+        Box::new(checkpoints::Checkpoints::default()),
         Box::new(compensation::Compensation::default()),
         Box::new(copies::Copies::default()),
         Box::new(counters::Counters),
