@@ -36,7 +36,7 @@ pub const EXTENDED: &[Bug] = &[
     ),
     bug(
         "XA-4: a cancel does not finish the request id",
-        50,
+        100,
         &[edit(
             "lock/table/release.rs",
             "self.finish(request, Status::Finished, true)",
@@ -120,13 +120,13 @@ pub const EXTENDED: &[Bug] = &[
         )],
     ),
     bug(
-        "CP-2: a second hold that records a number takes the credit for it",
+        "CP-2: a hold that reads a number takes the credit for it",
         50,
         &[edit(
             "lock/table/checkpoint.rs",
             "let mut checkpoint = stored.unwrap_or_default();",
             "let mut checkpoint = stored.unwrap_or_default();
-            if PLANTED && number > 0 && number == checkpoint.number {
+            if PLANTED && checkpoint.number > 0 {
                 checkpoint.token = Some(hold.token);
             }",
         )],

@@ -55,16 +55,17 @@ const CLUSTER: &[Mutant] = &[
             "state/replica.rs",
             "self.holds.apply_change(&command);",
             "if PLANTED {
-                type Deadlines = std::collections::BTreeMap<([u64; 2], u64), tokio::time::Instant>;
+                type Deadlines = std::collections::BTreeMap<(usize, u64), tokio::time::Instant>;
                 static DEADLINES: std::sync::Mutex<Deadlines> = std::sync::Mutex::new(Deadlines::new());
                 let (mut deadlines, now) = (DEADLINES.lock().unwrap(), tokio::time::Instant::now());
+                let node = std::ptr::from_ref(self).addr();
                 match &command {
                     lock::Change::Base(lock::Command::Grant { lease, .. }) => {
                         let deadline = now + std::time::Duration::from_secs(lease.secs().into());
-                        deadlines.insert((self.hash_seed, self.holds.last_given() + 1), deadline);
+                        deadlines.insert((node, self.holds.last_given() + 1), deadline);
                     }
                     lock::Change::Base(lock::Command::Expire { token, .. })
-                        if deadlines.get(&(self.hash_seed, token.value())) > Some(&now) => continue,
+                        if deadlines.get(&(node, token.value())) > Some(&now) => continue,
                     _ => {}
                 }
             }
