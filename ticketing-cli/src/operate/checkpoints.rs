@@ -77,7 +77,11 @@ fn export(args: &ExportArgs) -> Result<(), Failure> {
     let entries = match &args.state_dir {
         Some(path) => {
             let all = match ticketing_cluster::read_checkpoints(path) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound && !path.join("log").exists() => {
+                // Until its cluster serves, a node has its checkpoints in the store of a standalone server.
+                Err(error)
+                    if error.kind() == io::ErrorKind::NotFound
+                        && (!path.join("log").exists() || path.join("checkpoints").exists()) =>
+                {
                     read_checkpoints(path)?
                 }
                 read => read.map_err(|error| unreadable(SYSTEM, path, &error))?,

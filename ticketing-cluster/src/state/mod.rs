@@ -289,6 +289,11 @@ pub(crate) fn replay_checkpoints(
             replica.apply(index, change)?;
         }
     }
+    if replica.leadership() == 0 {
+        let problem =
+            "the node's cluster had not started to serve, so its Raft log may lack the first checkpoints";
+        return Err(io::Error::new(io::ErrorKind::NotFound, problem));
+    }
     Ok(replica.holds().checkpoints().clone())
 }
 

@@ -52,8 +52,8 @@ pub(crate) fn check(config: &NodeConfig) -> io::Result<()> {
 /// had not received, so merge the results of all surviving nodes.
 ///
 /// # Errors
-/// Fails with [`ErrorKind::NotFound`] if the directory has no Raft log, and otherwise if the log or the snapshot
-/// is unreadable or damaged.
+/// Fails with [`ErrorKind::NotFound`] if the directory has no Raft log, or its cluster had not started to serve.
+/// Also fails if the log or the snapshot is unreadable or damaged.
 pub fn read_checkpoints(directory: &Path) -> io::Result<Checkpoints> {
     let scan = Scan::with_entries(&directory.join(LOG))?;
     if scan.header.is_none() {
