@@ -6,6 +6,7 @@ use ticketing_proto::label::Label;
 use ticketing_proto::limits::Limits;
 use ticketing_proto::lock::{
     CheckpointError, Checkpoints, Durability, Format, Holds, Inheritance, Leader, Locks, Oversight as _,
+    Table,
 };
 use ticketing_proto::server::{Credential, Credentials};
 use ticketing_proto::wire::auth::Secret;
@@ -33,7 +34,7 @@ impl<L: Locks> Rig<L> {
 impl Rig {
     /// Saves all changes to `disk`.
     fn sync(&mut self, disk: &mut Checkpoints) {
-        while let Some(records) = self.locks(|table| table.take_checkpoint_changes()) {
+        while let Some(records) = self.locks(Table::take_checkpoint_changes) {
             disk.apply(&records).unwrap();
             self.locks(|table| table.handle_checkpoints_saved(true));
         }
@@ -118,7 +119,7 @@ fn an_advance_needs_its_own_live_exclusive_hold() {
     }
     rig.pause_for(secs(30));
     assert_eq!(rig.call(a, &advance(4, 1, 1, "k", 1)), "not_held id=4");
-    assert_eq!(rig.locks(|table| table.take_checkpoint_changes()), None);
+    assert_eq!(rig.locks(Table::take_checkpoint_changes), None);
 }
 
 #[test]
@@ -127,7 +128,7 @@ fn an_advance_needs_a_credential_for_its_key() {
     rig.secret = Secret::new(*b"alice");
     let named = Credential::new("team", rig.secret.clone(), ["a/"]).unwrap();
     rig.change(|hub| {
-        hub.set_credentials(Secret::new(*b"root"), Some(Credentials::new(vec![named]).unwrap()))
+        hub.set_credentials(Secret::new(*b"root"), Some(Credentials::new(vec![named]).unwrap()));
     });
     let b = rig.login_checkpoints();
     assert_eq!(rig.call(b, &advance(2, 1, 1, "k", 0)), "error id=2 reason=forbidden");
@@ -149,7 +150,7 @@ fn a_reply_waits_for_all_earlier_changes_but_other_requests_do_not() {
     rig.call(a, &acquire(2, 2, "other"));
     assert!(rig.call(a, &advance(3, 1, 1, "k", 0)).starts_with("checkpoint id=3 number=1"));
     assert_eq!(rig.call(a, &advance(4, 1, 1, "k", 2)), "");
-    assert!(rig.locks(|table| table.take_checkpoint_changes()).is_some());
+    assert!(rig.locks(Table::take_checkpoint_changes).is_some());
     let requests = [advance(5, 2, 2, "other", 0), advance(6, 1, 1, "k", 3), renew(7, 1, 1, "k")];
     assert_eq!(rig.call(a, &requests.concat()), "renewed id=7");
     assert_eq!(
@@ -171,7 +172,7 @@ fn a_number_whose_sync_failed_is_not_returned_until_it_is_saved() {
     let (mut rig, a) = start(&disk);
     for number in [7, 0] {
         assert_eq!(rig.call(a, &advance(2, 1, 1, "k", number)), "");
-        assert!(rig.locks(|table| table.take_checkpoint_changes()).is_some());
+        assert!(rig.locks(Table::take_checkpoint_changes).is_some());
         rig.locks(|table| table.handle_checkpoints_saved(false));
         assert_eq!(rig.replies(a), "unknown id=2");
     }
@@ -218,7 +219,7 @@ fn a_checkpoint_can_be_forgotten_once_its_key_is_free() {
     assert_eq!(forget(START), Err(CheckpointError::Held(key("k").to_key())));
     let (forgotten, receipt) = forget(START + secs(30)).unwrap();
     assert_eq!((forgotten, forget(START)), (disk.get(key("k")), Ok((None, receipt))));
-    assert!(rig.locks(|table| table.take_checkpoint_changes()).is_some());
+    assert!(rig.locks(Table::take_checkpoint_changes).is_some());
     rig.locks(|table| table.handle_checkpoints_saved(false));
     assert_eq!(rig.locks(|table| table.durability(receipt)), Durability::Unknown);
     rig.sync(&mut disk);
