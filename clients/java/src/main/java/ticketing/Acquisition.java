@@ -123,8 +123,8 @@ final class Acquisition {
     private Reply awaitGrant() throws InterruptedException {
         long delay = 0;
         while (true) {
-            Call.Route route = options.waitSeconds == 0 ? Call.Route.LANE
-                    : isAnswered ? Call.Route.DIRECT : Call.Route.BATCH;
+            Call.Route route = isAnswered ? Call.Route.DIRECT
+                    : options.waitSeconds == 0 ? Call.Route.LANE : Call.Route.BATCH;
             var request = new Call.Request("acquire", route, keys, this::build, this::isGrant, code -> true);
             Call call = session.start(request, delay, nextDeadline(), isInterruptible);
             Reply reply;

@@ -105,6 +105,22 @@ class BatchTest extends Fixture {
     }
 
     @Test
+    void unfinishedTryContinuesOutsideTheLane() throws Exception {
+        begin(() -> client.acquire("first", DEFAULTS));
+        var lone = server.expect("acquire");
+        begin(() -> client.acquire("a", DEFAULTS));
+        begin(() -> client.acquire("b", DEFAULTS));
+        lone.grant("1", 30);
+        for (Exchange unfinished : batch("a", "b")) {
+            unfinished.respond(409, "{'code': 'still_waiting', 'definite': false}");
+        }
+        for (Exchange single : collect(2).values()) {
+            assertNull(single.results());
+            single.refuse(409, "locked");
+        }
+    }
+
+    @Test
     void renewalAndReleaseDoNotWaitBehindAcquires() throws Exception {
         var pending = acquire("held");
         server.expect("acquire").grant("7", 30);
