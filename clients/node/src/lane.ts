@@ -105,12 +105,12 @@ export class Lane {
   }
 
   /**
-   * In a full lane, the youngest overdue exchange gives way. The older ones stay, so a slow cluster can still
-   * respond, while dead connections cannot block the lane.
+   * In a full lane, an overdue exchange gives way, so dead connections cannot block it. The older half stay, so
+   * a cluster that is only slow can still respond.
    */
   #open(node: number, opened: Exchange[]): Exchange | undefined {
     if (this.exchanges.length === MAX_EXCHANGES) {
-      const overdue = this.exchanges.findLast((exchange) => exchange.isOverdue);
+      const overdue = this.exchanges.slice(MAX_EXCHANGES / 2).find((exchange) => exchange.isOverdue);
       if (!overdue) return undefined;
       overdue.post?.abort();
       this.#forget(overdue);

@@ -171,8 +171,8 @@ test("a release waits neither for acquires nor for a frozen node", async (t) => 
   await Promise.all(pending);
 });
 
-test("dead connections are bounded, and give way to a retry", async (t) => {
-  const { server, receive, holdAll, advance } = await startBatches(t);
+test("stalled connections are bounded, and only the younger half give way to a retry", async (t) => {
+  const { server, receive, holdAll, advance } = await startBatches(t, { hosts: ["127.0.0.1"] });
   const tickets = await holdAll("abcdefghi");
   const [results, dead] = [[], []];
   for (const ticket of tickets) {
@@ -182,12 +182,12 @@ test("dead connections are bounded, and give way to a retry", async (t) => {
     await advance(200);
   }
   assert.equal(await new Promise((resolve) => server.getConnections((_, count) => resolve(count))), 8);
-  const evicted = once(dead[0].socket, "close");
-  await advance(200);
+  const evicted = once(dead[4].socket, "close");
+  await advance(1000);
   const retry = await receive();
-  assert.deepEqual(values(retry, "key"), ["i", "a"]);
+  assert.deepEqual(values(retry, "key"), [..."iabcde"]);
   await evicted;
-  for (const { operations } of [retry, ...dead.slice(1)]) operations.forEach(released);
+  for (const { operations } of [retry, ...dead.slice(5)]) operations.forEach(released);
   assert.deepEqual(await Promise.all(results), Array(9).fill("released"));
 });
 

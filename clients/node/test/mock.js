@@ -35,7 +35,7 @@ export async function start(t, { hosts = ["127.0.0.1", "127.0.0.1"], ...config }
   const server = createServer().listen(0, "127.0.0.1");
   await once(server, "listening");
   const requests = on(server, "request");
-  const urls = ["a", "b"].map((node, index) => `http://${hosts[index]}:${server.address().port}/${node}`);
+  const urls = hosts.map((host, index) => `http://${host}:${server.address().port}/${"ab"[index]}`);
   const client = new Client({ urls, onWarning() {}, ...config });
   t.after(async () => {
     t.mock.timers.reset();
