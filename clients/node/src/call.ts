@@ -43,6 +43,8 @@ export interface Copy {
   timeoutMs: number;
   /** The copy got a definite error, or the reply that ends its call. */
   isDecided: boolean;
+  /** Its call no longer wants it, so it must not be sent. */
+  isDropped: boolean;
 }
 
 /** The copies that one HTTP request carries to a node. */
@@ -81,7 +83,8 @@ export class Exchange {
   }
 
   /** Gives up one copy, and the connection with the last one. */
-  drop(): void {
+  drop(copy: Copy): void {
+    copy.isDropped = true;
     if (++this.#dropped === this.copies.length) this.post?.abort();
   }
 }
@@ -127,7 +130,7 @@ export class Call {
   /** Builds the next copy, which has no effect until it is added to an exchange. */
   build(): Copy {
     const [body, timeoutMs] = this.request.build(this.#retries > 0);
-    return { call: this, body, timeoutMs, isDecided: false };
+    return { call: this, body, timeoutMs, isDecided: false, isDropped: false };
   }
 
   onSent(copy: Copy, exchange: Exchange): void {
@@ -167,7 +170,7 @@ export class Call {
 
   #drop(copy: Copy, exchange: Exchange): void {
     if (exchange.post?.isConnected && !copy.isDecided) this.inDoubt = true;
-    exchange.drop();
+    exchange.drop(copy);
   }
 
   #repeat(node: number): void {

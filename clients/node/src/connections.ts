@@ -52,21 +52,30 @@ export class Connections {
     this.#ca = ca;
   }
 
-  /** Sends a request. If that needs a new connection while more than `maxIdle` are idle, it closes those. */
-  post(node: number, route: string, secret: string, body: string, maxIdle: number): Post {
+  /**
+   * Sends a request, and gets its body from `encode` once it has a connection. If that needs a new connection
+   * while more than `maxIdle` are idle, it closes those.
+   */
+  post(node: number, route: string, secret: string, encode: () => string, maxIdle: number): Post {
     const post = { isConnected: false, abort() {} } as Post;
     post.result = new Promise((resolve) => {
       try {
         const index = this.#idle.findLastIndex((connection) => connection.node === node);
         if (index < 0 && this.#idle.length > maxIdle) this.closeIdle();
         const connection = index < 0 ? this.#connect(node) : (this.#idle.splice(index, 1)[0] as Connection);
+        const socket = connection.socket.ref();
         const [before, after] = this.#heads[node] as [string, string];
         const authorization = secret && `authorization: Bearer ${secret}\r\n`;
-        const head = `${before}${route}${after}${authorization}content-length: ${Buffer.byteLength(body)}`;
-        post.isConnected = index >= 0;
+        const write = () => {
+          const body = encode();
+          const head = `${before}${route}${after}${authorization}content-length: ${Buffer.byteLength(body)}`;
+          post.isConnected = true;
+          socket.write(`${head}\r\n\r\n${body}`);
+        };
         post.abort = () => connection.current?.[0] === post && this.#finish(connection, "no response");
         connection.current = [post, resolve];
-        connection.socket.ref().write(`${head}\r\n\r\n${body}`);
+        if (index >= 0) write();
+        else socket.once(socket instanceof tls.TLSSocket ? "secureConnect" : "connect", write);
       } catch (error) {
         resolve(describe(error));
       }
@@ -95,9 +104,6 @@ export class Connections {
     const socket = isTls ? this.#connectTls(node, address) : net.connect(address);
     const connection: Connection = { node, socket, received: EMPTY };
     socket.setNoDelay().setKeepAlive(true, 1000).setTimeout(IDLE_TIMEOUT_MS);
-    socket.once(isTls ? "secureConnect" : "connect", () => {
-      if (connection.current) connection.current[0].isConnected = true;
-    });
     socket.on("data", (bytes: Buffer) => this.#receive(connection, bytes, false));
     socket.on("end", () => this.#receive(connection, EMPTY, true));
     socket.on("error", (error) => this.#fail(connection, describe(error)));

@@ -132,13 +132,17 @@ export class Transport {
 
   /** Posts an exchange, and passes each result to its call. */
   async send(exchange: Exchange, isBatch: boolean): Promise<void> {
-    const [{ node, copies, sent }, secret] = [exchange, this.#secret];
+    const [{ node, sent }, secret] = [exchange, this.#secret];
+    let { copies } = exchange;
     const first = copies[0] as Copy;
     const route = isBatch ? "batch" : first.call.request.operation;
-    const body = isBatch ? `{"operations":[${copies.map(toOperation).join()}]}` : first.body;
+    const encode = () => {
+      copies = copies.filter((copy) => !copy.isDropped);
+      return isBatch ? `{"operations":[${copies.map(toOperation).join()}]}` : first.body;
+    };
     const { acquires, holds } = this.#lanes;
     const maxIdle = 2 * MAX_EXCHANGES - acquires.exchanges.length - holds.exchanges.length;
-    exchange.post = this.#connections.post(node, route, secret, body, maxIdle);
+    exchange.post = this.#connections.post(node, route, secret, encode, maxIdle);
     const cancelTimeouts = exchange.startTimeouts();
     const response = await exchange.post.result;
     cancelTimeouts();

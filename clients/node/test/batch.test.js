@@ -236,3 +236,17 @@ test("a server without batches gets the same requests singly, and they stay in d
   assert.deepEqual([repeat.body.request_id, cancel.body.request_id], Array(2).fill(probe.body.request_id));
   await failed;
 });
+
+test("an acquire that is cancelled while its batch connects is left out", async (t) => {
+  const { client, receive, expectSilence } = await startBatches(t);
+  const controller = new AbortController();
+  const cancelled = settled(client.acquire("cancelled", { signal: controller.signal }));
+  const pending = client.acquire("kept");
+  await turn();
+  controller.abort("stop");
+  const batch = await receive();
+  assert.deepEqual(summary(batch), ["a", "batch", "kept"]);
+  grantAll(batch);
+  assert.deepEqual([await cancelled, (await pending).token], ["stop", 7n]);
+  await expectSilence();
+});
