@@ -1,8 +1,8 @@
 // Command holds keeps many locks renewed while ticketing-http/tests/many_holds.py kills the leader.
 // Usage: holds COUNT
 //
-// It prints "renewing" when the first renewals are due. After SIGTERM it keeps the locks for another lease,
-// releases them, and prints the highest number of sockets that it saw. It fails if it loses a lock.
+// It prints "renewing" once every lock has been renewed. After SIGTERM it keeps the locks for another lease, which
+// takes confirmed renewals, and prints the highest number of sockets that it saw. It fails if it loses a lock.
 package main
 
 import (
@@ -67,18 +67,21 @@ func main() {
 	client, err := ticketing.New(ticketing.ConfigFromEnv())
 	check(err)
 	defer client.Close()
-	var sockets atomic.Int64
-	go countSockets(&sockets)
 
-	tickets, due := make([]*ticketing.Ticket, count), time.After(lease/3)
+	tickets, options := make([]*ticketing.Ticket, count), ticketing.Options{Lease: lease, Wait: lease}
 	concurrently(count, func(i int) (err error) {
-		tickets[i], err = client.Acquire(ctx, fmt.Sprint("hold/", i), ticketing.Options{Lease: lease})
+		tickets[i], err = client.Acquire(ctx, fmt.Sprint("hold/", i), options)
 		return err
 	})
-	<-due
+	// A slow acquire becomes a long poll, whose connection then stays idle for 30 s.
+	time.Sleep(35 * time.Second)
+	var sockets atomic.Int64
+	go countSockets(&sockets)
 	fmt.Println("renewing")
 	<-killed.Done()
 	time.Sleep(lease)
-	concurrently(count, func(i int) error { return tickets[i].Release(ctx) })
+	for _, ticket := range tickets {
+		check(ticket.Err())
+	}
 	fmt.Println(sockets.Load())
 }
