@@ -246,7 +246,7 @@ impl Exchange {
             Pending::Acquire(id, _) => broker.cancel(now, id),
             Pending::Release(id) => broker.forget_release(now, id),
             Pending::Renew(id, _) | Pending::Cancel(id) | Pending::Watch(id) | Pending::Advance(id) => {
-                broker.forget_call(now, id)
+                broker.forget_call(now, id);
             }
         }
     }

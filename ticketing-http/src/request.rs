@@ -102,6 +102,7 @@ impl<'de> Deserialize<'de> for Batched {
 pub(crate) struct Request(pub(crate) Kind);
 
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "a box would cost each acquire an allocation")]
 pub(crate) enum Kind {
     Acquire { keys: Keys, options: LockOptions, terms: AcquireTerms },
     Renew { keys: Keys, token: Token, request_id: RequestId, lease: Lease },

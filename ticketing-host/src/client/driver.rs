@@ -86,9 +86,9 @@ impl<R: Runtime, C: Connector> Driver<R, C> {
             // Let the tasks that the input woke submit their next requests, so that one write carries them
             // all.
             if C::DELAYS_WRITES {
-                yield_now::<R>().await
+                yield_now::<R>().await;
             } else {
-                yield_with(|cx| cx.waker().wake_by_ref()).await
+                yield_with(|cx| cx.waker().wake_by_ref()).await;
             }
             poll_fn(|cx| Poll::Ready(self.poll_input(cx))).await;
         }

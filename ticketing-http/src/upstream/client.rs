@@ -134,7 +134,7 @@ impl Drop for Pending<'_> {
         match self.awaited {
             Some(event) => shared.abandon_request(event, |broker, now| batch.abandon(now, broker)),
             None if batch.requests().next().is_some() => {
-                shared.call(|broker, now| batch.abandon(now, broker))
+                shared.call(|broker, now| batch.abandon(now, broker));
             }
             None => {}
         }
