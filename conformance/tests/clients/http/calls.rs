@@ -66,7 +66,7 @@ impl Operation<'_> {
         let is_interrupted = || (self.interruption)().is_some() && !continues;
         let mut call =
             self.transport.call("acquire", || is_interrupted() || Instant::now() >= deadline + GRACE);
-        let mut is_in_doubt = false;
+        let (mut is_in_doubt, mut is_cancelled) = (false, false);
         let (turns, turn) =
             (|| self.transport.turns.lock().expect("no panic"), (body["keys"].clone(), new_id()));
         if self.transport.fault.batches() && !self.has(Fault::IgnoresCallOrder) {
@@ -88,8 +88,8 @@ impl Operation<'_> {
             let outcome = call.send(&body, Duration::from_secs(wait.min(self.poll)));
             turns().retain(|it| *it != turn);
             let has_wait_ended = Instant::now() >= deadline;
-            if continues && (self.interruption)().is_some() {
-                self.cancel(&body);
+            if continues && !is_cancelled && (self.interruption)().is_some() {
+                is_cancelled = self.cancel(&body);
             }
             if self.has(Fault::ForgetsTheLimit) {
                 body["limit"] = Value::Null;
