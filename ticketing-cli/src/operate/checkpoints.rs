@@ -76,16 +76,9 @@ fn forget(args: &ForgetArgs) -> Result<(), Failure> {
 fn export(args: &ExportArgs) -> Result<(), Failure> {
     let entries = match &args.state_dir {
         Some(path) => {
-            let all = match ticketing_cluster::read_checkpoints(path) {
-                // Until its cluster serves, a node has its checkpoints in the store of a standalone server.
-                Err(error)
-                    if error.kind() == io::ErrorKind::NotFound
-                        && (!path.join("log").exists() || path.join("checkpoints").exists()) =>
-                {
-                    read_checkpoints(path)?
-                }
-                read => read.map_err(|error| unreadable(SYSTEM, path, &error))?,
-            };
+            let replicated = ticketing_cluster::read_checkpoints(path)
+                .map_err(|error| unreadable(SYSTEM, path, &error))?;
+            let all = replicated.map_or_else(|| read_checkpoints(path), Ok)?;
             search(&args.prefix, |prefix| Ok(all.list(prefix.as_bytes(), None).map(Entry::new).collect()))?
         }
         None => {

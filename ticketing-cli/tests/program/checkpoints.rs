@@ -6,6 +6,7 @@ use std::process::Output;
 
 use serde_json::{Value, json};
 
+use crate::cluster::Cluster;
 use crate::frames::{Frames, field};
 use crate::input::{assert_exit, check_config};
 use crate::operate::AdminServer;
@@ -213,4 +214,16 @@ fn converted_server_keeps_its_checkpoints() {
     assert!(stdout(&offline("export", &state, &[])).contains("\"number\":8"));
     let export = cluster.evidence.write("export", export_of(&[]));
     assert_exit(&offline("import", &state, &[&export]), 64, "Raft log");
+}
+
+#[test]
+fn node_whose_cluster_has_not_served_exports_the_checkpoints_that_it_starts_with() {
+    let cluster = Cluster::empty(3);
+    let (state, export) = (cluster.evidence.text("1"), export_of(&[("job", 7)]));
+    assert_exit(&offline("import", &state, &[&cluster.evidence.write("export", export)]), 0, "");
+    let node = cluster.node(1);
+    let log = cluster.evidence.path("1/log");
+    eventually("a Raft log", || log.exists() && offline("export", &state, &[]).status.success());
+    drop(node);
+    assert!(stdout(&offline("export", &state, &[])).contains("\"number\":7"));
 }

@@ -268,12 +268,13 @@ impl State {
     }
 }
 
-/// Returns the checkpoints after a snapshot and the log entries that follow it, committed or not.
+/// Returns the checkpoints after a snapshot and the log entries that follow it, committed or not, or `None`
+/// if no epoch has begun.
 pub(crate) fn replay_checkpoints(
     latest: Option<Bytes>,
     purged: Option<Place>,
     log: &BTreeMap<u64, Content>,
-) -> io::Result<Checkpoints> {
+) -> io::Result<Option<Checkpoints>> {
     let hash_seed = Environment::default().hash_seed();
     let (header, mut replica) = match latest {
         Some(latest) => snapshot::read(&latest, hash_seed)?,
@@ -289,12 +290,7 @@ pub(crate) fn replay_checkpoints(
             replica.apply(index, change)?;
         }
     }
-    if replica.leadership() == 0 {
-        let problem =
-            "the node's cluster had not started to serve, so its Raft log may lack the first checkpoints";
-        return Err(io::Error::new(io::ErrorKind::NotFound, problem));
-    }
-    Ok(replica.holds().checkpoints().clone())
+    Ok((replica.leadership() > 0).then(|| replica.holds().checkpoints().clone()))
 }
 
 /// Decodes the state in a snapshot.

@@ -51,15 +51,18 @@ pub(crate) fn check(config: &NodeConfig) -> io::Result<()> {
 /// The result includes entries that may not have committed, whose jobs did run or start. It lacks what the node
 /// had not received, so merge the results of all surviving nodes.
 ///
+/// Returns `None` if the directory has never been that of a serving cluster's node. Any
+/// [checkpoints that it was to start with](NodeConfig::checkpoints) are then still the current ones.
+///
 /// # Errors
-/// Fails with [`ErrorKind::NotFound`] if the directory has no Raft log, or its cluster had not started to serve.
-/// Also fails if the log or the snapshot is unreadable or damaged.
-pub fn read_checkpoints(directory: &Path) -> io::Result<Checkpoints> {
-    let scan = Scan::with_entries(&directory.join(LOG))?;
-    if scan.header.is_none() {
-        return Err(at(directory)(io::Error::new(ErrorKind::NotFound, "the directory has no Raft log")));
-    }
+/// Fails if the log or the snapshot is missing, unreadable or damaged.
+pub fn read_checkpoints(directory: &Path) -> io::Result<Option<Checkpoints>> {
+    let log = directory.join(LOG);
+    let scan = Scan::with_entries(&log)?;
     let latest = SnapshotFile::new(directory).load()?;
+    if scan.header.is_none() && (log.exists() || latest.is_some()) {
+        return Err(at(directory)(io::Error::new(ErrorKind::NotFound, "the Raft log is missing")));
+    }
     replay_checkpoints(latest, scan.purged, &scan.entries.unwrap_or_default()).map_err(at(directory))
 }
 

@@ -118,7 +118,10 @@ pub fn read_checkpoints(path: &Path) -> Result<Checkpoints, Failure> {
     let has_store = path.join(STORE).exists();
     let found = if has_store { None } else { read(path)? };
     if !has_store && found.is_none() {
-        return Err(Failure::usage(format_args!("{} is not a state directory", path.display())));
+        return Err(Failure::usage(format_args!(
+            "{} is not a state directory, or its node has never served",
+            path.display()
+        )));
     }
     let contents = read_store(path, found.is_some_and(|found| found.state.has_checkpoints))?;
     Ok(contents.unwrap_or_default().checkpoints)
