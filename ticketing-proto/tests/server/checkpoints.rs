@@ -167,6 +167,20 @@ fn a_reply_waits_for_all_earlier_changes_but_other_requests_do_not() {
 }
 
 #[test]
+fn advances_that_wait_for_a_stalled_disk_do_not_hold_up_their_connection() {
+    let (mut rig, a) = start(&Checkpoints::default());
+    for id in 10..1100 {
+        rig.write(a, &advance(id, 1, 1, "k", 1));
+        assert_eq!(rig.replies(a), if id < 510 { String::new() } else { format!("unknown id={id}") });
+    }
+    rig.write(a, &renew(2, 1, 1, "k"));
+    assert_eq!(rig.replies(a), "renewed id=2");
+    rig.sync(&mut Checkpoints::default());
+    assert_eq!(rig.replies(a).matches("checkpoint id=").count(), 500);
+    assert!(rig.call(a, &advance(3, 1, 1, "k", 0)).starts_with("checkpoint id=3 number=1"));
+}
+
+#[test]
 fn a_number_whose_sync_failed_is_not_returned_until_it_is_saved() {
     let mut disk = Checkpoints::default();
     let (mut rig, a) = start(&disk);

@@ -88,7 +88,7 @@ impl<J: Journal> Table<J> {
     ) -> Option<Status> {
         match &self.storage {
             Storage::None => return Some(Status::NoStateDir),
-            Storage::Host(unsaved) if unsaved.is_full() => return Some(Status::Unknown),
+            Storage::Host(unsaved) if unsaved.is_full(caller.connection) => return Some(Status::Unknown),
             Storage::Host(_) | Storage::Journal => {}
         }
         let hold = match self.own_hold(now, caller, owner, key) {

@@ -1,6 +1,6 @@
 //! The checkpoints that a standalone server has yet to sync, and the replies that wait for them (`CP-3`).
 
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use core::mem::take;
 
 use crate::id::ConnectionId;
@@ -9,6 +9,9 @@ use crate::lock::{Durability, Receipt};
 
 /// The most replies that may wait for the disk. Each connection has a limit too, but clients can reconnect.
 const MAX_WITHHELD: usize = 65_536;
+/// The limit for one connection. It is below the number of unanswered requests at which a paused connection is read
+/// again (`AD-5`), so that a stalled disk cannot hold up the connection's renewals.
+const MAX_WITHHELD_EACH: u16 = 500;
 
 /// A reply's connection and request.
 type Origin = (ConnectionId, u64);
@@ -27,6 +30,8 @@ pub(super) struct Unsaved {
     durable: u64,
     /// Replies, in order, with the batches that must be durable first.
     withheld: VecDeque<(u64, Origin)>,
+    /// The number of those replies, for each connection that has any.
+    counts: BTreeMap<ConnectionId, u16>,
 }
 
 impl Unsaved {
@@ -49,8 +54,8 @@ impl Unsaved {
         }
     }
 
-    pub(super) fn is_full(&self) -> bool {
-        self.withheld.len() >= MAX_WITHHELD
+    pub(super) fn is_full(&self, connection: ConnectionId) -> bool {
+        self.withheld.len() >= MAX_WITHHELD || self.counts.get(&connection) == Some(&MAX_WITHHELD_EACH)
     }
 
     /// Keeps a reply unless all changes are durable, and returns whether it did.
@@ -59,6 +64,7 @@ impl Unsaved {
         let is_withheld = batch > self.durable;
         if is_withheld {
             self.withheld.push_back((batch, origin));
+            *self.counts.entry(origin.0).or_default() += 1;
         }
         is_withheld
     }
@@ -86,6 +92,10 @@ impl Unsaved {
             self.durable = self.taken;
         }
         let count = self.withheld.partition_point(|&(batch, _)| batch <= self.taken);
+        for (_, (connection, _)) in self.withheld.range(..count) {
+            self.counts.entry(*connection).and_modify(|left| *left -= 1);
+        }
+        self.counts.retain(|_, left| *left > 0);
         self.withheld.drain(..count).map(|(_, origin)| origin)
     }
 

@@ -78,6 +78,8 @@ fn a_hung_disk_withholds_a_bounded_number_of_replies() {
     let mut node = standalone(config());
     node.locks.keep_checkpoints(Checkpoints::default());
     node.acquire(copy(1, &["k"]));
-    assert_eq!((0..100_000).position(|_| node.advance(1).is_some()), Some(65_536));
+    let advance = Operation::Advance { request: id(1), token: 1, number: 1, time: 9, key: key("k") };
+    let is_refused = |connection| node.locks.execute(node.now, caller(connection), &advance).is_some();
+    assert_eq!((2..100_000).position(is_refused), Some(65_536));
     assert_eq!(node.advance(2), Some(Status::Unknown));
 }
