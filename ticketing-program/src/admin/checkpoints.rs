@@ -149,8 +149,9 @@ pub(super) fn list(server: &dyn Overseen, prefix: &str, after: Option<&str>, lim
         let found: Vec<_> = all.list(prefix.as_bytes(), after).take(limit + 1).map(Entry::new).collect();
         Ok((found, all.len(), locks.max_checkpoints()))
     })?;
-    let next = (found.len() > limit).then(|| found[limit - 1].key.clone());
+    let has_more = found.len() > limit;
     found.truncate(limit);
+    let next = found.last().filter(|_| has_more).map(|last| last.key.clone());
     Ok(Page { checkpoints: found, next, used, limit: max })
 }
 
