@@ -2,10 +2,11 @@
 
 pub(crate) mod args;
 
+use std::io;
 use std::path::Path;
-use std::{fs, io};
 
 use ticketing_program::admin::checkpoints::{Entry, Forget, Import, Imported, Page};
+use ticketing_program::input::{read_text, read_text_from};
 use ticketing_program::{Escaped, EscapedKey, create_checkpoints, output, read_checkpoints, unescape_key};
 
 use self::args::{CheckpointsArgs, CheckpointsCommand, ExportArgs, ForgetArgs, ImportArgs, ListArgs};
@@ -15,6 +16,8 @@ use super::locks::json;
 use crate::exit::{Failure, NOT_ACQUIRED, SYSTEM, UNSUPPORTED, USAGE, say};
 
 const HEAD: &str = "LAST RUN                        NUMBER  KEY                      LABEL";
+/// The size limit of an import file, in bytes.
+const MAX_IMPORT: u64 = 1 << 30;
 
 /// Runs the subcommand and returns the exit code.
 pub(crate) fn checkpoints(args: &CheckpointsArgs) -> Result<u8, Failure> {
@@ -93,7 +96,8 @@ fn export(args: &ExportArgs) -> Result<(), Failure> {
 
 fn import(args: &ImportArgs) -> Result<(), Failure> {
     let is_stdin = args.file == Path::new("-");
-    let text = if is_stdin { io::read_to_string(io::stdin()) } else { fs::read_to_string(&args.file) };
+    let text =
+        if is_stdin { read_text_from(io::stdin(), MAX_IMPORT) } else { read_text(&args.file, MAX_IMPORT) };
     let text = text.map_err(|error| unreadable(USAGE, &args.file, &error))?;
     let invalid = |why: String| Failure::usage(format_args!("{}: {why}", args.file.display()));
     let mut what: Import = serde_json::from_str(&text).map_err(|error| {

@@ -128,6 +128,18 @@ fn restored_store_warns_that_jobs_may_repeat() {
 }
 
 #[test]
+fn an_export_saved_on_windows_is_imported() {
+    let files = Evidence::new();
+    let text = format!("\u{feff}{}\r\n", export_of(&[("job", 7)]));
+    let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for (name, bytes) in [("utf8", text.into_bytes()), ("utf16", utf16)] {
+        let (state, file) = (files.text(name), files.write("export", bytes));
+        assert_exit(&offline("import", &state, &[&file]), 0, "");
+        assert!(stdout(&offline("export", &state, &[])).contains(r#""key":"job","number":7"#));
+    }
+}
+
+#[test]
 fn operators_list_forget_export_and_import() {
     let files = Evidence::new();
     let fixture = start(&files.text("state"), &["--max-checkpoints", "3"]);
