@@ -76,6 +76,10 @@ fn period(text: &str) -> Result<Duration, String> {
 }
 
 fn time(text: &str) -> Result<SystemTime, &'static str> {
+    // As Unix seconds, 202612 or 20261201 would be in 1970, and the job would always count as done.
+    if matches!(text.len(), 6 | 8) && text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Err("this looks like a date; use Unix seconds, or RFC 3339 such as 2026-12-01T03:00:00Z");
+    }
     let time = text.parse().map_or_else(|_| text.parse(), Timestamp::from_second);
     time.and_then(TryInto::try_into).map_err(|_| "use Unix seconds, or RFC 3339 such as 2026-12-01T03:00:00Z")
 }

@@ -236,6 +236,7 @@ fn invalid_options_are_rejected_before_anything_is_sent() {
         ("--once-per 1d --zone Mars/Olympus", "unknown time zone"),
         ("--once-per 1d --at 9999-01-01T00:00:00Z", "scheduled time"),
         ("--once-per 1d --at tomorrow", "RFC 3339"),
+        ("--once-per 1d --at 20261201", "looks like a date"),
         ("--once 1 --once-per 1d", "cannot be used with"),
         ("--once 1 --zone UTC", "cannot be used with"),
         ("--once 1 --at 1", "cannot be used with"),
