@@ -284,7 +284,7 @@ impl From<CallError> for Problem {
             CallError::Busy => Self::new(Code::Busy, "the server cannot renew the lock now; retry later"),
             CallError::StorageFailed => Self::new(
                 Code::StorageFailed,
-                "the server cannot write its state, so the lease was not extended; retry before it expires",
+                "the server cannot write its state, so the request had no effect; retry before the lease expires",
             ),
             CallError::NotExclusive => Self::new(
                 Code::NotExclusive,

@@ -310,10 +310,10 @@ pub enum CallError {
     /// The lease is outside the protocol's range. Nothing was sent.
     #[error(transparent)]
     UnsupportedDuration(#[from] UnsupportedDuration),
-    /// The server cannot write its state, and did not extend the hold (`XR-2`). A ticket keeps its previous
+    /// The server cannot write its state, and did not extend the hold (`XR-2`) or read the checkpoint. A ticket keeps its previous
     /// validity.
     #[error(
-        "the server cannot write its state, so the lease was not extended; check the server's disk and log"
+        "the server cannot write its state, so the request had no effect; check the server's disk and log"
     )]
     StorageFailed,
     /// The key of a query is invalid (`CK-1`). Nothing was sent.

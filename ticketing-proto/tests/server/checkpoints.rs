@@ -184,15 +184,15 @@ fn advances_that_wait_for_a_stalled_disk_do_not_hold_up_their_connection() {
 fn a_number_whose_sync_failed_is_not_returned_until_it_is_saved() {
     let mut disk = Checkpoints::default();
     let (mut rig, a) = start(&disk);
-    for number in [7, 0] {
-        assert_eq!(rig.call(a, &advance(2, 1, 1, "k", number)), "");
+    for _ in 0..2 {
+        assert_eq!(rig.call(a, &advance(2, 1, 1, "k", 7)), "");
         assert!(rig.locks(Table::take_checkpoint_changes).is_some());
         rig.locks(|table| table.handle_checkpoints_saved(false));
         assert_eq!(rig.replies(a), "unknown id=2");
     }
-    assert_eq!(rig.call(a, &advance(2, 1, 1, "k", 0)), "");
+    assert_eq!(rig.call(a, &advance(2, 1, 1, "k", 0)), "error id=2 reason=storage_failed");
     rig.sync(&mut disk);
-    assert!(rig.replies(a).starts_with("checkpoint id=2 number=7 token=1"));
+    assert!(rig.call(a, &advance(2, 1, 1, "k", 0)).starts_with("checkpoint id=2 number=7 token=1"));
     assert_eq!((numbers(&disk), rig.server.hub().statistics().checkpoint_sync_failures), (vec![("k", 7)], 2));
 }
 

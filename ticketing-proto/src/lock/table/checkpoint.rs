@@ -88,6 +88,10 @@ impl<J: Journal> Table<J> {
     ) -> Option<Status> {
         match &self.storage {
             Storage::None => return Some(Status::NoStateDir),
+            // A read has no outcome to doubt, so it can name the cause.
+            Storage::Host(unsaved) if number == 0 && unsaved.is_failing() => {
+                return Some(Status::StorageFailed);
+            }
             Storage::Host(unsaved) if unsaved.is_full(caller.connection) => return Some(Status::Unknown),
             Storage::Host(_) | Storage::Journal => {}
         }

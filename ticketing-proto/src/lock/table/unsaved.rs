@@ -54,6 +54,11 @@ impl Unsaved {
         }
     }
 
+    /// Returns whether the last batch failed.
+    pub(super) fn is_failing(&self) -> bool {
+        self.durable < self.last_ended()
+    }
+
     pub(super) fn is_full(&self, connection: ConnectionId) -> bool {
         self.withheld.len() >= MAX_WITHHELD || self.counts.get(&connection) == Some(&MAX_WITHHELD_EACH)
     }
