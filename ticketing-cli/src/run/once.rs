@@ -11,6 +11,7 @@ use tokio::task::yield_now;
 use tokio::time::sleep;
 
 use super::guard::Guard;
+use super::search::find;
 use super::{End, Run, end_after_signal, work};
 use crate::exit::{self, Failure};
 use crate::lock::client::Held;
@@ -69,7 +70,7 @@ fn period(text: &str) -> Result<Duration, String> {
     // Units ignore case, so `1M` would be a minute.
     if text.ends_with('M') || text.contains("mo") {
         return Err(
-            "months differ in length; use --once with a number such as 202612, or `m` for minutes".into()
+            "months differ in length; use --once with a number such as 202612 on a new key, or `m` for minutes".into()
         );
     }
     seconds(text)
@@ -123,6 +124,11 @@ impl Run<'_> {
     ) -> Option<End> {
         let job = self.job.as_ref()?;
         let (number, is_at_most_once) = (job.number(), self.args.once.at_most_once);
+        // A mistyped command must not use up the number.
+        if is_at_most_once && find(&self.command[0]).is_none() {
+            exit::say(format_args!("{}: not found", Escaped(&self.command[0].to_string_lossy())));
+            return Some(End::Code(exit::NOT_FOUND));
+        }
         // The guard stops a command whose lease is about to expire, even one that has not started.
         let too_late =
             || if is_at_most_once { job.not_run() } else { OnceError::Checkpoint(CallError::Unconfirmed) };

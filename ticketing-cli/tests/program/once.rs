@@ -81,6 +81,16 @@ fn a_failed_command_is_repeated_unless_it_runs_at_most_once() {
 }
 
 #[test]
+fn a_mistyped_command_does_not_use_up_its_number() {
+    let files = Evidence::new();
+    let (server, options) = (durable(&files, &[]), "--once 1 --at-most-once");
+    let mut run = ticketing("run");
+    run.args(["-s", &server.address()]).args(options.split(' ')).args(["k", "no-such-program"]);
+    assert_exit(&run.output().unwrap(), 127, "not found");
+    assert_eq!(number(&server, options), "1");
+}
+
+#[test]
 fn a_command_that_exits_with_0_on_sigterm_is_not_done() {
     let files = Evidence::new();
     let server = durable(&files, &[]);

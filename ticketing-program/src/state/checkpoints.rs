@@ -134,7 +134,9 @@ pub fn read_checkpoints(path: &Path) -> Result<Checkpoints, Failure> {
 pub fn create_checkpoints(path: &Path, checkpoints: &Checkpoints) -> Result<(), Failure> {
     let refuse = |what: &str| {
         let shown = path.display();
-        Err(Failure::usage(format_args!("{shown} already has {what}; import through the admin API instead")))
+        Err(Failure::usage(format_args!(
+            "{shown} already has {what}; import through the admin API of its server, or move a damaged store away first"
+        )))
     };
     if has_node_log(path) {
         return refuse("a cluster node's Raft log");
