@@ -1,8 +1,8 @@
-//! Compares the instructions and allocations of the core's hot paths with a baseline: `cargo run --release -p
+//! Compares the instructions and allocations of the core's hot paths with a baseline: `cargo run --profile fat -p
 //! ticketing-counts`. Unlike times, these counts do not depend on the machine's load.
 //!
 //! The program fails if a count has risen, or if the [baseline](BASELINE) is from another compiler. After an
-//! intended change, update it with `cargo run --release -p ticketing-counts -- --renew` and commit it.
+//! intended change, update it with `cargo run --profile fat -p ticketing-counts -- --renew` and commit it.
 
 mod baseline;
 #[path = "../../tests/support/counting.rs"]
