@@ -139,7 +139,7 @@ func (l *lane) chooseNode(now time.Duration) int {
 }
 
 // makeRoom reports whether a flight to node may start. At the limit it aborts an overdue flight, whose end
-// drains the lane again.
+// drains the lane again. The older half stay, so that a cluster that is only slow can still respond.
 func (l *lane) makeRoom(node, waiting int, now time.Duration) bool {
 	limit := maxFlights
 	for _, f := range l.flights {
@@ -154,8 +154,9 @@ func (l *lane) makeRoom(node, waiting int, now time.Duration) bool {
 	if len(l.flights) < limit {
 		return true
 	}
-	if i := slices.IndexFunc(l.flights, func(f *flight) bool { return now >= f.overdueAt }); i >= 0 {
-		l.flights[i].abort()
+	young := l.flights[limit/2:]
+	if i := slices.IndexFunc(young, func(f *flight) bool { return now >= f.overdueAt }); i >= 0 {
+		young[i].abort()
 	}
 	return false
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -283,5 +284,36 @@ func TestOutageUsesFewConnectionsAndLosesNoHold(t *testing.T) {
 			m.equal([]any{err, ticket.Err()}, []any{nil, nil})
 		}
 		m.equal(m.count(0) <= maxFlights, true)
+	})
+}
+
+func TestFullLaneLetsASlowClusterRespond(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		var results []pendingTicket
+		for i := range 30 {
+			results = append(results, spawn(func() (*Ticket, error) {
+				time.Sleep(time.Duration(i) * stallTimeout)
+				return m.client.Acquire(m.Context(), fmt.Sprint(i), Options{Lease: 6 * second})
+			}))
+		}
+		// A renewal times out after 1 s.
+		latency := map[string]time.Duration{"renew": 1250 * time.Millisecond}
+		var answering sync.Mutex
+		for end := time.After(30 * second); end != nil; {
+			select {
+			case e := <-m.requests:
+				time.AfterFunc(latency[e.operation], func() {
+					answering.Lock()
+					defer answering.Unlock()
+					e.grant(7, 0)
+				})
+			case <-end:
+				end = nil
+			}
+		}
+		for _, result := range results {
+			ticket, err := result()
+			m.equal([]any{err, ticket.Err()}, []any{nil, nil})
+		}
 	})
 }
