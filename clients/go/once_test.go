@@ -262,6 +262,7 @@ func TestRefusedReadRunsNothing(t *testing.T) {
 		{"no_state_dir", "--state-dir", "a", ErrNoStateDir},
 		{"too_many_checkpoints", "--max-checkpoints", "a", ErrTooManyCheckpoints},
 		{"unsupported", "unsupported", "a", ErrUnsupported},
+		{"storage_failed", "storage_failed", "a", ErrUnavailable},
 		{"not_found", "upgrade", "ab", ErrUnsupported},
 	} {
 		simulate(t, Config{}, func(m *mock) {

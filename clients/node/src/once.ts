@@ -86,7 +86,7 @@ export class Job<T> {
     try {
       await this.client.withLock(this.key, lock, async (ticket, signal) => {
         this.#hasLock = true;
-        this.#verdict = await this.#runLocked(ticket, signal, atMostOnce);
+        this.#verdict = await this.#runLocked(ticket, signal, atMostOnce, lock.signal);
       });
     } catch (error) {
       if (!this.#hasLock && isLocked(error) && error !== lock.signal?.reason) {
@@ -98,7 +98,7 @@ export class Job<T> {
     return this.#verdict as OnceResult<T>;
   }
 
-  async #runLocked(ticket: Ticket, signal: AbortSignal, atMostOnce: boolean) {
+  async #runLocked(ticket: Ticket, signal: AbortSignal, atMostOnce: boolean, caller?: AbortSignal) {
     const number = this.#number;
     let [checkpoint] = await this.#advance(ticket, 0, signal);
     if (checkpoint instanceof Error) throw signal.aborted ? signal.reason : checkpoint;
@@ -115,8 +115,11 @@ export class Job<T> {
     const value = await this.work.call(undefined, ticket, signal);
     // Work that was signalled may have returned early.
     if (isEnded(ticket, signal)) {
-      if (atMostOnce || !(signal.reason instanceof LockLostError)) throw signal.reason;
-      return this.#uncertain("unrecorded", signal.reason);
+      const isLost = signal.reason instanceof LockLostError;
+      const isReleased = !isLost && !caller?.aborted;
+      if (atMostOnce && isReleased) return { status: "ran", number, checkpoint, value } as const;
+      if (atMostOnce || !(isLost || isReleased)) throw signal.reason;
+      return this.#uncertain("unrecorded", isLost ? signal.reason : new Error("the work released its lock"));
     }
     if (!atMostOnce) {
       [checkpoint] = await this.#advance(ticket, number, ticket.signal);

@@ -113,6 +113,7 @@ test("work that fails, is cancelled or outlives its lock is not recorded", async
   for (const [work, expected] of [
     [() => Promise.reject(failure), failure],
     [() => suspend(31_000), { code: "unrecorded", message: /lock lost/ }],
+    [(ticket) => ticket.release(), { code: "unrecorded", message: /released/ }],
     [() => controller.abort(failure), failure],
   ]) {
     const failed = assert.rejects(client.once("k", 1, { signal: controller.signal }, work), expected);
@@ -175,6 +176,7 @@ test("a refused read names its cause, and nothing runs", async (t) => {
   for (const [status, refusals, expected] of [
     [501, ["no_state_dir"], { code: "no_state_dir", message: /--state-dir/ }],
     [409, ["too_many_checkpoints"], { code: "too_many_checkpoints", message: /--max-checkpoints/ }],
+    [503, ["storage_failed"], { code: "unavailable", message: /storage_failed/ }],
     [501, ["unsupported"], { code: "unsupported" }],
     [404, ["not_found", "not_found"], { code: "unsupported", message: /upgrade/ }],
   ]) {

@@ -203,6 +203,7 @@ class OnceTest extends Fixture {
         var types = Map.of("no_state_dir", TicketingException.NoStateDir.class,
                 "too_many_checkpoints", TicketingException.TooManyCheckpoints.class,
                 "unsupported", TicketingException.Unsupported.class,
+                "storage_failed", TicketingException.Unavailable.class,
                 "not_found", TicketingException.Unsupported.class);
         for (var type : types.entrySet()) {
             var pending = call(() -> client.once("k", 1, ONCE, job));
