@@ -1,6 +1,7 @@
 package ticketing
 
 import (
+	"cmp"
 	"net/http"
 	"slices"
 	"time"
@@ -20,7 +21,7 @@ type flight struct {
 	started    time.Duration
 	overdueAt  time.Duration // when the first attempt times out
 
-	isSent, isBatch, isAborted bool
+	isSent, isBatch, isAlone, isAborted bool
 }
 
 // start reserves a connection for attempts. The caller holds the mutex, and sends the flight by unlocking.
@@ -125,6 +126,9 @@ func (f *flight) finish(status int, content []byte, err error) {
 		}
 		t.startSingly(f.node, f.attempts, now)
 	} else {
+		if isBatch && status == http.StatusOK && f.lane == t.holds {
+			f.markUnfinished(replies)
+		}
 		for i, a := range f.attempts {
 			if a.isDone {
 				continue
@@ -142,5 +146,25 @@ func (f *flight) finish(status int, content []byte, err error) {
 	if f.live = 0; f.lane != nil {
 		f.lane.flights = slices.DeleteFunc(f.lane.flights, func(other *flight) bool { return other == f })
 		f.lane.drain(now)
+	}
+}
+
+// markUnfinished chooses the most urgent attempts that the batch left unfinished. Their own route waits longer
+// for a slow commit than another batch would.
+func (f *flight) markUnfinished(replies []reply) {
+	var unfinished []*attempt
+	for i := range replies {
+		if a := f.attempts[i]; !a.isDone && replies[i].Code == "unavailable" {
+			unfinished = append(unfinished, a)
+		}
+	}
+	slices.SortStableFunc(unfinished, func(a, b *attempt) int {
+		if a.timeout != b.timeout {
+			return cmp.Compare(a.timeout, b.timeout)
+		}
+		return cmp.Compare(a.since, b.since)
+	})
+	for _, a := range unfinished[:min(len(unfinished), maxAlone)] {
+		a.nextGoesAlone = true
 	}
 }

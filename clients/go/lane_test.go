@@ -317,3 +317,39 @@ func TestFullLaneLetsASlowClusterRespond(t *testing.T) {
 		}
 	})
 }
+
+func TestCommitsThatOutlastABatchLoseNoHold(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		var results []pendingTicket
+		for i := range 30 {
+			results = append(results, spawn(func() (*Ticket, error) {
+				return m.client.Acquire(m.Context(), fmt.Sprint(i), Options{})
+			}))
+		}
+		var answering sync.Mutex
+		for end := time.After(2 * time.Minute); end != nil; {
+			select {
+			case e := <-m.requests:
+				latency, answer := time.Duration(0), func() { e.grant(7, 0) }
+				if e.route == "renew" {
+					latency = 1500 * time.Millisecond
+				} else if e.operation == "renew" {
+					latency = 900 * time.Millisecond
+					answer = func() { e.respond(503, `{"code": "unavailable", "definite": false}`) }
+				}
+				time.AfterFunc(latency, func() {
+					answering.Lock()
+					defer answering.Unlock()
+					answer()
+				})
+			case <-end:
+				end = nil
+			}
+		}
+		for _, result := range results {
+			ticket, err := result()
+			m.equal([]any{err, ticket.Err()}, []any{nil, nil})
+		}
+		m.equal(m.count(0) <= maxFlights, true)
+	})
+}

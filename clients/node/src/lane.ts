@@ -1,10 +1,12 @@
-import { type Call, Exchange } from "./call.js";
+import { type Call, type Copy, Exchange } from "./call.js";
 import { List } from "./list.js";
 import { startTimeout } from "./time.js";
 import type { Transport } from "./transport.js";
 
 /** For each of the two lanes. */
 export const MAX_EXCHANGES = 8;
+/** Of those, for retries that a batch left unfinished. */
+const MAX_ALONE = 6;
 /** After this time, an exchange no longer holds up its lane, because its node may be frozen. */
 const STALL_MS = 100;
 const MAX_OPERATIONS = 256;
@@ -15,10 +17,21 @@ const OVERHEAD_BYTES = 16;
 /** So many calls about fill a batch, and gain nothing by waiting. */
 const BACKLOG = 100;
 
+/**
+ * Chooses the most urgent calls that a batch left unfinished. Their own route waits longer for a slow commit than
+ * another batch would.
+ */
+export function markUnfinished(copies: Copy[]): void {
+  copies.sort((a, b) => a.timeoutMs - b.timeoutMs || a.call.start - b.call.start);
+  for (const { call } of copies.slice(0, MAX_ALONE)) call.goesAlone = true;
+}
+
 /** Sends a lone call immediately, and batches the calls that accumulate behind an exchange in flight. */
 export class Lane {
   /** In call order: those that are due, and the unfinished ones that later calls must not overtake. */
   readonly #calls = new List<Call>();
+  /** The due calls that want their own exchange. */
+  readonly #alone = new Set<Call>();
   /** In flight, oldest first. */
   exchanges: Exchange[] = [];
   readonly #transport: Transport;
@@ -33,6 +46,7 @@ export class Lane {
     call.link ??= this.#calls.push(call);
     call.isDue = true;
     this.#due++;
+    if (call.goesAlone) this.#alone.add(call);
     this.#schedule();
   }
 
@@ -46,6 +60,7 @@ export class Lane {
   #unlink(call: Call): void {
     if (call.link) this.#calls.remove(call.link);
     call.link = undefined;
+    this.#alone.delete(call);
   }
 
   /** Flushes in this turn of the event loop, after the other callers that are ready to run. */
@@ -57,7 +72,9 @@ export class Lane {
 
   readonly #flush = () => {
     this.#isScheduled = false;
-    if (this.#due < BACKLOG && this.exchanges.some((exchange) => !exchange.isStalled)) return;
+    const isHeldUp = this.#due < BACKLOG && this.exchanges.some((exchange) => !exchange.isStalled);
+    this.#sendAlone();
+    if (isHeldUp) return;
     const opened: Exchange[] = [];
     /** The exchange that the next call for a key must join, or null if that call must wait. */
     const leaders = new Map<string, Exchange | null>();
@@ -95,6 +112,19 @@ export class Lane {
     }
     for (const exchange of opened) this.#send(exchange);
   };
+
+  /** Gives the free exchanges to the retries that want their own. Beyond their share, they are batched. */
+  #sendAlone(): void {
+    for (const call of this.#alone) {
+      if (this.exchanges.length === MAX_EXCHANGES) return;
+      if (this.exchanges.filter((exchange) => exchange.isAlone).length === MAX_ALONE) return;
+      const exchange = new Exchange(call.node ?? this.#transport.preferred).add(call.build());
+      exchange.isAlone = true;
+      this.exchanges.push(exchange);
+      this.delete(call);
+      this.#send(exchange);
+    }
+  }
 
   /** Returns the node with the fewest stalled exchanges, starting at the preferred one. */
   #healthiest(): number {

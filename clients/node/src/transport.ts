@@ -4,7 +4,7 @@ import { Call, type Copy, Exchange, type Outcome, RESPONSE_TIMEOUT_MS, type Requ
 import { baseUrls, type Config, readCa, readSecret } from "./config.js";
 import { Connections } from "./connections.js";
 import { TicketingError } from "./errors.js";
-import { Lane, MAX_EXCHANGES } from "./lane.js";
+import { Lane, MAX_EXCHANGES, markUnfinished } from "./lane.js";
 import { parseReplies, type Reply, toError } from "./reply.js";
 import { Resolver } from "./resolver.js";
 import { now } from "./time.js";
@@ -150,6 +150,10 @@ export class Transport {
     const hasNoBatch = isBatch && (status === 404 || status === 405);
     if (hasNoBatch) this.#nextBatch.set(node, now() + BATCH_RETRY_MS);
     const replies = parseReplies(status, text, sent, copies.length, isBatch);
+    if (isBatch && status === 200 && first.call.request.lane === "holds") {
+      const isUnfinished = ({ call }: Copy, i: number) => !call.isDone && replies[i]?.code === "unavailable";
+      markUnfinished(copies.filter(isUnfinished));
+    }
     const failure =
       typeof response === "string" ? response : `unexpected response with HTTP status ${status}`;
     for (const [index, copy] of copies.entries()) {

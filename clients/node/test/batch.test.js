@@ -191,6 +191,22 @@ test("stalled connections are bounded, and only the younger half give way to a r
   assert.deepEqual(await Promise.all(results), Array(9).fill("released"));
 });
 
+test("unfinished releases are repeated alone while connections are free", async (t) => {
+  const { receive, holdAll, advance } = await startBatches(t);
+  const results = (await holdAll("abcdefghi")).map((ticket) => ticket.release());
+  const [finished, ...unfinished] = (await receive()).operations;
+  released(finished);
+  for (const operation of unfinished) operation.respond(503, { code: "unavailable", definite: false });
+  await results[0];
+  await advance(25);
+  const retries = [];
+  while (retries.flatMap(({ operations }) => operations).length < 8) retries.push(await receive());
+  const alone = [..."bcdefg"].map((key) => ["b", "release", key]);
+  assert.deepEqual(retries.map((retry) => summary(retry)).sort(), [["b", "batch", "h", "i"], ...alone]);
+  for (const { operations } of retries) operations.forEach(released);
+  assert.deepEqual(await Promise.all(results), Array(9).fill("released"));
+});
+
 test("a backlog is cut into batches that a proxy can resend", async (t) => {
   const { client, receive } = await startBatches(t);
   const keys = Array.from({ length: 400 }, (_, index) => `${"é".repeat(60)}${index}`);

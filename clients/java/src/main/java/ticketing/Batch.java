@@ -3,6 +3,7 @@ package ticketing;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
+import java.util.Comparator;
 import java.util.List;
 
 /**
@@ -17,6 +18,8 @@ final class Batch {
     final int node;
     final long sent;
     final List<Part> parts = new ArrayList<>();
+    /** It carries one retry that a batch left unfinished. */
+    boolean isAlone;
     private final Transport transport;
     /** Null for a request that waits behind no other. */
     private final Lane lane;
@@ -143,9 +146,31 @@ final class Batch {
             return;
         }
         List<Reply> replies = Reply.parse(response, isEnveloped, parts.size());
+        if (isEnveloped && response.status() == 200 && lane == transport.upkeep) {
+            markUnfinished(replies);
+        }
         transport.interpret(response.status(), replies, secret, sent, (index, result) -> {
             Part part = parts.get(index);
             part.call.handle(part, result);
         });
+    }
+
+    /**
+     * Chooses the most urgent calls that the batch left unfinished. Their own route waits longer for a slow
+     * commit than another batch would.
+     */
+    private void markUnfinished(List<Reply> replies) {
+        var unfinished = new ArrayList<Part>();
+        for (int index = 0; index < replies.size(); index++) {
+            Reply reply = replies.get(index);
+            if (reply != null && "unavailable".equals(reply.code) && !parts.get(index).call.result.isDone()) {
+                unfinished.add(parts.get(index));
+            }
+        }
+        unfinished.sort(Comparator.<Part>comparingLong(part -> part.timeoutMs)
+                .thenComparingLong(part -> part.call.start));
+        for (Part part : unfinished.subList(0, Math.min(unfinished.size(), Lane.MAX_ALONE))) {
+            part.call.goesAlone = true;
+        }
     }
 }

@@ -13,6 +13,8 @@ import java.util.Set;
  */
 final class Lane {
     static final int MAX_EXCHANGES = 8;
+    /** Of those, for retries that a batch left unfinished. */
+    static final int MAX_ALONE = 6;
     /** After this, an exchange no longer holds up the lane, and its node is avoided. */
     static final long STALL_MS = 100;
     /** This many calls fill a batch, so they gain nothing by waiting. */
@@ -43,7 +45,11 @@ final class Lane {
     }
 
     void retry(Call call, int node) {
-        retries.get(node).add(call);
+        if (call.goesAlone) {
+            retries.get(node).addFirst(call);
+        } else {
+            retries.get(node).add(call);
+        }
         flushSoon();
     }
 
@@ -68,6 +74,7 @@ final class Lane {
         isFlushDue = false;
         isBusy = false;
         loop.cancel(timer);
+        sendAlone();
         long now = loop.now();
         int chosen = chooseNode(now);
         boolean isClear = inFlight.isEmpty() || isStalled(inFlight.get(inFlight.size() - 1), now);
@@ -101,6 +108,21 @@ final class Lane {
             timer = loop.schedule(Math.min(oldest, now) + STALL_MS, this::flushSoon);
         }
         isBusy = oldest != Call.NEVER;
+    }
+
+    /** Gives the free exchanges to the retries that want their own. Beyond their share, they are batched. */
+    private void sendAlone() {
+        for (int node = 0; node < retries.size(); node++) {
+            ArrayDeque<Call> queue = retries.get(node);
+            while (hasCall(queue) && queue.peek().goesAlone && inFlight.size() < MAX_EXCHANGES
+                    && inFlight.stream().filter(batch -> batch.isAlone).count() < MAX_ALONE) {
+                var batch = new Batch(transport, this, node);
+                batch.isAlone = true;
+                batch.add(queue.peek());
+                queue.remove();
+                start(batch);
+            }
+        }
     }
 
     /** Returns the node with the fewest stalled exchanges, starting from the one that last responded. */
@@ -159,10 +181,14 @@ final class Lane {
         if (batch.parts.isEmpty()) {
             return false;
         }
-        transport.makeRoomFor(node);
+        start(batch);
+        return true;
+    }
+
+    private void start(Batch batch) {
+        transport.makeRoomFor(batch.node);
         inFlight.add(batch);
         batch.send();
-        return true;
     }
 
     /** Adds the unsent calls, except those that could overtake an earlier acquire of one of their keys. */

@@ -156,6 +156,37 @@ class BatchTest extends Fixture {
     }
 
     @Test
+    void unfinishedReleasesAreRepeatedAloneWhileConnectionsAreFree() throws Exception {
+        var tickets = new ArrayList<Ticket>();
+        for (String key : "0abcdefgh".split("")) {
+            var pending = acquire(key);
+            server.expect("acquire").grant("7", 30);
+            tickets.add(pending.get());
+        }
+        begin(tickets.remove(0)::release);
+        var lone = server.expect("release");
+        var results = new ArrayList<FutureTask<Ticket.Release>>();
+        for (Ticket ticket : tickets) {
+            results.add(begin(ticket::release));
+        }
+        lone.respond(200, RELEASED);
+        for (Exchange unfinished : batch("abcdefgh".split(""))) {
+            unfinished.respond(503, "{'code': 'unavailable', 'definite': false}");
+        }
+        var retries = collect(6);
+        for (String key : "abcdef".split("")) {
+            assertNull(retries.get(key).results());
+            retries.get(key).respond(200, "{'released': false}");
+        }
+        for (Exchange retry : batch("g", "h")) {
+            retry.respond(200, "{'released': false}");
+        }
+        for (var result : results) {
+            assertEquals(Ticket.Release.RELEASED, result.get());
+        }
+    }
+
+    @Test
     void lateBatchAnswersWhatItsDuplicateHasNot() throws Exception {
         var results = new ArrayList<FutureTask<Ticket.Release>>();
         var late = releaseTogether(results);
