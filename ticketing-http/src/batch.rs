@@ -13,7 +13,7 @@ use crate::deadline::{Arrival, PeerTime};
 use crate::exchange::Exchange;
 use crate::problem::Problem;
 use crate::reply::Reply;
-use crate::request::{Operation, Request};
+use crate::request::{Operation, Request, Requests};
 
 /// The size of a typical result, in bytes.
 const REPLY_LEN: usize = 128;
@@ -22,8 +22,7 @@ const REPLY_LEN: usize = 128;
 /// results, or else [`abandon`](Self::abandon).
 #[derive(Debug)]
 pub struct Batch {
-    /// The request of each operation, or the problem that ended it early.
-    requests: Vec<Result<Request, Problem>>,
+    requests: Requests,
     /// The exchange of each request that is in flight, by the same index.
     exchanges: Vec<Option<Exchange>>,
     /// The exchanges from this index on are settled. Replies mostly arrive in order, so waiting for the last
@@ -31,6 +30,8 @@ pub struct Batch {
     settled_from: usize,
     /// Whether the request came through `/v1/batch`.
     is_list: bool,
+    /// Whether the response is due within the time limit of a batch.
+    is_prompt: bool,
 }
 
 /// The result of each operation of a [`Batch`].
@@ -50,8 +51,11 @@ impl Batch {
         body: &[u8],
         random: impl FnOnce() -> Result<[u8; 16], Problem>,
     ) -> Result<Self, Problem> {
-        let (requests, is_list) = (operation.parse(body, random)?, operation == Operation::Batch);
-        Ok(Self { requests, exchanges: Vec::new(), settled_from: 0, is_list })
+        let ((requests, is_patient), is_list) =
+            (operation.parse(body, random)?, operation == Operation::Batch);
+        // A grant must be claimed promptly, so a batch with an acquire is never patient.
+        let is_prompt = is_list && (!is_patient || requests.iter().flatten().any(Request::is_acquire));
+        Ok(Self { requests, exchanges: Vec::new(), settled_from: 0, is_list, is_prompt })
     }
 
     /// Returns the requests that have not failed.
@@ -76,7 +80,7 @@ impl Batch {
         let arrival = Arrival { at: received, peer_time };
         let start = |slot: &mut Result<Request, Problem>| {
             let request = slot.as_ref().ok()?;
-            let started = Exchange::start(now, broker, request, arrival.clone(), self.is_list);
+            let started = Exchange::start(now, broker, request, arrival.clone(), self.is_prompt);
             started.map_err(|problem| request.interrupted(problem)).map_err(|it| *slot = Err(it)).ok()
         };
         self.exchanges = self.requests.iter_mut().map(start).collect();
@@ -158,5 +162,32 @@ impl Results {
         written.expect("a reply is serializable");
         body.push(b'\n');
         Ok(body)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ticketing_proto::client::BrokerConfig;
+
+    use super::*;
+    use crate::exchange::LEADER;
+    use crate::limits::BATCH_TIMEOUT;
+
+    #[test]
+    fn only_a_patient_batch_without_acquires_outlasts_a_slow_commit() {
+        let start = Instant::ORIGIN;
+        for (patient, op, is_answered) in
+            [(false, "renew", true), (true, "renew", false), (true, "acquire", true)]
+        {
+            let token = if op == "renew" { r#""token": 1,"# } else { "" };
+            let operation = format!(r#"{{"op": "{op}", "key": "k", {token} "request_id": "{:032x}"}}"#, 1);
+            let body = format!(r#"{{"patient": {patient}, "operations": [{operation}]}}"#);
+            let mut batch = Batch::parse(Operation::Batch, body.as_bytes(), || Ok([1; 16])).unwrap();
+            let mut broker = Broker::new(start, BrokerConfig::new([LEADER], 0)).unwrap();
+            batch.start(start, &mut broker, start, None);
+            assert!(batch.poll(start, &None, &mut broker).is_err(), "{body}");
+            let results = batch.poll(start + BATCH_TIMEOUT, &None, &mut broker);
+            assert_eq!(results.is_ok(), is_answered, "{body}");
+        }
     }
 }

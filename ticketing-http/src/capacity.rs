@@ -97,7 +97,7 @@ mod tests {
             let capacity = Capacity::new(connections);
             let admit = |operation: Operation, body: &str| {
                 let (mut permits, parsed) =
-                    (capacity.permits(), operation.parse(body.as_bytes(), || Ok([1; 16])));
+                    (capacity.permits(), operation.parse(body.as_bytes(), || Ok([1; 16])).map(|it| it.0));
                 permits.admit(parsed.unwrap()[0].as_ref().unwrap()).map(|()| permits)
             };
             let fill =

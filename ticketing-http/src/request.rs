@@ -55,37 +55,45 @@ impl Operation {
             Self::Cancel => &["request_id"],
             Self::Watch => &["key", "version", "wait"],
             Self::Advance => &["key", "token", "request_id", "number", "time"],
-            Self::Batch => &["operations"],
+            Self::Batch => &["operations", "patient"],
         }
     }
 
-    /// Parses a JSON body into its requests. `random` supplies the request id of a lone acquire that has none.
+    /// Parses a JSON body into its requests, and whether it is a patient batch. `random` supplies the request id of a
+    /// lone acquire that has none.
     pub(crate) fn parse(
         self,
         body: &[u8],
         random: impl FnOnce() -> Result<[u8; 16], Problem>,
-    ) -> Result<Vec<Result<Request, Problem>>, Problem> {
+    ) -> Result<(Requests, bool), Problem> {
         let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
         if self != Self::Batch {
-            return Ok(vec![Ok(Request::new(self, &Fields::parse(body, self.fields())?, random)?)]);
+            return Ok((vec![Ok(Request::new(self, &Fields::parse(body, self.fields())?, random)?)], false));
         }
         // serde would also read a struct from an array.
         if body.trim_ascii_start().starts_with(b"{")
-            && let Ok(Envelope { operations }) = serde_json::from_slice(body)
+            && let Ok(Envelope { operations, patient }) = serde_json::from_slice(body)
             && (1..=BATCH_LEN).contains(&operations.len())
         {
-            return Ok(operations.into_iter().map(|Batched(request)| request).collect());
+            return Ok((
+                operations.into_iter().map(|Batched(request)| request).collect(),
+                patient == Some(true),
+            ));
         }
-        Fields::parse(body, self.fields())?;
+        Fields::parse(body, self.fields())?.optional("patient", fields::flag)?;
         Err(invalid("operations", format_args!("must be an array of 1 to {BATCH_LEN} operations")))
     }
 }
+
+/// The request of each operation, or the problem that ended it early.
+pub(crate) type Requests = Vec<Result<Request, Problem>>;
 
 /// The body of a batch.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Envelope {
     operations: Vec<Batched>,
+    patient: Option<bool>,
 }
 
 /// An operation that is validated as soon as it is read, so that the next one can reuse its memory.

@@ -190,8 +190,10 @@ fn parse_batch(bytes: &[u8], authorization: Option<&String>) -> Result<Vec<Reque
     #[serde(deny_unknown_fields)]
     struct Envelope {
         operations: Vec<Map<String, Value>>,
+        #[serde(rename = "patient")]
+        _patient: Option<bool>,
     }
-    let Envelope { operations } = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+    let Envelope { operations, .. } = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
     if bytes.len() > MAX_BATCH.0 || !(1..=MAX_BATCH.1).contains(&operations.len()) {
         return Err(format!("a batch of {} operations and {} bytes", operations.len(), bytes.len()));
     }
