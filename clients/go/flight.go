@@ -1,7 +1,6 @@
 package ticketing
 
 import (
-	"cmp"
 	"net/http"
 	"slices"
 	"time"
@@ -19,9 +18,9 @@ type flight struct {
 	attempts   []*attempt
 	live       int // attempts that are not done
 	started    time.Duration
-	overdueAt  time.Duration // when the first attempt times out
+	overdueAt  time.Duration // when a full lane may abort it
 
-	isSent, isBatch, isAlone, isAborted bool
+	isSent, isBatch, isPatient, isAborted bool
 }
 
 // start reserves a connection for attempts. The caller holds the mutex, and sends the flight by unlocking.
@@ -31,6 +30,9 @@ func (t *transport) start(l *lane, node int, attempts []*attempt, now time.Durat
 	}
 	for _, a := range attempts {
 		a.flight, a.node, f.overdueAt = f, node, min(f.overdueAt, now+a.timeout)
+	}
+	if f.isPatient = l != nil && now < l.patientUntil; f.isPatient {
+		f.overdueAt = max(f.overdueAt, now+responseTimeout)
 	}
 	f.connection = t.pool.reserve(f)
 	t.unsent = append(t.unsent, f)
@@ -82,7 +84,10 @@ func (f *flight) encode() (route, secret string, body []byte) {
 		body[0] = '{'
 		return first.operation, secret, body
 	}
-	body = append(body, `{"operations":[`...)
+	if body = append(body, '{'); f.isPatient {
+		body = append(body, `"patient":true,`...)
+	}
+	body = append(body, `"operations":[`...)
 	for _, a := range f.attempts {
 		body = append(append(append(body, `{"op":"`...), a.operation...), '"')
 		body = append(a.appendTo(body, now), ',')
@@ -98,6 +103,8 @@ func (a *attempt) appendTo(body fields, now time.Duration) []byte {
 	}
 	return append(body, '}')
 }
+
+func isUnfinished(r reply) bool { return r.Code != "" && !r.Definite }
 
 // finish passes a response, or the error that prevented one, to the attempts.
 func (f *flight) finish(status int, content []byte, err error) {
@@ -118,6 +125,9 @@ func (f *flight) finish(status int, content []byte, err error) {
 	} else if err != nil && f.isSent {
 		t.pool.closeIdle()
 	}
+	if isBatch && status == http.StatusOK && f.lane == t.holds && slices.ContainsFunc(replies, isUnfinished) {
+		f.lane.patientUntil = now + patientPeriod
+	}
 	if isBatch && (status == http.StatusNotFound || status == http.StatusMethodNotAllowed) {
 		t.unbatchedUntil[f.node] = now + batchProbeInterval
 		for _, a := range f.attempts {
@@ -126,9 +136,6 @@ func (f *flight) finish(status int, content []byte, err error) {
 		}
 		t.startSingly(f.node, f.attempts, now)
 	} else {
-		if isBatch && status == http.StatusOK && f.lane == t.holds {
-			f.markUnfinished(replies)
-		}
 		for i, a := range f.attempts {
 			if a.isDone {
 				continue
@@ -146,25 +153,5 @@ func (f *flight) finish(status int, content []byte, err error) {
 	if f.live = 0; f.lane != nil {
 		f.lane.flights = slices.DeleteFunc(f.lane.flights, func(other *flight) bool { return other == f })
 		f.lane.drain(now)
-	}
-}
-
-// markUnfinished chooses the most urgent attempts that the batch left unfinished. Their own route waits longer
-// for a slow commit than another batch would.
-func (f *flight) markUnfinished(replies []reply) {
-	var unfinished []*attempt
-	for i := range replies {
-		if a := f.attempts[i]; !a.isDone && replies[i].Code == "unavailable" {
-			unfinished = append(unfinished, a)
-		}
-	}
-	slices.SortStableFunc(unfinished, func(a, b *attempt) int {
-		if a.timeout != b.timeout {
-			return cmp.Compare(a.timeout, b.timeout)
-		}
-		return cmp.Compare(a.since, b.since)
-	})
-	for _, a := range unfinished[:min(len(unfinished), maxAlone)] {
-		a.nextGoesAlone = true
 	}
 }

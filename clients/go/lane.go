@@ -8,12 +8,14 @@ import (
 const (
 	maxOperations = 256
 	maxBatchSize  = 14_000 // leaves HAProxy room to resend the request
-	envelopeSize  = len(`{"operations":[]}`)
+	envelopeSize  = len(`{"patient":true,"operations":[]}`)
 	fullBatch     = 16 // operations, which are worth an exchange without waiting for the one in flight
 	stallTimeout  = 100 * time.Millisecond
 	maxFlights    = 8 // of one lane
 	spareFlights  = 2 // of maxFlights, for nodes without a flight
-	maxAlone      = 6 // of maxFlights, for retries that a batch left unfinished
+
+	// patientPeriod is how long batches wait for slow commits after one left an operation unfinished.
+	patientPeriod = time.Minute
 )
 
 // A lane sends a lone attempt immediately, and batches those that accumulate behind a flight. The transport's
@@ -22,15 +24,15 @@ type lane struct {
 	transport *transport
 	fresh     []*attempt   // first attempts, which can go to any node
 	retries   [][]*attempt // by node
-	alone     [][]*attempt // by node: retries that take their own route if a flight is free
 	flights   []*flight
 	blocked   map[string]int // keys of the first attempts in flight, which later acquires must not overtake
 	hasTimer  bool
+
+	patientUntil time.Duration // always 0 for acquires
 }
 
 func newLane(t *transport) *lane {
-	byNode := func() [][]*attempt { return make([][]*attempt, len(t.urls)) }
-	return &lane{transport: t, retries: byNode(), alone: byNode(), blocked: map[string]int{}}
+	return &lane{transport: t, retries: make([][]*attempt, len(t.urls)), blocked: map[string]int{}}
 }
 
 // submit queues or sends an attempt. If it replaces one that timed out, that one no longer blocks its keys.
@@ -40,9 +42,6 @@ func (t *transport) submit(a, previous *attempt, now time.Duration) {
 	switch l := a.lane; {
 	case l == nil:
 		t.start(nil, a.node, []*attempt{a}, now)
-	case a.goesAlone:
-		l.alone[a.node] = append(l.alone[a.node], a)
-		l.drain(now)
 	case previous != nil:
 		previous.unblock()
 		a.keys, l.retries[a.node] = nil, append(l.retries[a.node], a)
@@ -82,12 +81,11 @@ func (t *transport) progress(a *attempt, now time.Duration) (node int, dueAt tim
 
 // drain starts as many flights as it may.
 func (l *lane) drain(now time.Duration) {
-	l.startAlone(now)
 	t, chosen, left := l.transport, l.chooseNode(now), 0
 	for node := range t.urls {
-		queues := []*[]*attempt{&l.alone[node], &l.retries[node], &l.fresh}
+		queues := []*[]*attempt{&l.retries[node], &l.fresh}
 		if node != chosen {
-			queues = queues[:2]
+			queues = queues[:1]
 		}
 		for {
 			waiting := 0
@@ -112,25 +110,6 @@ func (l *lane) drain(now time.Duration) {
 	}
 	if left > 0 && !l.hasTimer {
 		l.drainLater(now)
-	}
-}
-
-// startAlone gives the free flights to the retries that want their own.
-func (l *lane) startAlone(now time.Duration) {
-	count := 0
-	for _, f := range l.flights {
-		if f.isAlone {
-			count++
-		}
-	}
-	for node, queue := range l.alone {
-		for ; len(queue) > 0 && count < maxAlone && len(l.flights) < maxFlights; queue = queue[1:] {
-			if a := queue[0]; !a.isDone {
-				f := l.transport.start(l, node, []*attempt{a}, now)
-				f.isAlone, l.flights, count = true, append(l.flights, f), count+1
-			}
-		}
-		l.alone[node] = queue
 	}
 }
 

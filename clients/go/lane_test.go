@@ -319,37 +319,47 @@ func TestFullLaneLetsASlowClusterRespond(t *testing.T) {
 }
 
 func TestCommitsThatOutlastABatchLoseNoHold(t *testing.T) {
-	simulate(t, Config{}, func(m *mock) {
-		var results []pendingTicket
-		for i := range 30 {
-			results = append(results, spawn(func() (*Ticket, error) {
-				return m.client.Acquire(m.Context(), fmt.Sprint(i), Options{})
-			}))
-		}
-		var answering sync.Mutex
-		for end := time.After(2 * time.Minute); end != nil; {
-			select {
-			case e := <-m.requests:
-				latency, answer := time.Duration(0), func() { e.grant(7, 0) }
-				if e.route == "renew" {
-					latency = 1500 * time.Millisecond
-				} else if e.operation == "renew" {
-					latency = 900 * time.Millisecond
-					answer = func() { e.respond(503, `{"code": "unavailable", "definite": false}`) }
-				}
-				time.AfterFunc(latency, func() {
-					answering.Lock()
-					defer answering.Unlock()
-					answer()
-				})
-			case <-end:
-				end = nil
+	for _, lease := range []time.Duration{10 * time.Second, 30 * time.Second} {
+		simulate(t, Config{}, func(m *mock) {
+			var results []pendingTicket
+			for i := range 100 {
+				results = append(results, spawn(func() (*Ticket, error) {
+					time.Sleep(time.Duration(i) * 30 * time.Millisecond)
+					return m.client.Acquire(m.Context(), fmt.Sprint(i), Options{Lease: lease})
+				}))
 			}
+			m.commitSlowly(3 * time.Minute)
+			for _, result := range results {
+				ticket, err := result()
+				m.equal([]any{lease, err, ticket.Err()}, []any{lease, nil, nil})
+			}
+			m.equal(m.count(0) <= maxFlights, true)
+		})
+	}
+}
+
+// commitSlowly answers requests for a time. A renewal takes 1.9 s, for which only a patient batch waits.
+func (m *mock) commitSlowly(duration time.Duration) {
+	var answering sync.Mutex
+	wasUnfinished := false
+	for end := time.After(duration); ; {
+		select {
+		case e := <-m.requests:
+			m.equal(e.isPatient && (!wasUnfinished || e.operation == "acquire"), false)
+			latency, answer := time.Duration(0), func() { e.grant(7, 0) }
+			if e.route == "renew" || e.isPatient {
+				latency = 1900 * time.Millisecond
+			} else if e.operation == "renew" {
+				latency, wasUnfinished = 900*time.Millisecond, true
+				answer = func() { e.respond(503, `{"code": "unavailable", "definite": false}`) }
+			}
+			time.AfterFunc(latency, func() {
+				answering.Lock()
+				defer answering.Unlock()
+				answer()
+			})
+		case <-end:
+			return
 		}
-		for _, result := range results {
-			ticket, err := result()
-			m.equal([]any{err, ticket.Err()}, []any{nil, nil})
-		}
-		m.equal(m.count(0) <= maxFlights, true)
-	})
+	}
 }

@@ -33,6 +33,7 @@ type post struct {
 	mock                *mock
 	node, route, secret string
 	size                int
+	isPatient           bool
 	results             []string // of a batch
 	response            chan response
 	ctx                 context.Context
@@ -129,13 +130,16 @@ func (p *post) roundTrip(f *flight) response {
 	if route != "batch" {
 		body = fmt.Appendf(nil, `{"operations": [%s]}`, body)
 	}
-	var batch struct{ Operations []object }
+	var batch struct {
+		Operations []object
+		Patient    bool
+	}
 	decoder := json.NewDecoder(bytes.NewReader(body))
 	decoder.UseNumber()
 	if err := decoder.Decode(&batch); err != nil {
 		panic(err)
 	}
-	p.results = make([]string, len(batch.Operations))
+	p.results, p.isPatient = make([]string, len(batch.Operations)), batch.Patient
 	for i, operation := range batch.Operations {
 		name, _ := operation["op"].(string)
 		delete(operation, "op")

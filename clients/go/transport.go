@@ -61,8 +61,7 @@ type attempt struct {
 	operation string
 	results   chan<- *attempt
 	node      int
-	flight    *flight       // nil while the attempt waits in its lane
-	since     time.Duration // when the request began
+	flight    *flight // nil while the attempt waits in its lane
 
 	sent   time.Duration
 	secret string
@@ -74,8 +73,6 @@ type attempt struct {
 	isDone     bool // It has a result or was withdrawn.
 	wasSent    bool
 	wasResent  bool // A batch with this attempt got a 404.
-
-	goesAlone, nextGoesAlone bool // See markUnfinished.
 }
 
 // A transport sends requests to whichever node responds.
@@ -144,7 +141,6 @@ func (t *transport) call(ctx context.Context, limit *limit, r request) (_ *reply
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	var dueAt time.Duration
-	goesAlone := false
 	setTimer := func(now, delay time.Duration) {
 		dueAt = now + delay
 		timer.Reset(min(delay, limit.untilCheck()))
@@ -156,7 +152,6 @@ func (t *transport) call(ctx context.Context, limit *limit, r request) (_ *reply
 		}
 		previous := latest
 		latest = &attempt{message: r.build(count > 1, now), operation: r.operation, results: results, node: node}
-		latest.since, latest.goesAlone, goesAlone = start, goesAlone, false
 		if latest.follows != nil {
 			latest.node = latest.follows.node
 		}
@@ -191,7 +186,6 @@ func (t *transport) call(ctx context.Context, limit *limit, r request) (_ *reply
 			case a := <-results:
 				pending = slices.DeleteFunc(pending, func(other *attempt) bool { return other == a })
 				inDoubt = t.classify(a, r) || a.wasResent || inDoubt
-				goesAlone = goesAlone || a.nextGoesAlone
 				isRotating := a.reply != nil && a.status == http.StatusUnauthorized && t.mayBeRotating(a.secret)
 				if a.err == nil || a.reply != nil && r.isFinal(a.reply.Code) {
 					if !isRotating {

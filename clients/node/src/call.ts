@@ -57,8 +57,10 @@ export class Exchange {
   isStalled = false;
   /** One of its copies has timed out. */
   isOverdue = false;
-  /** It carries one retry that a batch left unfinished. */
-  isAlone = false;
+  /** It waits for a slow commit as long as its operations' own routes would. */
+  isPatient = false;
+  /** It is patient and its response is not yet due, so a full lane must keep it. */
+  isProtected = false;
   #dropped = 0;
 
   constructor(readonly node: number) {}
@@ -102,10 +104,6 @@ export class Call {
   isDue = false;
   /** The call's entry in its lane, if it has one. */
   link?: Link<Call>;
-  /** The next copy takes its own route if its lane has a free exchange. */
-  goesAlone = false;
-  /** When the first copy was sent. */
-  start = Infinity;
   isDone = false;
   /** A copy that is no longer in `#sent` may have been executed. */
   inDoubt = false;
@@ -114,6 +112,7 @@ export class Call {
   readonly #transport: Transport;
   readonly #unsubscribe: () => void;
   readonly #resolve: (outcome: Outcome) => void;
+  #start = Infinity;
   readonly #sent: [Copy, Exchange][] = [];
   #latest?: Copy;
   #retries = 0;
@@ -140,8 +139,7 @@ export class Call {
 
   onSent(copy: Copy, exchange: Exchange): void {
     this.#latest = copy;
-    this.goesAlone = false;
-    this.start = Math.min(this.start, exchange.sent);
+    this.#start = Math.min(this.#start, exchange.sent);
     if (this.#sent.push([copy, exchange]) > MAX_COPIES)
       this.#drop(...(this.#sent.shift() as [Copy, Exchange]));
   }
@@ -190,6 +188,6 @@ export class Call {
     this.#lastFailure = `${transport.urls[node]}: ${failure}`;
     this.#retries++;
     this.#repeat(transport.leave(node));
-    if (now() - this.start >= RESPONSE_TIMEOUT_MS) transport.warn(this.request.operation, this.#lastFailure);
+    if (now() - this.#start >= RESPONSE_TIMEOUT_MS) transport.warn(this.request.operation, this.#lastFailure);
   }
 }

@@ -1,12 +1,10 @@
-import { type Call, type Copy, Exchange } from "./call.js";
+import { type Call, Exchange, RESPONSE_TIMEOUT_MS } from "./call.js";
 import { List } from "./list.js";
-import { startTimeout } from "./time.js";
+import { now, startTimeout } from "./time.js";
 import type { Transport } from "./transport.js";
 
 /** For each of the two lanes. */
 export const MAX_EXCHANGES = 8;
-/** Of those, for retries that a batch left unfinished. */
-const MAX_ALONE = 6;
 /** After this time, an exchange no longer holds up its lane, because its node may be frozen. */
 const STALL_MS = 100;
 const MAX_OPERATIONS = 256;
@@ -14,26 +12,18 @@ const MAX_OPERATIONS = 256;
 const MAX_BYTES = 14_000;
 /** What the envelope adds to each operation, at most. */
 const OVERHEAD_BYTES = 16;
+const ENVELOPE_BYTES = '{"patient":true,"operations":[]}'.length;
 /** So many calls about fill a batch, and gain nothing by waiting. */
 const BACKLOG = 100;
-
-/**
- * Chooses the most urgent calls that a batch left unfinished. Their own route waits longer for a slow commit than
- * another batch would.
- */
-export function markUnfinished(copies: Copy[]): void {
-  copies.sort((a, b) => a.timeoutMs - b.timeoutMs || a.call.start - b.call.start);
-  for (const { call } of copies.slice(0, MAX_ALONE)) call.goesAlone = true;
-}
 
 /** Sends a lone call immediately, and batches the calls that accumulate behind an exchange in flight. */
 export class Lane {
   /** In call order: those that are due, and the unfinished ones that later calls must not overtake. */
   readonly #calls = new List<Call>();
-  /** The due calls that want their own exchange. */
-  readonly #alone = new Set<Call>();
   /** In flight, oldest first. */
   exchanges: Exchange[] = [];
+  /** Batches are patient before this time, which is never set for acquires. */
+  patientUntil = -Infinity;
   readonly #transport: Transport;
   #due = 0;
   #isScheduled = false;
@@ -46,7 +36,6 @@ export class Lane {
     call.link ??= this.#calls.push(call);
     call.isDue = true;
     this.#due++;
-    if (call.goesAlone) this.#alone.add(call);
     this.#schedule();
   }
 
@@ -60,7 +49,6 @@ export class Lane {
   #unlink(call: Call): void {
     if (call.link) this.#calls.remove(call.link);
     call.link = undefined;
-    this.#alone.delete(call);
   }
 
   /** Flushes in this turn of the event loop, after the other callers that are ready to run. */
@@ -72,9 +60,7 @@ export class Lane {
 
   readonly #flush = () => {
     this.#isScheduled = false;
-    const isHeldUp = this.#due < BACKLOG && this.exchanges.some((exchange) => !exchange.isStalled);
-    this.#sendAlone();
-    if (isHeldUp) return;
+    if (this.#due < BACKLOG && this.exchanges.some((exchange) => !exchange.isStalled)) return;
     const opened: Exchange[] = [];
     /** The exchange that the next call for a key must join, or null if that call must wait. */
     const leaders = new Map<string, Exchange | null>();
@@ -97,7 +83,7 @@ export class Lane {
         const copy = call.build();
         const bytes = Buffer.byteLength(copy.body) + OVERHEAD_BYTES;
         const fits = (batch: Exchange) =>
-          batch.copies.length < MAX_OPERATIONS && batch.bytes + bytes + OVERHEAD_BYTES <= MAX_BYTES;
+          batch.copies.length < MAX_OPERATIONS && batch.bytes + bytes + ENVELOPE_BYTES <= MAX_BYTES;
         exchange ??= opened.find((batch) => batch.node === node && fits(batch)) ?? this.#open(node, opened);
         if (!exchange) break;
         if (fits(exchange)) {
@@ -113,19 +99,6 @@ export class Lane {
     for (const exchange of opened) this.#send(exchange);
   };
 
-  /** Gives the free exchanges to the retries that want their own. Beyond their share, they are batched. */
-  #sendAlone(): void {
-    for (const call of this.#alone) {
-      if (this.exchanges.length === MAX_EXCHANGES) return;
-      if (this.exchanges.filter((exchange) => exchange.isAlone).length === MAX_ALONE) return;
-      const exchange = new Exchange(call.node ?? this.#transport.preferred).add(call.build());
-      exchange.isAlone = true;
-      this.exchanges.push(exchange);
-      this.delete(call);
-      this.#send(exchange);
-    }
-  }
-
   /** Returns the node with the fewest stalled exchanges, starting at the preferred one. */
   #healthiest(): number {
     const { urls, preferred } = this.#transport;
@@ -140,7 +113,7 @@ export class Lane {
    */
   #open(node: number, opened: Exchange[]): Exchange | undefined {
     if (this.exchanges.length === MAX_EXCHANGES) {
-      const overdue = this.exchanges.slice(MAX_EXCHANGES / 2).find((exchange) => exchange.isOverdue);
+      const overdue = this.exchanges.slice(MAX_EXCHANGES / 2).find((it) => it.isOverdue && !it.isProtected);
       if (!overdue) return undefined;
       overdue.post?.abort();
       this.#forget(overdue);
@@ -160,9 +133,16 @@ export class Lane {
       exchange.isStalled = true;
       this.#schedule();
     });
+    exchange.isPatient = exchange.isProtected = now() < this.patientUntil;
+    const unprotect = () => {
+      exchange.isProtected = false;
+      this.#schedule();
+    };
+    const cancelProtection = exchange.isPatient ? startTimeout(RESPONSE_TIMEOUT_MS, unprotect) : undefined;
     const isBatch = exchange.copies.length > 1 || exchange.copies[0]?.call.request.mayQueue === true;
     void this.#transport.send(exchange, isBatch).then(() => {
       cancelTimeout();
+      cancelProtection?.();
       this.#forget(exchange);
       this.#schedule();
     });

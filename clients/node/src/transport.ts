@@ -4,7 +4,7 @@ import { Call, type Copy, Exchange, type Outcome, RESPONSE_TIMEOUT_MS, type Requ
 import { baseUrls, type Config, readCa, readSecret } from "./config.js";
 import { Connections } from "./connections.js";
 import { TicketingError } from "./errors.js";
-import { Lane, MAX_EXCHANGES, markUnfinished } from "./lane.js";
+import { Lane, MAX_EXCHANGES } from "./lane.js";
 import { parseReplies, type Reply, toError } from "./reply.js";
 import { Resolver } from "./resolver.js";
 import { now } from "./time.js";
@@ -16,6 +16,8 @@ export const SETTLE_TIMEOUT_MS = 5000;
 const ROTATION_GRACE_MS = 10_000;
 /** For a server without the batch route to be upgraded. */
 const BATCH_RETRY_MS = 60_000;
+/** How long batches wait for slow commits after one left an operation unfinished. */
+const PATIENT_MS = 60_000;
 
 /** Sends requests to whichever node responds. */
 export class Transport {
@@ -136,9 +138,10 @@ export class Transport {
     let { copies } = exchange;
     const first = copies[0] as Copy;
     const route = isBatch ? "batch" : first.call.request.operation;
+    const patient = exchange.isPatient ? '"patient":true,' : "";
     const encode = () => {
       copies = copies.filter((copy) => !copy.isDropped);
-      return isBatch ? `{"operations":[${copies.map(toOperation).join()}]}` : first.body;
+      return isBatch ? `{${patient}"operations":[${copies.map(toOperation).join()}]}` : first.body;
     };
     const { acquires, holds } = this.#lanes;
     const maxIdle = 2 * MAX_EXCHANGES - acquires.exchanges.length - holds.exchanges.length;
@@ -150,10 +153,9 @@ export class Transport {
     const hasNoBatch = isBatch && (status === 404 || status === 405);
     if (hasNoBatch) this.#nextBatch.set(node, now() + BATCH_RETRY_MS);
     const replies = parseReplies(status, text, sent, copies.length, isBatch);
-    if (isBatch && status === 200 && first.call.request.lane === "holds") {
-      const isUnfinished = ({ call }: Copy, i: number) => !call.isDone && replies[i]?.code === "unavailable";
-      markUnfinished(copies.filter(isUnfinished));
-    }
+    const isHoldsBatch = isBatch && status === 200 && first.call.request.lane === "holds";
+    if (isHoldsBatch && replies.some((reply) => reply?.code && !reply.definite))
+      holds.patientUntil = now() + PATIENT_MS;
     const failure =
       typeof response === "string" ? response : `unexpected response with HTTP status ${status}`;
     for (const [index, copy] of copies.entries()) {

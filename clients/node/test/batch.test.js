@@ -191,20 +191,36 @@ test("stalled connections are bounded, and only the younger half give way to a r
   assert.deepEqual(await Promise.all(results), Array(9).fill("released"));
 });
 
-test("unfinished releases are repeated alone while connections are free", async (t) => {
-  const { receive, holdAll, advance } = await startBatches(t);
-  const results = (await holdAll("abcdefghi")).map((ticket) => ticket.release());
-  const [finished, ...unfinished] = (await receive()).operations;
-  released(finished);
-  for (const operation of unfinished) operation.respond(503, { code: "unavailable", definite: false });
-  await results[0];
-  await advance(25);
-  const retries = [];
-  while (retries.flatMap(({ operations }) => operations).length < 8) retries.push(await receive());
-  const alone = [..."bcdefg"].map((key) => ["b", "release", key]);
-  assert.deepEqual(retries.map((retry) => summary(retry)).sort(), [["b", "batch", "h", "i"], ...alone]);
-  for (const { operations } of retries) operations.forEach(released);
-  assert.deepEqual(await Promise.all(results), Array(9).fill("released"));
+test("commits that outlast a batch lose no hold", async (t) => {
+  const { client, receive, holdAll, advance, expectSilence } = await startBatches(t);
+  const keys = Array.from({ length: 100 }, (_, index) => `${index}`);
+  const tickets = await holdAll(keys, { leaseMs: 30_000 });
+  async function nextRenewals(patient) {
+    suspend(11_000);
+    await advance(1000);
+    const batch = await receive();
+    assert.deepEqual([batch.patient, batch.operations.length], [patient, 100]);
+    return batch;
+  }
+  for (const operation of (await nextRenewals(undefined)).operations)
+    operation.respond(503, { code: "unavailable", definite: false });
+  await expectSilence();
+  for (let round = 0; round < 4; round++) {
+    const batch = await nextRenewals(true);
+    await advance(900);
+    grantAll(batch);
+    while (tickets.some((ticket) => ticket.remainingMs() < 20_000)) {
+      assert.ok(tickets.every((ticket) => ticket.remainingMs() > 0));
+      await turn();
+    }
+  }
+  const refused = settled(client.acquire("other", WAIT));
+  const acquire = await receive();
+  assert.deepEqual([acquire.route, acquire.patient], ["batch", undefined]);
+  acquire.operations[0].refuse(403, "forbidden");
+  await refused;
+  suspend(6000);
+  grantAll(await nextRenewals(undefined));
 });
 
 test("a backlog is cut into batches that a proxy can resend", async (t) => {

@@ -51,8 +51,8 @@ export async function start(t, { hosts = ["127.0.0.1", "127.0.0.1"], ...config }
     const fields = JSON.parse(content);
     const list = route === "batch" ? fields.operations : [{ op: route, ...fields }];
     const send = (status, content) => void response.writeHead(status).end(content);
-    const { socket, headers } = request;
-    const exchange = { node, route, socket, authorization: headers.authorization, send };
+    const [{ socket, headers }, { patient }] = [request, fields];
+    const exchange = { node, route, socket, authorization: headers.authorization, send, patient };
     const results = list.map(() => undefined);
     const operations = list.map(({ op, ...body }, index) => {
       const answer = (status, result) => {

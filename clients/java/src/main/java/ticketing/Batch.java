@@ -3,7 +3,6 @@ package ticketing;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
-import java.util.Comparator;
 import java.util.List;
 
 /**
@@ -18,12 +17,12 @@ final class Batch {
     final int node;
     final long sent;
     final List<Part> parts = new ArrayList<>();
-    /** It carries one retry that a batch left unfinished. */
-    boolean isAlone;
+    /** It waits for a slow commit as long as its operations' own routes would. */
+    final boolean isPatient;
     private final Transport transport;
     /** Null for a request that waits behind no other. */
     private final Lane lane;
-    private int bytes = "{'operations':[]}".length();
+    private int bytes = "{'patient':true,'operations':[]}".length();
     /** The number of parts whose calls still want a response. */
     private int wanted;
     private boolean isEnveloped;
@@ -74,6 +73,7 @@ final class Batch {
         this.lane = lane;
         this.node = node;
         sent = transport.loop.now();
+        isPatient = lane != null && sent < lane.patientUntil;
     }
 
     /** Adds the next copy of a call, or returns false if there is no room. */
@@ -110,7 +110,7 @@ final class Batch {
         if (!isEnveloped) {
             return body.put((byte) '{').put(parts.get(0).fields).put((byte) '}').flip();
         }
-        String separator = "{\"operations\":[{\"op\":\"";
+        String separator = (isPatient ? "{\"patient\":true," : "{") + "\"operations\":[{\"op\":\"";
         for (Part part : parts) {
             body.put(ascii(separator)).put(ascii(part.call.request.operation())).put(ascii("\","));
             body.put(part.fields);
@@ -146,31 +146,13 @@ final class Batch {
             return;
         }
         List<Reply> replies = Reply.parse(response, isEnveloped, parts.size());
-        if (isEnveloped && response.status() == 200 && lane == transport.upkeep) {
-            markUnfinished(replies);
+        if (isEnveloped && response.status() == 200 && lane == transport.upkeep
+                && replies.stream().anyMatch(it -> it != null && it.code != null && !it.definite)) {
+            lane.patientUntil = transport.loop.now() + Lane.PATIENT_MS;
         }
         transport.interpret(response.status(), replies, secret, sent, (index, result) -> {
             Part part = parts.get(index);
             part.call.handle(part, result);
         });
-    }
-
-    /**
-     * Chooses the most urgent calls that the batch left unfinished. Their own route waits longer for a slow
-     * commit than another batch would.
-     */
-    private void markUnfinished(List<Reply> replies) {
-        var unfinished = new ArrayList<Part>();
-        for (int index = 0; index < replies.size(); index++) {
-            Reply reply = replies.get(index);
-            if (reply != null && "unavailable".equals(reply.code) && !parts.get(index).call.result.isDone()) {
-                unfinished.add(parts.get(index));
-            }
-        }
-        unfinished.sort(Comparator.<Part>comparingLong(part -> part.timeoutMs)
-                .thenComparingLong(part -> part.call.start));
-        for (Part part : unfinished.subList(0, Math.min(unfinished.size(), Lane.MAX_ALONE))) {
-            part.call.goesAlone = true;
-        }
     }
 }

@@ -63,14 +63,12 @@ final class Call {
     final CompletableFuture<Reply> result = new CompletableFuture<>();
     final Request request;
     String lastFailure = "no response";
-    final long start;
     boolean hasTimedOut;
-    /** The next copy takes its own route if its lane has a free exchange. */
-    boolean goesAlone;
     private final Transport transport;
     private final Loop loop;
     /** Null for a direct request. */
     private final Lane lane;
+    private final long start;
     private final long deadline;
     private final ArrayDeque<Batch.Part> inFlight = new ArrayDeque<>(MAX_COPIES);
     /** The next copy is waiting in the lane. */
@@ -182,7 +180,6 @@ final class Call {
     /** Starts the timeout of a copy that is about to be sent. */
     void departed(Batch.Part copy) {
         isQueued = false;
-        goesAlone = false;
         count++;
         node = copy.node();
         failure = null;

@@ -13,15 +13,17 @@ import java.util.Set;
  */
 final class Lane {
     static final int MAX_EXCHANGES = 8;
-    /** Of those, for retries that a batch left unfinished. */
-    static final int MAX_ALONE = 6;
     /** After this, an exchange no longer holds up the lane, and its node is avoided. */
     static final long STALL_MS = 100;
     /** This many calls fill a batch, so they gain nothing by waiting. */
     private static final int BACKLOG = 100;
+    /** How long batches wait for slow commits after one left an operation unfinished. */
+    static final long PATIENT_MS = 60_000;
 
     /** A new call would have to wait, and the loop wakes by itself when it can go. */
     volatile boolean isBusy;
+    /** Batches are patient before this time, which is never set for acquires. */
+    long patientUntil = Long.MIN_VALUE;
     private final Transport transport;
     private final Loop loop;
     /** Calls that any node may get, in call order. */
@@ -45,11 +47,7 @@ final class Lane {
     }
 
     void retry(Call call, int node) {
-        if (call.goesAlone) {
-            retries.get(node).addFirst(call);
-        } else {
-            retries.get(node).add(call);
-        }
+        retries.get(node).add(call);
         flushSoon();
     }
 
@@ -74,7 +72,6 @@ final class Lane {
         isFlushDue = false;
         isBusy = false;
         loop.cancel(timer);
-        sendAlone();
         long now = loop.now();
         int chosen = chooseNode(now);
         boolean isClear = inFlight.isEmpty() || isStalled(inFlight.get(inFlight.size() - 1), now);
@@ -108,21 +105,6 @@ final class Lane {
             timer = loop.schedule(Math.min(oldest, now) + STALL_MS, this::flushSoon);
         }
         isBusy = oldest != Call.NEVER;
-    }
-
-    /** Gives the free exchanges to the retries that want their own. Beyond their share, they are batched. */
-    private void sendAlone() {
-        for (int node = 0; node < retries.size(); node++) {
-            ArrayDeque<Call> queue = retries.get(node);
-            while (hasCall(queue) && queue.peek().goesAlone && inFlight.size() < MAX_EXCHANGES
-                    && inFlight.stream().filter(batch -> batch.isAlone).count() < MAX_ALONE) {
-                var batch = new Batch(transport, this, node);
-                batch.isAlone = true;
-                batch.add(queue.peek());
-                queue.remove();
-                start(batch);
-            }
-        }
     }
 
     /** Returns the node with the fewest stalled exchanges, starting from the one that last responded. */
@@ -181,14 +163,10 @@ final class Lane {
         if (batch.parts.isEmpty()) {
             return false;
         }
-        start(batch);
-        return true;
-    }
-
-    private void start(Batch batch) {
-        transport.makeRoomFor(batch.node);
+        transport.makeRoomFor(node);
         inFlight.add(batch);
         batch.send();
+        return true;
     }
 
     /** Adds the unsent calls, except those that could overtake an earlier acquire of one of their keys. */
@@ -218,7 +196,7 @@ final class Lane {
      */
     private boolean evictFor(Call call, long now) {
         Batch victim = inFlight.get(MAX_EXCHANGES / 2);
-        if (now - victim.sent < call.nextCopy().timeoutMs()) {
+        if (now - victim.sent < (victim.isPatient ? Call.RESPONSE_TIMEOUT_MS : call.nextCopy().timeoutMs())) {
             return false;
         }
         victim.fail("no response");

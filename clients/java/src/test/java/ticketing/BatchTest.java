@@ -156,34 +156,39 @@ class BatchTest extends Fixture {
     }
 
     @Test
-    void unfinishedReleasesAreRepeatedAloneWhileConnectionsAreFree() throws Exception {
+    void commitsThatOutlastABatchLoseNoHold() throws Exception {
         var tickets = new ArrayList<Ticket>();
-        for (String key : "0abcdefgh".split("")) {
-            var pending = acquire(key);
+        for (int index = 0; index < 100; index++) {
+            var pending = acquire("k" + index);
             server.expect("acquire").grant("7", 30);
             tickets.add(pending.get());
         }
-        begin(tickets.remove(0)::release);
-        var lone = server.expect("release");
-        var results = new ArrayList<FutureTask<Ticket.Release>>();
-        for (Ticket ticket : tickets) {
-            results.add(begin(ticket::release));
+        expectSilence();
+        clock.addAndGet(10_000);
+        for (Exchange renewal : collect(100).values()) {
+            assertFalse(renewal.isPatient());
+            renewal.respond(503, "{'code': 'unavailable', 'definite': false}");
         }
-        lone.respond(200, RELEASED);
-        for (Exchange unfinished : batch("abcdefgh".split(""))) {
-            unfinished.respond(503, "{'code': 'unavailable', 'definite': false}");
+        for (int round = 0; round < 6; round++) {
+            var renewals = collect(100).values();
+            clock.addAndGet(1900);
+            for (Exchange renewal : renewals) {
+                assertTrue(renewal.isPatient());
+                renewal.grant("7", 30);
+            }
+            for (Ticket ticket : tickets) {
+                while (ticket.remaining().toMillis() != 28_050) {
+                    Thread.sleep(1);
+                }
+            }
+            var pending = acquire("other");
+            var acquire = server.expect("acquire");
+            assertFalse(acquire.isPatient());
+            acquire.refuse(403, "forbidden");
+            failure(TicketingException.Auth.class, pending);
+            clock.addAndGet(8100);
         }
-        var retries = collect(6);
-        for (String key : "abcdef".split("")) {
-            assertNull(retries.get(key).results());
-            retries.get(key).respond(200, "{'released': false}");
-        }
-        for (Exchange retry : batch("g", "h")) {
-            retry.respond(200, "{'released': false}");
-        }
-        for (var result : results) {
-            assertEquals(Ticket.Release.RELEASED, result.get());
-        }
+        assertTrue(collect(100).values().stream().noneMatch(Exchange::isPatient));
     }
 
     @Test

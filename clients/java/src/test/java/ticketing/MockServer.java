@@ -19,7 +19,7 @@ final class MockServer implements AutoCloseable {
      * @param results those of the operation's batch, which is answered with the last; null outside a batch
      */
     record Exchange(HttpExchange http, String node, String operation, JsonObject body, String[] results,
-            int index) {
+            int index, boolean isPatient) {
         String field(String name) {
             return body.get(name).getAsString();
         }
@@ -76,15 +76,16 @@ final class MockServer implements AutoCloseable {
             String body = new String(http.getRequestBody().readAllBytes(), StandardCharsets.UTF_8);
             var fields = JsonParser.parseString(body).getAsJsonObject();
             if (!path[3].equals("batch")) {
-                requests.add(new Exchange(http, path[1], path[3], fields, null, 0));
+                requests.add(new Exchange(http, path[1], path[3], fields, null, 0, false));
                 return;
             }
             var operations = fields.getAsJsonArray("operations");
+            boolean isPatient = fields.has("patient") && fields.get("patient").getAsBoolean();
             var results = new String[operations.size()];
             for (int index = 0; index < results.length; index++) {
                 var operation = operations.get(index).getAsJsonObject();
                 String name = operation.get("op").getAsString();
-                requests.add(new Exchange(http, path[1], name, operation, results, index));
+                requests.add(new Exchange(http, path[1], name, operation, results, index, isPatient));
             }
         });
         server.start();
