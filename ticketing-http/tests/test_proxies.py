@@ -108,7 +108,9 @@ class Proxies(unittest.TestCase):
             *(page for top in ("docs", "deploy", "examples") for page in ROOT.glob(f"{top}/**/*.md")),
         ]
         found = [(page.name, proxy) for page in pages for proxy in re.findall("```(nginx|haproxy)", page.read_text())]
-        self.assertCountEqual(found, [("http-api.md", "nginx"), ("http-api.md", "haproxy"), ("deploying.md", "haproxy")])
+        self.assertCountEqual(
+            found, [("http-api.md", "nginx"), ("http-api.md", "haproxy"), ("deploying.md", "haproxy")]
+        )
 
     def test_waits_outlast_the_timeouts_while_holders_renew(self) -> None:
         with Deployment() as site, Callers(site) as callers:

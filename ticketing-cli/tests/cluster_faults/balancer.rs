@@ -53,7 +53,7 @@ impl Balancer {
             Checks::OverTls => replace("/etc/ticketing/", ""),
             Checks::Plain => replace(" check-ssl ca-file /etc/ticketing/ca.pem", ""),
             Checks::None => {
-                replace("check inter 1s fall 2 rise 1 check-ssl ca-file /etc/ticketing/ca.pem", "no-check")
+                replace("check inter 1s fall 2 rise 1 check-ssl ca-file /etc/ticketing/ca.pem", "no-check");
             }
         }
         fs::write(cluster.path("haproxy.cfg"), config).unwrap();
