@@ -97,7 +97,7 @@ def java(lab: Lab) -> Report:
     main = sources / "test/java/ticketing/Bench.java"
     output("javac", "-cp", GSON, "-d", classes, *sources.glob("main/java/ticketing/*.java"), main)
     command = ["java", "-cp", f"{classes}:{GSON}", "ticketing.Bench"]
-    loads = [lab.generator(command, "ticketing", port, warm_up=8), lab.generator([go_program(lab)], "ticketing", port)]
+    loads = [lab.generator(command, "ticketing", port, warm_up=15), lab.generator([go_program(lab)], "ticketing", port)]
     report = compare(lab, "Standalone, Java", "The Go client", loads, [64])
     [[_, _, spread]] = report.comparisons
     return Report(report.results, f"{report.text}\n\nThe ratio is {spread}.")
