@@ -71,8 +71,8 @@ pub const EXTENDED: &[Bug] = &[
         20,
         &[edit(
             "lock/table/renew.rs",
-            "self.statistics.renewals_refused += u64::from(matches!(failure, Status::NotHeld));",
-            "self.statistics.renewals_refused += u64::from(matches!(failure, Status::NotHeld));
+            "self.statistics.renewals_refused += 1;",
+            "self.statistics.renewals_refused += 1;
             if PLANTED {
                 return Status::Renewed;
             }",

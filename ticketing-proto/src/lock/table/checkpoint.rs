@@ -5,10 +5,12 @@ use alloc::vec::Vec;
 use core::mem::take;
 
 use super::Table;
+use super::release::Live;
 use super::unsaved::Unsaved;
 use crate::checkpoint::Checkpoint;
 use crate::id::RequestId;
 use crate::key::KeyRef;
+use crate::lock::record::Record;
 use crate::lock::results::{Pending, Reply};
 use crate::lock::{
     Caller, Change, CheckpointError, Checkpoints, Completion, Detail, Journal, Locks as _, OperationKind,
@@ -128,6 +130,23 @@ impl<J: Journal> Table<J> {
             return None;
         }
         Some(Status::Checkpoint)
+    }
+
+    /// Returns the live hold on `key` that has this request id and token, if the caller may use it. Renewals have
+    /// their own copy of this check, because sharing it costs them 6% more instructions.
+    fn own_hold(
+        &mut self,
+        now: Instant,
+        caller: Caller<'_>,
+        (request, token): (RequestId, u64),
+        key: KeyRef<'_>,
+    ) -> Result<Record, Status> {
+        self.begin(now);
+        let hold = self.leases.holds.look_up(key).id().and_then(|key| self.live_hold(now, key, token));
+        let is_own =
+            |&hold: &Record| self.leases.holds.extension(hold).is_some_and(|it| it.request == request);
+        let hold = hold.filter(is_own).ok_or(Status::NotHeld)?;
+        if self.permits(caller, Live::Hold(hold)) { Ok(hold) } else { Err(Status::Forbidden) }
     }
 
     pub(super) fn usable_checkpoints(&self) -> Result<&Checkpoints, CheckpointError> {

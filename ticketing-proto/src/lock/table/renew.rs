@@ -16,34 +16,22 @@ impl<J: Journal> Table<J> {
         &mut self,
         now: Instant,
         caller: Caller<'_>,
-        owner: (RequestId, u64),
+        (request, token): (RequestId, u64),
         lease: LeaseSecs,
         key: KeyRef<'_>,
     ) -> Status {
-        match self.own_hold(now, caller, owner, key) {
-            Ok(hold) => self.extend_lease(now, caller.connection, hold, lease, Status::Renewed),
-            Err(failure) => {
-                self.statistics.renewals_refused += u64::from(matches!(failure, Status::NotHeld));
-                failure
-            }
-        }
-    }
-
-    /// Returns the live hold on `key` that has this request id and token, if the caller may use it.
-    #[inline(always)]
-    pub(super) fn own_hold(
-        &mut self,
-        now: Instant,
-        caller: Caller<'_>,
-        (request, token): (RequestId, u64),
-        key: KeyRef<'_>,
-    ) -> Result<Record, Status> {
         self.begin(now);
         let hold = self.leases.holds.look_up(key).id().and_then(|key| self.live_hold(now, key, token));
         let is_own =
             |&hold: &Record| self.leases.holds.extension(hold).is_some_and(|it| it.request == request);
-        let hold = hold.filter(is_own).ok_or(Status::NotHeld)?;
-        if self.permits(caller, Live::Hold(hold)) { Ok(hold) } else { Err(Status::Forbidden) }
+        let Some(hold) = hold.filter(is_own) else {
+            self.statistics.renewals_refused += 1;
+            return Status::NotHeld;
+        };
+        if !self.permits(caller, Live::Hold(hold)) {
+            return Status::Forbidden;
+        }
+        self.extend_lease(now, caller.connection, hold, lease, Status::Renewed)
     }
 
     /// Renews a live extended hold and returns `confirmation`, which is `Renewed` or `Found`, or else the
