@@ -104,8 +104,9 @@ def install_java(project: Path, sources: Path) -> Programs:
     jar = CLIENTS / f"java/target/ticketing-client-{version}.jar"
     classes = [project / "target/classes", shutil.copy(jar, project), "/usr/share/java/gson.jar"]
     path = ":".join(map(str, classes))
-    tests = sources / "java/src/test/java"
-    run(project, "javac", "-cp", path, "-sourcepath", tests, "-d", "target/classes", tests / "ticketing/Shim.java")
+    # The shim warms up against a mock server. The released mock ignores a batch, where a released server says 404.
+    mock, shim = CLIENTS / "java/src/test/java", sources / "java/src/test/java/ticketing/Shim.java"
+    run(project, "javac", "-cp", path, "-sourcepath", mock, "-d", "target/classes", shim)
     java = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", path]
     return Programs(*([*java, name] for name in ("Example", "Leader", "ticketing.Shim")))
 
