@@ -183,7 +183,7 @@ mod tests {
             let operation = format!(r#"{{"op": "{op}", "key": "k", {token} "request_id": "{:032x}"}}"#, 1);
             let body = format!(r#"{{"patient": {patient}, "operations": [{operation}]}}"#);
             let mut batch = Batch::parse(Operation::Batch, body.as_bytes(), || Ok([1; 16])).unwrap();
-            let mut broker = Broker::new(start, BrokerConfig::new([LEADER], 0)).unwrap();
+            let mut broker = Broker::with_extension(start, BrokerConfig::new([LEADER], 0), [0; 32]).unwrap();
             batch.start(start, &mut broker, start, None);
             assert!(batch.poll(start, &None, &mut broker).is_err(), "{body}");
             let results = batch.poll(start + BATCH_TIMEOUT, &None, &mut broker);
