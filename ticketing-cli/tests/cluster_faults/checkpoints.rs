@@ -35,6 +35,13 @@ fn a_55d642a7_cluster_gains_checkpoints_without_downtime() {
         for refused in [once(&cluster, 1), cluster.admin(cluster.leader(), "checkpoints list")] {
             assert!(refused.status.code() == Some(78) && refused.stdout.is_empty(), "{refused:?}");
         }
+        if id == 3 {
+            // An upgraded follower forwards the request to the release.
+            succeeded(cluster.admin(3, "cluster transfer 3 --yes"));
+            cluster.wait_until_healthy();
+            let refused = cluster.admin(1, "checkpoints list");
+            assert_eq!(refused.status.code(), Some(78), "{refused:?}");
+        }
         switch(&mut cluster, id, &current());
     }
     wait_until("the feature level rises", || level_rises(&cluster) > rises_before);

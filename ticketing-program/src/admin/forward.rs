@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::cluster::{Clustered, NotDone};
 use super::error::{ApiError, Result, internal, unavailable};
-use super::locks::{LockRequest, LockService, Reply, to_json};
+use super::locks::{LockRequest, LockService, Reply, UNKNOWN_REQUEST, to_json};
 use super::schema::{LeaderFigures, Status, Usage};
 
 /// How long a follower's status waits for the leader's figures. Status must work during an outage too.
@@ -59,8 +59,9 @@ impl LockTable {
             }
             Err(NotDone::Refused(why) | NotDone::Unknown(why)) => return Err(no_state(&why)),
         };
-        reply.map_err(|(status, why)| {
-            ApiError(StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY), why)
+        reply.map_err(|(status, why)| match why.as_str() {
+            UNKNOWN_REQUEST => ApiError(StatusCode::NOT_IMPLEMENTED, why),
+            _ => ApiError(StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY), why),
         })
     }
 

@@ -32,6 +32,8 @@ const LISTED_HOLDS: usize = 2000;
 /// The number of queues in the web UI's summary, and the number of waiters shown for each.
 const SUMMARY_QUEUES: usize = 6;
 const SUMMARY_WAITERS: usize = 5;
+/// The leader's reply to a request from a later release. Followers recognize this text, so it must not change.
+pub(super) const UNKNOWN_REQUEST: &str = "the leader does not support this request; upgrade it";
 
 /// A request for the lock table. Followers send it to the leader as JSON, so keep it compatible with releases.
 #[derive(Clone, Serialize, Deserialize)]
@@ -101,7 +103,7 @@ impl LockService {
         let result = match (serde_json::from_slice(request), self.why_elsewhere()) {
             (Ok(request), None) => self.execute(request).await,
             (Ok(_), Some(_)) => Err(unavailable("the leader is changing; retry")),
-            (Err(_), _) => Err(unavailable("the leader does not support this request; upgrade it")),
+            (Err(_), _) => Err(unavailable(UNKNOWN_REQUEST)),
         };
         let reply: Reply = result.map_err(|ApiError(status, why)| (status.as_u16(), why));
         to_json(&reply).into_bytes()
