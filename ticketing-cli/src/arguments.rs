@@ -85,7 +85,8 @@ fn serve_about() -> String {
          A key in the file is the flag's name without the leading dashes: `max-keys = 5000`, \
          `listen = \"127.0.0.1:5225\"`. Paths are relative to the file, and unknown keys are errors. The \
          file cannot set --config, --reload-socket or --check-config.\n\n\
-         {ENDING}"
+         {ENDING}\n\n\
+         A cluster's leader transfers leadership before it shuts down, which can add about two election timeouts."
     )
 }
 
