@@ -10,7 +10,7 @@ use serde_json::json;
 use super::support::{Api, ID, OTHER_ID};
 use crate::cluster::Cluster;
 use crate::storage::break_state;
-use crate::support::{Evidence, Server, Wire, eventually};
+use crate::support::{Evidence, Server, Wire, eventually, pid, stop};
 
 #[test]
 fn a_key_set_is_acquired_renewed_and_released() {
@@ -277,7 +277,7 @@ fn a_node_without_a_leader_fails_polls_that_are_shorter_than_its_leader_timeout(
     let (cluster, [_, api, _], index) = three_gateways();
     api.take("connected");
     for other in [1, 2] {
-        cluster.nodes[(index + other) % 3].as_ref().unwrap().signal(Signal::SIGSTOP);
+        stop(pid(&cluster.nodes[(index + other) % 3].as_ref().unwrap().child));
     }
     let poll = json!({"key": "free", "wait": 600, "poll": 1, "request_id": ID});
     eventually("a poll fails", || !api.send("acquire", &poll).text().contains("still_waiting"));
