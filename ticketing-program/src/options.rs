@@ -230,9 +230,9 @@ pub const OPTIONS: &[ServerOption] = &[
         group: "Limits",
         summary: "Client connections",
         help: "Limit on client connections, including unauthenticated and closing ones. Excess connections \
-               are closed immediately. The server raises its open file limit to fit. If the hard limit is \
-               too low, it lowers this value and logs a warning, to reserve descriptors for storage, peers \
-               and the admin API",
+               are closed immediately, except that a cluster node lets some renew and release. The server \
+               raises its open file limit to fit. If the hard limit is too low, it lowers this value and \
+               logs a warning, to reserve descriptors for storage, peers and the admin API",
         kind: ValueKind::Limit(|limits| &mut limits.connections),
         default: None,
     },

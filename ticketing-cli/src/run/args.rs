@@ -87,10 +87,10 @@ pub(crate) struct RunArgs {
     /// Hold the lock this long even if the command exits sooner
     ///
     /// Prevents a short scheduled job from running again on a host whose clock is behind, though --once-per
-    /// does that better. `ticketing run` keeps running until the time has passed. If it receives a signal or is killed, the lock is released
-    /// early. With --renew, the lease is extended to cover the remaining time, up to 250 s ahead, so that an
-    /// outage does not end the hold. If the lock is lost anyway, a successful command results in exit code
-    /// 80.
+    /// does that better. `ticketing run` keeps running until the time has passed. If it receives a signal or is
+    /// killed, the lock is released early. With --renew, the lease is extended to cover the remaining time, up to
+    /// 250 s ahead, so that an outage does not end the hold. If the lock is lost anyway, a successful command
+    /// results in exit code 80.
     #[arg(long, value_name = "SECS", default_value = "0", value_parser = seconds, help_heading = "Lock")]
     pub(crate) hold_at_least: Duration,
 
