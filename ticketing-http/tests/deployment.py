@@ -40,6 +40,16 @@ def eventually(condition: Callable[[], Any]) -> Any:
     raise TimeoutError("the condition never held")
 
 
+def freeze(process: subprocess.Popen[Any]) -> None:
+    """Sends SIGSTOP and waits until the process has stopped or exited.
+
+    Until the kernel schedules the thread that takes the signal, the other threads keep running.
+    """
+    process.send_signal(signal.SIGSTOP)
+    if process.returncode is None:
+        os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+
+
 def documented(page: str, language: str) -> str:
     """Returns the only code block in `language` on a page of the manual."""
     (block,) = re.findall(rf"^```{language}\n(.*?)^```", (ROOT / "docs" / page).read_text(), re.MULTILINE | re.DOTALL)

@@ -1,10 +1,11 @@
 """Forwarding through leader changes, with TLS and behind nginx."""
 
 import signal
+import subprocess
 import unittest
 import uuid
 
-from deployment import ADMIN, CLIENT, HOST, HTTP, PEER, PROXY, SECRET, TIMEOUT, Deployment, eventually
+from deployment import ADMIN, CLIENT, HOST, HTTP, PEER, PROXY, SECRET, TIMEOUT, Deployment, eventually, freeze
 
 
 class Forwarding(unittest.TestCase):
@@ -25,13 +26,13 @@ class Forwarding(unittest.TestCase):
             self.assertGreater(held.get("token", 0), previous["token"], held)
 
     def test_waiters_on_followers_keep_their_order_when_the_leader_dies_or_freezes(self):
-        for how in (signal.SIGKILL, signal.SIGSTOP):
-            with self.subTest(how), Deployment(tls=True) as site:
+        for fault in (subprocess.Popen.kill, freeze):
+            with self.subTest(fault.__name__), Deployment(tls=True) as site:
                 site.start(3)
                 leader = site.leader()
                 ports = [HTTP + node for node in site.nodes if node != leader]
                 held, waiting = self.queue(site, ports * 6)
-                site.nodes.pop(leader).send_signal(how)
+                fault(site.nodes.pop(leader))
                 self.assert_granted_in_order(site, ports[0], held, waiting)
 
     def test_waiters_behind_nginx_keep_their_order_through_graceful_restarts(self):

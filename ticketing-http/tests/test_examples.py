@@ -13,7 +13,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import libraries
-from deployment import ADMIN, CLIENT, HOST, HTTP, PROXY, ROOT, SECRET, TIMEOUT, Deployment, eventually
+from deployment import ADMIN, CLIENT, HOST, HTTP, PROXY, ROOT, SECRET, TIMEOUT, Deployment, eventually, freeze
 from shim import Shim
 
 EXAMPLES = ROOT / "examples/http"
@@ -303,11 +303,11 @@ class Features(unittest.TestCase):
         with Deployment() as site:
             site.start(1)
             shims = {name: shim for name, shim in self.shims(site, [HTTP + 1], secret=SECRET).items() if name != "java"}
-            site.nodes[1].send_signal(signal.SIGSTOP)
+            freeze(site.nodes[1])
             acquires = {name: shim.start_acquire(key=name) for name, shim in shims.items()}
             time.sleep(1)
             for shim in shims.values():
-                shim.process.send_signal(signal.SIGSTOP)
+                freeze(shim.process)
             site.nodes[1].send_signal(signal.SIGCONT)
             time.sleep(6)
             for name, shim in shims.items():
@@ -375,7 +375,7 @@ class Features(unittest.TestCase):
                 for node in site.nodes:
                     site.reload(node)
                 secret_file.write_text(f"{rotated}\n")
-            site.nodes.pop(site.leader()).send_signal(signal.SIGSTOP)
+            freeze(site.nodes.pop(site.leader()))
             time.sleep(LEASE + 1)
 
             for name, shim in shims.items():

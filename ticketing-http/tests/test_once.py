@@ -16,7 +16,7 @@ import unittest
 import uuid
 from pathlib import Path
 
-from deployment import CLIENT, HOST, HTTP, ROOT, SECRET, TIMEOUT, Deployment, eventually
+from deployment import CLIENT, HOST, HTTP, ROOT, SECRET, TIMEOUT, Deployment, eventually, freeze
 from libraries import CLIENTS, run
 
 KEY = "job"
@@ -127,7 +127,7 @@ class Contest:
         self.site.await_ready()
 
     def freeze(self, process):
-        process.send_signal(signal.SIGSTOP)
+        freeze(process)
         self.await_progress(3)
         process.send_signal(signal.SIGCONT)
 

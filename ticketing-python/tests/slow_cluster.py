@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from unittest import mock
 
-from support import LEASE, PATIENCE, PROGRAM, TERMS, ServerTest, until, warm_up, warm_up_async
+from support import LEASE, PATIENCE, PROGRAM, TERMS, ServerTest, freeze, until, warm_up, warm_up_async
 
 from ticketing_client import AsyncClient, Client, OnceStatus, Timeout, Unsupported
 
@@ -84,11 +84,14 @@ class Cluster(ServerTest):
             return True
         return False
 
-    def fail_over(self, freeze: bool) -> None:
+    def fail_over(self, is_frozen: bool) -> None:
         old = until(self.leader)
-        self.nodes[old].send_signal(signal.SIGSTOP if freeze else signal.SIGKILL)
+        if is_frozen:
+            freeze(self.nodes[old])
+        else:
+            self.nodes[old].kill()
         until(lambda: self.leader() not in (old, None))
-        if freeze:
+        if is_frozen:
             self.nodes[old].send_signal(signal.SIGCONT)
         else:
             self.kill(old)
@@ -126,10 +129,10 @@ class Cluster(ServerTest):
         with ThreadPoolExecutor(2) as threads:
             callers = [threads.submit(blocking), threads.submit(asyncio.run, in_loop())]
             try:
-                for freeze in (False, True):
+                for is_frozen in (False, True):
                     target = len(runs) + 10
                     until(lambda target=target: len(runs) > target or any(it.done() for it in callers))
-                    self.fail_over(freeze)
+                    self.fail_over(is_frozen)
             finally:
                 stop.set()
         for caller in callers:
@@ -139,9 +142,9 @@ class Cluster(ServerTest):
     def test_lone_task_survives_failovers_on_the_direct_connection(self) -> None:
         async def main() -> None:
             async with AsyncClient(self.addresses, secret_file=self.secret) as client:
-                for freeze in (False, True):
+                for is_frozen in (False, True):
                     await warm_up_async(client)
-                    failover = asyncio.ensure_future(asyncio.to_thread(self.fail_over, freeze))
+                    failover = asyncio.ensure_future(asyncio.to_thread(self.fail_over, is_frozen))
                     while not failover.done():
                         async with client.acquire("k", renewable=True, **TERMS) as ticket:
                             tokens.append(ticket.token)
@@ -165,7 +168,7 @@ class Cluster(ServerTest):
             contenders = [threads.submit(contend, warm_up(self.client(self.addresses))) for _ in range(4)]
             try:
                 for number in range(8):
-                    self.fail_over(freeze=number % 2 == 1)
+                    self.fail_over(is_frozen=number % 2 == 1)
                     self.assert_held(self.observer, "job")
             finally:
                 stop.set()
@@ -202,7 +205,7 @@ class Cluster(ServerTest):
             contenders = [threads.submit(contend, warm_up(self.client(self.addresses)), n) for n in (1, 2, 3, 3, 5, 5)]
             try:
                 for number in range(6):
-                    self.fail_over(freeze=number % 2 == 1)
+                    self.fail_over(is_frozen=number % 2 == 1)
             finally:
                 stop.set()
             for contender in contenders:
@@ -220,8 +223,8 @@ class Cluster(ServerTest):
             next(watch)
             change = threads.submit(next, watch)
             with second:
-                self.fail_over(freeze=False)
-                self.fail_over(freeze=True)
+                self.fail_over(is_frozen=False)
+                self.fail_over(is_frozen=True)
                 with self.assertRaises(Timeout) as raised:
                     warm_up(client).acquire("k", min_work_budget=0, wait=2)
                 holder = raised.exception.blocker.holder
@@ -239,8 +242,8 @@ class Cluster(ServerTest):
                 client = self.client(self.addresses)
                 waiters.append(threads.submit(wait, client))
                 until(lambda c=client: any(acquire.position for acquire in c._engine.broker._resuming.active.copy()))
-            self.fail_over(freeze=False)
-            self.fail_over(freeze=True)
+            self.fail_over(is_frozen=False)
+            self.fail_over(is_frozen=True)
         tokens = [waiter.result() for waiter in waiters]
         self.assertEqual(tokens, sorted(tokens))
 
@@ -253,6 +256,6 @@ class Cluster(ServerTest):
         ):
             client = self.client("locks.test:1")
             with client, client.acquire("job", **RENEWING):
-                for freeze in (False, True):
-                    self.fail_over(freeze)
+                for is_frozen in (False, True):
+                    self.fail_over(is_frozen)
                     self.assertTrue(self.is_free(client, "k"))

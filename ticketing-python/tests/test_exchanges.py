@@ -10,7 +10,7 @@ import time
 import weakref
 from unittest import mock
 
-from support import PATIENCE, TERMS, ServerTest, until, warm_up_async
+from support import PATIENCE, TERMS, ServerTest, freeze, until, warm_up_async
 
 from ticketing_client import AsyncClient, Closed, Indeterminate, LockLost, Loss, Released, Timeout
 
@@ -102,7 +102,7 @@ class Exchanges(ServerTest):
     def test_broker_takes_over_from_a_silent_server(self) -> None:
         async def resumed(client, call):
             await warm_up_async(client)
-            self.server.process.send_signal(signal.SIGSTOP)
+            freeze(self.server.process)
             try:
                 task = await self.start(call())
                 until(lambda: not client._engine.broker.is_idle)

@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
-from support import LEASE, PATIENCE, Server, ServerTest, until
+from support import LEASE, PATIENCE, Server, ServerTest, freeze, until
 
 from ticketing_client import (
     AsyncClient,
@@ -277,9 +277,8 @@ class Faces(ServerTest):
         self.addCleanup(server.stop)
         with self.client(server.address, base_protocol=True) as client:
             self.assertTrue(self.is_free(client, "k"))
-            server.process.send_signal(signal.SIGSTOP)
+            freeze(server.process)
             self.addCleanup(server.process.send_signal, signal.SIGCONT)
-            os.waitpid(server.process.pid, os.WUNTRACED)
             with self.assertRaises(Indeterminate):
                 # The wait is long enough for a busy machine to send the acquire.
                 client.acquire("k", min_work_budget=0, wait=5, lease=LEASE, response_grace=0)

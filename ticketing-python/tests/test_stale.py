@@ -6,7 +6,7 @@ import asyncio
 import signal
 from unittest import mock
 
-from support import PATIENCE, ServerTest
+from support import PATIENCE, ServerTest, freeze
 from test_sharing_protocol import V1, SharingNetwork
 
 from ticketing_client import AsyncClient, Unavailable, Watch
@@ -23,7 +23,7 @@ class Stale(ServerTest):
 
         watch = client.watch("k", on_stale=on_stale)
         first = next(watch)
-        self.server.process.send_signal(signal.SIGSTOP)
+        freeze(self.server.process)
         with mock.patch("ticketing_client._watch.STALE_AFTER", 1):
             self.assertEqual((next(watch), causes), (first, [Unavailable]))
 
