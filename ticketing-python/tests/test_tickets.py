@@ -170,9 +170,10 @@ class Tickets(ServerTest):
         def expect(process: subprocess.Popen[str], text: str) -> str:
             return next(line for line in process.stdout if text in line)
 
-        first = self.spawn(address, example, "first:80", stdout=subprocess.PIPE)
+        pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+        first = self.spawn(address, example, "first:80", **pipes)
         token = int(expect(first, "is the leader").split()[-1])
-        second = self.spawn(address, example, "second:80", stdout=subprocess.PIPE)
+        second = self.spawn(address, example, "second:80", **pipes)
         self.assertEqual(second.stdout.readline(), "second:80 follows first:80\n")
         client = self.client(address)
         until(lambda: client.holders("leader").waiting)
@@ -181,3 +182,6 @@ class Tickets(ServerTest):
         expect(first, "first:80 follows second:80")
         second.terminate()
         expect(first, "is the leader")
+        first.terminate()
+        for process in (first, second):  # each may still report a resignation, so its stdout must stay open
+            self.assertNotIn("Traceback", process.communicate(timeout=PATIENCE)[1])
