@@ -36,6 +36,8 @@ class Exchanges(ServerTest):
             for patch in PATIENT * is_patient:
                 patches.enter_context(patch)
             patches.enter_context(mock.patch("ticketing_client._direct.OVERLAP_PAUSE", 0))
+            # A handshake that outlasted the warm-up would add a second direct connection during the test.
+            patches.enter_context(mock.patch("ticketing_client._direct.start_thread", lambda run, *args: run(*args)))
             asyncio.run(main())
         until(lambda: not self.other.holders("k"))
 
@@ -94,8 +96,9 @@ class Exchanges(ServerTest):
                     self.other.release("k", ticket.token)
                 await warm_up_async(client)
                 outcome = ticket.release()
-                until(lambda: not client._engine.broker.holds)
-                self.assertEqual([await outcome, await ticket.release()], [expected] * 2)
+                with PATIENT[0]:  # if the broker repeats the release, it waits for the reply to the first copy
+                    until(lambda: not client._engine.broker.holds)
+                    self.assertEqual([await outcome, await ticket.release()], [expected] * 2)
 
         self.check(test)
 

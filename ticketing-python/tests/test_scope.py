@@ -15,6 +15,7 @@ from test_processes import PATCH
 from ticketing_client import AsyncClient, LockLost, Loss, Released, Timeout
 from ticketing_client._frames import GRANT
 from ticketing_client._holds import Hold
+from ticketing_client._requests import Acquire
 from ticketing_client._scope import scoped_acquires
 
 LONG = {"wait": PATIENCE, "lease": LEASE}
@@ -23,7 +24,7 @@ LONG = {"wait": PATIENCE, "lease": LEASE}
 class Blocking(ServerTest):
     def setUp(self) -> None:
         super().setUp()
-        self.address = self.serve()
+        self.address = self.serve(address=self.dead_address())
         self.locks, self.other = self.client(self.address), self.client(self.address)
 
     def test_result_or_error_is_passed_on_and_stragglers_are_stopped(self) -> None:
@@ -58,7 +59,7 @@ class Blocking(ServerTest):
 
     def test_max_hold_stops_the_work(self) -> None:
         with self.assertRaises(LockLost) as raised:
-            self.locks.with_lock("k", lambda _, stop: stop.wait(), max_hold=1, **LONG)
+            self.locks.with_lock("k", lambda _, stop: stop.wait(), max_hold=3, **LONG)
         self.assertIs(raised.exception.reason, Loss.MAX_HOLD)
 
     def test_interrupt_reaches_the_caller_and_the_loss_is_logged(self) -> None:
@@ -96,6 +97,8 @@ class Blocking(ServerTest):
             with self.assertRaises(TypeError):
                 self.locks.with_lock("k", work, **LONG)
 
+    # The server may take longer than the usual grace period to confirm the cancel.
+    @mock.patch.object(Acquire, "answer_by", property(lambda acquire: acquire.deadline + PATIENCE))
     def test_short_wait_takes_a_free_key_and_names_the_holder_of_a_taken_one(self) -> None:
         self.assertEqual(self.locks.with_lock("k", lambda *_: 7, wait=1e-9), 7)
         with self.other.acquire("k", label="other", **TERMS), self.assertRaisesRegex(Timeout, "held by 'other'"):

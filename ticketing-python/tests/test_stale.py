@@ -6,7 +6,7 @@ import asyncio
 import signal
 from unittest import mock
 
-from support import PATIENCE, ServerTest, freeze
+from support import PATIENCE, ServerTest, freeze, until
 from test_sharing_protocol import V1, SharingNetwork
 
 from ticketing_client import AsyncClient, Unavailable, Watch
@@ -36,6 +36,7 @@ class Stale(ServerTest):
 
         async def main() -> None:
             async with AsyncClient(address, secret_file=self.secret) as client:
+                until(lambda: all(link.failure for link in client._engine.broker.links))
                 self.assertFalse(await client.watch("k", on_stale=on_stale).__anext__())
 
         with mock.patch("ticketing_client._watch.STALE_AFTER", 1):

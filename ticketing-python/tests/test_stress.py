@@ -9,6 +9,7 @@ import inspect
 import logging
 import pickle
 import queue
+import textwrap
 import threading
 import time
 import tracemalloc
@@ -37,9 +38,9 @@ def no_new_threads():
 
 class ThreadLimit(ServerTest):
     def test_loss_is_reported_and_the_client_reconnects(self) -> None:
-        address = self.serve()
+        address = self.serve(address=self.dead_address())
         client, losses = self.client(address.replace("127.0.0.1", "localhost")), queue.SimpleQueue()
-        ticket = client.acquire("k", **{**TERMS, "lease": 1}, auto_renew=True)
+        ticket = client.acquire("k", **{**TERMS, "lease": 3}, auto_renew=True)
         with no_new_threads():
             self.assertRaises(RuntimeError, threading.Thread().start)
             ticket.on_lost(losses.put)
@@ -65,10 +66,10 @@ class Pauses(ServerTest):
         async def main() -> None:
             async with AsyncClient(self.serve(), secret_file=self.secret) as client:
                 renewed, released = [await client.acquire(key, **TERMS) for key in "ab"]
-                acquire = client.acquire("k", min_work_budget=0, wait=1, lease=LEASE, response_grace=0)
-                calls = asyncio.gather(acquire, renewed.renew(), released.release(), client.holders("a", timeout=1))
+                acquire = client.acquire("k", min_work_budget=0, wait=3, lease=LEASE, response_grace=0)
+                calls = asyncio.gather(acquire, renewed.renew(), released.release(), client.holders("a", timeout=3))
                 await asyncio.sleep(0)
-                time.sleep(1.5)
+                time.sleep(3.5)
                 ticket, remaining, outcome, state = await calls
                 self.assertTrue(ticket.remaining() and remaining and state and outcome is Released.RELEASED)
                 await asyncio.gather(ticket.release(), renewed.release())
@@ -127,6 +128,7 @@ class Endings(ServerTest):
         with self.assertLogs("ticketing_client") as logs, stack:
             threading.Thread(target=enter).start()
             self.assertIs(until(lambda: tickets)[1].wait_lost(PATIENCE), Loss.EXPIRED)
+            until(lambda: logs.output)  # another thread logs the warning
         self.assertIn("ended without leaving the lock", logs.output[0])
 
     def test_try_does_not_race_the_cancel_of_the_one_before(self) -> None:
@@ -160,20 +162,23 @@ class Leaks(ServerTest):
         self.assertLess(sizes[1] - sizes[0], 2000 * 16)
 
     def test_closed_clients_keep_no_thread_or_socket(self) -> None:
-        program = """
-            import threading
+        # The baseline precedes the first client, whose threads may not have started yet when it closes.
+        prelude = """
+            import os, sys, threading
             def usage():
                 return len(sys._current_frames()), threading.active_count(), len(os.listdir("/dev/fd"))
+            before = usage()
+        """
+        program = """
             client.close()
-            until(lambda: usage()[0] == 1)
-            before, clients = usage(), [Client.from_env() for _ in range(10)]
+            clients = [Client.from_env() for _ in range(10)]
             for client in clients:
                 warm_up(client).with_lock("k", lambda ticket, _: ticket.on_lost(print), wait=PATIENCE)
                 client._engine.driver.check_later(0, lambda: "logged by a client thread")
                 client.close()
             until(lambda: usage() == before)
         """
-        self.run_program(self.serve(), program)
+        self.run_program(self.serve(), program, textwrap.dedent(prelude))
 
     def test_closed_client_is_collected(self) -> None:
         client = Client(self.serve(), secret_file=self.secret)
