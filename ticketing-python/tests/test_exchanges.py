@@ -13,6 +13,7 @@ from unittest import mock
 from support import PATIENCE, TERMS, ServerTest, freeze, until, warm_up_async
 
 from ticketing_client import AsyncClient, Closed, Indeterminate, LockLost, Loss, Released, Timeout
+from ticketing_client._runtime import now
 
 PATIENT = (
     mock.patch("ticketing_client._direct.TIMEOUT", PATIENCE),
@@ -131,6 +132,17 @@ class Exchanges(ServerTest):
                 released = ticket.release()
                 await (await client.acquire("k", min_work_budget=0)).release()
                 self.assertIs(await released, Released.RELEASED)
+
+        self.check(test, is_patient=True)
+
+    def test_late_second_connection_does_not_overtake_an_exchange(self) -> None:
+        async def test(client):
+            direct, links = client._engine.direct, client._engine.broker.links
+            task = await self.start(client.acquire("k", **TERMS))
+            direct._open(links.serving.sibling(now()), links.epoch)
+            self.assertTrue(direct._idle and direct._exchanges)
+            self.assertFalse(direct.admits_exchange())
+            await (await task).release()
 
         self.check(test, is_patient=True)
 

@@ -247,7 +247,7 @@ class Direct:
 
     def admits_exchange(self) -> bool:
         """Returns whether an event loop should try `start_acquire` or `start_release`."""
-        is_open = bool(self._idle) and now() >= self._paused_until
+        is_open = bool(self._idle) and not self._exchanges and now() >= self._paused_until
         return is_open and self._driver.is_idle and self._broker.is_idle and not active_gevent()
 
     def start_acquire(self, acquire: Acquire, tell: Tell[AcquireOutcome]) -> Exchange | None:
