@@ -9,6 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use ticketing_mio::{AcquireError, AcquireOptions, Client, ClientBuilder, Released, Secret, Token};
 
@@ -64,8 +65,13 @@ impl Server {
         peer
     }
 
+    /// Sends a signal. After SIGSTOP, waits until the process has stopped.
     fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(i32::try_from(self.child.id()).expect("a pid")), signal).expect("signal sent");
+        let pid = Pid::from_raw(i32::try_from(self.child.id()).expect("a pid"));
+        kill(pid, signal).expect("signal sent");
+        if signal == Signal::SIGSTOP {
+            assert_eq!(waitpid(pid, Some(WaitPidFlag::WUNTRACED)), Ok(WaitStatus::Stopped(pid, signal)));
+        }
     }
 
     /// Acquires `key` and returns its token.
