@@ -2,6 +2,8 @@
 
 import contextlib
 import http.client
+import http.server
+import itertools
 import json
 import re
 import signal
@@ -10,13 +12,14 @@ import time
 import unittest
 import uuid
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import Any
+from typing import Any, ClassVar
 
 from deployment import (
     ADMIN,
     CLIENT,
     HEADERS,
     HOST,
+    HTTP,
     PROXY,
     ROOT,
     SECRET,
@@ -99,6 +102,40 @@ class Callers(contextlib.ExitStack):
         self.finishing.set()
         for holder in holders:
             holder.result(TIMEOUT)
+
+
+class FailingNode(http.server.BaseHTTPRequestHandler):
+    """Passes health checks, and fails each request as its key specifies, as if after executing it."""
+
+    # The port and the body of each request.
+    received: ClassVar[list[tuple[int, bytes]]] = []
+
+    @classmethod
+    def start_three(cls, site: Deployment) -> None:
+        cls.received.clear()
+        for node in (1, 2, 3):
+            server = site.enter_context(http.server.ThreadingHTTPServer((HOST, HTTP + node), cls))
+            threading.Thread(target=server.serve_forever, daemon=True).start()
+            site.callback(server.shutdown)
+
+    def handle(self) -> None:
+        with contextlib.suppress(ConnectionError):
+            super().handle()
+
+    def do_GET(self) -> None:
+        self.send_response(200)
+        self.end_headers()
+
+    def do_POST(self) -> None:
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        self.received.append((self.connection.getsockname()[1], body))
+        if b"unavailable" in body:
+            self.send_error(503)
+        elif b"frozen" in body:
+            self.rfile.read()
+
+    def log_message(self, *_: Any) -> None:
+        pass
 
 
 class Proxies(unittest.TestCase):
@@ -184,8 +221,48 @@ class Proxies(unittest.TestCase):
                 callers.finish(holders)
                 self.assertEqual(len({waiter.result(TIMEOUT) for waiter in waiters}), len(waiters))
 
-    def test_a_full_batch_and_an_advance_are_resent_past_a_frozen_node(self) -> None:
+    def test_a_release_that_may_have_been_executed_is_not_resent(self) -> None:
         with Deployment() as site, Callers(site) as callers:
+            FailingNode.start_three(site)
+            site.start_nginx(tuned=True, port=NGINX)
+            site.start_haproxy(tuned=True, port=HAPROXY)
+
+            def copies(port: int, route: str, body: dict[str, Any]) -> int:
+                FailingNode.received.clear()
+                callers.post(port, route, body)
+                return len(FailingNode.received)
+
+            for port, failure in itertools.product((NGINX, HAPROXY), ("killed", "unavailable", "frozen")):
+                with self.subTest(port=port, failure=failure):
+                    hold = {"key": failure, "token": port}
+                    batch = {"operations": [hold | {"op": "renew"}] * 250 + [hold | {"op": "release"}]}
+                    self.assertEqual([copies(port, "release", hold), copies(port, "batch", batch)], [1, 1])
+            for port in (NGINX, HAPROXY):
+                self.assertGreater(copies(port, "renew", {"key": "killed"}), 1)
+            self.assertGreater(copies(HAPROXY, "batch", {"operations": [{"op": "renew", "key": "killed"}]}), 1)
+
+    def test_nginx_sends_no_batch_to_a_node_that_has_not_answered_the_last(self) -> None:
+        with Deployment() as site, Callers(site) as callers:
+            FailingNode.start_three(site)
+            site.start_nginx(tuned=True, port=NGINX)
+            site.send(NGINX, "/v1/batch", key="frozen")
+            eventually(lambda: FailingNode.received)
+            for _ in range(3):
+                callers.post(NGINX, "batch", {"key": "unavailable"})
+            frozen, *later = (port for port, _ in FailingNode.received)
+            self.assertEqual((len(later), later.count(frozen)), (3, 0))
+
+    def test_a_release_passes_a_node_that_refuses_connections(self) -> None:
+        with Deployment() as site, Callers(site) as callers:
+            site.start(1)
+            site.start_nginx(tuned=True, port=NGINX)
+            site.start_haproxy(tuned=True, port=HAPROXY)
+            for port in (NGINX, HAPROXY) * 3:
+                token = callers.repeat(port, "acquire", key="k", wait=60)["token"]
+                self.assertEqual(callers.post(port, "release", {"key": "k", "token": token}), {"released": True})
+
+    def test_a_full_batch_and_an_advance_get_past_a_frozen_node(self) -> None:
+        with Deployment() as site, Callers(site) as callers, Callers(site) as advances:
             site.start(3)
             site.start_nginx(tuned=True, port=NGINX)
             site.start_haproxy(tuned=True, port=HAPROXY)
@@ -201,14 +278,16 @@ class Proxies(unittest.TestCase):
                 ]
                 batch = {"operations": acquires}
                 self.assertGreater(len(json.dumps(batch)), 13_000)
-                results = callers.post(port, "batch", batch).get("results", [])
+                # nginx leaves the repeat of a batch to the caller.
+                reply = callers.repeat(port, "batch", **batch) if port == NGINX else callers.post(port, "batch", batch)
+                results = reply.get("results", [])
                 self.assertEqual([it["request_id"] for it in results], [it["request_id"] for it in acquires])
-                self.assertGreaterEqual(callers.repeat(port, "advance", **hold, number=number)["number"], number)
+                self.assertGreaterEqual(advances.repeat(port, "advance", **hold, number=number)["number"], number)
 
             # Round robin sends some of these to the frozen node before a health check can remove it.
             for call in [callers.threads.submit(use, port, n) for port in (NGINX, HAPROXY) for n in range(1, 7)]:
                 call.result(TIMEOUT)
-            self.assertFalse(callers.failed)
+            self.assertFalse(advances.failed | callers.failed - {NGINX})
 
     def test_a_job_behind_the_tcp_configuration_survives_a_killed_leader(self) -> None:
         config = replaced(documented("deploying.md", "haproxy"), "127.0.0.1:5225", f"{HOST}:{PROXY}")
