@@ -60,7 +60,8 @@ test("call order survives a failover", async (t) => {
 test("a lone request uses its route, and only what accumulates behind it is batched", async (t) => {
   const { client, receive, expectSilence } = await startBatches(t);
   const controller = new AbortController();
-  const pending = [client.acquire("a")];
+  // The lease is long, so that no renewal competes with the batch.
+  const pending = [client.acquire("a", { leaseMs: 240_000 })];
   const lone = await receive();
   assert.deepEqual(summary(lone), ["a", "acquire", "a"]);
   pending.push(client.acquire("b", WAIT));

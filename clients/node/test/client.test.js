@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { inspect } from "node:util";
 import { Client, configFromEnv, TicketingError } from "ticketing-client";
-import { offsets, released, simulateTime, start, suspend } from "./mock.js";
+import { freezeClock, offsets, released, simulateTime, start, suspend } from "./mock.js";
 
 test("invalid settings are refused without showing secrets", () => {
   for (const config of [
@@ -436,6 +436,7 @@ test("a release after a known loss is not_held, even if another copy is in doubt
 test("a watch that reports staleness survives a failover and reports an outage", async (t) => {
   const { client, expect } = await start(t);
   const advance = simulateTime(t);
+  freezeClock(t);
   const states = client.watch("k", { reportStale: true });
   const held = { version: "1", holder_count: 1, holders: [{ token: 7 }] };
   const brief = async (next) => [(await next).value.holderCount, (await next).value.stale];

@@ -16,6 +16,14 @@ export function suspend(ms) {
   offsets.uptime += ms;
 }
 
+/** Stops the clocks, except for `suspend`. */
+export function freezeClock(t) {
+  const [uptime, wall, monotonic] = [realUptime(), realNow(), performance.now()];
+  t.mock.method(os, "uptime", () => uptime + offsets.uptime / 1000);
+  t.mock.method(Date, "now", () => wall + offsets.wall);
+  t.mock.method(performance, "now", () => monotonic);
+}
+
 export const released = (request) => request.respond(200, { released: true });
 
 /** Replaces `setTimeout`, and returns a function that advances its clock. */

@@ -15,16 +15,19 @@ import org.junit.jupiter.api.Test;
 class CampaignTest extends Fixture {
     @Test
     void deposedLeaderIsInterruptedAndCampaignsAgain() throws Exception {
+        var leading = new CountDownLatch(1);
         var campaign = call(() -> {
             var terms = new ArrayList<Long>();
             client.campaign("k", DEFAULTS, ticket -> {
                 terms.add(ticket.token());
+                leading.countDown();
                 Thread.sleep(ticket.token() == 7 ? Long.MAX_VALUE : 0);
             });
             return terms;
         });
         server.expect("acquire").refuse(429, "busy");
         server.expect("acquire").grant("7", 19);
+        leading.await();
         server.expect("renew").refuse(409, "not_held");
         confirmRelease();
         server.expect("acquire").grant("9", 30);
@@ -34,11 +37,13 @@ class CampaignTest extends Fixture {
 
     @Test
     void interruptionEndsACampaignWhileADeposedLeaderStops() throws Exception {
+        var leading = new CountDownLatch(1);
         var deposed = new CountDownLatch(1);
         var mayStop = new CompletableFuture<Void>();
         var campaign = call(() -> {
             client.campaign("k", DEFAULTS, ticket -> {
                 try {
+                    leading.countDown();
                     Thread.sleep(Long.MAX_VALUE);
                 } finally {
                     deposed.countDown();
@@ -48,6 +53,7 @@ class CampaignTest extends Fixture {
             return null;
         });
         server.expect("acquire").grant("7", 19);
+        leading.await();
         server.expect("renew").refuse(409, "not_held");
         deposed.await();
         caller.shutdownNow();

@@ -143,10 +143,13 @@ class HostTest extends Fixture {
 
     @Test
     void failedLookupIsNamedAsTheCause() throws Exception {
+        var lookedUp = new CountDownLatch(1);
         client = new Client(new Config().urls("http://locks.test"), host(name -> {
+            lookedUp.countDown();
             throw new UnknownHostException("no such host");
         }));
         var pending = call(() -> client.acquire("k", DEFAULTS));
+        lookedUp.await();
         while (!pending.isDone()) {
             clock.addAndGet(100);
             Thread.sleep(10);
