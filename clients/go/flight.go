@@ -31,7 +31,7 @@ func (t *transport) start(l *lane, node int, attempts []*attempt, now time.Durat
 	for _, a := range attempts {
 		a.flight, a.node, f.overdueAt = f, node, min(f.overdueAt, now+a.timeout)
 	}
-	if f.isPatient = l != nil && now < l.patientUntil; f.isPatient {
+	if f.isPatient = l != nil && l.isSlow(now); f.isPatient {
 		f.overdueAt = max(f.overdueAt, now+responseTimeout)
 	}
 	f.connection = t.pool.reserve(f)

@@ -14,6 +14,8 @@ const (
 	maxFlights    = 8 // of one lane
 	spareFlights  = 2 // of maxFlights, for nodes without a flight
 
+	// batchTimeout is how long a server lets a batch wait for a commit, unless the batch is patient.
+	batchTimeout = 900 * time.Millisecond
 	// patientPeriod is how long batches wait for slow commits after one left an operation unfinished.
 	patientPeriod = time.Minute
 )
@@ -141,6 +143,13 @@ func (l *lane) chooseNode(now time.Duration) int {
 		}
 	}
 	return preferred
+}
+
+// isSlow reports whether commits may outlast a batch that is not patient. A short lease leaves no time to find
+// that out from a failed batch, so a late flight also counts.
+func (l *lane) isSlow(now time.Duration) bool {
+	isLate := len(l.flights) > 0 && now >= l.flights[0].started+batchTimeout
+	return now < l.patientUntil || isLate && l == l.transport.holds
 }
 
 // makeRoom reports whether a flight to node may start. At the limit it aborts an overdue flight, whose end

@@ -338,19 +338,42 @@ func TestCommitsThatOutlastABatchLoseNoHold(t *testing.T) {
 	}
 }
 
+func TestSlowCommitsThatFillTheLaneLoseNoShortHold(t *testing.T) {
+	// Each renewal is due just after the previous one has stalled, and so takes a flight of its own.
+	for _, holds := range []int{7, 16, 30} {
+		simulate(t, Config{}, func(m *mock) {
+			var results []pendingTicket
+			for i := range holds {
+				results = append(results, spawn(func() (*Ticket, error) {
+					time.Sleep(time.Duration(i) * 110 * time.Millisecond)
+					return m.client.Acquire(m.Context(), fmt.Sprint(i), Options{Lease: 6 * second})
+				}))
+			}
+			m.commitSlowly(patientPeriod + 15*second)
+			for _, result := range results {
+				ticket, err := result()
+				m.equal([]any{holds, err, ticket.Err()}, []any{holds, nil, nil})
+			}
+		})
+	}
+}
+
 // commitSlowly answers requests for a time. A renewal takes 1.9 s, for which only a patient batch waits.
 func (m *mock) commitSlowly(duration time.Duration) {
 	var answering sync.Mutex
-	wasUnfinished := false
+	slowFrom := never
 	for end := time.After(duration); ; {
 		select {
 		case e := <-m.requests:
-			m.equal(e.isPatient && (!wasUnfinished || e.operation == "acquire"), false)
+			m.equal(e.isPatient && (m.now() < slowFrom || e.operation == "acquire"), false)
+			if e.operation == "renew" {
+				slowFrom = min(slowFrom, m.now()+900*time.Millisecond)
+			}
 			latency, answer := time.Duration(0), func() { e.grant(7, 0) }
 			if e.route == "renew" || e.isPatient {
 				latency = 1900 * time.Millisecond
 			} else if e.operation == "renew" {
-				latency, wasUnfinished = 900*time.Millisecond, true
+				latency = 900 * time.Millisecond
 				answer = func() { e.respond(503, `{"code": "unavailable", "definite": false}`) }
 			}
 			time.AfterFunc(latency, func() {

@@ -55,6 +55,8 @@ export class Exchange {
   post?: Post;
   /** It no longer holds up its lane. */
   isStalled = false;
+  /** It has taken longer than a batch may, unless that is patient. */
+  isLate = false;
   /** One of its copies has timed out. */
   isOverdue = false;
   /** It waits for a slow commit as long as its operations' own routes would. */

@@ -7,6 +7,8 @@ import type { Transport } from "./transport.js";
 export const MAX_EXCHANGES = 8;
 /** After this time, an exchange no longer holds up its lane, because its node may be frozen. */
 const STALL_MS = 100;
+/** How long a server lets a batch wait for a commit, unless the batch is patient. */
+const BATCH_TIMEOUT_MS = 900;
 const MAX_OPERATIONS = 256;
 /** HAProxy can resend only a request that fits in its buffer. */
 const MAX_BYTES = 14_000;
@@ -85,8 +87,9 @@ export class Lane {
         const fits = (batch: Exchange) =>
           batch.copies.length < MAX_OPERATIONS && batch.bytes + bytes + ENVELOPE_BYTES <= MAX_BYTES;
         exchange ??= opened.find((batch) => batch.node === node && fits(batch)) ?? this.#open(node, opened);
-        if (!exchange) break;
-        if (fits(exchange)) {
+        // In a full lane, a call for another node must not keep later calls out of the batches just opened.
+        if (!exchange && (opened.length === 0 || opened.some((batch) => batch.node === node))) break;
+        if (exchange && fits(exchange)) {
           exchange.add(copy).bytes += bytes;
           call.isDue = false;
           if (keys.length === 0) this.#unlink(call);
@@ -129,17 +132,23 @@ export class Lane {
   }
 
   #send(exchange: Exchange): void {
-    const cancelTimeout = startTimeout(STALL_MS, () => {
+    const request = exchange.copies[0]?.call.request;
+    let cancelTimeout = startTimeout(STALL_MS, () => {
       exchange.isStalled = true;
+      cancelTimeout = startTimeout(BATCH_TIMEOUT_MS - STALL_MS, () => {
+        exchange.isLate = true;
+      });
       this.#schedule();
     });
-    exchange.isPatient = exchange.isProtected = now() < this.patientUntil;
+    // A short lease leaves no time to learn of slow commits from a failed batch, so a late exchange counts.
+    const isSlow = now() < this.patientUntil || this.exchanges.some((it) => it.isLate);
+    exchange.isPatient = exchange.isProtected = isSlow && request?.lane === "holds";
     const unprotect = () => {
       exchange.isProtected = false;
       this.#schedule();
     };
     const cancelProtection = exchange.isPatient ? startTimeout(RESPONSE_TIMEOUT_MS, unprotect) : undefined;
-    const isBatch = exchange.copies.length > 1 || exchange.copies[0]?.call.request.mayQueue === true;
+    const isBatch = exchange.copies.length > 1 || request?.mayQueue === true;
     void this.#transport.send(exchange, isBatch).then(() => {
       cancelTimeout();
       cancelProtection?.();

@@ -192,6 +192,25 @@ test("stalled connections are bounded, and only the younger half give way to a r
   assert.deepEqual(await Promise.all(results), Array(9).fill("released"));
 });
 
+test("in a full lane, a retry for another node does not hold up later calls", async (t) => {
+  const { receive, holdAll, advance } = await startBatches(t);
+  const tickets = await holdAll("abcdefghij");
+  const [results, slow] = [[], []];
+  for (const ticket of tickets.slice(0, 8)) {
+    results.push(ticket.release());
+    slow.push(await receive());
+    await advance(200);
+  }
+  results.push(tickets[8].release());
+  await advance(500); // The first release times out, and waits for node b.
+  results.push(tickets[9].release());
+  slow.splice(2, 1)[0].operations.forEach(released);
+  const batch = await receive();
+  assert.deepEqual(summary(batch), ["a", "batch", "i", "j"]);
+  for (const { operations } of [batch, ...slow]) operations.forEach(released);
+  assert.deepEqual(await Promise.all(results), Array(10).fill("released"));
+});
+
 test("commits that outlast a batch lose no hold", async (t) => {
   const { client, receive, holdAll, advance, expectSilence } = await startBatches(t);
   const keys = Array.from({ length: 100 }, (_, index) => `${index}`);
@@ -222,6 +241,26 @@ test("commits that outlast a batch lose no hold", async (t) => {
   await refused;
   suspend(6000);
   grantAll(await nextRenewals(undefined));
+});
+
+test("a batch behind a late exchange is patient, unless it has acquires", async (t) => {
+  const { client, receive, holdAll, advance } = await startBatches(t);
+  const tickets = await holdAll("abcd");
+  const [pending, exchanges] = [[], []];
+  for (const pair of [tickets.slice(0, 2), tickets.slice(2)]) {
+    pending.push(...pair.map((ticket) => ticket.release()));
+    exchanges.push(await receive());
+    pending.push(client.acquire(`k${pending.length}`, WAIT));
+    exchanges.push(await receive());
+    await advance(1200);
+  }
+  const patience = exchanges.map(({ patient }) => patient);
+  for (const operation of exchanges.flatMap(({ operations }) => operations)) {
+    if (operation.op === "release") released(operation);
+    else operation.grant();
+  }
+  await Promise.all(pending);
+  assert.deepEqual(patience, [undefined, undefined, true, undefined]);
 });
 
 test("a backlog is cut into batches that a proxy can resend", async (t) => {

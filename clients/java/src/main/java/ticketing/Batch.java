@@ -73,7 +73,7 @@ final class Batch {
         this.lane = lane;
         this.node = node;
         sent = transport.loop.now();
-        isPatient = lane != null && sent < lane.patientUntil;
+        isPatient = lane != null && lane.isSlow(sent);
     }
 
     /** Adds the next copy of a call, or returns false if there is no room. */

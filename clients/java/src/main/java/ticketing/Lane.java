@@ -17,6 +17,8 @@ final class Lane {
     static final long STALL_MS = 100;
     /** This many calls fill a batch, so they gain nothing by waiting. */
     private static final int BACKLOG = 100;
+    /** How long a server lets a batch wait for a commit, unless the batch is patient. */
+    private static final long BATCH_TIMEOUT_MS = 900;
     /** How long batches wait for slow commits after one left an operation unfinished. */
     static final long PATIENT_MS = 60_000;
 
@@ -58,6 +60,15 @@ final class Lane {
 
     int exchanges() {
         return inFlight.size();
+    }
+
+    /**
+     * Returns true if commits may outlast a batch that is not patient. A short lease leaves no time to find
+     * that out from a failed batch, so a late exchange also counts.
+     */
+    boolean isSlow(long now) {
+        boolean isLate = !inFlight.isEmpty() && now - inFlight.get(0).sent >= BATCH_TIMEOUT_MS;
+        return now < patientUntil || isLate && this == transport.upkeep;
     }
 
     /** Sends what it can once the loop has run the tasks that are due, as they may add calls. */

@@ -192,6 +192,18 @@ class BatchTest extends Fixture {
     }
 
     @Test
+    void batchBehindALateExchangeIsPatient() throws Exception {
+        var results = new ArrayList<FutureTask<Ticket.Release>>();
+        assertFalse(releaseTogether(results).get(0).isPatient());
+        acquire("slow");
+        server.expect("acquire");
+        clock.addAndGet(2000);
+        assertTrue(batch("x", "y").get(0).isPatient());
+        acquire("other");
+        assertFalse(server.expect("acquire").isPatient());
+    }
+
+    @Test
     void lateBatchAnswersWhatItsDuplicateHasNot() throws Exception {
         var results = new ArrayList<FutureTask<Ticket.Release>>();
         var late = releaseTogether(results);
