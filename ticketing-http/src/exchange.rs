@@ -164,6 +164,10 @@ impl Exchange {
                 .map(|until| Reply::Renewed(self.arrival.renewed(now, until, lease)))
                 .map_err(Problem::from),
             Pending::Release(id) => match broker.claim_release(id)? {
+                // Only the caller knows whether the hold could have expired before the first attempt.
+                Ok(Released::Over) => Err(Problem::unavailable(
+                    "the hold has ended, but the reply that would tell whether this request ended it was lost",
+                )),
                 Ok(released) => Ok(Reply::Released { released: released == Released::Released }),
                 Err(error) => Err(error.into()),
             },

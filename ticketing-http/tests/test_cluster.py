@@ -2,6 +2,7 @@
 
 import signal
 import subprocess
+import time
 import unittest
 import uuid
 
@@ -34,6 +35,23 @@ class Forwarding(unittest.TestCase):
                 held, waiting = self.queue(site, ports * 6)
                 fault(site.nodes.pop(leader))
                 self.assert_granted_in_order(site, ports[0], held, waiting)
+
+    def test_a_release_that_the_leader_never_confirmed_does_not_report_a_lost_lock(self):
+        with Deployment() as site:
+            site.start(5)
+            leader = site.leader()
+            node, *others = (node for node in site.nodes if node != leader)
+            acquire = {"key": "k", "lease": 250, "wait": 60, "request_id": str(uuid.uuid4())}
+            token = eventually(lambda: site.call(HTTP + node, "/v1/acquire", **acquire).get("token"))
+            for other in others:
+                freeze(site.nodes[other])
+            receive = site.send(HTTP + node, "/v1/release", key="k", token=token)
+            time.sleep(0.3)  # The release is replicated to this node, but cannot commit.
+            site.stop(leader)
+            for other in others:
+                site.nodes[other].send_signal(signal.SIGCONT)
+            reply = receive()
+            self.assertTrue(reply.get("released") or reply.get("definite") is False, reply)
 
     def test_waiters_behind_nginx_keep_their_order_through_graceful_restarts(self):
         with Deployment() as site:
