@@ -27,6 +27,7 @@ from deployment import (
     Deployment,
     documented,
     eventually,
+    freeze,
     replaced,
 )
 
@@ -269,7 +270,7 @@ class Proxies(unittest.TestCase):
             hold = {"key": "job", "request_id": str(uuid.uuid4())}
             hold["token"] = callers.repeat(NGINX, "acquire", **hold, lease=250, wait=60)["token"]
             frozen = site.nodes[site.leader() % 3 + 1]
-            frozen.send_signal(signal.SIGSTOP)
+            freeze(frozen)
 
             def use(port: int, number: int) -> None:
                 acquires = [
