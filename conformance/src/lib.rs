@@ -20,6 +20,7 @@ mod aliases;
 pub mod case;
 pub mod clauses;
 pub mod client;
+mod detached;
 pub mod gaps;
 mod lag;
 pub mod report;

@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::case::{Case, CaseInfo, Failure, Outcome, Pace, Stop, Verdict};
+use crate::detached;
 use crate::gaps::Gaps;
 use crate::lag::LagMonitor;
 use crate::report::{CaseReport, Report};
@@ -159,7 +160,7 @@ fn run_once(job: &Arc<Job>, attempt: u64, limit: Duration) -> (Verdict, Transcri
     let transcript = Transcript::new();
     let (sender, receiver) = mpsc::channel();
     let (job, recorder) = (Arc::clone(job), transcript.clone());
-    thread::spawn(move || {
+    detached::spawn(move || {
         let result = catch_unwind(AssertUnwindSafe(|| (job.body)(&recorder, attempt)));
         let verdict = result.unwrap_or_else(|panic| {
             Err(Stop::failed(format!("the case panicked: {}", panic_text(&*panic)), "no panic"))

@@ -6,12 +6,12 @@ use std::io::{self, Read as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread;
 use std::time::Instant;
 
 use super::http::Message;
 use super::socket::{Security, Socket};
 use super::timeline::{AcquireFrame, Event, ExtendedFrame, HttpRequest, Peer, ReleaseFrame, Timeline};
+use crate::detached;
 use crate::transcript::{Transcript, readable};
 use crate::wire::v3::Frame;
 use crate::wire::{self, Decoder, Message as _, Reply, Request, extended};
@@ -99,7 +99,7 @@ impl Servers {
         self.nodes.push(address);
         self.shared.lock().greetings.push(greeting);
         let shared = Arc::clone(&self.shared);
-        thread::spawn(move || accept(&shared, node, &listener, &security));
+        detached::spawn(move || accept(&shared, node, &listener, &security));
         Ok(address)
     }
 
@@ -215,7 +215,7 @@ fn accept(shared: &Arc<Shared>, node: usize, listener: &TcpListener, security: &
             Greeting::Silence => None,
             Greeting::Http => {
                 let shared = Arc::clone(shared);
-                thread::spawn(move || read_http(&shared, peer, reading));
+                detached::spawn(move || read_http(&shared, peer, reading));
                 continue;
             }
             Greeting::Bytes(bytes) => {
@@ -233,7 +233,7 @@ fn accept(shared: &Arc<Shared>, node: usize, listener: &TcpListener, security: &
             }
         };
         let shared = Arc::clone(shared);
-        thread::spawn(move || read(&shared, peer, reading, last_bytes.as_deref()));
+        detached::spawn(move || read(&shared, peer, reading, last_bytes.as_deref()));
     }
 }
 

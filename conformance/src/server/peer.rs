@@ -3,14 +3,16 @@
 mod raw;
 
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::io::{self, Read, Write};
 use std::net::Shutdown;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use super::connector::{CloseHooks, Link};
 use crate::case::{Stop, Verdict};
+use crate::detached;
 use crate::transcript::{Transcript, readable};
 use crate::wire::{self, Decoder, Reply, describe};
 
@@ -54,7 +56,7 @@ pub(crate) struct Peer {
     /// How the stream ended, or `None` while it is open.
     closed: Option<Received>,
     last_at: Instant,
-    threads: [JoinHandle<()>; 2],
+    threads: [Receiver<Infallible>; 2],
     hooks: CloseHooks,
 }
 
@@ -76,8 +78,8 @@ impl Peer {
         let (done, written) = mpsc::channel();
         let (chunks, from_reader) = mpsc::sync_channel(READS_AHEAD);
         let threads = [
-            thread::spawn(move || write_all(writer, &queue, &done)),
-            thread::spawn(move || read_all(reader, &chunks)),
+            detached::spawn(move || write_all(writer, &queue, &done)),
+            detached::spawn(move || read_all(reader, &chunks)),
         ];
         transcript.event(&name, "connected");
         Self {
@@ -427,7 +429,7 @@ impl Peer {
         hooks.shutdown = None;
         drop((hooks, to_writer, from_reader));
         // A thread that panicked has also dropped its handle.
-        threads.into_iter().for_each(|thread| _ = thread.join());
+        threads.into_iter().for_each(|finished| _ = finished.recv());
         Ok(())
     }
 
