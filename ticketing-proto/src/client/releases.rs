@@ -515,6 +515,9 @@ impl Releases {
                 if release.may_be_executed {
                     outcome = Ok(Released::Over);
                 }
+            } else if outcome.is_err() && (release.may_be_executed || !release.attempts.is_empty()) {
+                // A refusal says nothing about the other attempts.
+                outcome = Err(ReleaseError::Unconfirmed);
             }
             self.end(token, outcome, links);
         }

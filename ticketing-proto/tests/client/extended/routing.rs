@@ -1,6 +1,6 @@
 //! Finding the leader and detecting dead connections (`XA-7`, `XF-2`, `XF-4`).
 
-use ticketing_proto::client::{Failure, Released};
+use ticketing_proto::client::{Failure, ReleaseError, Released};
 use ticketing_proto::wire::extended::Reason;
 
 use super::*;
@@ -113,6 +113,19 @@ fn a_release_follows_a_redirect_on_an_open_connection() {
     let Frame { id, .. } = rig.only(b, 'R');
     rig.answer(b, Reply::NotHeld { id });
     assert_eq!((rig.claim_release(release), rig.open()), (Some(Ok(Released::Over)), 3));
+}
+
+#[test]
+fn a_refused_release_is_unconfirmed_if_an_earlier_attempt_may_have_been_executed() {
+    let (mut rig, [a, _, _]) = Rig::cluster();
+    let grant = rig.hold(a, &options(1), 7);
+    let release = rig.release(&grant);
+    for reply in [|id| Reply::Unknown { id }, |id| Reply::Error { id, reason: Reason::Forbidden }] {
+        let Frame { id, .. } = rig.only(a, 'R');
+        rig.answer(a, reply(id));
+        rig.pass(millis(20));
+    }
+    assert_eq!(rig.claim_release(release), Some(Err(ReleaseError::Unconfirmed)));
 }
 
 #[test]
