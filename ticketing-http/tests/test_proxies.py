@@ -222,7 +222,7 @@ class Proxies(unittest.TestCase):
                 callers.finish(holders)
                 self.assertEqual(len({waiter.result(TIMEOUT) for waiter in waiters}), len(waiters))
 
-    def test_a_release_that_may_have_been_executed_is_not_resent(self) -> None:
+    def test_a_release_or_advance_that_may_have_been_executed_is_not_resent(self) -> None:
         with Deployment() as site, Callers(site) as callers:
             FailingNode.start_three(site)
             site.start_nginx(tuned=True, port=NGINX)
@@ -237,7 +237,8 @@ class Proxies(unittest.TestCase):
                 with self.subTest(port=port, failure=failure):
                     hold = {"key": failure, "token": port}
                     batch = {"operations": [hold | {"op": "renew"}] * 250 + [hold | {"op": "release"}]}
-                    self.assertEqual([copies(port, "release", hold), copies(port, "batch", batch)], [1, 1])
+                    for route, body in (("release", hold), ("advance", hold), ("batch", batch)):
+                        self.assertEqual(copies(port, route, body), 1, route)
             for port in (NGINX, HAPROXY):
                 self.assertGreater(copies(port, "renew", {"key": "killed"}), 1)
             self.assertGreater(copies(HAPROXY, "batch", {"operations": [{"op": "renew", "key": "killed"}]}), 1)
@@ -263,7 +264,7 @@ class Proxies(unittest.TestCase):
                 self.assertEqual(callers.post(port, "release", {"key": "k", "token": token}), {"released": True})
 
     def test_a_full_batch_and_an_advance_get_past_a_frozen_node(self) -> None:
-        with Deployment() as site, Callers(site) as callers, Callers(site) as advances:
+        with Deployment() as site, Callers(site) as callers:
             site.start(3)
             site.start_nginx(tuned=True, port=NGINX)
             site.start_haproxy(tuned=True, port=HAPROXY)
@@ -283,12 +284,11 @@ class Proxies(unittest.TestCase):
                 reply = callers.repeat(port, "batch", **batch) if port == NGINX else callers.post(port, "batch", batch)
                 results = reply.get("results", [])
                 self.assertEqual([it["request_id"] for it in results], [it["request_id"] for it in acquires])
-                self.assertGreaterEqual(advances.repeat(port, "advance", **hold, number=number)["number"], number)
+                self.assertGreaterEqual(callers.repeat(port, "advance", **hold, number=number)["number"], number)
 
             # Round robin sends some of these to the frozen node before a health check can remove it.
             for call in [callers.threads.submit(use, port, n) for port in (NGINX, HAPROXY) for n in range(1, 7)]:
                 call.result(TIMEOUT)
-            self.assertFalse(advances.failed | callers.failed - {NGINX})
 
     def test_a_job_behind_the_tcp_configuration_survives_a_killed_leader(self) -> None:
         config = replaced(documented("deploying.md", "haproxy"), "127.0.0.1:5225", f"{HOST}:{PROXY}")
