@@ -28,11 +28,20 @@ func (c *Client) TryAcquire(ctx context.Context, key string, options Options) (*
 
 // AcquireAll is like [Client.Acquire] for up to 16 keys, which are granted together or not at all.
 func (c *Client) AcquireAll(ctx context.Context, keys []string, options Options) (*Ticket, error) {
+	if options.Grace != 0 {
+		return nil, invalid("a grace needs work to signal; remove it, or use WithLock")
+	}
+	options.Grace = NoGrace
+	return c.acquire(ctx, keys, options)
+}
+
+func (c *Client) acquire(ctx context.Context, keys []string, options Options) (*Ticket, error) {
 	if err := options.normalize(keys); err != nil {
 		return nil, err
 	}
 	keys = slices.Clone(keys)
-	defer c.calls.remove(keys, c.calls.add(keys))
+	running := c.calls.add(keys)
+	defer c.calls.remove(keys, running)
 	a := &acquisition{client: c, keys: keys, options: options}
 	ticket, err := a.run(ctx)
 	if err == nil || !a.inDoubt {
@@ -81,7 +90,7 @@ func (a *acquisition) run(ctx context.Context) (*Ticket, error) {
 	if err != nil {
 		return nil, err
 	}
-	ticket.start(ctx, a.options.MaxHold)
+	ticket.start(ctx, a.options)
 	return ticket, nil
 }
 
@@ -89,7 +98,8 @@ func (a *acquisition) run(ctx context.Context) (*Ticket, error) {
 // short wait never does worse than none.
 func (a *acquisition) tryThenQueue(ctx context.Context, wait time.Duration) (*Ticket, error) {
 	now := a.client.transport.now
-	deadline, settling := now()+wait, a.client.settling.running(a.keys...)
+	deadline := now() + wait
+	settling := a.client.settling.running(a.keys...)
 	ticket, refusal := a.awaitTicket(ctx, 0)
 	if errors.Is(refusal, ErrLocked) && len(settling) > 0 {
 		// The blocker may be a hold that this client had already given up.
@@ -121,12 +131,13 @@ func (a *acquisition) awaitTicket(ctx context.Context, wait time.Duration) (*Tic
 		if err != nil {
 			return nil, err
 		}
-		ticket := newTicket(a.client, a.keys, a.id, a.options.Lease, grant)
+		ticket := newTicket(a.client, a.keys, a.id, a.options, grant)
 		isGone, err := ticket.ensureBudget(ctx, a.options.MinWorkBudget)
 		if !isGone {
 			return ticket, err
 		}
-		if now = a.client.transport.now(); now >= a.waitUntil {
+		now = a.client.transport.now()
+		if now >= a.waitUntil {
 			return nil, err
 		}
 	}
@@ -150,7 +161,9 @@ func (a *acquisition) awaitGrant(ctx context.Context, now time.Duration) (*reply
 			a.inDoubt = true
 			return r, nil
 		case "still_waiting":
-			a.inDoubt, a.queued, a.position = true, r, cmp.Or(r.Position, a.position)
+			a.inDoubt = true
+			a.queued = r
+			a.position = cmp.Or(r.Position, a.position)
 		case "request_finished":
 			// A reply was lost, or the grant expired before the client collected it.
 			a.restart()
@@ -171,9 +184,11 @@ func (a *acquisition) build(isRetry bool, now time.Duration) message {
 	left := min(roundUp(a.waitUntil-now), MaxWait)
 	poll := min(left, time.Second)
 	if a.queued == nil {
-		m.lane, m.keys = a.client.transport.acquires, a.keys
+		m.lane = a.client.transport.acquires
+		m.keys = a.keys
 	} else if !isRetry {
-		m.follows, poll = a.queued, min(roundUp(left/2), a.client.poll)
+		m.follows = a.queued
+		poll = min(roundUp(left/2), a.client.poll)
 	}
 	if poll > 0 {
 		m.fields = m.fields.seconds("poll", poll)
@@ -191,5 +206,8 @@ func (a *acquisition) restart() {
 	if _, err := rand.Read(id[:]); err != nil {
 		panic("ticketing: no random numbers: " + err.Error())
 	}
-	a.inDoubt, a.id, a.position, a.queued = false, hex.EncodeToString(id[:]), "", nil
+	a.id = hex.EncodeToString(id[:])
+	a.position = ""
+	a.queued = nil
+	a.inDoubt = false
 }

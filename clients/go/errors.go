@@ -63,6 +63,12 @@ var (
 	ErrMaxHold = fmt.Errorf("%w: maximum hold reached", ErrLost)
 )
 
+// An unrenewedError ends the work's context at the grace. It matches [ErrExpired], whose text is not yet true.
+type unrenewedError struct{}
+
+func (unrenewedError) Error() string { return "lock lost: no renewal was confirmed in time" }
+func (unrenewedError) Unwrap() error { return ErrExpired }
+
 // ServerError is an error response. It wraps the matching sentinel error.
 type ServerError struct {
 	// Code is the error code of the HTTP API, such as "locked".

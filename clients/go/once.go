@@ -94,7 +94,8 @@ func (c *Client) OncePer(
 	if period <= 0 || period%time.Second != 0 {
 		return OnceResult{}, invalid("the period must be a positive whole number of seconds, not %v", period)
 	}
-	s, at := schedule{period, cmp.Or(options.Zone, time.Local)}, time.Now()
+	s := schedule{period, cmp.Or(options.Zone, time.Local)}
+	at := time.Now()
 	ceiling := s.ceiling(at)
 	if !options.At.IsZero() {
 		at = options.At
@@ -129,15 +130,14 @@ func (j *job) run(ctx context.Context, c *Client) (OnceResult, error) {
 		host, _ := os.Hostname()
 		j.options.Label = fmt.Sprintf("%.100s:%d", host, os.Getpid())
 	}
-	wasGranted := false
-	err := c.WithLock(ctx, j.key, j.options.Options, func(ctx context.Context, ticket *Ticket) (err error) {
-		wasGranted = true
+	ticket, err := c.scope(ctx, []string{j.key}, j.options.Options, func(ctx context.Context, ticket *Ticket) (err error) {
 		j.result.Status, err = j.runLocked(ctx, ticket)
 		return err
 	})
 	var refusal *ServerError
-	if !wasGranted && errors.Is(err, ErrLocked) && errors.As(err, &refusal) {
-		j.result.Status, j.result.Blocker = RunningElsewhere, refusal.Blocker
+	if ticket == nil && errors.Is(err, ErrLocked) && errors.As(err, &refusal) {
+		j.result.Status = RunningElsewhere
+		j.result.Blocker = refusal.Blocker
 	}
 	if j.result.Status != "" {
 		// A loss that only the release reveals does not undo a record.
@@ -157,14 +157,15 @@ func (j *job) runLocked(ctx context.Context, ticket *Ticket) (OnceStatus, error)
 	if j.options.AtMostOnce {
 		return j.recordThenWork(ctx, ticket)
 	}
-	if err := cmp.Or(ticket.Err(), ctx.Err()); err != nil {
+	if err := ticket.interruption(ctx); err != nil {
 		return "", err
 	}
 	if err := j.work(ctx, ticket); err != nil {
 		return "", err
 	}
+	ticket.endWork()
 	// Work whose context has ended may have stopped early.
-	err := cmp.Or(ticket.Err(), ctx.Err())
+	err := ticket.interruption(ctx)
 	if err == nil {
 		_, err = j.advance(ticket.ctx, ticket, number)
 	}
@@ -183,13 +184,17 @@ func (j *job) recordThenWork(ctx context.Context, ticket *Ticket) (OnceStatus, e
 	if stored := j.result.Checkpoint; err == nil && (stored.Number != number || stored.Token != ticket.token) {
 		return j.skip()
 	}
-	if err = cmp.Or(err, ticket.Err(), ctx.Err()); err != nil {
+	if err == nil {
+		err = ticket.interruption(ctx)
+	}
+	if err != nil {
 		return "", fmt.Errorf("%w: number %d of %q: %w", ErrNotRun, number, j.key, err)
 	}
 	if err := j.work(ctx, ticket); err != nil {
 		return "", err
 	}
-	if err := ticket.Err(); errors.Is(err, ErrLost) {
+	ticket.endWork()
+	if err := ticket.interruption(context.Background()); errors.Is(err, ErrLost) {
 		return "", err
 	}
 	return Ran, nil
@@ -236,7 +241,7 @@ func (j *job) advance(ctx context.Context, ticket *Ticket, number uint64) (inDou
 	inDoubt = inDoubt || unanswered
 	switch {
 	case err != nil:
-		return inDoubt, cmp.Or(ticket.Err(), ctx.Err(), t.unavailable(err))
+		return inDoubt, cmp.Or(ticket.interruption(ctx), t.unavailable(err))
 	case r.Code == "not_held":
 		ticket.lose(ErrNotHeld)
 		return inDoubt, ErrNotHeld

@@ -46,8 +46,8 @@ func (e exchange) checkpoint(number, token any) {
 	e.respond(200, `{"number": %v, "token": %v, "label": "other\u001b", "time": 1000}`, number, token)
 }
 
-// ignoreAdvances confirms renewals until the release.
-func (m *mock) ignoreAdvances() {
+// serveUntilRelease confirms renewals and then the release. It ignores advances.
+func (m *mock) serveUntilRelease() {
 	for e := range m.requests {
 		switch e.operation {
 		case "renew":
@@ -218,7 +218,7 @@ func TestUnansweredAdvanceIsUncertainAfterAMinute(t *testing.T) {
 			call := m.once(m.Context(), OnceOptions{AtMostOnce: atMostOnce},
 				func(context.Context, *Ticket) error { ran = true; return nil })
 			m.expectAdvance(0).checkpoint(0, 0)
-			m.ignoreAdvances()
+			m.serveUntilRelease()
 			_, err := call()
 			m.is(err, want)
 			m.equal([]any{m.now(), ran}, []any{time.Minute, !atMostOnce})

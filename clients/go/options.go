@@ -12,6 +12,8 @@ const (
 	MaxWait = 65535 * time.Second
 	// WaitForever is an [Options.Wait] that lasts until the context ends or the client closes.
 	WaitForever = never
+	// NoGrace is an [Options.Grace] that ends the work's context only when the ticket ends.
+	NoGrace = -never
 )
 
 // Options configures an acquire. The zero value makes one attempt at an exclusive lock.
@@ -31,6 +33,10 @@ type Options struct {
 	Limit int
 	// Shared takes a read lock, which excludes only holders with a limit.
 	Shared bool
+	// Grace is the time that work gets to stop. If no renewal is confirmed in time, the work's context ends that
+	// long before the ticket does, but not within MinWorkBudget. It is at most half the lease, or [NoGrace]. The
+	// default is a tenth of the lease, up to 5 s. Acquire, TryAcquire and AcquireAll run no work, and refuse it.
+	Grace time.Duration
 }
 
 func checkKey(key string) error {
@@ -56,6 +62,8 @@ func (o *Options) normalize(keys []string) error {
 		return invalid("this lease needs a work budget from 0 to below %v, not %v", usable, o.MinWorkBudget)
 	case o.MaxHold != 0 && o.MaxHold < o.MinWorkBudget:
 		return invalid("the maximum hold must be positive and cover the work budget, not %v", o.MaxHold)
+	case o.Grace < 0 && o.Grace != NoGrace || o.Grace > roundUp(o.Lease)/2:
+		return invalid("the grace must be from 0 to half the lease or NoGrace, not %v", o.Grace)
 	case len(o.Label) > 128 || !utf8.ValidString(o.Label):
 		return invalid("the label must be at most 128 bytes of UTF-8")
 	case o.Limit < 0 || o.Limit > 65535:
@@ -71,6 +79,12 @@ func (o *Options) normalize(keys []string) error {
 		}
 	}
 	o.Lease = roundUp(o.Lease)
+	switch o.Grace {
+	case 0:
+		o.Grace = min(o.Lease/10, 5*time.Second)
+	case NoGrace:
+		o.Grace = 0
+	}
 	return nil
 }
 

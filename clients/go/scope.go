@@ -1,6 +1,7 @@
 package ticketing
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,11 +13,13 @@ import (
 // panicked, even if ctx has ended.
 //
 // The context passed to work ends when the lock is lost, the client closes or ctx ends, and work must then
-// return. It also ends before the release, which stops goroutines that work left behind.
+// return. If no renewal is confirmed in time, it ends options.Grace before the ticket does, with a cause that
+// matches [ErrExpired]. The ticket stays valid and renews meanwhile, so a rollback can use [Ticket.Context].
+// The work's context also ends before the release, which stops goroutines that work left behind.
 //
-// If the hold ended before work did, the error matches [ErrLost] and wraps the error from work, unless that
-// is a cancellation caused by the loss. Otherwise WithLock returns the result of work. If no node confirms
-// the release, the lock expires with its lease.
+// If the grace began or the hold ended before work did, the error matches [ErrLost] and wraps the error from
+// work, unless that is a cancellation caused by the loss. Otherwise WithLock returns the result of work, even
+// if an outage delays the release. If no node confirms the release, the lock expires with its lease.
 func (c *Client) WithLock(
 	ctx context.Context, key string, options Options, work func(context.Context, *Ticket) error,
 ) error {
@@ -26,18 +29,27 @@ func (c *Client) WithLock(
 // WithLockAll is like [Client.WithLock] for up to 16 keys, which are granted together or not at all.
 func (c *Client) WithLockAll(
 	ctx context.Context, keys []string, options Options, work func(context.Context, *Ticket) error,
-) (err error) {
+) error {
 	if work == nil {
 		return invalid("the work must not be nil")
 	}
-	keys = slices.Clone(keys)
-	defer c.calls.remove(keys, c.calls.add(keys))
-	ticket, err := c.AcquireAll(ctx, keys, options)
+	_, err := c.scope(ctx, slices.Clone(keys), options, work)
+	return err
+}
+
+// scope runs a scoped call. It also returns the released ticket, which is nil if the acquire failed.
+func (c *Client) scope(
+	ctx context.Context, keys []string, options Options, work func(context.Context, *Ticket) error,
+) (ticket *Ticket, err error) {
+	running := c.calls.add(keys)
+	defer c.calls.remove(keys, running)
+	ticket, err = c.acquire(ctx, keys, options)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer func() {
-		switch loss := ticket.finish(); {
+		loss := ticket.finish()
+		switch {
 		case loss == nil || errors.Is(err, loss):
 		case err == nil:
 			err = loss
@@ -48,7 +60,48 @@ func (c *Client) WithLockAll(
 			err = fmt.Errorf("%w; the work failed: %w", loss, err)
 		}
 	}()
-	return work(ticket.bind(ctx), ticket)
+	workCtx := ticket.bind(ctx)
+	if err := ticket.interruption(workCtx); err != nil {
+		return ticket, err
+	}
+	return ticket, work(workCtx, ticket)
+}
+
+// bind returns the work's context: a child of ctx that also ends at the grace, or with the ticket.
+func (t *Ticket) bind(ctx context.Context) context.Context {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	ctx, t.cancelWork = context.WithCancelCause(ctx)
+	if cause := cmp.Or(t.graceErr, context.Cause(t.ctx)); cause != nil {
+		t.cancelWork(cause)
+	}
+	return ctx
+}
+
+// interruption returns the reason why work with the context ctx must stop, if there is one.
+func (t *Ticket) interruption(ctx context.Context) error {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	t.checkValidity(t.client.transport.now())
+	return cmp.Or(t.graceErr, context.Cause(t.ctx), ctx.Err())
+}
+
+// endWork disarms the grace, so that the rest of the call may use the whole validity.
+func (t *Ticket) endWork() {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	t.grace = 0
+}
+
+// finish releases the lock after the work has ended, and returns the loss that the call must report, if any.
+func (t *Ticket) finish() error {
+	t.endWork()
+	<-t.startRelease(false)
+	loss := cmp.Or(t.graceErr, t.knownLoss())
+	if loss == nil && t.wasLostInTime {
+		return ErrNotHeld
+	}
+	return loss
 }
 
 // A Leader does the work of an elected leader. It resigns by returning.
@@ -67,11 +120,7 @@ func (c *Client) Campaign(ctx context.Context, key string, options Options, lead
 	open, stop := c.untilClose(ctx)
 	defer stop()
 	for {
-		var term *Ticket
-		err := c.WithLock(ctx, key, options, func(ctx context.Context, ticket *Ticket) error {
-			term = ticket
-			return lead(ctx, ticket)
-		})
+		term, err := c.scope(ctx, []string{key}, options, lead)
 		if term != nil && term.finish() == nil || term == nil && !isTransient(err) {
 			return err
 		}
