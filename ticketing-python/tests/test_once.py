@@ -103,10 +103,12 @@ class Blocking(OnceTest):
             self.assertEqual((result.status, result.blocker.holder.label), (ELSEWHERE, "first"))
             waiter = threads.submit(self.next_status)
             until(lambda: self.other.holders("k").waiting)
-            return waiter
+            waiters.append(waiter)
 
+        waiters = []
         with ThreadPoolExecutor() as threads:
-            self.assertIs(self.jobs.once("k", 1, work, label="first", **WAIT).value.result(), DONE)
+            self.jobs.once("k", 1, work, label="first", **WAIT)
+        self.assertIs(waiters[0].result(), DONE)
 
     def test_other_timeouts_are_not_running_elsewhere(self) -> None:
         with self.assertRaises(Timeout):
@@ -252,6 +254,7 @@ class Async(OnceTest):
 
     async def return_when_cancelled(self, ticket) -> None:
         self.ticket = ticket
+        self.task = asyncio.current_task()
         self.has_started.set()
         with contextlib.suppress(asyncio.CancelledError):
             await asyncio.Future()
@@ -303,10 +306,8 @@ class Async(OnceTest):
 
     def test_work_that_returns_after_a_cancellation_is_not_recorded(self) -> None:
         async def test(client):
-            before = asyncio.all_tasks()
             call = await self.start(client)
-            (work,) = asyncio.all_tasks() - before - {call}
-            for task in (work, call):  # as `asyncio.run` may do at exit
+            for task in (self.task, call):  # as `asyncio.run` may do at exit
                 task.cancel()
             await asyncio.wait([call])
             self.assertTrue(call.cancelled())

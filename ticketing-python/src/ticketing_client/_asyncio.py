@@ -13,12 +13,13 @@ from datetime import datetime, tzinfo
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast, overload
 
-from ._base import BaseClient, BaseTicket, acquiring, advancing, claim, querying, unwrap
+from ._base import BaseClient, BaseTicket, acquiring, advancing, check_budget, claim, querying, refreshing, unwrap
 from ._broker import Broker
 from ._client import Client, Ticket
 from ._direct import Direct
 from ._driver import Driver, Question
 from ._holds import Hold
+from ._lazy import finish_async, outlast
 from ._lock import BaseLock, ExitMethod
 from ._once import NO_WORK, BaseOnce, Job, OnceOptions, OnceResult, PeriodOptions, Run
 from ._periods import Period
@@ -26,8 +27,9 @@ from ._reader import Reader
 from ._requests import Acquire, Advance, QueryOutcome, Tell
 from ._results import AcquireError, Loss, Rejected, Released, TicketingError, Timeout
 from ._runtime import now
-from ._scope import scoped_acquires
+from ._scope import Scope, scoped_acquires
 from ._state import KeyState
+from ._supervisor import Supervisor, loop_probe
 from ._terms import Duration, Keys, Terms, seconds, wrong_type
 from ._uwsgi import is_uwsgi_master
 from ._watch import BaseWatch
@@ -129,22 +131,27 @@ class AsyncClient(BaseClient):
         max_hold: Duration | None = None,
         limit: int | None = None,
         shared: bool = False,
+        grace: Duration | None = None,
     ) -> T:
         """Holds a lock with automatic renewal while `await work(ticket)` runs as a task, and returns its result.
 
-        The task is cancelled when the lock is lost, the client starts to close or this call is cancelled. The lock is
-        released only after the task has finished. Other tasks that `work` starts are not cancelled, and should stop
-        when `ticket.wait_lost()` returns, which it also does on release. The options are those of `acquire`, except
-        that a `wait` below 5 s tries once, and then queues for the remainder.
+        The task is cancelled, at most once, when the lock is lost, the grace begins, the client starts to close or this
+        call is cancelled. The lock is released only after the task, and any unfinished future that it returns, has
+        finished. Other tasks that `work` starts are not cancelled, and should stop when `ticket.wait_lost()` returns,
+        which it also does on release. The options are those of `Client.with_lock`.
 
         Raises:
             AcquireError: The lock was not acquired, and `work` did not run.
-            LockLost: The hold ended before `work` did. Its `__cause__` is the exception of `work`, if any.
+            LockLost: The hold ended, or the grace began, before `work` ended. Its `__cause__` is the exception of
+                `work`, if any.
         """
         if not callable(work):
             raise wrong_type("work", "callable", work)
-        acquires = scoped_acquires(key, min_work_budget, wait, lease, label, max_hold, limit, shared)
-        return await (await self._acquire_any(acquires))._run(work)
+        acquires = scoped_acquires(key, min_work_budget, wait, lease, label, max_hold, limit, shared, grace)
+        with Scope() as scope:
+            ticket = await self._acquire_any(acquires, scope)
+            supervisor: Supervisor[T] = Supervisor(ticket, scope)
+            return await ticket._run(lambda: finish_async(work(ticket), scope), supervisor)
 
     @overload
     def once(
@@ -194,28 +201,27 @@ class AsyncClient(BaseClient):
     async def _run_once(
         self, job: Job, work: Callable[[AsyncTicket], Awaitable[T]], at: datetime | float | None = None
     ) -> OnceResult[T]:
-        async def steps(ticket: AsyncTicket) -> None:
-            if not run.is_due(await ticket._advance(run.read(ticket))):
+        async def steps() -> None:
+            if not run.is_due(ticket, await ticket._advance(run.read(ticket))):
                 return
             if (advance := run.claim(ticket)) and not run.is_claimed(ticket, await ticket._advance(advance)):
                 return
-            value = await work(ticket)
-            if not ticket._call.cancelled() and (advance := run.record(ticket, value)):
-                reply = ticket._advance(advance)
-                while not reply.done():
-                    with suppress(asyncio.CancelledError):  # the scoped call raises it afterwards
-                        await asyncio.shield(reply)
-                run.recorded(ticket, reply.result())
+            value = await finish_async(work(ticket), scope)
+            supervisor.end_work()
+            if not supervisor.was_cancelled and (advance := run.record(ticket, value)):
+                run.recorded(ticket, await outlast(ticket._advance(advance)))
 
         if not callable(work):
             raise wrong_type("work", "callable", work)
         run = Run(job, at)
-        try:
-            ticket = await self._acquire_any(run.acquires())
-        except Timeout as error:
-            return run.blocked(error)
-        with run.holding():
-            await ticket._run(steps)
+        with Scope(is_job=True) as scope:
+            try:
+                ticket = await self._acquire_any(run.acquires(), scope)
+            except Timeout as error:
+                return run.blocked(error)
+            supervisor: Supervisor[None] = Supervisor(ticket, scope)
+            with run.holding():
+                await ticket._run(steps, supervisor)
         return run.result()
 
     def acquire(
@@ -288,26 +294,36 @@ class AsyncClient(BaseClient):
             ),
         )
 
-    async def _acquire_any(self, acquires: Iterator[Acquire]) -> AsyncTicket:
+    async def _acquire_any(self, acquires: Iterator[Acquire], scope: Scope) -> AsyncTicket:
         try:
-            return await self._claim(next(acquires), _current_owner())
+            return await self._claim(next(acquires), _current_owner(), scope)
         except Timeout:  # the first timeout names the blocker, which a very short wait cannot learn
             for acquire in acquires:
                 with suppress(Timeout):
-                    return await self._claim(acquire, _current_owner())
+                    return await self._claim(acquire, _current_owner(), scope)
             raise
 
     async def _acquire(self, check: Callable[[], Terms], owner: object) -> AsyncTicket:
         return await self._claim(Acquire(check(), now()), owner)
 
-    async def _claim(self, acquire: Acquire, owner: object) -> AsyncTicket:
+    async def _claim(self, acquire: Acquire, owner: object, scope: Scope | None = None) -> AsyncTicket:
         engine = self._engine
+        if scope:
+            acquire.is_abandoned = loop_probe()
         try:
             hold = await _acquire_directly(engine.direct, acquire) if engine.direct.admits_exchange() else None
             if hold is None:
                 hold = claim(acquire, await _ask(engine.driver, acquiring(acquire)))
                 engine.direct.record(acquire)
-            return AsyncTicket(engine, hold, owner)
+            if scope and (refresh := refreshing(acquire, hold)):
+                ended, tell = _promise(raises=False)
+                engine.driver.ask(refresh, tell)
+                await ended
+                check_budget(hold)
+            ticket = AsyncTicket(engine, hold, owner)
+            if scope:
+                scope.ticket = ticket
+            return ticket
         except BaseException:
             engine.cancel(acquire)
             raise
@@ -351,8 +367,6 @@ class AsyncTicket(BaseTicket):
     As a context manager, it releases the lock on exit and raises `LockLost` if the hold had already ended.
     A garbage-collected ticket is released in the background, with an `UnreleasedTicketWarning`.
     """
-
-    _call: asyncio.Future[None]  # what the scoped call awaits while its work runs
 
     def release(self) -> asyncio.Future[Released]:
         """Starts releasing the lock immediately. The returned future resolves to the outcome within 5 s."""
@@ -408,39 +422,15 @@ class AsyncTicket(BaseTicket):
         self._engine.driver.ask(advancing(advance), tell)
         return reply
 
-    async def _run(self, work: Callable[[AsyncTicket], Awaitable[T]]) -> T:
-        async def run() -> T:
-            self._enter(_current_owner())
-            try:
-                return await work(self)
-            finally:
-                self._invalidate()  # a later loss does not affect the work
-
-        # Cancelling the call cancels this future immediately, before either task runs again.
-        call = self._call = asyncio.get_running_loop().create_future()
-        task = asyncio.ensure_future(run())
-        task.add_done_callback(lambda _: _wake(call))
-        ended, tell = _promise()
-        ended.add_done_callback(lambda _: ended.result() and task.cancel())
-        hold = self._hold
-        self._engine.direct.defer(lambda broker, at: None if hold.is_released else broker.watch(at, hold, tell))
-        cancelled = None
-        while not task.done():
-            try:
-                await (asyncio.wait([task]) if call.done() else call)
-            except asyncio.CancelledError as error:  # noqa: PERF203
-                cancelled = error
-                task.cancel()
-        failure = None if task.cancelled() else task.exception()
-        with self._reporting_loss(failure or cancelled):
-            if self._end_work():
+    async def _run(self, work: Callable[[], Awaitable[T]], supervisor: Supervisor[T]) -> T:
+        await supervisor.run(work)
+        with self._reporting_loss(supervisor.failure or supervisor.cancellation):
+            if not supervisor.interrupt and self._needs_release():
                 try:
                     await self.release()
                 except asyncio.CancelledError as error:  # the release continues in the background
-                    raise error from failure
-        if cancelled and not failure:
-            raise cancelled
-        return task.result()
+                    raise error from supervisor.failure
+        return supervisor.result()
 
     async def __aenter__(self) -> AsyncTicket:
         self._enter(_current_owner())

@@ -219,17 +219,29 @@ def advancing(advance: Advance) -> Question[QueryOutcome]:
     return lambda broker, at, tell: broker.advance(at, advance, tell)
 
 
+def refreshing(acquire: Acquire, hold: Hold) -> Question[object] | None:
+    """Returns the renewal that must precede the ticket, if the grant has too little time for its budget and grace."""
+    at = now()
+    limit = min(hold.refresh_time(at), acquire.deadline - at)
+    if limit <= 0:
+        return None
+    return lambda broker, at, tell: broker.renew(at, hold, hold.terms.lease, tell, limit)
+
+
 def claim(acquire: Acquire, outcome: Hold) -> Hold:
     """Takes the grant and rechecks its deadline and budget, because this thread may have woken late (CD-3, CA-7)."""
-    is_taken, at = acquire.take(), now()
-    left = outcome.remaining(at)
-    if not is_taken or at >= acquire.claim_until:
+    if not acquire.take() or now() >= acquire.claim_until:
         raise Indeterminate("the grant arrived in time, but the calling thread or event loop was blocked")
-    if outcome.loss is Loss.CLOSED:
-        raise Closed
-    if left <= 0 or left < acquire.terms.budget:
-        raise InsufficientLease(acquire.terms.budget, max(left, 0), outcome.token)
+    check_budget(outcome)
     return outcome
+
+
+def check_budget(hold: Hold) -> None:
+    left = hold.remaining(now())
+    if hold.loss is Loss.CLOSED:
+        raise Closed
+    if left <= 0 or left < hold.terms.budget:
+        raise InsufficientLease(hold.terms.budget, left, hold.token)
 
 
 class BaseTicket(Handle):
@@ -242,8 +254,10 @@ class BaseTicket(Handle):
         self._engine, self._hold = engine, hold
         hold.owner = owner
         self._outcome: Released | None = None
+        self._has_begun = False  # the work of a scoped call
+        self._was_revoked = False  # a release found no hold while the ticket would still have been valid
         self._is_given_back = False
-        if hold.terms.auto_renew:
+        if hold.terms.auto_renew and not hold.terms.is_scoped:
             watch_owner(hold)
 
     @property
@@ -317,9 +331,7 @@ class BaseTicket(Handle):
             raise Unsupported
         if not self.remaining():
             raise hold.lost_error(self.loss)
-        return lambda broker, at, tell: (
-            tell(Closed()) if broker.is_closed else broker.renewals.renew(at, hold, duration, tell)
-        )
+        return lambda broker, at, tell: broker.renew(at, hold, duration, tell)
 
     def _watch(self, tell: Tell[Loss | None]) -> None:
         hold = self._hold
@@ -362,27 +374,43 @@ class BaseTicket(Handle):
     def _record(self, outcome: Released) -> Released:
         """Stores and returns the outcome of the release. After a loss, an unanswered attempt is no sign of success."""
         is_lost = outcome is Released.OVER and self._hold.loss not in (None, Loss.CLOSED)
+        self._was_revoked |= outcome is Released.NOT_HELD and now() < self._hold.valid_until
         self._outcome = Released.NOT_HELD if is_lost else outcome
         return self._outcome
 
-    def _end_work(self) -> bool:
-        """Ends the validity of a scoped call's ticket. Returns whether the caller should release it and wait."""
+    def _begin_work(self, owner: object) -> None:
+        """Starts the work budget of a scoped call. Raises `LockLost` instead if the work would be signalled already."""
+        self._enter(owner)
+        at = now()
+        self._hold.budget_until = at + self._hold.terms.budget
+        self._hold.time_to_signal(at)
+        if error := self._hold.work_error():
+            raise error
+        self._has_begun = True
+
+    def _end_work(self) -> None:
+        """Ends the validity of a scoped call's ticket, so that a later loss does not affect the work."""
+        self._hold.end_grace(now())
         self._invalidate()
-        if self.loss:  # the outcome would change nothing, and no server may be reachable
+
+    def _needs_release(self) -> bool:
+        """Returns whether a scoped call should release and wait. Otherwise this releases in the background."""
+        if self.loss or self._hold.is_signalled:  # the outcome would change nothing, and no server may be reachable
             self.drop()
-        return not self.loss
+            return False
+        return True
 
     @contextmanager
     def _reporting_loss(self, error: BaseException | None) -> Iterator[None]:
-        """Surrounds a scoped call's release, and raises `LockLost` if the hold ended before the work did."""
+        """Surrounds a scoped call's release, and raises `LockLost` if the work was signalled or the hold revoked."""
         try:
             yield
         except Rejected as refusal:
             log.warning("cannot release %r (token %d): %s", self.key, self.token, refusal)
-        if self._hold.loss or self._outcome is Released.NOT_HELD:
-            lost = self._hold.lost_error(self._hold.loss or Loss.NOT_HELD)
+        lost = self._hold.lost_error(Loss.NOT_HELD) if self._was_revoked else None
+        if lost := self._hold.work_error() or lost:
             if error is None or isinstance(error, Exception):
-                raise lost from error
+                raise lost from (error if self._has_begun else None)
             log.warning("%s", lost)  # an interrupt, an exit or a cancellation must reach the caller
 
     def _refused(self, error: Rejected, is_failing: bool) -> None:
@@ -397,9 +425,9 @@ class BaseTicket(Handle):
         loss = self._hold.loss
         if outcome is Released.RELEASED and loss is Loss.EXPIRED and not self._hold.terms.auto_renew:
             return  # the server confirmed that the hold outlasted the client's conservative estimate
-        if (loss or outcome is Released.NOT_HELD) and not is_failing:
+        if (loss or self._was_revoked) and not is_failing:
             raise self._hold.lost_error(loss or Loss.NOT_HELD)
-        if loss or outcome in (Released.NOT_HELD, Released.UNCONFIRMED):
+        if loss or self._was_revoked or outcome is Released.UNCONFIRMED:
             lost = f"; the lock was lost ({loss.value})" if loss else ""
             log.warning("%s, token %d: release returned %s%s", self.key, self.token, outcome.value, lost)
 

@@ -45,6 +45,7 @@ from ._results import (
     OwnersExhausted,
     Rejected,
     Released,
+    TicketingError,
     Timeout,
 )
 from ._resuming import Resuming
@@ -122,8 +123,8 @@ class Broker:
         else:
             self._unsent[acquire.owner] = acquire
         self._timers.wake(acquire.deadline, acquire)
-        if acquire.terms.grace:
-            self._timers.wake(acquire.deadline + acquire.terms.grace, acquire)
+        if acquire.terms.response_grace:
+            self._timers.wake(acquire.deadline + acquire.terms.response_grace, acquire)
 
     def offer_grant(self, acquire: Acquire, hold: Hold, tell: Tell[AcquireOutcome]) -> None:
         """Passes on a grant from the direct connection, and releases it unless the caller claims it in time."""
@@ -150,6 +151,15 @@ class Broker:
             return
         self.queries.start(advance, tell)
         self.renewals.watch(now, hold, lambda loss: self.queries.finish(advance, hold.lost_error(loss)))
+
+    def renew(
+        self, now: float, hold: Hold, lease: int, tell: Tell[TicketingError | None], limit: float = math.inf
+    ) -> None:
+        """Renews a hold once, and waits no longer than `limit` for the confirmation."""
+        if self.is_closed:
+            tell(Closed())
+        else:
+            self.renewals.renew(now, hold, lease, tell, limit)
 
     def watch(self, now: float, hold: Hold, tell: Tell[Loss | None]) -> None:
         """Calls `tell` when the hold ends."""

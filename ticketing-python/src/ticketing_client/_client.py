@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import inspect
 import math
 import sys
 import threading
@@ -14,16 +13,17 @@ from datetime import datetime, tzinfo
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast, overload
 
-from ._base import BaseClient, BaseTicket, acquiring, advancing, claim, querying, unwrap
+from ._base import BaseClient, BaseTicket, acquiring, advancing, check_budget, claim, querying, refreshing, unwrap
+from ._lazy import check_eager, finish, refuse_lazy
 from ._lock import BaseLock, ExitMethod
 from ._once import NO_WORK, BaseOnce, Job, OnceOptions, OnceResult, PeriodOptions, Run
 from ._periods import Period
 from ._requests import Acquire, Advance, QueryOutcome
 from ._results import AcquireError, Closed, Indeterminate, Loss, Rejected, Released, Timeout, Unconfirmed
 from ._runtime import Mailbox, active_gevent, now, thread_id
-from ._scope import Stop, scoped_acquires
+from ._scope import Scope, Stop, scoped_acquires
 from ._state import KeyState
-from ._terms import Duration, Keys, Terms, seconds, wrong_type
+from ._terms import Duration, Keys, Terms, seconds
 from ._watch import BaseWatch
 
 if TYPE_CHECKING:
@@ -34,8 +34,6 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
 
-_LAZY = "a generator or coroutine would run after the lock is released; use `with` inside it, or AsyncClient"
-
 
 def _current_owner() -> object:
     gevent = active_gevent()
@@ -44,22 +42,6 @@ def _current_owner() -> object:
 
 def _has_finished(owner: Any) -> bool:
     return owner not in sys._current_frames() if isinstance(owner, int) else getattr(owner(), "dead", True)
-
-
-def _check_eager(name: str, function: object) -> None:
-    if not callable(function):
-        raise wrong_type(name, "callable", function)
-    inner = inspect.unwrap(function)
-    if inspect.isgeneratorfunction(inner) or inspect.isasyncgenfunction(inner) or inspect.iscoroutinefunction(function):
-        raise TypeError(_LAZY)
-
-
-def _finished(result: T) -> T:
-    if inspect.iscoroutine(result):
-        result.close()
-    if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
-        raise TypeError(_LAZY)
-    return result
 
 
 class Client(BaseClient):
@@ -77,20 +59,29 @@ class Client(BaseClient):
         max_hold: Duration | None = None,
         limit: int | None = None,
         shared: bool = False,
+        grace: Duration | None = None,
     ) -> T:
         """Holds a lock with automatic renewal while `work(ticket, stop)` runs in this thread, and returns its result.
 
-        `stop` is set when the lock is lost or the client starts to close. It is also set when `work` ends, before the
-        release, for any threads that `work` has left behind. The options are those of `acquire`, except that a `wait`
-        below 5 s tries once, and then queues for the remainder.
+        `stop` is set when the lock is lost, the grace begins or the client starts to close. It is also set when `work`
+        ends, before the release, for any threads that `work` has left behind. If `work` returns an unfinished future,
+        the call waits for it. The other options are those of `acquire`, except that a `wait` below 5 s tries once, and
+        then queues for the remainder.
+
+        Args:
+            grace: How long before the ticket's validity ends to set `stop`, if no renewal is confirmed. It is at most
+                half the lease. The default is a tenth of the lease, and at most 5 s.
 
         Raises:
             AcquireError: The lock was not acquired, and `work` did not run.
-            LockLost: The hold ended before `work` did. Its `__cause__` is the exception of `work`, if any.
+            LockLost: The hold ended, or the grace began, before `work` ended. Its `__cause__` is the exception of
+                `work`, if any.
         """
-        _check_eager("work", work)
-        acquires = scoped_acquires(key, min_work_budget, wait, lease, label, max_hold, limit, shared)
-        return self._acquire_any(acquires)._run(work)
+        check_eager("work", work)
+        acquires = scoped_acquires(key, min_work_budget, wait, lease, label, max_hold, limit, shared, grace)
+        with Scope() as scope:
+            ticket = self._acquire_any(acquires, scope)
+            return ticket._run(lambda stop: finish(work(ticket, stop), scope), scope)
 
     @overload
     def once(
@@ -105,8 +96,8 @@ class Client(BaseClient):
 
         The number, from 1 to 2^53 - 1, is recorded when the work returns. If the work raises or its host dies, the
         next caller runs it. With `at_most_once=True` the number is recorded first, so a failed run is not repeated.
-        The other options are `wait`, `lease`, `min_work_budget`, `max_hold` and `label`, which defaults to `host:pid`.
-        Without `work`, this returns a decorator.
+        The other options are `wait`, `lease`, `min_work_budget`, `max_hold`, `grace` and `label`, which defaults to
+        `host:pid`. Without `work`, this returns a decorator.
 
         Raises:
             AcquireError: The work did not run, and nothing was recorded.
@@ -159,22 +150,24 @@ class Client(BaseClient):
     def _run_once(
         self, job: Job, work: Callable[[Ticket, threading.Event], T], at: datetime | float | None = None
     ) -> OnceResult[T]:
-        def steps(ticket: Ticket, stop: threading.Event) -> None:
-            if not run.is_due(ticket._advance(run.read(ticket))):
+        def steps(stop: threading.Event) -> None:
+            if not run.is_due(ticket, ticket._advance(run.read(ticket))):
                 return
             if (advance := run.claim(ticket)) and not run.is_claimed(ticket, ticket._advance(advance)):
                 return
-            if advance := run.record(ticket, _finished(work(ticket, stop))):
+            value = finish(work(ticket, stop), scope)
+            if advance := run.record(ticket, value):
                 run.recorded(ticket, ticket._advance(advance))
 
-        _check_eager("work", work)
+        check_eager("work", work)
         run = Run(job, at)
-        try:
-            ticket = self._acquire_any(run.acquires())
-        except Timeout as error:
-            return run.blocked(error)
-        with run.holding():
-            ticket._run(steps)
+        with Scope(is_job=True) as scope:
+            try:
+                ticket = self._acquire_any(run.acquires(), scope)
+            except Timeout as error:
+                return run.blocked(error)
+            with run.holding():
+                ticket._run(steps, scope)
         return run.result()
 
     def acquire(
@@ -270,26 +263,32 @@ class Client(BaseClient):
             ),
         )
 
-    def _acquire_any(self, acquires: Iterator[Acquire]) -> Ticket:
+    def _acquire_any(self, acquires: Iterator[Acquire], scope: Scope) -> Ticket:
         try:
-            return self._claim(next(acquires))
+            return self._claim(next(acquires), scope)
         except Timeout:  # the first timeout names the blocker, which a very short wait cannot learn
             for acquire in acquires:
                 with suppress(Timeout):
-                    return self._claim(acquire)
+                    return self._claim(acquire, scope)
             raise
 
     def _acquire(self, terms: Terms) -> Ticket:
         return self._claim(Acquire(terms, now()))
 
-    def _claim(self, acquire: Acquire) -> Ticket:
+    def _claim(self, acquire: Acquire, scope: Scope | None = None) -> Ticket:
         engine = self._engine
         try:
             hold = engine.direct.acquire(acquire)
             if hold is None:
                 hold = claim(acquire, unwrap(engine.driver.wait(acquiring(acquire), Indeterminate())))
                 engine.direct.record(acquire)
-            return Ticket(engine, hold, _current_owner())
+            if scope and (refresh := refreshing(acquire, hold)):
+                engine.driver.wait(refresh, None)
+                check_budget(hold)
+            ticket = Ticket(engine, hold, _current_owner())
+            if scope:
+                scope.ticket = ticket
+            return ticket
         except BaseException:
             engine.cancel(acquire)
             raise
@@ -391,14 +390,17 @@ class Ticket(BaseTicket):
         """
         self._on_lost(callback, None)
 
-    def _run(self, work: Callable[[Ticket, threading.Event], T]) -> T:
+    def _run(self, work: Callable[[threading.Event], T], scope: Scope) -> T:
         stop = Stop(self._hold)
         try:
-            self._enter(_current_owner())
+            self._begin_work(_current_owner())
             self._watch(lambda _: stop.set())
-            result = _finished(work(self, stop))
+            result = work(stop)
         except BaseException as error:
-            self._leave(stop, error)
+            if scope.is_running:  # the wait for a future was interrupted, and the scope releases after it
+                stop.set()
+            else:
+                self._leave(stop, error)
             raise
         self._leave(stop, None)
         return result
@@ -407,14 +409,11 @@ class Ticket(BaseTicket):
         return self._engine.driver.wait(advancing(advance), Closed())
 
     def _leave(self, stop: Stop, error: BaseException | None) -> None:
-        try:
-            with self._reporting_loss(error):
-                stop.set()
-                if self._end_work():
-                    self.release()
-        except BaseException:  # an interrupt may have come before the release
-            self.drop()
-            raise
+        with self._reporting_loss(error):
+            self._end_work()
+            stop.set()
+            if self._needs_release():
+                self.release()
 
     def __enter__(self) -> Ticket:
         self._enter(_current_owner())
@@ -486,13 +485,13 @@ class Lock(BaseLock[Ticket]):
 
     def __call__(self, function: F) -> F:
         """Returns a function that holds the lock during each call of `function`."""
-        _check_eager("function", function)
+        check_eager("function", function)
 
         @functools.wraps(function)
         def locked(*args: Any, **kwargs: Any) -> Any:
             with self:
                 result = function(*args, **kwargs)
-            return _finished(result)
+            return refuse_lazy(result)
 
         return cast(F, locked)
 
@@ -506,7 +505,7 @@ class Once(BaseOnce[Ticket]):
 
     def __call__(self, function: Callable[P, T]) -> Callable[P, OnceResult[T]]:
         """Returns a function that calls `function` if the job is due, and returns a `OnceResult`."""
-        _check_eager("function", function)
+        check_eager("function", function)
 
         @functools.wraps(function)
         def job(*args: P.args, **kwargs: P.kwargs) -> OnceResult[T]:

@@ -18,6 +18,7 @@ from ._callbacks import finish_callbacks
 from ._channel import State
 from ._requests import Link, Tell
 from ._runtime import (
+    LONGEST_SLEEP,
     ForkGuard,
     Mailbox,
     forget_parent,
@@ -42,8 +43,6 @@ U = TypeVar("U")
 Order = Callable[[Broker, float], object]
 Question = Callable[[Broker, float, Tell[T]], object]
 
-# A poll timeout does not advance during suspend, so it must be short.
-LONGEST_SELECT = 1.0
 SETTLE_TIMEOUT = 5.0
 
 _running: set[Driver] = set()
@@ -244,7 +243,7 @@ class Driver:
         if self._checks:
             due = min(due, self._checks[0][0])
         # A uWSGI master also wakes once a second, so regular wake-ups would tend to coincide with its forks.
-        return None if due == math.inf else min(max(due - now(), 0), math.inf if is_master else LONGEST_SELECT)
+        return None if due == math.inf else min(max(due - now(), 0), math.inf if is_master else LONGEST_SLEEP)
 
     def _log_warnings(self) -> None:
         """Logs on another thread, because a slow log handler must not delay renewals."""

@@ -13,17 +13,20 @@ from ._state import Blocker
 from ._terms import Terms
 
 DRIFT = 0.001  # CD-3
+MIN_SLACK = 0.05  # below this, waiting for a renewal could itself use up the work budget
+
+_UNCONFIRMED = "no renewal was confirmed in time"
 
 
 class Hold:
     """A granted lock.
 
-    Callers and the I/O thread share it without a mutex: `valid_until` only grows, and `loss` and `is_released`
-    are never reset. Only the I/O thread uses `watchers`.
+    Callers and the I/O thread share it without a mutex: `valid_until` only grows, and `loss`, `is_released`
+    and `is_signalled` are never reset. Only the I/O thread uses `watchers`.
     """
 
     siblings: set[Hold] | None = None  # for a limit above 1, this client's holds of the key
-    is_abandoned: Callable[[], bool] | None = None  # whether the `with` block can no longer end
+    is_abandoned: Callable[[], bool] | None = None  # whether the `with` block or scoped call can no longer end
 
     def __init__(
         self, terms: Terms, token: int, valid_until: float, now: float, request_id: bytes = b"", slot: int = 0
@@ -31,7 +34,10 @@ class Hold:
         self.terms, self.key, self.token, self.slot = terms, terms.keys[0], token, slot
         self.request_id = request_id  # empty for a base grant
         self.max_until = now + terms.max_hold
+        self.lease_until = valid_until  # regardless of the maximum hold
         self.valid_until = min(valid_until, self.max_until)
+        self.budget_until = math.inf  # the earliest time for the grace signal; infinite while no scoped work runs
+        self.is_signalled = False  # the grace began while scoped work was running
         self.loss: Loss | None = None
         self.is_released = False
         self.is_entered = False  # a `with` block is running
@@ -55,6 +61,46 @@ class Hold:
             return left
         self.loss = Loss.MAX_HOLD if self.valid_until >= self.max_until else Loss.EXPIRED
         return 0.0
+
+    def time_to_signal(self, now: float) -> float:
+        """Returns how long scoped work may still run. Like an expiry, an observed signal is final."""
+        if not self.remaining(now) or self.is_signalled:
+            return 0.0
+        signal_at = min(max(self.lease_until - self.terms.grace, self.budget_until), self.valid_until)
+        if now < signal_at:
+            return signal_at - now
+        self.is_signalled = True
+        return 0.0
+
+    def end_grace(self, now: float) -> None:
+        """Records a signal that is due, and prevents later ones."""
+        self.time_to_signal(now)
+        self.budget_until = math.inf
+
+    def extend(self, now: float, until: float) -> None:
+        """Applies a confirmed renewal, which revokes neither an expiry nor a signal that was due before it."""
+        self.time_to_signal(now)
+        if self.remaining(now):
+            self.renewal_error = None
+            self.lease_until = max(self.lease_until, until)
+            self.valid_until = min(self.lease_until, self.max_until)
+
+    def refresh_time(self, now: float) -> float:
+        """Returns how long to wait for a renewal before the ticket is issued. It is 0 if the grace already fits."""
+        terms = self.terms
+        if not terms.grace or self.lease_until - now >= min(terms.budget + terms.grace, 0.9 * terms.lease):
+            return 0.0
+        slack = self.remaining(now) - terms.budget
+        return slack / 2 if slack >= MIN_SLACK else 0.0
+
+    def work_error(self) -> LockLost | None:
+        """Returns the error of scoped work that was told to stop, if it was."""
+        if not self.is_signalled:
+            return self.lost_error(self.loss) if self.loss else None
+        error = self.lost_error(Loss.EXPIRED)
+        cause = f"its renewal was refused: {self.renewal_error}" if self.renewal_error else _UNCONFIRMED
+        error.args = (f"lock {error.key!r} (token {self.token}) was about to expire because {cause}",)
+        return error
 
     def lost_error(self, loss: Loss | None) -> LockLost:
         return LockLost(self.key.decode(), self.token, loss, self.renewal_error if loss is Loss.EXPIRED else None)

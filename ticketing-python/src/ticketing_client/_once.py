@@ -21,7 +21,7 @@ from ._results import ClockAhead, InvalidJob, LockLost, NotRun, TicketingError, 
 from ._runtime import log, now
 from ._scope import scoped_acquires
 from ._state import Blocker, Checkpoint
-from ._terms import Duration, Terms, wrong_type
+from ._terms import Duration, Terms, check_grace, wrong_type
 
 T = TypeVar("T")
 K = TypeVar("K", bound=BaseTicket)
@@ -70,6 +70,7 @@ class OnceOptions(TypedDict, total=False):
     min_work_budget: Duration
     label: str | None
     max_hold: Duration | None
+    grace: Duration | None
     at_most_once: bool
 
 
@@ -90,6 +91,7 @@ class Job:
         min_work_budget: Duration = 0,
         label: str | None = None,
         max_hold: Duration | None = None,
+        grace: Duration | None = None,
         at_most_once: bool = False,
         **others: object,
     ) -> None:
@@ -104,16 +106,31 @@ class Job:
                 raise wrong_type("number", "an int", numbering)
             if not 1 <= numbering <= MAX_NUMBER:
                 raise InvalidJob(f"number is {numbering}; it must be between 1 and 2^53 - 1")
-        Terms.check(key, min_work_budget, wait, lease, 1, False, label, True, max_hold)
-        self.key, self.numbering, self.at_most_once = key, numbering, at_most_once
-        self._budget, self._wait, self._lease = min_work_budget, wait, lease
-        self._label, self._max_hold = label, max_hold
+        terms = Terms.check(key, min_work_budget, wait, lease, 1, False, label, True, max_hold)
+        self.key = key
+        self.numbering = numbering
+        self.at_most_once = at_most_once
+        self._terms = terms
+        self._grace = check_grace(grace, terms.lease)
+        self._wait = wait
+        self._label = label
+        self._max_hold = max_hold
 
     def acquires(self) -> Iterator[Acquire]:
         # The default label is computed for each call, because a decorator outlives a fork.
         label = self._label or f"{socket.gethostname()[: MAX_LABEL // 2]}:{os.getpid()}"
+        terms = self._terms
         return scoped_acquires(
-            self.key, self._budget, self._wait, self._lease, label, self._max_hold, None, False, CHECKPOINTS
+            self.key,
+            terms.budget,
+            self._wait,
+            terms.lease,
+            label,
+            self._max_hold,
+            None,
+            False,
+            self._grace,
+            CHECKPOINTS,
         )
 
 
@@ -145,7 +162,7 @@ class Run:
     def read(self, ticket: BaseTicket) -> Advance:
         return Advance(ticket._hold, now(), 0, 0)
 
-    def is_due(self, reply: QueryOutcome) -> bool:
+    def is_due(self, ticket: BaseTicket, reply: QueryOutcome) -> bool:
         """Takes the reply to `read`, and returns whether to continue."""
         job = self._job
         if isinstance(reply, TicketingError):
@@ -155,7 +172,7 @@ class Run:
                 self._outcome = ClockAhead(job.key, reply)
             else:
                 self._outcome = OnceResult(OnceStatus.ALREADY_DONE, self._number, checkpoint=reply)
-        return self._outcome is None
+        return self._outcome is None and _may_start(ticket)
 
     def claim(self, ticket: BaseTicket) -> Advance | None:
         """Returns the advance that must precede the work, if any (ON-3)."""
@@ -168,19 +185,22 @@ class Run:
         """Takes the reply to `claim`, and returns whether to start the work."""
         if isinstance(reply, Checkpoint) and reply.number >= self._number and reply.token != ticket.token:
             self._outcome = OnceResult(OnceStatus.ALREADY_DONE, self._number, checkpoint=reply)
-        elif isinstance(reply, Checkpoint) and reply.number == self._number and ticket.remaining():
-            self._outcome, self._checkpoint = None, reply
+        elif isinstance(reply, Checkpoint) and reply.number == self._number and _may_start(ticket):
+            self._outcome = None
+            self._checkpoint = reply
         else:
             self._outcome = NotRun(self._job.key, self._number, _cause(ticket, reply))
         return self._outcome is None
 
     def record(self, ticket: BaseTicket, value: object) -> Advance | None:
         """Takes the result of the work, and returns the advance that must follow it, if any."""
+        hold = ticket._hold
+        hold.end_grace(now())  # recording may use the whole validity
         self._value = value
         if self._checkpoint is None:
-            self._outcome = Unrecorded(self._job.key, self._number)
-            return self._advance(ticket)
-        if ticket.remaining():  # otherwise the loss may have cut the work short
+            self._outcome = Unrecorded(self._job.key, self._number, hold.work_error())
+            return None if hold.is_signalled else self._advance(ticket)
+        if hold.time_to_signal(now()):  # otherwise the signal may have cut the work short
             self._outcome = OnceResult(OnceStatus.RAN, self._number, value, self._checkpoint)
         return None
 
@@ -216,10 +236,14 @@ class Run:
         return result
 
 
+def _may_start(ticket: BaseTicket) -> bool:
+    return ticket._hold.time_to_signal(now()) > 0
+
+
 def _cause(ticket: BaseTicket, reply: QueryOutcome) -> TicketingError:
     if isinstance(reply, TicketingError):
         return reply
-    return ticket._hold.lost_error(ticket.loss)
+    return ticket._hold.work_error() or ticket._hold.lost_error(ticket.loss)
 
 
 class BaseOnce(Handle, Generic[K]):

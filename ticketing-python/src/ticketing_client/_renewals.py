@@ -30,8 +30,8 @@ class Renewals:
 
     def schedule(self, hold: Hold) -> None:
         """Schedules the next automatic renewal for when two thirds of the lease remain (XR-5)."""
-        if hold.terms.auto_renew and hold.valid_until < hold.max_until:
-            hold.renew_at = hold.valid_until - hold.terms.lease * 2 / 3
+        if hold.terms.auto_renew and hold.lease_until - hold.terms.grace < hold.max_until:
+            hold.renew_at = hold.lease_until - hold.terms.lease * 2 / 3
             self._timers.wake(hold.renew_at, hold)
 
     def watch(self, now: float, hold: Hold, tell: Tell[Loss | None]) -> None:
@@ -55,8 +55,11 @@ class Renewals:
             hold.check_at = hold.valid_until
             self._timers.wake(hold.check_at, hold)
 
-    def renew(self, now: float, hold: Hold, lease: int, tell: Tell[TicketingError | None]) -> None:
-        self._start(Renewal(hold, lease, min(now + RENEW_TIMEOUT, hold.valid_until), tell))
+    def renew(
+        self, now: float, hold: Hold, lease: int, tell: Tell[TicketingError | None], limit: float = math.inf
+    ) -> None:
+        deadline = min(now + RENEW_TIMEOUT, now + limit, hold.valid_until)
+        self._start(Renewal(hold, lease, deadline, tell))
 
     def transmit(self, now: float) -> None:
         if self.due and self._links.is_locked_out:
@@ -73,7 +76,8 @@ class Renewals:
                 return
             del self.due[renewal]
             # The lease only shrinks between copies, so the latest value is a lower bound for all of them.
-            renewal.lease = math.ceil(min(renewal.lease, (hold.max_until - now) / (1 - DRIFT)))
+            needed = hold.max_until + hold.terms.grace - now
+            renewal.lease = math.ceil(min(renewal.lease, needed / (1 - DRIFT)))
             payload = renew_payload(hold.request_id, hold.token, renewal.lease, hold.key)
             renewal.latest = link.request(now, renewal, b"K", payload)
             renewal.copies.add(renewal.latest)
@@ -84,7 +88,8 @@ class Renewals:
             cause = str(self._links.auth_error()) if self._links.is_locked_out else self._links.outage()
             self._finish(now, renewal, Unconfirmed(cause) if cause else Unconfirmed())
         elif now >= renewal.pauses_until:
-            if renewal.latest and (left := renewal.hold.remaining(now)):
+            left = renewal.hold.time_to_signal(now) or renewal.hold.remaining(now)
+            if renewal.latest and left:
                 # A short lease would expire before the regular ping detects a dead connection to the leader.
                 # Behind a load balancer, several new connections may lead to the same frozen node.
                 timeout = left / (4 if self._links.is_behind_balancer else 2)
@@ -98,9 +103,8 @@ class Renewals:
             return
         if frame.op == "N":
             hold.lose(Loss.NOT_HELD)
-        elif hold.remaining(now):
-            hold.renewal_error = None
-            hold.valid_until = min(max(hold.valid_until, sent.at + renewal.lease * (1 - DRIFT)), hold.max_until)
+        else:
+            hold.extend(now, sent.at + renewal.lease * (1 - DRIFT))
         self._finish(now, renewal, None)
 
     def reject(self, now: float, renewal: Renewal, sent: Sent, error: AcquireError) -> None:

@@ -71,6 +71,7 @@ class Acquire(Deadlined):
     """An acquire, from the call until its final reply, even if the caller abandons it first (CA-11)."""
 
     tell: Tell[AcquireOutcome] | None = None  # until the caller has a result
+    is_abandoned: Callable[[], bool] | None = None  # see `Hold`
 
     # The extended protocol only.
     request_id = b""
@@ -127,12 +128,15 @@ class Acquire(Deadlined):
     def hold(self, now: float, sent_at: float, token: int, queued_ms: int, slot: int = 0) -> Hold:
         """Returns the hold for a grant. The reported queue time cannot exceed the elapsed time (CD-3, XA-6)."""
         lease_start = min(sent_at + queued_ms / 1000 * (1 - DRIFT), now)
-        return Hold(self.terms, token, lease_start + self.terms.lease * (1 - DRIFT), now, self.request_id, slot)
+        hold = Hold(self.terms, token, lease_start + self.terms.lease * (1 - DRIFT), now, self.request_id, slot)
+        hold.is_abandoned = self.is_abandoned
+        return hold
 
     @property
     def answer_by(self) -> float:
         """When the caller stops waiting for a definite result (CA-12)."""
-        return max(self.queue_until + self.terms.grace, self.deadline + min(self.terms.grace, EXTENDED_GRACE))
+        grace = self.terms.response_grace
+        return max(self.queue_until + grace, self.deadline + min(grace, EXTENDED_GRACE))
 
     @property
     def claim_until(self) -> float:

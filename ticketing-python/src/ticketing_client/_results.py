@@ -31,7 +31,7 @@ class Loss(enum.Enum):
     """Why a ticket lost its lock."""
 
     EXPIRED = "expired"
-    """The lease expired without a confirmed renewal."""
+    """The lease expired, or a scoped call reached its grace, without a confirmed renewal."""
     NOT_HELD = "not_held"
     """The hold no longer exists: it expired, an operator broke it, or it was released by key and token."""
     MAX_HOLD = "max_hold"
@@ -66,6 +66,7 @@ class LockLost(TicketingError):
     """The hold ended before `with_lock`'s work or a `with` block finished, or before a renewal.
 
     Another client may have held the lock concurrently. Only a resource that checks fencing tokens was protected.
+    `with_lock` also raises it if it has told its work to stop because the lease was about to expire.
     """
 
     def __init__(
@@ -264,7 +265,7 @@ class InvalidKey(AcquireError, ValueError):
 class UnsupportedDuration(AcquireError, ValueError):
     """A duration is out of range. Nothing was sent."""
 
-    def __init__(self, field: str, given: float, least: float, most: int) -> None:
+    def __init__(self, field: str, given: float, least: float, most: float) -> None:
         super().__init__(f"{field} is {given!r} s; it must be between {least} and {most} s")
         self.field, self.given, self.least, self.most = field, given, least, most
 

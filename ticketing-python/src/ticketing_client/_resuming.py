@@ -57,7 +57,7 @@ class Resuming:
         follows_try = acquire.is_exact and acquire.terms.wait == 1
         if (
             until > acquire.deadline
-            and acquire.terms.grace
+            and acquire.terms.response_grace
             and not (follows_try or acquire.error or acquire.is_answered)
         ):
             acquire.deadline = until

@@ -34,6 +34,7 @@ for _codec in ("idna", "punycode"):
 _CLOCK = getattr(time, "CLOCK_MONOTONIC_RAW" if sys.platform in ("darwin", "ios") else "CLOCK_BOOTTIME", None)
 now: Callable[[], float] = time.monotonic if _CLOCK is None else partial(time.clock_gettime, _CLOCK)
 
+LONGEST_SLEEP = 1.0  # before a deadline on that clock, because a timeout does not advance during suspend
 _LONGEST_WAIT = 3600.0
 # Faults are delivered to the thread that causes them, and `faulthandler` must still see those.
 _FAULTS = {getattr(signal, name, None) for name in ("SIGSEGV", "SIGBUS", "SIGFPE", "SIGILL", "SIGABRT")}

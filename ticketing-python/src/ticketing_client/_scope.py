@@ -1,17 +1,21 @@
-"""The parts of `with_lock` that need no ticket: its acquires and its stop signal."""
+"""The parts of a scoped call that surround its work: its acquires, its cleanup and its stop signal."""
 
 from __future__ import annotations
 
+import asyncio
 import math
 import threading
 from collections.abc import Iterator
+from concurrent.futures import Future
 from contextlib import suppress
+from typing import Any
 
+from ._base import BaseTicket
 from ._frames import BASE
 from ._holds import Hold
 from ._requests import TRY_TIMEOUT, Acquire
-from ._runtime import Mailbox, now
-from ._terms import Duration, Keys, Terms, seconds
+from ._runtime import LONGEST_SLEEP, Mailbox, now
+from ._terms import Duration, Keys, Terms, check_grace, seconds
 
 
 def scoped_acquires(
@@ -23,6 +27,7 @@ def scoped_acquires(
     max_hold: Duration | None,
     limit: int | None,
     shared: bool,
+    grace: Duration | None = None,
     features: int = BASE,
 ) -> Iterator[Acquire]:
     """Yields the acquires to attempt until one does not time out.
@@ -31,7 +36,8 @@ def scoped_acquires(
     than the timeout of a try starts with one, and therefore never does worse than no wait.
     """
     terms = Terms.check(key, min_work_budget, wait, lease, 1, False, label, True, max_hold, False, limit, shared)
-    terms, exact = terms._replace(is_scoped=True, features=terms.features | features), seconds("wait", wait)
+    terms = terms._replace(is_scoped=True, features=terms.features | features, grace=check_grace(grace, terms.lease))
+    exact = seconds("wait", wait)
     deadline = now() + exact
     tries_first = exact < TRY_TIMEOUT
     if tries_first:
@@ -40,19 +46,46 @@ def scoped_acquires(
         yield Acquire(terms, now(), deadline if tries_first or exact != terms.wait else None)
 
 
-class Stop(threading.Event):
-    """An event that is also set once a hold has ended.
+class Scope:
+    """Surrounds a whole scoped call, and releases its ticket wherever an exception, such as an interrupt, ends it."""
 
-    It uses no mutex, so an interrupted waiter cannot block the I/O thread, and greenlets can wait for it.
+    def __init__(self, is_job: bool = False) -> None:
+        self.is_job = is_job
+        self.ticket: BaseTicket | None = None
+        self.running: Future[Any] | asyncio.Future[Any] | None = None  # work that can outlive an interrupted call
+
+    @property
+    def is_running(self) -> bool:
+        return self.running is not None and not self.running.done()
+
+    def __enter__(self) -> Scope:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        ticket = self.ticket
+        if kind is None or ticket is None:
+            return
+        if self.running is not None and self.is_running:
+            self.running.add_done_callback(lambda _: ticket.drop())
+        else:
+            ticket.drop()
+
+
+class Stop(threading.Event):
+    """An event that is also set once a hold has ended or its grace has begun.
+
+    It uses no mutex, so an interrupted waiter cannot block the I/O thread, and greenlets can wait for it. Waiters time
+    the grace themselves, so that nothing on the I/O thread can delay it.
     """
 
     def __init__(self, hold: Hold) -> None:
         super().__init__()
-        self._hold, self._is_set = hold, False
+        self._hold = hold
+        self._is_set = False
         self._waiters: set[Mailbox[None]] = set()
 
     def is_set(self) -> bool:
-        return self._is_set or not self._hold.remaining(now())
+        return self._is_set or not self._hold.time_to_signal(now())
 
     def set(self) -> None:
         self._is_set = True
@@ -64,9 +97,13 @@ class Stop(threading.Event):
         self._is_set = False
 
     def wait(self, timeout: float | None = None) -> bool:
+        deadline = math.inf if timeout is None else now() + timeout
         waiter: Mailbox[None] = Mailbox()
         try:
             self._waiters.add(waiter)
-            return self.is_set() or waiter.wait(math.inf if timeout is None else timeout) or self.is_set()
+            while not self.is_set() and (left := deadline - now()) > 0:
+                if waiter.wait(min(left, self._hold.time_to_signal(now()), LONGEST_SLEEP)):
+                    return True
+            return self.is_set()
         finally:
             self._waiters.discard(waiter)

@@ -19,7 +19,8 @@ MAX_ID = 2**64 - 1
 MAX_WAIT = 255  # FI-1
 MAX_RENEWING_WAIT = 65535  # XA-9
 MAX_LEASE = 250  # FI-2
-MAX_GRACE = 10  # CA-12
+MAX_RESPONSE_GRACE = 10  # CA-12
+MAX_DEFAULT_GRACE = 5
 MAX_HOLD = 2**32 - 1
 
 
@@ -89,6 +90,10 @@ def check_timeout(timeout: Duration) -> float:
     return _exact("timeout", timeout, 0.001, MAX_RENEWING_WAIT)
 
 
+def check_grace(grace: Duration | None, lease: int) -> float:
+    return min(lease / 10, MAX_DEFAULT_GRACE) if grace is None else _exact("grace", grace, 0, lease / 2)
+
+
 def check_token(token: int) -> int:
     if not isinstance(token, int) or isinstance(token, bool) or not 1 <= token <= MAX_ID:
         raise ValueError(f"invalid token {token!r}: expected an int from 1 to 2^64 - 1")
@@ -105,7 +110,7 @@ def seconds(field: str, given: object) -> float:
     raise wrong_type(field, "a number of seconds or a timedelta", given)
 
 
-def _exact(field: str, given: Duration, least: float, most: int) -> float:
+def _exact(field: str, given: Duration, least: float, most: float) -> float:
     value = given if isinstance(given, int) else seconds(field, given)
     if not least <= value <= most:  # also rejects NaN
         raise UnsupportedDuration(field, value, least, most)
@@ -129,7 +134,7 @@ class Terms(NamedTuple):
     wait: int
     lease: int
     budget: float
-    grace: float
+    response_grace: float
     unless_full: bool
     label: bytes
     auto_renew: bool
@@ -137,6 +142,7 @@ class Terms(NamedTuple):
     limit: int
     features: int  # the mask that a connection needs to carry this acquire
     is_scoped: bool = False  # by `with_lock`
+    grace: float = 0  # how long before the end of the validity a scoped call signals its work
 
     @property
     def key(self) -> bytes:
@@ -170,7 +176,7 @@ class Terms(NamedTuple):
             whole_seconds("wait", wait, 0, MAX_RENEWING_WAIT if auto_renew else MAX_WAIT),
             whole_seconds("lease", lease, 1, MAX_LEASE),
             _exact("min_work_budget", min_work_budget, 0, MAX_LEASE),
-            _exact("response_grace", response_grace, 0, MAX_GRACE),
+            _exact("response_grace", response_grace, 0, MAX_RESPONSE_GRACE),
             unless_full,
             b"" if label is None else _check_label(label),
             auto_renew,
