@@ -200,7 +200,7 @@ func (a *acquisition) build(isRetry bool, now time.Duration) message {
 	return m
 }
 
-// restart makes the next copy a new request.
+// restart makes the next attempt a new request.
 func (a *acquisition) restart() {
 	var id [16]byte
 	if _, err := rand.Read(id[:]); err != nil {

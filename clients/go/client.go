@@ -44,7 +44,9 @@ func New(config Config) (*Client, error) {
 func (c *Client) Close() error {
 	c.close()
 	c.tickets.wakeAll()
-	newLimit(settleTimeout, nil).await(c.calls.running())
+	limit := newLimit(settleTimeout, nil)
+	limit.await(c.calls.running())
+	limit.await(c.transport.logging.running())
 	await(context.Background(), c.settling.running())
 	c.transport.closed.Store(true)
 	c.transport.pool.closeIdle()
@@ -60,7 +62,10 @@ func (c *Client) limit(timeout time.Duration) *limit { return newLimit(timeout, 
 func (c *Client) untilClose(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(c.open, cancel)
-	return ctx, func() { stop(); cancel() }
+	return ctx, func() {
+		stop()
+		cancel()
+	}
 }
 
 // interruption returns the reason to stop an operation, if there is one.

@@ -420,13 +420,18 @@ type stuckWriter chan struct{}
 
 func (w stuckWriter) Write(p []byte) (int, error) { <-w; return len(p), nil }
 
-func TestLossIsReportedWhileTheRenewalIsStuck(t *testing.T) {
+func TestStuckLoggerDelaysNeitherRenewalNorTheSignal(t *testing.T) {
 	simulate(t, Config{}, func(m *mock) {
 		log := make(stuckWriter)
 		defer close(log)
-		m.client.transport.config.Logger = slog.New(slog.NewTextHandler(log, nil))
-		<-m.hold(Options{}).Context().Done()
-		m.equal([]any{m.now(), len(m.requests)}, []any{"29.95s", 1})
+		m.client.transport.logger = slog.New(slog.NewTextHandler(log, nil))
+		var at time.Duration
+		result := m.withLock(m.Context(), Options{}, m.timeSignal(&at))
+		m.expect("renew")
+		m.expect("renew").grant(7, 0)
+		m.skipTo("release").respond(200, `{"released": true}`)
+		m.is(result(), ErrExpired)
+		m.equal(at, "38.9s")
 	})
 }
 
@@ -507,7 +512,8 @@ func TestFreshWatchSurvivesAFailoverAndReportsAnOutage(t *testing.T) {
 	simulate(t, Config{}, func(m *mock) {
 		result := spawn(func() (events []string, _ error) {
 			for state, err := range m.client.WatchFresh(m.Context(), "k") {
-				if events = append(events, fmt.Sprint(m.now(), state.HolderCount, errors.Unwrap(err))); len(events) == 5 {
+				events = append(events, fmt.Sprint(m.now(), state.HolderCount, errors.Unwrap(err)))
+				if len(events) == 5 {
 					break
 				}
 				if len(events) == 4 {

@@ -7,20 +7,20 @@ import (
 	"time"
 )
 
-var (
-	clockMutex  sync.Mutex
-	lastReading = time.Now()
-	elapsed     time.Duration
-)
-
-// now reads Go's monotonic clock, which is mach_absolute_time on Apple systems.
-func now() time.Duration {
-	clockMutex.Lock()
-	defer clockMutex.Unlock()
-	reading := time.Now()
-	elapsed += clockStep(reading.Sub(lastReading), reading.Round(0).Sub(lastReading.Round(0)))
-	lastReading = reading
-	return elapsed
+// newClock returns a clock that follows Go's monotonic one, which is mach_absolute_time on Apple systems. Each
+// client has its own, so that one in the simulated time of testing/synctest cannot advance the others.
+func newClock() func() time.Duration {
+	var mutex sync.Mutex
+	var elapsed time.Duration
+	last := time.Now()
+	return func() time.Duration {
+		mutex.Lock()
+		defer mutex.Unlock()
+		reading := time.Now()
+		elapsed += clockStep(reading.Sub(last), reading.Round(0).Sub(last.Round(0)))
+		last = reading
+		return elapsed
+	}
 }
 
 // clockStep returns the time between two readings. The monotonic clock may stop while the host is suspended, or

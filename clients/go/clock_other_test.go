@@ -1,9 +1,10 @@
-//go:build !linux
+//go:build !linux && go1.25
 
 package ticketing
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -19,5 +20,13 @@ func TestClockCountsSuspensionsAndNeverStepsBack(t *testing.T) {
 		if got := clockStep(c.monotonic, c.wall); got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
+	}
+}
+
+func TestSimulatedTimeDoesNotAdvanceOtherClocks(t *testing.T) {
+	now := newClock()
+	synctest.Test(t, func(*testing.T) { newClock()() })
+	if elapsed := now(); elapsed > time.Hour {
+		t.Fatalf("the clock advanced by %v", elapsed)
 	}
 }

@@ -15,8 +15,8 @@ import (
 
 // Config configures a [Client].
 type Config struct {
-	// URLs lists one standalone server, the nodes of one cluster, or a load balancer.
-	// The default is http://127.0.0.1:5280.
+	// URLs lists one standalone server, the nodes of one cluster, or a load balancer. Each IP address of a host
+	// name counts as a node. The default is http://127.0.0.1:5280.
 	URLs []string
 	// Secret is the shared secret, or a secret from the server's credentials file.
 	Secret string
@@ -26,7 +26,8 @@ type Config struct {
 	CAFile string
 	// Poll is the longest that one request waits, from 1 to 20 s. The default is 10 s.
 	Poll time.Duration
-	// Logger receives a warning, at most once a minute, while requests fail. The default is [slog.Default].
+	// Logger receives a warning, at most once a minute, while requests fail or a proxy refuses batches. The
+	// default is [slog.Default].
 	Logger *slog.Logger
 }
 
@@ -70,7 +71,7 @@ func (c Config) baseURLs() ([]string, error) {
 
 func (c Config) tlsConfig() (*tls.Config, error) {
 	if c.CAFile == "" {
-		return nil, nil
+		return &tls.Config{}, nil
 	}
 	pem, err := os.ReadFile(c.CAFile)
 	if err != nil {
@@ -99,7 +100,9 @@ func (c Config) readSecret() (string, error) {
 		if err != nil {
 			return "", invalid("cannot read the secret file: %v", err)
 		}
-		if secret = strings.TrimSuffix(strings.TrimSuffix(string(content), "\n"), "\r"); secret == "" {
+		secret = strings.TrimSuffix(string(content), "\n")
+		secret = strings.TrimSuffix(secret, "\r")
+		if secret == "" {
 			return "", invalid("the secret file %s is empty", c.SecretFile)
 		}
 	}

@@ -8,25 +8,28 @@ import (
 
 // decode returns a reply for each of count attempts, or nil if content is not the API's.
 func decode(content []byte, count int, hasResults bool) []reply {
+	text := strings.TrimSpace(string(content))
 	replies := make([]reply, count)
-	if !hasResults {
-		if !replies[0].scan(strings.TrimSpace(string(content))) && json.Unmarshal(content, &replies[0]) != nil {
+	if hasResults {
+		if scanResults(text, replies) {
+			return replies
+		}
+		var response struct{ Results []reply }
+		if json.Unmarshal(content, &response) != nil || len(response.Results) != count {
 			return nil
 		}
-		for i := range replies {
-			replies[i] = replies[0]
+		return response.Results
+	}
+	if !replies[0].scan(text) {
+		replies[0] = reply{}
+		if json.Unmarshal(content, &replies[0]) != nil {
+			return nil
 		}
-		return replies
 	}
-	if scanResults(strings.TrimSpace(string(content)), replies) {
-		return replies
+	for i := range replies {
+		replies[i] = replies[0]
 	}
-	clear(replies)
-	batch := struct{ Results []reply }{replies[:0]}
-	if json.Unmarshal(content, &batch) != nil || len(batch.Results) != count {
-		return nil
-	}
-	return batch.Results
+	return replies
 }
 
 func scanResults(text string, replies []reply) bool {
@@ -37,27 +40,31 @@ func scanResults(text string, replies []reply) bool {
 		if !ok || !replies[i].scan(rest[:end]) {
 			return false
 		}
-		text, separator = rest[end:], ","
+		text = rest[end:]
+		separator = ","
 	}
 	return text == "]}"
 }
 
 // scan reads a grant, renewal or release as the server writes it, several times faster than encoding/json.
-// For any other text it returns false and leaves r empty.
+// For any other text it returns false, and may leave r partly filled.
 func (r *reply) scan(text string) bool {
 	text, hasStart := strings.CutPrefix(text, "{")
 	text, hasEnd := strings.CutSuffix(text, "}")
-	for ok, hasMore := hasStart && hasEnd, true; ok; {
+	if !hasStart || !hasEnd {
+		return false
+	}
+	for {
+		member, rest, hasMore := strings.Cut(text, ",")
+		name, value, _ := strings.Cut(member, ":")
+		if !r.set(name, value) {
+			return false
+		}
 		if !hasMore {
 			return true
 		}
-		var member string
-		member, text, hasMore = strings.Cut(text, ",")
-		name, value, _ := strings.Cut(member, ":")
-		ok = r.set(name, value)
+		text = rest
 	}
-	*r = reply{}
-	return false
 }
 
 func (r *reply) set(name, value string) bool {

@@ -12,7 +12,11 @@ type fields []byte
 
 func newFields() fields { return make(fields, 0, 128) }
 
-func (f fields) name(name string) fields { return append(append(append(f, `,"`...), name...), `":`...) }
+func (f fields) name(name string) fields {
+	f = append(f, `,"`...)
+	f = append(f, name...)
+	return append(f, `":`...)
+}
 
 func (f fields) number(name string, value uint64) fields {
 	return strconv.AppendUint(f.name(name), value, 10)
@@ -26,7 +30,9 @@ func (f fields) text(name, value string) fields {
 	if strings.ContainsFunc(value, func(r rune) bool { return r < ' ' || r == '"' || r == '\\' }) {
 		return f.value(name, value)
 	}
-	return append(append(append(f.name(name), '"'), value...), '"')
+	f = append(f.name(name), '"')
+	f = append(f, value...)
+	return append(f, '"')
 }
 
 func (f fields) value(name string, value any) fields {

@@ -259,7 +259,8 @@ func TestOutageUsesFewConnectionsAndLosesNoHold(t *testing.T) {
 			for timeout := time.After(end - m.now()); ; {
 				select {
 				case e := <-m.requests:
-					if m.equal(e.size <= maxBatchSize, true); !frozen[e.node] {
+					m.equal(e.size <= maxBodyBytes, true)
+					if !frozen[e.node] {
 						e.grant(7, 0)
 					}
 				case <-timeout:
@@ -283,7 +284,7 @@ func TestOutageUsesFewConnectionsAndLosesNoHold(t *testing.T) {
 			ticket, err := result()
 			m.equal([]any{err, ticket.Err()}, []any{nil, nil})
 		}
-		m.equal(m.count(0) <= maxFlights, true)
+		m.equal(m.count(0) <= maxBatches, true)
 	})
 }
 
@@ -333,13 +334,13 @@ func TestCommitsThatOutlastABatchLoseNoHold(t *testing.T) {
 				ticket, err := result()
 				m.equal([]any{lease, err, ticket.Err()}, []any{lease, nil, nil})
 			}
-			m.equal(m.count(0) <= maxFlights, true)
+			m.equal(m.count(0) <= maxBatches, true)
 		})
 	}
 }
 
 func TestSlowCommitsThatFillTheLaneLoseNoShortHold(t *testing.T) {
-	// Each renewal is due just after the previous one has stalled, and so takes a flight of its own.
+	// Each renewal is due just after the previous one has stalled, and so takes a batch of its own.
 	for _, holds := range []int{7, 16, 30} {
 		simulate(t, Config{}, func(m *mock) {
 			var results []pendingTicket

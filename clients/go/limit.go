@@ -35,7 +35,8 @@ func (l *limit) isReached() bool {
 	if l.stepsLeft == 0 {
 		return true
 	}
-	l.stepEnd, l.stepsLeft = time.Now().Add(l.step), l.stepsLeft-1
+	l.stepEnd = time.Now().Add(l.step)
+	l.stepsLeft--
 	return false
 }
 

@@ -56,6 +56,7 @@ type mock struct {
 	mutex     sync.Mutex
 	refusing  bool
 	suspended time.Duration
+	resolver  func(context.Context, string) ([]string, error) // By default, a name is its own address.
 	// Each of these idle connections fails one request, with a reset or by never responding.
 	deadConnections int
 	resetting       bool
@@ -65,14 +66,19 @@ type mock struct {
 func simulate(t *testing.T, config Config, test func(*mock)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		config.URLs, config.Logger = []string{"http://a", "http://b"}, slog.New(slog.DiscardHandler)
+		if config.URLs == nil {
+			config.URLs = []string{"http://a", "http://b"}
+		}
+		config.Logger = slog.New(slog.DiscardHandler)
 		client, err := New(config)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer client.Close()
 		m := &mock{T: t, client: client, requests: make(chan exchange, 1000), start: time.Now()}
-		client.transport.pool, client.transport.now = m, m.now
+		client.transport.pool = m
+		client.transport.now = m.now
+		client.transport.lookupHost = m.lookupHost
 		test(m)
 	})
 }
@@ -83,14 +89,30 @@ func (m *mock) now() time.Duration {
 	return time.Since(m.start) + m.suspended
 }
 
+func (m *mock) setResolver(resolver func(context.Context, string) ([]string, error)) {
+	m.mutex.Lock()
+	defer m.mutex.Unlock()
+	m.resolver = resolver
+}
+
+func (m *mock) lookupHost(ctx context.Context, name string) ([]string, error) {
+	m.mutex.Lock()
+	resolver := m.resolver
+	m.mutex.Unlock()
+	if resolver == nil {
+		return []string{name}, nil
+	}
+	return resolver(ctx, name)
+}
+
 func (m *mock) suspend(d time.Duration) {
 	m.mutex.Lock()
 	defer m.mutex.Unlock()
 	m.suspended += d
 }
 
-func (m *mock) reserve(f *flight) connection {
-	p := &post{mock: m, node: string(rune('a' + f.node)), response: make(chan response, 1)}
+func (m *mock) reserve(*batch) connection {
+	p := &post{mock: m, response: make(chan response, 1)}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	m.count(1)
 	return p
@@ -104,22 +126,27 @@ func (m *mock) count(opened int) (peak int) {
 	return m.peak
 }
 
-func (p *post) abort(*flight) { p.cancel() }
+func (p *post) abort(*batch) { p.cancel() }
 
-func (p *post) send(f *flight) {
+func (p *post) send(b *batch) {
 	go func() {
-		r := p.roundTrip(f)
+		r := p.roundTrip(b)
 		p.mock.count(-1)
-		f.finish(r.status, []byte(r.content), r.err)
+		b.finish(r.status, []byte(r.content), r.err)
 	}()
 }
 
-func (p *post) roundTrip(f *flight) response {
+func (p *post) roundTrip(b *batch) response {
 	m := p.mock
 	if m.refusing {
 		return response{err: errors.New("connection refused")}
 	}
-	route, secret, body := f.encode()
+	ip, err := b.transport.locate(p.ctx, b.node)
+	if err != nil {
+		return response{err: err}
+	}
+	p.node = ip
+	route, secret, body := b.encode()
 	if body == nil || m.takeDeadConnection() {
 		if !m.resetting {
 			<-p.ctx.Done()
@@ -130,17 +157,17 @@ func (p *post) roundTrip(f *flight) response {
 	if route != "batch" {
 		body = fmt.Appendf(nil, `{"operations": [%s]}`, body)
 	}
-	var batch struct {
+	var request struct {
 		Operations []object
 		Patient    bool
 	}
 	decoder := json.NewDecoder(bytes.NewReader(body))
 	decoder.UseNumber()
-	if err := decoder.Decode(&batch); err != nil {
+	if err := decoder.Decode(&request); err != nil {
 		panic(err)
 	}
-	p.results, p.isPatient = make([]string, len(batch.Operations)), batch.Patient
-	for i, operation := range batch.Operations {
+	p.results, p.isPatient = make([]string, len(request.Operations)), request.Patient
+	for i, operation := range request.Operations {
 		name, _ := operation["op"].(string)
 		delete(operation, "op")
 		m.requests <- exchange{p, cmp.Or(name, route), operation, i}
@@ -231,7 +258,10 @@ func (e exchange) respond(status int, format string, arguments ...any) {
 	content := fmt.Sprintf(format, arguments...)
 	if e.route != "batch" || status == 401 {
 		e.response <- response{status: status, content: content}
-	} else if e.results[e.index] = content; !slices.Contains(e.results, "") {
+		return
+	}
+	e.results[e.index] = content
+	if !slices.Contains(e.results, "") {
 		e.response <- response{status: 200, content: `{"results": [` + strings.Join(e.results, ",") + "]}"}
 	}
 }

@@ -118,7 +118,8 @@ type job struct {
 }
 
 func (j *job) run(ctx context.Context, c *Client) (OnceResult, error) {
-	switch number := j.result.Number; {
+	number := j.result.Number
+	switch {
 	case j.work == nil:
 		return OnceResult{}, invalid("the work must not be nil")
 	case number < 1 || number > maxNumber:
@@ -181,7 +182,8 @@ func (j *job) recordThenWork(ctx context.Context, ticket *Ticket) (OnceStatus, e
 	if err != nil && !inDoubt {
 		return "", err
 	}
-	if stored := j.result.Checkpoint; err == nil && (stored.Number != number || stored.Token != ticket.token) {
+	stored := j.result.Checkpoint
+	if err == nil && (stored.Number != number || stored.Token != ticket.token) {
 		return j.skip()
 	}
 	if err == nil {
@@ -232,9 +234,9 @@ func (j *job) advance(ctx context.Context, ticket *Ticket, number uint64) (inDou
 			return unlessBusy(code)
 		}
 		oldNodes++
-		// Behind a proxy, this response can follow a copy that another node executed.
+		// Behind a proxy, this response can follow an attempt that another node executed.
 		inDoubt = true
-		return number == 0 && oldNodes >= len(t.urls)
+		return number == 0 && oldNodes >= t.nodeCount()
 	}
 	limit := ticket.client.limit(advanceTimeout)
 	r, unanswered, err := t.call(ctx, limit, request{"advance", build, isComplete, isFinal})

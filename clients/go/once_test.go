@@ -77,7 +77,8 @@ func TestPeriodVectors(t *testing.T) {
 			t.Fatal(line, err)
 		}
 		s, at := schedule{time.Duration(period) * second, zone}, time.UnixMilli(clock)
-		if count++; s.number(at) != number || s.ceiling(at) != ceiling {
+		count++
+		if s.number(at) != number || s.ceiling(at) != ceiling {
 			t.Errorf("%s: got %d and %d", name, s.number(at), s.ceiling(at))
 		}
 	}
@@ -162,7 +163,8 @@ func TestCheckpointAheadOfTheClockIsAnError(t *testing.T) {
 			m.expectAdvance(0).checkpoint(time.Now().Unix()+ahead, 3)
 			m.confirmRelease(true)
 			_, err := call()
-			if m.is(err, want); want != nil {
+			m.is(err, want)
+			if want != nil {
 				m.contains(err, `"other\x1b"`)
 				m.contains(err, "`ticketing checkpoints forget k`")
 			}
@@ -278,4 +280,18 @@ func TestRefusedReadRunsNothing(t *testing.T) {
 			m.contains(err, c.advice)
 		})
 	}
+}
+
+func TestRecordingContinuesAfterNotFound(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		call := m.once(m.Context(), OnceOptions{}, succeed)
+		m.expectAdvance(0).checkpoint(4, 3)
+		for range 5 {
+			m.expectAdvance(5).refuse(404, "not_found")
+		}
+		m.expectAdvance(5).checkpoint(5, 7)
+		m.confirmRelease(true)
+		result, err := call()
+		m.equal([]any{result.Status, err}, []any{Ran, nil})
+	})
 }

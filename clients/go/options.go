@@ -88,7 +88,7 @@ func (o *Options) normalize(keys []string) error {
 	return nil
 }
 
-// fields returns the part of an acquire that is the same in every copy.
+// fields returns the part of an acquire that is the same in every attempt.
 func (o *Options) fields(keys []string) fields {
 	body := newFields().seconds("lease", o.Lease)
 	if len(keys) == 1 {

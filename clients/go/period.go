@@ -24,7 +24,8 @@ func (s schedule) clock(t time.Time) int64 {
 
 // number returns the start of the period that a trigger at t belongs to.
 func (s schedule) number(t time.Time) int64 {
-	clock, length := s.clock(t.Add(min(s.period/10, time.Second))), int64(s.period/time.Second)
+	clock := s.clock(t.Add(min(s.period/10, time.Second)))
+	length := int64(s.period / time.Second)
 	elapsed := clock
 	if s.period%week == 0 {
 		elapsed -= firstMonday

@@ -3,16 +3,12 @@ package ticketing
 import (
 	"bufio"
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/tls"
 	"io"
 	"net"
 	"net/http"
-	"net/url"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
 )
@@ -23,89 +19,45 @@ const (
 	maxResponse = 4 << 20
 )
 
-// A pool lends HTTP/1.1 connections, each to one flight at a time.
+// A pool lends HTTP/1.1 connections, each to one batch at a time.
 type pool interface {
-	// reserve returns a connection to the flight's node. It neither blocks nor calls the flight.
-	reserve(*flight) connection
+	// reserve returns a connection to the batch's node. It neither blocks nor calls the batch.
+	reserve(*batch) connection
 	// closeIdle is for when a connection has died silently, as in a load balancer's failover. The idle ones may
 	// have too, and trying them one by one could use up a lease.
 	closeIdle()
 }
 
-// A connection calls the flight's encode when it is ready to write, and then its finish once.
+// A connection calls the batch's encode when it is ready to write, and then its finish once.
 type connection interface {
-	send(*flight)
-	// abort makes the flight fail soon. It does not wait for the network or call the flight.
-	abort(*flight)
+	send(*batch)
+	// abort makes the batch fail soon. It does not wait for the network or call the batch.
+	abort(*batch)
 }
 
 // A socketPool writes a request on the caller's goroutine. [http.Transport] passes each one through two more
-// goroutines, which doubles the CPU time of a lone request.
+// goroutines, which doubles the CPU time of a lone request. The zero value is empty.
 type socketPool struct {
-	endpoints []endpoint
-	mutex     sync.Mutex
-	idle      []*socket // most recently used last
-	count     int       // including those in use
+	mutex sync.Mutex
+	idle  []*socket // most recently used last
+	count int       // including those in use
 }
 
-type endpoint struct {
-	address, host, path string
-	dial                func(ctx context.Context, network, address string) (net.Conn, error)
-}
-
-func newSocketPool(urls []string, tlsConfig *tls.Config) (*socketPool, error) {
-	p := &socketPool{}
-	for _, text := range urls {
-		u, host, err := parseURL(text)
-		if err != nil {
-			return nil, invalid("cannot use the URL %s: %v", text, err)
-		}
-		dial, port := (&net.Dialer{Timeout: settleTimeout}).DialContext, "80"
-		if u.Scheme == "https" {
-			dialer := &tls.Dialer{NetDialer: &net.Dialer{Timeout: 2 * settleTimeout}, Config: tlsConfig}
-			dial, port = dialer.DialContext, "443"
-		}
-		address := net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), port))
-		p.endpoints = append(p.endpoints, endpoint{address, host, u.EscapedPath(), dial})
-	}
-	return p, nil
-}
-
-// parseURL also returns the Host header. Only net/http can convert an international name, by writing a request.
-func parseURL(text string) (_ *url.URL, host string, _ error) {
-	var written bytes.Buffer
-	request, err := http.NewRequest(http.MethodGet, text, nil)
-	if err != nil {
-		return nil, "", err
-	}
-	if err := request.Write(&written); err != nil {
-		return nil, "", err
-	}
-	parsed, err := http.ReadRequest(bufio.NewReader(&written))
-	if err != nil {
-		return nil, "", err
-	}
-	if !strings.HasPrefix(parsed.Host, "[") {
-		request.URL.Host = parsed.Host
-	}
-	return request.URL, parsed.Host, nil
-}
-
-func (p *socketPool) reserve(f *flight) connection {
+func (p *socketPool) reserve(b *batch) connection {
 	p.mutex.Lock()
 	defer p.mutex.Unlock()
-	endpoint := &p.endpoints[f.node]
 	for i, s := range slices.Backward(p.idle) {
-		if s.endpoint == endpoint {
-			p.idle, s.flight = slices.Delete(p.idle, i, i+1), f
+		if s.node == b.node {
+			p.idle = slices.Delete(p.idle, i, i+1)
+			s.batch = b
 			return s
 		}
 	}
-	if p.count >= 2*maxFlights && len(p.idle) > 0 {
+	if p.count >= 2*maxBatches && len(p.idle) > 0 {
 		p.idle[0].close()
 	}
 	p.count++
-	s := &socket{pool: p, endpoint: endpoint, flight: f}
+	s := &socket{pool: p, node: b.node, batch: b}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
@@ -120,12 +72,12 @@ func (p *socketPool) closeIdle() {
 
 // A socket has a goroutine that always reads, so it notices when the server closes it while it is idle.
 type socket struct {
-	pool     *socketPool
-	endpoint *endpoint
-	ctx      context.Context
-	cancel   context.CancelFunc
-	conn     net.Conn // nil until the first flight has dialled
-	flight   *flight  // guarded by the pool's mutex
+	pool   *socketPool
+	node   *node
+	ctx    context.Context
+	cancel context.CancelFunc
+	conn   net.Conn // nil until the first batch has dialled
+	batch  *batch   // guarded by the pool's mutex
 }
 
 // close needs the pool's mutex. It sends no TLS alert, which could block.
@@ -142,81 +94,102 @@ func (s *socket) close() {
 	}
 }
 
-// abort closes the socket if f is its flight, which is nil while it is idle.
-func (s *socket) abort(f *flight) {
+// abort closes the socket if b is its batch, which is nil while it is idle.
+func (s *socket) abort(b *batch) {
 	s.pool.mutex.Lock()
 	defer s.pool.mutex.Unlock()
-	if s.flight == f {
+	if s.batch == b {
 		s.close()
 	}
 }
 
 // send does not wait for the network, because a request fits in the send buffer of an idle connection.
-func (s *socket) send(f *flight) {
+func (s *socket) send(b *batch) {
 	if s.conn == nil {
-		go s.run(f)
+		go s.run(b)
 		return
 	}
-	route, secret, body := f.encode()
+	route, secret, body := b.encode()
 	if body == nil {
-		s.abort(f)
+		s.abort(b)
 		return
-	}
-	request := make([]byte, 0, 200+len(secret)+len(body))
-	for _, part := range [...]string{
-		"POST ", s.endpoint.path, "/v1/", route, " HTTP/1.1\r\nHost: ", s.endpoint.host,
-		"\r\nUser-Agent: ticketing-go\r\nContent-Type: application/json\r\nContent-Length: ", strconv.Itoa(len(body)),
-	} {
-		request = append(request, part...)
-	}
-	if secret != "" {
-		request = append(append(request, "\r\nAuthorization: Bearer "...), secret...)
 	}
 	// The reader reports a broken connection, with a better error.
-	_, _ = s.conn.Write(append(append(request, "\r\n\r\n"...), body...))
+	_, _ = s.conn.Write(formatRequest(s.node.endpoint, route, secret, body))
 }
 
-func (s *socket) run(first *flight) {
-	conn, err := s.endpoint.dial(s.ctx, "tcp", s.endpoint.address)
+// formatRequest cannot fail, because parseURL has written a request to the same URL.
+func formatRequest(e *endpoint, route, secret string, body []byte) []byte {
+	request, _ := http.NewRequest(http.MethodPost, e.url+"/v1/"+route, bytes.NewReader(body))
+	request.Header.Set("User-Agent", "ticketing-go")
+	request.Header.Set("Content-Type", "application/json")
+	if secret != "" {
+		request.Header.Set("Authorization", "Bearer "+secret)
+	}
+	written := bytes.NewBuffer(make([]byte, 0, 2*bytes.MinRead+len(body)))
+	_ = request.Write(written)
+	return written.Bytes()
+}
+
+func (s *socket) connect(t *transport) error {
+	ip, err := t.locate(s.ctx, s.node)
 	if err != nil {
-		s.endFlight(false).finish(0, nil, err)
-		return
+		return err
+	}
+	e := s.node.endpoint
+	conn, err := e.dial(s.ctx, "tcp", net.JoinHostPort(ip, e.port))
+	if err != nil {
+		return err
 	}
 	s.pool.mutex.Lock()
-	if s.conn = conn; s.ctx.Err() != nil {
+	defer s.pool.mutex.Unlock()
+	s.conn = conn
+	if s.ctx.Err() != nil {
 		s.close()
 	}
-	s.pool.mutex.Unlock()
+	return nil
+}
+
+// run connects, sends the first batch, and reads responses until the socket closes.
+func (s *socket) run(first *batch) {
+	if err := s.connect(first.transport); err != nil {
+		s.endBatch(false).finish(0, nil, err)
+		return
+	}
 	s.send(first)
 	expiry := time.AfterFunc(idleTimeout, func() { s.abort(nil) })
 	defer expiry.Stop()
-	limited := &io.LimitedReader{R: conn}
+	limited := &io.LimitedReader{R: s.conn}
 	reader := bufio.NewReaderSize(limited, 16<<10)
-	for isOpen := true; isOpen; {
+	for {
 		limited.N = maxResponse
 		status, content, isLast, err := readResponse(reader)
-		isOpen = err == nil && !isLast && reader.Buffered() == 0
+		isReusable := err == nil && !isLast && reader.Buffered() == 0
 		expiry.Reset(idleTimeout)
-		f := s.endFlight(isOpen)
-		if f == nil {
+		b := s.endBatch(isReusable)
+		if b == nil {
 			return
 		}
-		f.finish(status, content, err)
+		b.finish(status, content, err)
+		if !isReusable {
+			return
+		}
 	}
 }
 
-// endFlight returns the socket's flight, if any, and closes the socket or makes it idle.
-func (s *socket) endFlight(isReusable bool) *flight {
+// endBatch returns the socket's batch, if any, and closes the socket or makes it idle.
+func (s *socket) endBatch(isReusable bool) *batch {
 	p := s.pool
 	p.mutex.Lock()
 	defer p.mutex.Unlock()
-	f := s.flight
-	if s.flight = nil; f != nil && isReusable && s.ctx.Err() == nil && len(p.idle) < maxIdle {
+	b := s.batch
+	s.batch = nil
+	if b != nil && isReusable && s.ctx.Err() == nil && len(p.idle) < maxIdle {
 		p.idle = append(p.idle, s)
 	} else {
 		s.close()
 	}
-	return f
+	return b
 }
 
 func readResponse(reader *bufio.Reader) (status int, content []byte, isLast bool, _ error) {
@@ -225,11 +198,13 @@ func readResponse(reader *bufio.Reader) (status int, content []byte, isLast bool
 		if err != nil {
 			return 0, nil, true, err
 		}
-		body := bytes.NewBuffer(make([]byte, 0, min(max(response.ContentLength, 0), maxResponse)+bytes.MinRead))
-		if _, err = body.ReadFrom(response.Body); err != nil {
+		size := min(max(response.ContentLength, 0), maxResponse)
+		body := bytes.NewBuffer(make([]byte, 0, size+bytes.MinRead))
+		if _, err := body.ReadFrom(response.Body); err != nil {
 			return 0, nil, true, err
 		}
-		if response.Body.Close(); response.StatusCode >= http.StatusOK {
+		response.Body.Close()
+		if response.StatusCode >= http.StatusOK {
 			return response.StatusCode, body.Bytes(), response.Close, nil
 		}
 	}

@@ -2,7 +2,9 @@ package ticketing
 
 import (
 	"bufio"
+	"bytes"
 	"context"
+	"crypto/tls"
 	"fmt"
 	"io"
 	"net"
@@ -18,12 +20,18 @@ func TestEndpointsFollowTheURL(t *testing.T) {
 		"http://[fe80::1%25lo]:1":       "[fe80::1%lo]:1 [fe80::1]:1 ",
 		"https://bücher.example:8443/é": "xn--bcher-kva.example:8443 xn--bcher-kva.example:8443 /%C3%A9",
 	} {
-		pool, err := newSocketPool([]string{text}, nil)
+		nodes, err := newNodes([]string{text}, &tls.Config{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if e := pool.endpoints[0]; e.address+" "+e.host+" "+e.path != want {
-			t.Errorf("%s: got %+v", text, e)
+		e := nodes[0].endpoint
+		request, err := http.ReadRequest(bufio.NewReader(bytes.NewReader(formatRequest(e, "watch", "", []byte("{}")))))
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := net.JoinHostPort(e.host, e.port) + " " + request.Host + " " + request.RequestURI
+		if got != want+"/v1/watch" {
+			t.Errorf("%s: got %s", text, got)
 		}
 	}
 }
@@ -53,7 +61,8 @@ func TestConnectionIsReusedOnlyAfterACleanResponse(t *testing.T) {
 		result := make(chan error)
 		go func() { _, err := client.Holders(context.Background(), "k"); result <- err }()
 		if conn == nil {
-			if conn, err = listener.Accept(); err != nil {
+			conn, err = listener.Accept()
+			if err != nil {
 				t.Fatal(err)
 			}
 			_ = conn.SetDeadline(time.Now().Add(20 * time.Second))

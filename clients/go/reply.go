@@ -13,8 +13,8 @@ var requestIDAdvice = regexp.MustCompile(`; [a-z ]+ a new request_id$`)
 
 // A reply has the fields of every response of the HTTP API. Pointers mark the required ones.
 type reply struct {
-	sent time.Duration // when the copy that got this reply was sent
-	node int
+	sent time.Duration // when the attempt that got this reply was sent
+	node *node
 
 	Token     *uint64
 	Slot      int
@@ -39,7 +39,7 @@ type reply struct {
 
 	Code, Detail, Position string
 	Status                 int
-	Definite               bool
+	Definite               *bool
 	Blocker                *struct {
 		Blocker
 		Age float64
@@ -50,6 +50,11 @@ func (r *reply) hasValidity() bool { return r.Waited != nil && r.ValidFor != nil
 func (r *reply) isCancel() bool    { return r.Cancelled != "" }
 func (r *reply) isRelease() bool   { return r.Released != nil }
 func (r *reply) isState() bool     { return r.Version != "" && r.Holders != nil }
+
+func (r *reply) isError() bool    { return r.Code != "" && r.Definite != nil }
+func (r *reply) isDefinite() bool { return r.Definite != nil && *r.Definite }
+
+func isUnfinished(r reply) bool { return r.Code != "" && !r.isDefinite() }
 
 func (r *reply) validUntil() time.Duration {
 	return r.sent + duration(*r.Waited+*r.ValidFor) - timerMargin

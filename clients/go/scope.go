@@ -127,7 +127,7 @@ func (c *Client) Campaign(ctx context.Context, key string, options Options, lead
 		if interruption := c.interruption(ctx); interruption != nil {
 			return interruption
 		}
-		c.transport.warn("campaign", err)
+		c.transport.warnOfRetry("campaign", err)
 		if term == nil {
 			sleep(open, time.Second)
 		}

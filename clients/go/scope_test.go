@@ -155,3 +155,64 @@ func TestCampaignReturnsTheLossOfAnotherLock(t *testing.T) {
 		m.is(err, ErrExpired)
 	})
 }
+
+func TestAbandonedJobOrTermIsReleasedAndNotRecorded(t *testing.T) {
+	for _, abandon := range []func(){runtime.Goexit, func() { panic(errWork) }} {
+		simulate(t, Config{}, func(m *mock) {
+			work := func(ctx context.Context, _ *Ticket) error {
+				abandon()
+				return ctx.Err()
+			}
+			go func() {
+				defer func() { _ = recover() }()
+				_, _ = m.client.Once(m.Context(), "k", 5, OnceOptions{}, work)
+			}()
+			m.expect("acquire").grant(7, 0)
+			m.expectAdvance(0).checkpoint(4, 3)
+			m.confirmRelease(true)
+			go func() {
+				defer func() { _ = recover() }()
+				_ = m.client.Campaign(m.Context(), "k", Options{}, work)
+			}()
+			m.expect("acquire").grant(8, 0)
+			m.confirmRelease(true)
+			m.expectSilence()
+		})
+	}
+}
+
+func TestRepeatedCancellationDoesNotCutARollbackShort(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		outer, cancelOuter := context.WithTimeout(m.Context(), 2*second)
+		defer cancelOuter()
+		inner, cancelInner := context.WithTimeout(outer, second)
+		defer cancelInner()
+		result := m.withLock(inner, Options{}, func(ctx context.Context, ticket *Ticket) error {
+			<-ctx.Done()
+			sleep(ticket.Context(), time.Minute)
+			return ticket.Err()
+		})
+		m.serveUntilRelease()
+		m.equal([]any{result(), m.now()}, []any{nil, "1m1s"})
+	})
+}
+
+func TestSimulatedTimeLeavesOtherClientsWorking(t *testing.T) {
+	config, _ := grantingServer(t)
+	client := newClient(t, config)
+	earlier, err := client.Acquire(t.Context(), "earlier", Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		simulated := newClient(t, config)
+		m := &mock{T: t, client: simulated, requests: make(chan exchange, 10)}
+		simulated.transport.pool = m
+		result := m.withLock(t.Context(), Options{}, succeed)
+		m.confirmRelease(true)
+		m.is(result(), nil)
+	})
+	if err := errors.Join(earlier.Err(), client.WithLock(t.Context(), "later", Options{}, succeed)); err != nil {
+		t.Fatal(err)
+	}
+}

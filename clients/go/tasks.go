@@ -34,7 +34,8 @@ func (s *taskSet) remove(keys []string, t task) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
 	for _, key := range keys {
-		if rest := slices.DeleteFunc(s.byKey[key], func(other task) bool { return other == t }); len(rest) > 0 {
+		rest := slices.DeleteFunc(s.byKey[key], func(other task) bool { return other == t })
+		if len(rest) > 0 {
 			s.byKey[key] = rest
 		} else {
 			delete(s.byKey, key)

@@ -22,7 +22,8 @@ type ticketSet struct {
 func (s *ticketSet) add(t *Ticket, now time.Duration) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
-	if s.tickets[t] = struct{}{}; !s.hasTimer {
+	s.tickets[t] = struct{}{}
+	if !s.hasTimer {
 		s.hasTimer = true
 		s.watch(t.client.transport.now, time.Now().Add(-now))
 	}
@@ -37,13 +38,15 @@ func (s *ticketSet) remove(t *Ticket) {
 // watch continues until the set is empty. origin is the time, on the timers' clock, at which now was 0.
 func (s *ticketSet) watch(now func() time.Duration, origin time.Time) {
 	time.AfterFunc(time.Second, func() {
-		if latest := time.Now().Add(-now()); latest.Sub(origin).Abs() > maxTimerLag {
+		latest := time.Now().Add(-now())
+		if latest.Sub(origin).Abs() > maxTimerLag {
 			origin = latest
 			s.wakeAll()
 		}
 		s.mutex.Lock()
 		defer s.mutex.Unlock()
-		if s.hasTimer = len(s.tickets) > 0; s.hasTimer {
+		s.hasTimer = len(s.tickets) > 0
+		if s.hasTimer {
 			s.watch(now, origin)
 		}
 	})

@@ -46,7 +46,8 @@ func (c *Client) Holders(ctx context.Context, key string) (KeyState, error) {
 // ctx.Err().
 func (c *Client) Watch(ctx context.Context, key string) iter.Seq2[KeyState, error] {
 	return func(yield func(KeyState, error) bool) {
-		for q := (query{key: key, timeout: never}); ; {
+		q := query{key: key, timeout: never}
+		for {
 			r, _, err := c.query(ctx, q)
 			if err != nil {
 				yield(KeyState{}, err)
@@ -55,7 +56,9 @@ func (c *Client) Watch(ctx context.Context, key string) iter.Seq2[KeyState, erro
 			if r.Version != q.version && !yield(r.state(), nil) {
 				return
 			}
-			q.version, q.wait, q.retryWait = r.Version, c.poll, c.poll
+			q.version = r.Version
+			q.wait = c.poll
+			q.retryWait = c.poll
 		}
 	}
 }
@@ -65,14 +68,19 @@ func (c *Client) Watch(ctx context.Context, key string) iter.Seq2[KeyState, erro
 // if it is unchanged.
 func (c *Client) WatchFresh(ctx context.Context, key string) iter.Seq2[KeyState, error] {
 	return func(yield func(KeyState, error) bool) {
-		last, isStale := &reply{}, false
-		for q := (query{key: key, timeout: staleAfter}); ; {
+		last := &reply{}
+		isStale := false
+		q := query{key: key, timeout: staleAfter}
+		for {
 			r, timedOut, err := c.query(ctx, q)
 			switch {
 			case timedOut:
-				if isStale, q.wait, q.timeout = true, 0, never; !yield(last.state(), failure(ErrStale, err)) {
+				if !yield(last.state(), failure(ErrStale, err)) {
 					return
 				}
+				isStale = true
+				q.wait = 0
+				q.timeout = never
 				continue
 			case err != nil:
 				yield(KeyState{}, err)
@@ -84,13 +92,16 @@ func (c *Client) WatchFresh(ctx context.Context, key string) iter.Seq2[KeyState,
 			}
 			// The time that the caller took shortens the next poll, so that it does not look like an outage.
 			age := c.transport.now() - confirmed
-			q.version, q.wait = r.Version, min(c.poll, roundUp(freshPoll-age))
-			last, isStale, q.timeout = r, false, max(staleAfter-age, responseTimeout)
+			q.version = r.Version
+			q.wait = min(c.poll, roundUp(freshPoll-age))
+			q.timeout = max(staleAfter-age, responseTimeout)
+			last = r
+			isStale = false
 		}
 	}
 }
 
-// A query is one watch request. Its first copy waits for a change for wait, and the others for retryWait.
+// A query is one watch request. Its first attempt waits for a change for wait, and the others for retryWait.
 type query struct {
 	key, version             string
 	wait, retryWait, timeout time.Duration

@@ -52,7 +52,8 @@ func (h *hold) begin(key string) {
 		h.supersededAt = time.Now()
 		return
 	}
-	if latest[key] = h; other != nil {
+	latest[key] = h
+	if other != nil {
 		other.supersededAt = time.Now()
 	}
 }
@@ -82,7 +83,9 @@ func check(condition bool, message ...any) {
 func call(client *ticketing.Client) string {
 	caller, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	key, stage, h := fmt.Sprint("soak/", rand.N(16)), rand.N(20), &hold{}
+	key := fmt.Sprint("soak/", rand.N(16))
+	stage := rand.N(20)
+	h := &hold{}
 	if stage == 0 {
 		cancel()
 	} else if stage < 4 {
@@ -90,18 +93,22 @@ func call(client *ticketing.Client) string {
 	}
 	options := ticketing.Options{Wait: waits[rand.N(len(waits))], Lease: lease}
 	err := client.WithLock(caller, key, options, func(ctx context.Context, ticket *ticketing.Ticket) error {
-		h.ctx, h.token = ctx, ticket.Token()
-		if h.begin(key); stage == 4 {
+		h.ctx = ctx
+		h.token = ticket.Token()
+		h.begin(key)
+		if stage == 4 {
 			cancel()
 			check(ctx.Err() != nil, "cancelled work was not signalled")
 		}
-		if time.Sleep(rand.N(2 * time.Millisecond)); rand.N(200) == 0 {
+		time.Sleep(rand.N(2 * time.Millisecond))
+		if rand.N(200) == 0 {
 			h.workLong()
 		}
 		isOverdue := h.isOverdue()
 		h.isLost = ticket.Remaining() == 0 || isOverdue
 		check(ctx.Err() != nil || !h.isLost, "work was not signalled after its hold ended")
-		if h.err = ctx.Err(); rand.N(10) == 0 {
+		h.err = ctx.Err()
+		if rand.N(10) == 0 {
 			h.err = errWork
 		}
 		return h.err

@@ -1,0 +1,93 @@
+package ticketing
+
+import (
+	"fmt"
+	"net/http"
+	"time"
+)
+
+// A message is the content of an attempt.
+type message struct {
+	fields  fields
+	timeout time.Duration // after which to try another node
+	lane    *lane         // nil for an attempt that is never batched
+
+	// These are for an acquire.
+	keys      []string      // to queue for in call order
+	waitUntil time.Duration // gives the wait when the attempt is sent
+	follows   *reply        // a still_waiting, whose node keeps the place
+}
+
+// An attempt is one copy of a call. The transport's mutex guards it until it is sent to results.
+type attempt struct {
+	message
+	operation string
+	results   chan<- *attempt
+	node      *node
+	batch     *batch // nil while the attempt waits in its lane
+
+	sent   time.Duration
+	secret string
+	status int
+	reply  *reply
+	err    error
+
+	isBlocking bool // Its keys are counted in lane.blocked.
+	isDone     bool // It has a result or was withdrawn.
+	wasSent    bool
+	wasResent  bool // It was in a batch that a proxy may have passed on, and then took its own route.
+}
+
+// size is an upper bound for the attempt's part of a batch.
+func (a *attempt) size() int { return len(a.fields) + len(`{"op":"acquire","wait":65535},`) }
+
+// appendTo appends the attempt's fields and the end of their object.
+func (a *attempt) appendTo(body fields, now time.Duration) []byte {
+	body = append(body, a.fields...)
+	if a.operation == "acquire" {
+		// Each attempt replaces the wait of the previous one, so a longer wait keeps its position.
+		body = body.seconds("wait", min(a.waitUntil-now, MaxWait))
+	}
+	return append(body, '}')
+}
+
+// unblock lets later acquires of the attempt's keys go.
+func (a *attempt) unblock() {
+	if a.isBlocking {
+		a.isBlocking = false
+		a.lane.blocked.add(a.keys, -1)
+	}
+}
+
+// classify leaves a.reply for a success, a.err for a failure, and both for a definite error. It reports whether
+// a failed attempt may have been executed.
+func (t *transport) classify(a *attempt, isComplete func(*reply) bool) (inDoubt bool) {
+	r := a.reply
+	switch {
+	case a.err != nil:
+		return a.wasSent
+	case r != nil && a.status == http.StatusOK && r.Code == "" && isComplete(r):
+	case r == nil || a.status < http.StatusBadRequest || r.Code == "":
+		a.reply = nil
+		a.err = unexpectedResponse(a.batch.route, a.status)
+		return true
+	case r.Code == "still_waiting" && a.operation == "acquire":
+	case r.isDefinite():
+		a.err = r.err()
+	default:
+		a.reply = nil
+		a.err = r.err()
+		inDoubt = true
+	}
+	r.sent = a.sent
+	r.node = a.node
+	t.reached.Store(true)
+	if a.err == nil {
+		t.secret.accepted.Store(true)
+	}
+	return inDoubt
+}
+
+func unexpectedResponse(route string, status int) error {
+	return fmt.Errorf("unexpected response to /v1/%s with HTTP status %d", route, status)
+}

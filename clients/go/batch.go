@@ -1,0 +1,183 @@
+package ticketing
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+)
+
+const batchRoute = "batch"
+
+// A batch is one HTTP request, with one or more attempts. The transport's mutex guards it.
+type batch struct {
+	transport  *transport
+	lane       *lane // nil for a single attempt outside the lanes
+	node       *node
+	connection connection
+	attempts   []*attempt
+	live       int // attempts that are not done
+	started    time.Duration
+	overdueAt  time.Duration // when a lane at its limit may abort it
+	route      string        // empty until the batch is sent
+
+	isPatient       bool
+	isAborted       bool
+	followsResponse bool // It was sent after node.servesOtherRoutes was set.
+}
+
+// start reserves a connection for attempts. The caller holds the mutex, and sends the batch by unlocking.
+func (t *transport) start(l *lane, n *node, attempts []*attempt, now time.Duration) *batch {
+	b := &batch{transport: t, lane: l, node: n, attempts: attempts, live: len(attempts), started: now, overdueAt: never}
+	for _, a := range attempts {
+		a.batch = b
+		a.node = n
+		b.overdueAt = min(b.overdueAt, now+a.timeout)
+	}
+	if l != nil && l.isPatient(now) {
+		b.isPatient = true
+		b.overdueAt = max(b.overdueAt, now+responseTimeout)
+	}
+	b.connection = t.pool.reserve(b)
+	t.unsent = append(t.unsent, b)
+	return b
+}
+
+// startSingly sends each attempt on its own route, outside its lane.
+func (t *transport) startSingly(n *node, attempts []*attempt, now time.Duration) {
+	for _, a := range attempts {
+		a.unblock()
+		t.start(nil, n, []*attempt{a}, now)
+	}
+}
+
+func (b *batch) isStalled(now time.Duration) bool { return now >= b.started+stallTimeout }
+
+func (b *batch) abort() {
+	b.isAborted = true
+	b.connection.abort(b)
+}
+
+func isDone(a *attempt) bool { return a.isDone }
+
+// encode returns the request for the attempts that are still wanted. The body is nil if there are none.
+func (b *batch) encode() (route, secret string, body []byte) {
+	t := b.transport
+	t.mutex.Lock()
+	defer t.unlock()
+	b.attempts = slices.DeleteFunc(b.attempts, isDone)
+	if b.live == 0 {
+		return "", "", nil
+	}
+	secret = *t.secret.current.Load()
+	now := t.now()
+	size := envelopeSize
+	for _, a := range b.attempts {
+		a.wasSent = true
+		a.sent = now
+		a.secret = secret
+		size += a.size()
+	}
+	body = make([]byte, 0, size)
+	first := b.attempts[0]
+	// Only the batch route reveals immediately that an acquire is queued.
+	if b.lane != nil && (len(b.attempts) > 1 || first.waitUntil > now) {
+		b.route = batchRoute
+		b.followsResponse = b.node.servesOtherRoutes
+		return b.route, secret, b.appendOperations(body, now)
+	}
+	b.route = first.operation
+	body = first.appendTo(body, now)
+	body[0] = '{' // replaces the comma before the first field
+	return b.route, secret, body
+}
+
+func (b *batch) appendOperations(body []byte, now time.Duration) []byte {
+	body = append(body, '{')
+	if b.isPatient {
+		body = append(body, `"patient":true,`...)
+	}
+	body = append(body, `"operations":[`...)
+	for i, a := range b.attempts {
+		if i > 0 {
+			body = append(body, ',')
+		}
+		body = append(body, `{"op":"`...)
+		body = append(body, a.operation...)
+		body = append(body, '"')
+		body = a.appendTo(body, now)
+	}
+	return append(body, "]}"...)
+}
+
+// An outcome is the response to a batch, or the error that prevented one.
+type outcome struct {
+	status     int
+	replies    []reply // one for each attempt, or nil if the content is not the API's
+	hasResults bool    // The replies are the attempts' own, not copies of one.
+	err        error
+}
+
+func (o outcome) isFromAPI() bool {
+	if o.replies == nil {
+		return false
+	}
+	return o.status == http.StatusOK || o.status >= http.StatusBadRequest && o.replies[0].isError()
+}
+
+// finish passes a response, or the error that prevented one, to the attempts.
+func (b *batch) finish(status int, content []byte, err error) {
+	t := b.transport
+	t.mutex.Lock()
+	route := b.route
+	count := len(b.attempts)
+	t.unlock()
+	o := outcome{status: status, hasResults: route == batchRoute && status == http.StatusOK, err: err}
+	if route != "" && err == nil {
+		o.replies = decode(content, count, o.hasResults)
+	}
+
+	t.mutex.Lock()
+	defer t.unlock()
+	now := t.now()
+	switch {
+	case err != nil && b.isAborted:
+		o.err = errNoResponse
+	case route == "":
+	case err != nil:
+		o.err = fmt.Errorf("no response to /v1/%s: %w", route, err)
+		t.pool.closeIdle()
+		b.fallBack(o, now)
+	default:
+		b.fallBack(o, now)
+	}
+	if o.hasResults && b.lane == t.holds && slices.ContainsFunc(o.replies, isUnfinished) {
+		b.lane.patientUntil = now + patientPeriod
+	}
+	b.deliver(o)
+	if b.lane != nil {
+		b.lane.batches = slices.DeleteFunc(b.lane.batches, func(other *batch) bool { return other == b })
+		b.lane.drain(now)
+	}
+}
+
+// deliver ends the attempts that are still wanted and have not moved to their own routes.
+func (b *batch) deliver(o outcome) {
+	for i, a := range b.attempts {
+		if a.isDone || a.batch != b {
+			continue
+		}
+		a.isDone = true
+		a.status = o.status
+		a.err = o.err
+		if o.replies != nil {
+			a.reply = &o.replies[i]
+			if o.hasResults && a.reply.Code != "" {
+				a.status = max(a.reply.Status, http.StatusBadRequest)
+			}
+		}
+		a.unblock()
+		a.results <- a
+	}
+	b.live = 0
+}
