@@ -54,6 +54,10 @@
         <configuration>
           <failIfNoTests>true</failIfNoTests>
           <trimStackTrace>false</trimStackTrace>
+          <systemPropertyVariables>
+            <!-- The JDK's TLS server, which the tests use, refuses a server name with an underscore. -->
+            <jdk.tls.server.disableExtensions>server_name</jdk.tls.server.disableExtensions>
+          </systemPropertyVariables>
         </configuration>
       </plugin>
       <plugin>

@@ -26,7 +26,7 @@ final class Acquisition {
     private boolean isExtended;
     private String id = newRequestId();
     private String position;
-    /** A node has just responded, so the next copy may wait longer. */
+    /** A node has just responded, so the next attempt may wait longer. */
     private boolean isAnswered;
     /** The server may have a waiter or hold for the id. */
     private boolean inDoubt;
@@ -82,7 +82,7 @@ final class Acquisition {
             if (isInterruptible && Thread.interrupted()) {
                 throw new InterruptedException();
             }
-            ticket.start(options.maxHold);
+            ticket.start();
             return ticket;
         } catch (InterruptedException e) {
             if (inDoubt) {
@@ -100,8 +100,8 @@ final class Acquisition {
     private Ticket awaitTicket() throws InterruptedException {
         while (true) {
             Reply grant = awaitGrant();
-            var ticket = new Ticket(session, keys.get(0), id, options.leaseSeconds, grant);
-            Optional<Duration> validity = ticket.renewIfBelow(options.minWorkBudget, isInterruptible);
+            var ticket = new Ticket(session, keys.get(0), id, options, grant);
+            Optional<Duration> validity = ticket.renewIfLate(isInterruptible);
             Duration left = validity.orElse(Duration.ZERO);
             if (left.compareTo(options.minWorkBudget) > 0) {
                 return ticket;
@@ -180,14 +180,14 @@ final class Acquisition {
      * Polls briefly until a node has responded, and then for at most half of the remaining wait. A frozen
      * node therefore cannot use up the wait.
      */
-    private Call.Copy build(boolean isRetry) {
+    private Call.Payload build(boolean isRetry) {
         long wait = (Math.max(waitUntil - session.loop.now(), 0) + 999) / 1000;
         long poll = Math.min((wait + 1) / 2, isAnswered && !isRetry ? session.pollSeconds : 1);
         Fields body = options.fields(keys).add("request_id", id).add("wait", wait).add("position", position);
         if (poll > 0) {
             body.add("poll", poll);
         }
-        return new Call.Copy(body, poll * 1000 + Call.RESPONSE_TIMEOUT_MS);
+        return new Call.Payload(body, poll * 1000 + Call.RESPONSE_TIMEOUT_MS);
     }
 
     private boolean isGrant(Reply reply) {

@@ -6,114 +6,138 @@ import java.util.ArrayList;
 import java.util.List;
 
 /**
- * One HTTP exchange with one copy each of some calls. A lone copy normally takes its operation's own route.
- * It runs on the {@link Loop}.
+ * One HTTP request with one attempt each of some calls. A lone attempt takes its own route, unless it is an
+ * acquire with a wait. It runs on the {@link Loop}.
  */
 final class Batch {
     private static final int MAX_OPERATIONS = 256;
     /** Leaves room for the headers in the 16 KiB that HAProxy can resend. */
-    private static final int MAX_BYTES = 14_000;
+    private static final int MAX_BODY_BYTES = 14_000;
 
-    final int node;
+    final Node node;
     final long sent;
-    final List<Part> parts = new ArrayList<>();
+    final List<Attempt> attempts = new ArrayList<>();
     /** It waits for a slow commit as long as its operations' own routes would. */
-    final boolean isPatient;
+    private final boolean isPatient;
+    /** The node's other routes had been seen to work when this batch was sent. */
+    private final boolean isSuspect;
     private final Transport transport;
     /** Null for a request that waits behind no other. */
     private final Lane lane;
     private int bytes = "{'patient':true,'operations':[]}".length();
-    /** The number of parts whose calls still want a response. */
+    /** The number of attempts whose calls still want a response. */
     private int wanted;
     private boolean isEnveloped;
-    private Node.Exchange exchange;
+    private HttpRequest request;
     private boolean hasEnded;
 
     /** One copy of a call. */
-    final class Part {
+    final class Attempt {
         final Call call;
         final long timeoutMs;
         private final byte[] fields;
 
-        private Part(Call call, Call.Copy copy) {
+        private Attempt(Call call, Call.Payload payload) {
             this.call = call;
-            timeoutMs = copy.timeoutMs();
-            fields = copy.fields();
+            timeoutMs = payload.timeoutMs();
+            fields = payload.fields();
         }
 
-        int node() {
+        Node node() {
             return node;
         }
 
-        /** Returns true if the copy is waiting for this process's own handshakes. */
+        /** Returns true if the server may have received the attempt. */
+        boolean isSent() {
+            return request != null && request.isSent();
+        }
+
+        /** Returns true if the attempt is waiting its turn among this process's handshakes. */
         boolean isDeferred() {
-            return exchange != null && exchange.isDeferred();
+            return request != null && request.isDeferred();
         }
 
-        /** Describes what the copy is waiting for. */
+        /** Describes what the attempt is waiting for. */
         String delay() {
-            return exchange == null ? Transport.BUSY : exchange.delay();
+            return request == null ? Transport.BUSY : request.delay();
         }
 
-        /** Gives up on the response, and returns true if the server may have received the copy. */
-        boolean retire() {
-            boolean isSent = exchange != null && exchange.isSent();
-            if (!hasEnded && --wanted == 0) {
-                end();
-            } else if (!hasEnded && exchange != null && !isSent) {
-                parts.remove(this);
-                exchange.shorten(body());
+        String route() {
+            return request.route;
+        }
+
+        /** Gives up on the response. */
+        void retire() {
+            if (hasEnded) {
+                return;
             }
-            return isSent;
+            wanted--;
+            if (wanted == 0) {
+                end();
+            } else if (request != null && !request.isSent()) {
+                attempts.remove(this);
+                request.shorten(body());
+            }
         }
     }
 
-    Batch(Transport transport, Lane lane, int node) {
+    Batch(Transport transport, Lane lane, Node node) {
         this.transport = transport;
         this.lane = lane;
         this.node = node;
         sent = transport.loop.now();
-        isPatient = lane != null && lane.isSlow(sent);
+        isPatient = lane != null && lane.isPatient(sent);
+        isSuspect = node.fallback.isSuspect();
     }
 
-    /** Adds the next copy of a call, or returns false if there is no room. */
+    /** Adds the next attempt of a call, or returns false if there is no room. */
     boolean add(Call call) {
-        var part = new Part(call, call.nextCopy());
-        int size = "{'op':'',},".length() + call.request.operation().length() + part.fields.length;
-        if (!parts.isEmpty() && (parts.size() == MAX_OPERATIONS || bytes + size > MAX_BYTES)) {
+        var attempt = new Attempt(call, call.nextPayload());
+        int size = "{'op':'',},".length() + call.request.operation().length() + attempt.fields.length;
+        if (!attempts.isEmpty() && (attempts.size() == MAX_OPERATIONS || bytes + size > MAX_BODY_BYTES)) {
             return false;
         }
         bytes += size;
         wanted++;
-        parts.add(part);
-        call.departed(part);
+        attempts.add(attempt);
+        call.departed(attempt);
         return true;
     }
 
     void send() {
-        Call.Request first = parts.get(0).call.request;
-        isEnveloped = parts.size() > 1 || lane != null && first.route() == Call.Route.BATCH;
+        Call.Request first = attempts.get(0).call.request;
+        isEnveloped = attempts.size() > 1 || lane != null && first.route() == Call.Route.BATCH;
         String secret = transport.secret;
-        exchange = transport.nodes.get(node).new Exchange(isEnveloped ? "batch" : first.operation(), secret,
-                body(), (response, failure) -> receive(response, failure, secret));
-        exchange.start();
+        request = new HttpRequest(transport, node, isEnveloped ? "batch" : first.operation(), secret, body(),
+                (response, failure) -> receive(response, failure, secret));
+        request.start();
     }
 
-    /** Closes the connection, so that the calls repeat their copies. */
-    void fail(String failure) {
+    boolean isStalled(long now) {
+        return now - sent >= Lane.STALL_TIMEOUT_MS;
+    }
+
+    boolean isOverdue(long now) {
+        long age = now - sent;
+        boolean hasTimedOut = attempts.stream().anyMatch(attempt -> age >= attempt.timeoutMs);
+        return hasTimedOut && (!isPatient || age >= Call.RESPONSE_TIMEOUT_MS);
+    }
+
+    /** Closes the connection, so that the calls make new attempts. */
+    void abort() {
         end();
-        parts.forEach(part -> part.call.handle(part, new Transport.Response(null, failure, false)));
+        fail("no response");
     }
 
     private ByteBuffer body() {
         var body = ByteBuffer.allocate(bytes);
         if (!isEnveloped) {
-            return body.put((byte) '{').put(parts.get(0).fields).put((byte) '}').flip();
+            return body.put((byte) '{').put(attempts.get(0).fields).put((byte) '}').flip();
         }
         String separator = (isPatient ? "{\"patient\":true," : "{") + "\"operations\":[{\"op\":\"";
-        for (Part part : parts) {
-            body.put(ascii(separator)).put(ascii(part.call.request.operation())).put(ascii("\","));
-            body.put(part.fields);
+        for (Attempt attempt : attempts) {
+            body.put(ascii(separator)).put(ascii(attempt.call.request.operation())).put(ascii("\","));
+            body.put(attempt.fields);
             separator = "},{\"op\":\"";
         }
         return body.put(ascii("}]}")).flip();
@@ -125,34 +149,74 @@ final class Batch {
 
     private void end() {
         hasEnded = true;
-        if (exchange != null) {
-            exchange.cancel();
+        if (request != null) {
+            request.cancel();
         }
         if (lane != null) {
             lane.remove(this);
         }
     }
 
-    private void receive(HttpResponse response, Exception failure, String secret) {
-        if (response == null) {
-            transport.discardIdleConnections();
+    private void receive(HttpResponse response, Throwable failure, String secret) {
+        end();
+        if (response == null && !request.isSent()) {
             fail(failure.toString());
             return;
         }
-        end();
-        if (isEnveloped && (response.status() == 404 || response.status() == 405)) {
-            transport.nodes.get(node).suspendBatches();
-            parts.forEach(part -> part.call.resend(part));
+        if (response == null) {
+            transport.nodes.discardIdleConnections();
+            handleForeign(request.route + " failed: " + failure, true);
             return;
         }
-        List<Reply> replies = Reply.parse(response, isEnveloped, parts.size());
-        if (isEnveloped && response.status() == 200 && lane == transport.upkeep
-                && replies.stream().anyMatch(it -> it != null && it.code != null && !it.definite)) {
-            lane.patientUntil = transport.loop.now() + Lane.PATIENT_MS;
+        int status = response.status();
+        List<Reply> replies = Reply.parse(response, isEnveloped, attempts.size());
+        if (replies.isEmpty()) {
+            handleForeign("unexpected response to " + request.route + " with HTTP status " + status,
+                    Fallback.isAmbiguous(status));
+        } else if (isEnveloped && (status == 404 || status == 405)) {
+            fallBack();
+        } else {
+            deliver(status, replies, secret);
         }
-        transport.interpret(response.status(), replies, secret, sent, (index, result) -> {
-            Part part = parts.get(index);
-            part.call.handle(part, result);
+    }
+
+    private void deliver(int status, List<Reply> replies, String secret) {
+        node.fallback.responded(isEnveloped);
+        if (isEnveloped && status == 200 && replies.stream().anyMatch(Reply::isUnfinished)) {
+            lane.leftUnfinished();
+        }
+        transport.interpret(replies, secret, sent, (index, result) -> {
+            Attempt attempt = attempts.get(index);
+            attempt.call.handle(attempt, result);
         });
+    }
+
+    /** Handles a response that is not the API's, or a connection that closed without one (HB-3). */
+    private void handleForeign(String failure, boolean isAmbiguous) {
+        if (!isEnveloped) {
+            fail(failure);
+        } else if (!isAmbiguous || isSuspect) {
+            if (!node.fallback.isUnbatched(transport.loop.now())) {
+                transport.log(node + ": " + failure + "; sending single requests for a minute. Allow "
+                        + request.route + " in the proxy");
+            }
+            fallBack();
+        } else {
+            if (node.fallback.failedAmbiguously()) {
+                attempts.stream().filter(attempt -> attempt.call.isAwaiting(attempt)).findFirst()
+                        .ifPresent(attempt -> attempt.call.resend(attempt));
+            }
+            fail(failure);
+        }
+    }
+
+    private void fallBack() {
+        node.fallback.refused(transport.loop.now());
+        attempts.forEach(attempt -> attempt.call.resend(attempt));
+    }
+
+    private void fail(String failure) {
+        var response = new Transport.Response(null, failure, false);
+        attempts.forEach(attempt -> attempt.call.handle(attempt, response));
     }
 }

@@ -8,9 +8,9 @@ import java.util.function.Function;
 import java.util.function.Predicate;
 
 /**
- * Repeats a request on one node after another. A copy that times out stays in flight beside the next one, so
- * neither a frozen node nor a slow cluster defeats the request. It runs on the {@link Loop}, and other
- * threads read its state only once it has a result.
+ * One operation, which it repeats on one node after another. An attempt that times out stays in flight beside
+ * the next one, so neither a frozen node nor a slow cluster defeats the call. It runs on the {@link Loop},
+ * and other threads read its state only once it has a result.
  */
 final class Call {
     /** Counted from when a response is due. */
@@ -20,16 +20,16 @@ final class Call {
     static final long MIN_BACKOFF_MS = 60;
     static final long NEVER = Long.MAX_VALUE;
     private static final long MAX_BACKOFF_MS = 500;
-    private static final int MAX_COPIES = 4;
+    private static final int MAX_ATTEMPTS = 4;
 
-    /** The body of a copy, and the time after which to try another node. */
-    record Copy(byte[] fields, long timeoutMs) {
-        Copy(Fields fields, long timeoutMs) {
+    /** The body of an attempt, and the time after which to try another node. */
+    record Payload(byte[] fields, long timeoutMs) {
+        Payload(Fields fields, long timeoutMs) {
             this(fields.bytes(), timeoutMs);
         }
     }
 
-    /** How the copies of a request travel. */
+    /** How the attempts of a request travel. */
     enum Route {
         /** On a connection of its own, as for a long poll. */
         DIRECT,
@@ -43,13 +43,13 @@ final class Call {
      * An operation that is safe to repeat on any node.
      *
      * @param keys the keys in whose queues the request must not overtake an earlier one
-     * @param build makes a copy, given whether it is a retry
+     * @param build makes an attempt, given whether it is a retry
      * @param isComplete tests that a 200 response has the required fields
      * @param isFinal tests whether the code of a definite error ends the request
      */
-    record Request(String operation, Route route, List<String> keys, Function<Boolean, Copy> build,
+    record Request(String operation, Route route, List<String> keys, Function<Boolean, Payload> build,
             Predicate<Reply> isComplete, Predicate<String> isFinal) {
-        Request(String operation, Function<Boolean, Copy> build, Predicate<Reply> isComplete,
+        Request(String operation, Function<Boolean, Payload> build, Predicate<Reply> isComplete,
                 Predicate<String> isFinal) {
             this(operation, operation.equals("watch") || operation.equals("advance") ? Route.DIRECT
                     : Route.LANE, List.of(), build, isComplete, isFinal);
@@ -70,33 +70,34 @@ final class Call {
     private final Lane lane;
     private final long start;
     private final long deadline;
-    private final ArrayDeque<Batch.Part> inFlight = new ArrayDeque<>(MAX_COPIES);
-    /** The next copy is waiting in the lane. */
+    private final ArrayDeque<Batch.Attempt> inFlight = new ArrayDeque<>(MAX_ATTEMPTS);
+    /** The next attempt is waiting in the lane. */
     private boolean isQueued;
-    private int node;
+    private Node node;
     private int count;
     private long backoff = MIN_BACKOFF_MS;
     private Loop.Timer timer;
-    /** When to send the next copy. */
+    /** When to send the next attempt. */
     private long due;
-    /** Why the latest copy failed, or null while it is pending. */
+    /** Why the latest attempt failed, or null while it is pending. */
     private String failure;
     /** A 401 that would be final if no rotation could be in progress. */
     private Reply refusal;
-    private int copiesInDoubt;
+    private int attemptsInDoubt;
 
-    /** Sends the first copy after a delay. */
+    /** Sends the first attempt after a delay. */
     Call(Transport transport, Request request, long delayMs, long deadline) {
         this.transport = transport;
         this.request = request;
         this.deadline = deadline;
         loop = transport.loop;
-        lane = request.route() == Route.DIRECT ? null
-                : request.operation().equals("acquire") ? transport.acquires : transport.upkeep;
+        Lane own = request.operation().equals("acquire") ? transport.acquires : transport.holds;
+        lane = request.route() == Route.DIRECT ? null : own;
         start = loop.now() + delayMs;
+        boolean isUrgent = lane == null || delayMs > 0 || deadline - start < Lane.STALL_TIMEOUT_MS;
         try {
             loop.execute(delayMs > 0 ? () -> sendAt(start) : this::sendNext,
-                    () -> lane == null || !lane.isBusy || delayMs > 0 || deadline - start < Lane.STALL_MS);
+                    () -> isUrgent || lane.announce());
         } catch (TicketingException.Unavailable e) {
             result.completeExceptionally(e);
         }
@@ -113,9 +114,9 @@ final class Call {
         }
     }
 
-    /** Returns true if a copy without a reply may have been executed. */
+    /** Returns true if an attempt without a reply may have been executed. */
     boolean inDoubt() {
-        return copiesInDoubt > 0;
+        return attemptsInDoubt > 0;
     }
 
     private void sendAt(long time) {
@@ -144,11 +145,10 @@ final class Call {
         sendAt(now + MAX_BACKOFF_MS); // In case the rest fails, as when the heap is full.
         if (!isQueued && !inFlight.isEmpty()) {
             if (inFlight.getLast().isDeferred() && now < deadline) {
-                sendAt(now + RESPONSE_TIMEOUT_MS); // Another copy would only add a handshake.
+                sendAt(now + RESPONSE_TIMEOUT_MS); // Another attempt would only add a handshake.
                 return;
             }
-            lastFailure = transport.urls.get(node) + ": "
-                    + (failure == null ? inFlight.getLast().delay() : failure);
+            lastFailure = node + ": " + (failure == null ? inFlight.getLast().delay() : failure);
             if (isDue || failure != null) {
                 moveOn(now);
             }
@@ -156,12 +156,12 @@ final class Call {
         if (now >= deadline) {
             hasTimedOut = true;
             if (count == 0) {
-                lastFailure = isQueued && lane.exchanges() > 0 ? "no response to earlier requests"
+                lastFailure = isQueued && lane.batches() > 0 ? "no response to earlier requests"
                         : Transport.BUSY + ", and sent no request in time";
             }
             finish(refusal);
         } else if (lane == null) {
-            transport.send(this, count == 0 ? transport.preferred : node);
+            transport.send(this, count == 0 ? transport.nodes.preferred() : node);
         } else if (isQueued) {
             lane.flushSoon();
         } else if (count == 0) {
@@ -173,21 +173,21 @@ final class Call {
         }
     }
 
-    Copy nextCopy() {
+    Payload nextPayload() {
         return request.build().apply(count > 0);
     }
 
-    /** Starts the timeout of a copy that is about to be sent. */
-    void departed(Batch.Part copy) {
+    /** Starts the timeout of an attempt that is about to be sent. */
+    void departed(Batch.Attempt attempt) {
         isQueued = false;
         count++;
-        node = copy.node();
+        node = attempt.node();
         failure = null;
-        sendAt(loop.now() + copy.timeoutMs);
-        if (inFlight.size() == MAX_COPIES) {
+        sendAt(loop.now() + attempt.timeoutMs);
+        if (inFlight.size() == MAX_ATTEMPTS) {
             retire(inFlight.remove());
         }
-        inFlight.add(copy);
+        inFlight.add(attempt);
     }
 
     /** Returns true until the call has ended or failed over. */
@@ -196,54 +196,58 @@ final class Call {
     }
 
     /**
-     * Repeats a copy singly, because its node has no batches. The copy stays in doubt, as a proxy may have
-     * sent it to a newer node first.
+     * Repeats an attempt on its own route, as its node may refuse batches. The attempt stays in doubt,
+     * because a proxy may have sent it to a newer node first.
      */
-    void resend(Batch.Part copy) {
-        if (isAwaiting(copy)) {
+    void resend(Batch.Attempt attempt) {
+        if (isAwaiting(attempt)) {
             count--;
             transport.send(this, node);
         }
     }
 
-    private boolean isAwaiting(Batch.Part copy) {
-        return !isQueued && copy != null && copy == inFlight.peekLast();
+    /** Returns true if this is the latest attempt, and the call has not moved on from it. */
+    boolean isAwaiting(Batch.Attempt attempt) {
+        return !isQueued && attempt != null && attempt == inFlight.peekLast();
     }
 
     private void moveOn(long now) {
-        if (failure == null) {
-            transport.discardIdleConnections();
+        // An attempt that is still connecting shows nothing about the established connections.
+        if (failure == null && inFlight.getLast().isSent()) {
+            transport.nodes.discardIdleConnections();
         }
-        int next = (node + 1) % transport.urls.size();
-        transport.preferred = transport.preferred == node ? next : transport.preferred;
-        node = next;
+        transport.nodes.failed(node);
+        node = transport.nodes.after(node);
         if (now - start >= RESPONSE_TIMEOUT_MS) {
             transport.warn(request.operation(), lastFailure);
         }
     }
 
-    void handle(Batch.Part copy, Transport.Response response) {
+    void handle(Batch.Attempt attempt, Transport.Response response) {
         if (result.isDone()) {
             return;
         }
-        String outcome = failureOf(response);
+        String outcome = failureOf(attempt, response);
         if (outcome == null) {
-            transport.preferred = copy.node();
+            transport.nodes.responded(attempt.node());
             finish(response.reply());
-        } else if (isAwaiting(copy)) {
-            // An earlier copy fails when the latest supersedes it, which is no reason to send another.
+        } else if (isAwaiting(attempt)) {
+            // An earlier attempt fails when the latest supersedes it, which is no reason to send another.
             failure = outcome;
             long pause = 0;
-            if (count >= transport.urls.size()) {
+            if (count >= transport.nodes.size()) {
                 pause = ThreadLocalRandom.current().nextLong(backoff / 2, backoff);
-                backoff = Math.min(2 * backoff, Math.min(MAX_BACKOFF_MS, copy.timeoutMs));
+                backoff = Math.min(2 * backoff, Math.min(MAX_BACKOFF_MS, attempt.timeoutMs));
             }
             sendAt(loop.now() + pause);
         }
     }
 
-    private void retire(Batch.Part copy) {
-        copiesInDoubt += copy.retire() ? 1 : 0;
+    private void retire(Batch.Attempt attempt) {
+        if (attempt.isSent()) {
+            attemptsInDoubt++;
+        }
+        attempt.retire();
     }
 
     private void finish(Reply reply) {
@@ -259,21 +263,23 @@ final class Call {
     }
 
     /** Describes why a response does not end the request, or returns null if it does. */
-    private String failureOf(Transport.Response response) {
+    private String failureOf(Batch.Attempt attempt, Transport.Response response) {
         Reply reply = response.reply();
         if (reply == null) {
             return response.failure();
         }
         boolean isAnswer = reply.code == null ? request.isComplete().test(reply)
                 : reply.code.equals("still_waiting") && request.operation().equals("acquire");
-        boolean isRefusal = reply.code != null && reply.definite;
-        copiesInDoubt -= isAnswer || isRefusal ? 1 : 0;
+        boolean isRefusal = reply.code != null && !reply.isUnfinished();
+        if (isAnswer || isRefusal) {
+            attemptsInDoubt--;
+        }
         if (isAnswer || isRefusal && request.isFinal().test(reply.code)) {
             if (!response.isRotating()) {
                 return null;
             }
             refusal = reply;
         }
-        return reply.code == null ? "incomplete response" : reply.message();
+        return reply.code == null ? "incomplete response to " + attempt.route() : reply.message();
     }
 }

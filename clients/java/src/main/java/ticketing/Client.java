@@ -64,12 +64,17 @@ public final class Client implements AutoCloseable {
      * Acquires a lock, runs {@code work} on this thread, and releases the lock once the work has finished. It
      * returns or throws as the work did, unless the lock was lost.
      *
-     * <p>The thread is interrupted if the lock is lost, reaches its maximum hold, or the client closes. That
+     * <p>The thread is interrupted if the lock is lost, reaches its maximum hold, or the client closes, and a
+     * {@linkplain LockOptions#grace grace} before the validity ends if no renewal is confirmed. That
      * interruption is cleared before this method throws. The work's other threads can follow
      * {@link Ticket#lost}, which is also done when the work has finished, before the release is sent.
      *
-     * @throws TicketingException.Lost if the hold ended before the work did, with what the work threw as its
-     *     cause
+     * <p>Work that returns a {@code Future} or {@code CompletionStage} has finished once that is done. An
+     * interruption does not end that wait, but ends {@link Ticket#lost}. A returned {@code Stream} is
+     * evaluated under the lock. A reactive publisher causes an {@link IllegalArgumentException}.
+     *
+     * @throws TicketingException.Lost if the work was signalled or the hold ended before the work did, with
+     *     what the work threw as its cause
      * @throws TicketingException.Locked if the lock does not become free within the wait
      */
     public <T, E extends Exception> T withLock(String key, LockOptions options, Work<T, E> work)
@@ -82,7 +87,7 @@ public final class Client implements AutoCloseable {
             throws E, InterruptedException {
         Objects.requireNonNull(work, "work");
         try (var scope = new Scope(session)) {
-            return scope.run(acquire(keys, options), work);
+            return scope.run(scope.acquire(keys, options), work).<E>get();
         }
     }
 
@@ -95,7 +100,8 @@ public final class Client implements AutoCloseable {
     /**
      * Runs {@code work} under a lock, as {@link #withLock} does, unless the key's checkpoint is already at
      * least {@code number}. It records the number once the work has returned. If the work throws, or returns
-     * with its thread interrupted, the call throws and the number stays due.
+     * with its thread interrupted, the call throws and the number stays due. So it does, with a
+     * {@link CompletionException}, if the work returns a future that fails.
      *
      * @param number from 1 to 2^53 - 1; a higher number supersedes all lower ones
      * @throws TicketingException.Unrecorded if the work returned, but the number may not be recorded
@@ -139,7 +145,7 @@ public final class Client implements AutoCloseable {
 
     /** Waits for up to 16 keys, which are granted together or not at all. */
     public Ticket acquire(Collection<String> keys, LockOptions options) throws InterruptedException {
-        return Acquisition.acquire(session, List.copyOf(keys), options, Call.NEVER, true);
+        return Acquisition.acquire(session, List.copyOf(keys), options.forTicket(), Call.NEVER, true);
     }
 
     /** Makes one attempt, ignoring the wait in the options. The result is empty if the lock is held. */
@@ -170,7 +176,7 @@ public final class Client implements AutoCloseable {
      * Runs {@code leader} on a new thread whenever this process is the leader for a key. It ignores the wait
      * in the options. Followers can learn the leader's label from {@link #watch}.
      *
-     * <p>If the lock is lost, this method interrupts {@code leader}, and queues again once it has finished.
+     * <p>It signals {@code leader} as {@link #withLock} does, and queues again once the leader has finished.
      * It also queues again if the release reveals a loss, and logs what a deposed leader threw. Otherwise it
      * returns or throws as {@code leader} did. It retries during an outage, and throws errors that a retry
      * would not fix.
@@ -184,7 +190,7 @@ public final class Client implements AutoCloseable {
             try (var scope = new Scope(session)) {
                 Ticket ticket;
                 try {
-                    ticket = acquire(key, options.waitFor(LockOptions.MAX_WAIT));
+                    ticket = scope.acquire(List.of(key), options.waitFor(LockOptions.MAX_WAIT));
                 } catch (TicketingException.Locked | TicketingException.Busy | TicketingException.Unavailable
                         | TicketingException.Indeterminate | TicketingException.InsufficientLease e) {
                     Term.pause(session, scope, e.getMessage());

@@ -5,7 +5,6 @@ import static ticketing.LockOptions.check;
 import java.io.BufferedInputStream;
 import java.io.FileInputStream;
 import java.io.IOException;
-import java.net.URI;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 import java.security.GeneralSecurityException;
@@ -99,9 +98,9 @@ public final class Config {
         var bases = new ArrayList<String>();
         for (String url : urls) {
             // The text stays out of the message because it may contain a password.
-            check(url.matches("https?://[^/@?#][^@?#]*") && URI.create(url).getHost() != null,
+            check(url.matches("https?://[^/@?#][^@?#]*") && Url.parse(url) != null,
                     "URL " + (bases.size() + 1) + " must have the form http[s]://HOST[:PORT][/PATH]");
-            check(URI.create(url).getPort() <= 65_535, "the port of " + url + " is out of range");
+            check(Url.parse(url).port() <= 65_535, "the port of " + url + " is out of range");
             check(caFile == null || url.startsWith("https:"),
                     "a CA file is set, but " + url + " is not https");
             bases.add(url.replaceAll("/+$", ""));

@@ -12,8 +12,6 @@ import java.nio.channels.SelectionKey;
 import java.nio.channels.SocketChannel;
 import java.nio.charset.StandardCharsets;
 import java.util.function.BiConsumer;
-import javax.net.ssl.SSLEngine;
-import javax.net.ssl.SSLEngineResult;
 
 /**
  * An HTTP/1.1 connection that runs on the {@link Loop}, and carries one request at a time.
@@ -22,47 +20,43 @@ import javax.net.ssl.SSLEngineResult;
  * start a thread. A request needs either a thread or the common pool, and a DNS lookup.
  */
 final class Connection {
-    private static final int MAX_RESPONSE_BYTES = 1 << 20;
-
+    /** It was opened for a long poll or a watch, so its handshake can wait. */
+    final boolean isForWaiter;
     /** Orders connections by age. */
     long sequence;
-    /** The connection is waiting for this process, not for the server. */
-    boolean isDeferred;
     /** Null without TLS. */
-    private final SSLEngine tls;
-    private final ByteBuffer encrypted;
+    private final Tls tls;
+    private final Handshakes handshakes;
     private final ByteBuffer received;
-    private final ByteBuffer decrypted;
     private final ByteArrayOutputStream input = new ByteArrayOutputStream();
     private SocketChannel channel;
     private SelectionKey key;
     private ByteBuffer request;
-    private BiConsumer<HttpResponse, Exception> listener;
+    private BiConsumer<HttpResponse, Throwable> listener;
     private boolean isAtEnd;
-    private boolean mayDefer;
+    private boolean isSuspended;
 
-    Connection(SSLEngine tls, boolean isUrgent) {
-        mayDefer = tls != null && !isUrgent;
+    Connection(Tls tls, Handshakes handshakes, boolean isForWaiter) {
         this.tls = tls;
-        int size = tls == null ? 0 : tls.getSession().getPacketBufferSize();
-        encrypted = ByteBuffer.allocate(size).flip();
-        received = ByteBuffer.allocate(Math.max(size, isUrgent ? 16_384 : 2048));
-        decrypted = ByteBuffer.allocate(size);
+        this.handshakes = handshakes;
+        this.isForWaiter = isForWaiter;
+        int size = isForWaiter ? 2048 : 16_384;
+        received = ByteBuffer.allocate(tls == null ? size : 0);
     }
 
     /**
      * Sends a request, whose position advances only once the server can receive it. The listener gets the
      * response or the failure.
      */
-    void send(ByteBuffer bytes, BiConsumer<HttpResponse, Exception> onResult) {
+    void send(ByteBuffer bytes, BiConsumer<HttpResponse, Throwable> onResult) {
         request = bytes;
         listener = onResult;
-        if (key == null || !bytes.hasRemaining()) {
+        if (key == null || !bytes.hasRemaining() || isSuspended || isHandshaking()) {
             return;
         }
         try {
             write();
-            if (!request.hasRemaining() && !encrypted.hasRemaining()) {
+            if (!request.hasRemaining() && !hasOutput()) {
                 return;
             }
         } catch (IOException | RuntimeException e) {
@@ -83,6 +77,9 @@ final class Connection {
 
     void close() {
         closeQuietly(channel);
+        if (isSuspended) {
+            handshakes.remove(this);
+        }
     }
 
     static void closeQuietly(Closeable resource) {
@@ -93,35 +90,75 @@ final class Connection {
         }
     }
 
-    /** Returns true if the next step is part of a costly handshake that can wait. */
-    boolean defer() {
-        isDeferred = mayDefer;
-        return isDeferred;
+    /** Returns true while {@link Handshakes} owns the TLS layer, so the loop must not touch it. */
+    boolean isSuspended() {
+        return isSuspended;
     }
 
+    /** Does what the channel is ready for. */
     void advance() {
-        isDeferred = false;
-        if (!channel.isOpen()) {
+        if (!channel.isOpen() || isSuspended) {
             return;
         }
-        Exception failure = null;
         try {
             if (!channel.finishConnect()) {
                 return;
             }
-            for (boolean hasProgressed = true; hasProgressed && !isAtEnd;) {
-                hasProgressed = write() | read();
-                if (input.size() > MAX_RESPONSE_BYTES) {
-                    throw new ProtocolException("the response is larger than 1 MiB");
-                }
-            }
-            mayDefer &= request.position() == 0;
-            boolean hasOutput = (tls == null ? request : encrypted).hasRemaining();
-            key.interestOps(SelectionKey.OP_READ | (hasOutput ? SelectionKey.OP_WRITE : 0));
+            transfer();
         } catch (IOException | RuntimeException e) {
-            failure = e;
+            report(e);
+            return;
         }
-        // A complete response counts even if a reset follows it.
+        report(null);
+        if (channel.isOpen() && isHandshaking()) {
+            isSuspended = true;
+            key.interestOps(0);
+            handshakes.add(this);
+        }
+    }
+
+    /** Runs one step of the handshake on a helper thread, and returns its failure or null. */
+    Throwable shakeHands() {
+        try {
+            tls.shakeHands(channel, input);
+            return null;
+        } catch (IOException | RuntimeException | Error e) {
+            return e;
+        }
+    }
+
+    /** Follows {@link #shakeHands}. */
+    void resume(Throwable failure) {
+        isSuspended = false;
+        if (!channel.isOpen()) {
+            return;
+        }
+        isAtEnd = tls.isAtEnd();
+        if (failure != null || isAtEnd) {
+            report(failure);
+        } else if (isHandshaking()) {
+            awaitChannel();
+        } else {
+            advance();
+        }
+    }
+
+    private void transfer() throws IOException {
+        boolean hasProgressed = true;
+        while (hasProgressed && !isAtEnd && !isHandshaking() && input.size() <= HttpResponse.MAX_BYTES) {
+            hasProgressed = write();
+            hasProgressed |= read();
+        }
+        awaitChannel();
+    }
+
+    private void awaitChannel() {
+        key.interestOps(SelectionKey.OP_READ | (hasOutput() ? SelectionKey.OP_WRITE : 0));
+    }
+
+    /** Passes a complete response or a failure to the listener. A response counts even if a reset follows. */
+    private void report(Throwable ioFailure) {
+        Throwable failure = ioFailure;
         HttpResponse response = null;
         try {
             response = HttpResponse.parse(input.toString(StandardCharsets.ISO_8859_1), isAtEnd);
@@ -137,36 +174,30 @@ final class Connection {
         }
     }
 
-    /** Returns true after any progress, like {@link #read}. */
+    private boolean isHandshaking() {
+        return tls != null && tls.isHandshaking();
+    }
+
+    private boolean hasOutput() {
+        return tls == null ? request.hasRemaining() : tls.hasOutput();
+    }
+
+    /** Returns true if another call may make progress, like {@link #read}. */
     private boolean write() throws IOException {
-        if (tls == null) {
-            return request.hasRemaining() && channel.write(request) > 0;
+        if (tls != null) {
+            return tls.write(channel, request);
         }
-        if (!encrypted.hasRemaining()) {
-            // The engine takes nothing from the request until it has verified the server.
-            tls.wrap(request, encrypted.clear());
-            encrypted.flip();
-        }
-        return channel.write(encrypted) > 0;
+        return request.hasRemaining() && channel.write(request) > 0;
     }
 
     private boolean read() throws IOException {
-        int count = channel.read(received);
-        boolean hasProgressed = count > 0;
-        if (tls == null) {
-            input.write(received.array(), 0, received.position());
-            hasProgressed = !received.hasRemaining(); // Otherwise the socket is drained.
-            received.clear();
-        } else {
-            SSLEngineResult result = tls.unwrap(received.flip(), decrypted.clear());
-            received.compact();
-            input.write(decrypted.array(), 0, decrypted.position());
-            hasProgressed |= result.bytesConsumed() > 0;
-            for (Runnable task; (task = tls.getDelegatedTask()) != null; hasProgressed = true) {
-                task.run();
-            }
+        if (tls != null) {
+            boolean hasProgressed = tls.read(channel, input);
+            isAtEnd = tls.isAtEnd();
+            return hasProgressed;
         }
-        isAtEnd = count < 0 && !hasProgressed || tls != null && tls.isInboundDone();
-        return hasProgressed;
+        isAtEnd = channel.read(received.clear()) < 0;
+        input.write(received.array(), 0, received.position());
+        return !received.hasRemaining(); // Otherwise the socket is drained.
     }
 }

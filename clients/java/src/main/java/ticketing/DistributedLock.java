@@ -25,7 +25,7 @@ public final class DistributedLock implements Lock {
 
     DistributedLock(Session session, String key, LockOptions options) {
         this.session = session;
-        this.options = options;
+        this.options = options.forTicket();
         keys = List.of(key);
         options.checkWith(keys);
         identity = options.limit > 1 ? this : List.of(key, options.shared);

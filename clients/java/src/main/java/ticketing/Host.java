@@ -8,10 +8,10 @@ import java.util.function.LongSupplier;
 /** The services of the operating system that tests replace. The clock gives monotonic milliseconds. */
 record Host(LongSupplier clock, ThreadFactory threads, Resolver resolver) {
     interface Resolver {
-        InetAddress resolve(String name) throws UnknownHostException;
+        InetAddress[] resolve(String name) throws UnknownHostException;
     }
 
     Host(LongSupplier clock) {
-        this(clock, Transport::daemon, InetAddress::getByName);
+        this(clock, Transport::daemon, InetAddress::getAllByName);
     }
 }

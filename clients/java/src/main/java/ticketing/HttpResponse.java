@@ -2,19 +2,24 @@ package ticketing;
 
 import java.net.ProtocolException;
 import java.nio.charset.StandardCharsets;
-import java.util.HashMap;
 import java.util.Locale;
+import java.util.StringJoiner;
 import java.util.regex.Pattern;
 
 /** An HTTP/1 response, and whether its connection can carry another request. */
 record HttpResponse(int status, String body, boolean isReusable) {
-    private static final Pattern STATUS_LINE = Pattern.compile("HTTP/1\\.([01]) ([1-5]\\d\\d)( .*)?");
+    static final int MAX_BYTES = 1 << 20;
+    private static final Pattern STATUS_LINE =
+            Pattern.compile("HTTP/1\\.([01]) ([1-5]\\d\\d)( .*)?", Pattern.DOTALL);
 
     /**
      * Parses the input of a connection, in which each character is one byte. Returns null if the response is
      * incomplete.
      */
     static HttpResponse parse(String input, boolean isAtEnd) throws ProtocolException {
+        if (input.length() > MAX_BYTES) {
+            throw new ProtocolException("the response is larger than 1 MiB");
+        }
         for (int start = 0, end; (end = input.indexOf("\r\n\r\n", start)) >= 0; start = end + 4) {
             String[] lines = input.substring(start, end).split("\n");
             var statusLine = STATUS_LINE.matcher(lines.length == 0 ? "" : lines[0].stripTrailing());
@@ -32,19 +37,15 @@ record HttpResponse(int status, String body, boolean isReusable) {
 
     private static HttpResponse parseBody(int status, String[] lines, String rest, boolean isAtEnd,
             boolean isPersistent) throws ProtocolException {
-        var headers = new HashMap<String, String>();
-        for (String line : lines) {
-            String[] field = line.toLowerCase(Locale.ROOT).split(":", 2);
-            headers.merge(field[0], field[field.length - 1].strip(), (first, next) -> first + "," + next);
-        }
+        String contentLength = header(lines, "content-length:");
         var body = new StringBuilder();
         int end;
         if (status == 204 || status == 304) {
             end = 0;
-        } else if (headers.getOrDefault("transfer-encoding", "").endsWith("chunked")) {
+        } else if (header(lines, "transfer-encoding:").endsWith("chunked")) {
             end = readChunks(rest, body);
-        } else if (headers.containsKey("content-length")) {
-            end = length(headers.get("content-length"), 10);
+        } else if (!contentLength.isEmpty()) {
+            end = length(contentLength, 10);
             body.append(rest, 0, Math.min(end, rest.length()));
         } else {
             end = isAtEnd ? body.append(rest).length() : -1;
@@ -54,7 +55,18 @@ record HttpResponse(int status, String body, boolean isReusable) {
         }
         byte[] bytes = body.toString().getBytes(StandardCharsets.ISO_8859_1);
         return new HttpResponse(status, new String(bytes, StandardCharsets.UTF_8), isPersistent
-                && end == rest.length() && !headers.getOrDefault("connection", "").contains("close"));
+                && end == rest.length() && !header(lines, "connection:").contains("close"));
+    }
+
+    /** Returns the values of a header in lower case, separated by commas. */
+    private static String header(String[] lines, String prefix) {
+        var values = new StringJoiner(",");
+        for (String line : lines) {
+            if (line.regionMatches(true, 0, prefix, 0, prefix.length())) {
+                values.add(line.substring(prefix.length()).strip());
+            }
+        }
+        return values.toString().toLowerCase(Locale.ROOT);
     }
 
     /** Returns the index after the trailers, or -1 if they have not arrived. */

@@ -4,43 +4,53 @@ import java.util.ArrayDeque;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.HashSet;
+import java.util.LinkedHashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.atomic.AtomicInteger;
 
 /**
- * Sends a lone call immediately, and batches the calls that accumulate behind an exchange in flight. A client
- * has one lane for acquires, and one for renewals, releases and cancels. It runs on the {@link Loop}.
+ * A queue of attempts. It sends a lone attempt immediately, and batches those that accumulate behind a batch
+ * in flight. "The libraries' policy" in conformance/HTTP.md has the rules. It runs on the {@link Loop}.
  */
 final class Lane {
-    static final int MAX_EXCHANGES = 8;
-    /** After this, an exchange no longer holds up the lane, and its node is avoided. */
-    static final long STALL_MS = 100;
-    /** This many calls fill a batch, so they gain nothing by waiting. */
-    private static final int BACKLOG = 100;
+    static final int MAX_BATCHES = 8;
+    /** Further batches, only for a node that has none. */
+    static final int SPARE_BATCHES = 2;
+    /** This many attempts do not wait for a batch in flight. */
+    static final int FULL_BATCH = 16;
+    /** After this, a batch no longer holds up the lane, and its node is avoided. */
+    static final long STALL_TIMEOUT_MS = 100;
     /** How long a server lets a batch wait for a commit, unless the batch is patient. */
     private static final long BATCH_TIMEOUT_MS = 900;
-    /** How long batches wait for slow commits after one left an operation unfinished. */
-    static final long PATIENT_MS = 60_000;
+    /** How long batches are patient after one left an operation unfinished. */
+    private static final long PATIENT_PERIOD_MS = 60_000;
 
-    /** A new call would have to wait, and the loop wakes by itself when it can go. */
-    volatile boolean isBusy;
-    /** Batches are patient before this time, which is never set for acquires. */
-    long patientUntil = Long.MIN_VALUE;
     private final Transport transport;
     private final Loop loop;
-    /** Calls that any node may get, in call order. */
+    private final boolean mayBePatient;
+    /** The calls that await their first attempt, which any node may get, in call order. */
     private final ArrayDeque<Call> unsent = new ArrayDeque<>();
     /** The calls that are failing over to each node. */
-    private final List<ArrayDeque<Call>> retries = new ArrayList<>();
+    private final Map<Node, ArrayDeque<Call>> retries = new LinkedHashMap<>();
     /** Oldest first. */
     private final List<Batch> inFlight = new ArrayList<>();
+    /** How many more calls it takes to start a batch before the loop wakes by itself. */
+    private final AtomicInteger shortfall = new AtomicInteger();
+    private long patientUntil = Long.MIN_VALUE;
     private boolean isFlushDue;
     private Loop.Timer timer;
 
-    Lane(Transport transport) {
+    Lane(Transport transport, boolean mayBePatient) {
         this.transport = transport;
+        this.mayBePatient = mayBePatient;
         loop = transport.loop;
-        transport.urls.forEach(url -> retries.add(new ArrayDeque<>()));
+    }
+
+    /** Counts a call that arrives while the loop sleeps, and returns true to wake it. Any thread may call. */
+    boolean announce() {
+        return shortfall.decrementAndGet() <= 0;
     }
 
     void add(Call call) {
@@ -48,8 +58,8 @@ final class Lane {
         flushSoon();
     }
 
-    void retry(Call call, int node) {
-        retries.get(node).add(call);
+    void retry(Call call, Node node) {
+        retriesFor(node).add(call);
         flushSoon();
     }
 
@@ -58,17 +68,19 @@ final class Lane {
         flushSoon();
     }
 
-    int exchanges() {
+    int batches() {
         return inFlight.size();
     }
 
-    /**
-     * Returns true if commits may outlast a batch that is not patient. A short lease leaves no time to find
-     * that out from a failed batch, so a late exchange also counts.
-     */
-    boolean isSlow(long now) {
+    /** Notes that a batch has left an operation unfinished. */
+    void leftUnfinished() {
+        patientUntil = loop.now() + PATIENT_PERIOD_MS;
+    }
+
+    /** A short lease leaves no time to learn of slow commits from a failure, so a late batch also counts. */
+    boolean isPatient(long now) {
         boolean isLate = !inFlight.isEmpty() && now - inFlight.get(0).sent >= BATCH_TIMEOUT_MS;
-        return now < patientUntil || isLate && this == transport.upkeep;
+        return mayBePatient && (now < patientUntil || isLate);
     }
 
     /** Sends what it can once the loop has run the tasks that are due, as they may add calls. */
@@ -81,67 +93,66 @@ final class Lane {
 
     private void flush() {
         isFlushDue = false;
-        isBusy = false;
+        shortfall.set(0);
         loop.cancel(timer);
         long now = loop.now();
-        int chosen = chooseNode(now);
-        boolean isClear = inFlight.isEmpty() || isStalled(inFlight.get(inFlight.size() - 1), now);
-        boolean hasSent = false;
-        boolean isWaiting = false;
-        for (int step = 0; step < retries.size(); step++) {
-            int node = (chosen + step) % retries.size();
-            ArrayDeque<Call> due = retries.get(node);
-            if (!transport.nodes.get(node).takesBatches()) {
-                sendSingly(due, node);
-                if (node == chosen) {
-                    sendSingly(unsent, node);
-                }
-            } else if (node == chosen && (isClear || isBacklog(unsent))) {
-                hasSent |= send(node, true, now);
-            } else if (hasCall(due) && (count(node, false, now) == 0 || isBacklog(due))) {
-                hasSent |= send(node, false, now);
+        Node chosen = chooseNode(now);
+        boolean hasSent = send(chosen, unsent, now);
+        for (Node node : List.copyOf(retries.keySet())) {
+            if (node != chosen) {
+                hasSent |= send(node, new ArrayDeque<>(), now);
             }
-            isWaiting |= hasCall(due);
         }
-        isWaiting |= hasCall(unsent);
+        retries.values().removeIf(queue -> !hasCall(queue));
+        boolean isWaiting = hasCall(unsent) || !retries.isEmpty();
         if (isWaiting && hasSent) {
             flushSoon();
             return;
         }
-        long oldest = Call.NEVER;
-        for (Batch batch : inFlight) {
-            oldest = isStalled(batch, now) ? oldest : Math.min(oldest, batch.sent);
+        Batch nextToStall = oldestUnstalled(now);
+        if (isWaiting || nextToStall != null) {
+            long since = nextToStall == null ? now : nextToStall.sent;
+            timer = loop.schedule(since + STALL_TIMEOUT_MS, this::flushSoon);
         }
-        if (isWaiting || oldest != Call.NEVER) {
-            timer = loop.schedule(Math.min(oldest, now) + STALL_MS, this::flushSoon);
+        if (count(chosen, false, now) > 0) {
+            shortfall.set(FULL_BATCH - unsent.size());
         }
-        isBusy = oldest != Call.NEVER;
     }
 
-    /** Returns the node with the fewest stalled exchanges, starting from the one that last responded. */
-    private int chooseNode(long now) {
-        int best = transport.preferred;
-        for (int step = 1; step < retries.size(); step++) {
-            int node = (transport.preferred + step) % retries.size();
-            best = count(node, true, now) < count(best, true, now) ? node : best;
+    /** Returns the node with the fewest stalled batches, counting from the one that last responded. */
+    private Node chooseNode(long now) {
+        Node best = transport.nodes.preferred();
+        Node node = best;
+        for (int step = 1; step < transport.nodes.size(); step++) {
+            node = transport.nodes.after(node);
+            if (count(node, true, now) < count(best, true, now)) {
+                best = node;
+            }
         }
         return best;
     }
 
-    private int count(int node, boolean isStalled, long now) {
+    private int count(Node node, boolean isStalled, long now) {
         int count = 0;
         for (Batch batch : inFlight) {
-            count += batch.node == node && isStalled(batch, now) == isStalled ? 1 : 0;
+            if (batch.node == node && batch.isStalled(now) == isStalled) {
+                count++;
+            }
         }
         return count;
     }
 
-    private static boolean isStalled(Batch batch, long now) {
-        return now - batch.sent >= STALL_MS;
+    private Batch oldestUnstalled(long now) {
+        for (Batch batch : inFlight) {
+            if (!batch.isStalled(now)) {
+                return batch;
+            }
+        }
+        return null;
     }
 
-    private boolean isBacklog(ArrayDeque<Call> queue) {
-        return queue.size() >= BACKLOG && inFlight.size() < MAX_EXCHANGES / 2;
+    private ArrayDeque<Call> retriesFor(Node node) {
+        return retries.computeIfAbsent(node, absent -> new ArrayDeque<>(0));
     }
 
     private static boolean hasCall(ArrayDeque<Call> queue) {
@@ -151,27 +162,29 @@ final class Lane {
         return !queue.isEmpty();
     }
 
-    private void sendSingly(ArrayDeque<Call> queue, int node) {
-        while (hasCall(queue)) {
-            transport.send(queue.remove(), node);
+    /** Sends a node's retries and then first attempts. Returns true if it started a batch. */
+    private boolean send(Node node, ArrayDeque<Call> firsts, long now) {
+        ArrayDeque<Call> due = retriesFor(node);
+        if (node.fallback.isUnbatched(now)) {
+            sendSingly(due, node);
+            sendSingly(firsts, node);
+            return false;
         }
-    }
-
-    /** Sends one batch, or returns false if no call can go. */
-    private boolean send(int node, boolean takesUnsent, long now) {
-        ArrayDeque<Call> due = retries.get(node);
-        Call first = hasCall(due) ? due.peek() : takesUnsent && hasCall(unsent) ? unsent.peek() : null;
-        if (first == null || inFlight.size() == MAX_EXCHANGES && !evictFor(first, now)) {
+        if (!hasCall(due) && !hasCall(firsts)) {
+            return false;
+        }
+        boolean isFull = due.size() + firsts.size() >= FULL_BATCH;
+        if (!isFull && count(node, false, now) > 0 || !makeRoom(node, now)) {
             return false;
         }
         var batch = new Batch(transport, this, node);
         while (hasCall(due) && batch.add(due.peek())) {
             due.remove();
         }
-        if (takesUnsent && due.isEmpty()) {
-            fill(batch);
+        if (due.isEmpty()) {
+            fill(batch, firsts);
         }
-        if (batch.parts.isEmpty()) {
+        if (batch.attempts.isEmpty()) {
             return false;
         }
         transport.makeRoomFor(node);
@@ -180,14 +193,23 @@ final class Lane {
         return true;
     }
 
-    /** Adds the unsent calls, except those that could overtake an earlier acquire of one of their keys. */
-    private void fill(Batch batch) {
+    private void sendSingly(ArrayDeque<Call> queue, Node node) {
+        while (hasCall(queue)) {
+            transport.send(queue.remove(), node);
+        }
+    }
+
+    /** Adds first attempts, except those that could overtake an earlier acquire of one of their keys. */
+    private void fill(Batch batch, ArrayDeque<Call> firsts) {
         Set<String> blocked = new HashSet<>();
         for (Batch earlier : inFlight) {
-            earlier.parts.stream().filter(part -> part.call.isOnFirstAttempt())
-                    .forEach(part -> blocked.addAll(part.call.request.keys()));
+            for (Batch.Attempt attempt : earlier.attempts) {
+                if (attempt.call.isOnFirstAttempt()) {
+                    blocked.addAll(attempt.call.request.keys());
+                }
+            }
         }
-        for (var calls = unsent.iterator(); calls.hasNext();) {
+        for (var calls = firsts.iterator(); calls.hasNext();) {
             Call call = calls.next();
             if (call.result.isDone()) {
                 calls.remove();
@@ -202,15 +224,20 @@ final class Lane {
     }
 
     /**
-     * Closes an exchange that has taken longer than a waiting call would allow. The older half stay open, so
-     * that a cluster that is only slow can still respond.
+     * Returns true if the node may get another batch. At the limit, it aborts an overdue one. The older half
+     * stay open, so that a cluster that is only slow can still respond.
      */
-    private boolean evictFor(Call call, long now) {
-        Batch victim = inFlight.get(MAX_EXCHANGES / 2);
-        if (now - victim.sent < (victim.isPatient ? Call.RESPONSE_TIMEOUT_MS : call.nextCopy().timeoutMs())) {
-            return false;
+    private boolean makeRoom(Node node, long now) {
+        boolean hasNone = count(node, true, now) + count(node, false, now) == 0;
+        if (inFlight.size() < MAX_BATCHES + (hasNone ? SPARE_BATCHES : 0)) {
+            return true;
         }
-        victim.fail("no response");
-        return true;
+        for (int index = inFlight.size() / 2; index < inFlight.size(); index++) {
+            if (inFlight.get(index).isOverdue(now)) {
+                inFlight.get(index).abort();
+                return true;
+            }
+        }
+        return false;
     }
 }

@@ -10,12 +10,15 @@ public final class LockOptions {
     /** The longest wait. */
     public static final Duration MAX_WAIT = Duration.ofSeconds(65_535);
     private static final Duration UNLIMITED = Duration.ofMillis(Long.MAX_VALUE / 4);
+    private static final long MAX_DEFAULT_GRACE_MS = 5000;
 
     long waitSeconds;
     long waitMs;
     long leaseSeconds = 30;
     Duration minWorkBudget = Duration.ZERO;
     Duration maxHold = UNLIMITED;
+    /** Null for a plain ticket, and for a scoped call until {@link #forScope} has set the default. */
+    private Duration grace;
     int limit;
     boolean shared;
     String label = "";
@@ -49,6 +52,17 @@ public final class LockOptions {
         return with(copy -> copy.maxHold = value.compareTo(UNLIMITED) < 0 ? value : UNLIMITED);
     }
 
+    /**
+     * Sets how long before the validity ends a scoped call, job or leader is signalled if no renewal is
+     * confirmed: from 0 to half the lease. The default is a tenth of the lease, and at most 5 s. It shrinks
+     * if the {@linkplain #minWorkBudget work budget} needs the time. {@link Client#acquire},
+     * {@link Client#tryAcquire} and {@link Client#lock} have no work to signal, and refuse this option.
+     */
+    public LockOptions grace(Duration value) {
+        check(!value.isNegative(), "the grace must not be negative");
+        return with(copy -> copy.grace = value);
+    }
+
     /** Identifies the holder to operators and watchers, in up to 128 bytes. */
     public LockOptions label(String value) {
         check(isText(value), "the label must be at most 128 bytes of UTF-8");
@@ -73,11 +87,28 @@ public final class LockOptions {
         copy.leaseSeconds = leaseSeconds;
         copy.minWorkBudget = minWorkBudget;
         copy.maxHold = maxHold;
+        copy.grace = grace;
         copy.label = label;
         copy.limit = limit;
         copy.shared = shared;
         change.accept(copy);
         return copy;
+    }
+
+    /** Returns the options of a scoped call, which always has a grace. */
+    LockOptions forScope() {
+        long defaultMs = Math.min(leaseSeconds * 100, MAX_DEFAULT_GRACE_MS);
+        return grace == null ? grace(Duration.ofMillis(defaultMs)) : this;
+    }
+
+    /** Returns these options, after checking that a plain ticket can honour them. */
+    LockOptions forTicket() {
+        check(grace == null, "a grace needs work to signal; use withLock, or remove the option");
+        return this;
+    }
+
+    long graceMs() {
+        return grace == null ? 0 : grace.toMillis();
     }
 
     /** Checks the options together. It builds a message only on failure, as every acquire calls it. */
@@ -92,13 +123,17 @@ public final class LockOptions {
             throw new IllegalArgumentException(
                     "this lease needs a work budget below " + usableMs + " ms, not " + minWorkBudget);
         }
+        if (grace != null && grace.compareTo(Duration.ofMillis(leaseSeconds * 500)) > 0) {
+            throw new IllegalArgumentException(
+                    "the grace must be at most half the lease of " + leaseSeconds + " s, not " + grace);
+        }
         check(minWorkBudget.compareTo(maxHold) <= 0, "the work budget exceeds the maximum hold");
         check(limit == 0 || !shared, "set either a limit or shared, not both");
         check(keys.size() == 1 || limit <= 1 && !shared,
                 "a set of keys cannot be shared or have a limit above 1");
     }
 
-    /** Returns the part of an acquire that is the same in every copy. */
+    /** Returns the part of an acquire that is the same in every attempt. */
     Fields fields(List<String> keys) {
         return new Fields().add(keys.size() == 1 ? "key" : "keys", keys.size() == 1 ? keys.get(0) : keys)
                 .add("lease", leaseSeconds).add("label", label.isEmpty() ? null : label)

@@ -7,15 +7,11 @@ import java.nio.channels.SocketChannel;
 import java.util.ArrayDeque;
 import java.util.Comparator;
 import java.util.TreeSet;
-import java.util.concurrent.LinkedBlockingQueue;
-import java.util.concurrent.SynchronousQueue;
-import java.util.concurrent.ThreadPoolExecutor;
-import java.util.concurrent.TimeUnit;
 import java.util.function.BooleanSupplier;
 
 /**
  * The thread that runs a client's sockets and timers, so that no request, renewal or loss needs a new one. It
- * starts on demand, and exits once it has no timer left. Its tasks must not block.
+ * starts on demand, and exits once it has no timer left. What may block goes to the {@link Helpers}.
  */
 final class Loop {
     /** A pending task. */
@@ -26,9 +22,8 @@ final class Loop {
             ? Long.compare(first.sequence, second.sequence) : Long.compare(first.time, second.time);
 
     final Wakeups wakeups = new Wakeups();
+    final Helpers helpers;
     private final Host host;
-    /** For what may block. It is private, so that the application's tasks cannot fill it. */
-    private final ThreadPoolExecutor pool;
     /** Guarded by this object, like the fields below. */
     private final TreeSet<Timer> timers = new TreeSet<>(ORDER);
     private final TreeSet<Timer> alarms = new TreeSet<>(ORDER);
@@ -42,13 +37,10 @@ final class Loop {
     private boolean isClosed;
     /** Null while there is no thread. */
     private Selector selector;
-    /** Runs callbacks while the process cannot start a thread. */
-    private ThreadPoolExecutor reserve;
 
     Loop(Host host) {
         this.host = host;
-        pool = new ThreadPoolExecutor(
-                0, Integer.MAX_VALUE, 10, TimeUnit.SECONDS, new SynchronousQueue<>(), host.threads());
+        helpers = new Helpers(host.threads());
     }
 
     /** Returns monotonic milliseconds. */
@@ -63,14 +55,16 @@ final class Loop {
 
     /** Runs a task soon if the condition holds once it is queued, and otherwise when the loop next wakes. */
     void execute(Runnable task, BooleanSupplier isUrgent) {
-        Selector sleeper;
+        Selector sleeper = null;
         synchronized (this) {
             if (selector == null) {
                 start();
             }
             tasks.add(task);
-            sleeper = wakeAt != Long.MIN_VALUE && isUrgent.getAsBoolean() ? selector : null;
-            wakeAt = sleeper == null ? wakeAt : Long.MIN_VALUE;
+            if (wakeAt != Long.MIN_VALUE && isUrgent.getAsBoolean()) {
+                sleeper = selector;
+                wakeAt = Long.MIN_VALUE;
+            }
         }
         if (sleeper != null) {
             sleeper.wakeup();
@@ -113,34 +107,15 @@ final class Loop {
         return channel.register(selector, SelectionKey.OP_CONNECT, connection);
     }
 
-    /** Runs a task that may block, or returns false if the process cannot start a thread for it. */
-    boolean spawn(Runnable task) {
-        try {
-            pool.execute(task);
-            return true;
-        } catch (OutOfMemoryError e) {
-            return false;
-        }
-    }
-
-    /** Runs the application's code, which may block, even if the process cannot start a thread. */
+    /** Runs the application's code, which may block, on another thread. */
     void callback(Runnable task) {
-        if (spawn(task)) {
-            return;
-        }
-        synchronized (this) {
-            if (selector != null) {
-                reserve.execute(task);
-                return;
-            }
-        }
-        task.run();
+        helpers.run(Helpers.Kind.CALLBACK, task);
     }
 
     /** Makes every thread exit as soon as it is idle. A late release can still start the loop again. */
     synchronized void close() {
         isClosed = true;
-        pool.setKeepAliveTime(1, TimeUnit.NANOSECONDS);
+        helpers.close();
         if (selector != null) {
             selector.wakeup();
         }
@@ -159,10 +134,8 @@ final class Loop {
     }
 
     private void start() {
-        reserve = new ThreadPoolExecutor(
-                1, 1, 0, TimeUnit.SECONDS, new LinkedBlockingQueue<>(), host.threads());
         try {
-            reserve.prestartCoreThread();
+            helpers.startReserves();
             Selector opened = Selector.open();
             selector = opened;
             host.threads().newThread(() -> run(opened)).start();
@@ -173,7 +146,7 @@ final class Loop {
     }
 
     private void stop() {
-        reserve.shutdown();
+        helpers.stopReserves();
         Connection.closeQuietly(selector);
         selector = null;
     }
@@ -229,22 +202,12 @@ final class Loop {
         return tasks.remove();
     }
 
-    /** Advances only the oldest handshake that can wait, so that a burst of waiters delays no renewal. */
     private void advanceConnections(Selector own) {
-        Connection oldest = null;
         for (var keys = own.selectedKeys().iterator(); keys.hasNext();) {
-            SelectionKey key = keys.next();
+            var connection = (Connection) keys.next().attachment();
             keys.remove();
             soundAlarms();
-            var connection = (Connection) key.attachment();
-            if (!connection.defer()) {
-                connection.advance();
-            } else if (oldest == null || connection.sequence < oldest.sequence) {
-                oldest = connection;
-            }
-        }
-        if (oldest != null) {
-            oldest.advance();
+            connection.advance();
         }
     }
 

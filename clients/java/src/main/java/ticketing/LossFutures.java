@@ -32,10 +32,13 @@ final class LossFutures {
         return shared;
     }
 
-    /** Completes each future on the executor. The reason is null for a release. */
+    /** Completes each future on the executor, once. The reason is null for a release. */
     void end(Loss reason, Executor executor) {
         List<CompletableFuture<Loss>> futures;
         synchronized (this) {
+            if (hasEnded) {
+                return;
+            }
             hasEnded = true;
             loss = reason;
             futures = List.copyOf(own);

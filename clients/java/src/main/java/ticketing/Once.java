@@ -9,7 +9,9 @@ import java.nio.file.Path;
 import java.time.Instant;
 import java.util.List;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.Set;
+import java.util.concurrent.CompletionException;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Predicate;
 
@@ -25,9 +27,16 @@ final class Once<T> {
     /** Null if the caller chose the number. */
     private final Period period;
     private final OnceOptions options;
-    /** Once this or {@link #verdict} is set, a loss of the lock changes nothing. */
-    private OnceResult<T> result;
-    private TicketingException verdict;
+
+    /** A result or an error that a later loss of the lock does not change. */
+    private record Verdict<T>(OnceResult<T> result, TicketingException error) {
+        OnceResult<T> get() {
+            if (error != null) {
+                throw error;
+            }
+            return result;
+        }
+    }
 
     Once(Session session, String key, long number, Period period, OnceOptions options) {
         check(number >= 1 && number <= MAX_NUMBER, "the number must be from 1 to 2^53 - 1, not " + number);
@@ -55,67 +64,45 @@ final class Once<T> {
         try (var scope = new Scope(session)) {
             Ticket ticket;
             try {
-                ticket = Acquisition.acquire(session, List.of(key), lock, Call.NEVER, true);
+                ticket = scope.acquire(List.of(key), lock);
             } catch (TicketingException.Locked e) {
                 return new OnceResult<>(
                         OnceResult.Status.RUNNING_ELSEWHERE, number, null, null, e.blocker().orElse(null));
             }
-            scope.run(ticket, held -> result = runHolding(held, work));
-        } catch (TicketingException.Lost e) {
-            if (result == null) {
-                throw verdict == null ? e : verdict;
-            }
+            Scope.Outcome<Verdict<T>> outcome = scope.run(ticket, held -> runHolding(held, work));
+            Verdict<T> verdict = outcome.value() == null ? outcome.<E>get() : outcome.value();
+            return verdict.get();
         }
-        return result;
     }
 
-    private <E extends Exception> OnceResult<T> runHolding(Ticket ticket, Client.Work<T, E> work)
+    private <E extends Exception> Verdict<T> runHolding(Ticket ticket, Client.Work<T, E> work)
             throws E, InterruptedException {
         Checkpoint checkpoint = read(ticket);
         if (checkpoint.number() >= number) {
             return alreadyDone(checkpoint);
         }
         throwIfInterrupted();
-        if (options.isAtMostOnce) {
-            checkpoint = claim(ticket);
-            if (checkpoint.number() != number || checkpoint.token() != ticket.token()) {
-                return alreadyDone(checkpoint);
-            }
-        } else {
-            throwIfLost(ticket);
-        }
-        T value = work.run(ticket);
-        if (options.isAtMostOnce) {
-            throwIfLost(ticket);
-        } else {
-            checkpoint = record(ticket);
-        }
-        return new OnceResult<>(OnceResult.Status.RAN, number, value, checkpoint, null);
-    }
-
-    private OnceResult<T> alreadyDone(Checkpoint checkpoint) {
-        if (period != null && checkpoint.number() > period.highestAt(options.clock.instant())) {
-            throw decide(new TicketingException.ClockAhead(key, checkpoint));
-        }
-        return new OnceResult<>(OnceResult.Status.ALREADY_DONE, number, null, checkpoint, null);
+        throwIfPresent(ticket.signal());
+        return options.isAtMostOnce ? claimAndRun(ticket, work) : record(ticket, runToEnd(ticket, work));
     }
 
     private Checkpoint read(Ticket ticket) throws InterruptedException {
         // A server without the route may be one node of a cluster that is being upgraded.
-        var untried = new AtomicInteger(session.transport.urls.size());
-        Predicate<String> isFinal =
-                code -> code.equals("not_found") ? untried.decrementAndGet() <= 0 : Call.unlessBusy(code);
+        var refusals = new AtomicInteger();
+        Predicate<String> isFinal = code -> code.equals("not_found")
+                ? refusals.incrementAndGet() >= session.transport.nodes.size() : Call.unlessBusy(code);
         Call call = ticket.advance(0, 0, isFinal);
         return checkpointOf(call, session.await(call, true), ticket);
     }
 
-    /** Records the number before the work, and returns only while the ticket is still valid. */
-    private Checkpoint claim(Ticket ticket) throws InterruptedException {
+    /** Records the number, and then runs the work unless it has been signalled. */
+    private <E extends Exception> Verdict<T> claimAndRun(Ticket ticket, Client.Work<T, E> work)
+            throws E, InterruptedException {
         Call call = raise(ticket);
+        Checkpoint checkpoint;
         try {
-            Checkpoint checkpoint = checkpointOf(call, session.await(call, true), ticket);
-            throwIfLost(ticket);
-            return checkpoint;
+            checkpoint = checkpointOf(call, session.await(call, true), ticket);
+            throwIfPresent(ticket.signal());
         } catch (InterruptedException | TicketingException e) {
             Reply reply = call.result.join();
             if (!call.inDoubt() && (reply == null || reply.code != null)) {
@@ -124,21 +111,44 @@ final class Once<T> {
             if (e instanceof InterruptedException) {
                 Thread.currentThread().interrupt();
             }
-            throw decide(new TicketingException.NotRun(key, number, e));
+            Exception cause = ticket.signal().<Exception>map(TicketingException.Lost::new).orElse(e);
+            return failed(new TicketingException.NotRun(key, number, cause));
         }
+        if (checkpoint.number() != number || checkpoint.token() != ticket.token()) {
+            return alreadyDone(checkpoint);
+        }
+        T value = runToEnd(ticket, work);
+        throwIfPresent(ticket.endWork());
+        return finished(OnceResult.Status.RAN, value, checkpoint);
+    }
+
+    private <E extends Exception> T runToEnd(Ticket ticket, Client.Work<T, E> work)
+            throws E, InterruptedException {
+        T value = LazyResults.evaluate(work.run(ticket));
+        Throwable failure = LazyResults.await(value, ticket::notifyFollowers);
+        if (failure != null) {
+            throw new CompletionException(failure);
+        }
+        return value;
     }
 
     /** Records work that has returned. An interruption no longer stops that, and stays pending. */
-    private Checkpoint record(Ticket ticket) throws InterruptedException {
-        // The work may have returned early because of an interruption, which a loss also causes.
-        if (Thread.currentThread().isInterrupted() && ticket.loss().isEmpty()) {
+    private Verdict<T> record(Ticket ticket, T value) throws InterruptedException {
+        // The work may have returned early because of an interruption, which the signal also causes.
+        boolean isInterrupted = Thread.currentThread().isInterrupted();
+        Optional<Loss> signal = ticket.endWork();
+        if (signal.isPresent()) {
+            return unrecorded(new TicketingException.Lost(signal.get()));
+        }
+        if (isInterrupted) {
             throwIfInterrupted();
         }
         try {
             Call call = raise(ticket);
-            return checkpointOf(call, session.await(call, false), ticket);
+            Checkpoint checkpoint = checkpointOf(call, session.await(call, false), ticket);
+            return finished(OnceResult.Status.RAN, value, checkpoint);
         } catch (TicketingException e) {
-            throw decide(new TicketingException.Unrecorded(key, number, e));
+            return unrecorded(e);
         }
     }
 
@@ -149,7 +159,7 @@ final class Once<T> {
 
     private Checkpoint checkpointOf(Call call, Reply reply, Ticket ticket) {
         if (reply == null) {
-            throwIfLost(ticket);
+            throwIfPresent(ticket.loss());
             throw session.transport.unavailable(call.lastFailure);
         }
         if (reply.code == null) {
@@ -163,13 +173,27 @@ final class Once<T> {
         };
     }
 
-    private TicketingException decide(TicketingException error) {
-        verdict = error;
-        return error;
+    private Verdict<T> alreadyDone(Checkpoint checkpoint) {
+        if (period != null && checkpoint.number() > period.highestAt(options.clock.instant())) {
+            return failed(new TicketingException.ClockAhead(key, checkpoint));
+        }
+        return finished(OnceResult.Status.ALREADY_DONE, null, checkpoint);
     }
 
-    private static void throwIfLost(Ticket ticket) {
-        ticket.loss().ifPresent(reason -> {
+    private Verdict<T> unrecorded(TicketingException cause) {
+        return failed(new TicketingException.Unrecorded(key, number, cause));
+    }
+
+    private Verdict<T> finished(OnceResult.Status status, T value, Checkpoint checkpoint) {
+        return new Verdict<>(new OnceResult<>(status, number, value, checkpoint, null), null);
+    }
+
+    private Verdict<T> failed(TicketingException error) {
+        return new Verdict<>(null, error);
+    }
+
+    private static void throwIfPresent(Optional<Loss> loss) {
+        loss.ifPresent(reason -> {
             throw new TicketingException.Lost(reason);
         });
     }

@@ -15,7 +15,7 @@ final class Reply {
     /** Leaves time for the loss timer to fire before the server can grant the key again. */
     static final long TIMER_MARGIN_MS = 50;
 
-    /** When the copy that got this reply was sent. */
+    /** When the attempt that got this reply was sent. */
     transient long sent;
     transient long received;
     BigInteger token;
@@ -34,7 +34,7 @@ final class Reply {
     int status;
     String code;
     String detail;
-    boolean definite;
+    Boolean definite;
     String position;
     BlockerFields blocker;
     Long number;
@@ -66,23 +66,31 @@ final class Reply {
         }
     }
 
-    /** Returns the reply to each of some operations, or null for one that is not the API's. */
+    /** Returns the reply to each of some operations, or none if the response is not the API's. */
     static List<Reply> parse(HttpResponse response, boolean isBatch, int count) {
         Reply whole;
         try {
             whole = Transport.GSON.fromJson(response.body(), Reply.class);
-        } catch (JsonParseException | NumberFormatException e) {
-            whole = null;
+        } catch (JsonParseException | NumberFormatException | StackOverflowError e) {
+            return List.of(); // Gson reads nested results recursively.
         }
-        if (whole == null || (whole.code == null ? response.status() != 200 : response.status() < 400)) {
-            return Collections.nCopies(count, null);
+        if (whole == null) {
+            return List.of();
         }
-        if (isBatch && whole.code == null) {
-            boolean isComplete = whole.results != null && whole.results.size() == count;
-            return isComplete ? whole.results : Collections.nCopies(count, null);
+        boolean isSuccess = whole.code == null && response.status() == 200;
+        boolean isError = whole.code != null && whole.definite != null && response.status() >= 400;
+        if (isSuccess && isBatch) {
+            boolean isComplete = whole.results != null && whole.results.size() == count
+                    && !whole.results.contains(null);
+            return isComplete ? whole.results : List.of();
         }
         whole.status = response.status();
-        return Collections.nCopies(count, whole);
+        return isSuccess || isError ? Collections.nCopies(count, whole) : List.of();
+    }
+
+    /** Returns true for an error after which the operation may still take effect. */
+    boolean isUnfinished() {
+        return code != null && !Boolean.TRUE.equals(definite);
     }
 
     boolean hasValidity() {

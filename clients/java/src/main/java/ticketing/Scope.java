@@ -1,10 +1,43 @@
 package ticketing;
 
+import java.util.Collection;
+import java.util.List;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 
-/** One scoped call, from its acquire to its release. It interrupts the work when the hold ends. */
+/** One scoped call, from its acquire to its release. It interrupts the work at the ticket's signal. */
 final class Scope implements AutoCloseable {
+    /**
+     * How a scoped call ended.
+     *
+     * @param value what the work returned
+     * @param failure what the work threw, or null
+     * @param loss the loss to report, or null
+     */
+    record Outcome<T>(T value, Throwable failure, Loss loss) {
+        /** Returns or throws as the work did, unless there is a loss. */
+        <E extends Exception> T get() throws E, InterruptedException {
+            if (loss != null) {
+                throw lost();
+            }
+            if (failure != null) {
+                Outcome.<E>rethrow(failure);
+            }
+            return value;
+        }
+
+        TicketingException.Lost lost() {
+            var lost = new TicketingException.Lost(loss);
+            lost.initCause(failure);
+            return lost;
+        }
+
+        @SuppressWarnings("unchecked")
+        private static <E extends Throwable> void rethrow(Throwable failure) throws E {
+            throw (E) failure;
+        }
+    }
+
     private static final ThreadLocal<Scope> INNERMOST = new ThreadLocal<>();
 
     private final Session session;
@@ -22,26 +55,31 @@ final class Scope implements AutoCloseable {
         session.scopes.add(this);
     }
 
-    /** Runs the work on this thread, and then releases the lock. */
-    <T, E extends Exception> T run(Ticket ticket, Client.Work<T, E> work) throws E, InterruptedException {
-        T value;
+    /** Waits for a ticket that has a grace. */
+    Ticket acquire(Collection<String> keys, LockOptions options) throws InterruptedException {
+        return Acquisition.acquire(session, List.copyOf(keys), options.forScope(), Call.NEVER, true);
+    }
+
+    /** Runs the work on this thread, waits for any future that it returns, and then releases the lock. */
+    <T> Outcome<T> run(Ticket ticket, Client.Work<T, ?> work) {
+        T value = null;
+        Throwable failure = null;
+        Throwable futureFailure = null;
         try {
             outer = INNERMOST.get();
             INNERMOST.set(this);
             worker = Thread.currentThread();
-            // Interrupting a thread blocks while it closes the channel that the thread is using.
-            ticket.onLoss(() -> {
-                if (!session.loop.spawn(this::signal)) {
-                    signal();
-                }
-            });
-            value = ticket.loss().isEmpty() ? work.run(ticket) : null;
+            ticket.onSignal(() -> session.loop.helpers.run(Helpers.Kind.INTERRUPT, this::signal));
+            if (ticket.signal().isEmpty()) {
+                value = LazyResults.evaluate(work.run(ticket));
+                futureFailure = LazyResults.await(value, ticket::notifyFollowers);
+            }
         } catch (Throwable e) {
-            finish(ticket, e);
-            throw e;
+            failure = e;
         }
-        finish(ticket, null);
-        return value;
+        Loss loss = finish(ticket, failure);
+        // Without a loss, the caller finds a future's failure in the future.
+        return new Outcome<>(value, loss != null && failure == null ? futureFailure : failure, loss);
     }
 
     /** Waits until the lock has been released, unless the work itself is the caller. */
@@ -73,8 +111,9 @@ final class Scope implements AutoCloseable {
         }
     }
 
-    /** Releases the lock, and throws if it was lost. */
-    private void finish(Ticket ticket, Throwable failure) {
+    /** Releases the lock, and returns the loss to report or null. */
+    private Loss finish(Ticket ticket, Throwable failure) {
+        ticket.endWork();
         synchronized (this) {
             worker = null;
         }
@@ -88,14 +127,9 @@ final class Scope implements AutoCloseable {
         }
         ticket.endAndNotify();
         Loss loss = ticket.releaseAndGetLoss().orElse(null);
-        if (loss == null) {
-            return;
-        }
-        if (staysInterrupted) {
+        if (loss != null && staysInterrupted) {
             Thread.currentThread().interrupt();
         }
-        var lost = new TicketingException.Lost(loss);
-        lost.initCause(failure);
-        throw lost;
+        return loss;
     }
 }

@@ -96,8 +96,8 @@ final class Session {
 
     /** Sends a release or cancel, which neither an interruption nor closing stops. */
     CompletableFuture<Settled> settle(String operation, Fields body, Predicate<Reply> isComplete) {
-        var copy = new Call.Copy(body, Call.RESPONSE_TIMEOUT_MS);
-        var request = new Call.Request(operation, isRetry -> copy, isComplete, Call::unlessBusy);
+        var payload = new Call.Payload(body, Call.RESPONSE_TIMEOUT_MS);
+        var request = new Call.Request(operation, isRetry -> payload, isComplete, Call::unlessBusy);
         var call = new Call(transport, request, 0, loop.now() + Call.SETTLE_TIMEOUT_MS);
         return track(call.result.handle((reply, error) -> reply != null && reply.code != null
                 ? new Settled(null, call.inDoubt(), reply.message())

@@ -10,15 +10,14 @@ final class Term {
     private Term() { }
 
     /** Runs the leader and releases the lock. Returns true if it resigned, and false to campaign again. */
-    @SuppressWarnings("unchecked")
     static <E extends Exception> boolean serve(Session session, Scope scope, Ticket ticket,
             Client.Action<E> leader) throws E, InterruptedException {
-        var outcome = new CompletableFuture<Throwable>();
+        var term = new CompletableFuture<Scope.Outcome<Object>>();
         Thread thread = session.host.threads().newThread(() -> {
             try {
-                outcome.complete(scope.run(ticket, Client.withoutResult(leader)));
-            } catch (Throwable e) {
-                outcome.complete(e);
+                term.complete(scope.run(ticket, Client.withoutResult(leader)));
+            } catch (RuntimeException | Error e) {
+                term.complete(new Scope.Outcome<>(null, e, null));
             }
         });
         thread.setName("ticketing-leader");
@@ -31,30 +30,31 @@ final class Term {
             return false;
         }
         try {
-            Session.await(outcome, true);
+            Session.await(term, true);
         } catch (InterruptedException e) {
-            thread.interrupt();
+            // A deposed leader is already stopping, and another interruption would cut its rollback short.
+            if (ticket.signal().isEmpty()) {
+                thread.interrupt();
+            }
             Thread.currentThread().interrupt();
         }
-        Throwable failure = outcome.join();
-        // The leader may itself throw the loss of another lock.
-        boolean isDeposed = ticket.releaseAndGetLoss().isPresent();
-        Throwable own = isDeposed ? failure.getCause() : failure;
-        if (own instanceof Error error) {
+        Scope.Outcome<Object> outcome = term.join();
+        Throwable failure = outcome.failure();
+        boolean isDeposed = outcome.loss() != null;
+        if (failure instanceof Error error) {
             throw error;
         }
         if (Thread.interrupted()) {
             var interruption = new InterruptedException();
-            if (failure != null) {
-                interruption.addSuppressed(failure);
+            if (isDeposed || failure != null) {
+                interruption.addSuppressed(isDeposed ? outcome.lost() : failure);
             }
             throw interruption;
         }
-        if (!isDeposed && own != null) {
-            throw (E) own;
-        }
-        if (own != null && !(own instanceof InterruptedException)) {
-            Transport.LOG.log(System.Logger.Level.WARNING, "a deposed leader failed", failure);
+        if (!isDeposed) {
+            outcome.<E>get();
+        } else if (failure != null && !(failure instanceof InterruptedException)) {
+            Transport.LOG.log(System.Logger.Level.WARNING, "a deposed leader failed", outcome.lost());
         }
         return !isDeposed;
     }

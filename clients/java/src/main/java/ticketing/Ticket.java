@@ -3,7 +3,6 @@ package ticketing;
 import java.time.Duration;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.Executor;
 import java.util.function.Predicate;
 
 /** A held lock. It renews its lease until it is released or lost, and is thread-safe. */
@@ -27,6 +26,7 @@ public final class Ticket implements AutoCloseable {
     private final String id;
     private final long token;
     private final int slot;
+    private final LockOptions options;
     private final long leaseMs;
     private final LossFutures lost = new LossFutures();
     private final Runnable onClose = () -> end(Loss.CLOSED);
@@ -35,22 +35,30 @@ public final class Ticket implements AutoCloseable {
     private final Object mutex = new Object();
     private long validUntil;
     private long holdUntil;
+    /** The grace does not signal the work before this time. */
+    private long budgetUntil;
+    /** It is 0 for a plain ticket, and once the work has ended. */
+    private long graceMs;
     private long renewAt;
     private boolean hasEnded;
     private Loss loss;
-    private Runnable onLoss = () -> { };
+    /** Why the work was told to stop. The grace sets it while the ticket is still valid. */
+    private Loss signal;
+    private Runnable onSignal = () -> { };
     private Loop.Timer timer;
     private Call renewing;
     private Call advancing;
     private CompletableFuture<Session.Settled> release;
 
-    Ticket(Session session, String key, String id, long leaseSeconds, Reply grant) {
+    Ticket(Session session, String key, String id, LockOptions options, Reply grant) {
         this.session = session;
         this.key = key;
         this.id = id;
+        this.options = options;
         token = grant.token.longValue();
         slot = grant.slot;
-        leaseMs = leaseSeconds * 1000;
+        leaseMs = options.leaseSeconds * 1000;
+        graceMs = options.graceMs();
         validUntil = grant.validUntil();
     }
 
@@ -88,6 +96,9 @@ public final class Ticket implements AutoCloseable {
     /**
      * Returns a future that completes when the lock is lost, and fails if the lock is released first. While
      * 16 of them are pending, further calls share one that cannot be cancelled.
+     *
+     * <p>In a scoped call, the future is part of the work's signal. It completes at the
+     * {@linkplain LockOptions#grace grace}, while {@link #loss} is still empty and the lock is still held.
      */
     public CompletableFuture<Loss> lost() {
         return lost.get();
@@ -121,8 +132,8 @@ public final class Ticket implements AutoCloseable {
     /**
      * Releases the lock.
      *
-     * @throws TicketingException.Lost if the lock was lost before this call, even if only the release
-     *     reveals it
+     * @throws TicketingException.Lost if the lock was lost before this call, or the release reveals a loss
+     *     while the ticket would still be valid
      */
     @Override
     public void close() {
@@ -132,32 +143,73 @@ public final class Ticket implements AutoCloseable {
     }
 
     /** Sets a task that must not block. Unlike with {@link #lost}, no callback can delay it. */
-    void onLoss(Runnable task) {
+    void onSignal(Runnable task) {
         synchronized (mutex) {
-            onLoss = task;
+            onSignal = task;
         }
+    }
+
+    /** Returns why work must stop, or must not start. */
+    Optional<Loss> signal() {
+        synchronized (mutex) {
+            if (!remaining().isZero() && session.loop.now() >= signalAt()) {
+                sendSignal(Loss.EXPIRED);
+            }
+            return Optional.ofNullable(signal);
+        }
+    }
+
+    /** Disarms the grace, and returns why the work that has just ended was signalled. */
+    Optional<Loss> endWork() {
+        synchronized (mutex) {
+            graceMs = 0;
+            return signal();
+        }
+    }
+
+    /** Ends the futures of {@link #lost}, if no signal has, and runs their callbacks on this thread. */
+    void notifyFollowers() {
+        Loss reason;
+        synchronized (mutex) {
+            reason = signal;
+        }
+        lost.end(reason, Runnable::run);
     }
 
     /** Ends the ticket as a release does, and runs the callbacks of {@link #lost} on this thread. */
     void endAndNotify() {
-        remaining();
-        end(null, Runnable::run);
+        endWork();
+        stop(null);
+        notifyFollowers();
     }
 
+    /** Releases on the caller's behalf, and returns the loss to report (HR-5). */
     Optional<Loss> releaseAndGetLoss() {
         boolean wasHeld = release() != Release.NOT_HELD;
-        return loss().or(() -> wasHeld ? Optional.empty() : Optional.of(Loss.NOT_HELD));
+        synchronized (mutex) {
+            if (signal != null || wasHeld) {
+                return Optional.ofNullable(signal);
+            }
+            // A later reply shows only that the lease expired while the release was delayed.
+            boolean isWithinValidity = release.join().reply().received < validUntil;
+            return isWithinValidity ? Optional.of(Loss.NOT_HELD) : Optional.empty();
+        }
     }
 
     /**
-     * Renews a grant that arrived with too little validity, as after a proxy's retry. Returns the validity,
-     * or nothing if the server no longer has the hold.
+     * Renews a grant that arrived with too little validity for the work budget and the grace, as after a
+     * proxy's retry. Returns the validity, or nothing if the server no longer has the hold.
      */
-    Optional<Duration> renewIfBelow(Duration budget, boolean isInterruptible) throws InterruptedException {
+    Optional<Duration> renewIfLate(boolean isInterruptible) throws InterruptedException {
+        long budget = options.minWorkBudget.toMillis();
         long left = validUntil - session.loop.now();
-        if (left <= budget.toMillis()) {
-            long deadline = session.loop.now() + Call.SETTLE_TIMEOUT_MS;
-            Call call = session.start(renewal(), 0, deadline, isInterruptible);
+        if (left <= budget || left < Math.min(budget + graceMs, leaseMs * 9 / 10)) {
+            long timeout = Call.SETTLE_TIMEOUT_MS;
+            if (left > budget) {
+                // Only the grace is short, so waiting must not use up the budget.
+                timeout = Math.min(timeout, (left - budget) / 2);
+            }
+            Call call = session.start(renewal(), 0, session.loop.now() + timeout, isInterruptible);
             Reply reply = session.await(call, isInterruptible);
             if (reply != null && reply.code != null) {
                 return Optional.empty();
@@ -171,9 +223,9 @@ public final class Ticket implements AutoCloseable {
 
     /** Starts to raise the key's checkpoint, or with 0 to read it. The call ends with the ticket. */
     Call advance(long number, long time, Predicate<String> isFinal) {
-        var copy = new Call.Copy(fields().add("request_id", id).add("number", number).add("time", time),
+        var payload = new Call.Payload(fields().add("request_id", id).add("number", number).add("time", time),
                 Call.RESPONSE_TIMEOUT_MS);
-        var request = new Call.Request("advance", isRetry -> copy, r -> r.hasCheckpoint(number), isFinal);
+        var request = new Call.Request("advance", isRetry -> payload, r -> r.hasCheckpoint(number), isFinal);
         synchronized (mutex) {
             if (remaining().isZero()) {
                 throw new TicketingException.Lost(loss == null ? Loss.NOT_HELD : loss);
@@ -183,9 +235,12 @@ public final class Ticket implements AutoCloseable {
         }
     }
 
-    void start(Duration maxHold) {
+    void start() {
         synchronized (mutex) {
-            holdUntil = session.loop.now() + maxHold.toMillis();
+            long now = session.loop.now();
+            holdUntil = now + options.maxHold.toMillis();
+            budgetUntil = now + options.minWorkBudget.toMillis();
+            session.transport.liveTickets.incrementAndGet();
             renewAt = validUntil - leaseMs * 2 / 3;
             tick();
             session.onClose(onClose);
@@ -201,26 +256,43 @@ public final class Ticket implements AutoCloseable {
     }
 
     private Call.Request renewal() {
-        var copy = new Call.Copy(fields().add("request_id", id).add("lease", leaseMs / 1000),
+        var payload = new Call.Payload(fields().add("request_id", id).add("lease", leaseMs / 1000),
                 Math.min(Call.RESPONSE_TIMEOUT_MS, leaseMs / 6));
-        return new Call.Request("renew", isRetry -> copy, Reply::hasValidity, "not_held"::equals);
+        return new Call.Request("renew", isRetry -> payload, Reply::hasValidity, "not_held"::equals);
+    }
+
+    /** Returns when to signal the work unless a renewal is confirmed first. */
+    private long signalAt() {
+        return Math.min(validUntil, Math.max(validUntil - graceMs, budgetUntil));
+    }
+
+    /** Signals the work, but only once, so that a later loss cannot cut its rollback short. */
+    private void sendSignal(Loss reason) {
+        if (signal == null) {
+            signal = reason;
+            onSignal.run();
+            // The application's callbacks may block, so they run neither under the mutex nor on the loop.
+            lost.end(reason, session.loop::callback);
+        }
     }
 
     /** Ends the ticket with a loss, or with null for a release. */
     private void end(Loss reason) {
-        // The application's callbacks may block, so they run neither under the mutex nor on the loop.
-        end(reason, session.loop::callback);
+        if (stop(reason) && reason == null) {
+            lost.end(null, session.loop::callback);
+        }
     }
 
-    private void end(Loss reason, Executor callbacks) {
+    /** Stops the ticket's calls and timer, and signals any loss. Returns false if it had already ended. */
+    private boolean stop(Loss reason) {
         synchronized (mutex) {
             if (hasEnded) {
-                return;
+                return false;
             }
             hasEnded = true;
             loss = reason;
             if (reason != null) {
-                onLoss.run();
+                sendSignal(reason);
             }
             if (renewing != null) {
                 renewing.abort();
@@ -229,10 +301,11 @@ public final class Ticket implements AutoCloseable {
                 advancing.abort();
             }
         }
-        lost.end(reason, callbacks);
+        session.transport.liveTickets.decrementAndGet();
         session.removeOnClose(onClose);
-        // Until now, the timer has kept the loop's threads alive for the callbacks.
+        // Until now, the timer has kept the reserve threads alive for the signal.
         session.loop.cancel(timer);
+        return true;
     }
 
     /** Sets the timer, and then starts a renewal if one is due. */
@@ -243,15 +316,16 @@ public final class Ticket implements AutoCloseable {
                 session.transport.log("thread \"" + owner.getName() + "\" exited without unlocking " + key);
             }
             long now = session.loop.now();
-            if (remaining().isZero()) {
+            boolean isSignalled = signal().isPresent();
+            if (hasEnded) {
                 return;
             }
-            // The owner is checked every second.
-            long next = Math.min(Math.min(validUntil, holdUntil), now + 1000);
+            long next = Math.min(isSignalled ? validUntil : signalAt(), holdUntil);
+            next = Math.min(next, now + 1000); // The owner is checked every second.
             Loop.Timer previous = timer;
             timer = session.loop.alarm(renewAt > now ? Math.min(next, renewAt) : next, this::tick);
             session.loop.cancel(previous);
-            if (now >= renewAt && validUntil < holdUntil) {
+            if (now >= renewAt && validUntil - graceMs < holdUntil) {
                 renewing = new Call(session.transport, renewal(), 0, Call.NEVER);
                 renewAt = Call.NEVER;
                 renewing.result.thenAccept(this::renewed);

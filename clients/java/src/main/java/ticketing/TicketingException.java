@@ -153,12 +153,16 @@ public abstract class TicketingException extends RuntimeException {
         }
     }
 
-    /** The lock was lost while the caller held it. The cause is what the work threw, if anything. */
+    /**
+     * The lock was lost while the caller held it, or work was signalled because it was about to be. The cause
+     * is what the work threw, if anything.
+     */
     public static final class Lost extends TicketingException {
         private final Loss reason;
 
         Lost(Loss reason) {
-            super("lock lost: " + reason);
+            super("lock lost: " + reason
+                    + (reason == Loss.EXPIRED ? " (no renewal was confirmed in time)" : ""));
             this.reason = reason;
         }
 

@@ -3,9 +3,9 @@ package ticketing;
 import com.google.gson.Gson;
 import java.nio.file.Files;
 import java.util.List;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.BiConsumer;
-import javax.net.ssl.SSLContext;
 
 /** The state that all calls of a client share. */
 final class Transport {
@@ -16,15 +16,14 @@ final class Transport {
     /** For all nodes to load a new secret. */
     private static final long ROTATION_GRACE_MS = 10_000;
 
-    final List<String> urls;
     final Loop loop;
-    final List<Node> nodes;
+    final Nodes nodes;
     final Lane acquires;
     /** For renewals, releases and cancels, which must not wait behind acquires. */
-    final Lane upkeep;
+    final Lane holds;
+    /** The number of tickets that are renewing. */
+    final AtomicInteger liveTickets = new AtomicInteger();
     volatile String secret;
-    /** The index of the node that last responded. Only the loop uses it. */
-    int preferred;
     private final Config config;
     private final AtomicLong nextWarning = new AtomicLong(Long.MIN_VALUE);
     /** The API has responded at least once. */
@@ -34,7 +33,7 @@ final class Transport {
     private long graceUntil = Long.MIN_VALUE;
 
     /**
-     * The result of one copy of a request.
+     * The result of one attempt.
      *
      * @param reply the body of a 200 or of an error from the API, or null
      * @param failure a description, if there is no reply
@@ -44,15 +43,11 @@ final class Transport {
 
     Transport(Config config, Host host) {
         this.config = config;
-        urls = config.baseUrls();
-        secret = config.readSecret();
         loop = new Loop(host);
-        SSLContext tls = urls.stream().anyMatch(url -> url.startsWith("https:")) ? config.sslContext() : null;
-        nodes = urls.stream()
-                .map(url -> new Node(loop, host.resolver(), url, url.startsWith("https:") ? tls : null))
-                .toList();
-        acquires = new Lane(this);
-        upkeep = new Lane(this);
+        nodes = new Nodes(config, loop, host.resolver());
+        secret = config.readSecret();
+        acquires = new Lane(this, false);
+        holds = new Lane(this, true);
     }
 
     static Thread daemon(Runnable task) {
@@ -61,70 +56,54 @@ final class Transport {
         return thread;
     }
 
-    /** Sends the next copy of a call on a connection of its own. */
-    void send(Call call, int node) {
+    /** Sends the next attempt of a call on a connection of its own. */
+    void send(Call call, Node node) {
         var batch = new Batch(this, null, node);
         batch.add(call);
         batch.send();
     }
 
     /** Closes the idle connections if a lane's new one would exceed the limit. */
-    void makeRoomFor(int node) {
-        if (nodes.get(node).idleConnections() == 0 && acquires.exchanges() + upkeep.exchanges()
-                + nodes.stream().mapToInt(Node::idleConnections).sum() >= 2 * Lane.MAX_EXCHANGES) {
-            discardIdleConnections();
+    void makeRoomFor(Node node) {
+        if (node.idleConnections() == 0
+                && acquires.batches() + holds.batches() + nodes.idleConnections() >= 2 * Lane.MAX_BATCHES) {
+            nodes.discardIdleConnections();
         }
     }
 
     /**
-     * Passes each reply of one exchange to the listener, on the loop, with its index.
+     * Passes each reply of one batch to the listener, on the loop, with its index.
      *
-     * @param replies null where the response is not the API's
      * @param used the secret that the request carried
      */
-    void interpret(int status, List<Reply> replies, String used, long sent,
-            BiConsumer<Integer, Response> listener) {
+    void interpret(List<Reply> replies, String used, long sent, BiConsumer<Integer, Response> listener) {
         long received = loop.now();
         boolean isRefused = false;
+        isReached = true;
         for (Reply reply : replies) {
-            if (reply != null) {
-                reply.sent = sent;
-                reply.received = received;
-                isReached = true;
-                isAccepted |= reply.code == null || reply.code.equals("still_waiting");
-                isRefused |= reply.status == 401;
-            }
+            reply.sent = sent;
+            reply.received = received;
+            isAccepted |= reply.code == null || reply.code.equals("still_waiting");
+            isRefused |= reply.status == 401;
         }
         Runnable deliver = () -> {
             for (int index = 0; index < replies.size(); index++) {
                 Reply reply = replies.get(index);
-                listener.accept(index, reply == null
-                        ? new Response(null, "unexpected response with HTTP status " + status, false)
-                        : new Response(reply, null, reply.status == 401 && mayBeRotating(used)));
+                listener.accept(index, new Response(reply, null, reply.status == 401 && mayBeRotating(used)));
             }
         };
-        Runnable reload = () -> {
-            reloadSecret();
-            loop.resume(deliver);
-        };
-        // Reading the file may block.
-        if (!isRefused || config.secretFile == null) {
+        if (isRefused && config.secretFile != null) {
+            loop.helpers.run(Helpers.Kind.AUTHENTICATION, () -> {
+                reloadSecret();
+                loop.resume(deliver);
+            });
+        } else {
             deliver.run();
-        } else if (!loop.spawn(reload)) {
-            reload.run();
         }
     }
 
-    /**
-     * If one connection has died silently, as in a load balancer's failover, the idle ones may have too.
-     * Trying them one by one could use up a lease.
-     */
-    void discardIdleConnections() {
-        nodes.forEach(Node::discardIdleConnections);
-    }
-
     void close() {
-        loop.resume(() -> nodes.forEach(Node::close));
+        loop.resume(nodes::close);
         loop.close();
     }
 

@@ -61,7 +61,7 @@ public final class Watch {
 
     /** Returns the call once it has ended. The waits are in seconds. */
     private Call poll(long firstWait, long retryWait, long deadline) throws InterruptedException {
-        var request = new Call.Request("watch", isRetry -> copy(isRetry ? retryWait : firstWait),
+        var request = new Call.Request("watch", isRetry -> payload(isRetry ? retryWait : firstWait),
                 Reply::hasState, Call::unlessBusy);
         Call call = session.start(request, 0, deadline, true);
         session.await(call, true);
@@ -69,10 +69,10 @@ public final class Watch {
         return call;
     }
 
-    private Call.Copy copy(long wait) {
+    private Call.Payload payload(long wait) {
         Fields body = new Fields().add("key", key);
-        return version == null ? new Call.Copy(body, Call.RESPONSE_TIMEOUT_MS)
-                : new Call.Copy(body.add("version", version).add("wait", wait),
+        return version == null ? new Call.Payload(body, Call.RESPONSE_TIMEOUT_MS)
+                : new Call.Payload(body.add("version", version).add("wait", wait),
                         wait * 1000 + Call.RESPONSE_TIMEOUT_MS);
     }
 

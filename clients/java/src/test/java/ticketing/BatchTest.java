@@ -80,7 +80,7 @@ class BatchTest extends Fixture {
     }
 
     @Test
-    void callsBehindAnExchangeShareABatchAndKeepTheirOwnResults() throws Exception {
+    void callsBehindARequestShareABatchAndKeepTheirOwnResults() throws Exception {
         begin(() -> client.acquire("first", DEFAULTS));
         var lone = server.expect("acquire");
         assertNull(lone.results());
@@ -192,7 +192,7 @@ class BatchTest extends Fixture {
     }
 
     @Test
-    void batchBehindALateExchangeIsPatient() throws Exception {
+    void batchBehindALateOneIsPatient() throws Exception {
         var results = new ArrayList<FutureTask<Ticket.Release>>();
         assertFalse(releaseTogether(results).get(0).isPatient());
         acquire("slow");
@@ -251,7 +251,7 @@ class BatchTest extends Fixture {
     @Test
     void stalledLaneOpensFewConnectionsAndStillSends() throws Exception {
         client = new Client(new Config().urls(server.config().urls.get(0)), clock::get);
-        for (int count = 0; count < Lane.MAX_EXCHANGES; count++) {
+        for (int count = 0; count < Lane.MAX_BATCHES; count++) {
             begin(() -> client.acquire("k" + clock.get(), WAITING));
             server.expect("acquire");
             clock.addAndGet(100);
@@ -260,6 +260,32 @@ class BatchTest extends Fixture {
         expectSilence();
         clock.addAndGet(2600);
         batch("k0", "k100", "k200", "k300", "k400", "last");
+    }
+
+    @Test
+    void fullBatchDoesNotWaitForTheOneInFlight() throws Exception {
+        acquire("first");
+        batch("first");
+        var keys = new String[Lane.FULL_BATCH];
+        for (int index = 0; index < keys.length; index++) {
+            keys[index] = "k" + index;
+            acquire(keys[index]);
+        }
+        batch(keys);
+    }
+
+    @Test
+    void laneAtItsLimitHasASpareBatchForANodeWithNone() throws Exception {
+        for (int count = 0; count < Lane.MAX_BATCHES; count++) {
+            int size = count == 0 ? 1 : Lane.FULL_BATCH;
+            for (int index = 0; index < size; index++) {
+                acquire(count + "/" + index);
+            }
+            assertTrue(collect(size).values().stream().allMatch(attempt -> attempt.node().equals("a")));
+        }
+        acquire("last");
+        clock.addAndGet(100);
+        assertEquals("b", batch("last").get(0).node());
     }
 
     @Test
@@ -277,23 +303,23 @@ class BatchTest extends Fixture {
 
     @Test
     void acquireThatIsCancelledWhileItsBatchConnectsIsLeftOut() throws Exception {
-        var address = new CompletableFuture<InetAddress>();
+        var address = new CompletableFuture<InetAddress[]>();
         String url = server.config().urls.get(0).replace("127.0.0.1", "locks.test");
         var transport = new Transport(new Config().urls(url), host(name -> address.join()));
         var calls = new CompletableFuture<List<Call>>();
         transport.loop.execute(() -> calls.complete(List.of("cancelled", "kept").stream().map(key -> {
-            var copy = new Call.Copy(new Fields().add("key", key), 2000);
-            var request = new Call.Request("acquire", isRetry -> copy, reply -> true, code -> true);
+            var payload = new Call.Payload(new Fields().add("key", key), 2000);
+            var request = new Call.Request("acquire", isRetry -> payload, reply -> true, code -> true);
             return new Call(transport, request, 0, Call.NEVER);
         }).toList()));
         Call cancelled = calls.get().get(0);
-        while (threads.size() < 3) { // The third thread looks up the name for the batch.
+        while (threads.size() < 5) { // The fifth thread looks up the name for the batch.
             Thread.sleep(1);
         }
         cancelled.abort();
         assertNull(cancelled.result.get());
         assertFalse(cancelled.inDoubt());
-        address.complete(InetAddress.getByName("127.0.0.1"));
+        address.complete(InetAddress.getAllByName("127.0.0.1"));
         batch("kept").get(0).respond(200, "{}");
         assertNotNull(calls.get().get(1).result.get());
         transport.close();
@@ -301,8 +327,8 @@ class BatchTest extends Fixture {
 
     @Test
     void largeBacklogIsCutIntoBatchesThatAProxyCanResend() throws Exception {
-        acquire("first");
-        Exchange first = batch("first").get(0);
+        acquire("é".repeat(64));
+        Exchange first = server.expect("acquire");
         for (int count = 0; count < 60; count++) {
             begin(() -> client.acquire("é".repeat(64), WAITING.label("é".repeat(64))));
         }

@@ -17,6 +17,8 @@ class ConfigTest {
         for (Config config : List.of(
                 base.urls(),
                 base.urls("127.0.0.1:5280"),
+                base.urls("http://my_host.test:port"),
+                base.urls("http://my_host.test:65536"),
                 base.urls("http://user:hunter2@127.0.0.1:1"),
                 base.secret("hunter2\n"),
                 base.secret("hunter2").secretFile(Path.of("pom.xml")),

@@ -13,6 +13,7 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.BooleanSupplier;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Timeout;
@@ -33,7 +34,7 @@ abstract class Fixture {
     @BeforeEach
     void start() throws IOException {
         server = new MockServer();
-        client = new Client(server.config(), host(InetAddress::getByName));
+        client = new Client(server.config(), host(InetAddress::getAllByName));
     }
 
     @AfterEach
@@ -93,8 +94,21 @@ abstract class Fixture {
     void renew(Ticket ticket) throws Exception {
         clock.addAndGet(10_000);
         server.expect("renew").grant("7", 30);
-        while (ticket.remaining().toMillis() != 29_950) {
+        await(() -> ticket.remaining().toMillis() == 29_950);
+    }
+
+    static void await(BooleanSupplier condition) throws InterruptedException {
+        while (!condition.getAsBoolean()) {
             Thread.sleep(5);
         }
+    }
+
+    /** Returns the next request, and meanwhile advances the clock through the client's pauses. */
+    MockServer.Exchange afterPause(String operation) throws InterruptedException {
+        while (!server.hasRequest()) {
+            clock.addAndGet(5);
+            Thread.sleep(10);
+        }
+        return server.expect(operation);
     }
 }

@@ -5,11 +5,14 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.lang.reflect.InvocationHandler;
+import java.lang.reflect.Proxy;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.UnknownHostException;
-import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Callable;
@@ -19,9 +22,11 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.Future;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
 
 /** Shortages inside the client's own process. */
 class HostTest extends Fixture {
@@ -55,7 +60,7 @@ class HostTest extends Fixture {
 
     @Test
     void requestThatWasNeverSentIsNotBlamedOnTheServer() throws Exception {
-        var transport = new Transport(server.config(), host(InetAddress::getByName));
+        var transport = new Transport(server.config(), host(InetAddress::getAllByName));
         var request = new Call.Request("watch", isRetry -> null, Reply::hasState, Call::unlessBusy);
         var late = new Call(transport, request, 0, clock.get());
         late.result.get();
@@ -88,7 +93,7 @@ class HostTest extends Fixture {
         var pending = new ArrayList<Future<Ticket>>();
         for (int count = 0; count < 100; count++) {
             pending.add(waiters.submit(() -> client.acquire("k", DEFAULTS.waitFor(ofSeconds(60)))));
-            server.expect("acquire").respond(409, "{'code': 'still_waiting'}");
+            server.expect("acquire").respond(409, "{'code': 'still_waiting', 'definite': false}");
             server.expect("acquire");
         }
         var closed = caller.submit(client::close);
@@ -97,7 +102,7 @@ class HostTest extends Fixture {
         }
         closed.get();
         pending.forEach(waiter -> failure(TicketingException.Closed.class, waiter));
-        assertEquals(2, threads.size());
+        assertEquals(4, threads.size());
         awaitThreads();
         waiters.shutdown();
     }
@@ -125,7 +130,7 @@ class HostTest extends Fixture {
         String url = server.config().urls.get(0).replace("127.0.0.1", "locks.test");
         client = new Client(new Config().urls(url), host(name -> {
             lookups.acquireUninterruptibly();
-            return InetAddress.getByName("127.0.0.1");
+            return InetAddress.getAllByName("127.0.0.1");
         }));
         var pending = call(() -> client.acquire("k", DEFAULTS));
         var request = server.expect("acquire");
@@ -133,11 +138,9 @@ class HostTest extends Fixture {
         request.grant("7", 30);
         pending.get();
         clock.addAndGet(10_000);
-        while (!lookups.hasQueuedThreads()) {
-            Thread.sleep(5);
-        }
-        clock.addAndGet(100);
-        assertEquals("7", server.expect("renew").field("token"));
+        server.expect("renew").http().close();
+        assertEquals("7", afterPause("renew").field("token"));
+        await(lookups::hasQueuedThreads);
         lookups.release();
     }
 
@@ -178,7 +181,7 @@ class HostTest extends Fixture {
 
     /** Answers an acquire while the loop is paused, and runs an event before the loop resumes. */
     private Future<Ticket> acquireWithPause(int status, String response, Callable<?> event) throws Exception {
-        var session = new Session(server.config(), host(InetAddress::getByName));
+        var session = new Session(server.config(), host(InetAddress::getAllByName));
         var pending = call(() -> new Acquisition(session, List.of("k"), DEFAULTS, true).run());
         var request = server.expect("acquire");
         var paused = new CountDownLatch(1);
@@ -196,7 +199,8 @@ class HostTest extends Fixture {
 
     @Test
     void responseThatArrivedDuringAPauseIsReadBeforeTheTimeout() throws Exception {
-        var pending = acquireWithPause(409, "{'code': 'still_waiting'}", () -> clock.addAndGet(8000));
+        String queued = "{'code': 'still_waiting', 'definite': false}";
+        var pending = acquireWithPause(409, queued, () -> clock.addAndGet(8000));
         server.expect("acquire").grant("7", 30);
         assertEquals(7, pending.get().token());
     }
@@ -218,33 +222,63 @@ class HostTest extends Fixture {
     }
 
     @Test
-    void renewalOvertakesTheHandshakesOfWaiters() throws Exception {
-        try (var listener = new ServerSocket(0, 50, InetAddress.getByName("127.0.0.1"))) {
-            var loop = new Loop(host(InetAddress::getByName));
-            String url = "https://127.0.0.1:" + listener.getLocalPort();
-            var node = new Node(loop, InetAddress::getByName, url, new Config().sslContext());
-            var exchanges = new ArrayList<Node.Exchange>();
-            for (int count = 0; count < 4; count++) {
-                String operation = count < 3 ? "acquire" : "renew";
-                exchanges.add(node.new Exchange(operation, "", ByteBuffer.allocate(0), (ok, no) -> { }));
+    void blockedInterruptionAtTheThreadLimitDelaysNoLoss() throws Exception {
+        var interrupting = new CountDownLatch(1);
+        var mayInterrupt = new CompletableFuture<Void>();
+        var working = new CompletableFuture<Ticket>();
+        var task = new FutureTask<>(() -> client.withLock("k", DEFAULTS.maxHold(ofSeconds(1)), ticket -> {
+            working.complete(ticket);
+            return new CompletableFuture<Void>().get();
+        }));
+        new Thread(task) {
+            @Override
+            public void interrupt() {
+                interrupting.countDown();
+                mayInterrupt.join(); // As when it closes a channel that lingers.
+                super.interrupt();
             }
-            var deferred = new CompletableFuture<List<Boolean>>();
-            loop.execute(() -> {
-                exchanges.forEach(Node.Exchange::start);
-                // This is due after one more round of I/O.
-                loop.schedule(clock.incrementAndGet(), () -> {
-                    deferred.complete(exchanges.stream().map(Node.Exchange::isDeferred).toList());
-                    exchanges.forEach(Node.Exchange::cancel);
-                });
-            });
-            assertEquals(List.of(false, true, true, false), deferred.get());
-            loop.close();
-        }
+        }.start();
+        server.expect("acquire").grant("7", 30);
+        working.get();
+        var lost = hold(DEFAULTS.maxHold(ofSeconds(2))).lost();
+        isAtThreadLimit = true;
+        clock.addAndGet(1000);
+        interrupting.await();
+        clock.addAndGet(1000);
+        assertEquals(Loss.MAX_HOLD, lost.get());
+        mayInterrupt.complete(null);
+        confirmRelease();
+        failure(TicketingException.Lost.class, task);
+    }
+
+    @Test
+    void blockedReadOfTheSecretAtTheThreadLimitDelaysNoLoss(@TempDir Path directory) throws Exception {
+        Path file = Files.writeString(directory.resolve("secret"), "secret");
+        var reading = new CountDownLatch(1);
+        var mayRead = new CompletableFuture<Void>();
+        InvocationHandler slowDisk = (proxy, method, arguments) -> {
+            if (!method.getName().equals("getFileSystem")) {
+                return method.invoke(file, arguments);
+            }
+            reading.countDown();
+            mayRead.join();
+            throw new IllegalArgumentException("the disk failed");
+        };
+        var path = (Path) Proxy.newProxyInstance(null, new Class<?>[] {Path.class}, slowDisk);
+        client = new Client(server.config().secretFile(path), host(InetAddress::getAllByName));
+        var lost = hold(DEFAULTS).lost();
+        isAtThreadLimit = true;
+        clock.addAndGet(10_000);
+        server.expect("renew").refuse(401, "unauthorized");
+        reading.await();
+        clock.addAndGet(20_000);
+        assertEquals(Loss.EXPIRED, lost.get());
+        mayRead.complete(null);
     }
 
     @Test
     void failedTaskDoesNotStopTheLoop() throws Exception {
-        var loop = new Loop(host(InetAddress::getByName));
+        var loop = new Loop(host(InetAddress::getAllByName));
         var next = new CountDownLatch(1);
         loop.execute(() -> {
             throw new OutOfMemoryError("injected by a test");

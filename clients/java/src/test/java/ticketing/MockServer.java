@@ -67,10 +67,15 @@ final class MockServer implements AutoCloseable {
         }
     }
 
-    private final HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
+    private final HttpServer server;
     private final BlockingQueue<Exchange> requests = new LinkedBlockingQueue<>();
 
     MockServer() throws IOException {
+        this(HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0));
+    }
+
+    MockServer(HttpServer server) {
+        this.server = server;
         server.createContext("/", http -> {
             String[] path = http.getRequestURI().getPath().split("/");
             String body = new String(http.getRequestBody().readAllBytes(), StandardCharsets.UTF_8);
@@ -91,9 +96,17 @@ final class MockServer implements AutoCloseable {
         server.start();
     }
 
+    int port() {
+        return server.getAddress().getPort();
+    }
+
     Config config() {
-        String base = "http://127.0.0.1:" + server.getAddress().getPort();
+        String base = "http://127.0.0.1:" + port();
         return new Config().urls(base + "/a", base + "/b");
+    }
+
+    boolean hasRequest() {
+        return !requests.isEmpty();
     }
 
     Exchange next() throws InterruptedException {

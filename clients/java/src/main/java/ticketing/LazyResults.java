@@ -1,0 +1,109 @@
+package ticketing;
+
+import java.util.Arrays;
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionStage;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Flow;
+import java.util.concurrent.Future;
+import java.util.stream.BaseStream;
+import java.util.stream.DoubleStream;
+import java.util.stream.IntStream;
+import java.util.stream.LongStream;
+import java.util.stream.Stream;
+
+/** Finishes work that has returned a future or a stream, which would otherwise run after the release. */
+final class LazyResults {
+    private static final ClassValue<Boolean> IS_PUBLISHER = new ClassValue<>() {
+        @Override
+        protected Boolean computeValue(Class<?> type) {
+            return type == Flow.Publisher.class || type.getName().equals("org.reactivestreams.Publisher")
+                    || type.getSuperclass() != null && get(type.getSuperclass())
+                    || Arrays.stream(type.getInterfaces()).anyMatch(this::get);
+        }
+    };
+
+    private LazyResults() { }
+
+    /** Evaluates a stream and returns one with its elements. Returns any other value unchanged. */
+    @SuppressWarnings("unchecked")
+    static <T> T evaluate(T value) {
+        // Another library's stream cannot be replaced by one of the same type.
+        if (!(value instanceof BaseStream<?, ?> lazy) || lazy.getClass().getClassLoader() != null) {
+            return value;
+        }
+        try (lazy) {
+            BaseStream<?, ?> loaded = load(lazy);
+            return (T) (lazy.isParallel() ? loaded.parallel() : loaded);
+        }
+    }
+
+    /**
+     * Waits if the value is a future, and returns its failure or null. Cancelling a future would not show
+     * that its work has stopped, so an interruption only runs a task, and stays pending.
+     *
+     * @throws IllegalArgumentException for a reactive publisher, which starts only when it has a subscriber
+     */
+    static Throwable await(Object value, Runnable onInterrupt) {
+        Future<?> future = futureOf(value);
+        if (future == null) {
+            return null;
+        }
+        boolean isInterrupted = false;
+        try {
+            while (true) {
+                try {
+                    return await(future.get(), onInterrupt);
+                } catch (InterruptedException e) {
+                    isInterrupted = true;
+                    onInterrupt.run();
+                }
+            }
+        } catch (ExecutionException e) {
+            return e.getCause() == null ? e : e.getCause();
+        } catch (CancellationException e) {
+            return e;
+        } finally {
+            if (isInterrupted) {
+                Thread.currentThread().interrupt();
+            }
+        }
+    }
+
+    private static Future<?> futureOf(Object value) {
+        if (value instanceof CompletionStage<?> stage) {
+            // Not every stage supports get or toCompletableFuture.
+            var future = new CompletableFuture<Object>();
+            stage.whenComplete((result, failure) -> {
+                if (failure == null) {
+                    future.complete(result);
+                } else {
+                    future.completeExceptionally(failure);
+                }
+            });
+            return future;
+        }
+        if (value instanceof Future<?> future) {
+            return future;
+        }
+        if (value != null && IS_PUBLISHER.get(value.getClass())) {
+            throw new IllegalArgumentException("the work returned a publisher, " + value.getClass().getName()
+                    + ", which would run without the lock; wait for it, or return it as a future");
+        }
+        return null;
+    }
+
+    private static BaseStream<?, ?> load(BaseStream<?, ?> lazy) {
+        if (lazy instanceof IntStream numbers) {
+            return IntStream.of(numbers.toArray());
+        }
+        if (lazy instanceof LongStream numbers) {
+            return LongStream.of(numbers.toArray());
+        }
+        if (lazy instanceof DoubleStream numbers) {
+            return DoubleStream.of(numbers.toArray());
+        }
+        return ((Stream<?>) lazy).toList().stream();
+    }
+}
