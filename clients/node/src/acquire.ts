@@ -1,51 +1,59 @@
 import { randomUUID } from "node:crypto";
-import { MIN_BACKOFF_MS, type Outcome, RESPONSE_TIMEOUT_MS, type Request } from "./call.js";
 import { isLocked, TicketingError } from "./errors.js";
-import { type LockOptions, MAX_WAIT_MS, normalize } from "./options.js";
+import { lockFields, waitFields } from "./fields.js";
+import { MAX_WAIT_MS, type Terms } from "./options.js";
 import { hasValidity, type Reply, toError, validUntil } from "./reply.js";
+import {
+  MIN_BACKOFF_MS,
+  type Outcome,
+  RESPONSE_TIMEOUT_MS,
+  type Request,
+  SETTLE_TIMEOUT_MS,
+} from "./request.js";
 import type { Session } from "./session.js";
 import { Ticket } from "./ticket.js";
-import { now, seconds, sleep } from "./time.js";
-import { SETTLE_TIMEOUT_MS } from "./transport.js";
-import { settledOrAborted, Trigger, withSignal } from "./trigger.js";
+import { now, seconds } from "./time.js";
+import { Timeout } from "./timer.js";
+import { settledOrAborted, sleep, Trigger, withSignal } from "./trigger.js";
 
 const digits = (id: unknown) => String(id).replaceAll("-", "").toLowerCase();
 
-/** The state of one call to `Client.acquire`. */
+/** The state of one acquire. */
 export class Acquisition implements Request {
   readonly operation = "acquire";
   /** It has a lane until it is queued, and then continues with long polls. */
   lane?: "acquires";
+  readonly keys: readonly string[];
   mayQueue = false;
+  timeoutMs = 0;
   readonly #session: Session;
-  readonly #options: ReturnType<typeof normalize>;
+  readonly #terms: Terms;
   #waitUntil = 0;
   #id = "";
   #position?: string;
-  /** A node has just responded, so the next copy may wait longer. */
+  /** A node has just responded, so the next attempt may wait longer. */
   #answered = false;
   /** The server may have a waiter or hold for the id. */
   #inDoubt = false;
 
-  constructor(session: Session, key: string | readonly string[], options: LockOptions) {
+  constructor(session: Session, terms: Terms) {
+    this.keys = terms.keys;
     this.#session = session;
-    this.#options = normalize(key, options);
+    this.#terms = terms;
   }
 
-  get keys(): readonly string[] {
-    return this.#options.keys;
-  }
-
-  async run(): Promise<Ticket> {
-    const { waitMs, maxHoldMs, signal: caller } = this.#options;
+  /** Returns a started ticket, which calls `onGrace` if its grace starts. */
+  async run(onGrace?: () => void): Promise<Ticket> {
+    const { waitMs, signal: caller } = this.#terms;
     const { closed } = this.#session;
-    const signal = new Trigger([caller, closed]);
+    const combined = caller && new Trigger().follow(caller).follow(closed);
+    const signal = combined ?? closed;
     try {
       const ticket = await (waitMs < 1000
         ? this.#tryThenQueue(waitMs, signal)
         : this.#awaitTicket(waitMs, signal));
       signal.throwIfAborted();
-      ticket.start(maxHoldMs);
+      ticket.start(now(), onGrace);
       return ticket;
     } catch (failure) {
       const error = closed.aborted ? (closed.reason as Error) : (failure as Error);
@@ -57,7 +65,7 @@ export class Acquisition implements Request {
         `outcome unknown: ${error.message}; cancel failed: ${cancelFailure}`,
       );
     } finally {
-      signal.detach();
+      combined?.detach();
     }
   }
 
@@ -65,14 +73,12 @@ export class Acquisition implements Request {
    * Polls briefly until a node has responded, and then for at most half of the remaining wait. A frozen node
    * therefore cannot use up the wait.
    */
-  build(isRetry: boolean): [string, number] {
-    // Each copy replaces the wait of the previous one, so a longer wait keeps its position.
-    const wait = seconds(Math.min(this.#waitUntil - now(), MAX_WAIT_MS));
+  build(isRetry: boolean, time: number): string {
+    // Each attempt replaces the wait of the previous one, so a longer wait keeps its position.
+    const wait = seconds(Math.min(this.#waitUntil - time, MAX_WAIT_MS));
     const poll = Math.min(Math.ceil(wait / 2), this.#answered && !isRetry ? this.#session.poll : 1);
-    let body = `{${this.#options.fields},"request_id":"${this.#id}","wait":${wait}`;
-    if (poll > 0) body += `,"poll":${poll}`;
-    if (this.#position !== undefined) body += `,"position":${JSON.stringify(this.#position)}`;
-    return [`${body}}`, poll * 1000 + RESPONSE_TIMEOUT_MS];
+    this.timeoutMs = poll * 1000 + RESPONSE_TIMEOUT_MS;
+    return `${lockFields(this.#terms)},${waitFields(this.#id, wait, poll, this.#position)}`;
   }
 
   isComplete(reply: Reply): boolean {
@@ -89,17 +95,18 @@ export class Acquisition implements Request {
    * never does worse than none.
    */
   async #tryThenQueue(waitMs: number, signal: Trigger): Promise<Ticket> {
-    const [deadline, settling] = [now() + waitMs, this.#session.settling.running(this.keys)];
-    const attempt = () =>
+    const deadline = now() + waitMs;
+    const wasSettling = this.#session.isSettling(this.keys);
+    const tryOnce = () =>
       this.#awaitTicket(0, signal).catch((error) => {
         if (isLocked(error)) return error;
         throw error;
       });
-    let result = await attempt();
-    if (isLocked(result) && settling.length > 0) {
+    let result = await tryOnce();
+    if (isLocked(result) && wasSettling) {
       // The blocker may be a hold that this client had already given up.
-      await settledOrAborted(Promise.allSettled(settling), signal);
-      result = await attempt();
+      await settledOrAborted(this.#session.settled(this.keys), signal);
+      result = await tryOnce();
     }
     if (!isLocked(result)) return result;
     const leftMs = deadline - now();
@@ -111,42 +118,58 @@ export class Acquisition implements Request {
 
   /** Queues again if a grant expires before it arrives, as when the process is paused. */
   async #awaitTicket(waitMs: number, signal: Trigger): Promise<Ticket> {
-    const { keys, lease, minWorkBudgetMs: budgetMs } = this.#options;
+    const { lease, graceMs, minWorkBudgetMs: budgetMs } = this.#terms;
     this.#waitUntil = now() + seconds(waitMs) * 1000;
     this.mayQueue = waitMs > 0;
     for (;;) {
-      this.#restart();
-      const timeoutMs = Math.max(this.#waitUntil - now(), 0) + SETTLE_TIMEOUT_MS;
-      const deadline = new Trigger([signal], timeoutMs);
-      let grant: Reply | undefined;
-      try {
-        while (!grant) {
-          const outcome = await this.#session.transport.call(this, deadline);
-          grant = this.#interpret(outcome);
-          if (outcome.reply?.code === "request_finished") await sleep(MIN_BACKOFF_MS, deadline.signal);
-        }
-      } finally {
-        deadline.detach();
-      }
-      const ticket = new Ticket(this.#session, keys, this.#id, lease, grant);
-      if (validUntil(grant) - now() > budgetMs) return ticket;
-      const left = await ticket.renewGrant(signal);
-      if (left !== undefined && left > budgetMs) return ticket;
-      if (left !== undefined || now() >= this.#waitUntil) {
-        const cause = left
-          ? `${left.toFixed()} ms remain, but the work budget is ${budgetMs} ms`
-          : "the grant expired before it arrived";
-        throw new TicketingError("insufficient_lease", `insufficient lease: ${cause}`);
-      }
+      const grant = await this.#awaitGrant(signal);
+      const ticket = new Ticket(this.#session, this.#terms, this.#id, grant);
+      const leftMs = validUntil(grant) - now();
+      if (leftMs > budgetMs && leftMs >= Math.min(budgetMs + graceMs, lease * 900)) return ticket;
+      if (await this.#renewGrant(ticket, leftMs, signal)) return ticket;
     }
   }
 
+  async #awaitGrant(parent: Trigger): Promise<Reply> {
+    this.#restart();
+    const signal = new Trigger().follow(parent);
+    const timeoutMs = Math.max(this.#waitUntil - now(), 0) + SETTLE_TIMEOUT_MS;
+    const deadline = timeoutMs < Infinity ? new Timeout(timeoutMs, () => signal.abort()) : undefined;
+    try {
+      for (;;) {
+        const outcome = await this.#session.transport.call(this, signal);
+        const grant = this.#interpret(outcome);
+        if (grant) return grant;
+        if (outcome.reply?.code === "request_finished") await sleep(MIN_BACKOFF_MS, [signal]);
+      }
+    } finally {
+      deadline?.cancel();
+      signal.detach();
+    }
+  }
+
+  /** Returns true if the ticket has its work budget, or false to queue again. */
+  async #renewGrant(ticket: Ticket, grantedMs: number, signal: Trigger): Promise<boolean> {
+    const budgetMs = this.#terms.minWorkBudgetMs;
+    // If only the grace does not fit, the renewal must not use up the budget.
+    const spareMs = grantedMs > budgetMs ? (grantedMs - budgetMs) / 2 : Infinity;
+    const leftMs = await ticket.renewGrant(signal, Math.min(spareMs, SETTLE_TIMEOUT_MS));
+    if (leftMs !== undefined && leftMs > budgetMs) return true;
+    if (leftMs === undefined && now() < this.#waitUntil) return false;
+    const cause = leftMs
+      ? `${leftMs.toFixed()} ms remain, but the work budget is ${budgetMs} ms`
+      : "the grant expired before it arrived";
+    throw new TicketingError("insufficient_lease", `insufficient lease: ${cause}`);
+  }
+
   #restart(): void {
-    [this.#inDoubt, this.#id, this.#position] = [false, randomUUID(), undefined];
+    this.#id = randomUUID();
+    this.#inDoubt = false;
+    this.#position = undefined;
     this.lane = "acquires";
   }
 
-  /** Returns the grant, or undefined to send another copy. */
+  /** Returns the grant, or undefined to make another call. */
   #interpret({ reply, inDoubt, lastFailure }: Outcome): Reply | undefined {
     this.#inDoubt ||= inDoubt;
     if (!reply) throw this.#session.transport.unavailable(lastFailure);
@@ -155,7 +178,8 @@ export class Acquisition implements Request {
       return reply;
     }
     if (reply.code === "still_waiting") {
-      this.#inDoubt = this.#answered = true;
+      this.#inDoubt = true;
+      this.#answered = true;
       this.lane = undefined;
       this.#position = reply.position ?? this.#position;
     } else if (reply.code === "request_finished") {
@@ -173,15 +197,11 @@ export class Acquisition implements Request {
    * background.
    */
   async #cancel(caller?: AbortSignal): Promise<string | undefined> {
-    const { transport, settling } = this.#session;
-    const isComplete = (reply: Reply) => typeof reply.cancelled === "string";
-    const sent = settling.add(
-      transport.settle("cancel", `{"request_id":"${this.#id}"}`, isComplete),
-      this.keys,
-    );
-    if (caller) await settledOrAborted(sent, caller);
+    const outcome = this.#session.settle("cancel", `"request_id":"${this.#id}"`, this.keys);
+    if (caller) await settledOrAborted(outcome, caller);
     if (caller?.aborted) return undefined;
-    const { reply, lastFailure } = await sent;
-    return reply ? undefined : lastFailure;
+    const { reply, lastFailure } = await outcome;
+    if (!reply) return lastFailure;
+    return reply.code ? toError(reply).message : undefined;
   }
 }

@@ -1,195 +1,165 @@
-import type { Post } from "./connections.js";
 import type { Link } from "./list.js";
+import type { Node } from "./node.js";
+import type { Nodes } from "./nodes.js";
 import type { Reply } from "./reply.js";
-import { now, startTimeout } from "./time.js";
-import type { Transport } from "./transport.js";
-import type { Trigger } from "./trigger.js";
+import { MIN_BACKOFF_MS, type Outcome, RESPONSE_TIMEOUT_MS, type Request } from "./request.js";
+import { now } from "./time.js";
+import { Timeout, Timer } from "./timer.js";
+import type { Subscription, Trigger } from "./trigger.js";
+import type { Warnings } from "./warnings.js";
 
-/** Counted from when a response is due. */
-export const RESPONSE_TIMEOUT_MS = 2000;
-export const MIN_BACKOFF_MS = 60;
 const MAX_BACKOFF_MS = 500;
-const MAX_COPIES = 4;
+/** In flight, for one call. */
+const MAX_ATTEMPTS = 4;
 
-/** An operation that is safe to repeat on any node. */
-export interface Request {
-  operation: string;
-  /** The lane in which copies may share an exchange. A long poll has none. */
-  lane?: "acquires" | "holds";
-  /** No copy overtakes an earlier, unfinished request of the lane that has one of these keys. */
-  keys?: readonly string[];
-  /** Even a lone copy is sent as a batch, whose response does not wait for the lock. */
-  mayQueue?: boolean;
-  /** Returns the JSON body of the next copy, and the time after which to try another node. */
-  build(isRetry: boolean): [json: string, timeoutMs: number];
-  /** Returns true if a 200 response has the required fields. */
-  isComplete(reply: Reply): boolean;
-  /** Returns true if a definite error ends the request. */
-  isFinal(code: string): boolean;
+/** What a call needs of the transport. */
+export interface Router {
+  readonly nodes: Nodes;
+  readonly warnings: Warnings;
+  /** Sends the call's next attempt. */
+  dispatch(call: Call): void;
+  /** Takes the call out of its lane. */
+  withdraw(call: Call): void;
 }
 
-export interface Outcome {
-  /** A 200, `still_waiting` or a final error. If the signal aborted first, a 401 that was being retried. */
-  reply?: Reply;
-  lastFailure: string;
-  /** Another copy may have been executed. */
-  inDoubt: boolean;
+/** What a call needs of the batch that carries an attempt. */
+export interface Carrier {
+  readonly node: Node;
+  readonly sent: number;
+  readonly isSent: boolean;
+  drop(attempt: Attempt): void;
 }
 
-/** One attempt of a call. */
-export interface Copy {
-  call: Call;
-  body: string;
-  timeoutMs: number;
-  /** The copy got a definite error, or the reply that ends its call. */
+/** One copy of a call. */
+export interface Attempt {
+  readonly call: Call;
+  readonly batch: Carrier;
+  readonly fields: string;
+  readonly timeoutMs: number;
+  /** It got a definite error, or the reply that ends its call. */
   isDecided: boolean;
   /** Its call no longer wants it, so it must not be sent. */
   isDropped: boolean;
 }
 
-/** The copies that one HTTP request carries to a node. */
-export class Exchange {
-  readonly copies: Copy[] = [];
-  bytes = 0;
-  readonly sent = now();
-  post?: Post;
-  /** It no longer holds up its lane. */
-  isStalled = false;
-  /** It has taken longer than a batch may, unless that is patient. */
-  isLate = false;
-  /** One of its copies has timed out. */
-  isOverdue = false;
-  /** It waits for a slow commit as long as its operations' own routes would. */
-  isPatient = false;
-  /** It is patient and its response is not yet due, so a full lane must keep it. */
-  isProtected = false;
-  #dropped = 0;
-
-  constructor(readonly node: number) {}
-
-  add(copy: Copy): this {
-    this.copies.push(copy);
-    copy.call.onSent(copy, this);
-    return this;
-  }
-
-  /** Starts one timer for each distinct timeout of the copies. Returns a function that cancels them. */
-  startTimeouts(): () => void {
-    const timeouts = new Map<number, () => void>();
-    for (const { timeoutMs } of this.copies) {
-      if (timeouts.has(timeoutMs)) continue;
-      const expire = () => {
-        for (const copy of this.copies) if (copy.timeoutMs === timeoutMs) copy.call.onTimeout(copy, this);
-      };
-      timeouts.set(timeoutMs, startTimeout(timeoutMs, expire));
-    }
-    return () => {
-      for (const cancel of timeouts.values()) cancel();
-    };
-  }
-
-  /** Gives up one copy, and the connection with the last one. */
-  drop(copy: Copy): void {
-    copy.isDropped = true;
-    if (++this.#dropped === this.copies.length) this.post?.abort();
-  }
-}
-
 /**
- * Repeats a request until it has a reply or the signal aborts. A copy that times out stays in flight beside the
- * next one, so neither a frozen node nor a slow cluster defeats the request.
+ * Repeats a request until it has a reply or is given up. An attempt that times out stays in flight beside the next
+ * one, so neither a frozen node nor a slow cluster defeats the call.
  */
 export class Call {
-  /** Where the next copy must go. The transport chooses for the first one. */
-  node?: number;
-  /** The next copy is waiting in a lane. */
+  /** Where the next attempt must go. The transport chooses for the first one. */
+  node?: Node;
+  /** The next attempt is waiting in a lane. */
   isDue = false;
-  /** The call's entry in its lane, if it has one. */
+  /** The call's place in its lane, if it has one. */
   link?: Link<Call>;
+  /** Further attempts take their own route, to show whether only batches fail (HB-3). */
+  isProbe = false;
   isDone = false;
-  /** A copy that is no longer in `#sent` may have been executed. */
-  inDoubt = false;
   /** A 401 that would be final if no rotation could be in progress. */
   refusal?: Reply;
-  readonly #transport: Transport;
-  readonly #unsubscribe: () => void;
+  readonly #router: Router;
   readonly #resolve: (outcome: Outcome) => void;
-  #start = Infinity;
-  readonly #sent: [Copy, Exchange][] = [];
-  #latest?: Copy;
+  #subscription?: Subscription;
+  #deadline?: Timer;
+  #pause?: Timer;
+  /** The attempt whose failure leads to the next one. */
+  #latest?: Attempt;
+  /** Oldest first. */
+  #earlier?: Attempt[];
+  /** An attempt that was dropped may have been executed. */
+  #inDoubt = false;
+  #failingSince?: number;
   #retries = 0;
-  #backoff = MIN_BACKOFF_MS;
+  #backoffMs = MIN_BACKOFF_MS;
   #lastFailure = "no response";
-  #cancelRetry?: () => void;
 
   constructor(
-    transport: Transport,
+    router: Router,
     readonly request: Request,
-    signal: Trigger,
     resolve: (outcome: Outcome) => void,
   ) {
-    this.#transport = transport;
+    this.#router = router;
     this.#resolve = resolve;
-    this.#unsubscribe = signal.subscribe(() => this.finish(this.refusal));
   }
 
-  /** Builds the next copy, which has no effect until it is added to an exchange. */
-  build(): Copy {
-    const [body, timeoutMs] = this.request.build(this.#retries > 0);
-    return { call: this, body, timeoutMs, isDecided: false, isDropped: false };
+  /** Sends the first attempt, and gives the call up when the signal aborts or after `timeoutMs`. */
+  start(signal: Trigger | undefined, timeoutMs: number): void {
+    const giveUp = () => this.finish(this.refusal);
+    if (signal?.aborted) {
+      giveUp();
+      return;
+    }
+    this.#subscription = signal?.subscribe(giveUp);
+    if (timeoutMs < Infinity) this.#deadline = new Timeout(timeoutMs, giveUp);
+    this.#router.dispatch(this);
   }
 
-  onSent(copy: Copy, exchange: Exchange): void {
-    this.#latest = copy;
-    this.#start = Math.min(this.#start, exchange.sent);
-    if (this.#sent.push([copy, exchange]) > MAX_COPIES)
-      this.#drop(...(this.#sent.shift() as [Copy, Exchange]));
+  /** Builds the next attempt, which has no effect until {@link onAdded}. */
+  build(batch: Carrier): Attempt {
+    const fields = this.request.build(this.#retries > 0, batch.sent);
+    const { timeoutMs } = this.request;
+    return { call: this, batch, fields, timeoutMs, isDecided: false, isDropped: false };
   }
 
-  onTimeout(copy: Copy, exchange: Exchange): void {
-    if (copy === this.#latest && !this.isDone) this.#retry(exchange, this.#transport.onTimeout(exchange));
+  onAdded(attempt: Attempt): void {
+    this.#latest = attempt;
+    if (this.#earlier?.length === MAX_ATTEMPTS) this.#drop(this.#earlier.shift() as Attempt);
   }
 
-  onFailure(copy: Copy, exchange: Exchange, failure: string): void {
-    // An earlier copy fails when the latest supersedes it, which is no reason to send another.
-    if (copy !== this.#latest) return;
-    this.#lastFailure = `${this.#transport.urls[exchange.node]}: ${failure}`;
-    const hasTriedAll = this.#retries + 1 >= this.#transport.urls.length;
-    const pauseMs = hasTriedAll ? (this.#backoff * (1 + Math.random())) / 2 : 0;
-    this.#cancelRetry = startTimeout(pauseMs, () => this.#retry(exchange, failure));
-    if (hasTriedAll) this.#backoff = Math.min(2 * this.#backoff, MAX_BACKOFF_MS, copy.timeoutMs);
+  onTimeout(attempt: Attempt, failure: string): void {
+    if (attempt === this.#latest && !this.isDone) this.#retry(attempt, failure);
   }
 
-  /** Sends a copy again without a pause, because its node has no batch route. */
-  onNoBatch(copy: Copy, node: number): void {
-    if (copy === this.#latest) this.#repeat(node);
+  onFailure(attempt: Attempt, failure: string): void {
+    // An earlier attempt fails when the latest supersedes it, which is no reason to send another.
+    if (attempt !== this.#latest) return;
+    this.#lastFailure = `${attempt.batch.node}: ${failure}`;
+    let pauseMs = 0;
+    if (this.#retries + 1 >= this.#router.nodes.all.length) {
+      pauseMs = (this.#backoffMs * (1 + Math.random())) / 2;
+      this.#backoffMs = Math.min(2 * this.#backoffMs, MAX_BACKOFF_MS, attempt.timeoutMs);
+    }
+    this.#pause = new Timer(pauseMs, () => this.#retry(attempt, failure));
+  }
+
+  /** Repeats an attempt without a pause, because its node has refused the batch. */
+  onUnbatched(attempt: Attempt): void {
+    if (attempt === this.#latest) this.#repeat(attempt, attempt.batch.node);
   }
 
   finish(reply?: Reply): void {
     this.isDone = true;
-    this.#cancelRetry?.();
-    this.#unsubscribe();
-    this.#transport.withdraw(this);
-    for (const [copy, exchange] of this.#sent) this.#drop(copy, exchange);
-    this.#resolve({ reply, lastFailure: this.#lastFailure, inDoubt: this.inDoubt });
+    this.#pause?.cancel();
+    this.#deadline?.cancel();
+    this.#subscription?.remove();
+    this.#router.withdraw(this);
+    if (this.#latest) this.#drop(this.#latest);
+    if (this.#earlier) for (const attempt of this.#earlier) this.#drop(attempt);
+    this.#resolve({ reply, lastFailure: this.#lastFailure, inDoubt: this.#inDoubt });
   }
 
-  #drop(copy: Copy, exchange: Exchange): void {
-    if (exchange.post?.isConnected && !copy.isDecided) this.inDoubt = true;
-    exchange.drop(copy);
+  #drop(attempt: Attempt): void {
+    if (attempt.batch.isSent && !attempt.isDecided) this.#inDoubt = true;
+    attempt.batch.drop(attempt);
   }
 
-  #repeat(node: number): void {
+  #retry(failed: Attempt, failure: string): void {
+    const { node, sent } = failed.batch;
+    this.#lastFailure = `${node}: ${failure}`;
+    this.#failingSince ??= sent;
+    this.#retries++;
+    this.#repeat(failed, this.#router.nodes.leave(node));
+    if (now() - this.#failingSince >= RESPONSE_TIMEOUT_MS) {
+      this.#router.warnings.retrying(this.request.operation, this.#lastFailure);
+    }
+  }
+
+  #repeat(failed: Attempt, node: Node): void {
+    this.#earlier ??= [];
+    this.#earlier.push(failed);
     this.#latest = undefined;
     this.node = node;
-    this.#transport.dispatch(this);
-  }
-
-  #retry({ node }: Exchange, failure: string): void {
-    const transport = this.#transport;
-    this.#lastFailure = `${transport.urls[node]}: ${failure}`;
-    this.#retries++;
-    this.#repeat(transport.leave(node));
-    if (now() - this.#start >= RESPONSE_TIMEOUT_MS) transport.warn(this.request.operation, this.#lastFailure);
+    this.#router.dispatch(this);
   }
 }

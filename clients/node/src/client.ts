@@ -1,18 +1,17 @@
 import { Acquisition } from "./acquire.js";
 import type { Config } from "./config.js";
-import { check, type ErrorCode, isLocked, type LockLostError, TicketingError, withCause } from "./errors.js";
+import { type ErrorCode, isLocked, TicketingError } from "./errors.js";
 import { Job, type OnceOptions, type OncePerOptions, type OnceResult } from "./once.js";
-import { checkOptions, type LockOptions } from "./options.js";
+import { checkOptions, type LockOptions, plainTerms, scopedTerms } from "./options.js";
+import { Scope } from "./scope.js";
 import { Session } from "./session.js";
 import type { Ticket } from "./ticket.js";
-import { sleep } from "./time.js";
-import { withSignal } from "./trigger.js";
+import { sleep } from "./trigger.js";
 import { holders, type KeyState, type WatchOptions, watch } from "./watch.js";
+import { checkWork, finishWork, type Work } from "./work.js";
 
 /** A key, or up to 16 keys that are granted together or not at all. */
 export type Keys = string | readonly string[];
-
-export type Work<T> = (ticket: Ticket, signal: AbortSignal) => T | Promise<T>;
 
 const TRANSIENT: ErrorCode[] = ["locked", "busy", "unavailable", "indeterminate", "insufficient_lease"];
 
@@ -30,7 +29,7 @@ export class Client implements AsyncDisposable {
    * aborts, it rejects with the signal's reason and withdraws the request in the background.
    */
   async acquire(key: Keys, options: LockOptions = {}): Promise<Ticket> {
-    return await this.#session.calls.add(new Acquisition(this.#session, key, options).run());
+    return await this.#session.track(new Acquisition(this.#session, plainTerms(key, options)).run());
   }
 
   /** Makes one attempt, and returns undefined if the lock is held. */
@@ -49,19 +48,21 @@ export class Client implements AsyncDisposable {
    * Acquires a lock like {@link acquire}, runs `work`, and releases the lock once `work` has finished.
    *
    * The signal passed to `work` aborts when the lock is lost, the client closes or `options.signal` aborts, and
-   * `work` must then finish. It also aborts before the release, which stops tasks that `work` left behind.
-   * `ticket.signal` differs only in ignoring `options.signal`.
+   * `work` must then finish. If no renewal is confirmed in time, it aborts `graceMs` before the validity ends. It
+   * also aborts before the release, which stops tasks that `work` left behind. `ticket.signal` ignores the grace
+   * and `options.signal`.
    *
-   * If the hold ended before `work` did, it rejects with a `LockLostError` whose `cause` is what `work` threw.
-   * Otherwise it has the result of `work`. If no node confirms the release, the lock expires with its lease.
+   * If the hold ended or the grace started before `work` finished, it rejects with a `LockLostError` whose `cause`
+   * is what `work` threw. Otherwise it has the result of `work`. If no node confirms the release, the lock expires
+   * with its lease. A generator is `invalid` as work, because it would run after the release.
    */
   withLock<T>(key: Keys, work: Work<T>): Promise<T>;
   withLock<T>(key: Keys, options: LockOptions, work: Work<T>): Promise<T>;
   async withLock<T>(key: Keys, ...rest: [Work<T>] | [LockOptions, Work<T>]): Promise<T> {
     const [options = {}, work] = rest.length === 1 ? [{}, rest[0]] : rest;
-    check(typeof work === "function", "the last argument of withLock must be a function");
-    const acquiring = this.acquire(key, options);
-    return this.#session.calls.add(acquiring.then((ticket) => runScope(ticket, options.signal, work)));
+    checkWork(work, "the last argument of withLock must be a function");
+    const scope = new Scope(this.#session, scopedTerms(key, options));
+    return scope.run((ticket, { signal }) => finishWork(work(ticket, signal)));
   }
 
   /**
@@ -76,7 +77,7 @@ export class Client implements AsyncDisposable {
   once<T>(key: string, number: number, options: OnceOptions, work: Work<T>): Promise<OnceResult<T>>;
   async once<T>(key: string, number: number, ...rest: [Work<T>] | [OnceOptions, Work<T>]) {
     const [options = {}, work] = rest.length === 1 ? [{}, rest[0]] : rest;
-    return new Job(this, this.#session.transport, key, work).run(number, options);
+    return new Job(this.#session, key, work).run(number, options);
   }
 
   /**
@@ -90,7 +91,7 @@ export class Client implements AsyncDisposable {
   oncePer<T>(key: string, periodMs: number, options: OncePerOptions, work: Work<T>): Promise<OnceResult<T>>;
   async oncePer<T>(key: string, periodMs: number, ...rest: [Work<T>] | [OncePerOptions, Work<T>]) {
     const [options = {}, work] = rest.length === 1 ? [{}, rest[0]] : rest;
-    return new Job(this, this.#session.transport, key, work).runPer(periodMs, options);
+    return new Job(this.#session, key, work).runPer(periodMs, options);
   }
 
   /**
@@ -106,26 +107,24 @@ export class Client implements AsyncDisposable {
     lead: (signal: AbortSignal, ticket: Ticket) => T | Promise<T>,
   ): Promise<T> {
     checkOptions(options);
-    check(typeof lead === "function", "campaign takes a key, options and a function");
+    checkWork(lead, "campaign takes a key, options and a function");
     const { transport, closed } = this.#session;
+    const terms = scopedTerms(key, { ...options, waitMs: Infinity });
     for (;;) {
-      let term: Ticket | undefined;
+      const term = new Scope(this.#session, terms);
       try {
-        return await this.withLock(key, { ...options, waitMs: Infinity }, (ticket, signal) => {
-          term = ticket;
-          return lead(signal, ticket);
-        });
+        return await term.run((ticket, { signal }) => finishWork(lead(signal, ticket)));
       } catch (error) {
         const isTransient = error instanceof TicketingError && TRANSIENT.includes(error.code);
-        if (term ? !(await finish(term)) : !isTransient) throw error;
+        if (term.ticket ? !term.loss : !isTransient) throw error;
         options.signal?.throwIfAborted();
         closed.throwIfAborted();
         const { message, cause } = error as Error;
-        transport.warn(
+        transport.warnings.retrying(
           "campaign",
           cause instanceof Error ? `${message}; the work failed: ${cause.message}` : message,
         );
-        if (!term) await withSignal([options.signal, closed], Infinity, ({ signal }) => sleep(1000, signal));
+        if (!term.ticket) await sleep(1000, [options.signal, closed]);
       }
     }
   }
@@ -156,26 +155,4 @@ export class Client implements AsyncDisposable {
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
-}
-
-function runScope<T>(ticket: Ticket, caller: AbortSignal | undefined, work: Work<T>): Promise<T> {
-  return withSignal([ticket.ended, caller], Infinity, async ({ signal }) => {
-    let result: T;
-    try {
-      result = await work(ticket, signal);
-    } catch (error) {
-      const loss = await finish(ticket);
-      throw loss ? withCause(loss, error) : error;
-    }
-    await ticket[Symbol.asyncDispose]();
-    return result;
-  });
-}
-
-/** Releases the lock, and returns the loss if the hold had already ended. */
-function finish(ticket: Ticket): Promise<LockLostError | undefined> {
-  return ticket[Symbol.asyncDispose]().then(
-    () => undefined,
-    (loss) => loss,
-  );
 }

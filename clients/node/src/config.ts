@@ -18,7 +18,10 @@ export interface Config {
   caFile?: string;
   /** The longest that one request waits, from 1 to 20 s. Default: 10 s. */
   pollMs?: number;
-  /** Receives a warning, at most once a minute, while requests fail. Default: `process.emitWarning`. */
+  /**
+   * Receives a warning while requests fail or a proxy refuses batches, each at most once a minute. Default:
+   * `process.emitWarning`.
+   */
   onWarning?: (message: string) => void;
 }
 
@@ -85,11 +88,20 @@ export function readCa({ caFile }: Config): string | undefined {
 
 /** @internal */
 export function readSecret({ secret = "", secretFile }: Config): string {
-  if (secretFile) {
-    check(!secret, "set either a secret or a secret file, not both");
-    secret = load("secret file", () => readFileSync(secretFile, "utf8")).replace(/\r?\n$/, "");
-    check(secret, `the secret file ${secretFile} is empty`);
-  }
+  if (!secretFile) return checkSecret(secret);
+  check(!secret, "set either a secret or a secret file, not both");
+  const text = load("secret file", () => readFileSync(secretFile, "utf8"));
+  return parseSecretFile(secretFile, text);
+}
+
+/** @internal */
+export function parseSecretFile(file: string, text: string): string {
+  const secret = text.replace(/\r?\n$/, "");
+  check(secret, `the secret file ${file} is empty`);
+  return checkSecret(secret);
+}
+
+function checkSecret(secret: string): string {
   check(/^[ -~]{0,4096}$/.test(secret), "the secret must be at most 4096 printable ASCII characters");
   return secret;
 }

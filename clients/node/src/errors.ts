@@ -1,6 +1,6 @@
 /** After an acquire fails with any code except `indeterminate`, nothing is held. */
 export type ErrorCode =
-  /** An argument or setting is invalid. Nothing was sent. */
+  /** An argument or setting is invalid, and nothing was sent. Or the work returned before it had run. */
   | "invalid"
   /** The lock did not become free within the wait. */
   | "locked"
@@ -97,7 +97,12 @@ export function isLocked(error: unknown): error is TicketingError {
   return error instanceof TicketingError && error.code === "locked";
 }
 
-/** @internal A function defers the formatting of the message. */
-export function check(condition: unknown, message: string | (() => string)): asserts condition {
-  if (!condition) throw new TicketingError("invalid", typeof message === "string" ? message : message());
+/** @internal */
+export function invalid(message: string): TicketingError {
+  return new TicketingError("invalid", message);
+}
+
+/** @internal Where every acquire passes, throw {@link invalid} instead, which formats no unused message. */
+export function check(condition: unknown, message: string): asserts condition {
+  if (!condition) throw invalid(message);
 }

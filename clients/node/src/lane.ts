@@ -1,159 +1,200 @@
-import { type Call, Exchange, RESPONSE_TIMEOUT_MS } from "./call.js";
+import { Batch } from "./batch.js";
+import type { Call } from "./call.js";
 import { List } from "./list.js";
-import { now, startTimeout } from "./time.js";
-import type { Transport } from "./transport.js";
+import type { Node } from "./node.js";
+import type { Nodes } from "./nodes.js";
+import { RESPONSE_TIMEOUT_MS } from "./request.js";
+import { now } from "./time.js";
+import { defer, Timeout } from "./timer.js";
 
-/** For each of the two lanes. */
-export const MAX_EXCHANGES = 8;
-/** After this time, an exchange no longer holds up its lane, because its node may be frozen. */
-const STALL_MS = 100;
+/** After this time, a batch no longer holds up its lane, because its node may be frozen. */
+const STALL_TIMEOUT_MS = 100;
+/** This many attempts gain little by waiting for more. */
+const FULL_BATCH = 16;
+const MAX_BATCHES = 8;
+/** Beyond the maximum, so that a frozen node cannot keep attempts from the others. */
+const SPARE_BATCHES = 2;
 /** How long a server lets a batch wait for a commit, unless the batch is patient. */
 const BATCH_TIMEOUT_MS = 900;
-const MAX_OPERATIONS = 256;
-/** HAProxy can resend only a request that fits in its buffer. */
-const MAX_BYTES = 14_000;
-/** What the envelope adds to each operation, at most. */
-const OVERHEAD_BYTES = 16;
-const ENVELOPE_BYTES = '{"patient":true,"operations":[]}'.length;
-/** So many calls about fill a batch, and gain nothing by waiting. */
-const BACKLOG = 100;
+/** How long batches stay patient after one left an operation unfinished. */
+const PATIENT_PERIOD_MS = 60_000;
 
-/** Sends a lone call immediately, and batches the calls that accumulate behind an exchange in flight. */
+/** What a lane needs of the transport. */
+export interface Sender {
+  readonly nodes: Nodes;
+  /** Resolves when the batch has ended. */
+  send(batch: Batch): Promise<void>;
+  /** Takes a call out of its lane, and sends its next attempt on its own route. */
+  sendAlone(call: Call, node: Node): void;
+}
+
+/**
+ * Sends a lone attempt immediately, and batches those that accumulate behind a batch in flight. It follows "The
+ * libraries' policy" in conformance/HTTP.md.
+ */
 export class Lane {
-  /** In call order: those that are due, and the unfinished ones that later calls must not overtake. */
-  readonly #calls = new List<Call>();
+  readonly #name: "acquires" | "holds";
+  readonly #sender: Sender;
+  /** The calls whose first attempt is waiting, in call order. */
+  readonly #fresh = new List<Call>();
+  /** The unfinished calls that have had an attempt. Later calls for their keys must not overtake them. */
+  readonly #started = new List<Call>();
+  /** The number of retries that are waiting for each node. */
+  readonly #retries = new Map<Node, number>();
   /** In flight, oldest first. */
-  exchanges: Exchange[] = [];
-  /** Batches are patient before this time, which is never set for acquires. */
-  patientUntil = -Infinity;
-  readonly #transport: Transport;
-  #due = 0;
+  #batches: Batch[] = [];
+  #patientUntil = -Infinity;
   #isScheduled = false;
 
-  constructor(transport: Transport) {
-    this.#transport = transport;
+  constructor(name: "acquires" | "holds", sender: Sender) {
+    this.#name = name;
+    this.#sender = sender;
   }
 
+  /** Queues the next attempt of a call. */
   add(call: Call): void {
-    call.link ??= this.#calls.push(call);
     call.isDue = true;
-    this.#due++;
+    call.link ??= (call.node ? this.#started : this.#fresh).push(call);
+    if (call.node) this.#countRetry(call.node, 1);
     this.#schedule();
   }
 
   delete(call: Call): void {
-    if (call.isDue) this.#due--;
-    call.isDue = false;
-    this.#unlink(call);
+    this.#dequeue(call);
+    call.link?.remove();
+    call.link = undefined;
     this.#schedule();
   }
 
-  #unlink(call: Call): void {
-    if (call.link) this.#calls.remove(call.link);
-    call.link = undefined;
+  /** Notes that a commit outlasted a batch. */
+  onUnfinished(): void {
+    this.#patientUntil = now() + PATIENT_PERIOD_MS;
+  }
+
+  #dequeue(call: Call): void {
+    if (call.isDue && call.node) this.#countRetry(call.node, -1);
+    call.isDue = false;
+  }
+
+  #countRetry(node: Node, change: number): void {
+    const count = (this.#retries.get(node) ?? 0) + change;
+    if (count > 0) this.#retries.set(node, count);
+    else this.#retries.delete(node);
   }
 
   /** Flushes in this turn of the event loop, after the other callers that are ready to run. */
   #schedule(): void {
-    if (this.#isScheduled || this.#due === 0) return;
+    if (this.#isScheduled || (this.#fresh.size === 0 && this.#retries.size === 0)) return;
     this.#isScheduled = true;
-    setImmediate(this.#flush);
+    defer(() => this.#flush());
   }
 
-  readonly #flush = () => {
+  #flush(): void {
     this.#isScheduled = false;
-    if (this.#due < BACKLOG && this.exchanges.some((exchange) => !exchange.isStalled)) return;
-    const opened: Exchange[] = [];
-    /** The exchange that the next call for a key must join, or null if that call must wait. */
-    const leaders = new Map<string, Exchange | null>();
-    const healthiest = this.#healthiest();
-    for (let link = this.#calls.first; link; ) {
-      const call = link.value;
-      link = link.next;
-      const { keys = [] } = call.request;
-      let exchange: Exchange | null | undefined = call.isDue ? undefined : null;
-      for (const key of keys) {
-        const leader = leaders.get(key);
-        if (leader !== undefined) exchange = exchange === undefined || exchange === leader ? leader : null;
-      }
-      const node = call.node ?? healthiest;
-      if (call.isDue && !this.#transport.hasBatch(node)) {
-        this.#transport.sendAlone(call, node);
-        continue;
-      }
-      if (exchange !== null) {
-        const copy = call.build();
-        const bytes = Buffer.byteLength(copy.body) + OVERHEAD_BYTES;
-        const fits = (batch: Exchange) =>
-          batch.copies.length < MAX_OPERATIONS && batch.bytes + bytes + ENVELOPE_BYTES <= MAX_BYTES;
-        exchange ??= opened.find((batch) => batch.node === node && fits(batch)) ?? this.#open(node, opened);
-        // In a full lane, a call for another node must not keep later calls out of the batches just opened.
-        if (!exchange && (opened.length === 0 || opened.some((batch) => batch.node === node))) break;
-        if (exchange && fits(exchange)) {
-          exchange.add(copy).bytes += bytes;
-          call.isDue = false;
-          if (keys.length === 0) this.#unlink(call);
-          this.#due--;
-        } else exchange = null;
-      }
-      if (this.#due === 0) break;
-      for (const key of keys) leaders.set(key, exchange);
+    const target = this.#leastStalled();
+    for (const node of new Set([...this.#retries.keys(), target])) {
+      if (node.isUnbatched) this.#sendSingly(node, target);
+      else this.#sendBatches(node, target);
     }
-    for (const exchange of opened) this.#send(exchange);
-  };
+  }
 
-  /** Returns the node with the fewest stalled exchanges, starting at the preferred one. */
-  #healthiest(): number {
-    const { urls, preferred } = this.#transport;
-    const stalls = (node: number) => this.exchanges.filter((it) => it.isStalled && it.node === node).length;
-    const nodes = urls.map((_, offset) => (preferred + offset) % urls.length);
-    return nodes.reduce((best, node) => (stalls(node) < stalls(best) ? node : best));
+  /** Returns the node for first attempts. */
+  #leastStalled(): Node {
+    const { nodes } = this.#sender;
+    const stalls = (node: Node) => this.#batches.filter((it) => it.isStalled && it.node === node).length;
+    if (stalls(nodes.preferred) === 0) return nodes.preferred;
+    const { all } = nodes;
+    const start = all.indexOf(nodes.preferred);
+    const rotated = [...all.slice(start), ...all.slice(0, start)];
+    return rotated.reduce((best, node) => (stalls(node) < stalls(best) ? node : best));
+  }
+
+  #sendSingly(node: Node, target: Node): void {
+    for (const call of [...this.#started.values(), ...this.#fresh.values()]) {
+      if (call.isDue && (call.node ?? target) === node) this.#sender.sendAlone(call, node);
+    }
+  }
+
+  #sendBatches(node: Node, target: Node): void {
+    for (;;) {
+      const waiting = (this.#retries.get(node) ?? 0) + (node === target ? this.#fresh.size : 0);
+      const own = this.#batches.filter((batch) => batch.node === node);
+      if (waiting === 0 || (waiting < FULL_BATCH && own.some((batch) => !batch.isStalled))) return;
+      const isAtLimit = this.#batches.length >= MAX_BATCHES + (own.length === 0 ? SPARE_BATCHES : 0);
+      const overdue = isAtLimit ? this.#findOverdue() : undefined;
+      if (isAtLimit && !overdue) return;
+      const batch = this.#fill(node, node === target);
+      if (batch.attempts.length === 0) return;
+      if (overdue) {
+        overdue.giveUp();
+        this.#forget(overdue);
+      }
+      void this.#send(batch);
+    }
   }
 
   /**
-   * In a full lane, an overdue exchange gives way, so dead connections cannot block it. The older half stay, so
-   * a cluster that is only slow can still respond.
+   * Returns a batch that may give way, so that dead connections cannot block the lane. The older half stay, so a
+   * cluster that is only slow can still respond.
    */
-  #open(node: number, opened: Exchange[]): Exchange | undefined {
-    if (this.exchanges.length === MAX_EXCHANGES) {
-      const overdue = this.exchanges.slice(MAX_EXCHANGES / 2).find((it) => it.isOverdue && !it.isProtected);
-      if (!overdue) return undefined;
-      overdue.post?.abort();
-      this.#forget(overdue);
-    }
-    const exchange = new Exchange(node);
-    this.exchanges.push(exchange);
-    opened.push(exchange);
-    return exchange;
+  #findOverdue(): Batch | undefined {
+    const isProtected = (batch: Batch) => batch.isPatient && now() - batch.sent < RESPONSE_TIMEOUT_MS;
+    const younger = this.#batches.slice(this.#batches.length >> 1);
+    return younger.find((batch) => batch.hasTimedOut && !isProtected(batch));
   }
 
-  #forget(exchange: Exchange): void {
-    this.exchanges = this.exchanges.filter((other) => other !== exchange);
-  }
-
-  #send(exchange: Exchange): void {
-    const request = exchange.copies[0]?.call.request;
-    let cancelTimeout = startTimeout(STALL_MS, () => {
-      exchange.isStalled = true;
-      cancelTimeout = startTimeout(BATCH_TIMEOUT_MS - STALL_MS, () => {
-        exchange.isLate = true;
-      });
-      this.#schedule();
-    });
-    // A short lease leaves no time to learn of slow commits from a failed batch, so a late exchange counts.
-    const isSlow = now() < this.patientUntil || this.exchanges.some((it) => it.isLate);
-    exchange.isPatient = exchange.isProtected = isSlow && request?.lane === "holds";
-    const unprotect = () => {
-      exchange.isProtected = false;
-      this.#schedule();
+  /** Returns a batch with the retries for `node`, and then first attempts in call order. */
+  #fill(node: Node, takesFresh: boolean): Batch {
+    const batch = new Batch(node);
+    /** The keys of the earlier calls that are not in this batch. */
+    const blocked = new Set<string>();
+    /** Returns false once the batch has no more capacity. */
+    const offer = (call: Call): boolean => {
+      const { keys } = call.request;
+      const wouldOvertake = blocked.size > 0 && keys?.some((key) => blocked.has(key));
+      if (!call.isDue || (call.node ?? node) !== node || wouldOvertake) {
+        if (keys) for (const key of keys) blocked.add(key);
+        return true;
+      }
+      if (!batch.add(call)) return false;
+      this.#dequeue(call);
+      return true;
     };
-    const cancelProtection = exchange.isPatient ? startTimeout(RESPONSE_TIMEOUT_MS, unprotect) : undefined;
-    const isBatch = exchange.copies.length > 1 || request?.mayQueue === true;
-    void this.#transport.send(exchange, isBatch).then(() => {
-      cancelTimeout();
-      cancelProtection?.();
-      this.#forget(exchange);
+    for (let link = this.#started.first; link; link = link.next) {
+      if (!offer(link.value)) return batch;
+    }
+    for (let link = takesFresh ? this.#fresh.first : undefined; link; ) {
+      const call = link.value;
+      link = link.next;
+      if (!offer(call)) break;
+      if (call.isDue) continue;
+      call.link?.remove();
+      call.link = this.#started.push(call);
+    }
+    return batch;
+  }
+
+  async #send(batch: Batch): Promise<void> {
+    const { attempts, sent } = batch;
+    if (attempts.length === 1 && !attempts[0]?.call.request.mayQueue) batch.useOwnRoute();
+    // A short lease leaves no time to learn of slow commits from a failed batch, so a late one counts.
+    const isSlow =
+      sent < this.#patientUntil || this.#batches.some((it) => sent - it.sent >= BATCH_TIMEOUT_MS);
+    batch.isPatient = isSlow && this.#name === "holds";
+    this.#batches.push(batch);
+    const stall = new Timeout(STALL_TIMEOUT_MS, () => {
+      batch.isStalled = true;
       this.#schedule();
     });
+    const protection = batch.isPatient ? new Timeout(RESPONSE_TIMEOUT_MS, () => this.#schedule()) : undefined;
+    await this.#sender.send(batch);
+    stall.cancel();
+    protection?.cancel();
+    this.#forget(batch);
+    this.#schedule();
+  }
+
+  #forget(batch: Batch): void {
+    this.#batches = this.#batches.filter((other) => other !== batch);
   }
 }

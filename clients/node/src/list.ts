@@ -1,7 +1,24 @@
-export interface Link<T> {
-  readonly value: T;
+/** A value's place in a {@link List}. */
+export class Link<T> {
+  list?: List<T>;
   previous?: Link<T>;
   next?: Link<T>;
+
+  constructor(readonly value: T) {}
+
+  /** Has no effect on a link that is in no list. */
+  remove(): void {
+    const { list, previous, next } = this;
+    if (!list) return;
+    if (previous) previous.next = next;
+    else list.first = next;
+    if (next) next.previous = previous;
+    else list.last = previous;
+    list.size--;
+    this.list = undefined;
+    this.previous = undefined;
+    this.next = undefined;
+  }
 }
 
 /**
@@ -10,25 +27,18 @@ export interface Link<T> {
  */
 export class List<T> {
   first?: Link<T>;
-  #last?: Link<T>;
+  last?: Link<T>;
+  size = 0;
 
   push(value: T): Link<T> {
-    const link = { value, previous: this.#last, next: undefined };
-    if (this.#last) this.#last.next = link;
+    const link = new Link(value);
+    link.list = this;
+    link.previous = this.last;
+    if (this.last) this.last.next = link;
     else this.first = link;
-    this.#last = link;
+    this.last = link;
+    this.size++;
     return link;
-  }
-
-  /** Has no effect on a link that has already been removed. */
-  remove(link: Link<T>): void {
-    const { previous, next } = link;
-    if (previous) previous.next = next;
-    else if (this.first === link) this.first = next;
-    else return;
-    if (next) next.previous = previous;
-    else this.#last = previous;
-    link.previous = link.next = undefined;
   }
 
   values(): T[] {

@@ -1,14 +1,16 @@
 import { hostname } from "node:os";
 import { inspect } from "node:util";
-import { RESPONSE_TIMEOUT_MS, type Request } from "./call.js";
-import type { Client, Work } from "./client.js";
 import { type Blocker, causedBy, check, isLocked, LockLostError, TicketingError } from "./errors.js";
-import { checkKey, checkNumber, checkOptions, type LockOptions } from "./options.js";
+import { toFields } from "./fields.js";
+import { checkKey, checkNumber, checkOptions, type LockOptions, scopedTerms } from "./options.js";
 import { Period } from "./period.js";
 import { type Reply, serializable, toError } from "./reply.js";
+import { RESPONSE_TIMEOUT_MS, type Request } from "./request.js";
+import { Scope } from "./scope.js";
+import type { Session } from "./session.js";
 import type { Ticket } from "./ticket.js";
-import type { Transport } from "./transport.js";
-import { type Trigger, withSignal } from "./trigger.js";
+import type { Trigger } from "./trigger.js";
+import { checkWork, finishJob, type Work } from "./work.js";
 
 const ADVANCE_TIMEOUT_MS = 60_000;
 
@@ -46,19 +48,17 @@ export type OnceResult<T> =
 export class Job<T> {
   #number = 0;
   #period?: Period;
-  #hasLock = false;
   /** A result that a loss or a failed release must not replace. */
   #verdict?: OnceResult<T> | TicketingError;
 
   constructor(
-    readonly client: Client,
-    readonly transport: Transport,
+    readonly session: Session,
     readonly key: string,
     readonly work: Work<T>,
   ) {
     check(!Array.isArray(key), "a job has one key, not a set of keys");
     checkKey(key);
-    check(typeof work === "function", "the last argument must be a function");
+    checkWork(work, "the last argument must be a function");
   }
 
   runPer(periodMs: number, options: OncePerOptions): Promise<OnceResult<T>> {
@@ -83,13 +83,13 @@ export class Job<T> {
     check(lock.limit === undefined && !lock.shared, "a job needs an exclusive lock; remove limit and shared");
     lock.label ||= `${hostname().slice(0, 100)}:${process.pid}`;
     this.#number = number;
+    const scope = new Scope(this.session, scopedTerms(this.key, lock));
     try {
-      await this.client.withLock(this.key, lock, async (ticket, signal) => {
-        this.#hasLock = true;
-        this.#verdict = await this.#runLocked(ticket, signal, atMostOnce, lock.signal);
+      await scope.run(async (ticket, stop) => {
+        this.#verdict = await this.#runLocked(ticket, stop, atMostOnce, lock.signal);
       });
     } catch (error) {
-      if (!this.#hasLock && isLocked(error) && error !== lock.signal?.reason) {
+      if (!scope.ticket && isLocked(error) && error !== lock.signal?.reason) {
         return { status: "running_elsewhere", number, blocker: error.blocker };
       }
       if (!this.#verdict) throw error;
@@ -98,21 +98,23 @@ export class Job<T> {
     return this.#verdict as OnceResult<T>;
   }
 
-  async #runLocked(ticket: Ticket, signal: AbortSignal, atMostOnce: boolean, caller?: AbortSignal) {
+  async #runLocked(ticket: Ticket, stop: Trigger, atMostOnce: boolean, caller?: AbortSignal) {
+    const { signal } = stop;
     const number = this.#number;
-    let [checkpoint] = await this.#advance(ticket, 0, signal);
+    let [checkpoint] = await this.#advance(ticket, 0, stop);
     if (checkpoint instanceof Error) throw signal.aborted ? signal.reason : checkpoint;
     if (checkpoint.number >= number) return this.#done(checkpoint);
     if (isEnded(ticket, signal)) throw signal.reason;
     if (atMostOnce) {
-      const [claim, inDoubt] = await this.#advance(ticket, number, signal);
+      const [claim, inDoubt] = await this.#advance(ticket, number, stop);
       if (claim instanceof Error && !inDoubt) throw signal.aborted ? signal.reason : claim;
       if (claim instanceof Error) return this.#uncertain("not_run", signal.reason ?? claim);
       if (claim.number !== number || claim.token !== ticket.token) return this.#done(claim);
       if (isEnded(ticket, signal)) return this.#uncertain("not_run", signal.reason);
       checkpoint = claim;
     }
-    const value = await this.work.call(undefined, ticket, signal);
+    const value = await finishJob(this.work.call(undefined, ticket, signal));
+    ticket.disarmGrace();
     // Work that was signalled may have returned early.
     if (isEnded(ticket, signal)) {
       const isLost = signal.reason instanceof LockLostError;
@@ -122,7 +124,7 @@ export class Job<T> {
       return this.#uncertain("unrecorded", isLost ? signal.reason : new Error("the work released its lock"));
     }
     if (!atMostOnce) {
-      [checkpoint] = await this.#advance(ticket, number, ticket.signal);
+      [checkpoint] = await this.#advance(ticket, number, ticket.ended);
       if (checkpoint instanceof Error)
         return this.#uncertain("unrecorded", ticket.signal.reason ?? checkpoint);
     }
@@ -148,30 +150,34 @@ export class Job<T> {
   }
 
   /** Returns the checkpoint or the failure, and whether a failed advance may have been executed. */
-  async #advance(
-    ticket: Ticket,
-    number: number,
-    signal: AbortSignal,
-  ): Promise<[Checkpoint | Error, boolean]> {
-    const body = { ...ticket.credentials(), number, time: number && Math.floor(Date.now() / 1000) };
+  async #advance(ticket: Ticket, number: number, signal: Trigger): Promise<[Checkpoint | Error, boolean]> {
+    const { transport } = this.session;
+    const time = number && Math.floor(Date.now() / 1000);
     let oldServers = 0;
     const request: Request = {
       operation: "advance",
-      build: () => [JSON.stringify(body), RESPONSE_TIMEOUT_MS],
+      timeoutMs: RESPONSE_TIMEOUT_MS,
+      build: () => `${ticket.credentials()},${toFields({ number, time })}`,
       isComplete: (reply) => typeof reply.token === "bigint" && reply.number >= number,
-      isFinal: (code) =>
-        code === "not_found" ? ++oldServers >= this.transport.urls.length : code !== "busy",
+      isFinal: (code) => {
+        if (code !== "not_found") return code !== "busy";
+        oldServers++;
+        // After a successful read, some node has the route, even if a proxy keeps choosing older ones.
+        return number === 0 && oldServers >= transport.nodes.all.length;
+      },
     };
-    const call = (signal: Trigger) => this.transport.call(request, signal);
-    const { reply, inDoubt, lastFailure } = await withSignal([signal], ADVANCE_TIMEOUT_MS, call);
-    if (!reply) return [this.transport.unavailable(lastFailure), inDoubt];
+    const { reply, lastFailure, ...outcome } = await transport.call(request, signal, ADVANCE_TIMEOUT_MS);
+    // Behind a proxy, `not_found` can follow a copy that another node executed.
+    const inDoubt = outcome.inDoubt || oldServers > 0;
+    if (!reply) return [transport.unavailable(lastFailure), inDoubt];
     return [reply.code ? toRefusal(reply) : toCheckpoint(reply), inDoubt];
   }
 }
 
 /** Reads the clock, because a blocked event loop delays the signal. */
 function isEnded(ticket: Ticket, signal: AbortSignal): boolean {
-  return ticket.remainingMs() === 0 || signal.aborted;
+  ticket.checkClock();
+  return signal.aborted;
 }
 
 function toCheckpoint({ number, token, label = "", time }: Reply): Checkpoint {

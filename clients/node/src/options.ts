@@ -1,4 +1,4 @@
-import { check } from "./errors.js";
+import { check, invalid } from "./errors.js";
 import { TIMER_MARGIN_MS } from "./reply.js";
 
 /** The longest finite `waitMs`. */
@@ -14,6 +14,11 @@ export interface LockOptions {
   minWorkBudgetMs?: number;
   /** Ends the ticket that long after it was returned, in case the work hangs. */
   maxHoldMs?: number;
+  /**
+   * How long before the validity ends the work is signalled if no renewal is confirmed, from 0 to half the lease.
+   * Default: a tenth of the lease, and at most 5 s. `acquire` and `tryAcquire` refuse it.
+   */
+  graceMs?: number;
   /** Identifies the holder to operators and watchers, in up to 128 bytes. */
   label?: string;
   /** Makes the key a semaphore with at most that many holders, up to 65,535. */
@@ -24,25 +29,46 @@ export interface LockOptions {
   signal?: AbortSignal;
 }
 
-const NAMES = new Set("waitMs leaseMs minWorkBudgetMs maxHoldMs label limit shared signal".split(" "));
+/** @internal The checked arguments of an acquire, with defaults and rounding applied. */
+export interface Terms {
+  keys: readonly string[];
+  waitMs: number;
+  /** In seconds. */
+  lease: number;
+  minWorkBudgetMs: number;
+  maxHoldMs: number;
+  graceMs: number;
+  label: string;
+  limit: number;
+  shared: boolean;
+  signal?: AbortSignal;
+}
+
+const MAX_DEFAULT_GRACE_MS = 5000;
+const NAMES = new Set(
+  "waitMs leaseMs minWorkBudgetMs maxHoldMs graceMs label limit shared signal".split(" "),
+);
 
 function isText(value: unknown): value is string {
   return typeof value === "string" && Buffer.byteLength(value) <= 128 && !/\p{Surrogate}/u.test(value);
 }
 
-function isWithin(value: number, min: number, max: number): boolean {
-  return value >= min && value <= max;
-}
-
 /** @internal */
 export function checkKey(key: unknown): void {
-  const isValid = isText(key) && /^[^ \r\n]+$/.test(key);
-  check(isValid, () => `key "${String(key)}" must be 1 to 128 bytes of UTF-8 without space, CR or LF`);
+  if (isText(key) && /^[^ \r\n]+$/.test(key)) return;
+  throw invalid(`key "${String(key)}" must be 1 to 128 bytes of UTF-8 without space, CR or LF`);
 }
 
 /** @internal */
 export function checkNumber(name: string, value: unknown): void {
-  check(typeof value === "number", () => `${name} must be a number, but its type is ${typeof value}`);
+  if (typeof value !== "number") throw invalid(`${name} must be a number, but its type is ${typeof value}`);
+}
+
+function checkRange(name: string, value: number, min: number, max: number): void {
+  checkNumber(name, value);
+  if (value >= min && value <= max) return;
+  const range = max === Infinity ? `at least ${min}` : `from ${min} to ${max}`;
+  throw invalid(`${name} must be ${range}, not ${value}`);
 }
 
 /** @internal Checks what the options of all operations have in common. */
@@ -55,53 +81,57 @@ export function checkOptions(options: { signal?: AbortSignal }): void {
   );
 }
 
-/** @internal Checks the arguments of an acquire, and applies defaults and rounding. */
-export function normalize(key: string | readonly string[], options: LockOptions) {
+/** @internal Checks the arguments of a plain acquire, which has no work to signal. */
+export function plainTerms(key: string | readonly string[], options: LockOptions): Terms {
+  const terms = scopedTerms(key, options);
+  check(options.graceMs === undefined, "graceMs needs work to signal; use withLock, or remove the option");
+  terms.graceMs = 0;
+  return terms;
+}
+
+/** @internal Checks the arguments of a scoped call. */
+export function scopedTerms(key: string | readonly string[], options: LockOptions): Terms {
   checkOptions(options);
+  for (const name of Object.keys(options)) {
+    if (!NAMES.has(name)) throw invalid(`unknown option ${name}`);
+  }
   const keys: string[] = Array.isArray(key) ? [...key] : [key];
   const { waitMs = 0, leaseMs = 30_000, minWorkBudgetMs = 0, maxHoldMs = Infinity } = options;
   const { label = "", limit = 1, shared = false, signal } = options;
-  for (const name of Object.keys(options)) check(NAMES.has(name), () => `unknown option ${name}`);
-  checkNumber("waitMs", waitMs);
-  checkNumber("leaseMs", leaseMs);
-  checkNumber("minWorkBudgetMs", minWorkBudgetMs);
-  checkNumber("maxHoldMs", maxHoldMs);
-  checkNumber("limit", limit);
+  checkRange("leaseMs", leaseMs, 1000, 250_000);
   const lease = Math.ceil(leaseMs / 1000);
-  check(isWithin(keys.length, 1, 16), () => `a lock needs 1 to 16 keys, not ${keys.length}`);
-  keys.forEach(checkKey);
-  check(
-    isWithin(waitMs, 0, MAX_WAIT_MS) || waitMs === Infinity,
-    () => `waitMs must be from 0 to ${MAX_WAIT_MS} or Infinity, not ${waitMs}`,
-  );
-  check(isWithin(leaseMs, 1000, 250_000), () => `leaseMs must be from 1000 to 250000, not ${leaseMs}`);
+  const { graceMs = Math.min(lease * 100, MAX_DEFAULT_GRACE_MS) } = options;
+  const terms = { keys, waitMs, lease, minWorkBudgetMs, maxHoldMs, graceMs, label, limit, shared, signal };
+  checkTimes(terms);
+  checkLock(terms);
+  check(!shared || options.limit === undefined, "set either limit or shared, not both");
+  return terms;
+}
+
+function checkTimes({ waitMs, lease, minWorkBudgetMs, maxHoldMs, graceMs }: Terms): void {
+  checkNumber("waitMs", waitMs);
+  if (!(waitMs >= 0 && (waitMs <= MAX_WAIT_MS || waitMs === Infinity))) {
+    throw invalid(`waitMs must be from 0 to ${MAX_WAIT_MS} or Infinity, not ${waitMs}`);
+  }
+  checkNumber("minWorkBudgetMs", minWorkBudgetMs);
   // The server deducts 0.2% for clock drift.
   const usableMs = lease * 998 - TIMER_MARGIN_MS;
-  check(
-    minWorkBudgetMs >= 0 && minWorkBudgetMs < usableMs,
-    () => `this lease needs a minWorkBudgetMs from 0 to below ${usableMs}, not ${minWorkBudgetMs}`,
-  );
-  const minHoldMs = Math.max(minWorkBudgetMs, 1);
-  check(
-    isWithin(maxHoldMs, minHoldMs, Infinity),
-    () => `maxHoldMs must be at least ${minHoldMs}, not ${maxHoldMs}`,
-  );
-  check(isText(label), "the label must be at most 128 bytes of UTF-8");
-  check(
-    Number.isInteger(limit) && isWithin(limit, 1, 65_535),
-    () => `limit must be from 1 to 65535, not ${limit}`,
-  );
+  if (!(minWorkBudgetMs >= 0 && minWorkBudgetMs < usableMs)) {
+    throw invalid(`this lease needs a minWorkBudgetMs from 0 to below ${usableMs}, not ${minWorkBudgetMs}`);
+  }
+  checkRange("maxHoldMs", maxHoldMs, Math.max(minWorkBudgetMs, 1), Infinity);
+  checkRange("graceMs", graceMs, 0, lease * 500);
+}
+
+function checkLock({ keys, label, limit, shared }: Terms): void {
+  if (keys.length < 1 || keys.length > 16) throw invalid(`a lock needs 1 to 16 keys, not ${keys.length}`);
+  for (const key of keys) checkKey(key);
+  check(label === "" || isText(label), "the label must be at most 128 bytes of UTF-8");
+  checkRange("limit", limit, 1, 65_535);
+  if (!Number.isInteger(limit)) throw invalid(`limit must be a whole number, not ${limit}`);
   check(typeof shared === "boolean", "shared must be a boolean");
-  check(!shared || options.limit === undefined, "set either limit or shared, not both");
   check(
     keys.length === 1 || (limit === 1 && !shared),
     "a set of keys cannot be shared or have a limit above 1",
   );
-  /** The JSON fields that are the same in every copy. */
-  let fields = keys.length === 1 ? `"key":${JSON.stringify(keys[0])}` : `"keys":${JSON.stringify(keys)}`;
-  fields += `,"lease":${lease}`;
-  if (label) fields += `,"label":${JSON.stringify(label)}`;
-  if (limit > 1) fields += `,"limit":${limit}`;
-  if (shared) fields += ',"shared":true';
-  return { keys, lease, fields, waitMs, minWorkBudgetMs, maxHoldMs, signal };
 }

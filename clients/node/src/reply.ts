@@ -2,7 +2,7 @@ import { type Blocker, type ErrorCode, TicketingError } from "./errors.js";
 
 /** The fields of every response of the HTTP API. Each request checks those that it requires. */
 export interface Reply {
-  /** When the copy that got this reply was sent. */
+  /** When the attempt that got this reply was sent. */
   sent: number;
   token: bigint;
   slot?: number;
@@ -19,6 +19,7 @@ export interface Reply {
   number: number;
   label?: string;
   time?: number;
+  /** The HTTP status, if the error applies to the whole request. */
   status?: number;
   code?: string;
   detail?: string;
@@ -42,7 +43,7 @@ function parse(text: string) {
 
 /** Removes nulls, and converts tokens. `JSON.parse` is several times slower with a reviver. */
 function revive(object: Record<string, unknown>): void {
-  for (const name of Object.keys(object)) {
+  for (const name in object) {
     const value = object[name];
     if (value === null) delete object[name];
     else if (typeof value === "object") revive(value as typeof object);
@@ -54,25 +55,33 @@ function isToken(value: unknown): value is string | number {
   return typeof value === "string" ? /^\d+$/.test(value) : Number.isSafeInteger(value) && Number(value) >= 0;
 }
 
-const isProblem = (body?: Reply) => typeof body?.code === "string" && body.code !== "";
+const hasCode = (body?: Reply) => typeof body?.code === "string" && body.code !== "";
 
-/** Returns the reply to each of the `count` operations of an exchange. A malformed one is undefined. */
+/**
+ * Returns the reply to each attempt of a request, or undefined if the response is not the API's. A malformed reply
+ * in a batch is undefined.
+ */
 export function parseReplies(
-  status: number,
-  text: string,
-  sent: number,
-  count: number,
-  isBatch: boolean,
-): (Reply | undefined)[] {
+  { status, text }: { status: number; text: string },
+  { route, sent, attempts }: { route: string; sent: number; attempts: unknown[] },
+): (Reply | undefined)[] | undefined {
   const body = parse(text);
-  if (status >= 400 && isProblem(body)) return Array(count).fill({ ...body, status, sent });
-  const results = isBatch ? body?.results : [body];
-  if (status !== 200 || !Array.isArray(results) || results.length !== count) return [];
+  if (status >= 400 && hasCode(body) && typeof body.definite === "boolean") {
+    return Array(attempts.length).fill({ ...body, status, sent });
+  }
+  if (status !== 200 || !isObject(body) || body.code) return undefined;
+  const results = route === "batch" ? body.results : [body];
+  if (!Array.isArray(results) || results.length !== attempts.length) return undefined;
   return results.map((result) => {
-    if (typeof result !== "object" || (result.code && !(isBatch && isProblem(result)))) return undefined;
+    if (!isObject(result) || (result.code && !hasCode(result))) return undefined;
+    if (result.code) result.status = undefined;
     result.sent = sent;
     return result;
   });
+}
+
+function isObject(value: unknown): boolean {
+  return typeof value === "object" && value !== null;
 }
 
 export function hasValidity(reply: Reply): boolean {

@@ -2,35 +2,32 @@ import { type Config, checkNames } from "./config.js";
 import { check, TicketingError } from "./errors.js";
 import { List } from "./list.js";
 import { checkNumber } from "./options.js";
+import type { Reply } from "./reply.js";
+import { type Outcome, RESPONSE_TIMEOUT_MS, type Request, SETTLE_TIMEOUT_MS } from "./request.js";
 import { seconds } from "./time.js";
-import { SETTLE_TIMEOUT_MS, Transport } from "./transport.js";
-import { settledOrAborted, Trigger, withSignal } from "./trigger.js";
+import { Transport } from "./transport.js";
+import { settledWithin, Trigger } from "./trigger.js";
 
-/** Running tasks, some of which concern keys. */
-class Tasks {
-  readonly #all = new List<Promise<unknown>>();
-  /** Not a `Map`, for the reason that {@link List} gives. */
-  readonly #byKey: Record<string, List<Promise<unknown>>> = Object.create(null);
+/** A release or cancel. */
+class Settlement implements Request {
+  readonly lane = "holds";
+  readonly timeoutMs = RESPONSE_TIMEOUT_MS;
 
-  add<T>(task: Promise<T>, keys: readonly string[] = []): Promise<T> {
-    const link = this.#all.push(task);
-    const links = keys.map((key) => {
-      this.#byKey[key] ??= new List();
-      return [key, this.#byKey[key], this.#byKey[key].push(task)] as const;
-    });
-    const forget = () => {
-      this.#all.remove(link);
-      for (const [key, tasks, link] of links) {
-        tasks.remove(link);
-        if (!tasks.first) delete this.#byKey[key];
-      }
-    };
-    task.then(forget, forget);
-    return task;
+  constructor(
+    readonly operation: "release" | "cancel",
+    readonly fields: string,
+  ) {}
+
+  build(): string {
+    return this.fields;
   }
 
-  running(keys?: readonly string[]): Promise<unknown>[] {
-    return keys ? keys.flatMap((key) => this.#byKey[key]?.values() ?? []) : this.#all.values();
+  isComplete({ released, cancelled }: Reply): boolean {
+    return this.operation === "release" ? typeof released === "boolean" : typeof cancelled === "string";
+  }
+
+  isFinal(code: string): boolean {
+    return code !== "busy";
   }
 }
 
@@ -41,9 +38,11 @@ export class Session {
   readonly poll: number;
   readonly closed = new Trigger();
   /** Acquires and scoped calls. */
-  readonly calls = new Tasks();
+  readonly #tasks = new List<Promise<unknown>>();
   /** Cancels and releases, which can outlive their callers. */
-  readonly settling = new Tasks();
+  readonly #settling = new List<{ keys: readonly string[]; outcome: Promise<Outcome> }>();
+  /** How many of those concern each key. */
+  readonly #settlingKeys = new Map<string, number>();
 
   constructor(config: Config) {
     checkNames(config);
@@ -54,11 +53,49 @@ export class Session {
     this.transport = new Transport(config);
   }
 
+  /** Makes {@link close} wait for an acquire or a scoped call. */
+  async track<T>(task: Promise<T>): Promise<T> {
+    const link = this.#tasks.push(task);
+    try {
+      return await task;
+    } finally {
+      link.remove();
+    }
+  }
+
+  /** Sends a release or cancel, which no signal may interrupt. */
+  async settle(operation: "release" | "cancel", fields: string, keys: readonly string[]): Promise<Outcome> {
+    const outcome = this.transport.call(new Settlement(operation, fields), undefined, SETTLE_TIMEOUT_MS);
+    const link = this.#settling.push({ keys, outcome });
+    this.#countSettling(keys, 1);
+    const result = await outcome;
+    link.remove();
+    this.#countSettling(keys, -1);
+    return result;
+  }
+
+  isSettling(keys: readonly string[]): boolean {
+    return keys.some((key) => this.#settlingKeys.has(key));
+  }
+
+  /** Resolves when the releases and cancels of these keys that are now in flight have ended. */
+  settled(keys: readonly string[]): Promise<unknown> {
+    const related = this.#settling.values().filter((other) => other.keys.some((key) => keys.includes(key)));
+    return Promise.all(related.map(({ outcome }) => outcome));
+  }
+
   async close(): Promise<void> {
     this.closed.abort(new TicketingError("closed", "the client is closed"));
-    const calls = Promise.allSettled(this.calls.running());
-    await withSignal([], SETTLE_TIMEOUT_MS, (signal) => settledOrAborted(calls, signal));
-    while (this.settling.running().length > 0) await Promise.allSettled(this.settling.running());
+    await settledWithin(Promise.allSettled(this.#tasks.values()), SETTLE_TIMEOUT_MS);
+    while (this.#settling.last) await this.#settling.last.value.outcome;
     this.transport.close();
+  }
+
+  #countSettling(keys: readonly string[], change: number): void {
+    for (const key of keys) {
+      const count = (this.#settlingKeys.get(key) ?? 0) + change;
+      if (count > 0) this.#settlingKeys.set(key, count);
+      else this.#settlingKeys.delete(key);
+    }
   }
 }

@@ -1,12 +1,14 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { MIN_BACKOFF_MS, RESPONSE_TIMEOUT_MS, type Request } from "./call.js";
 import { LockLostError, type LossReason } from "./errors.js";
+import { holdFields } from "./fields.js";
+import type { Terms } from "./options.js";
 import { hasValidity, type Reply, validUntil } from "./reply.js";
+import { MIN_BACKOFF_MS, type Outcome, RESPONSE_TIMEOUT_MS, type Request } from "./request.js";
 import type { Session } from "./session.js";
 import { now } from "./time.js";
-import { SETTLE_TIMEOUT_MS } from "./transport.js";
-import { Trigger, withSignal } from "./trigger.js";
+import { defer, Timer } from "./timer.js";
+import { type Subscription, Trigger } from "./trigger.js";
 
 /** `not_held` means that the hold had already ended. After `unconfirmed`, the lock expires with its lease. */
 export type ReleaseResult = "released" | "not_held" | "unconfirmed";
@@ -28,27 +30,30 @@ export class Ticket implements AsyncDisposable {
   /** A number below the limit that no other holder of the key has. It is 0 for an exclusive lock. */
   readonly slot: number;
   readonly #session: Session;
-  readonly #keys: readonly string[];
+  readonly #terms: Terms;
   readonly #id: string;
-  readonly #leaseMs: number;
   #validUntil: number;
   #holdUntil = Infinity;
+  #budgetUntil = 0;
   #renewAt = Infinity;
   /** The most validity that the pending renewal can bring. */
   #renewableUntil = 0;
-  #timer?: ReturnType<typeof setTimeout>;
-  #unsubscribe?: () => void;
+  /** Stops the work of a scoped call. It is set until the grace starts or the work ends. */
+  #onGrace?: () => void;
+  #timer?: Timer;
+  #subscription?: Subscription;
   #release?: Promise<ReleaseResult>;
+  /** The release found the hold gone while the ticket should have been valid. */
+  #wasBroken = false;
 
   /** @internal */
-  constructor(session: Session, keys: readonly string[], id: string, lease: number, grant: Reply) {
+  constructor(session: Session, terms: Terms, id: string, grant: Reply) {
     Object.defineProperty(this, "signal", LAZY_SIGNAL);
     this.token = grant.token;
     this.slot = grant.slot ?? 0;
     this.#session = session;
-    this.#keys = keys;
+    this.#terms = terms;
     this.#id = id;
-    this.#leaseMs = lease * 1000;
     this.#validUntil = validUntil(grant);
   }
 
@@ -59,9 +64,7 @@ export class Ticket implements AsyncDisposable {
 
   /** Returns how long the lock stays held without another renewal, or 0 once the ticket has ended. */
   remainingMs(): number {
-    const left = Math.min(this.#validUntil, this.#holdUntil) - now();
-    if (left <= 0) this.#end(this.#holdUntil <= this.#validUntil ? "max_hold" : "expired");
-    return this.ended.aborted ? 0 : left;
+    return this.#remainingAt(now());
   }
 
   /** Throws the reason of {@link signal} if the ticket has ended, even if a blocked event loop delayed it. */
@@ -72,7 +75,10 @@ export class Ticket implements AsyncDisposable {
 
   /** Stops renewal and frees the lock, within 5 s. It never rejects, and later calls have the same result. */
   release(): Promise<ReleaseResult> {
-    this.#release ??= this.#session.settling.add(this.#sendRelease(), this.#keys);
+    const { keys } = this.#terms;
+    this.#release ??= this.#session
+      .settle("release", holdFields(keys, this.token), keys)
+      .then((outcome) => this.#onReleased(outcome));
     this.remainingMs();
     this.#end();
     return this.#release;
@@ -80,9 +86,9 @@ export class Ticket implements AsyncDisposable {
 
   /** Releases the lock at the end of an `await using` block. Rejects if the lock was lost before that. */
   async [Symbol.asyncDispose](): Promise<void> {
-    const result = await this.release();
-    if (this.ended.reason instanceof LockLostError) throw this.ended.reason;
-    if (result === "not_held") throw new LockLostError(result);
+    await this.release();
+    const loss = this.loss();
+    if (loss) throw loss;
   }
 
   /** Returns the form for `JSON.stringify`, in which the token is a string. */
@@ -90,66 +96,108 @@ export class Ticket implements AsyncDisposable {
     return { token: String(this.token), slot: this.slot };
   }
 
+  /** @internal Returns the loss that ended the ticket, or that its release revealed. */
+  loss(): LockLostError | undefined {
+    if (this.ended.reason instanceof LockLostError) return this.ended.reason;
+    return this.#wasBroken ? new LockLostError("not_held") : undefined;
+  }
+
   /**
    * @internal Renews a grant that arrived with too little validity, as it can after a proxy resent the
    * request. Returns the validity, or undefined if the server no longer has the hold.
    */
-  async renewGrant(signal: Trigger): Promise<number | undefined> {
-    const renew = (signal: Trigger) => this.#session.transport.call(this.#renewal(), signal);
-    const { reply } = await withSignal([signal], SETTLE_TIMEOUT_MS, renew);
+  async renewGrant(signal: Trigger, timeoutMs: number): Promise<number | undefined> {
+    const { reply } = await this.#session.transport.call(this.#renewal(), signal, timeoutMs);
     if (reply?.code) return undefined;
     if (reply) this.#validUntil = Math.max(this.#validUntil, validUntil(reply));
     return Math.max(this.#validUntil - now(), 0);
   }
 
-  /** @internal Returns the fields that authorize a renewal or an advance. */
-  credentials(): object {
-    return { key: this.#keys[0], token: String(this.token), request_id: this.#id };
+  /** @internal Returns the JSON fields that authorize a renewal or an advance. */
+  credentials(): string {
+    return `${holdFields(this.#terms.keys, this.token)},"request_id":"${this.#id}"`;
   }
 
-  /** @internal */
-  start(maxHoldMs: number): void {
-    this.#holdUntil = now() + maxHoldMs;
-    this.#renewAt = this.#validUntil - (this.#leaseMs * 2) / 3;
-    this.#unsubscribe = this.#session.closed.subscribe(() => this.#end("closed"));
-    this.#tick();
+  /** @internal Issues the ticket at `time`. */
+  start(time: number, onGrace?: () => void): void {
+    this.#holdUntil = time + this.#terms.maxHoldMs;
+    this.#budgetUntil = time + this.#terms.minWorkBudgetMs;
+    this.#renewAt = this.#renewalDueAt();
+    this.#onGrace = onGrace;
+    this.#subscription = this.#session.closed.subscribe(() => this.#end("closed"));
+    this.#tick(time);
+  }
+
+  /** @internal Starts the grace or ends the ticket if that is due, because a blocked event loop delays timers. */
+  checkClock(): void {
+    this.#signalIfDue(now());
+  }
+
+  /** @internal Leaves the rest of the validity to the caller, because the work has ended. */
+  disarmGrace(): void {
+    this.#onGrace = undefined;
+  }
+
+  #remainingAt(time: number): number {
+    const left = Math.min(this.#validUntil, this.#holdUntil) - time;
+    if (left <= 0) this.#end(this.#holdUntil <= this.#validUntil ? "max_hold" : "expired");
+    return this.ended.aborted ? 0 : left;
+  }
+
+  #renewalDueAt(): number {
+    return this.#validUntil - (this.#terms.lease * 2000) / 3;
+  }
+
+  /** Returns when the work must be signalled unless a renewal is confirmed. */
+  #signalAt(): number {
+    if (!this.#onGrace) return this.#validUntil;
+    return Math.min(this.#validUntil, Math.max(this.#validUntil - this.#terms.graceMs, this.#budgetUntil));
+  }
+
+  #signalIfDue(time: number): void {
+    if (this.#remainingAt(time) === 0 || time < this.#signalAt()) return;
+    const onGrace = this.#onGrace;
+    this.#onGrace = undefined;
+    onGrace?.();
   }
 
   #end(loss?: LossReason): void {
-    clearTimeout(this.#timer);
-    this.#unsubscribe?.();
+    this.#timer?.cancel();
+    this.#subscription?.remove();
     if (!this.ended.aborted) this.ended.abort(loss && new LockLostError(loss));
   }
 
-  /** Starts a renewal if one is due, and sets the timer. */
-  #tick(): void {
-    const left = this.remainingMs();
-    if (left === 0) return;
-    if (now() >= this.#renewAt) {
+  /** Does what is due at `time`, and sets the timer. */
+  #tick(time: number): void {
+    this.#signalIfDue(time);
+    if (this.ended.aborted) return;
+    if (time >= this.#renewAt) {
       this.#renewAt = Infinity;
-      if (this.#validUntil < this.#holdUntil) void this.#renew();
+      if (this.#signalAt() < this.#holdUntil) void this.#renew();
     }
-    clearTimeout(this.#timer);
+    const dueAt = Math.min(this.#signalAt(), this.#holdUntil, this.#renewAt);
+    this.#timer?.cancel();
     // Timers stop while the host is suspended, so read the clock every second.
-    this.#timer = setTimeout(this.#onTimer, Math.max(Math.min(left, this.#renewAt - now(), 1000), 0));
+    this.#timer = new Timer(Math.min(dueAt - time, 1000), () => this.#onTimer());
   }
 
   /** Timers run before I/O, so a renewal may have been confirmed while the event loop was blocked. */
-  readonly #onTimer = () => {
+  #onTimer(): void {
     const mayBeRenewed =
       this.#renewAt === Infinity && now() < Math.min(this.#renewableUntil, this.#holdUntil);
-    if (mayBeRenewed) setImmediate(() => this.#tick());
-    else this.#tick();
-  };
+    if (mayBeRenewed) defer(() => this.#tick(now()));
+    else this.#tick(now());
+  }
 
   #renewal(): Request {
-    const body = JSON.stringify({ ...this.credentials(), lease: this.#leaseMs / 1000 });
+    const { lease } = this.#terms;
     return {
       operation: "renew",
       lane: "holds",
-      build: () => {
-        this.#renewableUntil = now() + this.#leaseMs;
-        return [body, Math.min(RESPONSE_TIMEOUT_MS, this.#leaseMs / 6)];
+      timeoutMs: Math.min(RESPONSE_TIMEOUT_MS, (lease * 1000) / 6),
+      build: (_, time) => {
+        this.#renewableUntil = time + lease * 1000;
+        return `${this.credentials()},"lease":${lease}`;
       },
       isComplete: hasValidity,
       isFinal: (code) => code === "not_held",
@@ -161,18 +209,16 @@ export class Ticket implements AsyncDisposable {
     if (!reply || this.ended.aborted) return;
     if (reply.code) return this.#end("not_held");
     this.#validUntil = Math.max(this.#validUntil, validUntil(reply));
-    this.#renewAt = Math.max(this.#validUntil - (this.#leaseMs * 2) / 3, now() + MIN_BACKOFF_MS);
-    this.#tick();
+    this.#renewAt = Math.max(this.#renewalDueAt(), now() + MIN_BACKOFF_MS);
+    this.#tick(now());
   }
 
-  async #sendRelease(): Promise<ReleaseResult> {
-    const body = `{"key":${JSON.stringify(this.#keys[0])},"token":"${this.token}"}`;
-    const isComplete = (reply: Reply) => typeof reply.released === "boolean";
-    const { reply, inDoubt } = await this.#session.transport.settle("release", body, isComplete);
-    if (!reply) return "unconfirmed";
-    // Another copy may have ended the hold, unless it is known to have ended before.
-    return reply.released || (inDoubt && !(this.ended.reason instanceof LockLostError))
-      ? "released"
-      : "not_held";
+  #onReleased({ reply, inDoubt }: Outcome): ReleaseResult {
+    if (!reply || reply.code) return "unconfirmed";
+    // Another attempt may have ended the hold, unless it is known to have ended before.
+    if (reply.released || (inDoubt && !this.loss())) return "released";
+    // After the validity, the response shows only that the lease expired while the release was delayed.
+    this.#wasBroken = now() < this.#validUntil;
+    return "not_held";
   }
 }

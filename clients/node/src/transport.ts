@@ -1,105 +1,62 @@
-import { statSync } from "node:fs";
-import { inspect } from "node:util";
-import { Call, type Copy, Exchange, type Outcome, RESPONSE_TIMEOUT_MS, type Request } from "./call.js";
-import { baseUrls, type Config, readCa, readSecret } from "./config.js";
-import { Connections } from "./connections.js";
+import { Batch } from "./batch.js";
+import { type Attempt, Call, type Router } from "./call.js";
+import { baseUrls, type Config, readCa } from "./config.js";
 import { TicketingError } from "./errors.js";
-import { Lane, MAX_EXCHANGES } from "./lane.js";
+import { Agents, type Response } from "./http.js";
+import { Lane, type Sender } from "./lane.js";
+import type { Node } from "./node.js";
+import { Nodes } from "./nodes.js";
 import { parseReplies, type Reply, toError } from "./reply.js";
-import { Resolver } from "./resolver.js";
-import { now } from "./time.js";
-import { Trigger } from "./trigger.js";
+import type { Outcome, Request } from "./request.js";
+import { Secret } from "./secret.js";
+import { replaceFakeTimers } from "./timer.js";
+import type { Trigger } from "./trigger.js";
+import { Warnings } from "./warnings.js";
 
-/** For a release or cancel, an acquire after its wait, and work after `close`. */
-export const SETTLE_TIMEOUT_MS = 5000;
-/** For all nodes to load a new secret. */
-const ROTATION_GRACE_MS = 10_000;
-/** For a server without the batch route to be upgraded. */
-const BATCH_RETRY_MS = 60_000;
-/** How long batches wait for slow commits after one left an operation unfinished. */
-const PATIENT_MS = 60_000;
+/** The statuses that a proxy also sends during an outage. */
+const AMBIGUOUS_STATUSES = [200, 408, 429, 500, 502, 503, 504];
 
-/** Sends requests to whichever node responds. */
-export class Transport {
-  readonly urls: string[];
-  /** The node that responded last. */
-  preferred = 0;
-  readonly #config: Config;
-  readonly #resolver: Resolver;
-  readonly #connections: Connections;
+/** Sends calls to whichever node responds. */
+export class Transport implements Router, Sender {
+  readonly nodes: Nodes;
+  readonly warnings: Warnings;
+  readonly #secret: Secret;
+  readonly #agents: Agents;
   /** Renewals, releases and cancels never wait behind acquires. */
-  readonly #lanes = { acquires: new Lane(this), holds: new Lane(this) };
-  /** For each node that lacks the batch route, when to try it again. */
-  readonly #nextBatch = new Map<number, number>();
-  #secret: string;
-  #nextWarning = 0;
+  readonly #lanes = { acquires: new Lane("acquires", this), holds: new Lane("holds", this) };
+  #isUsed = false;
   /** The API has responded at least once. */
   #isReached = false;
-  /** A server has accepted the secret since the last refusal. */
-  #isAccepted = false;
-  #graceUntil = 0;
 
   constructor(config: Config) {
-    this.#config = { ...config };
-    this.urls = baseUrls(config);
-    this.#secret = readSecret(config);
-    this.#resolver = new Resolver(this.urls);
-    this.#connections = new Connections(this.urls, this.#resolver, readCa(config));
+    this.nodes = new Nodes(baseUrls(config));
+    this.warnings = new Warnings(config.onWarning);
+    this.#secret = new Secret(config);
+    this.#agents = new Agents(readCa(config));
   }
 
-  /** Repeats a request until it has a reply or the signal aborts. */
-  call(request: Request, signal: Trigger): Promise<Outcome> {
-    return new Promise((resolve) => {
-      const call = new Call(this, request, signal, resolve);
-      if (signal.aborted) return call.finish();
-      this.#resolver.prefetch();
-      this.dispatch(call);
-    });
+  /** Repeats a request until it has a reply, the signal aborts or the timeout has passed. */
+  call(request: Request, signal: Trigger | undefined, timeoutMs = Infinity): Promise<Outcome> {
+    replaceFakeTimers();
+    if (!this.#isUsed) this.nodes.prefetch();
+    this.#isUsed = true;
+    return new Promise((resolve) => new Call(this, request, resolve).start(signal, timeoutMs));
   }
 
-  /** Sends a release or cancel, which no signal may interrupt. */
-  async settle(operation: string, body: string, isComplete: Request["isComplete"]): Promise<Outcome> {
-    const build: Request["build"] = () => [body, RESPONSE_TIMEOUT_MS];
-    const request: Request = {
-      operation,
-      lane: "holds",
-      build,
-      isComplete,
-      isFinal: (code) => code !== "busy",
-    };
-    const deadline = new Trigger([], SETTLE_TIMEOUT_MS);
-    const outcome = await this.call(request, deadline);
-    deadline.detach();
-    const { reply, inDoubt } = outcome;
-    return reply?.code ? { inDoubt, lastFailure: toError(reply).message } : outcome;
-  }
-
-  /** Returns the error for a request that got no final response. */
+  /** Returns the error for a call that got no final response. */
   unavailable(failure: string): TicketingError {
     const hint = this.#isReached ? "" : " (check the URL's scheme and port against the server's listen-http)";
     return new TicketingError("unavailable", `lock service unavailable: ${failure}${hint}`);
   }
 
-  warn(operation: string, failure: string): void {
-    if (now() < this.#nextWarning) return;
-    this.#nextWarning = now() + 60_000;
-    const message = `retrying ${operation}: ${failure}`;
-    const emit = (text: string) => process.emitWarning(text, "TicketingWarning");
-    const { onWarning = emit } = this.#config;
-    // A failing logger must not end the process, or the operation that is being retried.
-    (async () => onWarning(message))().catch((error) =>
-      emit(`${message}; onWarning failed: ${inspect(error)}`),
-    );
-  }
-
   close(): void {
-    this.#connections.close();
+    this.#agents.close();
   }
 
-  /** Sends the next copy of a call, through its lane if possible. */
   dispatch(call: Call): void {
-    const [{ lane }, node] = [call.request, call.node ?? this.preferred];
-    if (lane && this.hasBatch(node)) this.#lanes[lane].add(call);
+    const { lane } = call.request;
+    const node = call.node ?? this.nodes.preferred;
+    if (lane && !node.isUnbatched && !call.isProbe) this.#lanes[lane].add(call);
     else this.sendAlone(call, node);
   }
 
@@ -107,116 +64,106 @@ export class Transport {
     if (call.request.lane) this.#lanes[call.request.lane].delete(call);
   }
 
-  hasBatch(node: number): boolean {
-    const retryAt = this.#nextBatch.get(node);
-    return retryAt === undefined || now() >= retryAt;
-  }
-
-  /** Returns the node to try after one that failed. */
-  leave(node: number): number {
-    const next = (node + 1) % this.urls.length;
-    if (this.preferred === node) this.preferred = next;
-    return next;
-  }
-
-  /** Handles a copy that got no response in time, and returns a description of the failure. */
-  onTimeout(exchange: Exchange): string {
-    exchange.isOverdue = true;
-    this.#connections.closeIdle();
-    return this.#resolver.obstacle(this.urls[exchange.node] as string) ?? "no response";
-  }
-
-  /** Sends a copy outside the lanes, where it may be a long poll. */
-  sendAlone(call: Call, node: number): void {
+  sendAlone(call: Call, node: Node): void {
     this.withdraw(call);
-    void this.send(new Exchange(node).add(call.build()), false);
+    const batch = new Batch(node);
+    batch.add(call);
+    batch.useOwnRoute();
+    void this.send(batch);
   }
 
-  /** Posts an exchange, and passes each result to its call. */
-  async send(exchange: Exchange, isBatch: boolean): Promise<void> {
-    const [{ node, sent }, secret] = [exchange, this.#secret];
-    let { copies } = exchange;
-    const first = copies[0] as Copy;
-    const route = isBatch ? "batch" : first.call.request.operation;
-    const patient = exchange.isPatient ? '"patient":true,' : "";
-    const encode = () => {
-      copies = copies.filter((copy) => !copy.isDropped);
-      return isBatch ? `{${patient}"operations":[${copies.map(toOperation).join()}]}` : first.body;
-    };
-    const { acquires, holds } = this.#lanes;
-    const maxIdle = 2 * MAX_EXCHANGES - acquires.exchanges.length - holds.exchanges.length;
-    exchange.post = this.#connections.post(node, route, secret, encode, maxIdle);
-    const cancelTimeouts = exchange.startTimeouts();
-    const response = await exchange.post.result;
-    cancelTimeouts();
-    const { status, text } = typeof response === "string" ? { status: 0, text: "" } : response;
-    const hasNoBatch = isBatch && (status === 404 || status === 405);
-    if (hasNoBatch) this.#nextBatch.set(node, now() + BATCH_RETRY_MS);
-    const replies = parseReplies(status, text, sent, copies.length, isBatch);
-    const isHoldsBatch = isBatch && status === 200 && first.call.request.lane === "holds";
-    if (isHoldsBatch && replies.some((reply) => reply?.code && !reply.definite))
-      holds.patientUntil = now() + PATIENT_MS;
-    const failure =
-      typeof response === "string" ? response : `unexpected response with HTTP status ${status}`;
-    for (const [index, copy] of copies.entries()) {
-      const { call } = copy;
-      if (call.isDone) continue;
-      if (hasNoBatch) {
-        // The copy stays in doubt, because a proxy may have sent it to a newer node first.
-        call.onNoBatch(copy, node);
-        continue;
+  async send(batch: Batch): Promise<void> {
+    const host = this.nodes.hostOf(batch.node);
+    batch.startTimeouts(() => {
+      this.#agents.closeIdle();
+      host.refresh();
+      return host.obstacle ?? "no response";
+    });
+    const lookup = host.prepare();
+    if (lookup) await lookup;
+    const secret = this.#secret.value;
+    const response = host.obstacle ?? findObstacle(batch) ?? (await this.#agents.post(batch, secret));
+    batch.cancelTimeouts();
+    const replies = typeof response === "string" ? undefined : parseReplies(response, batch);
+    if (!replies) return this.#onFailure(batch, response);
+    const isRotating = replies[0]?.status === 401 && (await this.#secret.mayBeRotating(secret));
+    this.#onReplies(batch, replies, isRotating);
+  }
+
+  /** Handles a request that got no response, or one that is not the API's. */
+  #onFailure(batch: Batch, response: Response | string): void {
+    const { node, route } = batch;
+    const status = typeof response === "string" ? undefined : response.status;
+    const failure = typeof response === "string" ? response : unexpected(route, response.status);
+    if (!batch.isAborted) {
+      this.nodes.hostOf(node).refresh();
+      if (batch.isSent && status === undefined) this.#agents.closeIdle();
+    }
+    const attempts = batch.attempts.filter(({ call }) => !call.isDone);
+    if (route === "batch" && batch.isSent && !batch.isAborted) {
+      const isAmbiguous = status === undefined || AMBIGUOUS_STATUSES.includes(status);
+      if (!isAmbiguous || node.onAmbiguousFailure(batch.sent)) {
+        this.#fallBack(batch);
+        this.warnings.fallingBack(`${node}: ${failure}`);
+        return;
       }
-      const result = this.#interpret(copy, replies[index], secret) ?? failure;
-      if (typeof result === "string") call.onFailure(copy, exchange, result);
-      else {
-        copy.isDecided = true;
-        this.preferred = node;
-        call.finish(result);
-      }
+      if (node.needsProbe && attempts[0]) attempts[0].call.isProbe = true;
+    }
+    for (const attempt of attempts) attempt.call.onFailure(attempt, failure);
+  }
+
+  /** The attempts stay in doubt, because a proxy may have sent them to a newer node first. */
+  #fallBack(batch: Batch): void {
+    batch.node.onRefusal();
+    for (const attempt of batch.attempts) {
+      if (!attempt.call.isDone) attempt.call.onUnbatched(attempt);
     }
   }
 
-  /** Returns the reply if it ends the call, a description if it is a failure, or undefined if it is malformed. */
-  #interpret(copy: Copy, reply: Reply | undefined, secret: string): Reply | string | undefined {
-    const { request } = copy.call;
-    if (!reply || !(reply.code || request.isComplete(reply))) return undefined;
+  #onReplies(batch: Batch, replies: (Reply | undefined)[], isRotating: boolean): void {
+    const isBatchRoute = batch.route === "batch";
+    const status = replies[0]?.status;
+    if (isBatchRoute && (status === 404 || status === 405)) {
+      this.#fallBack(batch);
+      return;
+    }
+    batch.node.onApiResponse(isBatchRoute);
+    batch.attempts.forEach((attempt, index) => {
+      const { call } = attempt;
+      const reply = replies[index];
+      const isUnfinished = isBatchRoute && reply?.code && !reply.definite && reply.status === undefined;
+      if (isUnfinished && call.request.lane === "holds") this.#lanes.holds.onUnfinished();
+      if (call.isDone) return;
+      if (reply && (reply.code || call.request.isComplete(reply))) this.#onReply(attempt, reply, isRotating);
+      else call.onFailure(attempt, unexpected(batch.route, 200));
+    });
+  }
+
+  #onReply(attempt: Attempt, reply: Reply, isRotating: boolean): void {
+    const { call } = attempt;
+    const { code } = reply;
+    const isAccepted = !code || (code === "still_waiting" && call.request.operation === "acquire");
     this.#isReached = true;
-    if (!reply.code || (reply.code === "still_waiting" && request.operation === "acquire")) {
-      this.#isAccepted = true;
-      return reply;
+    this.#secret.isAccepted ||= isAccepted;
+    attempt.isDecided = isAccepted || reply.definite === true;
+    const isFinal = isAccepted || (attempt.isDecided && call.request.isFinal(code));
+    if (isFinal && !isRotating) {
+      this.nodes.preferred = attempt.batch.node;
+      call.finish(reply);
+      return;
     }
-    copy.isDecided = reply.definite === true;
-    const isRotating = reply.status === 401 && this.#mayBeRotating(secret);
-    if (copy.isDecided && request.isFinal(reply.code)) {
-      if (!isRotating) return reply;
-      copy.call.refusal = reply;
-    }
-    return toError(reply).message;
-  }
-
-  /**
-   * Returns true to retry after a server refused a secret. Nodes load a new secret one by one, so a secret
-   * that has worked or has just changed gets a grace period.
-   */
-  #mayBeRotating(refused: string): boolean {
-    if (this.#reloadSecret() !== refused || this.#isAccepted) this.#graceUntil = now() + ROTATION_GRACE_MS;
-    this.#isAccepted = false;
-    return now() < this.#graceUntil;
-  }
-
-  /** Returns the current secret. */
-  #reloadSecret(): string {
-    const { secretFile } = this.#config;
-    try {
-      // A pipe can be read only once.
-      if (secretFile && statSync(secretFile).isFile()) this.#secret = readSecret(this.#config);
-    } catch {
-      // The file is being rewritten, so the old secret stays in use.
-    }
-    return this.#secret;
+    if (isFinal) call.refusal = reply;
+    this.nodes.hostOf(attempt.batch.node).refresh();
+    call.onFailure(attempt, toError(reply).message);
   }
 }
 
-function toOperation({ call, body }: Copy): string {
-  return `{"op":"${call.request.operation}",${body.slice(1)}`;
+/** Returns why a batch must not be sent after all, if a lookup or a cancellation has overtaken it. */
+function findObstacle({ node, isAborted }: Batch): string | undefined {
+  if (node.isRetired) return "the name no longer has this address";
+  return isAborted ? "no response" : undefined;
+}
+
+function unexpected(route: string, status: number): string {
+  return `unexpected response to /v1/${route} with HTTP status ${status}`;
 }

@@ -1,26 +1,32 @@
 import { List } from "./list.js";
-import { startTimeout } from "./time.js";
+import { Timeout } from "./timer.js";
+
+export type Signal = Trigger | AbortSignal;
+
+export interface Subscription {
+  remove(): void;
+}
 
 /** An `AbortController` for internal use. Node's own costs more to create and abort than a batched request. */
 export class Trigger {
   aborted = false;
   reason: unknown;
-  readonly #subscribers = new List<() => void>();
-  readonly #detachers: (() => void)[] = [];
+  #subscribers?: List<() => void>;
+  #parents?: Subscription[];
   #controller?: AbortController;
 
-  /** Creates a trigger that aborts with any of `parents`, or after `timeoutMs`, until it is detached. */
-  constructor(parents: (Signal | undefined)[] = [], timeoutMs = Infinity) {
-    const abort = () => this.abort(parents.find((parent) => parent?.aborted)?.reason);
-    if (timeoutMs < Infinity) this.#detachers.push(startTimeout(timeoutMs, abort));
-    for (const parent of parents) {
-      if (parent?.aborted) abort();
-      else if (parent) this.#detachers.push(subscribe(parent, abort));
+  /** Makes the trigger abort with `parent`, until it is detached. */
+  follow(parent: Signal | undefined): this {
+    if (parent?.aborted) this.abort(parent.reason);
+    else if (parent) {
+      this.#parents ??= [];
+      this.#parents.push(subscribe(parent, () => this.abort(parent.reason)));
     }
+    return this;
   }
 
   detach(): void {
-    for (const detach of this.#detachers) detach();
+    for (const subscription of this.#parents ?? []) subscription.remove();
   }
 
   /** The equivalent for callers, which is created on first use. */
@@ -42,18 +48,16 @@ export class Trigger {
     if (this.aborted) throw this.signal.reason;
   }
 
-  /** Calls `subscriber` when the trigger aborts. Returns a function that unsubscribes. */
-  subscribe(subscriber: () => void): () => void {
-    const link = this.#subscribers.push(subscriber);
-    return () => this.#subscribers.remove(link);
+  /** Calls `subscriber` when the trigger aborts. */
+  subscribe(subscriber: () => void): Subscription {
+    this.#subscribers ??= new List();
+    return this.#subscribers.push(subscriber);
   }
 }
 
-export type Signal = Trigger | AbortSignal;
-
 function notify(subscribers?: List<() => void>): void {
   for (let link = subscribers?.first; link; link = subscribers?.first) {
-    subscribers?.remove(link);
+    link.remove();
     link.value();
   }
 }
@@ -62,15 +66,17 @@ function notify(subscribers?: List<() => void>): void {
 const listeners = new WeakMap<EventTarget, List<() => void>>();
 const onAbort = (event: Event) => notify(listeners.get(event.target as EventTarget));
 
-function subscribe(signal: Signal, subscriber: () => void): () => void {
+function subscribe(signal: Signal, subscriber: () => void): Subscription {
   if (signal instanceof Trigger) return signal.subscribe(subscriber);
   const all = listeners.get(signal) ?? new List();
   listeners.set(signal, all);
   if (!all.first) signal.addEventListener("abort", onAbort);
   const link = all.push(subscriber);
-  return () => {
-    all.remove(link);
-    if (!all.first) signal.removeEventListener("abort", onAbort);
+  return {
+    remove() {
+      link.remove();
+      if (!all.first) signal.removeEventListener("abort", onAbort);
+    },
   };
 }
 
@@ -79,10 +85,10 @@ export function settledOrAborted(task: Promise<unknown>, signal: Signal): Promis
   if (signal.aborted) return Promise.resolve();
   return new Promise((resolve) => {
     const finish = () => {
-      unsubscribe();
+      subscription.remove();
       resolve();
     };
-    const unsubscribe = subscribe(signal, finish);
+    const subscription = subscribe(signal, finish);
     task.then(finish, finish);
   });
 }
@@ -93,10 +99,24 @@ export async function withSignal<T>(
   timeoutMs: number,
   task: (signal: Trigger) => T | Promise<T>,
 ): Promise<T> {
-  const trigger = new Trigger(parents, timeoutMs);
+  const trigger = new Trigger();
+  for (const parent of parents) trigger.follow(parent);
+  const timeout = timeoutMs < Infinity ? new Timeout(timeoutMs, () => trigger.abort()) : undefined;
   try {
     return await task(trigger);
   } finally {
+    timeout?.cancel();
     trigger.detach();
   }
+}
+
+/** Resolves when `task` has settled or the time has passed. */
+export function settledWithin(task: Promise<unknown>, timeoutMs: number): Promise<void> {
+  return withSignal([], timeoutMs, (signal) => settledOrAborted(task, signal));
+}
+
+/** Resolves when the time has passed or any of `signals` aborts. */
+export function sleep(ms: number, signals: (Signal | undefined)[]): Promise<void> {
+  const never = new Promise(() => {});
+  return withSignal(signals, ms, (signal) => settledOrAborted(never, signal));
 }

@@ -1,10 +1,10 @@
-import { RESPONSE_TIMEOUT_MS, type Request } from "./call.js";
 import { check } from "./errors.js";
+import { toFields } from "./fields.js";
 import { checkKey, checkOptions } from "./options.js";
 import { type Reply, serializable, toError } from "./reply.js";
+import { RESPONSE_TIMEOUT_MS, SETTLE_TIMEOUT_MS } from "./request.js";
 import type { Session } from "./session.js";
 import { now, seconds } from "./time.js";
-import { SETTLE_TIMEOUT_MS } from "./transport.js";
 import { withSignal } from "./trigger.js";
 
 const STALE_AFTER_MS = 9000;
@@ -44,7 +44,7 @@ export interface WatchOptions {
   reportStale?: boolean;
 }
 
-/** One watch request. Its first copy waits for a change for `wait` seconds, and the others for `retryWait`. */
+/** One watch request. Its first attempt waits for a change for `wait` seconds, and the others for `retryWait`. */
 interface Query {
   key: string;
   signal?: AbortSignal;
@@ -80,21 +80,27 @@ export async function* watch(
   for (;;) {
     const reply = await send(session, query);
     if (reply instanceof Error) {
-      [query.wait, query.timeoutMs] = [0, Infinity];
+      query.wait = 0;
+      query.timeoutMs = Infinity;
       last = { ...last, stale: true };
       yield last;
       continue;
     }
-    const [confirmed, isNews] = [now(), last.stale || reply.version !== query.version];
+    const confirmed = now();
+    const isNews = last.stale || reply.version !== query.version;
     last = toState(reply);
     if (isNews) yield reportStale ? { ...last, stale: false } : last;
     query.version = reply.version;
     if (reportStale) {
       // The time that the caller took shortens the next poll, so that it does not look like an outage.
       const ageMs = now() - confirmed;
-      [query.wait, query.retryWait] = [Math.min(session.poll, seconds(FRESH_POLL_MS - ageMs)), 0];
+      query.wait = Math.min(session.poll, seconds(FRESH_POLL_MS - ageMs));
+      query.retryWait = 0;
       query.timeoutMs = Math.max(STALE_AFTER_MS - ageMs, RESPONSE_TIMEOUT_MS);
-    } else query.wait = query.retryWait = session.poll;
+    } else {
+      query.wait = session.poll;
+      query.retryWait = session.poll;
+    }
   }
 }
 
@@ -102,17 +108,16 @@ export async function* watch(
 async function send({ transport, closed }: Session, query: Query): Promise<Reply | Error> {
   const { key, version, signal: caller } = query;
   checkKey(key);
-  const request: Request = {
+  const request = {
     operation: "watch",
-    build(isRetry) {
+    timeoutMs: 0,
+    build(isRetry: boolean) {
       const wait = isRetry ? query.retryWait : query.wait;
-      return [
-        JSON.stringify({ key, version, wait: version && wait }),
-        (wait ?? 0) * 1000 + RESPONSE_TIMEOUT_MS,
-      ];
+      this.timeoutMs = (wait ?? 0) * 1000 + RESPONSE_TIMEOUT_MS;
+      return toFields({ key, version, wait: version && wait });
     },
-    isComplete: (reply) => typeof reply.version === "string" && Array.isArray(reply.holders),
-    isFinal: (code) => code !== "busy",
+    isComplete: (reply: Reply) => typeof reply.version === "string" && Array.isArray(reply.holders),
+    isFinal: (code: string) => code !== "busy",
   };
   return withSignal([caller, closed], query.timeoutMs, async (signal) => {
     const { reply, lastFailure } = await transport.call(request, signal);

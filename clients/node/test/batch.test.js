@@ -1,14 +1,16 @@
-// Time is simulated, so an exchange counts as stalled only when a test says so.
+// Time is simulated, so a batch counts as stalled only when a test says so.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { test } from "node:test";
-import { released, simulateTime, start, suspend } from "./mock.js";
+import { simulateTime, suspend } from "./clock.js";
+import { released, start } from "./mock.js";
 
 const WAIT = { waitMs: 60_000 };
 const settled = (promise) => promise.catch((error) => error);
 const turn = () => new Promise(setImmediate);
 const values = ({ operations }, field) => operations.map(({ body }) => body[field]);
 const summary = (exchange, field = "key") => [exchange.node, exchange.route, ...values(exchange, field)];
+const numbered = (count) => Array.from({ length: count }, (_, index) => `${index}`);
 const queued = (operation) =>
   operation.respond(409, { code: "still_waiting", definite: false, position: "p" });
 
@@ -24,7 +26,7 @@ async function startBatches(t, config) {
     grantAll(await mock.receive());
     return Promise.all(pending);
   }
-  return { ...mock, holdAll, advance: simulateTime(t, 25) };
+  return { ...mock, holdAll, advance: simulateTime(25) };
 }
 
 test("acquires of one key queue in call order", async (t) => {
@@ -186,35 +188,46 @@ test("stalled connections are bounded, and only the younger half give way to a r
   const evicted = once(dead[4].socket, "close");
   await advance(1000);
   const retry = await receive();
-  assert.deepEqual(values(retry, "key"), [..."iabcde"]);
+  assert.deepEqual(values(retry, "key"), [..."abcdei"]);
   await evicted;
   for (const { operations } of [retry, ...dead.slice(5)]) operations.forEach(released);
   assert.deepEqual(await Promise.all(results), Array(9).fill("released"));
 });
 
-test("in a full lane, a retry for another node does not hold up later calls", async (t) => {
+test("a lane at its limit has a spare batch for a node that has none", async (t) => {
   const { receive, holdAll, advance } = await startBatches(t);
-  const tickets = await holdAll("abcdefghij");
-  const [results, slow] = [[], []];
-  for (const ticket of tickets.slice(0, 8)) {
-    results.push(ticket.release());
-    slow.push(await receive());
-    await advance(200);
+  const tickets = await holdAll(numbered(8 * 16));
+  const results = [];
+  const frozen = [];
+  // A full batch does not wait for the ones in flight.
+  while (tickets.length > 0) {
+    results.push(...tickets.splice(0, 16).map((ticket) => ticket.release()));
+    frozen.push(await receive());
   }
-  results.push(tickets[8].release());
-  await advance(500); // The first release times out, and waits for node b.
-  results.push(tickets[9].release());
-  slow.splice(2, 1)[0].operations.forEach(released);
-  const batch = await receive();
-  assert.deepEqual(summary(batch), ["a", "batch", "i", "j"]);
-  for (const { operations } of [batch, ...slow]) operations.forEach(released);
-  assert.deepEqual(await Promise.all(results), Array(10).fill("released"));
+  assert.ok(frozen.every(({ node, operations }) => node === "a" && operations.length === 16));
+  await advance(2000);
+  const spare = await receive();
+  assert.deepEqual([spare.node, spare.operations.length], ["b", 8 * 16]);
+  spare.operations.forEach(released);
+  assert.deepEqual(new Set(await Promise.all(results)), new Set(["released"]));
+});
+
+test("fewer attempts than a full batch wait for the batch in flight", async (t) => {
+  const { client, receive, expectSilence } = await startBatches(t);
+  const pending = [client.acquire("first")];
+  const first = await receive();
+  pending.push(...numbered(15).map((key) => client.acquire(key)));
+  await expectSilence();
+  pending.push(client.acquire("last"));
+  const full = await receive();
+  assert.equal(full.operations.length, 16);
+  [first, full].forEach(grantAll);
+  await Promise.all(pending);
 });
 
 test("commits that outlast a batch lose no hold", async (t) => {
   const { client, receive, holdAll, advance, expectSilence } = await startBatches(t);
-  const keys = Array.from({ length: 100 }, (_, index) => `${index}`);
-  const tickets = await holdAll(keys, { leaseMs: 30_000 });
+  const tickets = await holdAll(numbered(100), { leaseMs: 30_000 });
   async function nextRenewals(patient) {
     suspend(11_000);
     await advance(1000);
@@ -243,7 +256,7 @@ test("commits that outlast a batch lose no hold", async (t) => {
   grantAll(await nextRenewals(undefined));
 });
 
-test("a batch behind a late exchange is patient, unless it has acquires", async (t) => {
+test("a batch behind a late one is patient, unless it has acquires", async (t) => {
   const { client, receive, holdAll, advance } = await startBatches(t);
   const tickets = await holdAll("abcd");
   const [pending, exchanges] = [[], []];

@@ -6,7 +6,8 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { inspect } from "node:util";
 import { Client, configFromEnv, TicketingError } from "ticketing-client";
-import { freezeClock, offsets, released, simulateTime, start, suspend } from "./mock.js";
+import { offsets, simulateTime, suspend } from "./clock.js";
+import { released, start } from "./mock.js";
 
 test("invalid settings are refused without showing secrets", () => {
   for (const config of [
@@ -370,7 +371,7 @@ test("an endless wait outlasts the longest one and keeps its position", async (t
   const pending = client.acquire("k", { waitMs: Infinity });
   const first = await expect("acquire");
   suspend(100_000_000);
-  first.respond(409, { code: "still_waiting", position: "p" });
+  first.respond(409, { code: "still_waiting", definite: false, position: "p" });
   const { body, grant } = await expect("acquire");
   assert.deepEqual(body, { ...first.body, wait: 65_535, poll: 10, position: "p" });
   grant();
@@ -379,11 +380,7 @@ test("an endless wait outlasts the longest one and keeps its position", async (t
 
 test("a short wait tries, queues and cancels", async (t) => {
   const { client, expect } = await start(t);
-  const advance = simulateTime(t);
-  let clock = performance.now();
-  t.mock.method(performance, "now", () => clock);
-  t.mock.method(Date, "now", () => 0);
-  t.mock.method(os, "uptime", () => 0);
+  const advance = simulateTime();
   const failed = assert.rejects(client.acquire("k", { waitMs: 400 }), { code: "locked" });
   const attempt = await expect("acquire");
   attempt.refuse(409, "locked");
@@ -397,7 +394,6 @@ test("a short wait tries, queues and cancels", async (t) => {
 
   const pending = client.acquire("k", { waitMs: 12 });
   const slow = await expect("acquire");
-  clock += 1000;
   await advance(1000);
   slow.grant();
   await pending;
@@ -435,8 +431,7 @@ test("a release after a known loss is not_held, even if another copy is in doubt
 
 test("a watch that reports staleness survives a failover and reports an outage", async (t) => {
   const { client, expect } = await start(t);
-  const advance = simulateTime(t);
-  freezeClock(t);
+  const advance = simulateTime();
   const states = client.watch("k", { reportStale: true });
   const held = { version: "1", holder_count: 1, holders: [{ token: 7 }] };
   const brief = async (next) => [(await next).value.holderCount, (await next).value.stale];

@@ -1,66 +1,59 @@
 import assert from "node:assert/strict";
 import { on, once } from "node:events";
 import { createServer } from "node:http";
-import os from "node:os";
+import https from "node:https";
+import net from "node:net";
 import { text } from "node:stream/consumers";
 import { Client } from "ticketing-client";
-
-// A suspension advances the wall clock and the uptime, but not the monotonic clock.
-export const offsets = { wall: 0, uptime: 0 };
-const [realNow, realUptime] = [Date.now, os.uptime];
-Date.now = () => realNow() + offsets.wall;
-os.uptime = () => realUptime() + offsets.uptime / 1000;
-
-export function suspend(ms) {
-  offsets.wall += ms;
-  offsets.uptime += ms;
-}
-
-/** Stops the clocks, except for `suspend`. */
-export function freezeClock(t) {
-  const [uptime, wall, monotonic] = [realUptime(), realNow(), performance.now()];
-  t.mock.method(os, "uptime", () => uptime + offsets.uptime / 1000);
-  t.mock.method(Date, "now", () => wall + offsets.wall);
-  t.mock.method(performance, "now", () => monotonic);
-}
+import { stopSimulation } from "./clock.js";
 
 export const released = (request) => request.respond(200, { released: true });
 
-/** Replaces `setTimeout`, and returns a function that advances its clock. */
-export function simulateTime(t, stepMs = 100) {
-  t.mock.timers.enable({ apis: ["setTimeout"] });
-  let elapsed = 0;
-  return async (ms) => {
-    for (const end = elapsed + ms; elapsed < end; elapsed += stepMs) {
-      t.mock.timers.tick(stepMs);
-      await new Promise(setImmediate);
-    }
-  };
+/** Returns a promise with its `resolve` function. */
+export function latch() {
+  let open;
+  const promise = new Promise((resolve) => {
+    open = resolve;
+  });
+  return Object.assign(promise, { open });
 }
 
-/** Starts a scripted server and a client for it. Its nodes are the path prefixes `a` and `b`. */
-export async function start(t, { hosts = ["127.0.0.1", "127.0.0.1"], ...config } = {}) {
-  const server = createServer().listen(0, "127.0.0.1");
+/**
+ * Starts a scripted server and a client for it. Its nodes are the path prefixes `a` and `b`. It listens on
+ * 127.0.0.1 and on the loopback addresses in `aliases`, with TLS if `tls` has a key and a certificate.
+ */
+export async function start(t, { hosts = ["127.0.0.1", "127.0.0.1"], aliases = [], tls, ...config } = {}) {
+  const server = (tls ? https.createServer(tls) : createServer()).listen(0, "127.0.0.1");
   await once(server, "listening");
+  const { port } = server.address();
+  for (const address of aliases) {
+    const alias = net.createServer((socket) => server.emit("connection", socket)).listen(port, address);
+    t.after(() => alias.close());
+    await once(alias, "listening");
+  }
   const requests = on(server, "request");
-  const urls = hosts.map((host, index) => `http://${host}:${server.address().port}/${"ab"[index]}`);
+  const urls = hosts.map((host, index) => `${tls ? "https" : "http"}://${host}:${port}/${"ab"[index]}`);
   const client = new Client({ urls, onWarning() {}, ...config });
   t.after(async () => {
-    t.mock.timers.reset();
+    stopSimulation();
     await client.close();
     server.close().closeAllConnections();
   });
 
-  /** Returns the next exchange. A batch is answered once each of its operations has a result. */
+  /** Returns the next HTTP request. A batch is answered once each of its operations has a result. */
   async function receive() {
     const [request, response] = (await requests.next()).value;
     const [, node, , route] = request.url.split("/");
-    const content = await text(request);
+    const content = await text(request).catch(() => undefined);
+    // The client gave the request up before the test read it.
+    if (content === undefined) return receive();
     const fields = JSON.parse(content);
     const list = route === "batch" ? fields.operations : [{ op: route, ...fields }];
     const send = (status, content) => void response.writeHead(status).end(content);
-    const [{ socket, headers }, { patient }] = [request, fields];
-    const exchange = { node, route, socket, authorization: headers.authorization, send, patient };
+    const { socket, headers } = request;
+    const { authorization, host } = headers;
+    const address = socket.localAddress;
+    const exchange = { node, address, host, route, socket, authorization, send, patient: fields.patient };
     const results = list.map(() => undefined);
     const operations = list.map(({ op, ...body }, index) => {
       const answer = (status, result) => {
@@ -103,5 +96,5 @@ export async function start(t, { hosts = ["127.0.0.1", "127.0.0.1"], ...config }
     await sentinel;
   }
 
-  return { client, server, receive, expect, hold, expectSilence };
+  return { client, server, urls, receive, expect, hold, expectSilence };
 }

@@ -1,9 +1,12 @@
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { hostname } from "node:os";
+import { PassThrough } from "node:stream";
 import { test } from "node:test";
 import { Period } from "../dist/period.js";
-import { offsets, released, simulateTime, start, suspend } from "./mock.js";
+import { offsets, simulateTime, suspend } from "./clock.js";
+import { latch, released, start } from "./mock.js";
 
 const HOUR_MS = 3_600_000;
 const NEVER = { number: 0, token: 0, label: "", time: 0 };
@@ -133,9 +136,91 @@ test("a refused record is unrecorded", async (t) => {
   assert.deepEqual([code, cause.reason], ["unrecorded", "not_held"]);
 });
 
+test("recording continues after not_found from every node", async (t) => {
+  const { client, expect, open, release } = await startJobs(t);
+  const pending = client.once("k", 1, String);
+  await open();
+  for (const _ of "aba") (await expect("advance")).refuse(404, "not_found");
+  confirm(await expect("advance"));
+  await release();
+  assert.equal((await pending).status, "ran");
+});
+
+test("lazy work is refused, and not recorded", async (t) => {
+  const { client, open, release } = await startJobs(t);
+  function* steps() {
+    yield assert.fail();
+  }
+  async function* asyncSteps() {
+    yield assert.fail();
+  }
+  for (const work of [steps, asyncSteps])
+    await assert.rejects(client.once("k", 1, work), { code: "invalid" });
+  for (const create of [steps, asyncSteps, () => new PassThrough(), () => new ReadableStream()]) {
+    const failed = assert.rejects(
+      client.once("k", 1, async () => create()),
+      { code: "invalid", message: /generator/ },
+    );
+    await open();
+    await release();
+    await failed;
+  }
+});
+
+test("promises that the work returns in an array decide the job", async (t) => {
+  const { client, open, release } = await startJobs(t);
+  const work = () => [1, 2].map(() => Promise.resolve().then(() => assert.fail(failure)));
+  const failed = assert.rejects(client.once("k", 1, work), failure);
+  await open();
+  await release();
+  await failed;
+});
+
+test("a job that was signalled in its grace is not recorded", async (t) => {
+  const { client, expect, open, release } = await startJobs(t);
+  const renewing = latch();
+  const work = async (ticket, signal) => {
+    suspend(20_000);
+    await Promise.all([once(signal, "abort"), renewing]);
+    ticket.throwIfEnded();
+  };
+  const failed = assert.rejects(client.once("k", 1, { graceMs: 15_000 }, work), {
+    code: "unrecorded",
+    message: /no renewal/,
+  });
+  await open();
+  renewing.open(await expect("renew"));
+  await release();
+  await failed;
+});
+
+test("a job does not start in its grace", async (t) => {
+  const { client, expect, release } = await startJobs(t);
+  const failed = assert.rejects(client.once("k", 1, assert.fail), { code: "lost", reason: "expired" });
+  (await expect("acquire")).grant();
+  const read = await expect("advance");
+  suspend(27_000);
+  read.respond(200, NEVER);
+  await release();
+  await failed;
+});
+
+test("recording may use the grace", async (t) => {
+  const { client, expect, open, release } = await startJobs(t);
+  const advance = simulateTime();
+  const pending = client.once("k", 1, { graceMs: 15_000 }, () => suspend(16_000));
+  await open();
+  const record = await expect("advance");
+  await advance(1000);
+  await expect("renew");
+  confirm(record);
+  await release();
+  assert.equal((await pending).status, "ran");
+});
+
 test("an advance is repeated for at most a minute", async (t) => {
   const { client, expect, open, release } = await startJobs(t);
-  const advance = simulateTime(t);
+  const advance = simulateTime();
   const pending = settled(client.once("k", 1, { leaseMs: 250_000 }, String));
   await open();
   for (let copy = 0; copy < 30; copy++) {

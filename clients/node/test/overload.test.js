@@ -2,13 +2,16 @@
 import assert from "node:assert/strict";
 import dns from "node:dns";
 import { getEventListeners, once } from "node:events";
+import fs from "node:fs";
 import http from "node:http";
-import net from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import { Client } from "ticketing-client";
+import { suspend } from "./clock.js";
 import { collectGarbage } from "./memory.js";
-import { released, start, suspend } from "./mock.js";
+import { released, start } from "./mock.js";
 
 /** Blocks the event loop after its poll phase, so that timers run before anything is read. */
 async function block(ms, before) {
@@ -68,11 +71,25 @@ test("an error names a lookup that never finished", async (t) => {
   await assert.rejects(client.holders("k"), { code: "unavailable", message: /dns\.lookup has not finished/ });
 });
 
+test("a secret file that hangs blocks neither the event loop nor the call", async (t) => {
+  const directory = fs.mkdtempSync(join(tmpdir(), "ticketing-"));
+  t.after(() => fs.rmSync(directory, { recursive: true }));
+  const secretFile = join(directory, "secret");
+  fs.writeFileSync(secretFile, "secret");
+  const { client, expect } = await start(t, { secretFile });
+  const blocking = t.mock.method(fs, "statSync");
+  t.mock.method(fs.promises, "stat", () => new Promise(() => {}));
+  const failed = assert.rejects(client.acquire("k"), { code: "auth" });
+  (await expect("acquire")).refuse(401, "unauthorized");
+  await failed;
+  assert.equal(blocking.mock.callCount(), 0);
+});
+
 test("a renewal that throws is repeated, and the loss is still reported", async (t) => {
   const { hold } = await start(t);
   const ticket = await hold();
   let count = 0;
-  t.mock.method(net.Socket.prototype, "ref", () => {
+  t.mock.method(http, "request", () => {
     if (++count === 2) suspend(30_000);
     throw new Error("out of resources");
   });

@@ -1,19 +1,11 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { test } from "node:test";
-import { released, simulateTime, start, suspend } from "./mock.js";
+import { simulateTime, suspend } from "./clock.js";
+import { latch, released, start } from "./mock.js";
 
 const failure = new Error("disk full");
 const aborted = (signal) => signal.aborted || once(signal, "abort");
-
-/** Returns a promise with its `resolve` function. */
-function latch() {
-  let open;
-  const promise = new Promise((resolve) => {
-    open = resolve;
-  });
-  return Object.assign(promise, { open });
-}
 
 test("the options of withLock are optional", async (t) => {
   const { client, expect } = await start(t);
@@ -145,7 +137,7 @@ test("close waits for a leader, and releases only after it has finished", async 
 test("work may close its client, which then keeps no connection", { timeout: 20_000 }, async (t) => {
   const { client, server, expect } = await start(t);
   server.keepAliveTimeout = 0;
-  const [advance, started] = [simulateTime(t), latch()];
+  const [advance, started] = [simulateTime(), latch()];
   const work = () => Promise.all([client.close(), started.open()]);
   const failed = assert.rejects(client.withLock("k", work), { code: "lost", reason: "closed" });
   (await expect("acquire")).grant();
@@ -154,4 +146,62 @@ test("work may close its client, which then keeps no connection", { timeout: 20_
   const release = await expect("release");
   released(release);
   await Promise.all([failed, once(release.socket, "close")]);
+});
+
+test("a generator is refused as work, but an iterator over loaded data is a result", async (t) => {
+  const { client, expect } = await start(t);
+  function* rows() {
+    yield 1;
+  }
+  async function* steps() {
+    yield assert.fail();
+  }
+  async function run(work) {
+    const outcome = client.withLock("k", work).catch((error) => error);
+    (await expect("acquire")).grant();
+    released(await expect("release"));
+    return outcome;
+  }
+  for (const work of [() => rows(), () => steps(), async () => steps()]) {
+    assert.equal((await run(work)).code, "invalid");
+  }
+  for (const work of [rows, steps]) {
+    await assert.rejects(client.withLock("k", work), { code: "invalid", message: /generator/ });
+    await assert.rejects(client.campaign("k", {}, work), { code: "invalid" });
+  }
+  for (const work of [() => [1].values(), async () => rows()]) assert.deepEqual([...(await run(work))], [1]);
+});
+
+test("promises that the work returns in an array finish under the lock", async (t) => {
+  const { client, expect, expectSilence } = await start(t);
+  const started = latch();
+  const task = latch();
+  const result = client.withLock("k", () => {
+    started.open();
+    return [task];
+  });
+  (await expect("acquire")).grant();
+  await started;
+  await new Promise(setImmediate);
+  await expectSilence();
+  task.open();
+  released(await expect("release"));
+  assert.deepEqual(await result, [task]);
+});
+
+test("a release that is delayed past the validity is not a loss", async (t) => {
+  const { client, expect } = await start(t);
+  for (const scope of [
+    () => client.withLock("k", () => {}),
+    () => client.campaign("k", {}, () => {}),
+    async () => (await client.acquire("k"))[Symbol.asyncDispose](),
+    async () => assert.equal(await (await client.acquire("k")).release(), "not_held"),
+  ]) {
+    const result = scope();
+    (await expect("acquire")).grant();
+    const release = await expect("release");
+    suspend(31_000);
+    release.respond(200, { released: false });
+    await result;
+  }
 });

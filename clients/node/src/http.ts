@@ -1,0 +1,128 @@
+import http from "node:http";
+import https from "node:https";
+import { isIP } from "node:net";
+import type { Node } from "./node.js";
+import { IS_BUN, MAX_POLLS } from "./runtime.js";
+
+const IDLE_TIMEOUT_MS = 30_000;
+const MAX_RESPONSE_LENGTH = 4 << 20;
+/** The codes of errors that precede the request. Bun has no other way to tell. */
+const UNSENT_CODES = /^(ECONNREFUSED|FailedToOpenSocket)$|^UNABLE_TO_|CERT/;
+
+/** The long polls of this process that are in flight. */
+let polls = 0;
+
+export interface Response {
+  status: number;
+  text: string;
+}
+
+/** One HTTP request, as {@link Agents.post} needs it. */
+export interface Post {
+  readonly node: Node;
+  readonly route: string;
+  /** The request may have been sent. */
+  isSent: boolean;
+  /** Closes the connection, if the request is in flight. The result is then a failure. */
+  abort?: () => void;
+  /** Returns the body. It is called once there is a connection. */
+  encode(): string;
+}
+
+/** The connections of a client. They have no limit, so a renewal never queues behind a long poll. */
+export class Agents {
+  readonly #http: http.Agent;
+  readonly #https: https.Agent;
+
+  constructor(ca?: string) {
+    // Bun silently resends a request whose reused connection fails, and cannot close idle connections.
+    const options = { keepAlive: !IS_BUN, noDelay: true, timeout: IDLE_TIMEOUT_MS };
+    this.#http = new http.Agent(options);
+    // Bun skips the check of the host name if it gets a `secureContext` instead of `ca`.
+    this.#https = new https.Agent({ ...options, ca, rejectUnauthorized: true });
+  }
+
+  /** Returns the response, or a description of the failure. */
+  async post(post: Post, secret: string): Promise<Response | string> {
+    const isPoll = post.route === "acquire" || post.route === "watch";
+    if (isPoll && polls >= MAX_POLLS) return "too many concurrent waits; raise BUN_CONFIG_MAX_HTTP_REQUESTS";
+    if (isPoll) polls++;
+    try {
+      return await this.#exchange(post, secret);
+    } catch (error) {
+      const { message, code = "" } = error as NodeJS.ErrnoException;
+      if (UNSENT_CODES.test(code)) post.isSent = false;
+      return message || code;
+    } finally {
+      post.abort = undefined;
+      if (isPoll) polls--;
+    }
+  }
+
+  /**
+   * If one connection has died silently, as in a load balancer's failover, the idle ones may have too. Trying
+   * them one by one could use up a lease.
+   */
+  closeIdle(): void {
+    for (const agent of [this.#http, this.#https]) {
+      for (const socket of Object.values(agent.freeSockets).flat()) socket?.destroy();
+    }
+  }
+
+  /** Closes the idle connections, and from now on each connection after its response. */
+  close(): void {
+    this.#http.maxFreeSockets = 0;
+    this.#https.maxFreeSockets = 0;
+    this.closeIdle();
+  }
+
+  #exchange(post: Post, secret: string): Promise<Response> {
+    return new Promise((resolve, reject) => {
+      const request = this.#open(post, secret);
+      const fail = (error: Error) => {
+        reject(error);
+        request.destroy();
+      };
+      const write = () => {
+        post.isSent = true;
+        request.end(post.encode());
+      };
+      post.abort = () => fail(new Error("no response"));
+      request.on("error", reject);
+      request.on("response", (response) => read(response, resolve, fail));
+      if (request.reusedSocket || IS_BUN) write();
+      else {
+        const event = post.node.url.protocol === "https:" ? "secureConnect" : "connect";
+        request.once("socket", (socket) => socket.once(event, write));
+      }
+      // Deno silently resends a request whose reused connection closes, even after `destroy`.
+      if (request.reusedSocket) request.reusedSocket = false;
+    });
+  }
+
+  #open({ node, route }: Post, secret: string): http.ClientRequest {
+    const { protocol, host, port, pathname } = node.url;
+    const headers: http.OutgoingHttpHeaders = { host, "content-type": "application/json" };
+    if (secret) headers.authorization = `Bearer ${secret}`;
+    const path = `${pathname === "/" ? "" : pathname}/v1/${route}`;
+    const options = { method: "POST", host: node.address, port, path, headers, agent: this.#http };
+    if (protocol === "http:") return http.request(options);
+    const servername = isIP(node.hostname) ? undefined : node.hostname;
+    return https.request({ ...options, agent: this.#https, servername });
+  }
+}
+
+function read(
+  response: http.IncomingMessage,
+  resolve: (response: Response) => void,
+  fail: (error: Error) => void,
+): void {
+  let text = "";
+  response.setEncoding("utf8");
+  response.on("data", (chunk: string) => {
+    text += chunk;
+    if (text.length > MAX_RESPONSE_LENGTH) fail(new Error("response too large"));
+  });
+  response.on("error", fail);
+  response.on("end", () => resolve({ status: response.statusCode ?? 0, text }));
+}

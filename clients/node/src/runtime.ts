@@ -1,0 +1,12 @@
+// Bun implements `node:http` with its `fetch`. That ignores the agent's pool and reports no socket events.
+
+export const IS_BUN = process.versions.bun !== undefined;
+
+/** Bun queues a process's requests beyond a limit. Long polls leave a quarter of it to renewals and others. */
+export const MAX_POLLS = IS_BUN ? 0.75 * (Number(process.env.BUN_CONFIG_MAX_HTTP_REQUESTS) || 256) : Infinity;
+
+/** Returns true if the runtime may use a proxy for `url`, which no option prevents in Bun. */
+export function mayUseProxy(url: URL): boolean {
+  const variable = `${url.protocol.slice(0, -1)}_proxy`;
+  return IS_BUN && Boolean(process.env[variable] || process.env[variable.toUpperCase()]);
+}

@@ -1,0 +1,49 @@
+import { readFile, stat } from "node:fs/promises";
+import { type Config, parseSecretFile, readSecret } from "./config.js";
+import { now } from "./time.js";
+import { settledWithin } from "./trigger.js";
+
+/** For all nodes to load a new secret. */
+const ROTATION_GRACE_MS = 10_000;
+/** The file system may hang, or libuv's thread pool be busy. */
+const RELOAD_TIMEOUT_MS = 1000;
+
+/** The client's secret, which follows a rotation (HT-5). */
+export class Secret {
+  value: string;
+  /** A server has accepted the secret since the last refusal. */
+  isAccepted = false;
+  readonly #file?: string;
+  #graceUntil = 0;
+  #reload?: Promise<void>;
+
+  constructor(config: Config) {
+    this.value = readSecret(config);
+    this.#file = config.secretFile;
+  }
+
+  /**
+   * Returns true to retry after a server refused a secret. Nodes load a new secret one by one, so a secret
+   * that has worked or has just changed gets a grace period.
+   */
+  async mayBeRotating(refused: string): Promise<boolean> {
+    if (this.#file) {
+      this.#reload ??= this.#read(this.#file);
+      await settledWithin(this.#reload, RELOAD_TIMEOUT_MS);
+    }
+    if (this.value !== refused || this.isAccepted) this.#graceUntil = now() + ROTATION_GRACE_MS;
+    this.isAccepted = false;
+    return now() < this.#graceUntil;
+  }
+
+  /** It must not block the event loop, which runs the loss timers. */
+  async #read(file: string): Promise<void> {
+    try {
+      // A pipe can be read only once.
+      if ((await stat(file)).isFile()) this.value = parseSecretFile(file, await readFile(file, "utf8"));
+    } catch {
+      // The file is being rewritten, so the old secret stays in use.
+    }
+    this.#reload = undefined;
+  }
+}

@@ -1,0 +1,139 @@
+import { performance } from "node:perf_hooks";
+
+/** Timers that are due within this time of each other, as those of a batch are, share a runtime timer. */
+const SLOT_MS = 5;
+
+/** The runtime's own functions. Leases run in real time, so an application's fake timers must not stop them. */
+export const platform = { setTimeout, clearTimeout, setImmediate };
+const slots = new Map<number, Slot>();
+let deferred: (() => void)[] = [];
+let isPlatformFake = areTimersFake();
+
+function areTimersFake(): boolean {
+  return setTimeout.name !== "setTimeout" || setImmediate.name !== "setImmediate";
+}
+
+/** If this module was loaded under fake timers, moves what is pending to the functions that replaced them. */
+export function replaceFakeTimers(): void {
+  if (!isPlatformFake) return;
+  if (platform.setTimeout === setTimeout && platform.setImmediate === setImmediate) return;
+  Object.assign(platform, { setTimeout, clearTimeout, setImmediate });
+  isPlatformFake = areTimersFake();
+  for (const slot of slots.values()) slot.arm();
+  if (deferred.length > 0) platform.setImmediate.call(undefined, runDeferred);
+}
+
+function runDeferred(): void {
+  const callbacks = deferred;
+  deferred = [];
+  for (const callback of callbacks) callback();
+}
+
+/** Calls `callback` once the event loop has polled for I/O. */
+export function defer(callback: () => void): void {
+  replaceFakeTimers();
+  if (deferred.length === 0) platform.setImmediate.call(undefined, runDeferred);
+  deferred.push(callback);
+}
+
+/** The timers that share one runtime timer. */
+class Slot {
+  readonly #number: number;
+  readonly #timers: Timer[] = [];
+  #pending = 0;
+  #handle?: ReturnType<typeof setTimeout>;
+
+  constructor(number: number) {
+    this.#number = number;
+    this.arm();
+  }
+
+  /** Returns the slot that is due in `ms`. */
+  static after(ms: number): Slot {
+    replaceFakeTimers();
+    const number = Math.ceil((performance.now() + ms) / SLOT_MS);
+    let slot = slots.get(number);
+    if (!slot) {
+      slot = new Slot(number);
+      slots.set(number, slot);
+    }
+    return slot;
+  }
+
+  arm(): void {
+    const ms = Math.max(Math.ceil(this.#number * SLOT_MS - performance.now()), 0);
+    this.#handle = platform.setTimeout.call(undefined, () => this.#fire(), ms);
+  }
+
+  add(timer: Timer): void {
+    this.#timers.push(timer);
+    this.#pending++;
+  }
+
+  onCancel(): void {
+    this.#pending--;
+    if (this.#pending === 0 && this.#close()) platform.clearTimeout.call(undefined, this.#handle);
+  }
+
+  /** Returns false if the slot has already fired. */
+  #close(): boolean {
+    return slots.get(this.#number) === this && slots.delete(this.#number);
+  }
+
+  #fire(): void {
+    if (this.#close()) for (const timer of this.#timers) timer.fire();
+  }
+}
+
+/** Calls a function after a delay, unless it is cancelled. It keeps the process running. */
+export class Timer {
+  #callback?: () => void;
+  #slot?: Slot;
+
+  constructor(ms: number, callback: () => void) {
+    this.#callback = callback;
+    this.start(ms);
+  }
+
+  cancel(): void {
+    this.#slot?.onCancel();
+    this.#slot = undefined;
+    this.#callback = undefined;
+  }
+
+  fire(): void {
+    this.#slot = undefined;
+    if (this.#callback) this.onDue();
+  }
+
+  protected start(ms: number): void {
+    this.#slot = Slot.after(ms);
+    this.#slot.add(this);
+  }
+
+  protected onDue(): void {
+    this.#callback?.();
+  }
+}
+
+/**
+ * A timer for a response. A blocked event loop must not use it up while a request waits to be sent or a response
+ * to be read. Its last part therefore consists of three steps that start one after another, and the loop polls
+ * once more before the call.
+ */
+export class Timeout extends Timer {
+  readonly #stepMs: number;
+  #steps = 3;
+
+  constructor(ms: number, callback: () => void) {
+    const stepMs = Math.min(ms / 4, 500);
+    super(ms - 3 * stepMs, callback);
+    this.#stepMs = stepMs;
+  }
+
+  protected override onDue(): void {
+    if (this.#steps === 0) defer(() => super.onDue());
+    else this.start(this.#stepMs);
+    this.#steps--;
+  }
+}

@@ -1,0 +1,165 @@
+// What differs between the `node:http` of Node, Bun and Deno. The client runs under the command in RUNTIME.
+import assert from "node:assert/strict";
+import { execFileSync, spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { createInterface } from "node:readline";
+import { after, describe, test } from "node:test";
+import { fileURLToPath } from "node:url";
+import { released, start } from "./mock.js";
+
+const [runtime, ...flags] = process.env.RUNTIME?.split(" ") ?? [process.execPath];
+const worker = fileURLToPath(new URL("runtime-worker.js", import.meta.url));
+const LOCK = { key: "k", wait_ms: 0, lease_ms: 30_000 };
+const directory = mkdtempSync(join(tmpdir(), "ticketing-"));
+after(() => rmSync(directory, { recursive: true }));
+
+/** Returns a key and a certificate, which are in NAME.key and NAME.pem. */
+function issue(name, options) {
+  const command = `req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=${name}`;
+  const all = `${command} -keyout ${name}.key -out ${name}.pem ${options}`;
+  execFileSync("openssl", all.split(" "), { cwd: directory, stdio: "pipe" });
+  const read = (extension) => readFileSync(join(directory, `${name}.${extension}`));
+  return { key: read("key"), cert: read("pem") };
+}
+
+const LEAF = "-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=";
+issue("ca", "-addext keyUsage=keyCertSign");
+const caFile = join(directory, "ca.pem");
+const forName = issue("name", `${LEAF}DNS:locks.invalid`);
+const forAddress = issue("address", `${LEAF}IP:127.0.0.1`);
+
+/** Starts a client. Returns a function that sends it a command, and resolves with the first response. */
+function open(t, settings, variables) {
+  const inherited = Object.entries(process.env).filter(([name]) => !/_proxy$/i.test(name));
+  const env = {
+    ...Object.fromEntries(inherited),
+    ADDRESSES: "127.0.0.1",
+    NODE_NO_WARNINGS: "1",
+    ...variables,
+  };
+  const child = spawn(runtime, [...flags, worker], { env, stdio: ["pipe", "pipe", "inherit"] });
+  t.after(() => child.kill());
+  const waiting = new Map();
+  createInterface({ input: child.stdout }).on("line", (line) => {
+    const response = JSON.parse(line);
+    waiting.get(response.id)(response);
+  });
+  function send(command, fields) {
+    const id = waiting.size;
+    child.stdin.write(`${JSON.stringify({ do: command, id, ...fields })}\n`);
+    const response = new Promise((resolve) => waiting.set(id, resolve));
+    return Object.assign(response, { id });
+  }
+  send("open", { secret: "hunter2", ...settings });
+  return send;
+}
+
+/** Unlike `once`, it accepts a reset. */
+const closing = ({ socket }) => new Promise((resolve) => socket.on("close", resolve));
+
+const TRUST = [
+  ["a CA file", { ca_file: caFile }, {}],
+  ["the runtime's CAs", {}, { NODE_EXTRA_CA_CERTS: caFile }],
+];
+
+describe("TLS", { concurrency: true }, () => {
+  for (const [trust, settings, variables] of TRUST) {
+    for (const [host, right, wrong] of [
+      ["locks.invalid", forName, forAddress],
+      ["127.0.0.1", forAddress, forName],
+    ]) {
+      test(`with ${trust}, only a certificate for ${host} gets the secret`, async (t) => {
+        const impostor = await start(t, { hosts: [host], tls: wrong });
+        const genuine = await start(t, { hosts: [host], tls: right });
+        const contacted = once(impostor.server, "connection");
+        const send = open(t, { addresses: [...impostor.urls, ...genuine.urls], ...settings }, variables);
+        const pending = send("acquire", LOCK);
+        const leaked = impostor.receive().then(() => assert.fail("the impostor got a request"));
+        const request = await Promise.race([leaked, genuine.expect("acquire")]);
+        assert.equal(request.authorization, "Bearer hunter2");
+        // Without an attempt in doubt, this needs no cancel.
+        request.refuse(403, "forbidden");
+        assert.equal((await pending).result, "auth");
+        await contacted;
+      });
+    }
+  }
+});
+
+test("a name fails over from addresses that refuse or are frozen, and stays away", async (t) => {
+  const { urls, expect } = await start(t, { hosts: ["locks.invalid"], aliases: ["127.0.0.2"] });
+  const send = open(t, { addresses: urls }, { ADDRESSES: "127.0.0.3,127.0.0.1,127.0.0.2" });
+  const ticket = send("acquire", LOCK);
+  const frozen = await expect("acquire");
+  const closed = closing(frozen);
+  const repeat = await expect("acquire");
+  repeat.grant();
+  await Promise.all([ticket, closed]);
+  const result = send("release", { of: ticket.id });
+  const release = await expect("release");
+  released(release);
+  assert.equal((await result).result, "released");
+  assert.deepEqual(
+    [frozen.address, repeat.address, release.address],
+    ["127.0.0.1", "127.0.0.2", "127.0.0.2"],
+  );
+});
+
+test("a refused connection leaves nothing in doubt", async (t) => {
+  const { urls, expect } = await start(t, { hosts: ["127.0.0.3", "127.0.0.1"] });
+  const pending = open(t, { addresses: urls })("acquire", LOCK);
+  (await expect("acquire")).refuse(403, "forbidden");
+  assert.equal((await pending).result, "auth");
+});
+
+test("a request whose connection closes is in doubt, and is never resent unnoticed", async (t) => {
+  const { urls, expect } = await start(t);
+  const send = open(t, { addresses: urls });
+  const ticket = send("acquire", LOCK);
+  (await expect("acquire")).grant();
+  await ticket;
+  const result = send("release", { of: ticket.id });
+  (await expect("release")).socket.destroy();
+  const repeat = await expect("release");
+  repeat.respond(200, { released: false });
+  assert.deepEqual([repeat.node, (await result).result], ["b", "released"]);
+});
+
+test("a cancelled long poll is not resent", async (t) => {
+  const { urls, expect } = await start(t);
+  const send = open(t, { addresses: urls });
+  const pending = send("acquire", { ...LOCK, wait_ms: 60_000 });
+  (await expect("acquire")).refuse(409, "still_waiting", { definite: false });
+  const closed = closing(await expect("acquire"));
+  send("cancel", { of: pending.id });
+  (await expect("cancel")).respond(200, { cancelled: "waiter" });
+  await closed;
+  send("watch", { key: "sentinel" });
+  await expect("watch");
+});
+
+test("hundreds of long polls do not hold up a release", async (t) => {
+  const { urls, expect, receive } = await start(t);
+  const send = open(t, { addresses: urls });
+  const ticket = send("acquire", LOCK);
+  (await expect("acquire")).grant();
+  await ticket;
+  for (let count = 0; count < 300; count++) send("watch", { key: "k" });
+  const result = send("release", { of: ticket.id });
+  let request = await receive();
+  while (request.route !== "release") request = await receive();
+  released(request.operations[0]);
+  assert.equal((await result).result, "released");
+});
+
+test("a name that NO_PROXY exempts does not go through the proxy", async (t) => {
+  const proxy = await start(t);
+  const { urls, expect } = await start(t, { hosts: ["localhost"] });
+  const variables = { http_proxy: new URL(proxy.urls[0]).origin, no_proxy: "localhost" };
+  open(t, { addresses: urls }, variables)("acquire", LOCK);
+  const leaked = once(proxy.server, "request").then(() => assert.fail("the proxy got a request"));
+  await Promise.race([leaked, expect("acquire")]);
+});
