@@ -176,14 +176,14 @@ test("promises that the work returns in an array finish under the lock", async (
   const { client, expect, expectSilence } = await start(t);
   const started = latch();
   const task = latch();
-  const result = client.withLock("k", () => {
-    started.open();
+  const result = client.withLock("k", (ticket) => {
+    started.open(ticket);
     return [task];
   });
   (await expect("acquire")).grant();
-  await started;
-  await new Promise(setImmediate);
+  const ticket = await started;
   await expectSilence();
+  ticket.throwIfEnded();
   task.open();
   released(await expect("release"));
   assert.deepEqual(await result, [task]);
