@@ -15,8 +15,6 @@ final class Endpoint {
     private static final long LOOKUP_INTERVAL_MS = 1000;
     /** How long the JVM caches a lookup by default. */
     private static final long CACHE_MS = 30_000;
-    /** Outlasts that cache at the shortest interval, and bounds the entries that this class adds to it. */
-    private static final int SPELLINGS = 64;
 
     final Url url;
     /** Null for an http URL. */
@@ -25,19 +23,18 @@ final class Endpoint {
     final List<Node> nodes = new ArrayList<>();
     final Set<HttpRequest> awaitingAddress = new LinkedHashSet<>();
     private final Loop loop;
-    private final Host.Resolver resolver;
+    private final Lookup lookup;
     private final Runnable onChange;
     private final boolean isLiteral;
     private boolean isResolving;
     private long lookedUpAt;
-    private int spelling;
 
     Endpoint(Loop loop, Host.Resolver resolver, Url url, SSLContext tls, Runnable onChange) {
         this.loop = loop;
-        this.resolver = resolver;
         this.url = url;
         this.tls = tls;
         this.onChange = onChange;
+        lookup = new Lookup(resolver, url.host());
         isLiteral = url.isLiteral();
         nodes.add(new Node(loop, this));
     }
@@ -58,22 +55,6 @@ final class Endpoint {
         resolveAfter(LOOKUP_INTERVAL_MS);
     }
 
-    /**
-     * Returns the name with the case of some letters changed. The JVM caches each spelling separately, and
-     * DNS ignores case. Only a JVM-wide setting would otherwise reveal a move within a short lease.
-     */
-    static String respell(String name, int spelling) {
-        char[] letters = name.toCharArray();
-        int bits = spelling;
-        for (int index = 0; index < letters.length; index++) {
-            if (Character.isLetter(letters[index])) {
-                letters[index] ^= (char) (bits % 2 * ('a' ^ 'A'));
-                bits /= 2;
-            }
-        }
-        return new String(letters);
-    }
-
     private void resolveAfter(long interval) {
         if (!isLiteral && nodes.get(0).address != null && loop.now() - lookedUpAt >= interval) {
             resolve();
@@ -82,13 +63,11 @@ final class Endpoint {
 
     private void resolve() {
         if (isLiteral) {
-            lookUp(url.host()).run();
+            lookUp().run();
         } else if (!isResolving) {
-            String name = respell(url.host(), spelling);
-            spelling = (spelling + 1) % SPELLINGS;
             lookedUpAt = loop.now();
             // It takes no reserve thread, where slow DNS would delay the handshake of a renewal.
-            isResolving = loop.helpers.spawn(() -> loop.resume(lookUp(name)));
+            isResolving = loop.helpers.spawn(() -> loop.resume(lookUp()));
             if (!isResolving) {
                 connectAll(new IOException("this process cannot start a thread to resolve " + url.host()));
             }
@@ -96,18 +75,16 @@ final class Endpoint {
     }
 
     /** Blocks unless the name is an IP address, and returns the task that applies the result. */
-    private Runnable lookUp(String name) {
+    private Runnable lookUp() {
         try {
-            List<InetAddress> found = List.of(resolver.resolve(name));
+            List<InetAddress> found = lookup.next();
             return () -> {
                 update(found);
                 connectAll(null);
             };
         } catch (UnknownHostException | RuntimeException e) {
-            if (!name.equals(url.host())) {
-                return lookUp(url.host()); // Some readers of a hosts file do not ignore case.
-            }
-            return () -> connectAll(new IOException("cannot resolve " + name + ": " + e.getMessage()));
+            var failure = new IOException("cannot resolve " + url.host() + ": " + e.getMessage());
+            return () -> connectAll(failure);
         }
     }
 

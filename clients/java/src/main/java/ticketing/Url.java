@@ -29,6 +29,10 @@ record Url(String text, boolean isSecure, String host, int port, String authorit
 
     /** Returns true if the host is an IP address, which needs no lookup. */
     boolean isLiteral() {
+        return isLiteral(host);
+    }
+
+    static boolean isLiteral(String host) {
         return host.contains(":") || host.matches(OCTET + "(\\." + OCTET + "){3}");
     }
 }

@@ -10,6 +10,8 @@ import java.io.IOException;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
 import java.net.UnknownHostException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
@@ -21,6 +23,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.condition.EnabledOnOs;
 import org.junit.jupiter.api.condition.OS;
+import org.junit.jupiter.api.io.TempDir;
 
 /** Host names. Other systems have only one loopback address. */
 @EnabledOnOs(OS.LINUX)
@@ -115,9 +118,25 @@ class NameTest extends Fixture {
     void jvmCachesEachSpellingSeparately() throws Exception {
         InetAddress cached = InetAddress.getByName("localhost");
         assertSame(cached, InetAddress.getByName("localhost"));
-        InetAddress fresh = InetAddress.getByName(Endpoint.respell("localhost", 1));
+        InetAddress fresh = InetAddress.getByName(Lookup.respell("localhost", 1));
         assertNotSame(cached, fresh);
         assertEquals(cached, fresh);
+    }
+
+    @Test
+    void hostsFileOverridesDnsForEverySpelling(@TempDir Path directory) throws Exception {
+        Path file = Files.writeString(directory.resolve("hosts"),
+                "127.0.0.4 other.test # locks.test\n#\n127.0.0.5\talias.test locks.test\n");
+        addresses = List.of("127.0.0.2");
+        var lookup = new Lookup(name -> lookUp(), "locks.test");
+        lookup.next();
+        // The JDK has already read this property.
+        System.setProperty("jdk.net.hosts.file", file.toString());
+        try {
+            assertEquals(List.of(InetAddress.getByName("127.0.0.5")), lookup.next());
+        } finally {
+            System.clearProperty("jdk.net.hosts.file");
+        }
     }
 
     @Test
