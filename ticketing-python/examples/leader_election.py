@@ -31,7 +31,7 @@ def follow(client: Client, address: str) -> None:
 
 
 def campaign(client: Client, address: str) -> None:
-    """Waits to be elected, and leads until the lock is lost."""
+    """Waits to be elected, and leads until the lock is lost or about to expire."""
 
     def lead(ticket: Ticket, stop: threading.Event) -> None:
         report(f"{address} is the leader with token {ticket.token}")
@@ -39,7 +39,8 @@ def campaign(client: Client, address: str) -> None:
         stop.wait()
 
     try:
-        client.with_lock("leader", lead, wait=3600, lease=10, label=address)
+        # A leader that is cut off from the servers is told to stop 2 s before a successor can be elected.
+        client.with_lock("leader", lead, wait=3600, lease=10, grace=2, label=address)
     except LockLost as error:
         report(f"{address} lost leadership: {error}")
     except (Timeout, Busy, Indeterminate) as error:

@@ -8,9 +8,38 @@ import subprocess
 import time
 from collections import defaultdict
 
-from support import PACKAGE, ServerTest, until
+from support import PACKAGE, PATIENCE, ServerTest, until
+
+from ticketing_client import OnceStatus
 
 PERIOD, PERIODS = 2, 4
+
+LIMITED_TASKS = """
+import asyncio, contextlib
+from celery import Celery
+from ticketing_client import AsyncClient, Client
+
+app = Celery()
+locks = AsyncClient.from_env()
+client = Client.from_env()
+
+async def work(ticket):
+    print(f"{ticket.key} started", flush=True)
+    await asyncio.sleep(3600)
+
+@app.task(soft_time_limit=3)
+def closing():
+    with contextlib.closing(asyncio.new_event_loop()) as loop:
+        loop.run_until_complete(locks.once("closing", 1, work, lease=2, wait=60))
+
+@app.task(soft_time_limit=3)
+def running():
+    asyncio.run(locks.once("running", 1, work, lease=250, wait=60))
+
+@app.task(soft_time_limit=3)
+def blocking():
+    client.once("blocking", 1, lambda _, stop: print("blocking started", flush=True) or stop.wait(), lease=250, wait=60)
+"""
 
 
 class Schedulers(ServerTest):
@@ -111,6 +140,18 @@ class Schedulers(ServerTest):
             assert [(it["status"], it["value"]) for it in results] == [("ran", "a"), ("already_done", None)], results
         """
         self.run_program(self.address, program)
+
+    def test_celery_soft_time_limit_does_not_strand_the_lock(self) -> None:
+        (self.files / "limited.py").write_text(LIMITED_TASKS)
+        worker = self.start(*["-m", "celery", "-q", "-A", "limited", "worker", "-c", "1"])
+        client = self.client(self.address)
+        for count, task in enumerate(("closing", "running", "blocking"), 1):
+            self.assertEqual(self.start("-c", f"import limited; limited.{task}.delay()").wait(), 0)
+            until(lambda count=count: self.log.read_text().count("raised unexpected: SoftTimeLimitExceeded") == count)
+            self.assertIn(f"{task} started", self.log.read_text())
+            until(lambda task=task: not client.holders(task))
+            self.assertIsNone(worker.poll())
+            self.assertIs(client.once(task, 1, lambda *_: None, wait=PATIENCE).status, OnceStatus.RAN)
 
     def test_decorated_coroutine_function_is_an_apscheduler_job(self) -> None:
         program = """

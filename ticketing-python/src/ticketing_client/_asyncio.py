@@ -419,7 +419,13 @@ class AsyncTicket(BaseTicket):
 
     def _advance(self, advance: Advance) -> asyncio.Future[QueryOutcome]:
         reply, tell = _promise(raises=False)
-        self._engine.driver.ask(advancing(advance), tell)
+
+        def tell_twice(outcome: QueryOutcome) -> None:
+            # An interrupt can abort one callback of the loop, and no cancellation ends the wait for a job's record.
+            tell(outcome)
+            tell(outcome)
+
+        self._engine.driver.ask(advancing(advance), tell_twice)
         return reply
 
     async def _run(self, work: Callable[[], Awaitable[T]], supervisor: Supervisor[T]) -> T:

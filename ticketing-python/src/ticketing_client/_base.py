@@ -62,6 +62,7 @@ class Engine:
     """A client's broker, I/O thread and connections in one process."""
 
     def __init__(self, config: Config) -> None:
+        config.secret.is_reading = False  # the reading thread does not exist in a forked child
         self.broker = Broker(now(), config)
         self.driver = Driver(self.broker)
         self.direct = Direct(self.driver, self.broker)
@@ -436,7 +437,7 @@ class BaseTicket(Handle):
             return
         was_valid = self.remaining() > 0
         self.drop()
-        if was_valid:
+        if was_valid and not self._hold.terms.is_scoped:
             # The text is constant so that Python shows it once per call site. This raises where warnings are errors.
             message = "a ticket was garbage-collected, so its lock is no longer held; use `with client.acquire(...):`"
             warnings.warn(message, UnreleasedTicketWarning, stacklevel=2)

@@ -103,7 +103,7 @@ class Broker:
     def acquire(self, acquire: Acquire, tell: Tell[AcquireOutcome]) -> None:
         acquire.tell = tell
         if self.links.are_refused:
-            self._reread_secret(acquire.started)
+            self.config.secret.request_reread()
         if acquire.request_id and self.is_closing:
             self.cancel(acquire.started, acquire)
             acquire.fail(Indeterminate() if acquire.may_hold else Closed())
@@ -134,7 +134,7 @@ class Broker:
 
     def query(self, now: float, query: Query, tell: Tell[QueryOutcome]) -> None:
         if self.links.are_refused:
-            self._reread_secret(now)
+            self.config.secret.request_reread()
         if refusal := Closed() if query.is_over else self._refusal(query.features):
             query.is_over = True
             tell(refusal)
@@ -172,7 +172,7 @@ class Broker:
     def _refusal(self, features: int) -> AcquireError | None:
         if self._closing_until is not None:
             return Closed()
-        if self.links.are_refused:
+        if self.links.is_refusal_final:
             return self.links.auth_error()
         return unsupported(features) if features != BASE and self.config.base_protocol else None
 
@@ -323,6 +323,13 @@ class Broker:
             link.output += offer.frame[count:]
             self._handed_out(offer)
 
+    def handle_secret(self, now: float, value: bytes) -> None:
+        """Takes the result of rereading the secret file."""
+        self.config.secret.end_reread(value)
+        self.links.retry_with_new_secret(now)
+        if self.links.is_refusal_final and not self.is_closed:
+            self._handle_refused(now)
+
     def handle_writable(self, link: Link) -> None:
         link.is_full = False
 
@@ -330,8 +337,8 @@ class Broker:
         """Fires due timers. Call it after all input received by `now`, so that replies beat deadlines (CA-7)."""
         if now >= self._reread_at:
             self._reread_at = now + REREAD_INTERVAL
-            if self.links.refused():
-                self._reread_secret(now)
+            if self.links.refused() and not self.config.secret.is_in_doubt:
+                self.config.secret.request_reread()
         self._outages.check(now, self._acquires.values(), self.queries.active, not self.is_idle or bool(self.renewals))
         while timed := self._timers.take_due(now):
             if isinstance(timed, Acquire):
@@ -533,7 +540,7 @@ class Broker:
     def _handle_error(self, now: float, link: Link, reason: str) -> None:
         if reason == "auth_failed":
             text = f"{link.address}: authentication failed: wrong secret"
-            self._reread_secret(now)  # first, so that requests fail only if the current secret was refused
+            self.config.secret.request_reread()  # first, so that requests fail only if the current secret was refused
             self._redirect(now, link, Failure(Kind.AUTH, text))
             self.links.retry_with_new_secret(now)
         elif reason in ("not_active", "no_leader"):
@@ -545,10 +552,6 @@ class Broker:
                 self._end(acquire, Rejected(reason))
         else:
             raise ProtocolError(f"error matches no request: {reason}")  # FR-10
-
-    def _reread_secret(self, now: float) -> None:
-        self.config.secret.reread()
-        self.links.retry_with_new_secret(now)
 
     # Closed connections.
 

@@ -33,6 +33,7 @@ class LossCallback:
         if loop is None and inspect.iscoroutinefunction(callback):
             raise TypeError("callback must be a regular function; use AsyncClient for a coroutine function")
         self._hold, self._callback, self._loop, self._pid = hold, callback, loop, os.getpid()
+        self._workers = workers
         self._name = f"the on_lost callback of {hold.key.decode()!r} (token {hold.token})"
         self._has_started = self._uses_thread = False
         self._task: asyncio.Future[Any] | None = None  # the loop keeps only a weak reference
@@ -50,8 +51,12 @@ class LossCallback:
         try:
             self._spawn(partial(self._run, loss))
         except (RuntimeError, ValueError) as error:  # the event loop is closed, or the client without a free thread
-            log.error("the lock is lost, but %s cannot run: %s", self._name, error)
             _unfinished.discard(self)
+            report = partial(log.error, "the lock is lost, but %s cannot run: %s", self._name, str(error))
+            try:
+                self._workers.run(report)  # a slow log handler must not delay the I/O thread
+            except RuntimeError:  # that thread has stopped
+                report()
 
     def delay_warning(self) -> str | None:
         if self._has_started or self not in _unfinished:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import enum
 import ssl
 from contextlib import suppress
-from typing import Any, NamedTuple
+from functools import partial
+from typing import Any, Callable, NamedTuple
 
 from ._config import Config
 from ._frames import BASE, CHECKPOINTS, FORWARDED, RESTRICTED, SHARING, select, selection
@@ -55,16 +56,32 @@ class _Tls:
     def __init__(self, context: ssl.SSLContext, host: str) -> None:
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_hostname=host)
-        self._is_established = False
+        self.is_established = False
+        self._failure: ssl.SSLError | None = None
+
+    def shake_hands(self, data: bytes) -> None:
+        """Advances the handshake, and leaves any error to `read`. It can block, because OpenSSL loads CAs on demand."""
+        self._incoming.write(data)
+        try:
+            self._tls.do_handshake()
+            self.is_established = True
+        except ssl.SSLWantReadError:
+            pass
+        except ssl.SSLError as error:
+            self._failure = error
 
     def read(self, data: bytes) -> tuple[bytes, bool]:
         """Decrypts `data`. Returns the plaintext, and whether the server has sent close_notify."""
-        self._incoming.write(data)
+        if self.is_established:
+            self._incoming.write(data)
+        elif self._failure is None:
+            self.shake_hands(data)
         plain = bytearray()
         try:
-            if not self._is_established:
-                self._tls.do_handshake()
-                self._is_established = True
+            if self._failure:
+                raise self._failure
+            if not self.is_established:
+                return b"", False
             while chunk := self._tls.read(65536):
                 plain += chunk
         except ssl.SSLWantReadError:
@@ -188,10 +205,20 @@ class Channel:
         has_capacity = len(self.output) < MAX_BATCH if self.is_extended else not self.output
         return self.state is State.READY and has_capacity and not self.is_full
 
+    def handshake_step(self, data: bytes) -> Callable[[], None] | None:
+        """Returns the job that processes `data` if it belongs to a TLS handshake. Call `receive(b"")` after the job."""
+        if self._tls is None or self._tls.is_established:
+            return None
+        self._stop_first_byte_timeout()
+        return partial(self._tls.shake_hands, data)
+
+    def _stop_first_byte_timeout(self) -> None:
+        self.first_byte_until = None
+        self._first_byte_timeouts.pop(self._peer, None)
+
     def receive(self, data: bytes) -> None:
         if data and self.state is State.GREETING:
-            self.first_byte_until = None
-            self._first_byte_timeouts.pop(self._peer, None)
+            self._stop_first_byte_timeout()
         if self._tls is None:
             self.input += data
             return
@@ -208,7 +235,7 @@ class Channel:
 
     def farewell(self) -> bytes:
         """Returns the TLS close_notify, or nothing if earlier output is still buffered."""
-        if self._tls is None or self.output:
+        if self._tls is None or not self._tls.is_established or self.output:
             return b""
         self._tls.close()
         return self._tls.take_output()

@@ -28,13 +28,39 @@ class Secret:
     """The current secret, and the file to reread when a server refuses it."""
 
     def __init__(self, value: bytes = b"", file: Path | None = None) -> None:
-        self.value, self._file = value, file
+        self.value = value
+        self.file = file
+        self.is_wanted = False  # a reread should start
+        self.is_reading = False
+        self.is_current = file is None  # whether a reread has found `value` unchanged
 
-    def reread(self) -> None:
-        """Keeps the current value if the file is unusable, as it may be while it is being replaced."""
+    @property
+    def is_in_doubt(self) -> bool:
+        """Whether a pending reread may still replace the value."""
+        return self.is_wanted or self.is_reading
+
+    def request_reread(self) -> None:
+        self.is_wanted = self.file is not None
+
+    def start_reread(self) -> bool:
+        """Returns whether the driver should call `read`. There is one read at a time, because it may never end."""
+        if self.is_reading or not self.is_wanted:
+            return False
+        self.is_wanted = False
+        self.is_reading = True
+        return True
+
+    def read(self) -> bytes:
+        """Blocks. Returns the current value if the file is unusable, as it may be while it is being replaced."""
         with suppress(OSError, ConfigError):
-            if self._file and self._file.is_file():  # opening a pipe could block
-                self.value = _read_secret(self._file)
+            if self.file and self.file.is_file():  # opening a pipe could block for ever
+                return _read_secret(self.file)
+        return self.value
+
+    def end_reread(self, value: bytes) -> None:
+        self.is_reading = False
+        self.is_current = value == self.value
+        self.value = value
 
 
 @dataclass(frozen=True)

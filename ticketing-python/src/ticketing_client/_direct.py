@@ -390,7 +390,7 @@ class Direct:
             # The server does not acknowledge a secret, so a ping tells whether it accepted this one.
             reply = connection.exchange(b"P", b"", now() + HANDSHAKE_TIMEOUT) if link.is_extended else None
             if reply and reply.op == "E":
-                self._driver.order(lambda *_: config.secret.reread())
+                self._driver.order(lambda *_: config.secret.request_reread())
             elif reply:
                 self._idle.append(connection)
             if self._broker.is_closing:

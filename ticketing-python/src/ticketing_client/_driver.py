@@ -54,6 +54,8 @@ class Driver:
     A caller queues a function for the I/O thread and waits on its own mailbox. It never holds a mutex, so a signal
     handler or finalizer may reenter the client, and an interrupt may end a call at any point.
 
+    The thread runs the loss timers, so lookups, TLS handshakes, file reads and logging are jobs for other threads.
+
     A fork that skips Python's hooks hangs its child if another thread holds or awaits the GIL. In a uWSGI master
     the thread is therefore dormant, ignoring sockets and timers, whenever it has no work.
     """
@@ -72,6 +74,7 @@ class Driver:
         self._jobs: set[Callable[[], None]] = set()  # running on other threads
         self._checks: deque[tuple[float, Callable[[], str | None]]] = deque()
         self._sockets: dict[Link, socket.socket] = {}
+        self._paused: set[socket.socket] = set()  # not read while another thread advances their TLS handshake
         self.workers = Workers()
         self._wake, self._waker = (open_socket(end.family, end.detach()) for end in socket.socketpair())
         self._wake.setblocking(False)
@@ -178,7 +181,7 @@ class Driver:
                 # Read the clock before polling, so that a reply that arrived before a deadline is used even if this
                 # thread runs late (CA-7).
                 at = now()
-                links = {connection.fileno(): link for link, connection in self._sockets.items()}
+                links = {it.fileno(): link for link, it in self._sockets.items() if it not in self._paused}
                 full = [descriptor for descriptor, link in links.items() if link.is_full]
                 ready = self._park([self._wake.fileno(), *links], full, timeout)
                 with ForkGuard():
@@ -231,6 +234,8 @@ class Driver:
                 self._do(action)
             else:
                 break
+        if self._broker.config.secret.start_reread():
+            self._start_job(self._reread_secret)
         while self._checks and at >= self._checks[0][0]:
             if warning := self._checks.popleft()[1]():
                 self._broker.warnings.append(warning)
@@ -255,6 +260,10 @@ class Driver:
                 log.warning("%s", message)
 
         self._start_job(write)
+
+    def _reread_secret(self) -> None:
+        value = self._broker.config.secret.read()
+        self._post(lambda broker, at: broker.handle_secret(at, value))
 
     def _start_job(self, job: Callable[[], None]) -> None:
         def run() -> None:
@@ -289,10 +298,23 @@ class Driver:
         except OSError as error:
             self._broker.handle_end(now(), link, reason(error))
             return
-        if data:
-            self._broker.handle_data(now(), link, data)
-        else:
+        if not data:
             self._broker.handle_end(now(), link, "connection closed by the server")
+        elif step := link.handshake_step(data):
+            self._paused.add(connection)
+            self._start_job(partial(self._shake_hands, link, connection, step))
+        else:
+            self._broker.handle_data(now(), link, data)
+
+    def _shake_hands(self, link: Link, connection: socket.socket, step: Callable[[], None]) -> None:
+        def resume(broker: Broker, at: float) -> None:
+            self._paused.discard(connection)
+            if self._sockets.get(link) is connection and not broker.is_closed:
+                broker.handle_data(at, link, b"")
+
+        with ForkGuard():
+            step()
+        self._post(resume)
 
     def _do(self, action: Action) -> None:
         link = action.link

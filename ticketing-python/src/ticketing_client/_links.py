@@ -256,10 +256,15 @@ class Links:
         return len(self.refused()) == len(self._links)
 
     @property
+    def is_refusal_final(self) -> bool:
+        """Whether every server has refused the secret, and its file has no newer one."""
+        return self.are_refused and not self._config.secret.is_in_doubt
+
+    @property
     def is_locked_out(self) -> bool:
         """Whether a refused secret keeps the client from the leader, even if other nodes are down or accept it."""
         refused = self.refused()
-        if not refused or self.serving:
+        if not refused or self.serving or not self._config.secret.is_current:
             return False
         return not self._ready() or any(link.address == self._hint for link in refused)
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import time as clock
 from datetime import datetime, timezone, tzinfo
-from time import time
 from typing import NamedTuple
 
 from ._frames import MAX_NUMBER
@@ -14,6 +14,11 @@ MICROS = 1_000_000
 HOUR, WEEK = 3600, 7 * 86400
 FIRST_MONDAY = 4 * 86400
 CLOCK_TOLERANCE = 60
+
+
+def time() -> float:
+    """Looks the function up at each call. One that was imported during a test's patch would stay fake."""
+    return clock.time()
 
 
 class Period(NamedTuple):

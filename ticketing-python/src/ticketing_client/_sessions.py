@@ -145,5 +145,5 @@ class Sessions:
             link.failure = failure
         link.until = now + pause * (1 + self._chance() / 2)
         self._timers.wake(link.until, link)
-        if self._links.are_refused:
+        if self._links.is_refusal_final:
             self._on_refused(now)

@@ -106,7 +106,7 @@ class Supervisor(Generic[T]):
         except asyncio.CancelledError as error:  # the task had already ended
             self.cancellation = error
         except BaseException:
-            if hasattr(self, "_task"):
+            if hasattr(self, "_task"):  # the call was interrupted or closed, and its scope releases after the task
                 self._cancel_soon()
             raise
 
