@@ -2,7 +2,7 @@ import { randomUUID } from "node:crypto";
 import { isLocked, TicketingError } from "./errors.js";
 import { lockFields, waitFields } from "./fields.js";
 import { MAX_WAIT_MS, type Terms } from "./options.js";
-import { hasValidity, type Reply, toError, validUntil } from "./reply.js";
+import { hasValidity, type Reply, TIMER_MARGIN_MS, toError, validUntil } from "./reply.js";
 import {
   MIN_BACKOFF_MS,
   type Outcome,
@@ -151,9 +151,11 @@ export class Acquisition implements Request {
   /** Returns true if the ticket has its work budget, or false to queue again. */
   async #renewGrant(ticket: Ticket, grantedMs: number, signal: Trigger): Promise<boolean> {
     const budgetMs = this.#terms.minWorkBudgetMs;
+    const spareMs = grantedMs - budgetMs;
     // If only the grace does not fit, the renewal must not use up the budget.
-    const spareMs = grantedMs > budgetMs ? (grantedMs - budgetMs) / 2 : Infinity;
-    const leftMs = await ticket.renewGrant(signal, Math.min(spareMs, SETTLE_TIMEOUT_MS));
+    if (budgetMs > 0 && spareMs > 0 && spareMs < TIMER_MARGIN_MS) return true;
+    const timeoutMs = spareMs > 0 ? Math.min(spareMs / 2, SETTLE_TIMEOUT_MS) : SETTLE_TIMEOUT_MS;
+    const leftMs = await ticket.renewGrant(signal, timeoutMs);
     if (leftMs !== undefined && leftMs > budgetMs) return true;
     if (leftMs === undefined && now() < this.#waitUntil) return false;
     const cause = leftMs

@@ -12,7 +12,7 @@ const STALL_TIMEOUT_MS = 100;
 /** This many attempts gain little by waiting for more. */
 const FULL_BATCH = 16;
 const MAX_BATCHES = 8;
-/** Beyond the maximum, so that a frozen node cannot keep attempts from the others. */
+/** Of the maximum, so that a frozen node cannot keep attempts from the others. */
 const SPARE_BATCHES = 2;
 /** How long a server lets a batch wait for a commit, unless the batch is patient. */
 const BATCH_TIMEOUT_MS = 900;
@@ -120,8 +120,9 @@ export class Lane {
       const waiting = (this.#retries.get(node) ?? 0) + (node === target ? this.#fresh.size : 0);
       const own = this.#batches.filter((batch) => batch.node === node);
       if (waiting === 0 || (waiting < FULL_BATCH && own.some((batch) => !batch.isStalled))) return;
-      const isAtLimit = this.#batches.length >= MAX_BATCHES + (own.length === 0 ? SPARE_BATCHES : 0);
-      const overdue = isAtLimit ? this.#findOverdue() : undefined;
+      const limit = own.length === 0 ? MAX_BATCHES : MAX_BATCHES - SPARE_BATCHES;
+      const isAtLimit = this.#batches.length >= limit;
+      const overdue = isAtLimit ? this.#findOverdue(limit) : undefined;
       if (isAtLimit && !overdue) return;
       const batch = this.#fill(node, node === target);
       if (batch.attempts.length === 0) return;
@@ -137,9 +138,9 @@ export class Lane {
    * Returns a batch that may give way, so that dead connections cannot block the lane. The older half stay, so a
    * cluster that is only slow can still respond.
    */
-  #findOverdue(): Batch | undefined {
+  #findOverdue(limit: number): Batch | undefined {
     const isProtected = (batch: Batch) => batch.isPatient && now() - batch.sent < RESPONSE_TIMEOUT_MS;
-    const younger = this.#batches.slice(this.#batches.length >> 1);
+    const younger = this.#batches.slice(limit / 2);
     return younger.find((batch) => batch.hasTimedOut && !isProtected(batch));
   }
 

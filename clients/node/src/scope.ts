@@ -30,6 +30,7 @@ export class Scope {
     const stop = this.#stop.follow(ticket.ended).follow(this.#terms.signal);
     let value: T;
     try {
+      ticket.checkClock();
       stop.throwIfAborted();
       value = await work(ticket, stop);
     } catch (error) {

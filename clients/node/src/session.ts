@@ -54,13 +54,11 @@ export class Session {
   }
 
   /** Makes {@link close} wait for an acquire or a scoped call. */
-  async track<T>(task: Promise<T>): Promise<T> {
+  track<T>(task: Promise<T>): Promise<T> {
     const link = this.#tasks.push(task);
-    try {
-      return await task;
-    } finally {
-      link.remove();
-    }
+    const forget = () => link.remove();
+    task.then(forget, forget);
+    return task;
   }
 
   /** Sends a release or cancel, which no signal may interrupt. */

@@ -176,27 +176,28 @@ test("a release waits neither for acquires nor for a frozen node", async (t) => 
 
 test("stalled connections are bounded, and only the younger half give way to a retry", async (t) => {
   const { server, receive, holdAll, advance } = await startBatches(t, { hosts: ["127.0.0.1"] });
-  const tickets = await holdAll("abcdefghi");
-  const [results, dead] = [[], []];
+  const tickets = await holdAll("abcdefg");
+  const results = [];
+  const dead = [];
   for (const ticket of tickets) {
     results.push(ticket.release());
     await turn();
-    if (dead.length < 8) dead.push(await receive());
+    if (dead.length < 6) dead.push(await receive());
     await advance(200);
   }
-  assert.equal(await new Promise((resolve) => server.getConnections((_, count) => resolve(count))), 8);
-  const evicted = once(dead[4].socket, "close");
-  await advance(1000);
+  assert.equal(await new Promise((resolve) => server.getConnections((_, count) => resolve(count))), 6);
+  const evicted = once(dead[3].socket, "close");
+  await advance(1200);
   const retry = await receive();
-  assert.deepEqual(values(retry, "key"), [..."abcdei"]);
+  assert.deepEqual(values(retry, "key"), [..."abcdg"]);
   await evicted;
-  for (const { operations } of [retry, ...dead.slice(5)]) operations.forEach(released);
-  assert.deepEqual(await Promise.all(results), Array(9).fill("released"));
+  for (const { operations } of [retry, ...dead.slice(4)]) operations.forEach(released);
+  assert.deepEqual(await Promise.all(results), Array(7).fill("released"));
 });
 
 test("a lane at its limit has a spare batch for a node that has none", async (t) => {
   const { receive, holdAll, advance } = await startBatches(t);
-  const tickets = await holdAll(numbered(8 * 16));
+  const tickets = await holdAll(numbered(6 * 16));
   const results = [];
   const frozen = [];
   // A full batch does not wait for the ones in flight.
@@ -207,7 +208,7 @@ test("a lane at its limit has a spare batch for a node that has none", async (t)
   assert.ok(frozen.every(({ node, operations }) => node === "a" && operations.length === 16));
   await advance(2000);
   const spare = await receive();
-  assert.deepEqual([spare.node, spare.operations.length], ["b", 8 * 16]);
+  assert.deepEqual([spare.node, spare.operations.length], ["b", 6 * 16]);
   spare.operations.forEach(released);
   assert.deepEqual(new Set(await Promise.all(results)), new Set(["released"]));
 });
