@@ -46,8 +46,8 @@ func scanResults(text string, replies []reply) bool {
 	return text == "]}"
 }
 
-// scan reads a grant, renewal or release as the server writes it, several times faster than encoding/json.
-// For any other text it returns false, and may leave r partly filled.
+// scan reads a grant, renewal or release as the server writes it, for which encoding/json would add a third to
+// the instructions of a batched call. For any other text it returns false, and may leave r partly filled.
 func (r *reply) scan(text string) bool {
 	text, hasStart := strings.CutPrefix(text, "{")
 	text, hasEnd := strings.CutSuffix(text, "}")

@@ -23,8 +23,9 @@ const (
 
 // An endpoint is one URL.
 type endpoint struct {
-	url, host, port string
-	dial            func(ctx context.Context, network, address string) (net.Conn, error)
+	url, host, port  string
+	hostHeader, path string
+	dial             func(ctx context.Context, network, address string) (net.Conn, error)
 
 	// The transport's mutex guards these.
 	lookup     task          // the latest
@@ -46,11 +47,11 @@ type node struct {
 func newNodes(urls []string, tlsConfig *tls.Config) ([]*node, error) {
 	var nodes []*node
 	for _, text := range urls {
-		u, err := parseURL(text)
+		u, hostHeader, err := parseURL(text)
 		if err != nil {
 			return nil, invalid("cannot use the URL %s: %v", text, err)
 		}
-		e := &endpoint{url: text, host: u.Hostname()}
+		e := &endpoint{url: text, host: u.Hostname(), hostHeader: hostHeader, path: u.EscapedPath()}
 		if u.Scheme == "https" {
 			config := tlsConfig.Clone()
 			config.ServerName = e.host
@@ -70,25 +71,25 @@ func newNodes(urls []string, tlsConfig *tls.Config) ([]*node, error) {
 	return nodes, nil
 }
 
-// parseURL converts an international name to ASCII, which net/http offers only by writing a request.
-func parseURL(text string) (*url.URL, error) {
+// parseURL also returns the Host header. Only net/http can convert an international name, by writing a request.
+func parseURL(text string) (_ *url.URL, hostHeader string, _ error) {
 	request, err := http.NewRequest(http.MethodGet, text, nil)
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
 	var written bytes.Buffer
 	if err := request.Write(&written); err != nil {
-		return nil, err
+		return nil, "", err
 	}
 	parsed, err := http.ReadRequest(bufio.NewReader(&written))
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
 	// The header lacks the zone of an IPv6 address.
 	if !strings.HasPrefix(parsed.Host, "[") {
 		request.URL.Host = parsed.Host
 	}
-	return request.URL, nil
+	return request.URL, parsed.Host, nil
 }
 
 // String needs the transport's mutex.

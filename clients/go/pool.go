@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 )
@@ -118,17 +119,23 @@ func (s *socket) send(b *batch) {
 	_, _ = s.conn.Write(formatRequest(s.node.endpoint, route, secret, body))
 }
 
-// formatRequest cannot fail, because parseURL has written a request to the same URL.
+// formatRequest replaces [http.Request.Write], which adds a third to the instructions of a lone call. Every part
+// has been validated.
 func formatRequest(e *endpoint, route, secret string, body []byte) []byte {
-	request, _ := http.NewRequest(http.MethodPost, e.url+"/v1/"+route, bytes.NewReader(body))
-	request.Header.Set("User-Agent", "ticketing-go")
-	request.Header.Set("Content-Type", "application/json")
-	if secret != "" {
-		request.Header.Set("Authorization", "Bearer "+secret)
+	request := make([]byte, 0, 256+len(secret)+len(body))
+	add := func(parts ...string) {
+		for _, part := range parts {
+			request = append(request, part...)
+		}
 	}
-	written := bytes.NewBuffer(make([]byte, 0, 2*bytes.MinRead+len(body)))
-	_ = request.Write(written)
-	return written.Bytes()
+	add("POST ", e.path, "/v1/", route, " HTTP/1.1\r\n")
+	add("Host: ", e.hostHeader, "\r\n")
+	add("User-Agent: ticketing-go\r\nContent-Type: application/json\r\n")
+	if secret != "" {
+		add("Authorization: Bearer ", secret, "\r\n")
+	}
+	add("Content-Length: ", strconv.Itoa(len(body)), "\r\n\r\n")
+	return append(request, body...)
 }
 
 func (s *socket) connect(t *transport) error {
