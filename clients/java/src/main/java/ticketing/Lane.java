@@ -16,7 +16,7 @@ import java.util.concurrent.atomic.AtomicInteger;
  */
 final class Lane {
     static final int MAX_BATCHES = 8;
-    /** Further batches, only for a node that has none. */
+    /** The last of those batches are only for a node that has none. */
     static final int SPARE_BATCHES = 2;
     /** This many attempts do not wait for a batch in flight. */
     static final int FULL_BATCH = 16;
@@ -229,10 +229,11 @@ final class Lane {
      */
     private boolean makeRoom(Node node, long now) {
         boolean hasNone = count(node, true, now) + count(node, false, now) == 0;
-        if (inFlight.size() < MAX_BATCHES + (hasNone ? SPARE_BATCHES : 0)) {
+        int limit = hasNone ? MAX_BATCHES : MAX_BATCHES - SPARE_BATCHES;
+        if (inFlight.size() < limit) {
             return true;
         }
-        for (int index = inFlight.size() / 2; index < inFlight.size(); index++) {
+        for (int index = limit / 2; index < inFlight.size(); index++) {
             if (inFlight.get(index).isOverdue(now)) {
                 inFlight.get(index).abort();
                 return true;

@@ -251,14 +251,14 @@ class BatchTest extends Fixture {
     @Test
     void stalledLaneOpensFewConnectionsAndStillSends() throws Exception {
         client = new Client(new Config().urls(server.config().urls.get(0)), clock::get);
-        for (int count = 0; count < Lane.MAX_BATCHES; count++) {
+        for (int count = 0; count < Lane.MAX_BATCHES - Lane.SPARE_BATCHES; count++) {
             begin(() -> client.acquire("k" + clock.get(), WAITING));
             server.expect("acquire");
             clock.addAndGet(100);
         }
         acquire("last");
         expectSilence();
-        clock.addAndGet(2600);
+        clock.addAndGet(2800);
         batch("k0", "k100", "k200", "k300", "k400", "last");
     }
 
@@ -276,7 +276,7 @@ class BatchTest extends Fixture {
 
     @Test
     void laneAtItsLimitHasASpareBatchForANodeWithNone() throws Exception {
-        for (int count = 0; count < Lane.MAX_BATCHES; count++) {
+        for (int count = 0; count < Lane.MAX_BATCHES - Lane.SPARE_BATCHES; count++) {
             int size = count == 0 ? 1 : Lane.FULL_BATCH;
             for (int index = 0; index < size; index++) {
                 acquire(count + "/" + index);

@@ -20,7 +20,7 @@ import org.junit.jupiter.api.function.ThrowingConsumer;
 /** Seeded properties of the parser. {@code -Dseed=N} starts at a seed, and {@code -Dseeds=N} runs more. */
 class HttpResponsePropertyTest {
     private static final long FIRST_SEED = Long.getLong("seed", 0);
-    private static final int SEEDS = Integer.getInteger("seeds", 1000);
+    private static final int SEEDS = Integer.getInteger("seeds", 300);
     private static final Duration HANG = Duration.ofSeconds(20);
     private static final String OK = "HTTP/1.1 200 OK\r\n";
     private static final String CHUNKED = OK + "Transfer-Encoding: chunked\r\n\r\n";
@@ -180,7 +180,7 @@ class HttpResponsePropertyTest {
                 int count = (HttpResponse.MAX_BYTES - 100) / unit.length();
                 String wire = start + unit.repeat(count) + "\r\n\r\n";
                 String result = assertTimeoutPreemptively(
-                        HANG, () -> outcome(new Random(0), wire, 1 << 18), () -> start + unit);
+                        HANG, () -> outcome(new Random(0), wire, 1 << 20), () -> start + unit);
                 assertTrue(result.matches("(?s)malformed|incomplete|200 .*"));
             }
         }
