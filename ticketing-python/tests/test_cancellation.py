@@ -8,8 +8,10 @@ import itertools
 import logging
 import sys
 import threading
+import traceback
 import unittest
 import warnings
+import weakref
 from contextlib import suppress
 
 import anyio
@@ -176,6 +178,19 @@ class Cancellation(CallTest):
 
         self.check(self.in_cancel_scope, work)
 
+    def test_anyio_scope_does_not_swallow_the_error_of_the_rollback(self) -> None:
+        async def work(ticket):
+            self.scope.cancel()
+            with suppress(asyncio.CancelledError):
+                await self.work(ticket)
+            raise ZeroDivisionError
+
+        async def scenario(call):
+            with self.assertRaises(ZeroDivisionError):
+                await self.in_cancel_scope(call)
+
+        self.check(scenario, work)
+
     def test_anyio_scope_does_not_swallow_a_native_cancellation(self) -> None:
         async def work(ticket):
             self.scope.cancel()
@@ -279,12 +294,24 @@ class Abandonment(CallTest):
             self.await_release()
 
 
+def is_finalizer(frame) -> bool:
+    """Returns whether Python may discard an exception in `frame`, as in a finalizer or a weak reference's callback."""
+    callers = [each.f_code for each, _ in traceback.walk_stack(frame)]
+    if any(code.co_name == "__del__" or code.co_filename == weakref.__file__ for code in callers):
+        return True
+    return frame.f_code.co_name == "<lambda>"
+
+
 class Interrupts(CallTest):
     """Raises `KeyboardInterrupt` at each line that a call runs in this thread, in turn."""
 
     def sweep(self, call) -> None:
         logging.disable()
         self.addCleanup(logging.disable, logging.NOTSET)
+        filters = warnings.catch_warnings()
+        filters.__enter__()
+        self.addCleanup(filters.__exit__)
+        warnings.filterwarnings("ignore", "coroutine .* was never awaited")
         for position in itertools.count():
             error = self.interrupt(call, position)
             if error is None:
@@ -300,8 +327,8 @@ class Interrupts(CallTest):
 
         def trace(frame, event, _):
             code = frame.f_code
-            if "ticketing_client" not in code.co_filename or code.co_name in ("__del__", "<lambda>"):
-                return None  # Python would discard an exception in a finalizer or a weak reference's callback
+            if event == "call" and ("ticketing_client" not in code.co_filename or is_finalizer(frame)):
+                return None
             if event == "line" and next(lines) == position:
                 self.place = f"{code.co_filename}:{frame.f_lineno}"
                 raise KeyboardInterrupt

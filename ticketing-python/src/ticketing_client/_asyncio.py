@@ -435,7 +435,9 @@ class AsyncTicket(BaseTicket):
                 try:
                     await self.release()
                 except asyncio.CancelledError as error:  # the release continues in the background
-                    raise error from supervisor.failure
+                    if supervisor.cancellation is None:
+                        raise error from supervisor.failure
+                    supervisor.note_cancellation(*error.args)  # a repeat must not hide the error of the rollback
         return supervisor.result()
 
     async def __aenter__(self) -> AsyncTicket:

@@ -33,6 +33,11 @@ def loop_probe() -> Callable[[], bool]:
     return is_abandoned
 
 
+def _is_from_anyio(message: object) -> bool:
+    """Recognizes the cancellations that anyio repeats in each iteration of the loop, by their message as it does."""
+    return isinstance(message, str) and "cancel scope" in message
+
+
 def _is_shielded(task: asyncio.Task[Any]) -> bool:
     """Returns whether `task` is in a shielded anyio scope, which has no public accessor."""
     states = getattr(sys.modules.get("anyio._backends._asyncio"), "_task_states", {})
@@ -91,6 +96,11 @@ class Supervisor(Generic[T]):
             raise error
         return cast(T, self._task.result())
 
+    def note_cancellation(self, message: object = None, *_: object) -> None:
+        """Keeps a cancellation for the caller. One from anyio never replaces another, because anyio repeats it."""
+        if self.cancellation is None or not _is_from_anyio(message):
+            self.cancellation = asyncio.CancelledError() if message is None else asyncio.CancelledError(message)
+
     def end_work(self) -> None:
         """Lets the task finish undisturbed, so that a job can record its number."""
         self._has_work_ended = True
@@ -104,7 +114,7 @@ class Supervisor(Generic[T]):
             asyncio.tasks._unregister_task(self._task)
             await self._ending
         except asyncio.CancelledError as error:  # the task had already ended
-            self.cancellation = error
+            self.note_cancellation(*error.args)
         except BaseException:
             if hasattr(self, "_task"):  # the call was interrupted or closed, and its scope releases after the task
                 self._cancel_soon()
@@ -156,13 +166,10 @@ class Supervisor(Generic[T]):
             self._loop.call_soon_threadsafe(self._cancel)
 
     def _handle_cancel(self, message: object) -> None:
-        # anyio recognizes its cancellations by their message, and repeats them in each iteration of the loop.
-        is_repeated = isinstance(message, str) and "cancel scope" in message
-        if self.cancellation is None or not is_repeated:
-            self.cancellation = asyncio.CancelledError() if message is None else asyncio.CancelledError(message)
+        self.note_cancellation(message)
         if self._task.done():  # an interrupt has hit its callback
             self._finish()
-        elif not (is_repeated and _is_shielded(self._task)):
+        elif not (_is_from_anyio(message) and _is_shielded(self._task)):
             self._cancel()
 
     def _cancel(self) -> None:
