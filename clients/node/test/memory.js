@@ -1,14 +1,15 @@
-import { setFlagsFromString } from "node:v8";
+import { getHeapCodeStatistics, setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 
 setFlagsFromString("--expose-gc");
 const gc = runInNewContext("gc");
 
-/** Returns the bytes that remain on the heap. */
+/** Returns the bytes that remain on the heap, except for compiled code. */
 export async function collectGarbage() {
   for (let round = 0; round < 3; round++) {
     await new Promise(setImmediate);
     gc();
   }
-  return process.memoryUsage().heapUsed;
+  const code = getHeapCodeStatistics();
+  return process.memoryUsage().heapUsed - code.code_and_metadata_size - code.bytecode_and_metadata_size;
 }

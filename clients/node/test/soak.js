@@ -8,7 +8,7 @@ import { Client, configFromEnv, LockLostError } from "ticketing-client";
 import { collectGarbage } from "./memory.js";
 
 const LEASE_MS = 2000;
-/** Covers the code that V8 compiles during the run. */
+/** Covers the modules that Node loads during the run, and V8's type feedback. */
 const HEAP_TOLERANCE = 3 << 20;
 const REFUSALS = ["locked", "unavailable", "indeterminate", "insufficient_lease"];
 const [failure, cancellation] = [new Error("the work failed"), new Error("the caller cancelled")];
