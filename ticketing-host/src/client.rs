@@ -12,6 +12,7 @@ mod call;
 mod compat;
 mod connect;
 mod driver;
+mod expiry;
 mod failures;
 mod handle;
 mod key_watch;
@@ -29,6 +30,7 @@ mod transport;
 mod wakers;
 mod warnings;
 mod watch;
+mod watchers;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
@@ -57,7 +59,7 @@ pub mod internal {
     pub use super::once::{Job, Verdict, enter_job, leave_job};
     pub use super::outgoing::{Connections, Outgoing, READS_PER_TURN, WRITES_PER_TURN};
     pub use super::reload::SecretLoader;
-    pub use super::scope::{enter_scope, leave_scope};
+    pub use super::scope::{end_work, enter_scope, leave_scope, watch_signal};
     pub use super::shared::Shared;
     pub use super::transport::{Connecting, Connector, Transport};
     pub use super::{start, start_extended};

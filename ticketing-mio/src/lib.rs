@@ -12,8 +12,8 @@
 //! Events only record readiness. A *turn* then accepts, reads, handles timeouts and writes, each with a
 //! bound, so the replies to one read go out in one write. Readiness is edge-triggered: a socket counts as
 //! ready until an operation would block or, on Linux, until a short read or write. A hang-up also marks a
-//! socket writable, so the server detects the hang-up while backpressure has paused reading. DNS lookups and
-//! state persistence run on separate threads.
+//! socket writable, so the server detects the hang-up while backpressure has paused reading. DNS lookups,
+//! state persistence and the timers of watched tickets run on separate threads.
 //!
 //! # Example
 //!

@@ -2,17 +2,29 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::task::Waker;
 
-use ticketing_proto::client::{AcquireId, CallError, Grant, Loss};
+use ticketing_proto::client::{AcquireId, CallError, Deadlines, Grant, Loss};
 use ticketing_proto::id::Token;
 use ticketing_proto::key::Key;
 use ticketing_proto::time::Instant;
+
+use super::watchers::Watchers;
 
 /// Identifies a ticket. The token alone does not, because a restarted server can repeat it.
 pub(super) type TicketId = (Token, AcquireId);
 
 /// The sorted keys of a multi-key acquire, or `None` for a single key.
 pub(super) type KeySet = Option<Arc<[Box<str>]>>;
+
+/// What a watcher of a ticket waits for.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Notice {
+    /// The end of the validity.
+    Loss,
+    /// The signal to a scoped call's work: a loss, or the start of the grace.
+    Signal,
+}
 
 #[derive(Debug)]
 pub(super) struct Lease {
@@ -21,14 +33,30 @@ pub(super) struct Lease {
     pub(super) expires_at: Instant,
     loss: Option<Loss>,
     pub(super) renewal_error: Option<CallError>,
-    /// Whether closing the client ends the ticket.
-    is_scoped: bool,
+    pub(super) deadlines: Deadlines,
 }
 
 impl Lease {
     /// Returns why the lock is lost. Expiry shows here even if the driver is stalled or has stopped.
     pub(super) fn loss(&self, now: Instant) -> Option<Loss> {
-        self.loss.or_else(|| (now >= self.expires_at).then_some(Loss::Expired))
+        self.loss.or_else(|| (now >= self.expires_at).then(|| self.deadlines.loss_at(self.expires_at)))
+    }
+
+    /// Returns when `notice` is due, unless a renewal is confirmed first.
+    pub(super) fn deadline(&self, notice: Notice) -> Instant {
+        match notice {
+            Notice::Loss => self.expires_at,
+            Notice::Signal => self.deadlines.signal_at().unwrap_or(self.expires_at),
+        }
+    }
+
+    /// Returns the reason for `notice`, once it is due.
+    pub(super) fn reason(&self, now: Instant, notice: Notice) -> Option<Loss> {
+        self.loss(now).or_else(|| (now >= self.deadline(notice)).then_some(Loss::Expired))
+    }
+
+    fn is_scoped(&self) -> bool {
+        self.deadlines.signal_at().is_some()
     }
 
     fn covers(&self, key: &Key) -> bool {
@@ -40,22 +68,33 @@ impl Lease {
 pub(super) struct Leases {
     /// `None` sorts before every acquire and serves only as a range bound.
     by_token: BTreeMap<(Token, Option<AcquireId>), Lease>,
-    /// Tickets that were lost or removed, and whose watchers have not been woken yet.
-    pub(super) ended: Vec<TicketId>,
+    pub(super) watchers: Watchers,
+    /// The wakers to call once no mutex is locked.
+    pub(super) woken: Vec<Waker>,
     is_closed: bool,
 }
 
 impl Leases {
-    pub(super) fn insert(&mut self, id: AcquireId, grant: &Grant, set: KeySet) {
+    pub(super) fn insert(
+        &mut self,
+        now: Instant,
+        id: AcquireId,
+        grant: &Grant,
+        set: KeySet,
+        deadlines: Deadlines,
+    ) {
         let lease = Lease {
             key: grant.key.clone(),
             set,
             expires_at: grant.valid_until,
             loss: None,
             renewal_error: None,
-            is_scoped: false,
+            deadlines,
         };
         self.by_token.insert((grant.token, Some(id)), lease);
+        if self.is_closed && deadlines.signal_at().is_some() {
+            self.lose(now, (grant.token, id), Loss::Closed);
+        }
     }
 
     pub(super) fn get(&self, (token, id): TicketId) -> Option<&Lease> {
@@ -63,16 +102,20 @@ impl Leases {
     }
 
     pub(super) fn remove(&mut self, (token, id): TicketId) -> Option<Lease> {
-        self.ended.push((token, id));
+        self.watchers.take_ticket((token, id), &mut self.woken);
         self.by_token.remove(&(token, Some(id)))
     }
 
-    pub(super) fn extend(&mut self, now: Instant, (token, id): TicketId, until: Instant) {
-        if let Some(lease) = self.by_token.get_mut(&(token, Some(id)))
-            && lease.loss(now).is_none()
-        {
-            (lease.expires_at, lease.renewal_error) = (until, None);
+    /// Applies a confirmed renewal. Returns the ticket's key if that came too late, because a loss is final.
+    pub(super) fn extend(&mut self, now: Instant, (token, id): TicketId, until: Instant) -> Result<(), Key> {
+        let Some(lease) = self.by_token.get_mut(&(token, Some(id))) else { return Ok(()) };
+        if lease.loss(now).is_some() {
+            return Err(lease.key.clone());
         }
+        lease.expires_at = until;
+        lease.renewal_error = None;
+        lease.deadlines.handle_renewal(now, until);
+        Ok(())
     }
 
     pub(super) fn refuse(&mut self, now: Instant, (token, id): TicketId, error: CallError) {
@@ -87,7 +130,7 @@ impl Leases {
         if let Some(lease) = self.by_token.get_mut(&(token, Some(id))) {
             lease.loss.get_or_insert(reason);
             lease.expires_at = lease.expires_at.min(now);
-            self.ended.push((token, id));
+            self.watchers.take_ticket((token, id), &mut self.woken);
         }
     }
 
@@ -101,23 +144,20 @@ impl Leases {
         }
     }
 
-    /// Makes `close` end a ticket, even if it has already been called.
-    pub(super) fn scope(&mut self, now: Instant, (token, id): TicketId) {
-        if let Some(lease) = self.by_token.get_mut(&(token, Some(id))) {
-            lease.is_scoped = true;
-        }
-        if self.is_closed {
-            self.close(now);
-        }
-    }
-
     /// Ends the scoped tickets, so that their work stops while a release can still be sent.
     pub(super) fn close(&mut self, now: Instant) {
         self.is_closed = true;
-        let scoped = self.by_token.iter().filter(|(_, lease)| lease.is_scoped && lease.loss(now).is_none());
+        let scoped = self.by_token.iter().filter(|(_, lease)| lease.is_scoped() && lease.loss(now).is_none());
         let tickets: Vec<_> = scoped.filter_map(|(&(token, id), _)| Some((token, id?))).collect();
         for ticket in tickets {
             self.lose(now, ticket, Loss::Closed);
+        }
+    }
+
+    /// Ends the watched tickets early.
+    pub(super) fn expire_watched(&mut self, now: Instant) {
+        for ticket in self.watchers.tickets() {
+            self.lose(now, ticket, Loss::Expired);
         }
     }
 

@@ -128,6 +128,10 @@ impl Shared {
         round: usize,
         output: &mut Vec<u8>,
     ) -> (bool, Option<Instant>) {
+        if due.is_some() {
+            self.expiry.fire();
+        }
+        let next_notice = self.expiry.next_deadline();
         self.drive(events, |broker, now| {
             connections.visit(|id, outgoing| outgoing.report(broker, now, id));
             if let Some(due) = due {
@@ -137,14 +141,19 @@ impl Shared {
             if round < WRITES_PER_TURN {
                 connections.visit(|id, outgoing| has_offer |= outgoing.take_offer(broker, now, id, output));
             }
-            (has_offer, broker.poll_timeout().map(|at| at.min(now + LONGEST_SLEEP)))
+            let next = broker.poll_timeout().into_iter().chain(next_notice).min();
+            (has_offer, next.map(|at| at.min(now + LONGEST_SLEEP)))
         })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use ticketing_proto::client::BrokerConfig;
+    use std::task::Waker;
+    use std::time::Duration;
+
+    use ticketing_proto::client::{AcquireOptions, BrokerConfig};
+    use ticketing_proto::id::Token;
 
     use super::*;
 
@@ -152,6 +161,21 @@ mod tests {
 
     impl Connections for NoConnections {
         fn visit(&mut self, _: impl FnMut(ConnectionId, &mut Outgoing)) {}
+    }
+
+    /// The timer thread cannot start at a limit on threads.
+    #[test]
+    fn driver_fires_the_deadlines_of_watchers() {
+        let shared = crate::client::start(BrokerConfig::new(["a:1"], 0)).expect("valid configuration");
+        let options = AcquireOptions::new(Duration::ZERO);
+        let acquire = shared.call(|broker, now| broker.acquire(now, "k", options)).expect("valid options");
+        let watcher = ((Token::new(7).expect("not 0"), acquire), 1);
+        let deadline = clock::now();
+        shared.expiry.update(|leases, _| leases.watchers.insert(watcher, deadline, Waker::noop().clone()));
+        let round = |due| shared.exchange(&mut Vec::new(), &mut NoConnections, due, 0, &mut Vec::new()).1;
+        assert_eq!(round(None), Some(deadline));
+        round(shared.due());
+        assert_eq!(shared.expiry.next_deadline(), None);
     }
 
     /// CD-5, CA-4: a runtime's timer may not advance while the host is suspended.

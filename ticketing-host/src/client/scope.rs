@@ -8,7 +8,8 @@ use std::{error, fmt};
 
 use ticketing_proto::client::{AcquireError, CallError, LockOptions, Loss, Released};
 
-use super::{Client, Ticket};
+use super::leases::Notice;
+use super::{Client, LossWatch, Ticket};
 use crate::clock;
 
 /// The timeout of an acquire without a wait (`CA-6`).
@@ -22,7 +23,7 @@ pub enum LockError<E> {
     Acquire(AcquireError),
     /// The work failed while the lock was held.
     Work(E),
-    /// The hold ended before the work did, so another client may have held the lock meanwhile.
+    /// The work was told to stop, or the hold ended before it did. Another client may have held the lock meanwhile.
     #[non_exhaustive]
     Lost {
         /// How the hold ended.
@@ -40,7 +41,10 @@ impl<E: fmt::Display> fmt::Display for LockError<E> {
             Self::Acquire(error) => write!(f, "cannot acquire the lock: {error}"),
             Self::Work(error) => error.fmt(f),
             Self::Lost { loss, renewal_error, work_error } => {
-                write!(f, "the lock was lost: {loss}")?;
+                match loss {
+                    Loss::Expired => f.write_str("the lock was lost: no renewal was confirmed in time")?,
+                    _ => write!(f, "the lock was lost: {loss}")?,
+                }
                 renewal_error.iter().try_for_each(|error| write!(f, " ({error})"))?;
                 work_error.iter().try_for_each(|error| write!(f, "; the work failed: {error}"))
             }
@@ -54,15 +58,16 @@ impl<E: fmt::Debug + fmt::Display> error::Error for LockError<E> {}
 impl Client {
     /// Holds the lock on `keys`, with automatic renewal, while `work` runs, and returns its result.
     ///
-    /// The work is cancelled by dropping its future: when the lock is lost, the client starts to close, or this
-    /// call's future is dropped. The lock is released only afterwards. Tasks that the work spawns should stop when
-    /// [`Ticket::watch`] completes, which it does on a loss and before the release.
+    /// The work is cancelled by dropping its future: when the lock is lost, only the
+    /// [grace](LockOptions::grace) remains of its validity, the client starts to close, or this call's future is
+    /// dropped. The lock is released only afterwards. Tasks that the work spawns should stop when
+    /// [`Ticket::watch`] completes, which it does when the work ends in any way.
     ///
     /// A [wait](LockOptions::wait) below 5 s tries once, and then queues for the remainder.
     ///
     /// # Errors
-    /// Fails with [`LockError::Lost`] whenever the hold ended before the work did. A release that no server confirms
-    /// is not an error.
+    /// Fails with [`LockError::Lost`] if the work was cancelled, or the hold ended before the work did. A release that
+    /// is delayed or never confirmed is not an error.
     pub async fn with_lock<T, E>(
         &self,
         keys: &[impl AsRef<str>],
@@ -75,14 +80,34 @@ impl Client {
     }
 }
 
-/// Runs `work` until it returns or the ticket is lost.
+/// Runs `work` until it returns or is signalled.
 pub(super) async fn unless_lost<R>(ticket: &Ticket, work: impl AsyncFnOnce(&Ticket) -> R) -> Option<R> {
-    let (mut lost, mut work) = (ticket.watch(), pin!(work(ticket)));
-    poll_fn(|cx| match Pin::new(&mut lost).poll(cx) {
+    let outcome = until_signal(watch_signal(ticket), work(ticket)).await;
+    if outcome.is_none() {
+        end_work(ticket);
+    }
+    outcome
+}
+
+async fn until_signal<R>(mut signal: LossWatch, work: impl Future<Output = R>) -> Option<R> {
+    let mut work = pin!(work);
+    poll_fn(|cx| match Pin::new(&mut signal).poll(cx) {
         Poll::Ready(_) => Poll::Ready(None),
         Poll::Pending => work.as_mut().poll(cx).map(Some),
     })
     .await
+}
+
+/// Returns a future that completes when the work of a scoped call must stop.
+pub fn watch_signal(ticket: &Ticket) -> LossWatch {
+    ticket.watch_for(Notice::Signal)
+}
+
+/// Ends the ticket of work that has stopped, if the work was signalled. The signal is final.
+pub fn end_work(ticket: &Ticket) {
+    if let Some(reason) = ticket.signal() {
+        ticket.lose(reason);
+    }
 }
 
 /// Acquires a renewing ticket that is lost as soon as the client starts to close.
@@ -95,7 +120,7 @@ pub async fn enter_scope<E>(
     options: &LockOptions,
 ) -> Result<Ticket, LockError<E>> {
     let (wait, start) = (options.acquire_options().wait, clock::now());
-    let acquire = |wait| client.acquire_with(keys, &options.clone().auto_renew().exact_wait(wait));
+    let acquire = |wait| client.acquire_with(keys, &options.clone().scoped().exact_wait(wait));
     // A try runs to its reply, so starting with one keeps a short wait from doing worse than no wait.
     let is_short = wait < TRY_TIMEOUT;
     let mut outcome = acquire(if is_short { Duration::ZERO } else { wait }).await;
@@ -106,9 +131,7 @@ pub async fn enter_scope<E>(
         outcome =
             acquire(left).await.or_else(|error| if is_unchanged(&error) { outcome } else { Err(error) });
     }
-    let ticket = outcome.map_err(LockError::Acquire)?;
-    ticket.lose_on_close();
-    Ok(ticket)
+    outcome.map_err(LockError::Acquire)
 }
 
 /// Releases the ticket of work that has returned `outcome`, or that a loss has cancelled.
@@ -120,7 +143,7 @@ pub async fn leave_scope<T, E>(ticket: Ticket, outcome: Option<Result<T, E>>) ->
     let loss = match ticket.loss() {
         // The ticket is released in the background, because no server may be reachable.
         Some(loss) => Some(loss),
-        None => (ticket.release().await == Ok(Released::NotHeld)).then_some(Loss::NotHeld),
+        None => release(ticket).await,
     };
     match (loss, outcome) {
         (None, Some(result)) => result.map_err(LockError::Work),
@@ -130,4 +153,12 @@ pub async fn leave_scope<T, E>(ticket: Ticket, outcome: Option<Result<T, E>>) ->
             work_error: outcome.and_then(Result::err),
         }),
     }
+}
+
+/// Releases a valid ticket, and returns the loss if the server reports one within that validity. A later report
+/// shows only that the lease expired while the release was delayed.
+async fn release(ticket: Ticket) -> Option<Loss> {
+    let valid_until = ticket.expires_at();
+    let is_gone = ticket.release().await == Ok(Released::NotHeld);
+    (is_gone && clock::now() < valid_until).then_some(Loss::NotHeld)
 }

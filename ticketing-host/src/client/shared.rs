@@ -5,16 +5,16 @@ use std::mem;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, PoisonError};
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
 use std::{process, thread};
 
 use ticketing_proto::client::{
-    AcquireError, AcquireId, Broker, CallError, CallId, Event, Grant, Loss, ReleaseError, ReleaseId, Released,
+    AcquireError, AcquireId, Broker, CallError, CallId, Event, Grant, ReleaseError, ReleaseId, Released,
 };
 use ticketing_proto::time::Instant;
 use tracing::warn;
 
-use super::leases::{KeySet, Leases, TicketId};
+use super::expiry::Expiry;
+use super::leases::{KeySet, Leases};
 use super::reload::SecretLoader;
 use super::wakers::{Wait, Wakers};
 use super::warnings::Warnings;
@@ -26,11 +26,12 @@ pub(super) type Claim<T> = fn(&mut Broker, CallId) -> Option<Result<T, CallError
 
 /// The state that a client's handles share with its driver.
 ///
-/// Critical sections are short, and never make system calls, block or run application code. A ticket can
-/// therefore be dropped anywhere.
+/// Critical sections are short, and never make system calls. The only application code that they run is a custom
+/// TLS configuration's. A ticket can therefore be dropped anywhere.
 #[derive(Debug)]
 pub struct Shared {
     state: Mutex<State>,
+    pub(super) expiry: Arc<Expiry>,
     /// Whether the driver has been notified of new work. Kept outside the mutex, because it is usually
     /// already set.
     is_notified: AtomicBool,
@@ -43,8 +44,9 @@ pub struct Shared {
 #[derive(Debug)]
 struct State {
     broker: Broker,
-    leases: Leases,
-    has_fallback_timer: bool,
+    expiry: Arc<Expiry>,
+    /// The wakers to call once the mutex is released.
+    woken: Vec<Waker>,
     wakers: Wakers,
     next_number: u64,
     /// The events that the driver must handle, in order.
@@ -63,10 +65,11 @@ enum Driver {
 
 impl Shared {
     pub(super) fn new(broker: Broker) -> Self {
+        let expiry = Arc::<Expiry>::default();
         let state = State {
             broker,
-            leases: Leases::default(),
-            has_fallback_timer: false,
+            expiry: Arc::clone(&expiry),
+            woken: Vec::new(),
             wakers: Wakers::default(),
             next_number: 0,
             driver_events: VecDeque::new(),
@@ -75,6 +78,7 @@ impl Shared {
         };
         Self {
             state: Mutex::new(state),
+            expiry,
             is_notified: AtomicBool::new(true),
             process: process::id(),
             secret_loader: OnceLock::new(),
@@ -118,21 +122,9 @@ impl Shared {
 
     /// Like [`call`](Self::call), with access to the tickets' leases.
     pub(super) fn with_leases<R>(&self, call: impl FnOnce(&mut Broker, &mut Leases, Instant) -> R) -> R {
-        self.with_state(|state, now| (call(&mut state.broker, &mut state.leases, now), true))
-    }
-
-    /// Returns when a ticket expires, how long it has left, and why it was lost.
-    ///
-    /// The clock is read under the lock, so a ticket that was seen to be lost is never extended.
-    pub(super) fn validity(&self, ticket: TicketId) -> (Instant, Duration, Option<Loss>) {
-        let state = self.lock();
-        let now = clock::now();
-        let lease = state.leases.get(ticket).expect("a lease is removed only with its ticket");
-        (lease.expires_at, lease.expires_at.saturating_since(now), lease.loss(now))
-    }
-
-    pub(super) fn renewal_error(&self, ticket: TicketId) -> Option<CallError> {
-        self.lock().leases.get(ticket)?.renewal_error
+        self.with_state(|State { broker, expiry, woken, .. }, now| {
+            (expiry.defer(woken, |leases| call(broker, leases, now)), true)
+        })
     }
 
     /// Sets the source of a new secret. Call it once, before the driver starts.
@@ -155,26 +147,15 @@ impl Shared {
         });
     }
 
-    /// Returns whether the caller must start a timer in place of the stopped driver.
-    pub(super) fn claim_fallback_timer(&self) -> bool {
-        let mut state = self.lock();
-        state.is_driver_stopped() && !mem::replace(&mut state.has_fallback_timer, true)
-    }
-
-    /// Expires the watched tickets with at most `margin` left, and returns the time until the next expiry.
-    pub(super) fn expire_watched(&self, margin: Duration) -> Option<Duration> {
+    /// Leaves the watchers' deadlines to the driver, because their thread cannot start.
+    pub(super) fn replace_expiry_thread(&self) {
         self.with_state(|state, now| {
-            let left = state.wakers.watched_tickets().filter_map(|ticket| {
-                let left = state.leases.get(ticket)?.expires_at.saturating_since(now);
-                if left <= margin {
-                    state.leases.lose(now, ticket, Loss::Expired);
-                }
-                (left > margin).then_some(left)
-            });
-            let next = left.min();
-            state.has_fallback_timer = next.is_some();
-            (next, false)
-        })
+            if state.is_driver_stopped() {
+                // Reporting a loss early is safe. Never reporting it is not.
+                state.with_leases(|leases| leases.expire_watched(now));
+            }
+            ((), true)
+        });
     }
 
     /// Returns whether a connection can carry requests and the client is not closed.
@@ -208,7 +189,9 @@ impl Shared {
             let timeout = (!self.is_notified.load(Ordering::Acquire)).then(|| state.broker.poll_timeout());
             let outcome = state.broker.claim(now, id).map(|outcome| {
                 let grant = outcome?;
-                state.leases.insert(id, &grant, set.clone());
+                let deadlines =
+                    state.broker.deadlines(&grant.key, grant.token).expect("the ticket was just issued");
+                state.with_leases(|leases| leases.insert(now, id, &grant, set.clone(), deadlines));
                 let slot = state.broker.slot(&grant.key, grant.token).expect("the ticket was just issued");
                 Ok((grant, slot))
             });
@@ -305,13 +288,6 @@ impl Shared {
         });
     }
 
-    /// Returns the loss of a ticket, or `None` if the ticket no longer exists.
-    pub(super) fn poll_loss(&self, cx: &Context<'_>, ticket: TicketId, number: u64) -> Poll<Option<Loss>> {
-        self.poll(cx, Wait::Loss(ticket, number), |state, now| {
-            (state.leases.get(ticket).map_or(Some(None), |lease| lease.loss(now).map(Some)), false)
-        })
-    }
-
     /// Completes with `true` when a connection is ready, or with `false` once the client is closed.
     pub(super) fn poll_ready(&self, cx: &Context<'_>, number: u64) -> Poll<bool> {
         self.poll(cx, Wait::Ready(number), |state, _| match state.is_closed {
@@ -350,7 +326,7 @@ impl Shared {
                 Wait::Acquire(id) => state.broker.cancel(now, id),
                 Wait::Release(id) => state.broker.forget_release(now, id),
                 Wait::Call(id) => state.broker.forget_call(now, id),
-                Wait::Loss(..) | Wait::Ready(_) | Wait::End(_) => {}
+                Wait::Ready(_) | Wait::End(_) => {}
             }
             (state.wakers.remove(wait), matches!(wait, Wait::Acquire(_) | Wait::Call(_)))
         });
@@ -377,8 +353,11 @@ impl Shared {
         result
     }
 
-    pub(super) fn next_timeout(&self) -> Option<Instant> {
-        self.lock().broker.poll_timeout()
+    /// For the driver: returns when the next timer expires.
+    #[must_use]
+    pub fn next_timeout(&self) -> Option<Instant> {
+        let timeout = self.lock().broker.poll_timeout();
+        timeout.into_iter().chain(self.expiry.next_deadline()).min()
     }
 
     /// For the driver: clears the notification flag, and returns whether it was set.
@@ -415,7 +394,12 @@ impl Shared {
         let (driver, wakers, tickets) = self.with_state(|state, now| {
             state.close(now);
             let driver = mem::replace(&mut state.driver, Driver::Stopped);
-            ((driver, mem::take(&mut state.wakers), state.leases.count_valid(now)), false)
+            let tickets = state.with_leases(|leases| {
+                // A watcher that relied on the driver's timers must find another.
+                leases.watchers.take_all(&mut leases.woken);
+                leases.count_valid(now)
+            });
+            ((driver, mem::take(&mut state.wakers), tickets), false)
         });
         if tickets > 0 && !matches!(driver, Driver::Stopped) && self.has_last_turn() {
             warn!(
@@ -432,16 +416,19 @@ impl State {
         matches!(self.driver, Driver::Stopped)
     }
 
+    fn with_leases<R>(&mut self, change: impl FnOnce(&mut Leases) -> R) -> R {
+        self.expiry.defer(&mut self.woken, change)
+    }
+
     fn close(&mut self, now: Instant) {
         self.broker.close(now);
-        self.leases.close(now);
+        self.with_leases(|leases| leases.close(now));
         self.is_closed = true;
     }
 
     /// Drains the broker's events. Returns the wakers of the futures that can complete, and queues the other
     /// events for the driver.
     fn take_events(&mut self, now: Instant) -> Vec<Waker> {
-        let mut woken = Vec::new();
         if self.is_driver_stopped() {
             // Without a driver, timers must fire here, so that unsent releases are counted as expired.
             self.broker.handle_timeout(now);
@@ -449,16 +436,23 @@ impl State {
         let mut wakes_ready_waiters = self.is_closed;
         while let Some(event) = self.broker.poll_event() {
             if let Some(wait) = Wait::ended_by(event) {
-                woken.extend(self.wakers.remove(wait));
+                self.woken.extend(self.wakers.remove(wait));
                 continue;
             }
             match event {
                 Event::Renewed { ticket, token, valid_until } => {
-                    self.leases.extend(now, (token, ticket), valid_until);
+                    // A watcher may have seen the ticket expire since `now`.
+                    let extended =
+                        self.with_leases(|it| it.extend(clock::now(), (token, ticket), valid_until));
+                    if let Err(key) = extended {
+                        self.broker.detach(now, &key, token);
+                    }
                 }
-                Event::Lost { ticket, token, reason } => self.leases.lose(now, (token, ticket), reason),
+                Event::Lost { ticket, token, reason } => {
+                    self.with_leases(|leases| leases.lose(now, (token, ticket), reason));
+                }
                 Event::RenewalRefused { ticket, token, error } if !self.is_driver_stopped() => {
-                    self.leases.refuse(now, (token, ticket), error);
+                    self.with_leases(|leases| leases.refuse(now, (token, ticket), error));
                     self.driver_events.push_back(event);
                 }
                 Event::Ready => wakes_ready_waiters = true,
@@ -467,12 +461,9 @@ impl State {
             }
         }
         if wakes_ready_waiters {
-            self.wakers.take_ready(&mut woken);
+            self.wakers.take_ready(&mut self.woken);
         }
-        while let Some(ticket) = self.leases.ended.pop() {
-            self.wakers.take_losses(ticket, &mut woken);
-        }
-        woken
+        mem::take(&mut self.woken)
     }
 }
 

@@ -15,7 +15,7 @@ use ticketing_proto::key::Key;
 use ticketing_proto::time::Instant;
 
 use super::call::Call;
-use super::leases::{KeySet, TicketId};
+use super::leases::{KeySet, Lease, Notice, TicketId};
 use super::loss::LossWatch;
 use super::shared::Handle;
 use super::wakers::Wait;
@@ -92,7 +92,7 @@ impl Ticket {
     /// so also use the fencing [`token`](Self::token).
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        self.handle.validity(self.id).1
+        self.with_lease(|lease, now| lease.expires_at.saturating_since(now))
     }
 
     /// Returns every key of the lock, in ascending order.
@@ -106,7 +106,7 @@ impl Ticket {
     /// After a loss, the instant is in the past.
     #[must_use]
     pub fn expires_at(&self) -> Instant {
-        self.handle.validity(self.id).0
+        self.with_lease(|lease, _| lease.expires_at)
     }
 
     /// Returns why the lock was lost, or `None` while the ticket is valid. Loss is final.
@@ -114,14 +114,14 @@ impl Ticket {
     /// The client learns that an operator broke the lock only when it next renews.
     #[must_use]
     pub fn loss(&self) -> Option<Loss> {
-        self.handle.validity(self.id).2
+        self.with_lease(Lease::loss)
     }
 
     /// Returns why renewals have been refused since the last confirmed one, such as a revoked secret or key
     /// prefix. After [`Loss::Expired`], this is the cause of the expiry.
     #[must_use]
     pub fn renewal_error(&self) -> Option<CallError> {
-        self.handle.renewal_error(self.id)
+        self.with_lease(|lease, _| lease.renewal_error)
     }
 
     /// Waits until the lock is lost. Race the protected work against this future, which is cancel-safe.
@@ -131,11 +131,31 @@ impl Ticket {
 
     /// Like [`lost`](Self::lost), but does not borrow the ticket, so another task can await it.
     pub fn watch(&self) -> LossWatch {
-        LossWatch::new(Arc::clone(&**self.handle), self.id)
+        if self.with_lease(|lease, _| lease.deadlines.is_base) {
+            // The broker counts the loss of a base ticket only on request.
+            self.handle.call(|broker, now| broker.watch(now, &self.grant.key, self.grant.token));
+        }
+        self.watch_for(Notice::Loss)
     }
 
-    pub(super) fn lose_on_close(&self) {
-        self.handle.with_leases(|_, leases, now| leases.scope(now, self.id));
+    pub(super) fn watch_for(&self, notice: Notice) -> LossWatch {
+        LossWatch::new(Arc::clone(&**self.handle), self.id, notice)
+    }
+
+    /// Returns why the work of a scoped call must stop, once it must.
+    pub(super) fn signal(&self) -> Option<Loss> {
+        self.with_lease(|lease, now| lease.reason(now, Notice::Signal))
+    }
+
+    /// Marks the ticket as lost. It is renewed until it is dropped or released.
+    pub(super) fn lose(&self, reason: Loss) {
+        self.handle.expiry.update(|leases, now| leases.lose(now, self.id, reason));
+    }
+
+    fn with_lease<R>(&self, read: impl FnOnce(&Lease, Instant) -> R) -> R {
+        self.handle.expiry.update(|leases, now| {
+            read(leases.get(self.id).expect("a lease is removed only with its ticket"), now)
+        })
     }
 
     /// Renews the original lease and returns the new expiry. The token stays the same (`XR-1`).

@@ -1,13 +1,10 @@
 //! The wakers of the futures that wait on a client.
 
 use std::collections::{BTreeMap, HashMap};
-use std::ops::RangeInclusive;
 use std::task::Waker;
 
 use foldhash::fast::RandomState;
 use ticketing_proto::client::{AcquireId, CallId, Event, ReleaseId};
-
-use super::leases::TicketId;
 
 /// The map of requests is shrunk only if its capacity exceeds this.
 const SHRINK_ABOVE: usize = 4096;
@@ -21,8 +18,6 @@ pub(super) enum Wait {
     Release(ReleaseId),
     /// The result of a renewal, advance, cancel, ping or query.
     Call(CallId),
-    /// The loss of a ticket. The number comes from `Shared::next_wait_number`.
-    Loss(TicketId, u64),
     /// A usable connection. The number comes from `Shared::next_wait_number`.
     Ready(u64),
     /// The exit of the driver. The number comes from `Shared::next_wait_number`.
@@ -58,7 +53,7 @@ impl Wakers {
     pub(super) fn insert(&mut self, wait: Wait, waker: Waker) -> Option<Waker> {
         match wait {
             Wait::Acquire(_) | Wait::Release(_) | Wait::Call(_) => self.requests.insert(wait, waker),
-            Wait::Loss(..) | Wait::Ready(_) | Wait::End(_) => self.conditions.insert(wait, waker),
+            Wait::Ready(_) | Wait::End(_) => self.conditions.insert(wait, waker),
         }
     }
 
@@ -68,33 +63,18 @@ impl Wakers {
         }
         match wait {
             Wait::Acquire(_) | Wait::Release(_) | Wait::Call(_) => self.requests.remove(&wait),
-            Wait::Loss(..) | Wait::Ready(_) | Wait::End(_) => self.conditions.remove(&wait),
+            Wait::Ready(_) | Wait::End(_) => self.conditions.remove(&wait),
         }
     }
 
     /// Moves the wakers that wait for a usable connection to `woken`.
     pub(super) fn take_ready(&mut self, woken: &mut Vec<Waker>) {
-        self.take_range(&(Wait::Ready(0)..=Wait::Ready(u64::MAX)), woken);
-    }
-
-    /// Moves the wakers that wait for the loss of `ticket` to `woken`.
-    pub(super) fn take_losses(&mut self, ticket: TicketId, woken: &mut Vec<Waker>) {
-        self.take_range(&(Wait::Loss(ticket, 0)..=Wait::Loss(ticket, u64::MAX)), woken);
-    }
-
-    fn take_range(&mut self, range: &RangeInclusive<Wait>, woken: &mut Vec<Waker>) {
+        let range = Wait::Ready(0)..=Wait::Ready(u64::MAX);
         while !self.conditions.is_empty()
             && let Some((&wait, _)) = self.conditions.range(range.clone()).next()
         {
             woken.extend(self.conditions.remove(&wait));
         }
-    }
-
-    /// Returns the ticket of each wait for a loss.
-    pub(super) fn watched_tickets(&self) -> impl Iterator<Item = TicketId> {
-        self.conditions
-            .keys()
-            .filter_map(|wait| if let Wait::Loss(ticket, _) = *wait { Some(ticket) } else { None })
     }
 
     pub(super) fn wake_all(self) {

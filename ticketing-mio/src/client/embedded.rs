@@ -18,7 +18,7 @@ use ticketing_host::client::internal::{
 use ticketing_host::clock::{self, LONGEST_SLEEP};
 use ticketing_host::names::Turn;
 use ticketing_host::socket::reset_at_close;
-use ticketing_proto::client::{Broker, Event, Failure};
+use ticketing_proto::client::{Event, Failure};
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::limits::READ_BUFFER_LEN;
 use ticketing_proto::time::Instant;
@@ -170,7 +170,7 @@ impl EmbeddedClient {
             State::Connecting(connecting) => connecting.deadline(),
             _ => peer.turn.as_ref()?.greeting_deadline(),
         });
-        let next = attempts.chain(self.shared.look(Broker::poll_timeout)).min()?;
+        let next = attempts.chain(self.shared.next_timeout()).min()?;
         Some(next.saturating_since(clock::now()).min(LONGEST_SLEEP))
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ticketing_host::client::internal::{enter_scope, leave_scope};
+use ticketing_host::client::internal::{end_work, enter_scope, leave_scope, watch_signal};
 use ticketing_host::client::{LockError, LossWatch};
 use ticketing_proto::client::LockOptions;
 
@@ -17,8 +17,8 @@ impl Client {
     /// panicked. A [wait](LockOptions::wait) below 5 s tries once, and then queues for the remainder.
     ///
     /// # Errors
-    /// Fails with [`LockError::Lost`] whenever the hold ended before the work did. A release that no server confirms
-    /// is not an error.
+    /// Fails with [`LockError::Lost`] if [`Stop`] was set, or the hold ended before the work did. A release that is
+    /// delayed or never confirmed is not an error.
     pub fn with_lock<T, E>(
         &self,
         keys: &[impl AsRef<str>],
@@ -31,13 +31,17 @@ impl Client {
     }
 }
 
-/// Runs `work`, unless the ticket is already lost.
+/// Runs `work`, unless it is already signalled.
 pub(super) fn unless_lost<R>(ticket: &Ticket, work: impl FnOnce(&Ticket, &Stop) -> R) -> Option<R> {
-    let stop = Stop(ticket.0.watch());
-    (!stop.is_set()).then(|| work(ticket, &stop))
+    let stop = Stop(watch_signal(&ticket.0));
+    let outcome = (!stop.is_set()).then(|| work(ticket, &stop));
+    end_work(&ticket.0);
+    outcome
 }
 
-/// Tells the work of [`Client::with_lock`] to stop, because the lock is lost or the client is closing.
+/// Tells the work of [`Client::with_lock`] to stop, because the lock is lost, only the
+/// [grace](LockOptions::grace) remains of its validity, or the client is closing. After the grace has started, the
+/// ticket stays valid and renews until the work returns.
 ///
 /// It is also set when the work has ended, before the release, so a clone can stop the threads that the work leaves
 /// behind.

@@ -314,8 +314,7 @@ impl Acquire {
         // The lease cannot have started after the reply arrived, whatever the server reports.
         let valid_until = (sent_at + less_drift(queued + lease)).min(now + less_drift(lease));
         let drift = (queued + lease) / 1000;
-        let budget = self.terms.budget;
-        let is_used_up = valid_until.saturating_since(now) <= budget && budget < less_drift(lease);
+        let is_used_up = self.terms.is_used_up(valid_until.saturating_since(now));
         let needs_renewal = drift > lease / 10 || is_used_up && self.copies.as_ref()?.token.is_none();
         (!needs_renewal).then_some(valid_until)
     }

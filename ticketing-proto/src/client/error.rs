@@ -126,6 +126,18 @@ pub enum AcquireError {
         /// Whether the client that waited is one of the key's holders.
         is_own: bool,
     },
+    /// The [grace](super::LockOptions::grace) leaves too little time to renew. Nothing was sent.
+    #[error("`grace` is {grace:?}; it can be at most half of the lease ({lease:?})")]
+    #[non_exhaustive]
+    InvalidGrace {
+        /// The rejected value.
+        grace: Duration,
+        /// The requested lease.
+        lease: Duration,
+    },
+    /// A plain acquire has a [grace](super::LockOptions::grace), which it would ignore. Nothing was sent.
+    #[error("`grace` applies only to `with_lock` and jobs; remove it from the options of a plain acquire")]
+    UnusedGrace,
 }
 
 impl AcquireError {
@@ -342,7 +354,7 @@ pub enum CallError {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Loss {
-    /// The last confirmed lease expired.
+    /// The last confirmed lease expired or, for the work of a scoped call, reached its grace.
     #[error("the lease expired")]
     Expired,
     /// The hold was broken, cancelled or released elsewhere, or the server lost it.

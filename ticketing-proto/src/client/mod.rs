@@ -104,6 +104,7 @@ mod codec;
 mod collections;
 mod config;
 mod copies;
+mod deadlines;
 mod error;
 mod event;
 mod frame_id;
@@ -124,6 +125,8 @@ mod timers;
 
 pub use broker::Broker;
 pub use config::{AcquireOptions, BrokerConfig, ConfigError, DEFAULT_MAX_IN_FLIGHT, MAX_RESPONSE_GRACE};
+#[doc(hidden)]
+pub use deadlines::Deadlines;
 pub use error::{
     AcquireError, CallError, Failure, InvalidLimit, Loss, ProtocolError, ReleaseError, Released, Unreached,
 };

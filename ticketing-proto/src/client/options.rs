@@ -13,6 +13,9 @@ use crate::label::Label;
 use crate::limits::{DurationField, MAX_LONG_WAIT, MAX_WAIT, UnsupportedDuration, whole_secs_up};
 use crate::sharing::Limit;
 
+/// The default grace of a scoped call is a tenth of the lease, up to this.
+const MAX_DEFAULT_GRACE: Duration = Duration::from_secs(5);
+
 /// [`AcquireOptions`] plus the options of the extended protocol.
 ///
 /// An acquire that requires the extension fails with [`AcquireError::Unsupported`] against a base server,
@@ -47,6 +50,8 @@ pub struct LockOptions {
     is_shared: bool,
     explains_timeout: bool,
     is_wait_exact: bool,
+    grace: Option<Duration>,
+    is_scoped: bool,
 }
 
 impl From<AcquireOptions> for LockOptions {
@@ -74,6 +79,8 @@ impl LockOptions {
             is_shared: false,
             explains_timeout: false,
             is_wait_exact: false,
+            grace: None,
+            is_scoped: false,
         }
     }
 
@@ -115,6 +122,22 @@ impl LockOptions {
     /// with [`Loss::MaxHold`](super::Loss::MaxHold). Requires the extension.
     pub fn max_hold(self, max_hold: Duration) -> Self {
         Self { max_hold: Some(max_hold), ..self.renewable() }
+    }
+
+    /// For `with_lock` and jobs: sets how long before the end of the ticket's validity the work is told to stop, if
+    /// no renewal is confirmed.
+    ///
+    /// The default is a tenth of the lease, and at most 5 s. The range is 0 to half the lease. The grace shrinks
+    /// where it would cut into `min_work_budget`, and does not apply to [`max_hold`](Self::max_hold). A plain
+    /// acquire has no work to stop, and fails with [`AcquireError::UnusedGrace`].
+    pub fn grace(self, grace: Duration) -> Self {
+        Self { grace: Some(grace), ..self }
+    }
+
+    /// Marks the acquire as that of a scoped call, which renews its ticket and has a [grace](Self::grace).
+    #[doc(hidden)]
+    pub fn scoped(self) -> Self {
+        Self { is_scoped: true, ..self.auto_renew() }
     }
 
     /// Lets up to `limit` holders, 1 to 65,535, have the key at the same time, as in a semaphore (`SH-1`).
@@ -226,8 +249,22 @@ impl LockOptions {
         if is_set && !limit.is_exclusive() { Err(InvalidLimit::KeySet) } else { Ok(limit) }
     }
 
+    fn checked_grace(&self, lease: Duration) -> Result<Option<Duration>, AcquireError> {
+        match self.grace {
+            None if !self.is_scoped => Ok(None),
+            Some(_) if !self.is_scoped => Err(AcquireError::UnusedGrace),
+            Some(grace) if grace > lease / 2 => Err(AcquireError::InvalidGrace { grace, lease }),
+            Some(grace) => Ok(Some(grace)),
+            None => Ok(Some(MAX_DEFAULT_GRACE.min(lease / 10))),
+        }
+    }
+
     /// Validates the options for `keys`, which may be unsorted and contain duplicates.
-    pub(super) fn terms(&self, keys: &[impl AsRef<str>], grace: Duration) -> Result<Terms, AcquireError> {
+    pub(super) fn terms(
+        &self,
+        keys: &[impl AsRef<str>],
+        response_grace: Duration,
+    ) -> Result<Terms, AcquireError> {
         let mut keys =
             keys.iter().map(|key| KeyRef::for_client(key.as_ref())).collect::<Result<Vec<_>, _>>()?;
         keys.sort_unstable();
@@ -242,7 +279,7 @@ impl LockOptions {
             }
             base.wait = base.wait.min(MAX_WAIT);
         }
-        let mut terms = Terms::new(first.as_str(), base, grace)?;
+        let mut terms = Terms::new(first.as_str(), base, response_grace)?;
         if let Some(max_hold) = self.max_hold.filter(|&max| max < terms.budget || max.is_zero()) {
             return Err(AcquireError::InvalidMaxHold { max_hold, needed: terms.budget });
         }
@@ -259,6 +296,7 @@ impl LockOptions {
             },
             is_auto_renewed: self.is_auto_renewed,
             max_hold: self.max_hold,
+            work_grace: self.checked_grace(terms.lease.duration())?,
             request: self.request,
             position: self.position,
             leader_timeout: self.leader_timeout,

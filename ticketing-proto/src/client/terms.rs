@@ -45,6 +45,8 @@ pub(super) struct Extras {
     pub(super) wait: Duration,
     pub(super) is_auto_renewed: bool,
     pub(super) max_hold: Option<Duration>,
+    /// The time that the work of a scoped call gets to stop. A plain acquire has none.
+    pub(super) work_grace: Option<Duration>,
     /// The request ID that a gateway's caller chose.
     pub(super) request: Option<RequestId>,
     pub(super) position: Option<Position>,
@@ -92,6 +94,20 @@ impl Terms {
 
     pub(super) fn leader_timeout(&self) -> Option<Duration> {
         self.extras.as_ref()?.leader_timeout
+    }
+
+    pub(super) fn work_grace(&self) -> Option<Duration> {
+        self.extras.as_ref()?.work_grace
+    }
+
+    /// Returns whether a renewal would help a grant with `left` of its validity to cover the budget and the grace.
+    pub(super) fn is_used_up(&self, left: Duration) -> bool {
+        let lease = self.lease.duration();
+        let lacks_budget = left <= self.budget && self.budget < less_drift(lease);
+        // A grant with nine tenths of its lease is as good as a renewed one.
+        let is_late = left < lease - lease / 10;
+        let lacks_grace = is_late && self.work_grace().is_some_and(|grace| left < self.budget + grace);
+        lacks_budget || lacks_grace
     }
 
     /// Returns the end of the maximum hold time for a ticket issued at `now`.

@@ -1,5 +1,6 @@
 //! Owns all tickets: tracks their validity, renews them and reports their loss (`XR-4`, `XR-5`).
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use core::time::Duration;
@@ -8,6 +9,7 @@ use smallvec::SmallVec;
 
 use super::calls::{Advance, Answer, CALL_TIMEOUT, Calls, Op, Origin, Outcome};
 use super::collections::RisingSet;
+use super::deadlines::{Deadlines, Grace};
 use super::error::{CallError, Loss};
 use super::event::{AcquireId, CallId, Event, TicketId};
 use super::links::Links;
@@ -71,6 +73,8 @@ pub(super) struct Ticket {
     has_advanced: bool,
     /// The latest refusal since the last confirmed renewal.
     refusal: Option<CallError>,
+    /// The grace of a scoped call, if it started as soon as the work budget allows.
+    grace: Option<Box<Grace>>,
     timer: Option<Instant>,
 }
 
@@ -87,6 +91,13 @@ impl Ticket {
 
     fn limit(&self) -> Option<Instant> {
         self.renewal?.limit
+    }
+
+    pub(super) fn deadlines(&self) -> Deadlines {
+        let grace = self.grace.as_deref().copied();
+        let mut deadlines = Deadlines { is_base: self.renewal.is_none(), limit: self.limit(), grace };
+        deadlines.postpone_signal(self.valid_until);
+        deadlines
     }
 
     fn is_at_limit(&self) -> bool {
@@ -191,6 +202,8 @@ impl Tickets {
         let is_automatic = terms.extras.as_ref().is_some_and(|extras| extras.is_auto_renewed);
         let limit = terms.limit(now);
         let valid_until = limit.map_or(grant.valid_until, |limit| grant.valid_until.min(limit));
+        let budget_ends_at = valid_until.min(now + terms.budget);
+        let grace = terms.work_grace().map(|length| Grace { length, starts_at: budget_ends_at });
         let mut ticket = Ticket {
             key: grant.key.clone(),
             set: terms.extras.as_ref().filter(|extras| !extras.more_keys.is_empty()).cloned(),
@@ -209,6 +222,7 @@ impl Tickets {
             is_shared: terms.sharing_limit().is_some(),
             has_advanced: false,
             refusal: None,
+            grace: grace.map(Box::new),
             timer: None,
         };
         if ticket.is_shared {
@@ -283,7 +297,7 @@ impl Tickets {
     /// Reports the loss of a ticket whose validity has ended, even if its timer has not fired yet.
     fn expire(&mut self, now: Instant, id: TicketId, calls: &mut Calls, links: &mut Links) {
         if let Some(ticket) = self.tickets.get(&id).filter(|ticket| ticket.valid_until <= now) {
-            let reason = if ticket.is_at_limit() { Loss::MaxHold } else { Loss::Expired };
+            let reason = ticket.deadlines().loss_at(ticket.valid_until);
             self.lose(id, reason, calls, links);
         }
     }

@@ -16,6 +16,7 @@ mod embedded;
 mod extended;
 mod frozen;
 mod once;
+mod outages;
 mod real;
 mod runtimes;
 mod scope;

@@ -75,7 +75,7 @@ impl Job {
         }
         let is_own = |it: &Checkpoint| it.number == self.number && it.token == Some(ticket.token());
         match self.record(ticket).await {
-            Ok(checkpoint) if is_own(&checkpoint) && ticket.loss().is_none() => {
+            Ok(checkpoint) if is_own(&checkpoint) && ticket.signal().is_none() => {
                 Ok(Verdict::Claimed(checkpoint))
             }
             Ok(_) | Err(CallError::Unconfirmed) => Err(self.not_run()),

@@ -9,7 +9,8 @@ use crate::client::request_ids::RequestIds;
 use crate::client::state::BrokerState;
 use crate::client::timers::Excuse;
 use crate::client::{
-    AcquireError, AcquireId, BrokerConfig, CallError, CallId, Cancelled, ConfigError, Event, LockOptions,
+    AcquireError, AcquireId, BrokerConfig, CallError, CallId, Cancelled, ConfigError, Deadlines, Event,
+    LockOptions,
 };
 use crate::id::{Position, RequestId, Token};
 use crate::key::Key;
@@ -17,6 +18,13 @@ use crate::limits::Lease;
 use crate::time::Instant;
 
 impl Broker {
+    /// Returns the deadlines of a ticket that has just been issued. The caller applies later renewals to them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn deadlines(&self, key: &Key, token: Token) -> Option<Deadlines> {
+        Some(self.state.tickets.find(key, token)?.1.deadlines())
+    }
+
     /// Creates a client that uses the [extended protocol](crate::client#the-extended-protocol) when a server
     /// offers it.
     ///

@@ -3,6 +3,7 @@
 mod balancer;
 mod checkpoints;
 mod gateway;
+mod grace;
 mod negotiation;
 mod pauses;
 mod renewal;
