@@ -10,8 +10,8 @@ from pathlib import Path
 from deployment import ROOT
 
 CLIENTS = ROOT / "clients"
-# The commit of release 0.1.3.
-RELEASE = "55d642a7"
+# The commits of releases 0.1.3 and 0.1.4.
+RELEASES = ("55d642a7", "685c890e")
 MAVEN = ["mvn", "--offline", "--batch-mode", "--quiet"]
 POM = """<project>
   <modelVersion>4.0.0</modelVersion>
@@ -66,9 +66,9 @@ def run(directory: Path, *command: object) -> None:
     subprocess.run(list(map(str, command)), cwd=directory, check=True, stdout=subprocess.DEVNULL)
 
 
-def extract_release(directory: Path) -> Path:
+def extract_release(directory: Path, release: str) -> Path:
     """Returns the released clients/, whose examples and shims the installers can use instead of today's."""
-    run(ROOT, "git", "archive", "--output", directory / "release.tar", RELEASE, "clients")
+    run(ROOT, "git", "archive", "--output", directory / "release.tar", release, "clients")
     run(directory, "tar", "-xf", "release.tar")
     return directory / "clients"
 

@@ -77,9 +77,12 @@ class Release(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls):
-        directory = Path(BUILD.name, "release")
-        directory.mkdir()
-        cls.installed = libraries.install_all(directory, libraries.extract_release(directory))
+        cls.installed = {}
+        for release in libraries.RELEASES:
+            directory = Path(BUILD.name, release)
+            directory.mkdir()
+            installed = libraries.install_all(directory, libraries.extract_release(directory, release))
+            cls.installed |= {f"{name}-{release}": programs for name, programs in installed.items()}
 
     def test_examples_work_time_out_and_stop_at_a_loss(self):
         for name, programs in self.installed.items():
@@ -188,6 +191,32 @@ class Examples(unittest.TestCase):
             self.assert_exit([site.spawn("work", command, **DIRECT) for command in commands], 0)
             self.assertEqual(len(set(self.tokens(site))), len(commands))
             self.assertIn("token", site.call(HTTP + 1, "/v1/acquire", keys=["k", "typescript"]))
+
+    def test_libraries_wait_behind_a_proxy_that_does_not_know_the_batch_route(self):
+        allowed = "{ path /v1/acquire /v1/renew /v1/release /v1/cancel /v1/watch }"
+        # Without a backend for a request, HAProxy responds with 503.
+        rules = {"denied": f"http-request deny unless {allowed}", "unrouted": ""}
+        for kind, rule in rules.items():
+            with self.subTest(kind), Deployment() as site:
+                site.start(1)
+                timeouts = "".join(f"  timeout {name} 60s\n" for name in ("connect", "client", "server"))
+                site.run_haproxy(
+                    PROXY,
+                    f"defaults\n  mode http\n{timeouts}"
+                    f"frontend front\n  bind {HOST}:{PROXY}\n  {rule}\n  use_backend locks if {allowed}\n"
+                    f"backend locks\n  server node {HOST}:{HTTP + 1}\n",
+                )
+                holder = site.call(HTTP + 1, "/v1/acquire", key="k", lease=250)
+                waiters = [
+                    site.spawn(name, [*command, "k", "60", "1"], **VARIABLES)
+                    for name, command in self.libraries.items()
+                ]
+                site.await_waiters("k", len(waiters))
+                site.call(HTTP + 1, "/v1/release", key="k", token=holder["token"])
+                self.assert_exit(waiters, 0)
+                if kind == "denied":
+                    for name in self.libraries:
+                        self.assertIn("/v1/batch", (site.dir / f"{name}.log").read_text())
 
     def test_five_languages_share_a_lock_and_a_semaphore_while_leaders_are_killed(self):
         key = 'jobs/"a"\\b'

@@ -35,6 +35,18 @@ pub(super) const CASES: &[Case<Harness>] = &[
         fallback_release,
     ),
     Case::new(
+        "http/batch/denied",
+        &["HB-3"],
+        "After a proxy's 403 for a batch, an acquire is repeated singly, and later ones are not batched.",
+        denied,
+    ),
+    Case::new(
+        "http/batch/unrouted",
+        &["HB-3"],
+        "Acquires succeed behind a proxy that answers every batch with 503, and the client stops batching.",
+        unrouted,
+    ),
+    Case::new(
         "http/batch/lanes",
         &["HB-4"],
         "Renewals and releases neither share a batch with acquires, nor wait for an unanswered request.",
@@ -177,6 +189,35 @@ fn fallback_release(harness: &mut Harness) -> Verdict {
         None => Response::ok(&json!({"released": false})),
     };
     calls.iter().try_for_each(|call| harness.serve(call, "released", script).map(drop))
+}
+
+/// Acquires `key` through a proxy that answers batches with `status`. Returns how many batches the client sent.
+fn acquire_behind_proxy(harness: &mut Harness, key: &str, status: u16) -> Result<usize, Stop> {
+    let call = harness.acquire(&http_args(key))?;
+    let token = harness.token();
+    let mut batches = 0;
+    harness.serve(&call, "ticket", |request| match (request.part, request.route) {
+        (Some(_), _) => {
+            batches += 1;
+            Response::page(status)
+        }
+        (None, Route::Acquire) => request.grant(token, HTTP_LEASE),
+        (None, _) => request.routine_response(),
+    })?;
+    Ok(batches)
+}
+
+fn denied(harness: &mut Harness) -> Verdict {
+    open(harness)?;
+    expect_eq("the batches for the first acquire", &acquire_behind_proxy(harness, "a", 403)?, &1)?;
+    expect_eq("the batches after the 403", &acquire_behind_proxy(harness, "b", 403)?, &0)
+}
+
+fn unrouted(harness: &mut Harness) -> Verdict {
+    open(harness)?;
+    acquire_behind_proxy(harness, "a", 503)?;
+    acquire_behind_proxy(harness, "b", 503)?;
+    expect_eq("the batches after the refusal", &acquire_behind_proxy(harness, "c", 503)?, &0)
 }
 
 fn lanes(harness: &mut Harness) -> Verdict {

@@ -15,6 +15,44 @@ const STALL: Duration = Duration::from_millis(100);
 /// The status and body of a response. The error is whether the request may have been executed.
 pub(super) type Response = Result<(u16, Value), bool>;
 
+/// What a client has learned about the batch route of one address (`HB-3`).
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum BatchRoute {
+    #[default]
+    Open,
+    FailedOnce,
+    /// Retries take their own routes, to find out whether the API is reachable.
+    Doubted,
+    /// The API has responded since the batches failed.
+    Reachable,
+    Refused,
+}
+
+impl BatchRoute {
+    pub(super) fn after_batch(self, fault: Fault, response: &Response) -> Self {
+        match *response {
+            Ok((404 | 405, _)) => Self::Refused,
+            Err(false) => self,
+            _ if fault == Fault::IgnoresProxyRefusals => self,
+            Ok((_, ref body)) if body["results"].is_array() || body["definite"].is_boolean() => Self::Open,
+            Ok((200 | 408 | 429 | 500 | 502..=504, _)) | Err(true) => match self {
+                Self::Open => Self::FailedOnce,
+                Self::FailedOnce | Self::Doubted => Self::Doubted,
+                Self::Reachable | Self::Refused => Self::Refused,
+            },
+            Ok(_) => Self::Refused,
+        }
+    }
+
+    pub(super) const fn takes(self, is_retry: bool) -> bool {
+        match self {
+            Self::Open | Self::FailedOnce | Self::Reachable => true,
+            Self::Doubted => !is_retry,
+            Self::Refused => false,
+        }
+    }
+}
+
 /// The operations of one kind for one address.
 #[derive(Default)]
 pub(super) struct Lane {

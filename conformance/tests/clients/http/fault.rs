@@ -107,6 +107,8 @@ pub(crate) enum Fault {
     LostBatchIsUnsent,
     /// Assumes that a batch with a 404 was not executed (`HB-3`).
     TrustsNotFound,
+    /// Falls back to single requests only after a 404 (`HB-3`).
+    IgnoresProxyRefusals,
     /// Batches releases with acquires (`HB-4`).
     OneLane,
     /// Sends the next batch only after a response or a timeout (`HB-4`).
@@ -131,6 +133,7 @@ impl Fault {
                 | Self::SharesResults
                 | Self::LostBatchIsUnsent
                 | Self::TrustsNotFound
+                | Self::IgnoresProxyRefusals
                 | Self::OneLane
                 | Self::BlockingLane
                 | Self::IgnoresCallOrder
@@ -202,6 +205,7 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
     (Fault::SharesResults, &["http/batch/own-results"]),
     (Fault::LostBatchIsUnsent, &["http/batch/lost"]),
     (Fault::TrustsNotFound, &["http/batch/fallback-acquire", "http/batch/fallback-release"]),
+    (Fault::IgnoresProxyRefusals, &["http/batch/denied", "http/batch/unrouted"]),
     (Fault::OneLane, &["http/batch/lanes"]),
     (Fault::BlockingLane, &["http/batch/lanes"]),
     (Fault::IgnoresCallOrder, &["http/batch/call-order"]),

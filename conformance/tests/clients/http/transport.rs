@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, Mutex, MutexGuard, mpsc};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
@@ -11,7 +11,7 @@ use httparse::Status;
 use rustls::ClientConfig;
 use serde_json::Value;
 
-use super::batch::{Lane, Response};
+use super::batch::{BatchRoute, Lane, Response};
 use super::fault::Fault;
 use crate::fault::Fault as TlsFault;
 use crate::tls;
@@ -43,7 +43,7 @@ pub(super) struct Transport {
     tls: Option<(Arc<ClientConfig>, TlsFault)>,
     in_flight: AtomicUsize,
     /// For each address: whether it takes batches, and the lanes of acquires and of other operations.
-    lanes: Vec<(AtomicBool, [Lane; 2])>,
+    lanes: Vec<(Mutex<BatchRoute>, [Lane; 2])>,
     /// The keys and a unique id of each acquire that has had no response, in call order (`HB-5`).
     pub(super) turns: Mutex<Vec<(Value, Value)>>,
     /// Set when the shim exits, to end all threads.
@@ -61,7 +61,7 @@ impl Transport {
         };
         Self {
             fault,
-            lanes: urls.clone().map(|_| (fault.batches().into(), Default::default())).collect(),
+            lanes: urls.clone().map(|_| Default::default()).collect(),
             turns: Mutex::default(),
             addresses: urls.filter_map(|url| Some(url.split_once("://")?.1.to_owned())).collect(),
             current: AtomicUsize::new(0),
@@ -115,15 +115,22 @@ impl Transport {
         Err(true)
     }
 
+    fn batch_route(&self, node: usize) -> MutexGuard<'_, BatchRoute> {
+        self.lanes[node].0.lock().expect("no panic")
+    }
+
     /// Sends an operation in a batch.
     fn batch(&self, node: usize, route: &str, headers: &str, mut body: Value, until: Instant) -> Response {
-        let (takes_batches, lanes) = &self.lanes[node];
+        let (_, lanes) = &self.lanes[node];
         body["op"] = route.into();
         let lane = &lanes[usize::from(route != "acquire" && self.fault != Fault::OneLane)];
-        let response =
-            lane.exchange(self.fault, body, |batch| self.exchange(node, "batch", headers, batch, until))?;
+        let response = lane.exchange(self.fault, body, |batch| {
+            let response = self.exchange(node, "batch", headers, batch, until);
+            let mut batch_route = self.batch_route(node);
+            *batch_route = batch_route.after_batch(self.fault, &response);
+            response
+        })?;
         if response.0 == 404 {
-            takes_batches.store(false, SeqCst);
             return Err(self.fault != Fault::TrustsNotFound);
         }
         Ok(response)
@@ -212,8 +219,8 @@ impl<F: Fn() -> bool> Call<F> {
             (Fault::AnonymousCancel, "cancel") => String::new(),
             _ => format!("Authorization: Bearer {secret}\r\n"),
         };
-        let is_batched =
-            transport.lanes[node].0.load(SeqCst) && !self.is_polling && !matches!(route, "watch" | "advance");
+        let has_lane = fault.batches() && !self.is_polling && !matches!(route, "watch" | "advance");
+        let is_batched = has_lane && transport.batch_route(node).takes(self.failures > 0);
         let due = if is_batched { Duration::ZERO } else { due };
         self.sent = Instant::now();
         let until = self.sent + due + if fault == Fault::LongTimeouts { MARGIN * 10 } else { MARGIN };
@@ -224,7 +231,15 @@ impl<F: Fn() -> bool> Call<F> {
                 true => transport.batch(node, route, &authorization, body, until),
                 false => transport.exchange(node, route, &authorization, &body, until),
             };
-            _ = sender.send(transport.outcome(response));
+            let outcome = transport.outcome(response);
+            let mut batch_route = transport.batch_route(node);
+            if *batch_route == BatchRoute::Doubted
+                && matches!(outcome, Outcome::Success(_) | Outcome::Error(..))
+            {
+                *batch_route = BatchRoute::Reachable;
+            }
+            drop(batch_route);
+            _ = sender.send(outcome);
             transport.in_flight.fetch_sub(1, SeqCst);
         });
         while Instant::now() < until && !self.is_interrupted() {
