@@ -71,7 +71,7 @@ need_cargo_deny() {
 need_client_toolchains() {
     local packages=(default-jdk-headless maven checkstyle junit5 libgoogle-gson-java libsurefire-java
         libmaven-{compiler,install,jar,resources}-plugin-java)
-    need_debian "which cc javac mvn && dpkg -s ${packages[*]:2}" gcc libc6-dev "${packages[@]}"
+    need_debian "which cc javac mvn openssl && dpkg -s ${packages[*]:2}" gcc libc6-dev openssl "${packages[@]}"
     use_tool from_conda go-nocgo=1.26.3 golangci-lint=2.12.2
     use_tool from_conda typescript=5.9.3 biome=2.4.10 nodejs=20
     # conda's own `tsc` works only in an activated environment.
@@ -86,6 +86,12 @@ need_client_toolchains() {
     repository=$(mktemp -d -p "${scratch:?}")
     cp --recursive --symbolic-link /usr/share/maven-repo/* "$repository"
     export MAVEN_OPTS="-Dmaven.repo.local=$repository -Ddebian=true -XX:TieredStopAtLevel=1"
+}
+
+# The Node library also runs on Bun and Deno.
+need_node_runtimes() {
+    use_tool from_conda bun=1.3.11
+    use_tool from_conda deno=2.8.0
 }
 
 # Zig is the C compiler and the linker for other targets.

@@ -56,6 +56,19 @@ fn a_55d642a7_cluster_gains_checkpoints_without_downtime() {
 }
 
 #[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn a_685c890e_cluster_keeps_its_checkpoints_through_an_upgrade() {
+    let mut cluster = Cluster::new("election-timeout = 3");
+    cluster.start_all(&released("685c890e"));
+    assert_eq!(succeeded(once(&cluster, 1)), "ran\n");
+    for (id, recorded) in IDS.into_iter().zip(1..) {
+        switch(&mut cluster, id, &current());
+        assert_eq!(succeeded(once(&cluster, recorded)), "");
+        assert_eq!(succeeded(once(&cluster, recorded + 1)), "ran\n");
+    }
+}
+
+#[test]
 #[ignore = "starts two clusters: .ci/full faults"]
 fn recovery_from_a_lost_quorum_keeps_a_survivors_checkpoints() {
     let mut lost = Cluster::running("election-timeout = 3");

@@ -16,6 +16,8 @@ use crate::cluster::{Cluster, IDS, current, others, released, wait_until};
 use crate::gateways::{Gateways, credentials};
 use crate::jobs::{Holder, run_jobs};
 
+const HIGHEST_LEVEL: u64 = 6;
+
 /// Restarts a node with `program`, and checks that it works first as a follower and then as the leader.
 pub(crate) fn switch(cluster: &mut Cluster, id: usize, program: &Path) {
     switch_with(cluster, id, program, &[]);
@@ -99,6 +101,12 @@ fn renewed_jobs_survive_an_upgrade_from_55d642a7_and_a_rollback() {
     renewed_jobs_survive_an_upgrade_and_a_rollback("55d642a7");
 }
 
+#[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn renewed_jobs_survive_an_upgrade_from_685c890e_and_a_rollback() {
+    renewed_jobs_survive_an_upgrade_and_a_rollback("685c890e");
+}
+
 fn renewed_jobs_survive_an_upgrade_and_a_rollback(release: &str) {
     let released = released(release);
     let mut cluster = Cluster::new("election-timeout = 3");
@@ -118,7 +126,9 @@ fn renewed_jobs_survive_an_upgrade_and_a_rollback(release: &str) {
     for id in IDS {
         switch(&mut cluster, id, &current());
     }
-    wait_until("the feature level rises", || level_rises(&cluster) > rises_before);
+    wait_until("the cluster is at the highest feature level", || {
+        cluster.status(1)["diagnostics"][0]["feature_level"] == HIGHEST_LEVEL
+    });
     for finish in jobs {
         finish();
     }
@@ -134,8 +144,19 @@ fn renewed_jobs_survive_an_upgrade_and_a_rollback(release: &str) {
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
 fn http_holders_and_forwarded_clients_survive_an_upgrade_from_55d642a7() {
+    http_holders_and_forwarded_clients_survive_an_upgrade("55d642a7");
+}
+
+#[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn http_holders_and_forwarded_clients_survive_an_upgrade_from_685c890e() {
+    http_holders_and_forwarded_clients_survive_an_upgrade("685c890e");
+}
+
+fn http_holders_and_forwarded_clients_survive_an_upgrade(release: &str) {
     const LEASE: u64 = 15;
-    let (released, mut cluster) = (released("55d642a7"), Cluster::new("election-timeout = 3"));
+    let released = released(release);
+    let mut cluster = Cluster::new("election-timeout = 3");
     let credentials = credentials(&mut cluster, 6);
     let gateways = Gateways::start_in(&mut cluster, &released, &[credentials]);
     let http_holders = gateways.hold(&IDS, 6, LEASE);
