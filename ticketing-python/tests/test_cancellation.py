@@ -19,6 +19,7 @@ from support import PATIENCE, until
 from test_once import RAN, WAIT, OnceTest
 
 from ticketing_client import AsyncClient
+from ticketing_client._runtime import blocked_signals, set_blocked_signals, start_thread
 
 LONG = {**WAIT, "lease": 250}
 
@@ -343,6 +344,15 @@ class Interrupts(CallTest):
             sys.settrace(None)
         self.assertIsNone(self.place, "the interrupt was swallowed")
         return None
+
+    def test_start_of_a_thread_restores_the_signal_mask(self) -> None:
+        before = blocked_signals()
+        self.addCleanup(set_blocked_signals, before)
+        position = 0
+        while self.interrupt(lambda _: start_thread(int), position):
+            self.assertEqual(blocked_signals(), before, self.place)
+            position += 1
+        self.assertGreater(position, 5)
 
     def test_blocking_scoped_call(self) -> None:
         self.sweep(lambda _: self.jobs.with_lock("k", lambda *_: None, **LONG))

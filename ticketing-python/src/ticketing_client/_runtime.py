@@ -69,9 +69,12 @@ def start_thread(function: Callable[..., object], *arguments: object) -> int:
     before = blocked_signals()
     try:
         set_blocked_signals(_ASYNC_SIGNALS)
-        return int(original(_thread, "start_new_thread")(_client_thread, (function, arguments)))
-    finally:
+        thread = int(original(_thread, "start_new_thread")(_client_thread, (function, arguments)))
         set_blocked_signals(before)
+    except BaseException:  # unlike `finally`, this also covers an interrupt just before the mask is restored
+        set_blocked_signals(before)
+        raise
+    return thread
 
 
 def blocked_signals() -> Collection[int]:
