@@ -32,6 +32,7 @@ mod ping;
 mod pipes;
 mod provision;
 mod recent;
+mod released_files;
 mod reload;
 mod renewal;
 mod restarts;

@@ -456,6 +456,15 @@ fn released_shared_holds_and_finished_requests_are_restored_whole() {
 }
 
 #[test]
+fn released_holds_beside_checkpoints_are_restored() {
+    let dir = fixture("685c890e-clean");
+    let state = StateDir::open(dir.path()).expect("opened");
+    let holds = state.holds().expect("saved holds");
+    let hold = holds.hold(KeyRef::new(b"alpha").expect("a key")).expect("a hold");
+    assert_eq!((hold.token.value(), hold.lease.secs()), (1004, 250));
+}
+
+#[test]
 fn files_are_compared_by_birth_time_or_else_by_inode() {
     let id = |inode, born| FileId { inode, born };
     assert!(id(1, Some(5)).is_same_file(id(2, Some(5))) && !id(1, Some(5)).is_same_file(id(1, Some(6))));

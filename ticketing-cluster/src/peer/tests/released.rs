@@ -205,6 +205,19 @@ fn assert_commands_round_trip(exchange: (Request, Response)) {
 }
 
 #[test]
+fn protocol_6_keeps_its_encoding() {
+    let exchange = |name| decoded_in(6, find(include_str!("685c890e.txt"), name));
+    for name in ["read", "advance", "forget"] {
+        assert_commands_round_trip(exchange(name));
+    }
+    assert!(matches!(exchange("seeded"), (Request::Bootstrap { .. }, Response::Seeded(_))));
+    assert!(matches!(exchange("seed"), (Request::Seed { .. }, Response::Seed(page)) if !page.is_empty()));
+    assert!(matches!(exchange("report"), (Request::Report, Response::Report(it)) if it.version == "0.1.4"));
+    assert!(matches!(exchange("survey"), (Request::Survey, Response::Survey(it)) if it.members.len() == 3));
+    assert!(matches!(exchange("trunk"), (Request::Trunk, Response::Tunnel)));
+}
+
+#[test]
 fn protocol_5_keeps_its_encoding() {
     let exchange = |name| decoded_in(5, captured_55d642a7(name));
     for name in ["finish", "semaphore", "shared"] {
@@ -237,7 +250,12 @@ fn protocol_3_keeps_its_encoding() {
 
 #[tokio::test(start_paused = true)]
 async fn later_releases_are_accepted_at_their_feature_level() {
-    for (capture, level) in [(include_str!("b4c5df6.txt"), 3), (include_str!("55d642a7.txt"), 5)] {
+    let captures = [
+        (include_str!("b4c5df6.txt"), 3),
+        (include_str!("55d642a7.txt"), 5),
+        (include_str!("685c890e.txt"), 6),
+    ];
+    for (capture, level) in captures {
         let [hello, welcome] = find(capture, "hello");
         assert_eq!(["dialler", "acceptor"].map(|role| proof(role, &hello, &welcome)), find(capture, "proof"));
         // The captured greeting expects the identity in the captured response.

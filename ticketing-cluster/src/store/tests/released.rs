@@ -140,3 +140,21 @@ fn a_released_watermark_still_detects_lost_entries() {
 fn level_5_is_written_in_the_released_format() {
     assert_rewrites_identically("55d642a7/with-snapshot");
 }
+
+/// The CLI's tests compare the checkpoints with the release's own export.
+#[tokio::test]
+async fn opens_released_holds_beside_checkpoints() {
+    for name in ["685c890e/log-only", "685c890e/with-snapshot"] {
+        let directory = fixture(name);
+        let mut opened = reopen(directory.path()).unwrap();
+        replay(&mut opened).await;
+        assert_eq!(opened.machine.view().level(), 6, "{name}");
+        assert_eq!(hold(&opened, "alpha"), Some((1004, 250)), "{name}");
+    }
+}
+
+/// A rollback to 685c890e depends on this.
+#[test]
+fn level_6_is_written_in_the_released_format() {
+    assert_rewrites_identically("685c890e/with-snapshot");
+}
