@@ -82,7 +82,8 @@ impl Client {
 
 /// Runs `work` until it returns or is signalled.
 pub(super) async fn unless_lost<R>(ticket: &Ticket, work: impl AsyncFnOnce(&Ticket) -> R) -> Option<R> {
-    let outcome = until_signal(watch_signal(ticket), work(ticket)).await;
+    // The block defers the call, which can itself start the work, until the signal has been checked.
+    let outcome = until_signal(watch_signal(ticket), async { work(ticket).await }).await;
     if outcome.is_none() {
         end_work(ticket);
     }

@@ -27,7 +27,7 @@ pub(super) type Claim<T> = fn(&mut Broker, CallId) -> Option<Result<T, CallError
 /// The state that a client's handles share with its driver.
 ///
 /// Critical sections are short, and never make system calls. The only application code that they run is a custom
-/// TLS configuration's. A ticket can therefore be dropped anywhere.
+/// TLS configuration's, so a ticket can be dropped anywhere, and waits at most for that.
 #[derive(Debug)]
 pub struct Shared {
     state: Mutex<State>,

@@ -15,7 +15,7 @@ use super::block::{block_for, block_on};
 /// A granted lock, held at least until [`expires_at`](Self::expires_at).
 ///
 /// Call [`release`](Self::release) to release the lock and learn the outcome. Dropping the ticket releases it
-/// in the background (`CR-3`). Dropping never blocks or panics, on any thread. If the client's driver has
+/// in the background (`CR-3`). Dropping does no I/O and never panics, on any thread. If the client's driver has
 /// already stopped, the lock stays held until its lease expires.
 ///
 /// A ticket keeps its client's connections open. Bind it to a variable for as long as the work runs:

@@ -314,9 +314,21 @@ impl Acquire {
         // The lease cannot have started after the reply arrived, whatever the server reports.
         let valid_until = (sent_at + less_drift(queued + lease)).min(now + less_drift(lease));
         let drift = (queued + lease) / 1000;
-        let is_used_up = self.terms.is_used_up(valid_until.saturating_since(now));
+        let left = valid_until.saturating_since(now);
+        let budget = self.terms.budget;
+        let lacks_budget = left <= budget && budget < less_drift(lease);
+        let is_used_up = lacks_budget || self.can_restore_grace(now, left);
         let needs_renewal = drift > lease / 10 || is_used_up && self.copies.as_ref()?.token.is_none();
         (!needs_renewal).then_some(valid_until)
+    }
+
+    /// Returns whether a grant with `left` of its validity came too late for the grace of a scoped call, and a renewal
+    /// that is twice as slow would still meet the deadline.
+    fn can_restore_grace(&self, now: Instant, left: Duration) -> bool {
+        let Some(grace) = self.terms.work_grace() else { return false };
+        let lease = self.terms.lease.duration();
+        let delay = lease.saturating_sub(left);
+        left < self.terms.budget + grace && delay > lease / 10 && !self.is_late(now + 2 * delay)
     }
 
     /// Returns the error for an acquire that holds nothing at its deadline. If no connection could carry it,

@@ -100,16 +100,6 @@ impl Terms {
         self.extras.as_ref()?.work_grace
     }
 
-    /// Returns whether a renewal would help a grant with `left` of its validity to cover the budget and the grace.
-    pub(super) fn is_used_up(&self, left: Duration) -> bool {
-        let lease = self.lease.duration();
-        let lacks_budget = left <= self.budget && self.budget < less_drift(lease);
-        // A grant with nine tenths of its lease is as good as a renewed one.
-        let is_late = left < lease - lease / 10;
-        let lacks_grace = is_late && self.work_grace().is_some_and(|grace| left < self.budget + grace);
-        lacks_budget || lacks_grace
-    }
-
     /// Returns the end of the maximum hold time for a ticket issued at `now`.
     pub(super) fn limit(&self, now: Instant) -> Option<Instant> {
         Some(now + self.extras.as_ref()?.max_hold?)

@@ -97,7 +97,7 @@ impl<E: fmt::Display> fmt::Display for OnceError<E> {
             Self::Unrecorded { number, cause } => {
                 write!(f, "number {number} ran but may not be recorded, so it may run again: ")?;
                 match cause {
-                    CallError::NotHeld => f.write_str("the lock was lost"),
+                    CallError::NotHeld => f.write_str("the lock was lost, or not renewed in time"),
                     CallError::Unconfirmed => f.write_str("no server confirmed the record"),
                     _ => cause.fmt(f),
                 }

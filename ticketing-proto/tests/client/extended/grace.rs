@@ -85,3 +85,14 @@ fn a_late_grant_is_renewed_first_so_that_the_budget_and_the_grace_fit() {
     assert_eq!(deadlines.signal_at().unwrap() + secs(3), grant.valid_until);
     assert!(deadlines.signal_at().unwrap() >= rig.now + secs(6));
 }
+
+#[test]
+fn a_late_grant_gets_a_shorter_grace_if_a_renewal_could_miss_the_wait() {
+    let (mut rig, a) = Rig::standalone();
+    let (id, copy) = rig.lock_on(a, &scoped(10, 6).grace(secs(3)).wait(secs(5)));
+    rig.serve(a, secs(2), |_| None);
+    rig.answer(a, acquired(&copy, 7));
+    let grant = rig.ticket(id);
+    let deadlines = rig.broker.deadlines(&grant.key, grant.token).unwrap();
+    assert_eq!(deadlines.signal_at(), Some(rig.now + secs(6)));
+}
