@@ -204,6 +204,9 @@ fn acquire_behind_proxy(harness: &mut Harness, key: &str, status: u16) -> Result
         (None, Route::Acquire) => request.grant(token, HTTP_LEASE),
         (None, _) => request.routine_response(),
     })?;
+    let copies = harness.http_requests().into_iter().filter(|it| it.body.keys() == [key]);
+    let ids: BTreeSet<_> = copies.filter_map(|copy| copy.body.request_id.clone()).collect();
+    expect_eq("the number of request ids", &ids.len(), &1)?;
     Ok(batches)
 }
 
