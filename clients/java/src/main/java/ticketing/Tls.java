@@ -3,7 +3,7 @@ package ticketing;
 import java.io.ByteArrayOutputStream;
 import java.io.IOException;
 import java.nio.ByteBuffer;
-import java.nio.channels.SocketChannel;
+import java.nio.channels.ByteChannel;
 import java.nio.charset.StandardCharsets;
 import java.security.cert.CertificateParsingException;
 import java.security.cert.X509Certificate;
@@ -63,7 +63,7 @@ final class Tls {
     }
 
     /** Continues the handshake until it ends or has to wait for the socket. It may block. */
-    void shakeHands(SocketChannel channel, ByteArrayOutputStream input) throws IOException {
+    void shakeHands(ByteChannel channel, ByteArrayOutputStream input) throws IOException {
         boolean hasProgressed;
         do {
             hasProgressed = write(channel, ByteBuffer.allocate(0));
@@ -74,15 +74,12 @@ final class Tls {
             }
         } while (hasProgressed && !isAtEnd && !isEngineReady());
         if (isEngineReady() && !isAtEnd) {
-            if (checksName) {
-                checkName();
-            }
-            isVerified = true;
+            verify();
         }
     }
 
     /** Returns true after any progress, like {@link #read}. */
-    boolean write(SocketChannel channel, ByteBuffer bytes) throws IOException {
+    boolean write(ByteChannel channel, ByteBuffer bytes) throws IOException {
         if (!encrypted.hasRemaining()) {
             engine.wrap(bytes, encrypted.clear());
             encrypted.flip();
@@ -90,10 +87,14 @@ final class Tls {
         return channel.write(encrypted) > 0;
     }
 
-    boolean read(SocketChannel channel, ByteArrayOutputStream input) throws IOException {
+    boolean read(ByteChannel channel, ByteArrayOutputStream input) throws IOException {
         int count = channel.read(received);
         SSLEngineResult result = engine.unwrap(received.flip(), decrypted.clear());
         received.compact();
+        // A server can send data with its last handshake message.
+        if (!isVerified && decrypted.position() > 0) {
+            verify();
+        }
         input.write(decrypted.array(), 0, decrypted.position());
         boolean hasProgressed = count > 0 || result.bytesConsumed() > 0;
         isAtEnd = count < 0 && !hasProgressed || engine.isInboundDone();
@@ -108,6 +109,14 @@ final class Tls {
 
     private boolean isEngineReady() {
         return engine.getHandshakeStatus() == SSLEngineResult.HandshakeStatus.NOT_HANDSHAKING;
+    }
+
+    /** Follows the handshake, in which the engine has checked the chain. */
+    private void verify() throws IOException {
+        if (checksName) {
+            checkName();
+        }
+        isVerified = true;
     }
 
     private void checkName() throws IOException {

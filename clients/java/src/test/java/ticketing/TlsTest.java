@@ -4,10 +4,12 @@ import static java.time.Duration.ofSeconds;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.sun.net.httpserver.HttpsConfigurator;
 import com.sun.net.httpserver.HttpsServer;
+import java.io.ByteArrayOutputStream;
 import java.io.DataInputStream;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
@@ -89,15 +91,19 @@ class TlsTest extends Fixture {
         assertEquals(0, keytool.waitFor(), output);
     }
 
-    @BeforeEach
-    void serveTls() throws Exception {
-        jvmDefault = SSLContext.getDefault();
+    private static SSLContext serverContext() throws Exception {
         var managers = KeyManagerFactory.getInstance("PKIX");
         managers.init(keys, PASSWORD.toCharArray());
         var context = SSLContext.getInstance("TLS");
         context.init(managers.getKeyManagers(), null, null);
+        return context;
+    }
+
+    @BeforeEach
+    void serveTls() throws Exception {
+        jvmDefault = SSLContext.getDefault();
         var https = HttpsServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
-        https.setHttpsConfigurator(new HttpsConfigurator(context));
+        https.setHttpsConfigurator(new HttpsConfigurator(serverContext()));
         https.setExecutor(task -> Transport.daemon(task).start()); // A blocked handshake occupies a thread.
         server.close();
         server = new MockServer(https);
@@ -192,6 +198,18 @@ class TlsTest extends Fixture {
                 expectSilence();
             }
         }
+    }
+
+    @Test
+    void responseThatFollowsTheHandshakeIsReadOnlyFromTheNamedHost() throws Exception {
+        SSLContext context = config("locks.test", caFile).sslContext();
+        var input = new ByteArrayOutputStream();
+        var wrong = new Tls(context, Url.parse("https://other_locks.test"));
+        assertThrows(SSLException.class, () -> wrong.shakeHands(new EagerServer(serverContext()), input));
+        assertEquals(0, input.size());
+        var right = new Tls(context, Url.parse("https://my_locks.test"));
+        right.shakeHands(new EagerServer(serverContext()), input);
+        assertEquals(EagerServer.RESPONSE, input.toString(StandardCharsets.US_ASCII));
     }
 
     @Test
