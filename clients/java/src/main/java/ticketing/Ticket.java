@@ -203,22 +203,24 @@ public final class Ticket implements AutoCloseable {
     Optional<Duration> renewIfLate(boolean isInterruptible) throws InterruptedException {
         long budget = options.minWorkBudget.toMillis();
         long left = validUntil - session.loop.now();
-        if (left <= budget || left < Math.min(budget + graceMs, leaseMs * 9 / 10)) {
-            long timeout = Call.SETTLE_TIMEOUT_MS;
-            if (left > budget) {
-                // Only the grace is short, so waiting must not use up the budget.
-                timeout = Math.min(timeout, (left - budget) / 2);
+        long spare = left - budget;
+        long timeout = Call.SETTLE_TIMEOUT_MS;
+        if (spare > 0) {
+            boolean hasGrace = left >= Math.min(budget + graceMs, leaseMs * 9 / 10);
+            // The grace is not worth risking a budget that the grant already meets.
+            if (hasGrace || budget > 0 && spare < Reply.TIMER_MARGIN_MS) {
+                return Optional.of(Duration.ofMillis(left));
             }
-            Call call = session.start(renewal(), 0, session.loop.now() + timeout, isInterruptible);
-            Reply reply = session.await(call, isInterruptible);
-            if (reply != null && reply.code != null) {
-                return Optional.empty();
-            } else if (reply != null) {
-                validUntil = Math.max(validUntil, reply.validUntil());
-            }
-            left = validUntil - session.loop.now();
+            timeout = Math.min(timeout, spare / 2);
         }
-        return Optional.of(Duration.ofMillis(Math.max(left, 0)));
+        Call call = session.start(renewal(), 0, session.loop.now() + timeout, isInterruptible);
+        Reply reply = session.await(call, isInterruptible);
+        if (reply != null && reply.code != null) {
+            return Optional.empty();
+        } else if (reply != null) {
+            validUntil = Math.max(validUntil, reply.validUntil());
+        }
+        return Optional.of(Duration.ofMillis(Math.max(validUntil - session.loop.now(), 0)));
     }
 
     /** Starts to raise the key's checkpoint, or with 0 to read it. The call ends with the ticket. */

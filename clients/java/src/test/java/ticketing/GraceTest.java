@@ -158,6 +158,14 @@ class GraceTest extends Fixture {
     }
 
     @Test
+    void grantThatBarelyMeetsTheBudgetIsNotRiskedForTheGrace() throws Exception {
+        call(() -> client.withLock("k", DEFAULTS.minWorkBudget(ofMillis(21_945)), this::work));
+        server.expect("acquire").grant("7", 22);
+        await(() -> working.isDone() || server.hasRequest());
+        assertFalse(server.hasRequest());
+    }
+
+    @Test
     void workThatWouldBeSignalledIsNotStarted() throws Exception {
         var pending = call(() -> client.withLock("k", DEFAULTS, this::work));
         server.expect("acquire").grant("7", 2);
