@@ -195,7 +195,7 @@ final class Batch {
     private void handleForeign(String failure, boolean isAmbiguous) {
         if (!isEnveloped) {
             fail(failure);
-        } else if (!isAmbiguous || isSuspect) {
+        } else if (!isAmbiguous || isSuspect && node.fallback.isSuspect()) {
             if (!node.fallback.isUnbatched(transport.loop.now())) {
                 transport.log(node + ": " + failure + "; sending single requests for a minute. Allow "
                         + request.route + " in the proxy");

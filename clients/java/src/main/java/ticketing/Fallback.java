@@ -8,6 +8,8 @@ import java.util.Set;
  */
 final class Fallback {
     private static final long UNBATCHED_PERIOD_MS = 60_000;
+    /** The number of ambiguous failures in a row from which another route is tried. */
+    private static final int PROBE_THRESHOLD = 2;
     private static final Set<Integer> AMBIGUOUS = Set.of(200, 408, 429, 500, 502, 503, 504);
 
     private long unbatchedUntil = Long.MIN_VALUE;
@@ -33,18 +35,16 @@ final class Fallback {
         if (isToBatch) {
             ambiguousFailures = 0;
         }
-        isSuspect = ambiguousFailures >= 2;
+        isSuspect = ambiguousFailures >= PROBE_THRESHOLD;
     }
 
     /** Notes an ambiguous failure of a batch, and returns true to try an operation on its own route. */
     boolean failedAmbiguously() {
         ambiguousFailures++;
-        return ambiguousFailures >= 2;
+        return ambiguousFailures >= PROBE_THRESHOLD;
     }
 
     void refused(long now) {
         unbatchedUntil = now + UNBATCHED_PERIOD_MS;
-        ambiguousFailures = 0;
-        isSuspect = false;
     }
 }

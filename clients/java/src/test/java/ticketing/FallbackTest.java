@@ -10,6 +10,7 @@ import java.io.IOException;
 import java.util.List;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.Future;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.logging.Logger;
 import org.junit.jupiter.api.AfterEach;
@@ -103,6 +104,41 @@ class FallbackTest extends Fixture {
             pending = acquire();
             finish(expectSingle(), pending);
         }
+    }
+
+    /** Fails two batches, and then lets the API respond on another route. */
+    private void raiseSuspicion() throws Exception {
+        useOneNode();
+        var pending = acquire();
+        denyBatch(503, "<html>");
+        denyBatch(503, "<html>");
+        finish(expectSingle(), pending);
+    }
+
+    @Test
+    void oneFailureRenewsAnAmbiguousRefusal() throws Exception {
+        raiseSuspicion();
+        for (int minute = 0; minute < 2; minute++) {
+            var pending = acquire();
+            denyBatch(503, "<html>");
+            Exchange next = afterPause("acquire");
+            assertNull(next.results());
+            finish(next, pending);
+            clock.addAndGet(60_000);
+        }
+    }
+
+    @Test
+    void batchThatSucceedsClearsTheSuspicionOfAnEarlierOne() throws Exception {
+        raiseSuspicion();
+        acquire();
+        Exchange early = server.expect("acquire");
+        var other = new FutureTask<>(() -> client.acquire("other", DEFAULTS.waitFor(ofSeconds(60))));
+        Transport.daemon(other).start();
+        clock.addAndGet(Lane.STALL_TIMEOUT_MS);
+        finish(server.expect("acquire"), other);
+        deny(early, 503, "<html>");
+        assertNotNull(afterPause("acquire").results());
     }
 
     @Test
