@@ -1,7 +1,9 @@
 package ticketing;
 
 import java.util.ArrayDeque;
+import java.util.LinkedHashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.Function;
@@ -21,6 +23,7 @@ final class Call {
     static final long NEVER = Long.MAX_VALUE;
     private static final long MAX_BACKOFF_MS = 500;
     private static final int MAX_ATTEMPTS = 4;
+    private static final int MAX_FAILURES = 4;
 
     /** The body of an attempt, and the time after which to try another node. */
     record Payload(byte[] fields, long timeoutMs) {
@@ -71,6 +74,8 @@ final class Call {
     private final long start;
     private final long deadline;
     private final ArrayDeque<Batch.Attempt> inFlight = new ArrayDeque<>(MAX_ATTEMPTS);
+    /** The latest failure of each node, oldest first. */
+    private final Map<Node, String> failures = new LinkedHashMap<>();
     /** The next attempt is waiting in the lane. */
     private boolean isQueued;
     private Node node;
@@ -148,7 +153,7 @@ final class Call {
                 sendAt(now + RESPONSE_TIMEOUT_MS); // Another attempt would only add a handshake.
                 return;
             }
-            lastFailure = node + ": " + (failure == null ? inFlight.getLast().delay() : failure);
+            recordFailure(failure == null ? inFlight.getLast().delay() : failure);
             if (isDue || failure != null) {
                 moveOn(now);
             }
@@ -171,6 +176,16 @@ final class Call {
             lane.retry(this, node);
             isQueued = true;
         }
+    }
+
+    /** Keeps a few nodes' failures, so that an address that nobody serves does not hide the real cause. */
+    private void recordFailure(String cause) {
+        failures.remove(node);
+        if (failures.size() == MAX_FAILURES) {
+            failures.remove(failures.keySet().iterator().next());
+        }
+        failures.put(node, node + ": " + cause);
+        lastFailure = String.join("; ", failures.values());
     }
 
     Payload nextPayload() {

@@ -4,6 +4,7 @@ import static java.time.Duration.ofSeconds;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotSame;
 import static org.junit.jupiter.api.Assertions.assertSame;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.sun.net.httpserver.HttpServer;
 import java.io.IOException;
@@ -85,6 +86,19 @@ class NameTest extends Fixture {
         call(() -> client.acquire("k", DEFAULTS));
         var headers = server.expect("acquire").http().getRequestHeaders();
         assertEquals("my_locks.test:" + server.port(), headers.getFirst("Host"));
+    }
+
+    @Test
+    void errorNamesTheFailureOfEachAddress() throws Exception {
+        addresses = List.of("127.0.0.2", "127.0.0.1");
+        connect("locks.test", name -> lookUp());
+        var pending = call(() -> client.holders("k"));
+        other.expect("watch").respond(403, "<html>");
+        server.expect("watch");
+        clock.set(5000);
+        String message = failure(TicketingException.Unavailable.class, pending).getMessage();
+        assertTrue(message.contains("(127.0.0.2): unexpected response to /v1/watch"), message);
+        assertTrue(message.contains("(127.0.0.1): no response"), message);
     }
 
     @Test
