@@ -67,7 +67,7 @@ func (t *transport) classify(a *attempt, isComplete func(*reply) bool) (inDoubt 
 	case a.err != nil:
 		return a.wasSent
 	case r != nil && a.status == http.StatusOK && r.Code == "" && isComplete(r):
-	case r == nil || a.status < http.StatusBadRequest || r.Code == "":
+	case r == nil || a.status < http.StatusBadRequest || !r.isError():
 		a.reply = nil
 		a.err = unexpectedResponse(a.batch.route, a.status)
 		return true

@@ -52,7 +52,7 @@ func TestLongWaitKeepsItsPositionAndLease(t *testing.T) {
 		id := e.body["request_id"]
 		for turn := 1; turn <= 1000; turn++ {
 			time.Sleep(second)
-			e.respond(409, `{"code": "still_waiting", "position": "p%d"}`, turn)
+			e.respond(409, `{"code": "still_waiting", "definite": false, "position": "p%d"}`, turn)
 			e = m.expect("acquire")
 			m.equal(e.body, object{
 				"key": "k", "lease": 30, "request_id": id, "wait": 3600 - turn, "poll": 10,
@@ -443,7 +443,7 @@ func TestWaitForeverOutlastsTheLongestWaitAndKeepsItsPosition(t *testing.T) {
 		id := e.body["request_id"]
 		for range 3 {
 			m.suspend(MaxWait)
-			e.respond(409, `{"code": "still_waiting", "position": "p"}`)
+			e.respond(409, `{"code": "still_waiting", "definite": false, "position": "p"}`)
 			e = m.expect("acquire")
 			m.equal(e.body, object{"key": "k", "lease": 30, "request_id": id, "wait": 65535, "poll": 10, "position": "p"})
 		}

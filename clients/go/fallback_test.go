@@ -116,18 +116,20 @@ func TestBatchThatWasSentBeforeTheAPIRespondedIsNoEvidence(t *testing.T) {
 }
 
 func TestErrorAboutAForeignResponseNamesTheRoute(t *testing.T) {
-	simulate(t, oneNode, func(m *mock) {
-		result := spawn(func() (KeyState, error) { return m.client.Holders(m.Context(), "k") })
-		go func() {
-			for {
-				select {
-				case e := <-m.requests:
-					e.respond(403, "<html>")
-				case <-m.Context().Done():
-					return
+	for _, content := range []string{"<html>", `{"code": "AccessDenied"}`} {
+		simulate(t, oneNode, func(m *mock) {
+			result := spawn(func() (KeyState, error) { return m.client.Holders(m.Context(), "k") })
+			go func() {
+				for {
+					select {
+					case e := <-m.requests:
+						e.respond(403, "%s", content)
+					case <-m.Context().Done():
+						return
+					}
 				}
-			}
-		}()
-		m.contains(errorOf(result), "/v1/watch with HTTP status 403")
-	})
+			}()
+			m.contains(errorOf(result), "/v1/watch with HTTP status 403")
+		})
+	}
 }

@@ -97,8 +97,8 @@ func TestEachOperationOfABatchHasItsOwnResult(t *testing.T) {
 		time.Sleep(second)
 		batch[0].grant(7, 0)
 		batch[1].refuse(403, "forbidden")
-		batch[2].respond(409, `{"code": "still_waiting", "position": "p"}`)
-		batch[3].respond(503, `{"code": "unavailable"}`)
+		batch[2].respond(409, `{"code": "still_waiting", "definite": false, "position": "p"}`)
+		batch[3].respond(503, `{"code": "unavailable", "definite": false}`)
 		ticket, _ := results[0]()
 		m.equal(ticket.Remaining(), "28.95s")
 		m.is(errorOf(results[1]), ErrAuth)
@@ -118,7 +118,8 @@ func TestEachOperationOfABatchHasItsOwnResult(t *testing.T) {
 
 func TestLostBatchIsRepeatedInDoubt(t *testing.T) {
 	for _, loss := range []response{
-		{err: errWork}, {status: 502, content: "<html>"}, {status: 503, content: `{"code": "unavailable"}`},
+		{err: errWork}, {status: 502, content: "<html>"},
+		{status: 503, content: `{"code": "unavailable", "definite": false}`},
 		{status: 200, content: `{"results": [{"released": true}]}`}, {status: 200, content: `{"released": true}`},
 	} {
 		simulate(t, Config{}, func(m *mock) {

@@ -203,7 +203,7 @@ func TestRecordSurvivesRetriesCancellationAndAFailedRelease(t *testing.T) {
 		ctx, cancel := context.WithCancel(m.Context())
 		call := m.once(ctx, OnceOptions{}, succeed)
 		m.expectAdvance(0).checkpoint(0, 0)
-		m.expectAdvance(5).respond(503, `{"code": "unavailable"}`)
+		m.expectAdvance(5).respond(503, `{"code": "unavailable", "definite": false}`)
 		cancel()
 		m.expectAdvance(5).checkpoint(4, 3)
 		m.expectAdvance(5).checkpoint(5, 7)
