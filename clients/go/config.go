@@ -26,8 +26,8 @@ type Config struct {
 	CAFile string
 	// Poll is the longest that one request waits, from 1 to 20 s. The default is 10 s.
 	Poll time.Duration
-	// Logger receives a warning, at most once a minute, while requests fail or a proxy refuses batches. The
-	// default is [slog.Default].
+	// Logger receives a warning at most once a minute while requests fail, and as often for each node whose proxy
+	// refuses batches. The default is [slog.Default].
 	Logger *slog.Logger
 }
 
