@@ -13,6 +13,8 @@ import unittest
 import warnings
 import weakref
 from contextlib import suppress
+from types import SimpleNamespace
+from unittest import mock
 
 import anyio
 from support import PATIENCE, until
@@ -103,15 +105,73 @@ class Cancellation(CallTest):
 
         self.check(scenario, rounds=20)
 
-    @unittest.skipIf(sys.version_info >= (3, 14), "a task can no longer be left out of `all_tasks`")
     def test_shutdown_during_the_rollback(self) -> None:
         async def scenario(call):
             self.task = asyncio.create_task(call())
             await self.started()
             self.task.cancel()
-            await asyncio.sleep(0.001)
+            await asyncio.sleep(0)
 
         self.check(scenario)
+
+    def test_repeated_cancellation_of_all_tasks(self) -> None:
+        async def scenario(call):
+            task = asyncio.create_task(call())
+            await self.started()
+            while not task.done():
+                for each in asyncio.all_tasks() - {asyncio.current_task()}:
+                    each.cancel()
+                await asyncio.sleep(0)
+
+        self.check(scenario)
+
+    def test_work_is_a_listed_task_from_the_factory_of_the_loop(self) -> None:
+        def factory(loop, coroutine, **options):
+            made.append(asyncio.Task(coroutine, loop=loop, **options))
+            return made[-1]
+
+        async def work(_):
+            self.assertIn(asyncio.current_task(), made)
+            self.assertIn(asyncio.current_task(), asyncio.all_tasks())
+
+        async def scenario(call):
+            asyncio.get_running_loop().set_task_factory(factory)
+            await call()
+
+        made = []
+        for call in self.calls(work):
+            asyncio.run(scenario(call))
+
+    def test_work_that_outlives_a_direct_cancellation_is_still_signalled(self) -> None:
+        async def work(ticket):
+            self.task = asyncio.current_task()
+            self.has_started = True
+            with suppress(asyncio.CancelledError):
+                await asyncio.Future()
+            await self.work(ticket)
+
+        async def scenario(call):
+            task = asyncio.create_task(call())
+            await self.started()
+            self.task.cancel()
+            await self.started()
+            task.cancel()
+            await asyncio.wait([task])
+
+        self.check(scenario, work)
+
+    def test_result_is_freed_without_the_garbage_collector(self) -> None:
+        async def work(_):
+            return threading.Event()
+
+        async def scenario(call):
+            result = weakref.ref(await call())
+            await asyncio.sleep(0)
+            self.assertIsNone(result())
+
+        gc.disable()
+        self.addCleanup(gc.enable)
+        asyncio.run(scenario(self.calls(work)[0]))
 
     @unittest.skipIf(sys.version_info < (3, 11), "needs `asyncio.timeout` and `TaskGroup`")
     def test_timeout_around_a_task_group(self) -> None:
@@ -178,6 +238,39 @@ class Cancellation(CallTest):
                 await anyio.to_thread.run_sync(int)  # unshielded for only one iteration of the loop
 
         self.check(self.in_cancel_scope, work)
+
+    def test_anyio_scope_cancels_once_if_its_private_state_has_changed(self) -> None:
+        async def work(ticket):
+            self.scope.cancel()
+            await self.work(ticket)
+
+        async def scenario(call):
+            changed = {"anyio._backends._asyncio": SimpleNamespace(_task_states=object())}
+            with anyio.CancelScope() as self.scope, mock.patch.dict(sys.modules, changed):
+                await call()
+
+        self.check(scenario, work)
+
+    def test_anyio_scope_of_the_rollback_can_be_cancelled_by_another_task(self) -> None:
+        async def work(_):
+            self.has_started = True
+            try:
+                await asyncio.Future()
+            finally:
+                with anyio.CancelScope() as self.scope:
+                    self.has_started = True
+                    await anyio.sleep_forever()
+                await self.roll_back()
+
+        async def scenario(call):
+            task = asyncio.create_task(call())
+            await self.started()
+            task.cancel()
+            await self.started()
+            self.scope.cancel()
+            await asyncio.wait([task])
+
+        self.check(scenario, work)
 
     def test_anyio_scope_does_not_swallow_the_error_of_the_rollback(self) -> None:
         async def work(ticket):
@@ -265,19 +358,27 @@ class Abandonment(CallTest):
         gc.collect()
         until(lambda: self.other.holders("k").holders[0].age > 3.5)
 
-    def test_closed_coroutine_cancels_its_work_and_then_releases(self) -> None:
-        async def scenario(call):
-            coroutine = call()
-            while not self.has_started:
-                waited = coroutine.send(None)
-                while not (waited.done() or self.has_started):
-                    await asyncio.sleep(0.001)
-            self.has_started = False
-            coroutine.close()
-            await asyncio.to_thread(self.await_release)
+    async def close_during_the_work(self, call) -> None:
+        coroutine = call()
+        while not self.has_started:
+            waited = coroutine.send(None)
+            while not (waited.done() or self.has_started):
+                await asyncio.sleep(0.001)
+        self.has_started = False
+        coroutine.close()
+        await asyncio.to_thread(self.await_release)
 
-        asyncio.run(scenario(self.calls(self.work)[0]))
+    def test_closed_coroutine_cancels_its_work_and_then_releases(self) -> None:
+        asyncio.run(self.close_during_the_work(self.calls(self.work)[0]))
         self.assertEqual(self.rollbacks, 1)
+
+    def test_closed_job_is_not_recorded_even_if_its_work_returns(self) -> None:
+        async def work(ticket):
+            with suppress(asyncio.CancelledError):
+                await self.work(ticket)
+
+        asyncio.run(self.close_during_the_work(self.calls(work)[1]))
+        self.assertIs(self.next_status(), RAN)
 
     def test_interrupt_in_the_work_reaches_the_handler_of_the_caller(self) -> None:
         async def work(_):

@@ -10,6 +10,7 @@ import sys
 import weakref
 from collections.abc import Awaitable
 from contextlib import suppress
+from contextvars import ContextVar
 from typing import Any, Callable, Generic, TypeVar, cast
 
 from ._base import BaseTicket
@@ -39,12 +40,33 @@ def _is_from_anyio(message: object) -> bool:
 
 
 def _is_shielded(task: asyncio.Task[Any]) -> bool:
-    """Returns whether `task` is in a shielded anyio scope, which has no public accessor."""
-    states = getattr(sys.modules.get("anyio._backends._asyncio"), "_task_states", {})
-    scope = getattr(states.get(task), "cancel_scope", None)
-    while scope is not None and not scope.shield:
-        scope = getattr(scope, "_parent_scope", None)
+    """Returns whether `task` is in a shielded anyio scope, which has no public accessor.
+
+    If anyio's internals change, the task counts as unshielded: it is cancelled once, as asyncio would cancel it.
+    """
+    try:
+        scope = sys.modules["anyio._backends._asyncio"]._task_states[task].cancel_scope
+        while scope is not None and not scope.shield:
+            scope = scope._parent_scope
+    except Exception:  # also if the task has never entered a scope
+        return False
     return scope is not None
+
+
+def _protect_rollback(task: asyncio.Task[Any], is_in_work: ContextVar[bool]) -> None:
+    """Makes `task` ignore further cancellations from outside its work.
+
+    Shutdown code, as in `asyncio.run`, cancels every task directly. The work's own timeouts and scopes still apply.
+    """
+    cancel = task.cancel
+
+    def cancel_from_work(msg: object = None) -> bool:
+        if is_in_work.get() or _is_from_anyio(msg):
+            return cancel(msg)
+        return not task.done()
+
+    task.cancel = cancel_from_work  # type: ignore[method-assign]
+    task.add_done_callback(lambda _: delattr(task, "cancel"))  # breaks the cycle
 
 
 class _Ending(asyncio.Future[None]):
@@ -52,12 +74,13 @@ class _Ending(asyncio.Future[None]):
 
     def __init__(self, on_cancel: Callable[[object], None]) -> None:
         super().__init__()
-        self._on_cancel = on_cancel
+        self._on_cancel = weakref.WeakMethod(on_cancel)  # a cycle would keep the work's result alive
 
     def cancel(self, msg: object = None) -> bool:
-        if self.done():
+        on_cancel = self._on_cancel()
+        if self.done() or on_cancel is None:
             return False
-        self._on_cancel(msg)
+        on_cancel(msg)
         return True
 
 
@@ -75,6 +98,7 @@ class Supervisor(Generic[T]):
         self._loop = asyncio.get_running_loop()
         self._ending = _Ending(self._handle_cancel)
         self._timer: asyncio.TimerHandle | None = None
+        self._is_in_work = ContextVar("is_in_work", default=False)  # also in the work's timers and child tasks
         self._has_cancelled = False
         self._has_work_ended = False
         self.cancellation: asyncio.CancelledError | None = None  # of the caller
@@ -110,19 +134,19 @@ class Supervisor(Generic[T]):
         try:
             self._task = self._loop.create_task(self._perform(work))
             self._task.add_done_callback(self._finish)  # a task that is cancelled early never starts
-            # Shutdown code, as in `asyncio.run`, cancels all listed tasks. It must reach this one through the caller.
-            asyncio.tasks._unregister_task(self._task)
             await self._ending
         except asyncio.CancelledError as error:  # the task had already ended
             self.note_cancellation(*error.args)
         except BaseException:
             if hasattr(self, "_task"):  # the call was interrupted or closed, and its scope releases after the task
+                self.note_cancellation()
                 self._cancel_soon()
             raise
 
     async def _perform(self, work: Callable[[], Awaitable[T]]) -> T | None:
         try:
             try:
+                self._is_in_work.set(True)
                 task = self._scope.running = asyncio.current_task()
                 self._ticket._begin_work(weakref.ref(task))
                 self._watch()
@@ -173,8 +197,11 @@ class Supervisor(Generic[T]):
             self._cancel()
 
     def _cancel(self) -> None:
-        if not (self._has_cancelled or self._has_work_ended):
-            self._has_cancelled = self._task.cancel()
+        if self._has_cancelled or self._has_work_ended:
+            return
+        self._has_cancelled = self._task.cancel()
+        if self._has_cancelled:
+            _protect_rollback(self._task, self._is_in_work)
 
     def _finish(self, _: object = None) -> None:
         if self._timer:
