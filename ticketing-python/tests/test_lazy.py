@@ -14,7 +14,7 @@ from unittest import mock
 from support import PATIENCE, until
 from test_once import RAN, WAIT, OnceTest, fail
 
-from ticketing_client import AsyncClient
+from ticketing_client import AsyncClient, LockLost
 
 LONG = {**WAIT, "lease": 250}
 
@@ -27,7 +27,7 @@ async def async_generator():
     yield
 
 
-LAZY = (generator, async_generator, lambda: asyncio.sleep(0))
+LAZY = (async_generator, lambda: asyncio.sleep(0))
 
 
 class LazyTest(OnceTest):
@@ -72,7 +72,7 @@ class Blocking(LazyTest):
         self.assertRaises(ZeroDivisionError, job)
         self.assertIs(self.next_status(), RAN)
 
-    def test_generators_and_coroutines_are_refused(self) -> None:
+    def test_async_generators_and_coroutines_are_refused(self) -> None:
         for make in (*LAZY, lambda: self.threads.submit(lambda: time.sleep(0.1) or generator())):
             for call in self.calls(make):
                 self.assertRaises(TypeError, call)
@@ -101,12 +101,66 @@ class Blocking(LazyTest):
 
         asyncio.run(main())
 
+    def start_call_on_task(self, loop, coroutine) -> Future:
+        """Runs `loop` until a scoped call on another thread waits for a new task of `coroutine`."""
+
+        def work(*_):
+            is_running.wait()
+            return task
+
+        def schedule(*arguments, **options):
+            original(*arguments, **options)
+            original(loop.call_later, 0.01, loop.stop)
+
+        is_running = threading.Event()
+        task = loop.create_task(coroutine)
+        call = self.threads.submit(self.jobs.with_lock, "k", work, **LONG)
+        original = loop.call_soon_threadsafe
+        loop.call_soon(is_running.set)
+        with mock.patch.object(loop, "call_soon_threadsafe", schedule):
+            loop.run_forever()
+        return call
+
+    def test_task_of_another_thread_rolls_back_under_the_lock_at_shutdown(self) -> None:
+        async def work():
+            try:
+                await asyncio.Future()
+            except asyncio.CancelledError:
+                return await asyncio.to_thread(self.locked_step)
+
+        with closing(asyncio.new_event_loop()) as loop:
+            call = self.start_call_on_task(loop, work())
+            tasks = asyncio.all_tasks(loop)
+            for task in tasks:
+                task.cancel()
+            loop.run_until_complete(asyncio.wait(tasks))
+        self.assertEqual(call.result(PATIENCE).result(), 7)
+
+    def test_task_of_a_loop_that_closes_fails_the_call(self) -> None:
+        with closing(asyncio.new_event_loop()) as loop:
+            loop.set_exception_handler(lambda *_: None)  # it would report the pending task
+            call = self.start_call_on_task(loop, asyncio.sleep(3600))
+        self.assertRaisesRegex(RuntimeError, "closed", call.result, PATIENCE)
+        until(lambda: not self.other.holders("k"))
+
     def test_lazy_iterator_runs_under_the_lock(self) -> None:
         for call in self.calls(lambda: (self.locked_step() for _ in "a")):
             self.assertEqual(list(call()), [7])
         self.assertEqual(list(self.jobs.once("k", 2, lambda *_: map(self.locked_step, "a"), **LONG).value), [7])
         with mock.patch("ticketing_client._lazy.MAX_ITEMS", 10), self.assertRaises(TypeError):
             self.jobs.once("k", 3, lambda *_: (number for number in itertools.count()), **LONG)
+
+    def test_generator_is_not_resumed_after_a_loss(self) -> None:
+        def rows(ticket, stop):
+            self.other.release("k", ticket.token)
+            stop.wait(PATIENCE)
+            yield
+            resumed.append(True)
+
+        resumed = []
+        with self.assertRaises(LockLost):
+            self.jobs.with_lock("k", lambda *arguments: rows(*arguments), **WAIT, lease=2)
+        self.assertEqual(resumed, [])
 
     def test_ordinary_iterator_is_returned_untouched(self) -> None:
         with closing(sqlite3.connect(":memory:")) as database:
@@ -176,6 +230,16 @@ class Async(LazyTest):
             for number, make in enumerate((lambda: iter("ab"), lambda: (letter for letter in "ab")), 1):
                 for call in self.calls(make, number):
                     self.assertEqual(list(await call()), ["a", "b"])
+
+        self.check(test)
+
+    def test_generator_runs_under_the_lock(self) -> None:
+        def rows():
+            yield self.locked_step()
+
+        async def test():
+            for call in self.calls(rows):
+                self.assertEqual(list(await call()), [7])
 
         self.check(test)
 

@@ -382,12 +382,15 @@ class BaseTicket(Handle):
     def _begin_work(self, owner: object) -> None:
         """Starts the work budget of a scoped call. Raises `LockLost` instead if the work would be signalled already."""
         self._enter(owner)
-        at = now()
-        self._hold.budget_until = at + self._hold.terms.budget
-        self._hold.time_to_signal(at)
+        self._hold.budget_until = now() + self._hold.terms.budget
+        self._check_signal()
+        self._has_begun = True
+
+    def _check_signal(self) -> None:
+        """Raises `LockLost` if a scoped call's work must stop."""
+        self._hold.time_to_signal(now())
         if error := self._hold.work_error():
             raise error
-        self._has_begun = True
 
     def _end_work(self) -> None:
         """Ends the validity of a scoped call's ticket, so that a later loss does not affect the work."""

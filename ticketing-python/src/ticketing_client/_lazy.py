@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import itertools
 from collections.abc import Coroutine
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
 from contextlib import suppress
 from typing import Any, TypeVar, cast
 
+from ._base import BaseTicket
+from ._runtime import LONGEST_SLEEP
 from ._scope import Scope
 from ._terms import wrong_type
 
@@ -76,13 +77,15 @@ def _is_awaited(value: object, scope: Scope) -> bool:
 
 
 def _evaluate(value: T, scope: Scope) -> T:
-    """Runs a generator expression under the lock. It cannot be refused, because it may only present loaded data."""
-    is_expression = inspect.isgenerator(value) and value.gi_code.co_name == "<genexpr>"
-    if not (is_expression or (scope.is_job and isinstance(value, (map, filter)))):
+    """Runs a generator under the lock. It cannot be refused, because it may only present loaded data."""
+    if not (inspect.isgenerator(value) or (scope.is_job and isinstance(value, (map, filter)))):
         return refuse_lazy(value)
-    items = list(itertools.islice(cast(Any, value), MAX_ITEMS + 1))
-    if len(items) > MAX_ITEMS:
-        raise TypeError(f"the returned iterator is lazy and has over {MAX_ITEMS} items; return a list instead")
+    items = []
+    for item in cast(Any, value):
+        cast(BaseTicket, scope.ticket)._check_signal()
+        items.append(item)
+        if len(items) > MAX_ITEMS:
+            raise TypeError(f"the returned iterator is lazy and has over {MAX_ITEMS} items; return a list instead")
     return cast(T, (item for item in items))
 
 
@@ -90,13 +93,25 @@ def _wait(future: Future[T] | asyncio.Future[T], scope: Scope) -> T:
     if isinstance(future, Future):
         scope.running = future
     elif not future.done():
-        loop = future.get_loop()
-        if not loop.is_running() or loop is asyncio._get_running_loop():
-            with suppress(RuntimeError):  # the loop is closed
-                future.cancel()
-            raise TypeError("the returned asyncio future cannot finish during a blocking call; use AsyncClient")
-        _wait(asyncio.run_coroutine_threadsafe(asyncio.wait([future]), loop), scope)
+        _wait_for_loop(future, scope)
     return future.result()
+
+
+def _wait_for_loop(future: asyncio.Future[Any], scope: Scope) -> None:
+    """Blocks until the event loop of another thread has finished `future`."""
+    loop = future.get_loop()
+    if not loop.is_running() or loop is asyncio._get_running_loop():
+        with suppress(RuntimeError):  # the loop is closed
+            future.cancel()
+        raise TypeError("the returned asyncio future cannot finish during a blocking call; use AsyncClient")
+    ended: Future[object] = Future()
+    loop.call_soon_threadsafe(future.add_done_callback, ended.set_result)  # a waiting task could be cancelled early
+    scope.running = ended
+    while not (future.done() or loop.is_closed()):
+        wait([ended], LONGEST_SLEEP)
+    scope.running = None
+    if not future.done():
+        raise RuntimeError("the event loop was closed before the returned asyncio future finished")
 
 
 async def _wait_async(pending: Any) -> Any:
