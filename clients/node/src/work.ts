@@ -23,7 +23,7 @@ export async function finishWork<T>(returned: T | Promise<T>): Promise<T> {
   const value = await returned;
   const isLazy = types.isGeneratorObject(returned) || (types.isGeneratorObject(value) && isAsync(value));
   check(!isLazy, `the function returned a generator, ${LAZY}`);
-  if (arePromises(value)) await Promise.allSettled(value);
+  if (Array.isArray(value) && value.every(types.isPromise)) await finishAll(value);
   return value;
 }
 
@@ -31,13 +31,14 @@ export async function finishWork<T>(returned: T | Promise<T>): Promise<T> {
 export async function finishJob<T>(returned: T | Promise<T>): Promise<T> {
   const value = await finishWork(returned);
   check(!isUnfinished(value), `the function returned a generator or an unfinished stream, ${LAZY}`);
-  if (arePromises(value)) await Promise.all(value);
+  if (Array.isArray(value) && value.some(types.isPromise)) await finishAll(value);
   return value;
 }
 
-/** Returns true for the result of `items.map(async …)`. */
-function arePromises(value: unknown): value is Promise<unknown>[] {
-  return Array.isArray(value) && value.every(types.isPromise);
+/** Waits for the result of `items.map(async …)`. Waiting marks a rejection as handled, so it must be thrown. */
+async function finishAll(values: unknown[]): Promise<void> {
+  await Promise.allSettled(values);
+  await Promise.all(values);
 }
 
 function isAsync(value: unknown): boolean {

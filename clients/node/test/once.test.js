@@ -176,6 +176,15 @@ test("promises that the work returns in an array decide the job", async (t) => {
   await failed;
 });
 
+test("a job waits for promises that are mixed with finished values", async (t) => {
+  const { client, open, release } = await startJobs(t);
+  const work = () => [undefined, Promise.resolve().then(() => assert.fail(failure))];
+  const failed = assert.rejects(client.once("k", 1, work), failure);
+  await open();
+  await release();
+  await failed;
+});
+
 test("a job that was signalled in its grace is not recorded", async (t) => {
   const { client, expect, open, release } = await startJobs(t);
   const renewing = latch();

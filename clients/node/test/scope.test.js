@@ -189,6 +189,17 @@ test("promises that the work returns in an array finish under the lock", async (
   assert.deepEqual(await result, [task]);
 });
 
+test("a failure among those promises is the result, once all have finished", async (t) => {
+  const { client, expect, expectSilence } = await start(t);
+  const task = latch();
+  const result = client.withLock("k", () => [Promise.reject(failure), task]).catch((error) => error);
+  (await expect("acquire")).grant();
+  await expectSilence();
+  task.open();
+  released(await expect("release"));
+  assert.equal(await result, failure);
+});
+
 test("a release that is delayed past the validity is not a loss", async (t) => {
   const { client, expect } = await start(t);
   for (const scope of [
