@@ -152,9 +152,10 @@ export class Acquisition implements Request {
   async #renewGrant(ticket: Ticket, grantedMs: number, signal: Trigger): Promise<boolean> {
     const budgetMs = this.#terms.minWorkBudgetMs;
     const spareMs = grantedMs - budgetMs;
-    // If only the grace does not fit, the renewal must not use up the budget.
-    if (budgetMs > 0 && spareMs > 0 && spareMs < TIMER_MARGIN_MS) return true;
-    const timeoutMs = spareMs > 0 ? Math.min(spareMs / 2, SETTLE_TIMEOUT_MS) : SETTLE_TIMEOUT_MS;
+    // The renewal must not use up a budget that fits. Without a budget, the grant is already in its grace.
+    const isUsable = budgetMs > 0 && spareMs > 0;
+    if (isUsable && spareMs < TIMER_MARGIN_MS) return true;
+    const timeoutMs = isUsable ? Math.min(spareMs / 2, SETTLE_TIMEOUT_MS) : SETTLE_TIMEOUT_MS;
     const leftMs = await ticket.renewGrant(signal, timeoutMs);
     if (leftMs !== undefined && leftMs > budgetMs) return true;
     if (leftMs === undefined && now() < this.#waitUntil) return false;

@@ -121,11 +121,19 @@ test("that renewal does not use up the work budget", async (t) => {
   assert.equal((await end()).reason, "expired");
 });
 
-test("work that would start in its grace is not started", async (t) => {
-  const { expect, advance, started, end } = await startScope(t);
+test("a grant that is already in its grace waits for a slow renewal", async (t) => {
+  const { expect, advance, end } = await startScope(t);
   (await expect("acquire")).grant(7n, 2.05);
-  await expect("renew");
-  await advance(1000);
+  const renewal = await expect("renew");
+  await advance(1500);
+  renewal.grant();
+  assert.equal(await end("done"), "done");
+});
+
+test("work that would start in its grace is not started", async (t) => {
+  const { expect, started, end } = await startScope(t);
+  (await expect("acquire")).grant(7n, 2.05);
+  (await expect("renew")).grant(7n, 2.05);
   assert.equal((await end()).reason, "expired");
   assert.equal(await Promise.race([started, "not started"]), "not started");
 });
