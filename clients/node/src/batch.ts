@@ -1,6 +1,7 @@
 import type { Attempt, Call, Carrier } from "./call.js";
 import type { Post } from "./http.js";
 import type { Node } from "./node.js";
+import { RESPONSE_TIMEOUT_MS } from "./request.js";
 import { now } from "./time.js";
 import { Timeout } from "./timer.js";
 
@@ -31,6 +32,11 @@ export class Batch implements Carrier, Post {
   readonly #timeouts = new Map<number, Timeout>();
 
   constructor(readonly node: Node) {}
+
+  get isPoll(): boolean {
+    if (this.route !== "acquire") return this.route === "watch";
+    return (this.attempts[0] as Attempt).timeoutMs > RESPONSE_TIMEOUT_MS;
+  }
 
   /** Adds the next attempt of a call. Returns false if the batch has no capacity for it. */
   add(call: Call): boolean {

@@ -1,6 +1,7 @@
 import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { check, TicketingError } from "./errors.js";
+import { exposesToProxy } from "./runtime.js";
 
 const DEFAULT_URL = "http://127.0.0.1:5280";
 
@@ -65,6 +66,15 @@ export function baseUrls({ urls, caFile }: Config): string[] {
     check(!caFile || text.startsWith("https:"), `a CA file is set, but ${text} does not use https`);
     return text.replace(/\/+$/, "");
   });
+}
+
+/** @internal */
+export function checkProxy(urls: string[]): void {
+  const exposed = urls.find((url) => exposesToProxy(new URL(url)));
+  check(
+    !exposed,
+    `Bun would send the secret for ${exposed} to HTTP_PROXY; add the host to NO_PROXY, or use https`,
+  );
 }
 
 function load(description: string, read: () => string): string {

@@ -1,8 +1,9 @@
 import http from "node:http";
 import https from "node:https";
 import { isIP } from "node:net";
+import tls from "node:tls";
 import type { Node } from "./node.js";
-import { IS_BUN, MAX_POLLS } from "./runtime.js";
+import { IS_BUN, IS_NODE, MAX_POLLS } from "./runtime.js";
 
 const IDLE_TIMEOUT_MS = 30_000;
 const MAX_RESPONSE_LENGTH = 4 << 20;
@@ -21,6 +22,8 @@ export interface Response {
 export interface Post {
   readonly node: Node;
   readonly route: string;
+  /** It is a watch, or an acquire that waits on its own route. */
+  readonly isPoll: boolean;
   /** The request may have been sent. */
   isSent: boolean;
   /** Closes the connection, if the request is in flight. The result is then a failure. */
@@ -38,13 +41,15 @@ export class Agents {
     // Bun silently resends a request whose reused connection fails, and cannot close idle connections.
     const options = { keepAlive: !IS_BUN, noDelay: true, timeout: IDLE_TIMEOUT_MS };
     this.#http = new http.Agent(options);
-    // Bun skips the check of the host name if it gets a `secureContext` instead of `ca`.
-    this.#https = new https.Agent({ ...options, ca, rejectUnauthorized: true });
+    // Given `ca`, Node blocks the event loop to parse it for each connection. Given a `secureContext`, Bun skips
+    // the check of the host name.
+    const trust = ca && IS_NODE ? { secureContext: tls.createSecureContext({ ca }) } : { ca };
+    this.#https = new https.Agent({ ...options, ...trust, rejectUnauthorized: true });
   }
 
   /** Returns the response, or a description of the failure. */
   async post(post: Post, secret: string): Promise<Response | string> {
-    const isPoll = post.route === "acquire" || post.route === "watch";
+    const { isPoll } = post;
     if (isPoll && polls >= MAX_POLLS) return "too many concurrent waits; raise BUN_CONFIG_MAX_HTTP_REQUESTS";
     if (isPoll) polls++;
     try {
@@ -90,7 +95,7 @@ export class Agents {
       post.abort = () => fail(new Error("no response"));
       request.on("error", reject);
       request.on("response", (response) => read(response, resolve, fail));
-      if (request.reusedSocket || IS_BUN) write();
+      if (request.reusedSocket || IS_BUN || this.#isIntercepted(request)) write();
       else {
         const event = post.node.url.protocol === "https:" ? "secureConnect" : "connect";
         request.once("socket", (socket) => socket.once(event, write));
@@ -98,6 +103,11 @@ export class Agents {
       // Deno silently resends a request whose reused connection closes, even after `destroy`.
       if (request.reusedSocket) request.reusedSocket = false;
     });
+  }
+
+  /** HTTP mocks replace the agent, and connect only once they have the whole request. */
+  #isIntercepted(request: http.ClientRequest & { agent?: http.Agent }): boolean {
+    return request.agent !== this.#http && request.agent !== this.#https;
   }
 
   #open({ node, route }: Post, secret: string): http.ClientRequest {

@@ -1,6 +1,6 @@
 import { Batch } from "./batch.js";
 import { type Attempt, Call, type Router } from "./call.js";
-import { baseUrls, type Config, readCa } from "./config.js";
+import { baseUrls, type Config, checkProxy, readCa } from "./config.js";
 import { TicketingError } from "./errors.js";
 import { Agents, type Response } from "./http.js";
 import { Lane, type Sender } from "./lane.js";
@@ -29,9 +29,11 @@ export class Transport implements Router, Sender {
   #isReached = false;
 
   constructor(config: Config) {
-    this.nodes = new Nodes(baseUrls(config));
+    const urls = baseUrls(config);
+    this.nodes = new Nodes(urls);
     this.warnings = new Warnings(config.onWarning);
     this.#secret = new Secret(config);
+    if (this.#secret.value) checkProxy(urls);
     this.#agents = new Agents(readCa(config));
   }
 

@@ -2,6 +2,9 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
+import http from "node:http";
+import net from "node:net";
+import { Duplex, PassThrough } from "node:stream";
 import { test } from "node:test";
 import { start } from "./mock.js";
 
@@ -35,4 +38,23 @@ test("only a request in flight keeps the process running", async (t) => {
   const exit = once(spawn(process.execPath, ["--eval", script, url], { stdio: "inherit" }), "exit");
   for (const _ of [1, 2]) (await expect("watch")).send(200, FREE);
   assert.deepEqual(await exit, [0, null]);
+});
+
+test("a request gets through an interceptor that connects only once it has the request", async (t) => {
+  const { client, expect } = await start(t);
+  // The HTTP mocks of an application's tests replace the agent like this.
+  const agent = new http.Agent();
+  agent.createConnection = (options) => {
+    const [readable, writable] = [new PassThrough(), new PassThrough()];
+    writable.once("readable", () => {
+      const socket = net.connect(options.port, options.host);
+      t.after(() => socket.destroy());
+      writable.pipe(socket).pipe(readable);
+    });
+    return Duplex.from({ readable, writable });
+  };
+  const { request } = http;
+  t.mock.method(http, "request", (options) => request({ ...options, agent }));
+  const answer = async () => (await expect("watch")).send(200, FREE);
+  await Promise.all([client.holders("k"), answer()]);
 });

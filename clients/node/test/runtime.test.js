@@ -3,12 +3,15 @@ import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import net from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
+import { pipeline } from "node:stream";
 import { after, describe, test } from "node:test";
+import tls from "node:tls";
 import { fileURLToPath } from "node:url";
-import { released, start } from "./mock.js";
+import { latch, released, start } from "./mock.js";
 
 const [runtime, ...flags] = process.env.RUNTIME?.split(" ") ?? [process.execPath];
 const worker = fileURLToPath(new URL("runtime-worker.js", import.meta.url));
@@ -53,7 +56,7 @@ function open(t, settings, variables) {
     const response = new Promise((resolve) => waiting.set(id, resolve));
     return Object.assign(response, { id });
   }
-  send("open", { secret: "hunter2", ...settings });
+  send.opened = send("open", { secret: "hunter2", ...settings });
   return send;
 }
 
@@ -155,6 +158,25 @@ test("hundreds of long polls do not hold up a release", async (t) => {
   assert.equal((await result).result, "released");
 });
 
+test("hundreds of long polls do not hold up a try", async (t) => {
+  const { urls, receive } = await start(t);
+  const send = open(t, { addresses: urls, poll_ms: 20_000 });
+  for (let count = 0; count < 200; count++) send("watch", { key: "k" });
+  const tried = latch();
+  let polls = 0;
+  async function serve() {
+    for (;;) {
+      const [{ op, body, respond, grant }] = (await receive()).operations;
+      if (op === "acquire") return grant();
+      if (body.wait) polls++;
+      else respond(200, { version: "1", holders: [] });
+      if (body.wait && polls === 192) tried.open(send("acquire", LOCK));
+    }
+  }
+  void serve();
+  assert.equal((await tried).result, "ticket");
+});
+
 test("a name that NO_PROXY exempts does not go through the proxy", async (t) => {
   const proxy = await start(t);
   const { urls, expect } = await start(t, { hosts: ["localhost"] });
@@ -162,4 +184,43 @@ test("a name that NO_PROXY exempts does not go through the proxy", async (t) => 
   open(t, { addresses: urls }, variables)("acquire", LOCK);
   const leaked = once(proxy.server, "request").then(() => assert.fail("the proxy got a request"));
   await Promise.race([leaked, expect("acquire")]);
+});
+
+test("the secret does not go through a proxy unencrypted", async (t) => {
+  const proxy = await start(t);
+  const { urls, expect } = await start(t);
+  const variables = { HTTP_PROXY: new URL(proxy.urls[0]).origin, NO_PROXY: "other.invalid" };
+  const send = open(t, { addresses: urls }, variables);
+  const { result, detail } = await send.opened;
+  if (result === "invalid") return assert.match(detail, /Bun.*NO_PROXY/);
+  send("acquire", LOCK);
+  const leaked = once(proxy.server, "request").then(() => assert.fail("the proxy got a request"));
+  await Promise.race([leaked, expect("acquire")]);
+});
+
+for (const host of ["localhost", "127.0.0.1"]) {
+  test(`with a proxy for https, a certificate that is not for ${host} gets no secret`, async (t) => {
+    const proxy = await start(t);
+    proxy.server.on("connect", ({ url }, socket) => {
+      const upstream = net.connect(Number(url.split(":")[1]), "127.0.0.1");
+      socket.write("HTTP/1.1 200 OK\r\n\r\n");
+      pipeline(socket, upstream, socket, () => {});
+    });
+    const impostor = await start(t, { hosts: [host], tls: forName });
+    const genuine = await start(t, { hosts: ["127.0.0.1"], tls: forAddress });
+    const settings = { addresses: [...impostor.urls, ...genuine.urls], ca_file: caFile };
+    open(t, settings, { HTTPS_PROXY: new URL(proxy.urls[0]).origin })("acquire", LOCK);
+    const leaked = impostor.receive().then(() => assert.fail("the impostor got a request"));
+    await Promise.race([leaked, genuine.expect("acquire")]);
+  });
+}
+
+test("connections share one parse of the CA file", { skip: Boolean(process.env.RUNTIME) }, async (t) => {
+  const parse = t.mock.method(tls, "createSecureContext");
+  const { client, expect } = await start(t, { tls: forAddress, caFile });
+  const pending = [1, 2, 3].map(() => client.holders("k"));
+  const requests = [await expect("watch"), await expect("watch"), await expect("watch")];
+  for (const { respond } of requests) respond(200, { version: "1", holders: [] });
+  await Promise.all(pending);
+  assert.equal(parse.mock.calls.filter((call) => call.arguments[0]?.ca).length, 1);
 });
