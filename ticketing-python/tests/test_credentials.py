@@ -7,10 +7,12 @@ import signal
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
+from unittest import mock
 
 from support import PATIENCE, TERMS, ServerTest, until, warm_up
 
-from ticketing_client import Auth, Client, Forbidden, LockLost, Loss, Released, Unconfirmed
+from ticketing_client import Auth, Client, Forbidden, LockLost, Loss, Released, TicketingError, Unconfirmed
+from ticketing_client._runtime import now
 
 OLD, NEW, OTHER = (f"{name}-0123456789abcdef" for name in ("old", "new", "other"))
 RENEWING = {**TERMS, "lease": 6, "auto_renew": True}
@@ -70,6 +72,21 @@ class Credentials(ServerTest):
             self.assertRaises(Auth, client.acquire, "a/k", **TERMS)
         replace(self.own, OLD)
         self.assertTrue(self.is_free(client, "a/k"))
+
+    def test_refusal_is_reported_although_a_new_call_arrives_during_every_reread(self) -> None:
+        def read(_) -> bytes:
+            with suppress(TicketingError):
+                client.holders("a/other", timeout=0.01)
+            return OTHER.encode()
+
+        self.own.write_text(OTHER)
+        client = self.scoped()
+        self.assertRaises(Auth, client.acquire, "a/k", **TERMS)
+        with mock.patch("ticketing_client._config._read_secret", read):
+            start = now()
+            self.assertRaises(Auth, client.acquire, "a/k", min_work_budget=0, wait=PATIENCE / 4)
+            self.assertRaises(Auth, client.holders, "a/k", timeout=PATIENCE / 4)
+        self.assertLess(now() - start, PATIENCE / 4, "a call waited until its deadline")
 
     def test_direct_connection_uses_a_rotated_shared_secret(self) -> None:
         client = self.client(address := self.serve())

@@ -323,12 +323,16 @@ class Broker:
             link.output += offer.frame[count:]
             self._handed_out(offer)
 
-    def handle_secret(self, now: float, value: bytes) -> None:
-        """Takes the result of rereading the secret file."""
+    def handle_secret(self, now: float, value: bytes, refused_at: float) -> None:
+        """Takes the result of rereading the secret file.
+
+        If every server had already refused the secret, `refused_at` is when the read began. The calls that started by
+        then do not wait for further reads, which a steady stream of new calls would request for ever.
+        """
         self.config.secret.end_reread(value)
         self.links.retry_with_new_secret(now)
-        if self.links.is_refusal_final and not self.is_closed:
-            self._handle_refused(now)
+        if self.links.are_refused and not self.is_closed:
+            self._handle_refused(now, refused_at if self.config.secret.is_in_doubt else math.inf)
 
     def handle_writable(self, link: Link) -> None:
         link.is_full = False
@@ -587,7 +591,9 @@ class Broker:
             for sent in pending.values():
                 self._extension.retry(now, sent, failure.text, may_have_run=failure.kind is not Kind.AUTH)
 
-    def _handle_refused(self, now: float) -> None:
-        self.queries.fail_all(self.links.auth_error())
-        for acquire in [acquire for acquire in self._acquires.values() if acquire.link is None]:
-            self._fail(now, acquire, self.links.auth_error())
+    def _handle_refused(self, now: float, started_by: float = math.inf) -> None:
+        self.queries.fail_all(self.links.auth_error(), started_by)
+        unsent = [acquire for acquire in self._acquires.values() if acquire.link is None]
+        for acquire in unsent:
+            if acquire.started <= started_by:
+                self._fail(now, acquire, self.links.auth_error())

@@ -235,7 +235,8 @@ class Driver:
             else:
                 break
         if self._broker.config.secret.start_reread():
-            self._start_job(self._reread_secret)
+            refused_at = now() if self._broker.links.are_refused else -math.inf
+            self._start_job(partial(self._reread_secret, refused_at))
         while self._checks and at >= self._checks[0][0]:
             if warning := self._checks.popleft()[1]():
                 self._broker.warnings.append(warning)
@@ -261,9 +262,9 @@ class Driver:
 
         self._start_job(write)
 
-    def _reread_secret(self) -> None:
+    def _reread_secret(self, refused_at: float) -> None:
         value = self._broker.config.secret.read()
-        self._post(lambda broker, at: broker.handle_secret(at, value))
+        self._post(lambda broker, at: broker.handle_secret(at, value, refused_at))
 
     def _start_job(self, job: Callable[[], None]) -> None:
         def run() -> None:

@@ -103,8 +103,8 @@ class Queries:
         """Ends a query that the caller no longer wants, even if it has not started yet."""
         self.finish(query, Closed())
 
-    def fail_all(self, error: AcquireError) -> None:
-        for query in list(self.active):
+    def fail_all(self, error: AcquireError, started_by: float = math.inf) -> None:
+        for query in [query for query in self.active if query.started <= started_by]:
             self.finish(query, copy.copy(error))  # each caller raises its own, with its own traceback
 
     def finish(self, query: Query, outcome: QueryOutcome) -> None:
