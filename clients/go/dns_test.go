@@ -175,7 +175,7 @@ func TestCertificateOfAnotherHostGetsNoSecret(t *testing.T) {
 				defer clients.Done()
 				_, err := client.Holders(context.Background(), "k")
 				if !errors.Is(err, ErrUnavailable) || !strings.Contains(err.Error(), "certificate") ||
-					!strings.Contains(err.Error(), host) {
+					!strings.Contains(err.Error(), host) || strings.Contains(err.Error(), "listen-http") {
 					t.Errorf("%s with the CA file %q: got %v", host, caFile, err)
 				}
 			}()

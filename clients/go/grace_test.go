@@ -70,6 +70,30 @@ func TestWorkIsSignalledAGraceBeforeTheValidityEnds(t *testing.T) {
 	}
 }
 
+func TestRenewalIsRepeatedBeforeTheSignalAndDuringTheGrace(t *testing.T) {
+	type outage struct{ grace, end, deadline time.Duration }
+	for _, outage := range []outage{
+		{grace: 5 * second, end: 3400 * millisecond, deadline: 4950 * millisecond},
+		{grace: second, end: 9200 * millisecond, deadline: 9950 * millisecond},
+	} {
+		simulate(t, Config{}, func(m *mock) {
+			stop := make(chan struct{})
+			work := func(context.Context, *Ticket) error {
+				<-stop
+				return nil
+			}
+			result := m.withLock(m.Context(), Options{Lease: 10 * second, Grace: outage.grace}, work)
+			m.dropUntil(outage.end)
+			time.Sleep(outage.deadline - m.now() - millisecond)
+			synctest.Wait()
+			m.equal(len(m.requests) > 0, true)
+			close(stop)
+			m.skipTo("release").respond(200, `{"released": true}`)
+			m.equal(errors.Is(result(), ErrLost), outage.grace == second)
+		})
+	}
+}
+
 func TestInvalidGraceSendsNothing(t *testing.T) {
 	simulate(t, Config{}, func(m *mock) {
 		for _, grace := range []time.Duration{-1, 15*second + 1} {
@@ -186,8 +210,7 @@ func TestSignalledJobIsNotRecorded(t *testing.T) {
 			if atMostOnce {
 				m.expectAdvance(5).checkpoint(5, 7)
 			}
-			m.dropUntil(26 * second)
-			m.confirmRelease(true)
+			m.skipTo("release").respond(200, `{"released": true}`)
 			result, err := call()
 			m.is(err, ErrExpired)
 			m.equal([]any{result.Status, errors.Is(err, ErrUnrecorded), m.now()}, []any{"", !atMostOnce, "26.95s"})

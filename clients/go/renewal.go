@@ -6,6 +6,8 @@ import (
 	"time"
 )
 
+const minRenewalTimeout = 200 * time.Millisecond
+
 // ensureBudget renews a grant that arrived with too little validity for the budget and the grace, as it can after
 // a proxy resent the request. isGone reports that the server no longer has the hold.
 func (t *Ticket) ensureBudget(ctx context.Context, budget time.Duration) (isGone bool, _ error) {
@@ -121,10 +123,23 @@ func (t *Ticket) renew() {
 
 func (t *Ticket) sendRenewal(ctx context.Context, timeout time.Duration) (*reply, error) {
 	body := t.fields().text("request_id", *t.id).seconds("lease", t.lease)
-	build := fixed(message{fields: body, timeout: t.responseTimeout(), lane: t.client.transport.holds})
+	build := func(_ bool, now time.Duration) message {
+		return message{fields: body, timeout: t.renewalTimeout(now), lane: t.client.transport.holds}
+	}
 	renewal := request{"renew", build, (*reply).hasValidity, onlyNotHeld}
 	r, _, err := t.client.transport.call(ctx, t.client.limit(timeout), renewal)
 	return r, err
+}
+
+// renewalTimeout returns the timeout of a renewal's next attempt. With a grace it leaves half of the time until
+// the signal, and then until the expiry, for further attempts.
+func (t *Ticket) renewalTimeout(now time.Duration) time.Duration {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	if t.grace == 0 && t.graceErr == nil {
+		return t.responseTimeout()
+	}
+	return min(t.responseTimeout(), max((t.signalAt()-now)/2, minRenewalTimeout))
 }
 
 // responseTimeout leaves time to try several nodes within the lease.

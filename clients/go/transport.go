@@ -3,10 +3,10 @@ package ticketing
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -75,7 +75,8 @@ func (t *transport) unlock() {
 
 // unavailable returns the error for a request that got no final response.
 func (t *transport) unavailable(cause error) error {
-	if !t.reached.Load() {
+	hasBadCertificate := strings.Contains(cause.Error(), "x509:")
+	if !t.reached.Load() && !hasBadCertificate {
 		cause = fmt.Errorf("%w (check the URL's scheme and port against the server's listen-http)", cause)
 	}
 	return failure(ErrUnavailable, cause)
