@@ -69,9 +69,8 @@ public final class Client implements AutoCloseable {
      * interruption is cleared before this method throws. The work's other threads can follow
      * {@link Ticket#lost}, which is also done when the work has finished, before the release is sent.
      *
-     * <p>Work that returns a {@code Future} or {@code CompletionStage} has finished once that is done. An
-     * interruption does not end that wait, but ends {@link Ticket#lost}. A returned {@code Stream} is
-     * evaluated under the lock. A reactive publisher causes an {@link IllegalArgumentException}.
+     * <p>The lock does not cover what a returned future, stream or publisher has left to do, and the client
+     * logs a warning for such a result.
      *
      * @throws TicketingException.Lost if the work was signalled or the hold ended before the work did, with
      *     what the work threw as its cause
@@ -100,8 +99,12 @@ public final class Client implements AutoCloseable {
     /**
      * Runs {@code work} under a lock, as {@link #withLock} does, unless the key's checkpoint is already at
      * least {@code number}. It records the number once the work has returned. If the work throws, or returns
-     * with its thread interrupted, the call throws and the number stays due. So it does, with a
-     * {@link CompletionException}, if the work returns a future that fails.
+     * with its thread interrupted, the call throws and the number stays due.
+     *
+     * <p>Work that returns a {@code Future} or {@code CompletionStage}, or a collection or stream of them,
+     * has finished once they are done. A failure causes a {@link CompletionException}. An interruption does
+     * not end that wait, but ends {@link Ticket#lost}. A returned {@code Stream} is evaluated under the lock,
+     * and a reactive publisher causes an {@link IllegalArgumentException}.
      *
      * @param number from 1 to 2^53 - 1; a higher number supersedes all lower ones
      * @throws TicketingException.Unrecorded if the work returned, but the number may not be recorded

@@ -1,6 +1,8 @@
 package ticketing;
 
 import java.util.Arrays;
+import java.util.Collection;
+import java.util.List;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
@@ -13,7 +15,7 @@ import java.util.stream.IntStream;
 import java.util.stream.LongStream;
 import java.util.stream.Stream;
 
-/** Finishes work that has returned a future or a stream, which would otherwise run after the release. */
+/** Futures, streams and publishers, which would run after the release. A job finishes or refuses them. */
 final class LazyResults {
     private static final ClassValue<Boolean> IS_PUBLISHER = new ClassValue<>() {
         @Override
@@ -26,26 +28,48 @@ final class LazyResults {
 
     private LazyResults() { }
 
-    /** Evaluates a stream and returns one with its elements. Returns any other value unchanged. */
+    /** Returns true unless the value is known to have nothing left to run. */
+    static boolean mayBeUnfinished(Object value) {
+        if (value instanceof Future<?> future) {
+            return !future.isDone();
+        }
+        return value instanceof CompletionStage || value instanceof BaseStream
+                || value != null && IS_PUBLISHER.get(value.getClass());
+    }
+
+    /** Evaluates a stream, and returns one with its elements, which it also adds to a list. */
     @SuppressWarnings("unchecked")
-    static <T> T evaluate(T value) {
+    static <T> T evaluate(T value, List<Object> elements) {
         // Another library's stream cannot be replaced by one of the same type.
         if (!(value instanceof BaseStream<?, ?> lazy) || lazy.getClass().getClassLoader() != null) {
             return value;
         }
         try (lazy) {
-            BaseStream<?, ?> loaded = load(lazy);
+            BaseStream<?, ?> loaded = load(lazy, elements);
             return (T) (lazy.isParallel() ? loaded.parallel() : loaded);
         }
     }
 
     /**
-     * Waits if the value is a future, and returns its failure or null. Cancelling a future would not show
-     * that its work has stopped, so an interruption only runs a task, and stays pending.
+     * Waits for a future or a collection of them, and returns the first failure or null. Cancelling a future
+     * would not show that its work has stopped, so an interruption only runs a task, and stays pending.
      *
      * @throws IllegalArgumentException for a reactive publisher, which starts only when it has a subscriber
      */
     static Throwable await(Object value, Runnable onInterrupt) {
+        // Another library's collection may load its elements lazily.
+        if (!(value instanceof Collection<?> elements) || elements.getClass().getClassLoader() != null) {
+            return awaitOne(value, onInterrupt);
+        }
+        Throwable first = null;
+        for (Object element : elements.toArray()) {
+            Throwable failure = awaitOne(element, onInterrupt);
+            first = first == null ? failure : first;
+        }
+        return first;
+    }
+
+    private static Throwable awaitOne(Object value, Runnable onInterrupt) {
         Future<?> future = futureOf(value);
         if (future == null) {
             return null;
@@ -94,7 +118,7 @@ final class LazyResults {
         return null;
     }
 
-    private static BaseStream<?, ?> load(BaseStream<?, ?> lazy) {
+    private static BaseStream<?, ?> load(BaseStream<?, ?> lazy, List<Object> elements) {
         if (lazy instanceof IntStream numbers) {
             return IntStream.of(numbers.toArray());
         }
@@ -104,6 +128,8 @@ final class LazyResults {
         if (lazy instanceof DoubleStream numbers) {
             return DoubleStream.of(numbers.toArray());
         }
-        return ((Stream<?>) lazy).toList().stream();
+        List<?> loaded = ((Stream<?>) lazy).toList();
+        elements.addAll(loaded);
+        return loaded.stream();
     }
 }

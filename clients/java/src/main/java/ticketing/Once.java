@@ -7,6 +7,7 @@ import java.net.InetAddress;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Instant;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
@@ -124,8 +125,9 @@ final class Once<T> {
 
     private <E extends Exception> T runToEnd(Ticket ticket, Client.Work<T, E> work)
             throws E, InterruptedException {
-        T value = LazyResults.evaluate(work.run(ticket));
-        Throwable failure = LazyResults.await(value, ticket::notifyFollowers);
+        var streamed = new ArrayList<Object>();
+        T value = LazyResults.evaluate(work.run(ticket), streamed);
+        Throwable failure = LazyResults.await(streamed.isEmpty() ? value : streamed, ticket::notifyFollowers);
         if (failure != null) {
             throw new CompletionException(failure);
         }

@@ -60,26 +60,26 @@ final class Scope implements AutoCloseable {
         return Acquisition.acquire(session, List.copyOf(keys), options.forScope(), Call.NEVER, true);
     }
 
-    /** Runs the work on this thread, waits for any future that it returns, and then releases the lock. */
+    /** Runs the work on this thread, and then releases the lock. */
     <T> Outcome<T> run(Ticket ticket, Client.Work<T, ?> work) {
         T value = null;
         Throwable failure = null;
-        Throwable futureFailure = null;
         try {
             outer = INNERMOST.get();
             INNERMOST.set(this);
             worker = Thread.currentThread();
             ticket.onSignal(() -> session.loop.helpers.run(Helpers.Kind.INTERRUPT, this::signal));
             if (ticket.signal().isEmpty()) {
-                value = LazyResults.evaluate(work.run(ticket));
-                futureFailure = LazyResults.await(value, ticket::notifyFollowers);
+                value = work.run(ticket);
             }
         } catch (Throwable e) {
             failure = e;
         }
         Loss loss = finish(ticket, failure);
-        // Without a loss, the caller finds a future's failure in the future.
-        return new Outcome<>(value, loss != null && failure == null ? futureFailure : failure, loss);
+        if (LazyResults.mayBeUnfinished(value)) {
+            session.transport.warnOfLazyResult(value.getClass());
+        }
+        return new Outcome<>(value, failure, loss);
     }
 
     /** Waits until the lock has been released, unless the work itself is the caller. */

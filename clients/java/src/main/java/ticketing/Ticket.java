@@ -18,6 +18,7 @@ public final class Ticket implements AutoCloseable {
     }
 
     private static final long ADVANCE_TIMEOUT_MS = 60_000;
+    private static final long MIN_RENEWAL_TIMEOUT_MS = 200;
 
     /** The thread whose exit ends the ticket, or null. */
     volatile Thread owner;
@@ -258,9 +259,25 @@ public final class Ticket implements AutoCloseable {
     }
 
     private Call.Request renewal() {
-        var payload = new Call.Payload(fields().add("request_id", id).add("lease", leaseMs / 1000),
-                Math.min(Call.RESPONSE_TIMEOUT_MS, leaseMs / 6));
-        return new Call.Request("renew", isRetry -> payload, Reply::hasValidity, "not_held"::equals);
+        Fields fields = fields().add("request_id", id).add("lease", leaseMs / 1000);
+        return new Call.Request("renew", isRetry -> new Call.Payload(fields, renewalTimeout()),
+                Reply::hasValidity, "not_held"::equals);
+    }
+
+    /**
+     * Returns the timeout of a renewal's next attempt. It leaves time to try several nodes within the lease,
+     * and with a grace half of the time until the signal, and then until the expiry.
+     */
+    private long renewalTimeout() {
+        long longest = Math.min(Call.RESPONSE_TIMEOUT_MS, leaseMs / 6);
+        synchronized (mutex) {
+            if (graceMs == 0) {
+                return longest;
+            }
+            long deadline = signal == null ? signalAt() : validUntil;
+            long half = (deadline - session.loop.now()) / 2;
+            return Math.min(longest, Math.max(half, MIN_RENEWAL_TIMEOUT_MS));
+        }
     }
 
     /** Returns when to signal the work unless a renewal is confirmed first. */

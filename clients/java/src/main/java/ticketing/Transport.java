@@ -3,6 +3,8 @@ package ticketing;
 import com.google.gson.Gson;
 import java.nio.file.Files;
 import java.util.List;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.BiConsumer;
@@ -25,6 +27,7 @@ final class Transport {
     final AtomicInteger liveTickets = new AtomicInteger();
     volatile String secret;
     private final Config config;
+    private final Set<String> lazyTypes = ConcurrentHashMap.newKeySet();
     private final AtomicLong nextWarning = new AtomicLong(Long.MIN_VALUE);
     /** The API has responded at least once. */
     private volatile boolean isReached;
@@ -109,7 +112,8 @@ final class Transport {
 
     /** Returns the error for a request that got no final response. */
     TicketingException unavailable(String failure) {
-        String hint = isReached || failure.contains(BUSY) ? ""
+        boolean hasCause = failure.contains(BUSY) || failure.contains("SSLHandshakeException");
+        String hint = isReached || hasCause ? ""
                 : " (check the URL's scheme and port against the server's listen-http)";
         return new TicketingException.Unavailable(failure + hint);
     }
@@ -118,6 +122,14 @@ final class Transport {
         long next = nextWarning.get();
         if (loop.now() >= next && nextWarning.compareAndSet(next, loop.now() + 60_000)) {
             log("retrying " + operation + ": " + failure);
+        }
+    }
+
+    /** Warns once for each type. The caller may want such a result, so it cannot be waited for or refused. */
+    void warnOfLazyResult(Class<?> type) {
+        if (lazyTypes.add(type.getName())) {
+            log("the work of withLock returned a " + type.getName()
+                    + "; whatever it has left to do runs without the lock, so finish it inside the work");
         }
     }
 

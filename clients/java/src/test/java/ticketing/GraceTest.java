@@ -48,6 +48,18 @@ class GraceTest extends Fixture {
         return pending;
     }
 
+    @Test
+    void renewalIsRepeatedBeforeTheSignalAndDuringTheGrace() throws Exception {
+        start(DEFAULTS);
+        clock.set(26_000);
+        server.expect("renew");
+        // Half of the time until the signal has passed, and then half of the grace.
+        for (long time : List.of(26_475L, 26_950L, 28_450L)) {
+            clock.set(time);
+            server.expect("renew");
+        }
+    }
+
     /** Advances to just before a time, where the renewal goes unanswered, and then to it. */
     private MockServer.Exchange expectSignalAt(long time) throws Exception {
         var lost = working.get().lost();

@@ -1,8 +1,6 @@
 package ticketing;
 
-import static java.time.Duration.ofSeconds;
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -15,13 +13,17 @@ import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Flow;
 import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.logging.Logger;
 import java.util.stream.IntStream;
+import java.util.stream.LongStream;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 
 /** Work that returns before it has finished. */
 class LazyWorkTest extends Fixture {
     private final CompletableFuture<String> future = new CompletableFuture<>();
+    private final Flow.Publisher<String> publisher = subscriber -> { };
     private CompletableFuture<Ticket> working;
 
     private <T> Client.Work<T, RuntimeException> returning(T value) {
@@ -46,13 +48,36 @@ class LazyWorkTest extends Fixture {
     }
 
     @Test
-    void scopedCallHoldsTheLockUntilItsFutureIsDone() throws Exception {
-        var task = new FutureTask<>(() -> "done");
-        var pending = scope(DEFAULTS, returning(task));
-        renew(working.get());
-        task.run();
-        confirmRelease();
-        assertSame(task, pending.get());
+    void scopedCallReturnsALazyResultUnchangedAndWarns() throws Exception {
+        var warnings = new LinkedBlockingQueue<String>();
+        Logger logger = Logger.getLogger("ticketing");
+        logger.setFilter(entry -> {
+            if (entry.getMessage().contains("runs without the lock")) {
+                warnings.add(entry.getMessage());
+            }
+            return false;
+        });
+        try {
+            for (Object lazy : List.of(new FutureTask<>(() -> "done"), Stream.generate(() -> 1), publisher)) {
+                var pending = scope(DEFAULTS, returning(lazy));
+                confirmRelease();
+                assertSame(lazy, pending.get());
+                assertTrue(warnings.take().contains(lazy.getClass().getName()));
+            }
+        } finally {
+            logger.setFilter(null);
+        }
+    }
+
+    @Test
+    void jobIsNotRecordedIfAFutureInItsCollectionOrStreamFails() throws Exception {
+        var error = new IOException("disk full");
+        future.completeExceptionally(error);
+        for (Object futures : List.of(List.of("done", future), Stream.of(future))) {
+            var pending = job(returning(futures));
+            confirmRelease();
+            assertSame(error, failure(CompletionException.class, pending).getCause());
+        }
     }
 
     @Test
@@ -78,16 +103,6 @@ class LazyWorkTest extends Fixture {
     }
 
     @Test
-    void lossWaitsForTheFutureAndCarriesItsFailure() throws Exception {
-        var error = new IOException("stopped");
-        var pending = scope(DEFAULTS.maxHold(ofSeconds(1)), returning(future));
-        working.get().lost().thenRun(() -> future.completeExceptionally(error));
-        clock.addAndGet(1000);
-        confirmRelease();
-        assertSame(error, failure(TicketingException.Lost.class, pending).getCause());
-    }
-
-    @Test
     void interruptionReachesTheFuturesWorkAndKeepsTheLock() throws Exception {
         var pending = job(returning(future));
         var lost = working.get().lost();
@@ -101,14 +116,13 @@ class LazyWorkTest extends Fixture {
 
     @Test
     void streamIsEvaluatedUnderTheLock() throws Exception {
-        var objects = scope(DEFAULTS, ticket -> Stream.of(ticket).map(held -> held.remaining().isZero()));
-        confirmRelease();
-        assertFalse(objects.get().findFirst().orElseThrow());
-        var numbers = scope(DEFAULTS, ticket -> IntStream.of(1).parallel()
+        var numbers = job(ticket -> IntStream.of(1).parallel()
                 .mapToLong(number -> ticket.remaining().toMillis()));
+        server.expect("advance").respond(200, "{'number': 1, 'token': 7, 'label': ''}");
         confirmRelease();
-        assertTrue(numbers.get().isParallel());
-        assertEquals(29_950, numbers.get().sum());
+        LongStream loaded = numbers.get().value().orElseThrow();
+        assertTrue(loaded.isParallel());
+        assertEquals(29_950, loaded.sum());
         var job = job(ticket -> Stream.of("a").map(Integer::parseInt));
         confirmRelease();
         failure(NumberFormatException.class, job);
@@ -116,13 +130,9 @@ class LazyWorkTest extends Fixture {
 
     @Test
     void publisherIsRefused() throws Exception {
-        Flow.Publisher<String> publisher = subscriber -> { };
         var job = job(returning(publisher));
         confirmRelease();
         failure(IllegalArgumentException.class, job);
-        var scoped = scope(DEFAULTS, returning(publisher));
-        confirmRelease();
-        failure(IllegalArgumentException.class, scoped);
     }
 
     @Test
