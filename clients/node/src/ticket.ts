@@ -13,6 +13,8 @@ import { type Subscription, Trigger } from "./trigger.js";
 /** `not_held` means that the hold had already ended. After `unconfirmed`, the lock expires with its lease. */
 export type ReleaseResult = "released" | "not_held" | "unconfirmed";
 
+const MIN_RENEWAL_TIMEOUT_MS = 200;
+
 const LAZY_SIGNAL = {
   enumerable: true,
   get(this: Ticket) {
@@ -40,6 +42,7 @@ export class Ticket implements AsyncDisposable {
   #renewableUntil = 0;
   /** Stops the work of a scoped call. It is set until the grace starts or the work ends. */
   #onGrace?: () => void;
+  #isSignalled = false;
   #timer?: Timer;
   #subscription?: Subscription;
   #release?: Promise<ReleaseResult>;
@@ -156,6 +159,7 @@ export class Ticket implements AsyncDisposable {
 
   #signalIfDue(time: number): void {
     if (this.#remainingAt(time) === 0 || time < this.#signalAt()) return;
+    this.#isSignalled = true;
     const onGrace = this.#onGrace;
     this.#onGrace = undefined;
     onGrace?.();
@@ -189,19 +193,30 @@ export class Ticket implements AsyncDisposable {
     else this.#tick(now());
   }
 
+  /** With a grace, it leaves half of the time until the signal, and then until the expiry, for further attempts. */
+  #renewalTimeoutAt(time: number): number {
+    const { lease, graceMs } = this.#terms;
+    const longestMs = Math.min(RESPONSE_TIMEOUT_MS, (lease * 1000) / 6);
+    const hasGrace = graceMs > 0 && (this.#onGrace !== undefined || this.#isSignalled);
+    if (!hasGrace) return longestMs;
+    return Math.min(longestMs, Math.max((this.#signalAt() - time) / 2, MIN_RENEWAL_TIMEOUT_MS));
+  }
+
   #renewal(): Request {
     const { lease } = this.#terms;
-    return {
+    const request = {
       operation: "renew",
-      lane: "holds",
-      timeoutMs: Math.min(RESPONSE_TIMEOUT_MS, (lease * 1000) / 6),
-      build: (_, time) => {
+      lane: "holds" as const,
+      timeoutMs: 0,
+      build: (_: boolean, time: number) => {
+        request.timeoutMs = this.#renewalTimeoutAt(time);
         this.#renewableUntil = time + lease * 1000;
         return `${this.credentials()},"lease":${lease}`;
       },
       isComplete: hasValidity,
-      isFinal: (code) => code === "not_held",
+      isFinal: (code: string) => code === "not_held",
     };
+    return request;
   }
 
   async #renew(): Promise<void> {

@@ -80,6 +80,51 @@ test("the signal is final, but the ticket renews until the work has ended", asyn
   assert.deepEqual([error.reason, error.cause], ["expired", failure]);
 });
 
+test("with the largest grace, a frozen node does not stop the work", async (t) => {
+  const options = { leaseMs: 10_000, graceMs: 5000 };
+  const { expect, expectSilence, advance, started, end } = await startScope(t, options);
+  (await expect("acquire")).grant();
+  const { signal } = await started;
+  await advance(3300);
+  assert.equal((await expect("renew")).node, "a");
+  await advance(1200);
+  const repeat = await expect("renew");
+  assert.equal(repeat.node, "b");
+  repeat.grant();
+  await expectSilence();
+  await advance(1000);
+  assert.equal(signal.aborted, false);
+  assert.equal(await end("done"), "done");
+});
+
+test("a renewal that is sent in the grace is repeated before the expiry", async (t) => {
+  const { expect, expectSilence, advance, started, end } = await startScope(t);
+  (await expect("acquire")).grant();
+  const { ticket, signal } = await started;
+  suspend(27_500);
+  await advance(1000);
+  assert.equal(signal.aborted, true);
+  await expect("renew");
+  await advance(1000);
+  (await expect("renew")).grant();
+  await expectSilence();
+  await advance(1000);
+  ticket.throwIfEnded();
+  assert.equal((await end()).code, "lost");
+});
+
+test("without a grace, a late renewal has its whole timeout", async (t) => {
+  const { expect, expectSilence, advance, started, end } = await startScope(t, { graceMs: 0 });
+  (await expect("acquire")).grant();
+  await started;
+  suspend(27_500);
+  await advance(1000);
+  await expect("renew");
+  await advance(1200);
+  await expectSilence();
+  assert.equal(await end("done"), "done");
+});
+
 test("a confirmed renewal moves the signal, up to the maximum hold", async (t) => {
   const { expect, expectSilence, advance, started, end } = await startScope(t, { maxHoldMs: 29_000 });
   (await expect("acquire")).grant();
