@@ -54,7 +54,7 @@ export class Client implements AsyncDisposable {
    *
    * If the hold ended or the grace started before `work` finished, it rejects with a `LockLostError` whose `cause`
    * is what `work` threw. Otherwise it has the result of `work`. If no node confirms the release, the lock expires
-   * with its lease. A generator is `invalid` as work, because it would run after the release.
+   * with its lease. A generator function is `invalid` as work, because it would run after the release.
    */
   withLock<T>(key: Keys, work: Work<T>): Promise<T>;
   withLock<T>(key: Keys, options: LockOptions, work: Work<T>): Promise<T>;
@@ -62,7 +62,8 @@ export class Client implements AsyncDisposable {
     const [options = {}, work] = rest.length === 1 ? [{}, rest[0]] : rest;
     checkWork(work, "the last argument of withLock must be a function");
     const scope = new Scope(this.#session, scopedTerms(key, options));
-    return scope.run((ticket, { signal }) => finishWork(work(ticket, signal)));
+    const { warnings } = this.#session.transport;
+    return scope.run((ticket, { signal }) => finishWork(work(ticket, signal), warnings));
   }
 
   /**
@@ -113,7 +114,7 @@ export class Client implements AsyncDisposable {
     for (;;) {
       const term = new Scope(this.#session, terms);
       try {
-        return await term.run((ticket, { signal }) => finishWork(lead(signal, ticket)));
+        return await term.run((ticket, { signal }) => finishWork(lead(signal, ticket), transport.warnings));
       } catch (error) {
         const isTransient = error instanceof TicketingError && TRANSIENT.includes(error.code);
         if (term.ticket ? !term.loss : !isTransient) throw error;

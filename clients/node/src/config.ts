@@ -20,8 +20,8 @@ export interface Config {
   /** The longest that one request waits, from 1 to 20 s. Default: 10 s. */
   pollMs?: number;
   /**
-   * Receives a warning while requests fail or a proxy refuses batches, each at most once a minute. Default:
-   * `process.emitWarning`.
+   * Receives a warning while requests fail or a proxy refuses batches, each at most once a minute, and once
+   * for each kind of unfinished result that work returns. Default: `process.emitWarning`.
    */
   onWarning?: (message: string) => void;
 }

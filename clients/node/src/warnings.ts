@@ -7,26 +7,37 @@ type Kind = "retry" | "fallback";
 
 const emit = (message: string): void => process.emitWarning(message, "TicketingWarning");
 
-/** Passes on at most one warning of each kind a minute. */
+/** Passes on at most one warning of each kind a minute, and one for each kind of unfinished result. */
 export class Warnings {
   readonly #handler: (message: string) => void;
   readonly #nextAt: Record<Kind, number> = { retry: 0, fallback: 0 };
+  readonly #results = new Set<string>();
 
   constructor(handler = emit) {
     this.#handler = handler;
   }
 
   retrying(operation: string, failure: string): void {
-    void this.#warn("retry", `retrying ${operation}: ${failure}`);
+    this.#warn("retry", `retrying ${operation}: ${failure}`);
   }
 
   fallingBack(failure: string): void {
-    void this.#warn("fallback", `sending single requests, which is slower; allow /v1/batch at ${failure}`);
+    this.#warn("fallback", `sending single requests, which is slower; allow /v1/batch at ${failure}`);
   }
 
-  async #warn(kind: Kind, message: string): Promise<void> {
+  unfinished(result: string): void {
+    if (this.#results.has(result)) return;
+    this.#results.add(result);
+    void this.#deliver(`the work returned ${result}; whatever that has left to do runs without the lock`);
+  }
+
+  #warn(kind: Kind, message: string): void {
     if (now() < this.#nextAt[kind]) return;
     this.#nextAt[kind] = now() + INTERVAL_MS;
+    void this.#deliver(message);
+  }
+
+  async #deliver(message: string): Promise<void> {
     try {
       await this.#handler.call(undefined, message);
     } catch (error) {

@@ -1,13 +1,15 @@
 // Work that has not finished when its function returns would continue without the lock.
 
-import { type Duplex, Stream } from "node:stream";
-import { types } from "node:util";
+import { isReadable, type Readable, Stream, type Transform } from "node:stream";
+import { inspect, types } from "node:util";
 import { check } from "./errors.js";
 import type { Ticket } from "./ticket.js";
+import type { Warnings } from "./warnings.js";
 
 export type Work<T> = (ticket: Ticket, signal: AbortSignal) => T | Promise<T>;
 
 const LAZY = "whose work would run without the lock; consume it inside an async function";
+const STREAM = "an unfinished stream";
 
 /** @internal */
 export function checkWork(work: unknown, usage: string): void {
@@ -15,41 +17,68 @@ export function checkWork(work: unknown, usage: string): void {
   check(!types.isGeneratorFunction(work), `the function returns a generator, ${LAZY}`);
 }
 
-/**
- * @internal Waits for what the function of a scoped call returned. An async function may resolve to a synchronous
- * generator, which is taken to iterate over data that the function has loaded.
- */
-export async function finishWork<T>(returned: T | Promise<T>): Promise<T> {
+/** @internal Returns the result of a scoped call unchanged, because what it has left to do may need no lock. */
+export async function finishWork<T>(returned: T | Promise<T>, warnings: Warnings): Promise<T> {
   const value = await returned;
-  const isLazy = types.isGeneratorObject(returned) || (types.isGeneratorObject(value) && isAsync(value));
-  check(!isLazy, `the function returned a generator, ${LAZY}`);
-  if (Array.isArray(value) && value.every(types.isPromise)) await finishAll(value);
+  // The traps of a proxy may throw.
+  const kind = types.isProxy(value) ? undefined : unfinishedKind(value);
+  if (kind) warnings.unfinished(kind);
   return value;
 }
 
-/** @internal Waits for what the function of a job returned. It is stricter, because a record is permanent. */
-export async function finishJob<T>(returned: T | Promise<T>): Promise<T> {
-  const value = await finishWork(returned);
-  check(!isUnfinished(value), `the function returned a generator or an unfinished stream, ${LAZY}`);
-  if (Array.isArray(value) && value.some(types.isPromise)) await finishAll(value);
+/** @internal Waits for the result of a job, or refuses it, because a record is permanent. */
+export async function finishJob<T>(returned: T | Promise<T>, warnings: Warnings): Promise<T> {
+  const value = await returned;
+  const kind = lazyKind(value);
+  check(!kind, `the function returned ${kind}, ${LAZY}`);
+  if (isPipedTo(value)) warnings.unfinished(STREAM);
+  const promises = promisesIn(value);
+  // Waiting marks a rejection as handled, so it must be thrown.
+  await Promise.allSettled(promises);
+  await Promise.all(promises);
   return value;
 }
 
-/** Waits for the result of `items.map(async …)`. Waiting marks a rejection as handled, so it must be thrown. */
-async function finishAll(values: unknown[]): Promise<void> {
-  await Promise.allSettled(values);
-  await Promise.all(values);
+function unfinishedKind(value: unknown): string | undefined {
+  if (promisesIn(value).some(isPending)) return "pending promises";
+  return isPipedTo(value) ? STREAM : lazyKind(value);
 }
 
-function isAsync(value: unknown): boolean {
-  return Symbol.asyncIterator in Object(value);
-}
-
-function isUnfinished(value: unknown): boolean {
-  if (value instanceof Stream) {
-    const { readable, writable, writableFinished, destroyed } = value as Partial<Duplex>;
-    return !destroyed && Boolean(readable || writable || writableFinished === false);
+/** Describes a value that does its work as it is read. */
+function lazyKind(value: unknown): string | undefined {
+  if (typeof value !== "object" || value === null) return undefined;
+  if (value instanceof Stream) return hasOutputLeft(value as Transform) ? STREAM : undefined;
+  // `isReadable` is false for a web stream that has ended, and null for what is not a stream.
+  if (Symbol.asyncIterator in value) {
+    return isReadable(value as Readable) === false ? undefined : "an async iterable";
   }
-  const isIteratorHelper = Object(value)[Symbol.toStringTag] === "Iterator Helper";
-  return types.isGeneratorObject(value) || isIteratorHelper || isAsync(value);
+  const isIteratorHelper = Reflect.get(value, Symbol.toStringTag) === "Iterator Helper";
+  return types.isGeneratorObject(value) || isIteratorHelper ? "a generator" : undefined;
+}
+
+/** A transform that has a reader but no source, as a logger does, only passes on what is written to it. */
+function hasOutputLeft(stream: Transform): boolean {
+  const isSink = "_transform" in stream && stream.writable && stream.readableFlowing && !isPipedTo(stream);
+  return stream.readable && !isSink;
+}
+
+/** `pipe` listens for this event on its destination until it has finished. */
+function isPipedTo(value: unknown): boolean {
+  return value instanceof Stream && value.listenerCount("unpipe") > 0;
+}
+
+/** Finds the result of `items.map(async …)`. */
+function promisesIn(value: unknown): Promise<unknown>[] {
+  const promises: Promise<unknown>[] = [];
+  if (!Array.isArray(value) && !types.isSet(value)) return promises;
+  // The `filter` of an array's subclass would call its constructor.
+  for (const item of value) {
+    if (types.isPromise(item)) promises.push(item);
+  }
+  return promises;
+}
+
+/** Unlike `then`, it does not mark a rejection as handled. */
+function isPending(promise: Promise<unknown>): boolean {
+  return /^[^{]*\{\s*<pending>/.test(inspect(promise, { depth: 0, colors: false, customInspect: false }));
 }

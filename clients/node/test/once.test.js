@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { hostname } from "node:os";
-import { PassThrough } from "node:stream";
+import { PassThrough, Readable, Writable } from "node:stream";
 import { test } from "node:test";
 import { Period } from "../dist/period.js";
 import { offsets, simulateTime, suspend } from "./clock.js";
@@ -156,10 +156,11 @@ test("lazy work is refused, and not recorded", async (t) => {
   }
   for (const work of [steps, asyncSteps])
     await assert.rejects(client.once("k", 1, work), { code: "invalid" });
-  for (const create of [steps, asyncSteps, () => new PassThrough(), () => new ReadableStream()]) {
+  const piped = () => new PassThrough().pipe(new PassThrough()).resume();
+  for (const create of [steps, asyncSteps, () => new PassThrough(), piped, () => new ReadableStream()]) {
     const failed = assert.rejects(
       client.once("k", 1, async () => create()),
-      { code: "invalid", message: /generator/ },
+      { code: "invalid", message: /without the lock/ },
     );
     await open();
     await release();
@@ -183,6 +184,31 @@ test("a job waits for promises that are mixed with finished values", async (t) =
   await open();
   await release();
   await failed;
+});
+
+test("a job waits for a Set of promises", async (t) => {
+  const { client, open, release } = await startJobs(t);
+  const work = () => new Set([new Promise(setImmediate).then(() => assert.fail(failure))]);
+  const failed = assert.rejects(client.once("k", 1, work), failure);
+  await open();
+  await release();
+  await failed;
+});
+
+test("a job may return a writable, a logger or a stream that has ended", async (t) => {
+  const { client, expect, open, release } = await startJobs(t);
+  // A logger of winston is a transform that is piped to its outputs.
+  const logger = new PassThrough().resume();
+  const ended = Readable.from([]);
+  await ended.toArray();
+  const closed = new ReadableStream({ start: (controller) => controller.close() });
+  for (const value of [new Writable(), logger, ended, closed]) {
+    const result = client.once("k", 1, () => value);
+    await open();
+    (await expect("advance")).respond(200, { number: 1, token: 7 });
+    await release();
+    assert.equal((await result).value, value);
+  }
 });
 
 test("a job that was signalled in its grace is not recorded", async (t) => {

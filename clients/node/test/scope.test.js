@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { PassThrough, Readable, Writable } from "node:stream";
 import { test } from "node:test";
 import { simulateTime, suspend } from "./clock.js";
 import { latch, released, start } from "./mock.js";
@@ -148,56 +149,70 @@ test("work may close its client, which then keeps no connection", { timeout: 20_
   await Promise.all([failed, once(release.socket, "close")]);
 });
 
-test("a generator is refused as work, but an iterator over loaded data is a result", async (t) => {
-  const { client, expect } = await start(t);
-  function* rows() {
-    yield 1;
-  }
-  async function* steps() {
-    yield assert.fail();
-  }
-  async function run(work) {
-    const outcome = client.withLock("k", work).catch((error) => error);
-    (await expect("acquire")).grant();
-    released(await expect("release"));
-    return outcome;
-  }
-  for (const work of [() => rows(), () => steps(), async () => steps()]) {
-    assert.equal((await run(work)).code, "invalid");
-  }
+function* rows() {
+  yield 1;
+}
+
+async function* steps() {
+  yield assert.fail();
+}
+
+test("a generator function is refused as work", async (t) => {
+  const { client } = await start(t);
   for (const work of [rows, steps]) {
     await assert.rejects(client.withLock("k", work), { code: "invalid", message: /generator/ });
     await assert.rejects(client.campaign("k", {}, work), { code: "invalid" });
   }
-  for (const work of [() => [1].values(), async () => rows()]) assert.deepEqual([...(await run(work))], [1]);
 });
 
-test("promises that the work returns in an array finish under the lock", async (t) => {
-  const { client, expect, expectSilence } = await start(t);
-  const started = latch();
-  const task = latch();
-  const result = client.withLock("k", (ticket) => {
-    started.open(ticket);
-    return [task];
+/** Returns the value from the work of two scoped calls, and returns the warnings. */
+async function warningsFor(t, value) {
+  const warnings = [];
+  const { client, expect } = await start(t, { onWarning: (message) => warnings.push(message) });
+  for (const scope of [(work) => client.withLock("k", work), (work) => client.campaign("k", {}, work)]) {
+    const result = scope(() => value);
+    (await expect("acquire")).grant();
+    released(await expect("release"));
+    assert.equal(await result, value);
+  }
+  return warnings;
+}
+
+for (const [kind, create] of [
+  ["a generator", rows],
+  ["an async iterable", steps],
+  ["an unfinished stream", () => Readable.from([1])],
+  ["an unfinished stream", () => new PassThrough().pipe(new Writable())],
+  ["pending promises", () => [1, Promise.resolve(), latch()]],
+]) {
+  test(`a scoped call returns ${kind} immediately, and warns once`, async (t) => {
+    const warnings = await warningsFor(t, create());
+    assert.equal(warnings.length, 1);
+    assert.match(warnings[0], new RegExp(`${kind}.*without the lock`));
   });
-  (await expect("acquire")).grant();
-  const ticket = await started;
-  await expectSilence();
-  ticket.throwIfEnded();
-  task.open();
-  released(await expect("release"));
-  assert.deepEqual(await result, [task]);
+}
+
+test("finished results cause no warning", async (t) => {
+  const rejected = Promise.reject(failure);
+  rejected.catch(() => {});
+  const strict = new Proxy({}, { has: assert.fail });
+  for (const value of [[1].values(), [Promise.resolve("<pending>"), rejected], new Writable(), strict]) {
+    assert.deepEqual(await warningsFor(t, value), []);
+  }
 });
 
-test("a failure among those promises is the result, once all have finished", async (t) => {
-  const { client, expect, expectSilence } = await start(t);
-  const task = latch();
-  const result = client.withLock("k", () => [Promise.reject(failure), task]).catch((error) => error);
-  (await expect("acquire")).grant();
-  await expectSilence();
-  task.open();
-  released(await expect("release"));
-  assert.equal(await result, failure);
+test("each kind of result has its own warning, even after a retry warning", async (t) => {
+  const warnings = [];
+  const { client, expect } = await start(t, { onWarning: (message) => warnings.push(message) });
+  for (const create of [rows, steps]) {
+    const result = client.campaign("k", {}, (_, { token }) => (token === 9n ? create() : undefined));
+    (await expect("acquire")).grant(7n);
+    (await expect("release")).respond(200, { released: false });
+    (await expect("acquire")).grant(9n);
+    released(await expect("release"));
+    await result;
+  }
+  assert.match(warnings.join("\n"), /^retrying.*\n.*a generator.*\n.*an async iterable.*$/);
 });
 
 test("a release that is delayed past the validity is not a loss", async (t) => {
