@@ -15,6 +15,8 @@ import { Warnings } from "./warnings.js";
 
 /** The statuses that a proxy also sends during an outage. */
 const AMBIGUOUS_STATUSES = [200, 408, 429, 500, 502, 503, 504];
+/** The failures that a wrong scheme or port cannot explain. They follow the node's URL. */
+const NAMED_CAUSES = /: .*(certificate|CERT_|getaddrinfo|dns\.lookup|the name |BUN_CONFIG)/;
 
 /** Sends calls to whichever node responds. */
 export class Transport implements Router, Sender {
@@ -47,7 +49,8 @@ export class Transport implements Router, Sender {
 
   /** Returns the error for a call that got no final response. */
   unavailable(failure: string): TicketingError {
-    const hint = this.#isReached ? "" : " (check the URL's scheme and port against the server's listen-http)";
+    const needsNoHint = this.#isReached || NAMED_CAUSES.test(failure);
+    const hint = needsNoHint ? "" : " (check the URL's scheme and port against the server's listen-http)";
     return new TicketingError("unavailable", `lock service unavailable: ${failure}${hint}`);
   }
 

@@ -1,11 +1,13 @@
 // The client's use of connections.
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
+import dns from "node:dns";
 import { once } from "node:events";
 import http from "node:http";
 import net from "node:net";
 import { Duplex, PassThrough } from "node:stream";
 import { test } from "node:test";
+import { simulateTime } from "./clock.js";
 import { start } from "./mock.js";
 
 const FREE = '{"version": "1", "holders": []}';
@@ -57,4 +59,12 @@ test("a request gets through an interceptor that connects only once it has the r
   t.mock.method(http, "request", (options) => request({ ...options, agent }));
   const answer = async () => (await expect("watch")).send(200, FREE);
   await Promise.all([client.holders("k"), answer()]);
+});
+
+test("a failed lookup is not blamed on the URL's scheme and port", async (t) => {
+  const { client } = await start(t, { hosts: ["locks.invalid"] });
+  t.mock.method(dns, "lookup", (name, _, callback) => callback(new Error(`getaddrinfo ENOTFOUND ${name}`)));
+  const advance = simulateTime();
+  const failed = assert.rejects(client.holders("k"), { message: /ENOTFOUND locks.invalid$/ });
+  await Promise.all([failed, advance(6000)]);
 });

@@ -69,6 +69,13 @@ const TRUST = [
 ];
 
 describe("TLS", { concurrency: true }, () => {
+  test("a certificate error is not blamed on the URL", async (t) => {
+    const { urls } = await start(t, { hosts: ["127.0.0.1"], tls: forName });
+    const { detail } = await open(t, { addresses: urls, ca_file: caFile })("acquire", LOCK);
+    assert.match(detail, /cert/i);
+    assert.doesNotMatch(detail, /listen-http/);
+  });
+
   for (const [trust, settings, variables] of TRUST) {
     for (const [host, right, wrong] of [
       ["locks.invalid", forName, forAddress],
