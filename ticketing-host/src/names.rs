@@ -19,6 +19,9 @@ use crate::clock;
 
 /// The TCP connect timeout for each resolved address (`CC-4`).
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a lookup may take if the name has known addresses. The limit rises by this much each time it is missed, so
+/// that a slow resolver can still report a move.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The initial limit on the wait for a server's first byte.
 const GREETING_TIMEOUT: Duration = Duration::from_millis(500);
 /// Exceeds the 10 s handshake timeout, which then applies instead.
@@ -71,6 +74,8 @@ struct History {
     resolved: Vec<SocketAddr>,
     /// The addresses whose last connection failed, least recent failure first.
     failed: Vec<FailedAddress>,
+    /// The lookups that have timed out since the last success or useful connection.
+    slow_lookups: u32,
 }
 
 impl History {
@@ -114,6 +119,26 @@ impl Turns {
         history.failed.retain(|known| addresses.contains(&known.address));
         let now = clock::now();
         addresses.sort_by_key(|&address| (history.is_unreachable(address, now), history.position(address)));
+    }
+
+    /// Returns how long to wait for a lookup before [falling back](Self::or_known), if the name has known addresses.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lookup_timeout(&self) -> Option<Duration> {
+        let history = self.lock();
+        (!history.resolved.is_empty()).then(|| LOOKUP_TIMEOUT * history.slow_lookups.saturating_add(1))
+    }
+
+    /// Replaces a failed lookup with the addresses of the previous one, so that a DNS outage costs no lock.
+    #[doc(hidden)]
+    pub fn or_known(&self, lookup: io::Result<Vec<SocketAddr>>) -> io::Result<Vec<SocketAddr>> {
+        let mut history = self.lock();
+        match &lookup {
+            Ok(_) => history.slow_lookups = 0,
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => history.slow_lookups += 1,
+            Err(_) => {}
+        }
+        if lookup.is_err() && !history.resolved.is_empty() { Ok(history.resolved.clone()) } else { lookup }
     }
 
     /// Starts tracking a connection attempt to `address`.
@@ -195,12 +220,14 @@ impl Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        let failed = &mut self.turns.lock().failed;
-        failed.retain(|known| known.address != self.address);
-        if !self.was_useful {
+        let mut history = self.turns.lock();
+        history.failed.retain(|known| known.address != self.address);
+        if self.was_useful {
+            history.slow_lookups = 0;
+        } else {
             let unreachable_at = (!self.is_connected).then(clock::now);
             let missed_greeting = self.greeting.map(|greeting| greeting.timeout);
-            failed.push(FailedAddress { address: self.address, unreachable_at, missed_greeting });
+            history.failed.push(FailedAddress { address: self.address, unreachable_at, missed_greeting });
         }
     }
 }
@@ -264,6 +291,21 @@ mod tests {
         assert_eq!(sorted(&turns, all.clone()), [all[1], all[0]]);
         turns.begin(all[1]).reached().disconnected(Failure::Redirected, false);
         assert_eq!(sorted(&turns, all.clone()), all);
+    }
+
+    #[test]
+    fn slow_lookups_fall_back_to_the_known_addresses_and_get_more_time() {
+        let turns = Turns::default();
+        let time_out = || turns.or_known(Err(io::ErrorKind::TimedOut.into()));
+        assert_eq!(turns.lookup_timeout(), None);
+        assert!(time_out().is_err());
+        let known = sorted(&turns, turns.or_known(Ok(addresses(2))).unwrap());
+        for seconds in [1, 2, 3] {
+            assert_eq!(turns.lookup_timeout(), Some(Duration::from_secs(seconds)));
+            assert_eq!(time_out().unwrap(), known);
+        }
+        turns.begin(known[0]).end(true);
+        assert_eq!(turns.lookup_timeout(), Some(LOOKUP_TIMEOUT));
     }
 
     #[test]

@@ -49,7 +49,13 @@ impl<R: Runtime> Connector for TcpConnector<R> {
 
 /// Connects to the first address that can be reached.
 async fn connect<R: Runtime>(lookup: Lookup, turns: Turns) -> io::Result<(Tcp<R::Stream>, Option<Turn>)> {
-    let mut addresses = lookup.await?;
+    let found = match turns.lookup_timeout() {
+        Some(limit) => {
+            timeout::<R, _>(limit, lookup).await.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into()))
+        }
+        None => lookup.await,
+    };
+    let mut addresses = turns.or_known(found)?;
     turns.put_in_turn(&mut addresses);
     let mut error = io::Error::new(io::ErrorKind::NotFound, "the name has no addresses");
     for address in addresses {

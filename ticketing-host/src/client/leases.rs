@@ -9,10 +9,7 @@ use ticketing_proto::id::Token;
 use ticketing_proto::key::Key;
 use ticketing_proto::time::Instant;
 
-use super::watchers::Watchers;
-
-/// Identifies a ticket. The token alone does not, because a restarted server can repeat it.
-pub(super) type TicketId = (Token, AcquireId);
+use super::watchers::{TicketId, Watchers};
 
 /// The sorted keys of a multi-key acquire, or `None` for a single key.
 pub(super) type KeySet = Option<Arc<[Box<str>]>>;

@@ -7,9 +7,9 @@ use std::task::{Context, Poll};
 
 use ticketing_proto::client::Loss;
 
-use super::leases::{Notice, TicketId};
+use super::leases::Notice;
 use super::shared::Shared;
-use super::watchers::WatcherId;
+use super::watchers::{TicketId, WatcherId};
 
 /// A future that completes when a lock is lost. Created by [`Ticket::watch`](super::Ticket::watch).
 ///

@@ -15,10 +15,11 @@ use ticketing_proto::key::Key;
 use ticketing_proto::time::Instant;
 
 use super::call::Call;
-use super::leases::{KeySet, Lease, Notice, TicketId};
+use super::leases::{KeySet, Lease, Notice};
 use super::loss::LossWatch;
 use super::shared::Handle;
 use super::wakers::Wait;
+use super::watchers::TicketId;
 use crate::clock;
 
 /// A granted lock, held at least until [`expires_at`](Self::expires_at).

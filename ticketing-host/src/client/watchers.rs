@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Waker;
 
+use ticketing_proto::client::AcquireId;
+use ticketing_proto::id::Token;
 use ticketing_proto::time::Instant;
 
-use super::leases::TicketId;
+/// Identifies a ticket. The token alone does not, because a restarted server can repeat it.
+pub(super) type TicketId = (Token, AcquireId);
 
 /// A ticket, and a number from [`Watchers::next_number`].
 pub(super) type WatcherId = (TicketId, u64);

@@ -67,7 +67,8 @@ struct Peer {
 }
 
 enum State {
-    Resolving,
+    /// The lookup is given up at this time, if the name has known addresses.
+    Resolving(Option<Instant>),
     Connecting(Connecting),
     Open(Stream),
     /// The close was reported to the broker, which will emit a `Disconnect` event.
@@ -147,6 +148,7 @@ impl EmbeddedClient {
         }
         let due = self.shared.due();
         for slot in 0..self.peers.0.len() {
+            self.end_slow_lookup(slot);
             self.connect(slot);
             if due.is_some() {
                 self.force_read(slot);
@@ -167,6 +169,7 @@ impl EmbeddedClient {
             return Some(Duration::ZERO);
         }
         let attempts = self.peers.0.iter().flatten().filter_map(|peer| match &peer.state {
+            State::Resolving(deadline) => *deadline,
             State::Connecting(connecting) => connecting.deadline(),
             _ => peer.turn.as_ref()?.greeting_deadline(),
         });
@@ -201,16 +204,25 @@ impl EmbeddedClient {
         // Ignore the result if the connection was abandoned during the lookup.
         let is_match = |peer: &Option<Peer>| peer.as_ref().is_some_and(|peer| peer.id == id);
         let Some(slot) = self.peers.0.iter().position(is_match) else { return };
-        let Some(Peer { address, state: state @ State::Resolving, .. }) = &mut self.peers.0[slot] else {
+        let Some(Peer { address, state: state @ State::Resolving(_), .. }) = &mut self.peers.0[slot] else {
             return;
         };
-        match found {
+        let turns = self.addresses.turns(*address).clone();
+        match turns.or_known(found) {
             Ok(addresses) => {
-                let turns = self.addresses.turns(*address).clone();
                 let token = Token(self.tokens.start + slot);
                 *state = State::Connecting(Connecting::new(addresses, turns, token));
             }
             Err(error) => self.connect_failed(slot, &error),
+        }
+    }
+
+    fn end_slow_lookup(&mut self, slot: usize) {
+        if let Some(Peer { id, state: State::Resolving(Some(deadline)), .. }) = self.peers.0[slot]
+            && deadline <= clock::now()
+        {
+            self.lookups.forget(id);
+            self.handle_lookup(id, Err(io::ErrorKind::TimedOut.into()));
         }
     }
 
@@ -320,7 +332,8 @@ impl EmbeddedClient {
                 Event::Connect { connection, address } => {
                     let free = self.peers.0.iter().position(Option::is_none);
                     let slot = free.expect("there are as many slots as the broker has connections");
-                    let state = State::Resolving;
+                    let timeout = self.addresses.turns(address).lookup_timeout();
+                    let state = State::Resolving(timeout.map(|timeout| clock::now() + timeout));
                     self.peers.0[slot] = Some(Peer { id: connection, address, state, turn: None });
                     self.lookups.begin(connection, self.addresses.text(address));
                     self.has_more = true;
@@ -391,7 +404,7 @@ impl Connections for Peers {
 /// Returns the established connections.
 fn open(peers: &mut [Option<Peer>]) -> impl Iterator<Item = (ConnectionId, &mut Stream)> {
     peers.iter_mut().flatten().filter_map(|peer| match &mut peer.state {
-        State::Resolving | State::Connecting(_) | State::Closed => None,
+        State::Resolving(_) | State::Connecting(_) | State::Closed => None,
         State::Open(stream) => Some((peer.id, stream)),
     })
 }

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::Duration;
 
+use async_io::Timer;
 use ticketing_host::client::{Client, LockError, OnceError, OnceOptions, Ticket};
 use ticketing_proto::client::{CallError, LockOptions, Loss};
 use ticketing_proto::tls::rustls::pki_types::UnixTime;
@@ -31,6 +32,8 @@ on_each_adapter! {
     work_is_cancelled_while_its_lock_is_still_held,
     a_holder_leaves_a_frozen_address_of_its_name,
     a_holder_follows_a_name_that_moves,
+    a_holder_reconnects_while_lookups_fail,
+    a_holder_reconnects_while_lookups_hang,
 }
 
 const POLL: Duration = Duration::from_millis(10);
@@ -201,6 +204,39 @@ async fn a_holder_follows_a_name_that_moves(adapter: Adapter) {
         freeze(&old);
     };
     renews_after(&name.client(adapter), disturb).await;
+}
+
+async fn reconnects_without_dns(adapter: Adapter, delay: Duration) {
+    let server = Running::start(Adapter::Mio);
+    let relay = Relay::to(server.address());
+    let address = relay.address;
+    let is_down = Arc::new(AtomicBool::new(false));
+    let is_down_now = Arc::clone(&is_down);
+    let resolve = move |_: &str| {
+        let is_down = is_down_now.load(SeqCst);
+        async move {
+            if is_down {
+                Timer::after(delay).await;
+                return Err(io::Error::other("no name server responded"));
+            }
+            Ok(vec![address])
+        }
+    };
+    let builder = ticketing_testkit::client::Client::builder(adapter).address("name:5225");
+    let client = builder.resolver(resolve).build().unwrap();
+    let disturb = || {
+        is_down.store(true, SeqCst);
+        relay.cut();
+    };
+    renews_after(&client, disturb).await;
+}
+
+async fn a_holder_reconnects_while_lookups_fail(adapter: Adapter) {
+    reconnects_without_dns(adapter, Duration::ZERO).await;
+}
+
+async fn a_holder_reconnects_while_lookups_hang(adapter: Adapter) {
+    reconnects_without_dns(adapter, TEST_TIMEOUT).await;
 }
 
 /// Blocks a TLS handshake, as a verifier does that waits for a revocation list.
