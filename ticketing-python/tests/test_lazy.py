@@ -1,4 +1,4 @@
-"""Work that returns before it has finished is awaited or refused. It is never recorded early."""
+"""A job awaits or refuses work that returns before it has finished. Other scoped calls only warn."""
 
 from __future__ import annotations
 
@@ -27,7 +27,18 @@ async def async_generator():
     yield
 
 
-LAZY = (async_generator, lambda: asyncio.sleep(0))
+LAZY = (async_generator, lambda: asyncio.sleep(0), lambda: [asyncio.sleep(0)])
+
+
+class Deferred:
+    """An awaitable that is neither a coroutine nor a future."""
+
+    def __init__(self, function) -> None:
+        self.function = function
+
+    def __await__(self):
+        yield
+        return self.function()
 
 
 class LazyTest(OnceTest):
@@ -35,6 +46,8 @@ class LazyTest(OnceTest):
         super().setUp()
         self.threads = ThreadPoolExecutor()
         self.addCleanup(self.threads.shutdown)
+        self.numbers = itertools.count(1)
+        self.steps = []
 
     def locked_step(self, *_) -> int:
         time.sleep(0.1)
@@ -45,48 +58,129 @@ class LazyTest(OnceTest):
         time.sleep(0.1)
         fail()
 
+    def collections(self):
+        """Returns functions that each start `locked_step` inside a collection or an iterator."""
 
-class Blocking(LazyTest):
-    def calls(self, make):
-        """Returns a scoped call and a job whose work returns `make()`."""
+        def start():
+            return self.threads.submit(self.noted_step)
+
         return (
-            lambda: self.jobs.with_lock("k", lambda *_: make(), **LONG),
-            lambda: self.jobs.once("k", 1, lambda *_: make(), **LONG).value,
+            lambda: [1, start()],
+            lambda: ([start()],),
+            lambda: {start()},
+            lambda: (start() for _ in "a"),
+            lambda: self.threads.submit(lambda: [start()]),
+            lambda: self.threads.map(self.noted_step, "a"),
         )
 
+    def failing_collections(self):
+        """Like `collections`, but something else fails first."""
+
+        def rows():
+            yield self.threads.submit(self.noted_step)
+            fail()
+
+        return (
+            lambda: [self.threads.submit(fail), self.threads.submit(self.noted_step)],
+            lambda: self.threads.map(lambda step: step(), [fail, self.noted_step]),
+            rows,
+        )
+
+    def noted_step(self, *_) -> None:
+        self.steps.append(self.locked_step())
+
+    def assert_one_step(self) -> None:
+        self.assertEqual(self.steps, [7])
+        self.steps.clear()
+
+
+class ScopedCalls(LazyTest):
+    def setUp(self) -> None:
+        super().setUp()
+        patch = mock.patch("ticketing_client._lazy._warned", set(), create=True)
+        patch.start()
+        self.addCleanup(patch.stop)
+
+    def finished_later(self) -> Future:
+        """Returns a future that ends a call which wrongly waits for it."""
+        future = Future()
+        timer = threading.Timer(PATIENCE / 10, future.cancel)
+        timer.start()
+        self.addCleanup(timer.cancel)
+        return future
+
+    def test_blocking_call_returns_a_future_and_warns_once(self) -> None:
+        finished = Future()
+        finished.set_exception(ZeroDivisionError())
+        with self.assertLogs("ticketing_client") as logs:
+            for value in (finished, self.finished_later(), self.finished_later(), iter("a"), Deferred(fail)):
+                self.assertIs(self.jobs.with_lock("k", lambda *_, value=value: value, **LONG), value)
+                self.assertFalse(self.other.holders("k"))
+        self.assertEqual(len(logs.output), 1)
+        self.assertRegex(logs.output[0], "Future.*without the lock")
+
+    def test_blocking_call_refuses_generators_and_coroutines(self) -> None:
+        for make in (generator, async_generator, lambda: asyncio.sleep(0)):
+            self.assertRaises(TypeError, self.jobs.with_lock, "k", lambda *_, make=make: make(), **LONG)
+
+    def test_async_call_returns_everything_and_warns_once_per_type(self) -> None:
+        async def main():
+            coroutine = asyncio.sleep(0)
+            values = (self.finished_later(), asyncio.Future(), generator(), async_generator(), coroutine)
+            async with AsyncClient(self.address, secret_file=self.secret) as locks:
+                for value in values * 2:
+                    self.assertIs(await locks.with_lock("k", lambda _, it=value: asyncio.sleep(0, it), **LONG), value)
+            await coroutine
+            self.assertEqual(list(values[2]), [None])
+
+        with self.assertLogs("ticketing_client") as logs:
+            asyncio.run(main())
+        self.assertEqual(["without the lock" in line for line in logs.output], [True] * 5)
+
+
+class Blocking(LazyTest):
+    def job(self, make):
+        """Runs the next job, whose work returns `make()`."""
+        return self.jobs.once("k", next(self.numbers), lambda *_: make(), **LONG).value
+
     def test_future_finishes_under_the_lock(self) -> None:
-        for call in self.calls(lambda: self.threads.submit(self.locked_step)):
-            self.assertEqual(call().result(0), 7)
+        self.assertEqual(self.job(lambda: self.threads.submit(self.locked_step)).result(0), 7)
+
+    def test_collected_futures_finish_under_the_lock(self) -> None:
+        for make in self.collections():
+            self.job(make)
+            self.assert_one_step()
+
+    def test_failure_waits_for_the_other_futures(self) -> None:
+        for make in self.failing_collections():
+            self.assertRaises(ZeroDivisionError, self.job, make)
+            self.assert_one_step()
+        self.assertIs(self.next_status(), RAN)
 
     def test_failed_future_fails_the_call(self) -> None:
+        failed = Future()
+        failed.set_exception(ZeroDivisionError())
         for make in (
             lambda: self.threads.submit(self.late_failure),
             lambda: self.threads.submit(lambda: time.sleep(0.1) or self.threads.submit(self.late_failure)),
+            lambda: failed,
         ):
-            for call in self.calls(make):
-                self.assertRaises(ZeroDivisionError, call)
-        failed = Future()
-        failed.set_exception(ZeroDivisionError())
-        scoped, job = self.calls(lambda: failed)
-        self.assertIs(scoped(), failed)
-        self.assertRaises(ZeroDivisionError, job)
+            self.assertRaises(ZeroDivisionError, self.job, make)
         self.assertIs(self.next_status(), RAN)
 
-    def test_async_generators_and_coroutines_are_refused(self) -> None:
-        for make in (*LAZY, lambda: self.threads.submit(lambda: time.sleep(0.1) or generator())):
-            for call in self.calls(make):
-                self.assertRaises(TypeError, call)
+    def test_async_generators_and_awaitables_are_refused(self) -> None:
+        for make in (*LAZY, lambda: self.threads.submit(generator), lambda: Deferred(fail)):
+            self.assertRaises(TypeError, self.job, make)
         self.assertIs(self.next_status(), RAN)
 
     def test_task_of_the_blocked_loop_is_refused_and_never_runs(self) -> None:
         async def main():
-            for call in self.calls(lambda: tasks.append(asyncio.create_task(asyncio.sleep(0))) or tasks[-1]):
-                self.assertRaises(TypeError, call)
-            await asyncio.wait(tasks)
+            task = asyncio.create_task(asyncio.sleep(0))
+            self.assertRaises(TypeError, self.job, lambda: task)
+            await asyncio.wait([task])
+            self.assertTrue(task.cancelled())
 
-        tasks = []
         asyncio.run(main())
-        self.assertEqual([task.cancelled() for task in tasks], [True, True])
         self.assertIs(self.next_status(), RAN)
 
     def test_task_of_another_thread_finishes_under_the_lock(self) -> None:
@@ -96,13 +190,13 @@ class Blocking(LazyTest):
             async def start():
                 return asyncio.create_task(asyncio.to_thread(self.locked_step))
 
-            for call in self.calls(lambda: asyncio.run_coroutine_threadsafe(start(), loop).result()):
-                self.assertEqual((await asyncio.to_thread(call)).result(), 7)
+            task = await asyncio.to_thread(self.job, lambda: asyncio.run_coroutine_threadsafe(start(), loop).result())
+            self.assertEqual(task.result(), 7)
 
         asyncio.run(main())
 
     def start_call_on_task(self, loop, coroutine) -> Future:
-        """Runs `loop` until a scoped call on another thread waits for a new task of `coroutine`."""
+        """Runs `loop` until a job on another thread waits for a new task of `coroutine`."""
 
         def work(*_):
             is_running.wait()
@@ -114,7 +208,7 @@ class Blocking(LazyTest):
 
         is_running = threading.Event()
         task = loop.create_task(coroutine)
-        call = self.threads.submit(self.jobs.with_lock, "k", work, **LONG)
+        call = self.threads.submit(self.job, work)
         original = loop.call_soon_threadsafe
         loop.call_soon(is_running.set)
         with mock.patch.object(loop, "call_soon_threadsafe", schedule):
@@ -144,11 +238,18 @@ class Blocking(LazyTest):
         until(lambda: not self.other.holders("k"))
 
     def test_lazy_iterator_runs_under_the_lock(self) -> None:
-        for call in self.calls(lambda: (self.locked_step() for _ in "a")):
-            self.assertEqual(list(call()), [7])
-        self.assertEqual(list(self.jobs.once("k", 2, lambda *_: map(self.locked_step, "a"), **LONG).value), [7])
+        for make in (
+            lambda: (self.locked_step() for _ in "a"),
+            lambda: map(self.locked_step, "a"),
+            lambda: itertools.starmap(self.locked_step, [()]),
+            lambda: itertools.chain(map(self.locked_step, "a")),
+        ):
+            self.assertEqual(list(self.job(make)), [7])
+        self.assertEqual(list(self.job(lambda: enumerate(map(self.locked_step, "a")))), [(0, 7)])
+        groups = self.job(lambda: itertools.groupby("ab", self.locked_step))
+        self.assertEqual([(key, list(group)) for key, group in groups], [(7, ["a", "b"])])
         with mock.patch("ticketing_client._lazy.MAX_ITEMS", 10), self.assertRaises(TypeError):
-            self.jobs.once("k", 3, lambda *_: (number for number in itertools.count()), **LONG)
+            self.job(itertools.count)
 
     def test_generator_is_not_resumed_after_a_loss(self) -> None:
         def rows(ticket, stop):
@@ -159,29 +260,34 @@ class Blocking(LazyTest):
 
         resumed = []
         with self.assertRaises(LockLost):
-            self.jobs.with_lock("k", lambda *arguments: rows(*arguments), **WAIT, lease=2)
+            self.jobs.once("k", 1, lambda *arguments: rows(*arguments), **WAIT, lease=2)
         self.assertEqual(resumed, [])
 
     def test_ordinary_iterator_is_returned_untouched(self) -> None:
         with closing(sqlite3.connect(":memory:")) as database:
             cursor = database.execute("select 1")
-            for call in self.calls(lambda: cursor):
-                self.assertIs(call(), cursor)
+            self.assertIs(self.job(lambda: cursor), cursor)
             self.assertEqual(list(cursor), [(1,)])
 
-    def test_interrupted_wait_releases_only_after_the_future(self) -> None:
-        running = Future()
+    def test_collection_that_contains_itself_is_returned(self) -> None:
+        cycle = []
+        cycle.append(cycle)
+        self.assertIs(self.job(lambda: cycle), cycle)
+
+    def test_interrupted_wait_releases_only_after_the_futures(self) -> None:
+        running = [Future(), Future()]
         stops = []
 
         def work(_, stop):
             stops.append(stop)
             return running
 
-        with mock.patch.object(running, "result", side_effect=KeyboardInterrupt), self.assertRaises(KeyboardInterrupt):
-            self.jobs.with_lock("k", work, **LONG)
+        with mock.patch("ticketing_client._lazy.wait", side_effect=KeyboardInterrupt):
+            self.assertRaises(KeyboardInterrupt, self.jobs.once, "k", 1, work, **LONG)
         self.assertTrue(stops[0].is_set())
-        self.locked_step()
-        running.set_result(None)
+        for future in running:
+            self.locked_step()
+            future.set_result(None)
         until(lambda: not self.other.holders("k"))
 
 
@@ -193,24 +299,49 @@ class Async(LazyTest):
 
         asyncio.run(main())
 
-    def calls(self, make, number: int = 1):
+    async def job(self, make):
         async def work(_):
             return make()
 
-        async def job():
-            return (await self.locks.once("k", number, work, **LONG)).value
-
-        return lambda: self.locks.with_lock("k", work, **LONG), job
+        return (await self.locks.once("k", next(self.numbers), work, **LONG)).value
 
     def futures(self, function):
         return lambda: self.threads.submit(function), lambda: asyncio.create_task(asyncio.to_thread(function))
 
     def test_future_or_task_finishes_under_the_lock(self) -> None:
         async def test():
-            for number, make in enumerate(self.futures(self.locked_step), 1):
-                for call in self.calls(make, number):
-                    self.assertEqual((await call()).result(), 7)
-            self.assertEqual(await self.locks.with_lock("k", lambda _: self.threads.submit(self.locked_step)), 7)
+            for make in self.futures(self.locked_step):
+                self.assertEqual((await self.job(make)).result(), 7)
+            result = await self.locks.once("k", 9, lambda _: self.threads.submit(self.locked_step), **LONG)
+            self.assertEqual(result.value, 7)
+
+        self.check(test)
+
+    def test_collected_futures_finish_under_the_lock(self) -> None:
+        async def test():
+            for make in (*self.collections(), lambda: [asyncio.create_task(asyncio.to_thread(self.noted_step))]):
+                await self.job(make)
+                self.assert_one_step()
+
+        self.check(test)
+
+    def test_failure_waits_for_the_other_futures(self) -> None:
+        async def test():
+            for make in self.failing_collections():
+                with self.assertRaises(ZeroDivisionError):
+                    await self.job(make)
+                self.assert_one_step()
+
+        self.check(test)
+        self.assertIs(self.next_status(), RAN)
+
+    def test_awaitable_is_awaited_under_the_lock(self) -> None:
+        async def test():
+            self.assertEqual(await self.job(lambda: Deferred(self.locked_step)), 7)
+            await self.job(lambda: [Deferred(self.noted_step)])
+            self.assert_one_step()
+            model = Deferred(lambda: model)  # as some ORMs and connection pools are
+            self.assertIs(await self.job(lambda: model), model)
 
         self.check(test)
 
@@ -218,28 +349,23 @@ class Async(LazyTest):
         async def test():
             for kind, makers in ((ZeroDivisionError, self.futures(self.late_failure)), (TypeError, LAZY)):
                 for make in makers:
-                    for call in self.calls(make):
-                        with self.assertRaises(kind):
-                            await call()
+                    with self.assertRaises(kind):
+                        await self.job(make)
 
         self.check(test)
         self.assertIs(self.next_status(), RAN)
 
     def test_iterator_over_loaded_data_is_returned(self) -> None:
         async def test():
-            for number, make in enumerate((lambda: iter("ab"), lambda: (letter for letter in "ab")), 1):
-                for call in self.calls(make, number):
-                    self.assertEqual(list(await call()), ["a", "b"])
+            for make in (lambda: iter("ab"), lambda: (letter for letter in "ab")):
+                self.assertEqual(list(await self.job(make)), ["a", "b"])
 
         self.check(test)
 
-    def test_generator_runs_under_the_lock(self) -> None:
-        def rows():
-            yield self.locked_step()
-
+    def test_lazy_iterator_runs_under_the_lock(self) -> None:
         async def test():
-            for call in self.calls(rows):
-                self.assertEqual(list(await call()), [7])
+            for make in (lambda: (self.locked_step() for _ in "a"), lambda: itertools.starmap(self.locked_step, [()])):
+                self.assertEqual(list(await self.job(make)), [7])
 
         self.check(test)
 
@@ -249,8 +375,8 @@ class Async(LazyTest):
         self.addCleanup(may_end.set)
 
         async def test():
-            _, job = self.calls(lambda: self.threads.submit(lambda: has_started.set() or may_end.wait()))
-            call = asyncio.create_task(job())
+            job = self.job(lambda: self.threads.submit(lambda: has_started.set() or may_end.wait()))
+            call = asyncio.create_task(job)
             await asyncio.to_thread(has_started.wait)
             call.cancel()
             await asyncio.to_thread(self.locked_step)

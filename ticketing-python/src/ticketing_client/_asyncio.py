@@ -19,7 +19,7 @@ from ._client import Client, Ticket
 from ._direct import Direct
 from ._driver import Driver, Question
 from ._holds import Hold
-from ._lazy import finish_async, outlast
+from ._lazy import finish_async, outlast, warn_if_unfinished
 from ._lock import BaseLock, ExitMethod
 from ._once import NO_WORK, BaseOnce, Job, OnceOptions, OnceResult, PeriodOptions, Run
 from ._periods import Period
@@ -136,22 +136,26 @@ class AsyncClient(BaseClient):
         """Holds a lock with automatic renewal while `await work(ticket)` runs as a task, and returns its result.
 
         The task is cancelled, at most once, when the lock is lost, the grace begins, the client starts to close or this
-        call is cancelled. The lock is released only after the task, and any unfinished future that it returns, has
-        finished. Other tasks that `work` starts are not cancelled, and should stop when `ticket.wait_lost()` returns,
-        which it also does on release. The options are those of `Client.with_lock`.
+        call is cancelled. The lock is released only after the task has finished. Other tasks that `work` starts or
+        returns are not cancelled, and should stop when `ticket.wait_lost()` returns, which it also does on release. The
+        options are those of `Client.with_lock`.
 
         Raises:
             AcquireError: The lock was not acquired, and `work` did not run.
             LockLost: The hold ended, or the grace began, before `work` ended. Its `__cause__` is the exception of
                 `work`, if any.
         """
+
+        async def run() -> T:
+            return warn_if_unfinished(await work(ticket))
+
         if not callable(work):
             raise wrong_type("work", "callable", work)
         acquires = scoped_acquires(key, min_work_budget, wait, lease, label, max_hold, limit, shared, grace)
         with Scope() as scope:
             ticket = await self._acquire_any(acquires, scope)
             supervisor: Supervisor[T] = Supervisor(ticket, scope)
-            return await ticket._run(lambda: finish_async(work(ticket), scope), supervisor)
+            return await ticket._run(run, supervisor)
 
     @overload
     def once(
@@ -214,7 +218,7 @@ class AsyncClient(BaseClient):
         if not callable(work):
             raise wrong_type("work", "callable", work)
         run = Run(job, at)
-        with Scope(is_job=True) as scope:
+        with Scope() as scope:
             try:
                 ticket = await self._acquire_any(run.acquires(), scope)
             except Timeout as error:

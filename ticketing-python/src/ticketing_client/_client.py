@@ -14,7 +14,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast, overload
 
 from ._base import BaseClient, BaseTicket, acquiring, advancing, check_budget, claim, querying, refreshing, unwrap
-from ._lazy import check_eager, finish, refuse_lazy
+from ._lazy import check_eager, finish, refuse_lazy, warn_if_unfinished
 from ._lock import BaseLock, ExitMethod
 from ._once import NO_WORK, BaseOnce, Job, OnceOptions, OnceResult, PeriodOptions, Run
 from ._periods import Period
@@ -64,9 +64,9 @@ class Client(BaseClient):
         """Holds a lock with automatic renewal while `work(ticket, stop)` runs in this thread, and returns its result.
 
         `stop` is set when the lock is lost, the grace begins or the client starts to close. It is also set when `work`
-        ends, before the release, for any threads that `work` has left behind. If `work` returns an unfinished future,
-        the call waits for it. The other options are those of `acquire`, except that a `wait` below 5 s tries once, and
-        then queues for the remainder.
+        ends, before the release, for any threads that `work` has left behind. The lock does not cover a future that
+        `work` returns. The other options are those of `acquire`, except that a `wait` below 5 s tries once, and then
+        queues for the remainder.
 
         Args:
             grace: How long before the ticket's validity ends to set `stop`, if no renewal is confirmed. It is at most
@@ -81,7 +81,7 @@ class Client(BaseClient):
         acquires = scoped_acquires(key, min_work_budget, wait, lease, label, max_hold, limit, shared, grace)
         with Scope() as scope:
             ticket = self._acquire_any(acquires, scope)
-            return ticket._run(lambda stop: finish(work(ticket, stop), scope), scope)
+            return ticket._run(lambda stop: warn_if_unfinished(refuse_lazy(work(ticket, stop))), scope)
 
     @overload
     def once(
@@ -161,7 +161,7 @@ class Client(BaseClient):
 
         check_eager("work", work)
         run = Run(job, at)
-        with Scope(is_job=True) as scope:
+        with Scope() as scope:
             try:
                 ticket = self._acquire_any(run.acquires(), scope)
             except Timeout as error:

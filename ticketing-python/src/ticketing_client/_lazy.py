@@ -1,16 +1,17 @@
-"""Work that returns before it has finished. The call waits for the rest of it, or refuses it."""
+"""Work that returns before it has finished. A job waits for the rest of it or refuses it, and `with_lock` warns."""
 
 from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import Coroutine
-from concurrent.futures import Future, wait
+import itertools
+from collections.abc import Coroutine, Iterable
+from concurrent.futures import CancelledError, Future, wait
 from contextlib import suppress
 from typing import Any, TypeVar, cast
 
 from ._base import BaseTicket
-from ._runtime import LONGEST_SLEEP
+from ._runtime import LONGEST_SLEEP, log
 from ._scope import Scope
 from ._terms import wrong_type
 
@@ -19,6 +20,9 @@ T = TypeVar("T")
 MAX_ITEMS = 1_000_000  # of a lazy iterator, which may be endless
 
 _LAZY = "a generator or coroutine would run after the lock is released; use `with` inside it, or AsyncClient"
+_FUTURES = (Future, asyncio.Future)
+_PLAIN = {str, bytes, int, float, dict, type(None)}  # skipped quickly, because a result may have millions
+_warned: set[type] = set()
 
 
 def check_eager(name: str, function: object) -> None:
@@ -32,35 +36,67 @@ def check_eager(name: str, function: object) -> None:
 
 def refuse_lazy(value: T) -> T:
     """Returns `value`, unless it is a coroutine or a generator."""
-    if isinstance(value, Coroutine):
+    if inspect.iscoroutine(value):
         value.close()
-        raise TypeError("the returned coroutine would run after the lock is released; await it, with AsyncClient")
+        raise TypeError(_LAZY)
     if inspect.isgenerator(value) or inspect.isasyncgen(value):
-        raise TypeError("the returned generator would run after the lock is released; return a list of its items")
+        raise TypeError(_LAZY)
     return value
+
+
+def warn_if_unfinished(value: T) -> T:
+    """Returns the result of `with_lock`'s work, and warns once per type if some of it may be left to run."""
+    kind = type(value)
+    if _is_unfinished(value) and kind not in _warned:
+        _warned.add(kind)
+        log.warning(
+            "the work of with_lock returned an unfinished %s.%s; whatever it has left to do runs without the lock",
+            kind.__module__,
+            kind.__qualname__,
+        )
+    return value
+
+
+def _is_unfinished(value: object) -> bool:
+    if isinstance(value, _FUTURES):
+        return not value.done()
+    if inspect.isgenerator(value):
+        return value.gi_frame is not None
+    if inspect.iscoroutine(value):
+        return value.cr_frame is not None
+    return inspect.isasyncgen(value) and value.ag_frame is not None
 
 
 def finish(value: T, scope: Scope) -> T:
-    """Returns the result of blocking work once nothing in it is left to run."""
-    if not _is_awaited(value, scope):
-        return _evaluate(value, scope)
-    inner: Any = value
-    while _is_awaited(inner, scope):
-        inner = _wait(inner, scope)
-    refuse_lazy(inner)
-    return value
+    """Returns the result of a blocking job's work once nothing in it is left to run."""
+    _wait_for_parts(value, scope)
+    if not _is_lazy_iterator(value):
+        return value
+    items: list[object] = []
+    try:
+        _evaluate(value, items, scope)
+    finally:
+        _wait_for_parts(items, scope)
+    return cast(T, (item for item in items))
 
 
 async def finish_async(started: Any, scope: Scope) -> Any:
-    """Awaits what a call of async work has returned, and then treats its result as `finish` does."""
-    value = await _wait_async(started)
-    if not _is_awaited(value, scope):
-        return _evaluate(value, scope)
-    inner = value
-    while _is_awaited(inner, scope):
-        inner = await _wait_async(inner)
-    refuse_lazy(inner)
-    return value
+    """Awaits what a call of a job's async work has returned, and then treats its result as `finish` does."""
+    if isinstance(started, Future):
+        await _await_parts(started)
+        return started.result()
+    value = await started
+    if inspect.isawaitable(value) and not isinstance(value, (Coroutine, asyncio.Future)):
+        value = await value  # the caller gets the result, because another `await` could repeat the work
+    await _await_parts(value)
+    if not _is_lazy_iterator(value):
+        return value
+    items: list[object] = []
+    try:
+        _evaluate(value, items, scope)
+    finally:
+        await _await_parts(items)
+    return (item for item in items)
 
 
 async def outlast(future: asyncio.Future[T]) -> T:
@@ -71,56 +107,144 @@ async def outlast(future: asyncio.Future[T]) -> T:
     return future.result()
 
 
-def _is_awaited(value: object, scope: Scope) -> bool:
-    """Returns whether `value` is a future that decides the outcome. A job must also notice one that has failed."""
-    return isinstance(value, (Future, asyncio.Future)) and (scope.is_job or not value.done())
+def _is_lazy_iterator(value: object) -> bool:
+    is_builtin = isinstance(value, (map, filter, zip, enumerate))
+    return is_builtin or inspect.isgenerator(value) or type(value).__module__ == "itertools"
 
 
-def _evaluate(value: T, scope: Scope) -> T:
-    """Runs a generator under the lock. It cannot be refused, because it may only present loaded data."""
-    if not (inspect.isgenerator(value) or (scope.is_job and isinstance(value, (map, filter)))):
-        return refuse_lazy(value)
-    items = []
-    for item in cast(Any, value):
-        cast(BaseTicket, scope.ticket)._check_signal()
+def _evaluate(iterator: Any, items: list[object], scope: Scope) -> None:
+    """Runs an iterator under the lock. It cannot be refused, because it may only present loaded data."""
+    if isinstance(iterator, itertools.groupby):  # each group is valid only until the next one
+        iterator = ((key, iter(list(group))) for key, group in iterator)
+    for item in iterator:
         items.append(item)
+        cast(BaseTicket, scope.ticket)._check_signal()
         if len(items) > MAX_ITEMS:
             raise TypeError(f"the returned iterator is lazy and has over {MAX_ITEMS} items; return a list instead")
-    return cast(T, (item for item in items))
 
 
-def _wait(future: Future[T] | asyncio.Future[T], scope: Scope) -> T:
-    if isinstance(future, Future):
-        scope.running = future
-    elif not future.done():
-        _wait_for_loop(future, scope)
-    return future.result()
+class _Parts:
+    """The futures and other awaitables in a job's result. It keeps the first error until all of them have ended."""
+
+    def __init__(self, value: object) -> None:
+        self._seen: dict[int, object] = {}
+        self._found: list[Any] = []
+        self.error: BaseException | None = None
+        self._search(value)
+
+    def take(self) -> list[Any]:
+        """Returns the parts that were found since the last call."""
+        found = self._found
+        self._found = []
+        return found
+
+    def fail(self, error: BaseException) -> None:
+        """Keeps the first error. A failure replaces a cancellation, so that a failed rollback is reported."""
+        if self.error is None or isinstance(self.error, (CancelledError, asyncio.CancelledError)):
+            self.error = error
+
+    def conclude(self, future: Future[Any] | asyncio.Future[Any]) -> None:
+        """Takes the outcome of a finished future, whose result may have further parts."""
+        if future.cancelled():
+            if self.error is None:
+                self.fail(CancelledError() if isinstance(future, Future) else asyncio.CancelledError())
+        elif (error := future.exception()) is not None:
+            self.fail(error)
+        else:
+            if _is_lazy_iterator(future.result()):
+                self.fail(TypeError("the iterator in the returned future would run without the lock; return a list"))
+            self._search(future.result())
+
+    def _search(self, result: object) -> None:
+        values = [result]
+        for value in values:
+            if type(value) in _PLAIN or id(value) in self._seen:
+                continue
+            self._seen[id(value)] = value
+            if isinstance(value, (list, tuple, set, frozenset)):
+                values.extend(value)
+            elif inspect.isgenerator(value):
+                values.extend(_executor_state(value))
+            elif isinstance(value, Coroutine):
+                value.close()
+                self.fail(TypeError("the returned coroutine would run without the lock; await it, with AsyncClient"))
+            elif inspect.isasyncgen(value):
+                self.fail(TypeError("the returned async generator would run without the lock; return a list"))
+            elif isinstance(value, Future) or inspect.isawaitable(value):
+                self._found.append(value)
 
 
-def _wait_for_loop(future: asyncio.Future[Any], scope: Scope) -> None:
-    """Blocks until the event loop of another thread has finished `future`."""
-    loop = future.get_loop()
-    if not loop.is_running() or loop is asyncio._get_running_loop():
+def _executor_state(generator: Any) -> Iterable[object]:
+    """Returns the variables of an `Executor.map` result. They hold its futures, which it abandons after a failure."""
+    frame = generator.gi_frame
+    is_map = frame and frame.f_globals.get("__package__") == "concurrent.futures"
+    return list(frame.f_locals.values()) if is_map else ()
+
+
+def _wait_for_parts(value: object, scope: Scope) -> None:
+    parts = _Parts(value)
+    while found := parts.take():
+        ends = {}
+        for part in found:
+            try:
+                ends[_end_of(part)] = part
+            except TypeError as error:  # noqa: PERF203
+                parts.fail(error)
+        scope.running = list(ends)
+        for end, part in ends.items():
+            while not (end.done() or (end is not part and part.get_loop().is_closed())):
+                wait([end], LONGEST_SLEEP)
+            if part.done():
+                parts.conclude(part)
+            else:
+                parts.fail(RuntimeError("the event loop was closed before the returned asyncio future finished"))
+        scope.running = []
+    if parts.error is not None:
+        raise parts.error
+
+
+def _end_of(part: object) -> Future[Any]:
+    """Returns a future that ends with `part`, and for which this thread can wait."""
+    if isinstance(part, Future):
+        return part
+    if not isinstance(part, asyncio.Future):
+        raise TypeError("a blocking call cannot await the returned awaitable; use AsyncClient")
+    end: Future[object] = Future()
+    loop = part.get_loop()
+    if part.done():
+        end.set_result(part)
+    elif loop.is_running() and loop is not asyncio._get_running_loop():
+        loop.call_soon_threadsafe(part.add_done_callback, end.set_result)  # a waiting task could be cancelled early
+    else:
         with suppress(RuntimeError):  # the loop is closed
-            future.cancel()
+            part.cancel()
         raise TypeError("the returned asyncio future cannot finish during a blocking call; use AsyncClient")
-    ended: Future[object] = Future()
-    loop.call_soon_threadsafe(future.add_done_callback, ended.set_result)  # a waiting task could be cancelled early
-    scope.running = ended
-    while not (future.done() or loop.is_closed()):
-        wait([ended], LONGEST_SLEEP)
-    scope.running = None
-    if not future.done():
-        raise RuntimeError("the event loop was closed before the returned asyncio future finished")
+    return end
 
 
-async def _wait_async(pending: Any) -> Any:
-    if not isinstance(pending, Future):
-        return await pending
-    wrapped = asyncio.wrap_future(pending)
+async def _await_parts(value: object) -> None:
+    parts = _Parts(value)
+    while found := parts.take():
+        futures = [part if isinstance(part, _FUTURES) else asyncio.ensure_future(part) for part in found]
+        try:
+            await _await_all([future for future in futures if not future.done()])
+        except asyncio.CancelledError as error:
+            parts.fail(error)
+        for future in futures:
+            parts.conclude(future)
+    if parts.error is not None:
+        raise parts.error
+
+
+async def _await_all(futures: list[Future[Any] | asyncio.Future[Any]]) -> None:
+    """Returns or raises only after all of `futures` have ended. It passes a cancellation on to them."""
+    threaded = {future: asyncio.wrap_future(future) for future in futures if isinstance(future, Future)}
+    native = [future for future in futures if isinstance(future, asyncio.Future)]
+    ended = asyncio.gather(*threaded.values(), return_exceptions=True)
     try:
-        return await asyncio.shield(wrapped)
+        await asyncio.gather(asyncio.shield(ended), *native, return_exceptions=True)
     except asyncio.CancelledError:
-        pending.cancel()  # has no effect on a function that is already running
-        await outlast(wrapped)
+        for future in threaded:
+            future.cancel()  # has no effect on a function that is already running
+        await outlast(ended)
         raise

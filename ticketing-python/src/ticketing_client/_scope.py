@@ -49,26 +49,28 @@ def scoped_acquires(
 class Scope:
     """Surrounds a whole scoped call, and releases its ticket wherever an exception, such as an interrupt, ends it."""
 
-    def __init__(self, is_job: bool = False) -> None:
-        self.is_job = is_job
+    def __init__(self) -> None:
         self.ticket: BaseTicket | None = None
-        self.running: Future[Any] | asyncio.Future[Any] | None = None  # work that can outlive an interrupted call
+        self.running: list[Future[Any] | asyncio.Future[Any]] = []  # work that can outlive an interrupted call
 
     @property
     def is_running(self) -> bool:
-        return self.running is not None and not self.running.done()
+        return not all(future.done() for future in self.running)
 
     def __enter__(self) -> Scope:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        ticket = self.ticket
-        if kind is None or ticket is None:
-            return
-        if self.running is not None and self.is_running:
-            self.running.add_done_callback(lambda _: ticket.drop())
-        else:
-            ticket.drop()
+        if kind is not None:
+            self._drop_after_work()
+
+    def _drop_after_work(self, _: object = None) -> None:
+        while self.running and self.running[-1].done():
+            self.running.pop()
+        if self.running:
+            self.running[-1].add_done_callback(self._drop_after_work)
+        elif self.ticket:
+            self.ticket.drop()
 
 
 class Stop(threading.Event):

@@ -147,7 +147,8 @@ class Supervisor(Generic[T]):
         try:
             try:
                 self._is_in_work.set(True)
-                task = self._scope.running = asyncio.current_task()
+                task = cast("asyncio.Task[Any]", asyncio.current_task())
+                self._scope.running = [task]
                 self._ticket._begin_work(weakref.ref(task))
                 self._watch()
                 return await work()
