@@ -12,9 +12,10 @@ import threading
 from unittest import mock
 
 from relay import Relay
-from support import PATIENCE, TERMS, ServerTest
+from support import PATIENCE, TERMS, ServerTest, until
 
 from ticketing_client import AsyncClient, Client, LockLost, Loss, Protocol
+from ticketing_client._requests import Link
 from ticketing_client._runtime import now
 
 
@@ -27,11 +28,15 @@ class Names(ServerTest):
         self.first = self.relay()
         self.second = self.relay()
         self.addresses = [self.first.socket_address, self.second.socket_address]
+        self.is_answering = threading.Event()
+        self.is_answering.set()
+        self.addCleanup(self.is_answering.set)
         real = socket.getaddrinfo
 
         def resolve(host, *arguments, **options):
             if host != "lock_service":
                 return real(host, *arguments, **options)
+            self.is_answering.wait()
             if not self.addresses:
                 raise socket.gaierror(socket.EAI_AGAIN, "temporary failure in name resolution")
             return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", address) for address in self.addresses]
@@ -72,6 +77,37 @@ class Names(ServerTest):
 
         del self.addresses[1]
         self.survive(move)
+
+    def test_lock_survives_a_frozen_address_while_the_resolver_is_silent(self) -> None:
+        self.survive(lambda: (self.is_answering.clear(), self.first.freeze()))
+
+    def test_known_addresses_are_used_while_the_resolver_fails(self) -> None:
+        client = self.client("lock_service:1")
+        with client.acquire("k", **TERMS) as ticket:
+            self.addresses.clear()
+            self.first.close()
+            until(lambda: client._engine.broker.links.serving is None)
+            ticket.renew()
+
+    def test_lookup_timeout_rises_and_a_late_answer_counts(self) -> None:
+        def miss(_, timeout: float) -> bool:
+            timeouts.append(timeout)
+            return False
+
+        timeouts = []
+        name = Link("lock_service:1", "lock_service", 1, 0).name
+        known = name.resolve()
+        self.is_answering.clear()
+        del self.addresses[0]
+        with mock.patch("ticketing_client._names.Mailbox.wait", miss):
+            for _ in range(3):  # the third starts no lookup, because two are stuck
+                self.assertEqual(name.resolve(), known)
+            self.assertEqual(timeouts, [1, 2])
+            self.is_answering.set()
+            until(lambda: not name._lookups)
+            self.is_answering.clear()
+            self.assertEqual(list(name.resolve()), self.addresses)
+            self.assertEqual(timeouts, [1, 2, 1])
 
 
 class BlockedJobs(ServerTest):

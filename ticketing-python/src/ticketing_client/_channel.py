@@ -10,6 +10,7 @@ from typing import Any, Callable, NamedTuple
 
 from ._config import Config
 from ._frames import BASE, CHECKPOINTS, FORWARDED, RESTRICTED, SHARING, select, selection
+from ._names import Name
 from ._probe import Probe
 from ._wire import ProtocolError, response, take_line
 
@@ -111,6 +112,7 @@ class Channel:
 
     def __init__(self, address: str, host: str, port: int, now: float) -> None:
         self.address, self.host, self.port = address, host, port
+        self.name = Name(host, port)
         self.state = State.WAITING
         self.until: float | None = now  # when the current state times out
         self.session = 0
@@ -160,6 +162,7 @@ class Channel:
             self.is_extended = self.features != BASE
             self.write(response(self.secret, line, selection(self.features)))
             self.state, self.until, self.ready_at, self.failure = State.READY, None, now, None
+            self.name.reset_timeout()
             break
         return None
 

@@ -26,8 +26,9 @@ class Links:
         addresses, self._config, self._timers = config.addresses, config, timers
         self.serving: Link | None = None  # the extended connection that last answered as the leader
         self.epoch = 0  # changes with `serving`
-        each = 2 if len(addresses) == 1 else 1  # CC-1
-        self._links = [Link(*address, now) for address in addresses for _ in range(each)]
+        self._links = [Link(*address, now) for address in addresses]
+        if len(addresses) == 1:
+            self._links.append(self._links[0].successor(now))  # CC-1
         self._leader: str | None = None
         self._hint: str | None = None  # the last leader that any node named, configured or not
         self._turns = 0

@@ -293,6 +293,7 @@ class Link(Channel):
     def successor(self, at: float) -> Link:
         """Returns a link that connects at `at` and tries this one's resolved address last."""
         link = Link(self.address, self.host, self.port, at)
+        link.name = self.name
         link.tried, link.unreached, link.was_moved = list(self.tried), dict(self.unreached), self.was_moved
         link._first_byte_timeouts, link.wants_forwarding = dict(self._first_byte_timeouts), self.wants_forwarding
         return link

@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Any
 
 from ._requests import Link
-from ._runtime import ForkGuard, now, open_socket, original
+from ._runtime import ForkGuard, now, open_socket
 
 # Without this flag, a write to a closed connection kills a program that has restored the default action of SIGPIPE.
 NO_SIGPIPE: int = getattr(socket, "MSG_NOSIGNAL", 0)
@@ -18,12 +18,10 @@ NO_SIGPIPE: int = getattr(socket, "MSG_NOSIGNAL", 0)
 
 def reach(link: Link, session: int) -> socket.socket:
     """Connects to a resolved address. Those tried before come later, and unreachable ones last (CC-4)."""
-    with ForkGuard():
-        resolved = original(socket, "getaddrinfo")(link.host, link.port, type=socket.SOCK_STREAM)
-    found = {each[-1]: each[0] for each in resolved}
+    found = link.name.resolve()
     link.resolved = list(found)
     link.tried = [address for address in link.tried if address in found]
-    failure = OSError("hostname resolved to no addresses")
+    failure = OSError("the connection is no longer needed")
     in_turn = [*(address for address in found if address not in link.tried), *link.tried]
     for address in sorted(in_turn, key=lambda address: link.is_unreachable(now(), address)):
         if link.session != session:
