@@ -188,6 +188,13 @@ class Calls(OnceTest):
             self.run_async(lambda client: client.once("k", 2, lambda _: asyncio.sleep(0), **options))
         self.assertIs(self.next_status(2), DONE)
 
+    def test_outage_after_the_work_is_blamed_on_the_record(self) -> None:
+        with self.assertRaises(Unrecorded) as raised:
+            self.jobs.once("k", 1, lambda *_: self.relay.freeze(), lease=2, **WAIT)
+        self.relay.thaw()
+        self.assertIs(raised.exception.__cause__.reason, Loss.EXPIRED)
+        self.assertRegex(str(raised.exception), "expired or was revoked before the record was confirmed$")
+
     def test_late_grant_is_renewed_before_the_work_starts(self) -> None:
         async def remaining(ticket):
             return ticket.remaining()

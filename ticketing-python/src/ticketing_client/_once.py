@@ -17,7 +17,17 @@ from ._base import BaseTicket, Handle
 from ._frames import CHECKPOINTS, MAX_LABEL, MAX_NUMBER
 from ._periods import Period
 from ._requests import Acquire, Advance, QueryOutcome
-from ._results import ClockAhead, InvalidJob, LockLost, NotRun, TicketingError, Timeout, Unavailable, Unrecorded
+from ._results import (
+    DURING_WORK,
+    ClockAhead,
+    InvalidJob,
+    LockLost,
+    NotRun,
+    TicketingError,
+    Timeout,
+    Unavailable,
+    Unrecorded,
+)
 from ._runtime import log, now
 from ._scope import scoped_acquires
 from ._state import Blocker, Checkpoint
@@ -145,6 +155,7 @@ class Run:
         self._number = job.numbering.number(at) if isinstance(job.numbering, Period) else job.numbering
         self._checkpoint: Checkpoint | None = None
         self._value: object = None
+        self._has_finished = False  # the work returned without a signal
         self._outcome: OnceResult[Any] | TicketingError | None = None
 
     def acquires(self) -> Iterator[Acquire]:
@@ -198,7 +209,9 @@ class Run:
         hold.end_grace(now())  # recording may use the whole validity
         self._value = value
         if self._checkpoint is None:
-            self._outcome = Unrecorded(self._job.key, self._number, hold.work_error())
+            error = hold.work_error()
+            self._has_finished = error is None
+            self._outcome = Unrecorded(self._job.key, self._number, error)
             return None if hold.is_signalled else self._advance(ticket)
         if hold.time_to_signal(now()):  # otherwise the signal may have cut the work short
             self._outcome = OnceResult(OnceStatus.RAN, self._number, value, self._checkpoint)
@@ -208,8 +221,11 @@ class Run:
         """Takes the reply to `record`."""
         if isinstance(reply, Checkpoint) and reply.number >= self._number:
             self._outcome = OnceResult(OnceStatus.RAN, self._number, self._value, reply)
-        else:
-            self._outcome = Unrecorded(self._job.key, self._number, _cause(ticket, reply))
+            return
+        cause = _cause(ticket, reply)
+        if self._has_finished and isinstance(cause, LockLost):
+            cause.args = (str(cause).replace(DURING_WORK, "before the record was confirmed"),)
+        self._outcome = Unrecorded(self._job.key, self._number, cause)
 
     def _advance(self, ticket: BaseTicket) -> Advance:
         return Advance(ticket._hold, now(), self._number, max(int(time.time()), 0))

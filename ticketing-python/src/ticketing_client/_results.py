@@ -8,6 +8,8 @@ from typing import Any
 
 from ._state import Blocker, Checkpoint
 
+DURING_WORK = "before the work finished"
+
 
 class Released(enum.Enum):
     """The outcome of a release."""
@@ -74,9 +76,9 @@ class LockLost(TicketingError):
     ) -> None:
         what = {
             None: "was already released; acquire it again, or use client.lock() for a reusable lock",
-            Loss.MAX_HOLD: "reached max_hold before the work finished",
+            Loss.MAX_HOLD: f"reached max_hold {DURING_WORK}",
             Loss.CLOSED: "is no longer valid because its client was closed",
-        }.get(reason, "expired or was revoked before the work finished")
+        }.get(reason, f"expired or was revoked {DURING_WORK}")
         if renewal_error:
             what = f"expired because its renewal was refused: {renewal_error}"
         super().__init__(f"lock {key!r} (token {token}) {what}")
