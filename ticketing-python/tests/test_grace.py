@@ -157,6 +157,56 @@ class Calls(OnceTest):
             self.run_async(lambda client: client.with_lock("k", work, **HALF))
         self.check_loss(raised.exception)
 
+    def test_signalled_call_releases_before_it_raises(self) -> None:
+        def work(ticket, stop=None):
+            self.relay.freeze()
+            self.relay.thaw_after(0.2)
+            reach_grace(ticket)
+
+        def outlast_max_hold(ticket, stop):
+            stop.wait(PATIENCE)
+            work(ticket)
+
+        async def async_work(ticket):
+            work(ticket)
+
+        async def async_call(client):
+            with self.assertRaises(LockLost):
+                await client.with_lock("k", async_work, **options)
+            self.assertFalse(self.other.holders("k"))
+
+        options = {**WAIT, "lease": 100, "grace": 50}
+        with mock.patch("ticketing_client._base.BRIEF_RELEASE", PATIENCE, create=True):
+            for function, max_hold in ((work, None), (outlast_max_hold, 1)):
+                self.assertRaises(LockLost, self.jobs.with_lock, "k", function, max_hold=max_hold, **options)
+                self.assertFalse(self.other.holders("k"))
+            self.run_async(async_call)
+
+    def test_signalled_call_leaves_its_release_to_the_background_in_an_outage(self) -> None:
+        def work(ticket, _=None):
+            self.relay.freeze()
+            reach_grace(ticket)
+            tickets.append(ticket)
+
+        async def async_work(ticket):
+            work(ticket)
+
+        def check():
+            self.assertIsNone(tickets.pop()._outcome)  # the release has not timed out
+            self.relay.thaw()
+            until(lambda: not self.other.holders("k"))
+
+        async def async_call(client):
+            with self.assertRaises(LockLost):
+                await client.with_lock("k", async_work, **options)
+            check()
+
+        tickets = []
+        options = {**WAIT, "lease": 100, "grace": 50}
+        self.assertRaises(LockLost, self.jobs.with_lock, "k", work, **options)
+        check()
+        self.run_async(async_call)
+
     def test_signalled_job_is_not_recorded(self) -> None:
         async def async_work(ticket):
             reach_grace(ticket)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import inspect
+import math
 import sys
 import weakref
 from collections.abc import Awaitable, Coroutine, Generator, Iterator
@@ -435,14 +436,27 @@ class AsyncTicket(BaseTicket):
     async def _run(self, work: Callable[[], Awaitable[T]], supervisor: Supervisor[T]) -> T:
         await supervisor.run(work)
         with self._reporting_loss(supervisor.failure or supervisor.cancellation):
-            if not supervisor.interrupt and self._needs_release():
+            if not supervisor.interrupt:
                 try:
-                    await self.release()
+                    await self._release_after_work()
                 except asyncio.CancelledError as error:  # the release continues in the background
                     if supervisor.cancellation is None:
                         raise error from supervisor.failure
                     supervisor.note_cancellation(*error.args)  # a repeat must not hide the error of the rollback
         return supervisor.result()
+
+    async def _release_after_work(self) -> None:
+        limit = self._release_wait()
+        if limit == math.inf:
+            await self.release()
+        elif limit:
+            outcome, tell = _promise(raises=False)
+            self._engine.driver.ask(self._give_back, tell)
+            await asyncio.wait([outcome], timeout=limit)
+            if outcome.done():
+                unwrap(outcome.result())
+        else:
+            self.drop()
 
     async def __aenter__(self) -> AsyncTicket:
         self._enter(_current_owner())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import copy
+import math
 import os
 import ssl
 import sys
@@ -41,6 +42,8 @@ from ._uwsgi import is_uwsgi_master
 T = TypeVar("T")
 C = TypeVar("C", bound="BaseClient")
 H = TypeVar("H", bound="Handle")
+
+BRIEF_RELEASE = 0.5  # how long a scoped call waits for its release after a signal
 
 
 class Handle:
@@ -397,12 +400,14 @@ class BaseTicket(Handle):
         self._hold.end_grace(now())
         self._invalidate()
 
-    def _needs_release(self) -> bool:
-        """Returns whether a scoped call should release and wait. Otherwise this releases in the background."""
-        if self.loss or self._hold.is_signalled:  # the outcome would change nothing, and no server may be reachable
-            self.drop()
-            return False
-        return True
+    def _release_wait(self) -> float:
+        """Returns how long a scoped call waits for its release, which then continues in the background.
+
+        After a signal, the outcome changes nothing and no server may be reachable, but the process may exit next.
+        """
+        if self.loss in (Loss.NOT_HELD, Loss.CLOSED):
+            return 0.0
+        return BRIEF_RELEASE if self.loss or self._hold.is_signalled else math.inf
 
     @contextmanager
     def _reporting_loss(self, error: BaseException | None) -> Iterator[None]:

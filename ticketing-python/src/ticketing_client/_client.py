@@ -412,8 +412,13 @@ class Ticket(BaseTicket):
         with self._reporting_loss(error):
             self._end_work()
             stop.set()
-            if self._needs_release():
+            limit = self._release_wait()
+            if limit == math.inf:
                 self.release()
+            elif limit:
+                unwrap(self._engine.driver.wait(self._give_back, None, limit))
+            else:
+                self.drop()
 
     def __enter__(self) -> Ticket:
         self._enter(_current_owner())

@@ -126,15 +126,16 @@ class Driver:
             raise RuntimeError("this ticket belongs to the parent process; acquire a new one after fork")
         self.order(lambda broker, at: question(broker, at, tell))
 
-    def wait(self, question: Question[T], unheard: U) -> T | U:
+    def wait(self, question: Question[T], unheard: U, timeout: float = math.inf) -> T | U:
         """Like `ask`, but waits for the result.
 
-        Returns `unheard` if the I/O thread cannot reply: a finalizer may run on it, or after Python has stopped it.
+        Returns `unheard` after `timeout`, or if the I/O thread cannot reply: a finalizer may run on it, or after Python
+        has stopped it.
         """
         can_wait = not sys.is_finalizing() and (self._is_over or thread_id() != self._thread)
         told: Mailbox[T] = Mailbox(is_cooperative=can_wait)
         self.ask(question, told.put)
-        is_told = told.wait(math.inf if can_wait else 0)
+        is_told = told.wait(timeout if can_wait else 0)
         if is_uwsgi_master():
             self.settle()
         return told.values.pop() if is_told else unheard
