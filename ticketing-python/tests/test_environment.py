@@ -230,6 +230,16 @@ class BlockedJobs(ServerTest):
 
 
 class Certificates(ServerTest):
+    def test_name_may_end_with_a_dot(self) -> None:
+        address = self.serve_tls()
+        host, port = address.split(":")
+        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        with mock.patch("socket.getaddrinfo", return_value=found):
+            for target, name in ((f"locks.test.:{port}", None), (address, "locks.test.")):
+                client = self.client(target, tls_ca=self.files / "ca.pem", tls_name=name)
+                client.acquire("k", **{**TERMS, "wait": 10}).release()
+                client.close()
+
     def test_no_secret_is_sent_to_a_server_with_another_name(self) -> None:
         address = self.serve_tls()
         ca = str(self.files / "ca.pem")

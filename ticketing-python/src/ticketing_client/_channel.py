@@ -186,7 +186,8 @@ class Channel:
         self._first_byte_timeouts[self._peer] *= 2
 
     def secure(self, context: ssl.SSLContext, name: str | None) -> None:
-        self._tls = _Tls(context, name or self.host)
+        # Certificates and SNI omit the trailing dot of an absolute name.
+        self._tls = _Tls(context, (name or self.host).removesuffix("."))
         self.receive(b"")
 
     @property
