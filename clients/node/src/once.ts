@@ -113,7 +113,7 @@ export class Job<T> {
       if (isEnded(ticket, signal)) return this.#uncertain("not_run", signal.reason);
       checkpoint = claim;
     }
-    const value = await finishJob(this.work.call(undefined, ticket, signal), this.session.transport.warnings);
+    const value = await finishJob(this.work.call(undefined, ticket, signal));
     ticket.disarmGrace();
     // Work that was signalled may have returned early.
     if (isEnded(ticket, signal)) {

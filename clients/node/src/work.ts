@@ -27,11 +27,10 @@ export async function finishWork<T>(returned: T | Promise<T>, warnings: Warnings
 }
 
 /** @internal Waits for the result of a job, or refuses it, because a record is permanent. */
-export async function finishJob<T>(returned: T | Promise<T>, warnings: Warnings): Promise<T> {
+export async function finishJob<T>(returned: T | Promise<T>): Promise<T> {
   const value = await returned;
   const kind = lazyKind(value);
   check(!kind, `the function returned ${kind}, ${LAZY}`);
-  if (isPipedTo(value)) warnings.unfinished(STREAM);
   const promises = promisesIn(value);
   // Waiting marks a rejection as handled, so it must be thrown.
   await Promise.allSettled(promises);
@@ -41,13 +40,14 @@ export async function finishJob<T>(returned: T | Promise<T>, warnings: Warnings)
 
 function unfinishedKind(value: unknown): string | undefined {
   if (promisesIn(value).some(isPending)) return "pending promises";
-  return isPipedTo(value) ? STREAM : lazyKind(value);
+  return lazyKind(value);
 }
 
 /** Describes a value that does its work as it is read. */
 function lazyKind(value: unknown): string | undefined {
   if (typeof value !== "object" || value === null) return undefined;
-  if (value instanceof Stream) return hasOutputLeft(value as Transform) ? STREAM : undefined;
+  if (value instanceof Stream)
+    return isPipedTo(value) || hasOutputLeft(value as Transform) ? STREAM : undefined;
   // `isReadable` is false for a web stream that has ended, and null for what is not a stream.
   if (Symbol.asyncIterator in value) {
     return isReadable(value as Readable) === false ? undefined : "an async iterable";
@@ -56,15 +56,15 @@ function lazyKind(value: unknown): string | undefined {
   return types.isGeneratorObject(value) || isIteratorHelper ? "a generator" : undefined;
 }
 
-/** A transform that has a reader but no source, as a logger does, only passes on what is written to it. */
+/** A transform that has a reader, as a logger does, only passes on what is written to it. */
 function hasOutputLeft(stream: Transform): boolean {
-  const isSink = "_transform" in stream && stream.writable && stream.readableFlowing && !isPipedTo(stream);
+  const isSink = "_transform" in stream && stream.writable && stream.readableFlowing;
   return stream.readable && !isSink;
 }
 
 /** `pipe` listens for this event on its destination until it has finished. */
-function isPipedTo(value: unknown): boolean {
-  return value instanceof Stream && value.listenerCount("unpipe") > 0;
+function isPipedTo(stream: Stream): boolean {
+  return stream.listenerCount("unpipe") > 0;
 }
 
 /** Finds the result of `items.map(async …)`. */

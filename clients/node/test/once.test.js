@@ -157,7 +157,9 @@ test("lazy work is refused, and not recorded", async (t) => {
   for (const work of [steps, asyncSteps])
     await assert.rejects(client.once("k", 1, work), { code: "invalid" });
   const piped = () => new PassThrough().pipe(new PassThrough()).resume();
-  for (const create of [steps, asyncSteps, () => new PassThrough(), piped, () => new ReadableStream()]) {
+  const copying = () => new PassThrough().pipe(new Writable());
+  const streams = [() => new PassThrough(), piped, copying, () => new ReadableStream()];
+  for (const create of [steps, asyncSteps, ...streams]) {
     const failed = assert.rejects(
       client.once("k", 1, async () => create()),
       { code: "invalid", message: /without the lock/ },
