@@ -20,7 +20,6 @@ import sys
 import time
 import unittest
 import warnings
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -438,15 +437,9 @@ class Faces(ServerTest):
         address = self.serve("--state-dir", str(self.files / "state"))
         written: list[int] = []
 
-        class Done:
-            """A result that the caller may await or ignore."""
-
-            def __await__(self) -> Iterator[None]:
-                return iter(())
-
-        def write_report(fence: int, at_most: float = 0) -> Done:
+        def write_report(fence: int, at_most: float = 0) -> Any:
             written.append(fence)
-            return Done()
+            return asyncio.sleep(0) if asyncio._get_running_loop() else None
 
         readme = (Path(__file__).parent.parent / "README.md").read_text()
         scope = {"write_report": write_report}
