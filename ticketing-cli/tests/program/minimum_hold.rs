@@ -17,6 +17,8 @@ use crate::support::{Evidence, Running, Server, Wire, eventually, pid, stop, tic
 struct Job {
     run: Running,
     evidence: Evidence,
+    /// Keeps another test's server from taking the address of the failed one.
+    _port: Option<Port>,
 }
 
 impl Job {
@@ -26,16 +28,16 @@ impl Job {
 
     /// Starts a job whose server grants the lock and then fails, before it confirms any renewal.
     fn start_before_outage(options: &str) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let address = listener.local_addr().expect("bound").to_string();
+        let port = Port::reserve();
+        let listener = TcpListener::bind(port.address()).expect("a reserved port");
         let server = thread::spawn(move || {
             let (mut peer, _, acquire) = first_request(&listener);
             peer.send(&[b"A\0\x14", &acquire[..8], &7_u64.to_be_bytes(), &[0; 4]].concat());
             peer
         });
-        let job = Self::start_at(&address, options);
+        let job = Self::start_at(&port.address().to_string(), options);
         drop(server.join().expect("it granted the lock"));
-        job
+        Self { _port: Some(port), ..job }
     }
 
     fn start_at(address: &str, options: &str) -> Self {
@@ -47,7 +49,7 @@ impl Job {
         command.stderr(File::create(evidence.path("log")).expect("a file"));
         let run = Running::spawn(command);
         evidence.line("token");
-        Self { run, evidence }
+        Self { run, evidence, _port: None }
     }
 
     fn finish_command(&mut self) {
