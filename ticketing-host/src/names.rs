@@ -22,6 +22,8 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a lookup may take if the name has known addresses. The limit rises by this much each time it is missed, so
 /// that a slow resolver can still report a move.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+/// Leaves half of the 10 s handshake timeout for the known addresses.
+const MAX_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The initial limit on the wait for a server's first byte.
 const GREETING_TIMEOUT: Duration = Duration::from_millis(500);
 /// Exceeds the 10 s handshake timeout, which then applies instead.
@@ -126,7 +128,8 @@ impl Turns {
     #[must_use]
     pub fn lookup_timeout(&self) -> Option<Duration> {
         let history = self.lock();
-        (!history.resolved.is_empty()).then(|| LOOKUP_TIMEOUT * history.slow_lookups.saturating_add(1))
+        let timeout = LOOKUP_TIMEOUT * history.slow_lookups.saturating_add(1);
+        (!history.resolved.is_empty()).then_some(timeout.min(MAX_LOOKUP_TIMEOUT))
     }
 
     /// Replaces a failed lookup with the addresses of the previous one, so that a DNS outage costs no lock.
@@ -300,7 +303,7 @@ mod tests {
         assert_eq!(turns.lookup_timeout(), None);
         assert!(time_out().is_err());
         let known = sorted(&turns, turns.or_known(Ok(addresses(2))).unwrap());
-        for seconds in [1, 2, 3] {
+        for seconds in [1, 2, 3, 4, 5, 5] {
             assert_eq!(turns.lookup_timeout(), Some(Duration::from_secs(seconds)));
             assert_eq!(time_out().unwrap(), known);
         }
