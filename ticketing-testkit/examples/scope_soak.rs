@@ -130,8 +130,12 @@ fn run_blocking(client: &ticketing_mio::Client, calls: usize) {
         let (mut saw_loss, mut work_error, mut straggler) = (false, None, None);
         let result = client.with_lock(&plan.keys, &plan.options, |ticket, stop| {
             let is_stopped = stop.wait_timeout(plan.duration);
-            (saw_loss, work_error) = (ticket.loss().is_some(), plan.result.err());
-            assert!(if saw_loss { stop.is_set() } else { !is_stopped }, "the signal does not match the hold");
+            let is_lost = ticket.loss().is_some();
+            let may_be_in_grace = ticketing_mio::now() + LEASE / 10 >= ticket.valid_until();
+            assert!(!is_lost || stop.is_set(), "the hold ended without a signal");
+            assert!(!is_stopped || is_lost || may_be_in_grace, "the signal came before the grace");
+            saw_loss = is_stopped || is_lost;
+            work_error = plan.result.err();
             straggler = Some(stop.clone());
             plan.result
         });
