@@ -100,9 +100,10 @@ class Cluster(ServerTest):
 
     def test_each_number_of_a_job_runs_once_through_failovers(self) -> None:
         stop, runs, options = threading.Event(), [], {"wait": PATIENCE, "lease": PATIENCE}
+        is_warm = threading.Event()
 
-        def blocking() -> None:
-            client, number = warm_up(self.client(self.addresses)), 0
+        def blocking(client) -> None:
+            number = 0
             while not stop.wait(0.005):
                 number += 1
                 result = client.once("job", number, lambda *_, it=number: runs.append(it), **options)
@@ -114,6 +115,7 @@ class Cluster(ServerTest):
 
             async with AsyncClient(self.addresses, secret_file=self.secret) as client:
                 await warm_up_async(client)
+                is_warm.set()
                 number = 0
                 while not stop.is_set():
                     number += 1
@@ -126,9 +128,12 @@ class Cluster(ServerTest):
             return False
 
         until(supports_checkpoints)
+        # The warm-ups patch the same settings, so they must not overlap each other or a failover.
+        blocking_client = warm_up(self.client(self.addresses))
         with ThreadPoolExecutor(2) as threads:
-            callers = [threads.submit(blocking), threads.submit(asyncio.run, in_loop())]
+            callers = [threads.submit(blocking, blocking_client), threads.submit(asyncio.run, in_loop())]
             try:
+                self.assertTrue(is_warm.wait(PATIENCE))
                 for is_frozen in (False, True):
                     target = len(runs) + 10
                     until(lambda target=target: len(runs) > target or any(it.done() for it in callers))
