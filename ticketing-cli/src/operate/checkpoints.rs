@@ -1,24 +1,22 @@
 //! `ticketing checkpoints`.
 
 pub(crate) mod args;
+mod import;
 
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use ticketing_program::admin::checkpoints::{Entry, Forget, Import, Imported, Page};
-use ticketing_program::input::{read_text, read_text_from};
-use ticketing_program::{Escaped, EscapedKey, create_checkpoints, output, read_checkpoints, unescape_key};
+use ticketing_program::admin::checkpoints::{Entry, Forget, Page};
+use ticketing_program::{Escaped, EscapedKey, output, read_checkpoints, unescape_key};
 
-use self::args::{CheckpointsArgs, CheckpointsCommand, ExportArgs, ForgetArgs, ImportArgs, ListArgs};
+use self::args::{CheckpointsArgs, CheckpointsCommand, ExportArgs, ForgetArgs, ListArgs};
+use self::import::import;
 use super::confirm::{is_confirmed, operator};
 use super::endpoint::{AdminClient, encoded};
 use super::locks::json;
-use crate::exit::{Failure, NOT_ACQUIRED, SYSTEM, UNSUPPORTED, USAGE, say};
+use crate::exit::{Failure, NOT_ACQUIRED, SYSTEM, UNSUPPORTED, say};
 
 const HEAD: &str = "LAST RUN                        NUMBER  KEY                      LABEL";
-/// The size limit of an import file, in bytes.
-const MAX_IMPORT: u64 = 1 << 30;
 
 /// Runs the subcommand and returns the exit code.
 pub(crate) fn checkpoints(args: &CheckpointsArgs) -> Result<u8, Failure> {
@@ -93,46 +91,6 @@ fn export(args: &ExportArgs) -> Result<(), Failure> {
     let lines = entries.iter().map(|entry| Ok(format!("\n{}", json(entry)?)));
     let lines = lines.collect::<Result<Vec<_>, Failure>>()?.join(",");
     output(format_args!("{{\"checkpoints\":[{lines}\n]}}\n"))
-}
-
-fn import(args: &ImportArgs) -> Result<(), Failure> {
-    let is_stdin = args.file == Path::new("-");
-    let text =
-        if is_stdin { read_text_from(io::stdin(), MAX_IMPORT) } else { read_text(&args.file, MAX_IMPORT) };
-    let text = text.map_err(|error| unreadable(USAGE, &args.file, &error))?;
-    let invalid = |why: String| Failure::usage(format_args!("{}: {why}", args.file.display()));
-    let mut what: Import = serde_json::from_str(&text).map_err(|error| {
-        invalid(format!("{error}; expected the output of `ticketing checkpoints export`"))
-    })?;
-    let given = what.validate().map_err(invalid)?;
-    let changed = if let Some(path) = &args.state_dir {
-        create_checkpoints(path, &given)?;
-        warn_if_not_for_owner(path);
-        given.len()
-    } else {
-        let endpoint = AdminClient::new(&args.endpoint)?;
-        // A server that rejects the request before reading its large body may close the connection instead.
-        fetch_page(&endpoint, "limit=1")?;
-        (what.by, what.reason) = (operator(), args.reason.clone());
-        what.checkpoints = given.iter().map(Entry::new).collect();
-        endpoint.post::<Imported>("/api/checkpoints/import", &what)?.changed
-    };
-    output(format_args!("created or raised {changed} of {} checkpoints\n", given.len()))
-}
-
-/// Warns if a state directory has files that this user could not give to the directory's owner.
-fn warn_if_not_for_owner(directory: &Path) {
-    let owner = |path: &Path| path.metadata().ok().map(|metadata| metadata.uid());
-    // A server does not run as the owner of a directory that root shares with a group.
-    let Some(user) = owner(directory).filter(|&user| user != 0) else { return };
-    let mut entries = directory.read_dir().into_iter().flatten().flatten();
-    if entries.any(|entry| entry.path().is_file() && owner(&entry.path()) != Some(user)) {
-        say(format_args!(
-            "warning: the files in {0} do not belong to its owner; if the server runs as that user, run: \
-             chown -R {user} {0}",
-            directory.display()
-        ));
-    }
 }
 
 fn unreadable(code: u8, path: &Path, error: &io::Error) -> Failure {

@@ -1,5 +1,7 @@
 //! Lists, forgets and imports checkpoints (`CP-6`).
 
+mod import;
+
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -17,6 +19,8 @@ use ticketing_proto::time::Instant;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
+pub(super) use self::import::import;
+pub use self::import::{Import, Imported};
 use super::error::{ApiError, Result, bad_request, unavailable};
 use super::schema::truncated;
 use crate::escape::EscapedKey;
@@ -104,43 +108,6 @@ pub struct Forget {
     pub reason: Option<String>,
 }
 
-/// The body of `POST /api/checkpoints/import`. An export has only the first field.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Import {
-    /// The checkpoints. If a key is repeated, its highest number counts.
-    pub checkpoints: Vec<Entry>,
-    /// The operator's name, for the log.
-    pub by: Option<String>,
-    /// The reason, for the log.
-    pub reason: Option<String>,
-}
-
-impl Import {
-    /// Validates all entries, and converts them without their tokens.
-    ///
-    /// # Errors
-    /// Names the first invalid entry.
-    pub fn validate(&self) -> std::result::Result<Checkpoints, String> {
-        let mut checkpoints = Checkpoints::default();
-        for (entry, place) in self.checkpoints.iter().zip(1..) {
-            entry.import_into(&mut checkpoints).map_err(|why| {
-                let key = truncated(Some(entry.key.clone()));
-                format!("checkpoint {place} (`{}`): {why}; nothing was imported", EscapedKey(&key))
-            })?;
-        }
-        Ok(checkpoints)
-    }
-}
-
-/// The response of `POST /api/checkpoints/import`.
-#[derive(Debug, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Imported {
-    /// The number of checkpoints that were created or raised.
-    pub changed: usize,
-}
-
 pub(super) fn list(server: &dyn Overseen, prefix: &str, after: Option<&str>, limit: usize) -> Result<Page> {
     let after = after.map(|after| KeyRef::new(after.as_bytes())).transpose();
     let after = after.map_err(|error| bad_request(&format!("after: {error}")))?;
@@ -167,16 +134,6 @@ pub(super) async fn forget(server: &dyn Overseen, what: Forget, peer: SocketAddr
     durable(server, receipt).await?;
     let missing = || ApiError(StatusCode::NOT_FOUND, format!("{} has no checkpoint", EscapedKey(&what.key)));
     forgotten.ok_or_else(missing)
-}
-
-/// Applies an import, which is not durable yet. Blocks.
-pub(super) fn import(server: &dyn Overseen, what: Import, peer: SocketAddr) -> Result<(Imported, Receipt)> {
-    let checkpoints = what.validate().map_err(|why| bad_request(&why))?;
-    check_holders_known(server)?;
-    let (changed, receipt) = call(server, |now, locks| locks.import_checkpoints(now, &checkpoints))?;
-    let (by, reason) = (truncated(what.by), truncated(what.reason));
-    warn!(%peer, by, reason, given = checkpoints.len(), changed, "checkpoints imported by an operator");
-    Ok((Imported { changed }, receipt))
 }
 
 /// Waits until a change is synced or committed.

@@ -1,0 +1,86 @@
+//! `ticketing checkpoints import`.
+
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use ticketing_program::admin::checkpoints::{Entry, Import, Imported};
+use ticketing_program::input::{read_text, read_text_from};
+use ticketing_program::{create_checkpoints, output};
+
+use super::args::EXIT_CODES;
+use super::{fetch_page, unreadable};
+use crate::exit::{Failure, USAGE, say};
+use crate::operate::args::EndpointArgs;
+use crate::operate::confirm::operator;
+use crate::operate::endpoint::AdminClient;
+
+/// The size limit of an import file, in bytes.
+const MAX_IMPORT: u64 = 1 << 30;
+
+/// Raise checkpoints to those of an export.
+///
+/// No number is lowered. If an entry is invalid, a key is held, or the result would exceed --max-checkpoints,
+/// nothing changes.
+#[derive(Args, Debug)]
+#[command(after_long_help = EXIT_CODES)]
+pub(super) struct ImportArgs {
+    /// Output of `checkpoints export`, or - for stdin
+    pub(super) file: PathBuf,
+
+    /// Write to the directory of a server that has not started
+    ///
+    /// The admin API is not used. The directory must have neither checkpoints nor a Raft log, and is created if
+    /// it is missing. A standalone server starts with these checkpoints, and so does a new cluster if one of its
+    /// nodes has them. Run the command as the server's user, or as root, whose files take the directory's owner.
+    #[arg(long, value_name = "DIR", conflicts_with = "reason")]
+    pub(super) state_dir: Option<PathBuf>,
+
+    /// Reason to record in the server log
+    #[arg(short, long, value_name = "TEXT")]
+    pub(super) reason: Option<String>,
+
+    #[command(flatten)]
+    pub(super) endpoint: EndpointArgs,
+}
+
+pub(super) fn import(args: &ImportArgs) -> Result<(), Failure> {
+    let is_stdin = args.file == Path::new("-");
+    let text =
+        if is_stdin { read_text_from(io::stdin(), MAX_IMPORT) } else { read_text(&args.file, MAX_IMPORT) };
+    let text = text.map_err(|error| unreadable(USAGE, &args.file, &error))?;
+    let invalid = |why: String| Failure::usage(format_args!("{}: {why}", args.file.display()));
+    let mut what: Import = serde_json::from_str(&text).map_err(|error| {
+        invalid(format!("{error}; expected the output of `ticketing checkpoints export`"))
+    })?;
+    let given = what.validate().map_err(invalid)?;
+    let changed = if let Some(path) = &args.state_dir {
+        create_checkpoints(path, &given)?;
+        warn_if_not_for_owner(path);
+        given.len()
+    } else {
+        let endpoint = AdminClient::new(&args.endpoint)?;
+        // A server that rejects the request before reading its large body may close the connection instead.
+        fetch_page(&endpoint, "limit=1")?;
+        (what.by, what.reason) = (operator(), args.reason.clone());
+        what.checkpoints = given.iter().map(Entry::new).collect();
+        endpoint.post::<Imported>("/api/checkpoints/import", &what)?.changed
+    };
+    output(format_args!("created or raised {changed} of {} checkpoints\n", given.len()))
+}
+
+/// Warns if a state directory has files that this user could not give to the directory's owner.
+fn warn_if_not_for_owner(directory: &Path) {
+    let owner = |path: &Path| path.metadata().ok().map(|metadata| metadata.uid());
+    // A server does not run as the owner of a directory that root shares with a group.
+    let Some(user) = owner(directory).filter(|&user| user != 0) else { return };
+    let mut entries = directory.read_dir().into_iter().flatten().flatten();
+    if entries.any(|entry| entry.path().is_file() && owner(&entry.path()) != Some(user)) {
+        say(format_args!(
+            "warning: the files in {0} do not belong to its owner; if the server runs as that user, run: \
+             chown -R {user} {0}",
+            directory.display()
+        ));
+    }
+}
