@@ -289,3 +289,190 @@ tests:
           - exp_labels: {severity: warning, namespace: stuck, statefulset: shop-ticketing}
             exp_annotations:
               summary: "stuck/shop-ticketing runs an outdated image or configuration in 2 of its pods. Run `rollout`, or set rollout.image in the chart."
+  # A retry does not restart the wait, an overdue job has no second alert, and a success resolves it immediately.
+  - interval: 1m
+    input_series:
+      - series: 'ticketing_job_problems_unlisted{job="ticketing", instance="a"}'
+        values: "0x30"
+      - series: 'ticketing_job_last_success_timestamp_seconds{job="ticketing", instance="a", key="report"}'
+        values: "0x19 1200x10"
+      - series: 'ticketing_job_state{job="ticketing", instance="a", key="report", state="failed", problem="failed"}'
+        values: "1x3 stale _x3 1x7 stale"
+      - series: 'ticketing_job_state{job="ticketing", instance="a", key="report", state="running", problem="failed"}'
+        values: "_x4 1x3 stale"
+      - series: 'ticketing_job_state{job="ticketing", instance="a", key="report", state="overdue", problem="overdue"}'
+        values: "_x16 1x3 stale"
+      - series: 'ticketing_job_state{job="ticketing", instance="a", key="report", state="ok"}'
+        values: "_x20 1x10"
+      # Another standalone server has a healthy job with the same key.
+      - series: 'ticketing_job_problems_unlisted{job="ticketing", instance="b"}'
+        values: "0x30"
+      - series: 'ticketing_job_last_success_timestamp_seconds{job="ticketing", instance="b", key="report"}'
+        values: "5x30"
+      - series: 'ticketing_job_state{job="ticketing", instance="b", key="report", state="ok"}'
+        values: "1x30"
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: TicketingJobFailed
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: TicketingJobFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ticketing, instance: a, key: report}
+            exp_annotations:
+              summary: "Job report on a failed or was interrupted. `ticketing checkpoints list` shows the host and the reason."
+      - eval_time: 15m
+        alertname: TicketingJobOverdue
+        exp_alerts: []
+      - eval_time: 16m
+        alertname: TicketingJobFailed
+        exp_alerts: []
+      - eval_time: 16m
+        alertname: TicketingJobOverdue
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ticketing, instance: a, key: report}
+            exp_annotations:
+              summary: "Job report on a is overdue. Check its scheduler and `ticketing checkpoints list`, or retire it with `ticketing checkpoints clear`."
+      - eval_time: 20m
+        alertname: TicketingJobOverdue
+        exp_alerts: []
+      - eval_time: 20m
+        alertname: TicketingJobFailed
+        exp_alerts: []
+  # An interrupted job keeps its alert through the next run, until that succeeds. A success between two scrapes counts.
+  - interval: 1m
+    input_series:
+      - series: 'ticketing_job_problems_unlisted{job="ticketing", instance="a"}'
+        values: "0x30"
+      - series: 'ticketing_job_last_success_timestamp_seconds{job="ticketing", instance="a", key="mail"}'
+        values: "7x14 900x15"
+      - series: 'ticketing_job_state{job="ticketing", instance="a", key="mail", state="interrupted", problem="interrupted"}'
+        values: "1x1 stale _x4 1 stale"
+      - series: 'ticketing_job_state{job="ticketing", instance="a", key="mail", state="running"}'
+        values: "_x2 1x4 stale 1x22"
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: TicketingJobFailed
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: TicketingJobFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ticketing, instance: a, key: mail}
+            exp_annotations:
+              summary: "Job mail on a failed or was interrupted. `ticketing checkpoints list` shows the host and the reason."
+      - eval_time: 14m
+        alertname: TicketingJobFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ticketing, instance: a, key: mail}
+            exp_annotations:
+              summary: "Job mail on a failed or was interrupted. `ticketing checkpoints list` shows the host and the reason."
+      - eval_time: 15m
+        alertname: TicketingJobFailed
+        exp_alerts: []
+  # Node a leads until minute 4, and node b from minute 8 to 19. Neither a pending nor a firing alert notices the gaps.
+  - interval: 1m
+    input_series:
+      - series: 'ticketing_cluster_info{job="ticketing", instance="a", pod="p1", cluster_id="locks"}'
+        values: "1x4 stale"
+      - series: 'ticketing_cluster_info{job="ticketing", instance="b", pod="p2", cluster_id="locks"}'
+        values: "1x40"
+      - series: 'ticketing_job_problems_unlisted{job="ticketing", instance="a", pod="p1"}'
+        values: "3x4 stale"
+      - series: 'ticketing_job_problems_unlisted{job="ticketing", instance="b", pod="p2"}'
+        values: "_x8 3x11 stale"
+      - series: 'ticketing_job_last_success_timestamp_seconds{job="ticketing", instance="a", pod="p1", key="failing"}'
+        values: "0x4 stale"
+      - series: 'ticketing_job_state{job="ticketing", instance="a", pod="p1", key="failing", state="failed", problem="failed"}'
+        values: "1x4 stale"
+      - series: 'ticketing_job_last_success_timestamp_seconds{job="ticketing", instance="b", pod="p2", key="failing"}'
+        values: "_x8 0x11 stale"
+      - series: 'ticketing_job_state{job="ticketing", instance="b", pod="p2", key="failing", state="failed", problem="failed"}'
+        values: "_x8 1x11 stale"
+      - series: 'ticketing_job_last_success_timestamp_seconds{job="ticketing", instance="a", pod="p1", key="stopped"}'
+        values: "9x4 stale"
+      - series: 'ticketing_job_state{job="ticketing", instance="a", pod="p1", key="stopped", state="overdue", problem="overdue"}'
+        values: "1x4 stale"
+      - series: 'ticketing_job_last_success_timestamp_seconds{job="ticketing", instance="b", pod="p2", key="stopped"}'
+        values: "_x8 9x11 stale"
+      - series: 'ticketing_job_state{job="ticketing", instance="b", pod="p2", key="stopped", state="overdue", problem="overdue"}'
+        values: "_x8 1x11 stale"
+      # A job that was forgotten before the gap does not return in it.
+      - series: 'ticketing_job_last_success_timestamp_seconds{job="ticketing", instance="a", pod="p1", key="forgotten"}'
+        values: "9x2 stale"
+      - series: 'ticketing_job_state{job="ticketing", instance="a", pod="p1", key="forgotten", state="overdue", problem="overdue"}'
+        values: "1x2 stale"
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: TicketingJobOverdue
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ticketing, cluster_id: locks, key: stopped}
+            exp_annotations:
+              summary: "Job stopped on locks is overdue. Check its scheduler and `ticketing checkpoints list`, or retire it with `ticketing checkpoints clear`."
+      - eval_time: 8m
+        alertname: TicketingJobOverdue
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ticketing, cluster_id: locks, key: stopped}
+            exp_annotations:
+              summary: "Job stopped on locks is overdue. Check its scheduler and `ticketing checkpoints list`, or retire it with `ticketing checkpoints clear`."
+      - eval_time: 10m
+        alertname: TicketingJobFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ticketing, cluster_id: locks, key: failing}
+            exp_annotations:
+              summary: "Job failing on locks failed or was interrupted. `ticketing checkpoints list` shows the host and the reason."
+      - eval_time: 10m
+        alertname: TicketingJobProblemsUnlisted
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ticketing, cluster_id: locks}
+            exp_annotations:
+              summary: "locks has 3 more jobs with problems than the 1,000 that alerts can name. See `ticketing checkpoints list`."
+      - eval_time: 30m
+        alertname: TicketingJobFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ticketing, cluster_id: locks, key: failing}
+            exp_annotations:
+              summary: "Job failing on locks failed or was interrupted. `ticketing checkpoints list` shows the host and the reason."
+      - eval_time: 30m
+        alertname: TicketingJobProblemsUnlisted
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ticketing, cluster_id: locks}
+            exp_annotations:
+              summary: "locks has 3 more jobs with problems than the 1,000 that alerts can name. See `ticketing checkpoints list`."
+      - eval_time: 36m
+        alertname: TicketingJobFailed
+        exp_alerts: []
+      - eval_time: 36m
+        alertname: TicketingJobOverdue
+        exp_alerts: []
+  # A deposed leader that still reports its jobs causes no second alert.
+  - interval: 1m
+    input_series:
+      - series: 'ticketing_cluster_info{job="ticketing", instance="a", cluster_id="locks"}'
+        values: "1x20"
+      - series: 'ticketing_cluster_info{job="ticketing", instance="b", cluster_id="locks"}'
+        values: "1x20"
+      - series: 'ticketing_job_problems_unlisted{job="ticketing", instance="a"}'
+        values: "0x20"
+      - series: 'ticketing_job_problems_unlisted{job="ticketing", instance="b"}'
+        values: "0x20"
+      - series: 'ticketing_job_last_success_timestamp_seconds{job="ticketing", instance="a", key="report"}'
+        values: "0x20"
+      - series: 'ticketing_job_last_success_timestamp_seconds{job="ticketing", instance="b", key="report"}'
+        values: "0x20"
+      - series: 'ticketing_job_state{job="ticketing", instance="a", key="report", state="failed", problem="failed"}'
+        values: "1x20"
+      - series: 'ticketing_job_state{job="ticketing", instance="b", key="report", state="overdue", problem="overdue"}'
+        values: "1x20"
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: TicketingJobOverdue
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ticketing, cluster_id: locks, key: report}
+            exp_annotations:
+              summary: "Job report on locks is overdue. Check its scheduler and `ticketing checkpoints list`, or retire it with `ticketing checkpoints clear`."
+      - eval_time: 15m
+        alertname: TicketingJobFailed
+        exp_alerts: []
+      - eval_time: 15m
+        alertname: TicketingJobProblemsUnlisted
+        exp_alerts: []

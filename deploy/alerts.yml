@@ -128,6 +128,63 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} reports a problem such as a cloned peer, a slow link or a slow disk. Run `ticketing cluster status`."
+  - name: ticketing-jobs
+    # Only a leader reports jobs. The `service:` series replace its `instance` and `pod` with `cluster_id`, so an alert
+    # belongs to the cluster. A standalone server keeps its labels.
+    rules:
+      # The last success of each job that is running or has a problem.
+      - record: instance:lock_service_job:last_success
+        expr: ticketing_job_state{state!="ok"} * ignoring (state, problem) group_left () ticketing_job_last_success_timestamp_seconds
+      - record: service:lock_service_job:last_success
+        expr: >
+          max without (instance, pod) (
+            instance:lock_service_job:last_success * ignoring (key, state, problem, cluster_id) group_left (cluster_id) ticketing_cluster_info
+          )
+          or (instance:lock_service_job:last_success unless ignoring (key, state, problem, cluster_id) ticketing_cluster_info)
+      # This series is absent while no server reports the jobs.
+      - record: service:lock_service_unlisted_problems:max
+        expr: >
+          max without (instance, pod) (ticketing_job_problems_unlisted * ignoring (cluster_id) group_left (cluster_id) ticketing_cluster_info)
+          or (ticketing_job_problems_unlisted unless ignoring (cluster_id) ticketing_cluster_info)
+      # Each job's problem. The rule repeats its previous result while an interrupted job runs again without a new
+      # success, and for up to 15 minutes while no server reports the jobs. `keep_firing_for` would delay every
+      # resolution, and would not preserve a pending alert.
+      - record: service:lock_service_job_problem:last_success
+        expr: >
+          max without (state) (service:lock_service_job:last_success{problem!=""})
+          or ignoring (problem) (
+            service:lock_service_job_problem:last_success{problem="interrupted"}
+            == ignoring (problem, state) group_left () service:lock_service_job:last_success{problem=""}
+          )
+          or ignoring (problem) (
+            service:lock_service_job_problem:last_success
+            and ignoring (key, problem) (
+              count_over_time(service:lock_service_unlisted_problems:max[15m]) unless service:lock_service_unlisted_problems:max
+            )
+          )
+      - alert: TicketingJobOverdue
+        expr: max without (problem) (service:lock_service_job_problem:last_success{problem="overdue"})
+        labels:
+          severity: warning
+        annotations:
+          summary: "Job {{ $labels.key }} on {{ or $labels.cluster_id $labels.instance }} is overdue. Check its scheduler and `ticketing checkpoints list`, or retire it with `ticketing checkpoints clear`."
+      # The wait lets another host retry. One alert covers both problems, so a job that alternates does not restart it.
+      - alert: TicketingJobFailed
+        expr: >
+          max without (problem) (service:lock_service_job_problem:last_success{problem=~"failed|interrupted"})
+          unless ignoring (problem) service:lock_service_job_problem:last_success{problem="overdue"}
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Job {{ $labels.key }} on {{ or $labels.cluster_id $labels.instance }} failed or was interrupted. `ticketing checkpoints list` shows the host and the reason."
+      - alert: TicketingJobProblemsUnlisted
+        expr: (service:lock_service_unlisted_problems:max or max_over_time(service:lock_service_unlisted_problems:max[15m])) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ or $labels.cluster_id $labels.instance }} has {{ $value }} more jobs with problems than the 1,000 that alerts can name. See `ticketing checkpoints list`."
   - name: ticketing-kubernetes
     rules:
       # Needs kube-state-metrics, and the labels `namespace` and `pod` on the nodes' targets, which a ServiceMonitor adds.
