@@ -22,11 +22,14 @@ const SHARING_LEVEL: u16 = 5;
 /// The feature level that adds checkpoints (`CP-7`).
 pub(crate) const CHECKPOINTS_LEVEL: u16 = 6;
 
+/// The feature level that adds the results and due times of jobs (`JB-14`).
+pub(crate) const JOBS_LEVEL: u16 = 7;
+
 /// The highest feature level that this build supports. Level 2 adds [`Change::Level`] and snapshot version 2.
 ///
 /// A change to a stored format needs a new level, and must stay unused until the cluster reaches that level.
 /// Enums in this module are encoded by variant index, so add variants only at the end.
-pub(crate) const MAX_LEVEL: u16 = CHECKPOINTS_LEVEL;
+pub(crate) const MAX_LEVEL: u16 = JOBS_LEVEL;
 
 /// Returns the newest format of lock commands and holds that may be written at a feature level.
 pub(crate) const fn lock_format(level: u16) -> Format {
@@ -35,7 +38,8 @@ pub(crate) const fn lock_format(level: u16) -> Format {
         EXTENSION_LEVEL => Format::Extended,
         FINISHED_IDS_LEVEL => Format::FinishedIds,
         SHARING_LEVEL => Format::Sharing,
-        CHECKPOINTS_LEVEL.. => Format::Checkpoints,
+        CHECKPOINTS_LEVEL => Format::Checkpoints,
+        JOBS_LEVEL.. => Format::Jobs,
     }
 }
 

@@ -65,6 +65,12 @@ impl Exchange {
             }
             Kind::Release { keys, token } => Pending::Release(broker.release(now, &keys[0], *token)),
             Kind::Cancel(request_id) => Pending::Cancel(broker.cancel_by_id(now, *request_id)),
+            Kind::Advance { key, token, request_id, number: 0, .. } => {
+                Pending::Advance(broker.read_for_gateway(now, key, *token, *request_id))
+            }
+            Kind::Report { key, token, request_id, report } => {
+                Pending::Advance(broker.report_by_id(now, key, *token, *request_id, report.clone()))
+            }
             Kind::Advance { key, token, request_id, number, time } => {
                 Pending::Advance(broker.advance_by_id(now, key, *token, *request_id, *number, *time))
             }
@@ -179,7 +185,10 @@ impl Exchange {
                 }
                 Err(error) => Err(error.into()),
             },
-            Pending::Advance(id) => broker.claim_advance(id)?.map(Reply::from).map_err(Problem::from),
+            Pending::Advance(id) => match broker.claim_for_gateway(id)? {
+                Ok((checkpoint, has_job_fields)) => Ok(Reply::checkpoint(&checkpoint, has_job_fields)),
+                Err(error) => Err(error.into()),
+            },
             Pending::Cancel(id) => match broker.claim_cancel(id)? {
                 Ok(Cancelled::Waiter) => Ok(Reply::Cancelled { cancelled: "waiter" }),
                 Ok(Cancelled::Hold) => Ok(Reply::Cancelled { cancelled: "hold" }),

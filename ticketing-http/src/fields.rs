@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use smallvec::{SmallVec, smallvec};
 use ticketing_host::input::parse_duration;
-use ticketing_proto::checkpoint::MAX_NUMBER;
+use ticketing_proto::checkpoint::{MAX_NUMBER, RunResult};
 use ticketing_proto::id::{Position, RequestId, Token};
 use ticketing_proto::key::{Key, KeyRef, MAX_KEYS};
-use ticketing_proto::label::MAX_LABEL_LEN;
+use ticketing_proto::label::{Label, MAX_LABEL_LEN};
 use ticketing_proto::limits::Lease;
 use ticketing_proto::sharing::Version;
 
@@ -167,6 +167,15 @@ pub(crate) fn token(value: &Json<'_>) -> Result<Token, String> {
 pub(crate) fn number(value: &Json<'_>) -> Result<u64, String> {
     let number = value.as_f64().filter(|it| it.fract() == 0.0 && (0.0..=MAX_NUMBER as f64).contains(it));
     Ok(number.ok_or_else(|| format!("must be an integer from 0 to {MAX_NUMBER}"))? as u64)
+}
+
+pub(crate) fn result(value: &Json<'_>) -> Result<RunResult, String> {
+    match value.as_str() {
+        Some("success") => Ok(RunResult::Success),
+        Some("start") => Ok(RunResult::Start),
+        Some("failure") => Ok(RunResult::Failure(Label::EMPTY)),
+        _ => Err(r#"must be "success", "start" or "failure""#.to_owned()),
+    }
 }
 
 pub(crate) fn request_id(value: &Json<'_>) -> Result<RequestId, String> {

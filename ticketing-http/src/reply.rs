@@ -2,7 +2,7 @@
 
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
-use ticketing_proto::checkpoint::Checkpoint;
+use ticketing_proto::checkpoint::{Checkpoint, Failure};
 use ticketing_proto::id::{RequestId, Token};
 use ticketing_proto::key::Key;
 use ticketing_proto::sharing::{Holder, KeyState};
@@ -46,14 +46,31 @@ fn uuid<S: Serializer>(id: &RequestId, serializer: S) -> Result<S::Ok, S::Error>
     serializer.serialize_str(str::from_utf8(&text).expect("the text is ASCII"))
 }
 
-impl From<Checkpoint> for Reply {
-    fn from(checkpoint: Checkpoint) -> Self {
-        Self::Other(json!({
+impl Reply {
+    /// Describes a checkpoint. Clients take the presence of the job fields to mean that the server stores them.
+    pub(crate) fn checkpoint(checkpoint: &Checkpoint, has_job_fields: bool) -> Self {
+        let failure = |failure: &Failure| {
+            json!({
+                "count": failure.count,
+                "token": failure.token.map_or(0, Token::value),
+                "time": failure.time,
+                "label": failure.label.as_str(),
+                "reason": failure.reason.as_str(),
+            })
+        };
+        let mut body = json!({
             "number": checkpoint.number,
             "token": checkpoint.token.map_or(0, Token::value),
             "label": checkpoint.label.as_str(),
             "time": checkpoint.time,
-        }))
+        });
+        if has_job_fields {
+            body["due"] = checkpoint.due.into();
+            body["last_success"] = checkpoint.last_success().into();
+            body["started"] = checkpoint.is_started.into();
+            body["failure"] = checkpoint.failure.as_deref().map(failure).into();
+        }
+        Self::Other(body)
     }
 }
 

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Deserializer};
+use ticketing_proto::checkpoint::{Report, RunResult};
 use ticketing_proto::client::LockOptions;
 use ticketing_proto::id::{Position, RequestId, Token};
 use ticketing_proto::key::Key;
+use ticketing_proto::label::Label;
 use ticketing_proto::limits::Lease;
 use ticketing_proto::server::Credential;
 use ticketing_proto::sharing::Version;
@@ -54,7 +56,7 @@ impl Operation {
             Self::Release => &["key", "keys", "token", "request_id"],
             Self::Cancel => &["request_id"],
             Self::Watch => &["key", "version", "wait"],
-            Self::Advance => &["key", "token", "request_id", "number", "time"],
+            Self::Advance => &["key", "token", "request_id", "number", "time", "result", "due", "reason"],
             Self::Batch => &["operations", "patient"],
         }
     }
@@ -117,6 +119,7 @@ pub(crate) enum Kind {
     Release { keys: Keys, token: Token },
     Cancel(RequestId),
     Advance { key: Key, token: Token, request_id: RequestId, number: u64, time: u64 },
+    Report { key: Key, token: Token, request_id: RequestId, report: Report },
     Watch { key: Key, version: Option<Version>, wait: Duration },
 }
 
@@ -157,13 +160,7 @@ impl Request {
                 version: given.optional("version", fields::version)?,
                 wait: given.optional("wait", fields::wait)?.unwrap_or_default(),
             },
-            Operation::Advance => Kind::Advance {
-                key: given.required("key", fields::key)?,
-                token: given.required("token", fields::token)?,
-                request_id: given.required("request_id", fields::request_id)?,
-                number: given.required("number", fields::number)?,
-                time: given.optional("time", fields::number)?.unwrap_or_default(),
-            },
+            Operation::Advance => parse_advance(given)?,
             Operation::Batch => unreachable!("a batch contains no batch"),
         }))
     }
@@ -188,7 +185,7 @@ impl Request {
             Kind::Acquire { keys, .. } | Kind::Renew { keys, .. } | Kind::Release { keys, .. } => {
                 keys.iter().all(|key| credential.covers(key.as_key_ref()))
             }
-            Kind::Advance { key, .. } => credential.covers(key.as_key_ref()),
+            Kind::Advance { key, .. } | Kind::Report { key, .. } => credential.covers(key.as_key_ref()),
             Kind::Watch { key, .. } => credential.can_watch(key.as_key_ref()),
             Kind::Cancel(_) => !credential.is_read_only(),
         }
@@ -196,7 +193,14 @@ impl Request {
 
     /// Returns whether the request keeps, uses or ends a hold, and therefore must get through under any load.
     pub(crate) const fn is_for_hold(&self) -> bool {
-        matches!(self.0, Kind::Renew { .. } | Kind::Release { .. } | Kind::Cancel(_) | Kind::Advance { .. })
+        matches!(
+            self.0,
+            Kind::Renew { .. }
+                | Kind::Release { .. }
+                | Kind::Cancel(_)
+                | Kind::Advance { .. }
+                | Kind::Report { .. }
+        )
     }
 
     pub(crate) const fn is_acquire(&self) -> bool {
@@ -219,6 +223,24 @@ impl Request {
             _ => problem,
         }
     }
+}
+
+/// Parses an advance, which is a report if it has any job field (`JB-15`).
+fn parse_advance(given: &Fields<'_>) -> Result<Kind, Problem> {
+    let key = given.required("key", fields::key)?;
+    let token = given.required("token", fields::token)?;
+    let request_id = given.required("request_id", fields::request_id)?;
+    let number = given.required("number", fields::number)?;
+    let time = given.optional("time", fields::number)?.unwrap_or_default();
+    let due = given.optional("due", fields::number)?;
+    let result = match (given.optional("result", fields::result)?, given.optional("reason", fields::label)?) {
+        (None, None) if due.is_none() => return Ok(Kind::Advance { key, token, request_id, number, time }),
+        (result, None) => result.unwrap_or_default(),
+        (Some(RunResult::Failure(_)), Some(reason)) => RunResult::Failure(Label::truncated(&reason)),
+        (_, Some(_)) => return Err(invalid("reason", "needs the `result` \"failure\"")),
+    };
+    let report = Report::new(result, number, time, due.unwrap_or_default());
+    Ok(Kind::Report { key, token, request_id, report })
 }
 
 fn parse_acquire(

@@ -53,7 +53,7 @@ const RECONNECT_GRACE: Duration = Duration::from_secs(1);
 /// The pause after a failed accept, which usually means a temporary lack of descriptors or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The number of checkpoints in a [`Response::Seed`], which then has at most 71 KiB.
+/// The number of checkpoints in a [`Response::Seed`], which then has at most 145 KiB.
 const SEED_PAGE: usize = 256;
 
 /// The last leader that contacted this node, and the time of the contact.

@@ -1,21 +1,30 @@
-//! Runs a job one time across all hosts. See `conformance/CHECKPOINTS.md`.
+//! Runs a job one time across all hosts. See `conformance/CHECKPOINTS.md` and `conformance/JOBS.md`.
 
 mod error;
 mod job;
 mod period;
 
+use std::any::type_name;
+use std::future::poll_fn;
 use std::ops::ControlFlow::{self, Break, Continue};
-use std::process;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::pin::pin;
+use std::task::Poll;
 use std::time::{Duration, SystemTime};
+use std::{process, thread};
 
 use ticketing_proto::checkpoint::Checkpoint;
-use ticketing_proto::client::{AcquireError, CallError, LockOptions};
+use ticketing_proto::client::{AcquireError, CallError, LockOptions, Loss};
 use ticketing_proto::sharing::Blocker;
+use tracing::{info, warn};
 
 pub use self::error::{InvalidJob, OnceError};
 pub use self::job::{Job, Verdict};
 use super::scope::{LockError, enter_scope, leave_scope, unless_lost};
 use super::{Client, Ticket};
+
+/// The reason that is recorded for work that was told to stop.
+const STOPPED: &str = "stopped";
 
 /// The options of `once` and `once_per`. The default does not wait for the lock.
 ///
@@ -28,11 +37,12 @@ pub struct OnceOptions {
     is_at_most_once: bool,
     zone: Option<String>,
     at: Option<SystemTime>,
+    expect_next: Option<Duration>,
 }
 
 impl From<LockOptions> for OnceOptions {
     fn from(lock: LockOptions) -> Self {
-        Self { lock, is_at_most_once: false, zone: None, at: None }
+        Self { lock, is_at_most_once: false, zone: None, at: None, expect_next: None }
     }
 }
 
@@ -46,6 +56,15 @@ impl OnceOptions {
     /// Records the number before the work starts, so that a run that fails is not repeated (`ON-3`).
     pub fn at_most_once(self) -> Self {
         Self { is_at_most_once: true, ..self }
+    }
+
+    /// Makes the job overdue unless it succeeds again within `delay` of this run's record (`JB-9`). Operators then see
+    /// it in `ticketing checkpoints list`, and get an alert.
+    ///
+    /// The delay is a whole number of seconds. A server that cannot store it causes [`CallError::Unsupported`] before
+    /// the work starts.
+    pub fn expect_next(self, delay: Duration) -> Self {
+        Self { expect_next: Some(delay), ..self }
     }
 
     /// For `once_per`: sets the scheduler's time zone, such as `Europe/Berlin`. The default is the local zone.
@@ -99,7 +118,10 @@ impl Client {
     ///
     /// `number` is 1 to 2^53 − 1, and a key must use one rising numbering. The work runs as in
     /// [`with_lock`](Self::with_lock), and the number is recorded when it succeeds. If the work fails, or this call's
-    /// future is dropped before the record is confirmed, the number can stay due and the next caller runs it.
+    /// future is dropped before the record is confirmed, the number can stay due and the next caller runs it. A
+    /// failure is recorded for operators with the name of the error's type, never with its text (`JB-6`).
+    ///
+    /// For a job on a cron schedule, pass the scheduled time in Unix seconds as the number.
     ///
     /// ```no_run
     /// # async fn example(client: ticketing_host::client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -156,8 +178,29 @@ impl Client {
             Continue(entered) => entered,
             Break(outcome) => return Ok(outcome),
         };
-        let outcome = unless_lost(&ticket, work).await;
+        let outcome = catching_panic(unless_lost(&ticket, work)).await;
+        let outcome = unless_panicked(&ticket, job, outcome).await;
         leave_job(ticket, job, claim, outcome).await
+    }
+}
+
+async fn catching_panic<R>(work: impl Future<Output = R>) -> thread::Result<R> {
+    let mut work = pin!(work);
+    poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(cx))) {
+        Ok(poll) => poll.map(Ok),
+        Err(panic) => Poll::Ready(Err(panic)),
+    })
+    .await
+}
+
+/// Returns the outcome of work, or records its panic as a failure and continues to unwind.
+pub async fn unless_panicked<R>(ticket: &Ticket, job: &Job, outcome: thread::Result<R>) -> R {
+    match outcome {
+        Ok(outcome) => outcome,
+        Err(panic) => {
+            record_result(ticket, job, Err("panic")).await;
+            resume_unwind(panic)
+        }
     }
 }
 
@@ -193,14 +236,24 @@ pub async fn enter_job<T, E>(
     let result = match job.check(&ticket).await {
         Ok(Verdict::Due) => return Ok(Continue((ticket, None))),
         Ok(Verdict::Claimed(checkpoint)) => return Ok(Continue((ticket, Some(checkpoint)))),
-        Ok(Verdict::Done(checkpoint)) => Ok(Break(OnceOutcome::AlreadyDone { number, checkpoint })),
+        Ok(Verdict::Done(checkpoint)) => {
+            if checkpoint.number > number {
+                info!(
+                    key,
+                    number,
+                    recorded = checkpoint.number,
+                    "job skipped, because a higher number is done"
+                );
+            }
+            Ok(Break(OnceOutcome::AlreadyDone { number, checkpoint }))
+        }
         Err(error) => Err(error),
     };
     release(ticket).await;
     result
 }
 
-/// Records work that has succeeded, and releases the lock. `outcome` is `None` if a loss cancelled the work.
+/// Records the result of the work, and releases the lock. `outcome` is `None` if a loss cancelled the work.
 ///
 /// # Errors
 /// Fails if the work failed, or is not known to be recorded.
@@ -212,15 +265,44 @@ pub async fn leave_job<T, E>(
 ) -> Result<OnceOutcome<T>, OnceError<E>> {
     let (value, record) = match (outcome, claim) {
         (Some(Ok(value)), None) => (value, job.record(&ticket).await),
-        (Some(Ok(value)), Some(checkpoint)) if ticket.loss().is_none() => (value, Ok(checkpoint)),
-        (outcome, _) => {
-            let error = leave_scope(ticket, outcome).await.err();
-            return Err(OnceError::Lock(error.expect("the work failed or the lock is lost")));
+        (Some(Ok(value)), Some(checkpoint)) if ticket.loss().is_none() => {
+            let finished = record_result(&ticket, job, Ok(())).await;
+            (value, Ok(finished.unwrap_or(checkpoint)))
         }
+        (outcome, _) => return Err(OnceError::Lock(leave_failed(ticket, job, outcome).await)),
     };
+    if record.is_err() && ticket.loss().is_some() {
+        record_result(&ticket, job, Err(STOPPED)).await;
+    }
     release(ticket).await;
     let checkpoint = record.map_err(|cause| job.unrecorded(cause))?;
     Ok(OnceOutcome::Ran { number: job.number(), value, checkpoint })
+}
+
+/// Records work that failed or was stopped, releases the lock, and returns the error.
+async fn leave_failed<T, E>(ticket: Ticket, job: &Job, outcome: Option<Result<T, E>>) -> LockError<E> {
+    let was_valid = ticket.loss().is_none();
+    let reason = if was_valid { type_name::<E>() } else { STOPPED };
+    record_result(&ticket, job, Err(reason)).await;
+    match leave_scope(ticket, outcome).await.err().expect("the work failed or the lock is lost") {
+        // The work had ended in time, and only its record outlasted the ticket (`JB-8`).
+        LockError::Lost { loss, work_error: Some(error), .. } if was_valid && loss != Loss::NotHeld => {
+            LockError::Work(error)
+        }
+        error => error,
+    }
+}
+
+/// Records a result that does not affect the call's own, and returns the checkpoint if that was confirmed (`JB-8`).
+async fn record_result(ticket: &Ticket, job: &Job, result: Result<(), &str>) -> Option<Checkpoint> {
+    match job.record_result(ticket, result).await {
+        Ok(checkpoint) => return Some(checkpoint),
+        Err(CallError::Unsupported) => {}
+        Err(error) => {
+            warn!(key = ticket.key(), number = job.number(), %error, "cannot record the job's result")
+        }
+    }
+    None
 }
 
 /// Releases a ticket whose fate no longer affects the result.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
 
-use ticketing_proto::checkpoint::Checkpoint;
+use ticketing_proto::checkpoint::{Checkpoint, Report};
 use ticketing_proto::client::{
     AcquireError, AcquireId, Broker, CallError, Grant, Loss, ReleaseError, ReleaseId, Released,
 };
@@ -187,6 +187,22 @@ impl Ticket {
         Call::begin(&self.handle, Broker::claim_advance, |broker, now| {
             broker.advance_checkpoint(now, key, *token, number, time)
         })
+    }
+
+    /// Like [`advance`](Self::advance), with a job's result and due time (`JB-15`).
+    pub(super) fn report(&self, report: Report) -> Call<Checkpoint> {
+        let Grant { key, token, .. } = &self.grant;
+        Call::begin(&self.handle, Broker::claim_advance, |broker, now| {
+            broker.report(now, key, *token, report)
+        })
+    }
+
+    /// Sends a report that takes at most 5 s, and cannot end this ticket (`JB-8`).
+    pub(super) async fn report_briefly(&self, report: Report) -> Result<Checkpoint, CallError> {
+        let Grant { key, token, .. } = &self.grant;
+        let request = self.request_id().ok_or(CallError::NotHeld)?;
+        let begin = |broker: &mut Broker, now| broker.report_by_id(now, key, *token, request, report);
+        Call::begin(&self.handle, Broker::claim_advance, begin).await
     }
 
     /// Returns the secret that authorizes renewal (`XA-1`), or `None` on the base protocol or after a loss.

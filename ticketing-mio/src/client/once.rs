@@ -1,9 +1,10 @@
 //! Runs a blocking job one time across all hosts.
 
 use std::ops::ControlFlow::{Break, Continue};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use ticketing_host::client::internal::{Job, enter_job, leave_job};
+use ticketing_host::client::internal::{Job, enter_job, leave_job, unless_panicked};
 use ticketing_host::client::{OnceError, OnceOptions, OnceOutcome};
 
 use super::block::block_on;
@@ -59,7 +60,8 @@ impl Client {
             Continue((ticket, claim)) => (Ticket(ticket), claim),
             Break(outcome) => return Ok(outcome),
         };
-        let outcome = unless_lost(&ticket, work);
+        let outcome = catch_unwind(AssertUnwindSafe(|| unless_lost(&ticket, work)));
+        let outcome = block_on(unless_panicked(&ticket.0, job, outcome));
         block_on(leave_job(ticket.0, job, claim, outcome))
     }
 }

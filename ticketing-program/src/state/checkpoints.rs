@@ -11,7 +11,7 @@ use ticketing_proto::id::Token;
 use ticketing_proto::lock::Checkpoints;
 
 use super::disk::System;
-use super::store::{Contents, STORE, Store};
+use super::store::{Contents, STORE, Store, WatchedStore};
 use super::{LOCK, STATE, StateDir, has_node_log, read};
 use crate::failure::{Failure, SYSTEM};
 
@@ -31,7 +31,9 @@ impl Stored {
     pub(crate) fn read(path: &Path, given: Option<u64>) -> Result<Self, Failure> {
         let found = read(path)?;
         let contents = read_store(path, found.is_some_and(|found| found.state.has_checkpoints))?;
-        let tokens = contents.iter().flat_map(|it| it.checkpoints.iter()).filter_map(|(_, it)| it.token);
+        let checkpoints = contents.iter().flat_map(|it| it.checkpoints.iter());
+        let tokens =
+            checkpoints.filter_map(|(_, it)| it.token.max(it.failure.and_then(|failure| failure.token)));
         let highest = tokens.map(Token::value).max();
         // Without a token, the store comes from an import, which may precede the first start.
         if let Some(highest) = highest
@@ -65,21 +67,33 @@ impl Stored {
     pub(crate) fn attach(self, config: ServerConfig, dir: Arc<Mutex<StateDir>>) -> io::Result<ServerConfig> {
         let mut store =
             Store::new(&dir.lock().unwrap_or_else(PoisonError::into_inner).path, Box::new(System));
-        // Owning `dir` keeps the directory locked until the last write has returned.
-        let record = move || dir.lock().unwrap_or_else(PoisonError::into_inner).record_checkpoints();
-        let mut is_recorded = self.contents.is_some();
         if let Some(contents) = &self.contents {
-            store.resume(contents).and_then(|()| record())?;
+            store.resume(contents)?;
+            dir.lock().unwrap_or_else(PoisonError::into_inner).record_checkpoints()?;
         }
-        Ok(config.with_checkpoints(self.into_checkpoints(), move |records| {
-            store.save(records)?;
-            // The state file may mention the store only once that exists, and must before the first reply.
-            if !is_recorded {
-                record()?;
-                is_recorded = true;
-            }
-            Ok(())
-        }))
+        let mut writer =
+            Writer { store: WatchedStore::new(store)?, dir, is_recorded: self.contents.is_some() };
+        Ok(config.with_checkpoints(self.into_checkpoints(), move |records| writer.save(records)))
+    }
+}
+
+/// Saves a server's changes. Dropping `dir` after `store` keeps the directory locked until the last write has returned.
+struct Writer {
+    store: WatchedStore,
+    dir: Arc<Mutex<StateDir>>,
+    /// Whether the state file says that the store exists.
+    is_recorded: bool,
+}
+
+impl Writer {
+    fn save(&mut self, records: &[u8]) -> io::Result<()> {
+        self.store.save(records)?;
+        // The state file may mention the store only once that exists, and must before the first reply.
+        if !self.is_recorded {
+            self.dir.lock().unwrap_or_else(PoisonError::into_inner).record_checkpoints()?;
+            self.is_recorded = true;
+        }
+        Ok(())
     }
 }
 

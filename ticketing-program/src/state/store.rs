@@ -4,7 +4,7 @@
 //!
 //! | Bytes | Header field (big-endian) |
 //! | --- | --- |
-//! | 24 | `ticketing checkpoints 1` and a line feed |
+//! | 24 | `ticketing checkpoints 1` and a line feed. The version is 2 if a record has job fields. |
 //! | 8 | The length of the confirmed records |
 //! | 8 + 16 | The file's inode number and birth time, or 0, which detect a copy |
 //! | 16 | The start of the SHA-256 of the confirmed records and the preceding fields |
@@ -13,16 +13,22 @@
 //! length were therefore never confirmed and are ignored, whereas any change within it is damage.
 //!
 //! The file is replaced when it has doubled in size, which keeps the amortized cost of a write constant. It is
-//! also replaced after any failure, because a repeated fsync can succeed without writing what the first one lost.
+//! also replaced after any failure, because a repeated fsync can succeed without writing what the first one lost,
+//! and after another process has changed it. The new file is written from memory.
+
+mod watch;
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use sha2::{Digest as _, Sha256};
 use ticketing_proto::lock::Checkpoints;
+use tracing::warn;
 
+pub(super) use self::watch::WatchedStore;
 use super::disk::{Disk, with_path};
 use super::format::FileId;
 
@@ -30,6 +36,7 @@ pub(super) const STORE: &str = "checkpoints";
 const TEMPORARY: &str = "checkpoints.new";
 
 const MAGIC: &[u8; 24] = b"ticketing checkpoints 1\n";
+const MAGIC_WITH_JOBS: &[u8; 24] = b"ticketing checkpoints 2\n";
 const HEADER_LEN: usize = 72;
 const CHECK_LEN: usize = 16;
 /// The growth, in bytes, below which the file is never compacted.
@@ -40,6 +47,7 @@ const MIN_GROWTH: u64 = 1 << 18;
 struct Confirmed {
     len: u64,
     digest: Sha256,
+    has_job_fields: bool,
 }
 
 impl Confirmed {
@@ -51,7 +59,8 @@ impl Confirmed {
 
     fn header(&self, id: FileId) -> Vec<u8> {
         let (len, inode, born) = (self.len.to_be_bytes(), id.inode.to_be_bytes(), id.born.unwrap_or(0));
-        let fields = [&MAGIC[..], &len, &inode, &born.to_be_bytes()].concat();
+        let magic = if self.has_job_fields { MAGIC_WITH_JOBS } else { MAGIC };
+        let fields = [&magic[..], &len, &inode, &born.to_be_bytes()].concat();
         let check = self.digest.clone().chain_update(&fields).finalize();
         [&fields, &check[..CHECK_LEN]].concat()
     }
@@ -76,7 +85,8 @@ impl Contents {
 
     fn parse(bytes: &[u8], actual: FileId) -> Result<Self, &'static str> {
         let (header, rest) = bytes.split_at_checked(HEADER_LEN).ok_or("it is truncated")?;
-        if !header.starts_with(MAGIC) {
+        let has_job_fields = header.starts_with(MAGIC_WITH_JOBS);
+        if !has_job_fields && !header.starts_with(MAGIC) {
             return Err("it is corrupt, or its format requires a newer binary");
         }
         let number = |at: usize, len: usize| {
@@ -86,7 +96,8 @@ impl Contents {
         let records = records.ok_or("it is truncated")?;
         let inode = u64::try_from(number(8, 8)).expect("8 bytes fit");
         let id = FileId { inode, born: Some(number(16, 16)).filter(|&born| born > 0) };
-        let (confirmed, mut checkpoints) = (Confirmed::default().and(records), Checkpoints::default());
+        let confirmed = Confirmed { has_job_fields, ..Confirmed::default() }.and(records);
+        let mut checkpoints = Checkpoints::default();
         if confirmed.header(id) != header || checkpoints.apply(records).is_err() {
             return Err("it is corrupt");
         }
@@ -98,17 +109,27 @@ impl Contents {
 pub(super) struct Store {
     dir: PathBuf,
     disk: Box<dyn Disk>,
+    /// The result of all records so far, including those of a failed write.
+    checkpoints: Checkpoints,
     /// The last file that is known to contain all confirmed records, or `None` before the first write.
-    file: Option<File>,
-    confirmed: Confirmed,
-    /// The length of the records up to which `file` may be appended to.
+    log: Option<Log>,
+    /// The length of the records up to which `log` may be appended to.
     limit: u64,
+    /// Whether another process has changed the file since it was last written.
+    is_changed: bool,
 }
 
 impl Store {
     /// Creates a writer for a directory that has no store yet.
     pub(super) fn new(dir: &Path, disk: Box<dyn Disk>) -> Self {
-        Self { dir: dir.to_owned(), disk, file: None, confirmed: Confirmed::default(), limit: 0 }
+        Self {
+            dir: dir.to_owned(),
+            disk,
+            checkpoints: Checkpoints::default(),
+            log: None,
+            limit: 0,
+            is_changed: false,
+        }
     }
 
     /// Continues the store that `contents` was read from, and makes sure that they survive a power failure.
@@ -118,59 +139,115 @@ impl Store {
             let file = File::options().read(true).write(true).open(&path)?;
             // The records were synced before the header was written, but the header's own sync may have failed.
             self.disk.write_header(&file, &contents.confirmed.header(FileId::of(&file)?))?;
-            self.disk.sync(&file).map(|()| file)
+            self.disk.sync(&file)?;
+            Log::new(file, contents.confirmed.clone())
         };
-        self.file = Some(resume().map_err(|error| with_path("write", &path, &error))?);
+        self.log = Some(resume().map_err(|error| with_path("write", &path, &error))?);
+        self.checkpoints.clone_from(&contents.checkpoints);
         let mut live = Vec::new();
-        contents.checkpoints.write(&mut live);
-        (self.confirmed, self.limit) = (contents.confirmed.clone(), limit_after(&live));
+        self.checkpoints.write(&mut live);
+        self.limit = limit_after(&live);
         Ok(())
     }
 
     /// Makes a batch of records durable. After a failure, the store may or may not contain them.
     pub(super) fn save(&mut self, records: &[u8]) -> io::Result<()> {
-        let fits = self.confirmed.len + (records.len() as u64) < self.limit;
-        let saved = match &mut self.file {
-            Some(file) if fits => append(&mut *self.disk, file, &mut self.confirmed, records)
-                .map_err(|error| with_path("write", &self.dir.join(STORE), &error)),
-            _ => self.replace(records),
+        self.checkpoints
+            .apply(records)
+            .map_err(|_| io::Error::other("internal error: malformed checkpoints"))?;
+        self.detect_change();
+        let path = self.dir.join(STORE);
+        let saved = match &mut self.log {
+            Some(log) if log.confirmed.len + (records.len() as u64) < self.limit => {
+                log.confirmed.has_job_fields |= self.checkpoints.has_job_fields();
+                log.append(&mut *self.disk, &path, records).map_err(|error| with_path("write", &path, &error))
+            }
+            _ => self.replace(),
         };
         saved.inspect_err(|_| self.limit = 0)
     }
 
+    /// Writes the file again if another process has changed it.
+    pub(super) fn repair(&mut self) -> io::Result<()> {
+        self.detect_change();
+        if self.is_changed { self.replace() } else { Ok(()) }
+    }
+
+    fn detect_change(&mut self) {
+        let path = self.dir.join(STORE);
+        if self.limit > 0 && self.log.as_ref().is_some_and(|log| !log.is_unchanged(&path)) {
+            warn!(
+                path = %path.display(),
+                "another process changed or removed the checkpoint file; writing it again from memory; to restore \
+                 a backup, stop the server first"
+            );
+            self.limit = 0;
+            self.is_changed = true;
+        }
+    }
+
     /// Writes a new file with one record per key.
-    fn replace(&mut self, records: &[u8]) -> io::Result<()> {
-        let old = self.file.as_ref().map(Contents::read).transpose();
-        let old = old.map_err(|error| with_path("read", &self.dir.join(STORE), &error))?;
-        let (mut checkpoints, mut live) = (old.unwrap_or_default().checkpoints, Vec::new());
-        checkpoints.apply(records).map_err(|_| io::Error::other("internal error: malformed checkpoints"))?;
-        checkpoints.write(&mut live);
-        let confirmed = Confirmed::default().and(&live);
+    fn replace(&mut self) -> io::Result<()> {
+        let mut live = Vec::new();
+        self.checkpoints.write(&mut live);
+        let has_job_fields = self.checkpoints.has_job_fields();
+        let confirmed = Confirmed { has_job_fields, ..Confirmed::default() }.and(&live);
         let dir = File::open(&self.dir).map_err(|error| with_path("open", &self.dir, &error))?;
         let contents = |id| [&confirmed.header(id)[..], &live].concat();
         let file = self.disk.create(&self.dir.join(TEMPORARY), 0o600, contents)?;
+        let log = Log::new(file, confirmed).map_err(|error| with_path("write", &self.dir, &error))?;
         self.disk.replace(&dir, &self.dir, TEMPORARY, STORE)?;
-        (self.file, self.confirmed, self.limit) = (Some(file), confirmed, limit_after(&live));
+        self.log = Some(log);
+        self.limit = limit_after(&live);
+        self.is_changed = false;
         Ok(())
     }
 }
 
-fn append(
-    disk: &mut (dyn Disk + 'static),
-    file: &mut File,
-    confirmed: &mut Confirmed,
-    records: &[u8],
-) -> io::Result<()> {
-    let extended = confirmed.clone().and(records);
-    file.seek(SeekFrom::Start(HEADER_LEN as u64 + confirmed.len))?;
-    disk.write_synced(file, records)?;
-    disk.write_header(file, &extended.header(FileId::of(file)?))?;
-    disk.sync(file)?;
-    if file.metadata()?.nlink() == 0 {
-        return Err(io::Error::other("the file was deleted or replaced"));
+/// An open store, as this process last wrote it.
+struct Log {
+    file: File,
+    confirmed: Confirmed,
+    len: u64,
+    modified: SystemTime,
+}
+
+impl Log {
+    fn new(file: File, confirmed: Confirmed) -> io::Result<Self> {
+        let metadata = file.metadata()?;
+        Ok(Self { file, confirmed, len: metadata.len(), modified: metadata.modified()? })
     }
-    *confirmed = extended;
-    Ok(())
+
+    fn append(&mut self, disk: &mut (dyn Disk + 'static), path: &Path, records: &[u8]) -> io::Result<()> {
+        let offset = HEADER_LEN as u64 + self.confirmed.len;
+        self.file.seek(SeekFrom::Start(offset))?;
+        disk.write_synced(&mut self.file, records)?;
+        self.confirmed = self.confirmed.clone().and(records);
+        disk.write_header(&self.file, &self.confirmed.header(FileId::of(&self.file)?))?;
+        let metadata = self.file.metadata()?;
+        self.len = metadata.len();
+        self.modified = metadata.modified()?;
+        disk.sync(&self.file)?;
+        if self.is_unchanged(path) && self.has_at(offset, records) {
+            Ok(())
+        } else {
+            Err(io::Error::other("another process changed or removed the file"))
+        }
+    }
+
+    /// Returns whether `path` is still this file, with the same size, modification time and header.
+    fn is_unchanged(&self, path: &Path) -> bool {
+        let (Ok(named), Ok(id)) = (path.metadata(), FileId::of(&self.file)) else { return false };
+        named.ino() == id.inode
+            && named.len() == self.len
+            && named.modified().is_ok_and(|modified| modified == self.modified)
+            && self.has_at(0, &self.confirmed.header(id))
+    }
+
+    fn has_at(&self, offset: u64, expected: &[u8]) -> bool {
+        let mut found = vec![0; expected.len()];
+        self.file.read_exact_at(&mut found, offset).is_ok() && found == expected
+    }
 }
 
 fn limit_after(live: &[u8]) -> u64 {

@@ -19,7 +19,7 @@ use super::query::Query;
 use super::send_outcome::SendOutcome;
 use super::terms::less_drift;
 use super::timers::{Excuse, Timers};
-use crate::checkpoint::Checkpoint;
+use crate::checkpoint::{Checkpoint, Report};
 use crate::id::{Owner, RequestId, Token};
 use crate::key::Key;
 use crate::label::Label;
@@ -71,17 +71,38 @@ pub(super) enum Op {
     Advance(Box<Advance>),
 }
 
-/// A request to raise or read a checkpoint (`CP-2`).
+/// A request to raise or read a checkpoint (`CP-2`, `JB-15`).
 #[derive(Debug)]
 pub(super) struct Advance {
     pub(super) key: Key,
     pub(super) token: Token,
     pub(super) request: RequestId,
-    pub(super) number: u64,
-    pub(super) time: u64,
-    /// Whether the service has shown that it has checkpoints. A node that does not offer them is then only behind,
+    pub(super) report: Report,
+    /// `JOBS` to send the whole report, or `CHECKPOINTS` to send only its number and time.
+    pub(super) feature: Features,
+    /// Whether the service has shown that it has that feature. A node that does not offer it is then only behind,
     /// such as one that is still replaying its log.
     pub(super) is_known_supported: bool,
+    /// Whether a report becomes an advance if the service does not have jobs.
+    pub(super) may_fall_back: bool,
+}
+
+impl Advance {
+    fn is_report(&self) -> bool {
+        self.feature == Features::JOBS
+    }
+
+    #[cold]
+    fn frame(&self, id: u64) -> Request<'_> {
+        let Self { request, ref report, .. } = *self;
+        let token = self.token.value();
+        let key = self.key.as_key_ref();
+        if self.is_report() {
+            Request::Report { id, request, token, key, report: report.clone() }
+        } else {
+            Request::Advance { id, request, token, number: report.number, time: report.time, key }
+        }
+    }
 }
 
 /// The recipient of a call's result.
@@ -90,7 +111,8 @@ pub(super) enum Origin {
     Application,
     ManualRenewal(TicketId),
     AutoRenewal(TicketId),
-    Advance(TicketId),
+    /// An advance or a report, with the feature that it needs.
+    Advance(TicketId, Features),
     Acquire(Owner),
     Background,
 }
@@ -98,7 +120,7 @@ pub(super) enum Origin {
 impl Origin {
     /// Returns whether the application waits for the result.
     const fn is_awaited(self) -> bool {
-        matches!(self, Self::Application | Self::ManualRenewal(_) | Self::Advance(_))
+        matches!(self, Self::Application | Self::ManualRenewal(_) | Self::Advance(..))
     }
 }
 
@@ -109,6 +131,7 @@ pub(super) enum Answer {
     RoundTrip(Duration),
     State(Box<KeyState>),
     Checkpoint(Box<Checkpoint>),
+    Job(Box<Checkpoint>),
 }
 
 pub(super) type Outcome = Result<Answer, CallError>;
@@ -163,14 +186,14 @@ impl Call {
 
     /// Returns whether it makes no difference that an unanswered frame was executed.
     fn only_reads(&self) -> bool {
-        self.is_query() || matches!(&self.op, Op::Advance(advance) if advance.number == 0)
+        self.is_query() || matches!(&self.op, Op::Advance(advance) if advance.report.number == 0)
     }
 
     /// Returns the feature that the call needs beyond the extension.
     const fn feature(&self) -> Option<Features> {
         match self.op {
             Op::Query(_) => Some(Features::SHARING),
-            Op::Advance(_) => Some(Features::CHECKPOINTS),
+            Op::Advance(ref advance) => Some(advance.feature),
             _ => None,
         }
     }
@@ -480,10 +503,16 @@ impl Calls {
             Op::Advance(advance) => advance.is_known_supported,
             _ => false,
         };
-        if call.can_fail_early() && !is_tolerated {
-            self.end(id, Err(CallError::Unsupported), links);
-        } else {
+        if !call.can_fail_early() || is_tolerated {
             self.schedule(id, Some(now + RECHECK));
+        } else if let Op::Advance(advance) = &mut call.op
+            && advance.may_fall_back
+            && advance.is_report()
+        {
+            advance.feature = Features::CHECKPOINTS;
+            self.schedule(id, Some(now));
+        } else {
+            self.end(id, Err(CallError::Unsupported), links);
         }
     }
 
@@ -528,10 +557,7 @@ impl Calls {
             Op::Ping => Request::Ping { id },
             Op::Query(ref query) => query.frame(now, id),
             Op::Stop(query) => Request::Stop { id, query: FrameId::Call(query).encode() },
-            Op::Advance(ref advance) => {
-                let Advance { ref key, token, request, number, time, .. } = **advance;
-                Request::Advance { id, request, token: token.value(), number, time, key: key.as_key_ref() }
-            }
+            Op::Advance(ref advance) => advance.frame(id),
         };
         Some((request, call.origin))
     }
@@ -564,13 +590,22 @@ impl Calls {
                 Op::Cancel(_) | Op::WithdrawCopy { .. } | Op::WithdrawGrant { .. } | Op::Stop(_),
                 Reply::Cancelled { effect, .. },
             ) => Ok(Answer::Cancelled(effect)),
-            (Op::Advance(_), Reply::Checkpoint { number, token, time, label, .. }) => {
+            (Op::Advance(advance), Reply::Checkpoint { number, token, time, label, .. })
+                if !advance.is_report() =>
+            {
+                let label = Label::truncated(label);
                 Ok(Answer::Checkpoint(Box::new(Checkpoint {
                     number,
                     token,
                     time,
-                    label: Label::truncated(label),
+                    label,
+                    ..Checkpoint::default()
                 })))
+            }
+            (Op::Advance(advance), Reply::Job { checkpoint, .. })
+                if advance.is_report() || advance.may_fall_back =>
+            {
+                Ok(Answer::Job(Box::new(checkpoint.decode())))
             }
             (Op::Ping, Reply::Pong { .. }) => Ok(Answer::RoundTrip(now.saturating_since(sent_at))),
             (_, Reply::Error { reason, .. }) => Err(match reason {

@@ -90,7 +90,7 @@ impl Reader {
                 return Ok(Some(Incoming::Forwarding { response }));
             }
             self.is_greeted = true;
-            let selected = [Features::EXTENDED, Features::SHARING, Features::CHECKPOINTS]
+            let selected = [Features::EXTENDED, Features::SHARING, Features::CHECKPOINTS, Features::JOBS]
                 .into_iter()
                 .filter(|&mask| selects(mask))
                 .reduce(Features::union);

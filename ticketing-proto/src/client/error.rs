@@ -306,7 +306,8 @@ pub enum CallError {
     #[error("the server is busy; retry later, and before the lease expires if this was a renewal")]
     Busy,
     /// The extended protocol is not available, or the ticket was granted without it (`XN-3`). A query also
-    /// needs the sharing feature (`SH-10`), and an advance the checkpoints feature (`CP-7`).
+    /// needs the sharing feature (`SH-10`), an advance the checkpoints feature (`CP-7`), and a report the jobs
+    /// feature (`JB-14`).
     #[error(
         "the request requires the extended protocol, a query its sharing feature, and a job its checkpoints; \
          upgrade the server, and check that neither side forces the base protocol"

@@ -86,7 +86,7 @@
 //! one if possible. Queries are retried like renewals, because they have no effect.
 //!
 //! An [advance](Broker::advance_checkpoint) needs the checkpoints feature under the same rule (`CP-7`). It is retried
-//! too, because a repeat is harmless (`CP-2`).
+//! too, because a repeat is harmless (`CP-2`). A [report](Broker::report) is an advance that needs the jobs feature.
 //!
 //! # Design
 //!

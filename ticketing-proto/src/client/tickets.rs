@@ -21,6 +21,7 @@ use crate::key::Key;
 use crate::limits::Lease;
 use crate::sharing::Blocker;
 use crate::time::Instant;
+use crate::wire::extended::Features;
 
 /// The maximum number of automatic renewals in flight. It bounds the retries during an outage, and keeps a
 /// burst of renewals from queueing for so long that it is retried.
@@ -69,8 +70,8 @@ pub(super) struct Ticket {
     is_renewing: bool,
     /// Whether the hold's limit is above 1.
     is_shared: bool,
-    /// Whether a server has confirmed an advance of this ticket.
-    has_advanced: bool,
+    /// The features that confirmed advances and reports of this ticket have shown.
+    known_features: Features,
     /// The latest refusal since the last confirmed renewal.
     refusal: Option<CallError>,
     /// The grace of a scoped call, if it started as soon as the work budget allows.
@@ -220,7 +221,7 @@ impl Tickets {
             calls: SmallVec::new(),
             is_renewing: false,
             is_shared: terms.sharing_limit().is_some(),
-            has_advanced: false,
+            known_features: Features::NONE,
             refusal: None,
             grace: grace.map(Box::new),
             timer: None,
@@ -359,8 +360,10 @@ impl Tickets {
         calls: &mut Calls,
     ) -> Result<CallId, CallError> {
         let ticket = self.tickets.get_mut(&id).filter(|it| now < it.valid_until).ok_or(CallError::NotHeld)?;
-        let op = Op::Advance(Advance { is_known_supported: ticket.has_advanced, ..advance }.into());
-        let call = calls.begin(op, Origin::Advance(id), now + ADVANCE_TIMEOUT);
+        let feature = advance.feature;
+        let is_known_supported = ticket.known_features.contains(feature);
+        let op = Op::Advance(Advance { is_known_supported, ..advance }.into());
+        let call = calls.begin(op, Origin::Advance(id, feature), now + ADVANCE_TIMEOUT);
         ticket.calls.push(call);
         Ok(call)
     }
@@ -369,14 +372,16 @@ impl Tickets {
     pub(super) fn handle_advance(
         &mut self,
         id: TicketId,
-        call: CallId,
+        (call, feature): (CallId, Features),
         outcome: &Outcome,
         calls: &mut Calls,
         links: &mut Links,
     ) {
         let Some(ticket) = self.tickets.get_mut(&id) else { return };
         ticket.calls.retain(|other| *other != call);
-        ticket.has_advanced |= outcome.is_ok();
+        if outcome.is_ok() {
+            ticket.known_features = ticket.known_features.union(feature);
+        }
         if matches!(outcome, Err(CallError::NotHeld)) {
             self.lose(id, Loss::NotHeld, calls, links);
         }

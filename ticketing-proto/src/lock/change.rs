@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::checkpoints::{read_checkpoint, write_checkpoint};
+use super::checkpoints::{format_of, read_checkpoint, write_checkpoint};
 use super::command::Command;
 use super::encoding::{Format, Input, Malformed, Millis, write_bytes, write_keys, write_label};
 use crate::checkpoint::Checkpoint;
@@ -24,7 +24,8 @@ const FORGET: u8 = b'D';
 /// Any change to [`Holds`](super::Holds): a [`Command`], or a command of the extended protocol.
 ///
 /// An extended command is encoded as its [`Format`] (u8), its kind (u8), and its fields in the order below.
-/// The kinds are `G`, `K` and `E` in format 2, `F` in format 3, `S` in format 4, and `V` and `D` in format 5.
+/// The kinds are `G`, `K` and `E` in format 2, `F` in format 3, `S` in format 4, `V` and `D` in format 5, and `V` in
+/// format 6.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Change<'a> {
@@ -89,7 +90,8 @@ pub enum Change<'a> {
     Checkpoint {
         /// The key.
         key: KeyRef<'a>,
-        /// The new checkpoint, encoded as its number, token or 0, time and label.
+        /// The new checkpoint, encoded as its number, token or 0, time and label. If it has job fields, they follow
+        /// as in `JB-16`, and the format is 6.
         checkpoint: Checkpoint,
     },
     /// Removes a key's checkpoint (`CP-6`).
@@ -143,7 +145,7 @@ impl<'a> Change<'a> {
                 out.extend_from_slice(&limit.get().to_be_bytes());
             }
             Self::Checkpoint { key, checkpoint } => {
-                out.extend_from_slice(&[Format::Checkpoints as u8, CHECKPOINT]);
+                out.extend_from_slice(&[format_of(checkpoint) as u8, CHECKPOINT]);
                 write_checkpoint(*key, checkpoint, out);
             }
             Self::Forget { key } => {
@@ -190,10 +192,10 @@ impl<'a> Change<'a> {
                 label: input.label()?,
                 limit: input.limit()?,
             },
-            (Format::Checkpoints, [CHECKPOINT]) => {
+            (Format::Checkpoints | Format::Jobs, [CHECKPOINT]) => {
                 // A copy keeps `input` in registers for the other commands.
                 let mut rest = Input(input.0);
-                let (key, checkpoint) = read_checkpoint(&mut rest)?;
+                let (key, checkpoint) = read_checkpoint(&mut rest, format)?;
                 input = rest;
                 Self::Checkpoint { key, checkpoint }
             }

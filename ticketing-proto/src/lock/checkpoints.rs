@@ -9,7 +9,7 @@ use core::fmt;
 use core::ops::Bound;
 
 use super::Change;
-use super::encoding::{Input, Malformed, write_bytes};
+use super::encoding::{Format, Input, Malformed, write_bytes};
 use crate::checkpoint::{Checkpoint, MAX_NUMBER};
 use crate::id::Token;
 use crate::key::KeyRef;
@@ -19,10 +19,14 @@ pub const DEFAULT_MAX_CHECKPOINTS: u32 = 100_000;
 
 /// A map from keys to their checkpoints, ordered by key.
 #[derive(Clone, Default)]
-pub struct Checkpoints(BTreeSet<Entry>);
+pub struct Checkpoints {
+    entries: BTreeSet<Entry>,
+    /// The number of entries that have job fields.
+    with_job_fields: usize,
+}
 
-/// The [encoding](write_checkpoint) of a key and its checkpoint, which needs only one allocation. Entries
-/// compare by key.
+/// The format (u8) and [encoding](write_checkpoint) of a key and its checkpoint, which need only one allocation.
+/// Entries compare by key.
 #[derive(Clone)]
 struct Entry(Box<[u8]>);
 
@@ -30,25 +34,31 @@ impl Checkpoints {
     /// Returns the number of checkpoints.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.entries.len()
     }
 
     /// Returns whether there are no checkpoints.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.entries.is_empty()
+    }
+
+    /// Returns whether any checkpoint [has job fields](Checkpoint::has_job_fields).
+    #[must_use]
+    pub const fn has_job_fields(&self) -> bool {
+        self.with_job_fields > 0
     }
 
     /// Returns the checkpoint of `key`.
     #[must_use]
     pub fn get(&self, key: KeyRef<'_>) -> Option<Checkpoint> {
-        self.0.get(key.as_bytes()).map(|entry| entry.decode().1)
+        self.entries.get(key.as_bytes()).map(|entry| entry.decode().1)
     }
 
     /// Stores `checkpoint` if `key` has none or a lower number, and returns whether it did.
     ///
     /// # Panics
-    /// If the number or the time is above [`MAX_NUMBER`].
+    /// If the number or a time is above [`MAX_NUMBER`].
     pub fn raise(&mut self, key: KeyRef<'_>, checkpoint: &Checkpoint) -> bool {
         let is_raised = self.is_below(key, checkpoint.number);
         if is_raised {
@@ -59,7 +69,7 @@ impl Checkpoints {
 
     /// Iterates over all checkpoints in key order.
     pub fn iter(&self) -> impl Iterator<Item = (KeyRef<'_>, Checkpoint)> {
-        self.0.iter().map(Entry::decode)
+        self.entries.iter().map(Entry::decode)
     }
 
     /// Iterates in key order over the checkpoints whose keys start with `prefix` and follow `after`. Finding
@@ -71,7 +81,7 @@ impl Checkpoints {
     ) -> impl Iterator<Item = (KeyRef<'a>, Checkpoint)> + use<'a> {
         let after = after.map(KeyRef::as_bytes).filter(|&after| after >= prefix);
         let start = after.map_or(Bound::Included(prefix), Bound::Excluded);
-        let entries = self.0.range::<[u8], _>((start, Bound::Unbounded));
+        let entries = self.entries.range::<[u8], _>((start, Bound::Unbounded));
         entries.take_while(move |entry| entry.key().starts_with(prefix)).map(Entry::decode)
     }
 
@@ -104,26 +114,27 @@ impl Checkpoints {
 
     /// Replaces or removes the checkpoint of `key`.
     pub(super) fn set(&mut self, key: KeyRef<'_>, checkpoint: Option<&Checkpoint>) {
-        let Some(checkpoint) = checkpoint else {
-            self.0.remove(key.as_bytes());
-            return;
+        let previous = match checkpoint {
+            Some(checkpoint) => self.entries.replace(Entry::new(key, checkpoint)),
+            None => self.entries.take(key.as_bytes()),
         };
-        assert!(checkpoint.number.max(checkpoint.time) <= MAX_NUMBER, "{checkpoint:?} is out of range");
-        let mut bytes = Vec::with_capacity(26 + key.as_bytes().len() + checkpoint.label.as_bytes().len());
-        write_checkpoint(key, checkpoint, &mut bytes);
-        self.0.replace(Entry(bytes.into()));
+        self.with_job_fields += usize::from(checkpoint.is_some_and(Checkpoint::has_job_fields));
+        self.with_job_fields -= usize::from(previous.is_some_and(|entry| entry.0[0] == Format::Jobs as u8));
     }
 
     /// Appends the checkpoints' part of a snapshot.
     pub(super) fn write_section(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&(self.len() as u64).to_be_bytes());
-        self.0.iter().for_each(|entry| out.extend_from_slice(&entry.0));
+        // Only a snapshot with job fields has a format for each entry.
+        let start = usize::from(!self.has_job_fields());
+        self.entries.iter().for_each(|entry| out.extend_from_slice(&entry.0[start..]));
     }
 
-    pub(super) fn read_section(input: &mut Input<'_>) -> Result<Self, Malformed> {
+    pub(super) fn read_section(input: &mut Input<'_>, format: Format) -> Result<Self, Malformed> {
         let (mut checkpoints, mut previous) = (Self::default(), None);
         for _ in 0..input.number()? {
-            let (key, checkpoint) = read_checkpoint(input)?;
+            let format = if format == Format::Jobs { input.format()? } else { format };
+            let (key, checkpoint) = read_checkpoint(input, format)?;
             if previous.replace(key) >= Some(key) {
                 return Err(Malformed::Checkpoint);
             }
@@ -133,29 +144,43 @@ impl Checkpoints {
     }
 }
 
-/// Writes the key, the number (u64), the token or 0 (u64), the time (u64) and the label.
+/// Returns the lowest format that can express a checkpoint.
+pub(super) fn format_of(checkpoint: &Checkpoint) -> Format {
+    if checkpoint.has_job_fields() { Format::Jobs } else { Format::Checkpoints }
+}
+
+/// Writes the key, the number (u64), the token or 0 (u64), the time (u64), the label and any job fields.
 pub(super) fn write_checkpoint(key: KeyRef<'_>, checkpoint: &Checkpoint, out: &mut Vec<u8>) {
-    let Checkpoint { number, token, time, label } = checkpoint;
+    let Checkpoint { number, token, time, label, .. } = checkpoint;
     write_bytes(key.as_bytes(), out);
     out.extend([*number, token.map_or(0, Token::value), *time].map(u64::to_be_bytes).as_flattened());
     write_bytes(label.as_bytes(), out);
+    if checkpoint.has_job_fields() {
+        checkpoint.write_job_fields(out);
+    }
 }
 
 #[inline(never)]
-pub(super) fn read_checkpoint<'a>(input: &mut Input<'a>) -> Result<(KeyRef<'a>, Checkpoint), Malformed> {
+pub(super) fn read_checkpoint<'a>(
+    input: &mut Input<'a>,
+    format: Format,
+) -> Result<(KeyRef<'a>, Checkpoint), Malformed> {
     let (key, number, token, time) = (input.key()?, input.number()?, input.number()?, input.number()?);
     if number.max(time) > MAX_NUMBER {
         return Err(Malformed::Checkpoint);
     }
-    Ok((
-        key,
-        Checkpoint { number, token: Token::new(token), time, label: input.label()?.unwrap_or_default() },
-    ))
+    let label = input.label()?.unwrap_or_default();
+    let mut checkpoint =
+        Checkpoint { number, token: Token::new(token), time, label, ..Checkpoint::default() };
+    if format == Format::Jobs {
+        checkpoint = checkpoint.read_job_fields(&mut input.0).ok_or(Malformed::Checkpoint)?;
+    }
+    if format_of(&checkpoint) == format { Ok((key, checkpoint)) } else { Err(Malformed::Checkpoint) }
 }
 
 impl PartialEq for Checkpoints {
     fn eq(&self, other: &Self) -> bool {
-        self.0.iter().map(|entry| &entry.0).eq(other.0.iter().map(|entry| &entry.0))
+        self.entries.iter().map(|entry| &entry.0).eq(other.entries.iter().map(|entry| &entry.0))
     }
 }
 
@@ -168,12 +193,22 @@ impl fmt::Debug for Checkpoints {
 }
 
 impl Entry {
+    fn new(key: KeyRef<'_>, checkpoint: &Checkpoint) -> Self {
+        assert!(checkpoint.is_in_range(), "{checkpoint:?} is out of range");
+        let mut bytes = Vec::with_capacity(27 + key.as_bytes().len() + checkpoint.label.as_bytes().len());
+        bytes.push(format_of(checkpoint) as u8);
+        write_checkpoint(key, checkpoint, &mut bytes);
+        Self(bytes.into())
+    }
+
     fn key(&self) -> &[u8] {
-        &self.0[1..=usize::from(self.0[0])]
+        &self.0[2..2 + usize::from(self.0[1])]
     }
 
     fn decode(&self) -> (KeyRef<'_>, Checkpoint) {
-        read_checkpoint(&mut Input(&self.0)).expect("only valid checkpoints are stored")
+        let mut input = Input(&self.0);
+        let format = input.format().expect("an entry starts with its format");
+        read_checkpoint(&mut input, format).expect("only valid checkpoints are stored")
     }
 }
 

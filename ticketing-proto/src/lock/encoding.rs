@@ -27,11 +27,13 @@ pub enum Format {
     Sharing = 4,
     /// Adds checkpoints (`CP-1`).
     Checkpoints = 5,
+    /// Adds the job fields of checkpoints (`JB-13`).
+    Jobs = 6,
 }
 
 impl Format {
     /// The newest version that this build reads and writes.
-    pub const LATEST: Self = Self::Checkpoints;
+    pub const LATEST: Self = Self::Jobs;
 }
 
 /// An error decoding a [`Command`](super::Command) or [`Holds`](super::Holds).
@@ -94,7 +96,7 @@ pub enum Malformed {
     /// A shared hold has a limit below 2 or several keys, or its slot is in use or not below its limit.
     #[error("invalid limit or slot")]
     Share,
-    /// A checkpoint's number or time is out of range, its key is out of order, or another command is in its place.
+    /// A checkpoint has an invalid field, its key is out of order, or another command is in its place.
     #[error("invalid checkpoint")]
     Checkpoint,
 }
@@ -159,6 +161,7 @@ impl<'a> Input<'a> {
             [3] => Ok(Format::FinishedIds),
             [4] => Ok(Format::Sharing),
             [5] => Ok(Format::Checkpoints),
+            [6] => Ok(Format::Jobs),
             [found] => Err(Malformed::Version { found }),
         }
     }

@@ -17,7 +17,7 @@ use super::results::{Pending, Reply, Results};
 use super::table::{LockStatistics, Table, TableConfig, Usage};
 use super::{
     Acquire, Answer, Asked, CheckpointError, Checkpoints, Durability, GateUsage, Grant, HoldView, Keys,
-    LostHold, Notice, Outcome, Oversight, Receipt, Release, ReservedView, WaiterView,
+    Listing, LostHold, Notice, Outcome, Oversight, Receipt, Release, ReservedView, WaiterView,
 };
 use crate::checkpoint::Checkpoint;
 use crate::id::{ConnectionId, Token};
@@ -192,7 +192,7 @@ impl Leader {
         self.resume_postponed(now);
     }
 
-    /// Runs an operator's change of checkpoints. Its receipt is the next entry, which also confirms leadership.
+    /// Runs an operator's request for checkpoints. Its receipt is the next entry, which also confirms leadership.
     fn administer<T>(
         &mut self,
         change: impl FnOnce(&mut Table<Entry>) -> Result<(T, Receipt), CheckpointError>,
@@ -385,6 +385,10 @@ impl Locks for Leader {
         self.table.supports_sharing()
     }
 
+    fn supports_jobs(&self) -> bool {
+        self.table.supports_jobs()
+    }
+
     fn supports_checkpoints(&self) -> bool {
         self.table.supports_checkpoints()
     }
@@ -551,6 +555,31 @@ impl Oversight for Leader {
 
     fn checkpoints(&self) -> Result<&Checkpoints, CheckpointError> {
         if self.is_leading { self.table.checkpoints() } else { Err(CheckpointError::NotLeader) }
+    }
+
+    fn list_checkpoints(
+        &mut self,
+        prefix: &[u8],
+        after: Option<KeyRef<'_>>,
+        at_most: usize,
+    ) -> Result<Listing, CheckpointError> {
+        let (listing, receipt) = self.administer(|table| {
+            let listing = table.list_checkpoints(prefix, after, at_most)?;
+            Ok((listing, Receipt(0)))
+        })?;
+        Ok(Listing { receipt, ..listing })
+    }
+
+    fn stores_results(&self) -> bool {
+        self.supports_jobs()
+    }
+
+    fn clear_checkpoint(
+        &mut self,
+        now: Instant,
+        key: KeyRef<'_>,
+    ) -> Result<(Option<Checkpoint>, Receipt), CheckpointError> {
+        self.administer(|table| table.clear_checkpoint(now, key))
     }
 
     fn max_checkpoints(&self) -> u32 {

@@ -100,6 +100,12 @@ pub trait Locks: Debug {
         false
     }
 
+    /// Returns whether the server may offer jobs (`JB-14`), which need checkpoints. The default is `false`.
+    #[must_use]
+    fn supports_jobs(&self) -> bool {
+        false
+    }
+
     /// Returns whether [`Table::take_checkpoint_changes`](super::Table::take_checkpoint_changes) has records
     /// to save. The default is `false`.
     #[must_use]

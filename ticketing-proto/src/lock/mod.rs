@@ -148,7 +148,7 @@ pub use locks::{Left, Locks};
 pub use notice::{Event, Notice};
 pub use operation::{Caller, Cancelled, Completion, Detail, Operation, OperationKind, Resumable, Status};
 pub use oversight::{
-    CheckpointError, Durability, HoldView, LostHold, Oversight, Receipt, ReservedView, WaiterView,
+    CheckpointError, Durability, HoldView, Listing, LostHold, Oversight, Receipt, ReservedView, WaiterView,
 };
 pub use table::{LockStatistics, RESUME_PERIOD, Table, TableConfig, Usage};
 pub use tokens::TokenRange;

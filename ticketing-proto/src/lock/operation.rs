@@ -6,7 +6,7 @@ use core::fmt;
 use core::time::Duration;
 
 use super::{Grant, Keys};
-use crate::checkpoint::Checkpoint;
+use crate::checkpoint::{Checkpoint, Report};
 use crate::id::{ConnectionId, Position, RequestId, Token};
 use crate::key::KeyRef;
 use crate::label::Label;
@@ -171,6 +171,17 @@ pub enum Operation<'a> {
         /// The key of the hold.
         key: KeyRef<'a>,
     },
+    /// An advance with a job's result and due time (`JB-15`).
+    Report {
+        /// The id of the request that acquired the hold.
+        request: RequestId,
+        /// The hold's token.
+        token: u64,
+        /// The key of the hold.
+        key: KeyRef<'a>,
+        /// The report, whose number and times are at most [`MAX_NUMBER`](crate::checkpoint::MAX_NUMBER).
+        report: Report,
+    },
 }
 
 impl Operation<'_> {
@@ -185,7 +196,7 @@ impl Operation<'_> {
             Self::Withdraw { .. } => OperationKind::Withdraw,
             Self::Query { .. } => OperationKind::Query,
             Self::Stop { .. } => OperationKind::Stop,
-            Self::Advance { .. } => OperationKind::Advance,
+            Self::Advance { .. } | Self::Report { .. } => OperationKind::Advance,
         }
     }
 }
@@ -212,7 +223,7 @@ pub enum OperationKind {
     Watch,
     /// The removal of a waiting query.
     Stop,
-    /// An advance of a checkpoint.
+    /// An advance of a checkpoint, or a report.
     Advance,
 }
 
@@ -268,7 +279,7 @@ pub enum Status {
     StorageFailed,
     /// A query completed. Its reply is the [`Detail::Holders`].
     Holders,
-    /// An advance completed. Its reply is the [`Detail::Checkpoint`].
+    /// An advance completed. Its reply is the [`Detail::Checkpoint`], or for a report the [`Detail::Job`].
     Checkpoint,
     /// The hold of an advance has a limit above 1, or several keys (`CP-2`).
     NotExclusive,
@@ -292,6 +303,8 @@ pub enum Detail {
     Holders(Arc<KeyState>),
     /// With `Checkpoint`: the key's checkpoint after the advance.
     Checkpoint(Box<Checkpoint>),
+    /// With `Checkpoint`: the key's checkpoint after the report.
+    Job(Box<Checkpoint>),
 }
 
 /// What a cancellation or withdrawal removed.

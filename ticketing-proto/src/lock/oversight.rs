@@ -109,6 +109,18 @@ pub enum CheckpointError {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Receipt(pub(super) u64);
 
+/// A page of checkpoints, from [`Oversight::list_checkpoints`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Listing {
+    /// The checkpoints, in key order.
+    pub checkpoints: Vec<(Key, Checkpoint)>,
+    /// The page may be shown once this is [durable](Oversight::durability).
+    pub receipt: Receipt,
+    /// Whether the last sync failed. The server is still trying to save changes that the page does not show.
+    pub is_failing: bool,
+}
+
 /// Whether a change is durable (`CP-3`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Durability {
@@ -218,6 +230,28 @@ pub trait Oversight {
         Err(CheckpointError::Unsupported)
     }
 
+    /// Returns the first `at_most` checkpoints whose keys start with `prefix` and follow `after`. A standalone table
+    /// returns what it last synced. A leader's page needs a commit, which also confirms its leadership (`CP-3`).
+    ///
+    /// # Errors
+    /// Fails like [`checkpoints`](Self::checkpoints).
+    fn list_checkpoints(
+        &mut self,
+        prefix: &[u8],
+        after: Option<KeyRef<'_>>,
+        at_most: usize,
+    ) -> Result<Listing, CheckpointError> {
+        let _ = (prefix, after, at_most);
+        Err(CheckpointError::Unsupported)
+    }
+
+    /// Returns whether checkpoints can have job fields (`JB-14`). An import otherwise omits them. The default
+    /// implementation returns `false`.
+    #[must_use]
+    fn stores_results(&self) -> bool {
+        false
+    }
+
     /// Returns the limit on checkpoints (`CP-5`). The default implementation returns 0.
     #[must_use]
     fn max_checkpoints(&self) -> u32 {
@@ -229,6 +263,19 @@ pub trait Oversight {
     /// # Errors
     /// Fails like [`checkpoints`](Self::checkpoints), or if the key is held.
     fn forget_checkpoint(
+        &mut self,
+        now: Instant,
+        key: KeyRef<'_>,
+    ) -> Result<(Option<Checkpoint>, Receipt), CheckpointError> {
+        let _ = (now, key);
+        Err(CheckpointError::Unsupported)
+    }
+
+    /// Removes the failure, start and due time of `key`, and returns the checkpoint as it was, if any (`JB-11`).
+    ///
+    /// # Errors
+    /// Fails like [`checkpoints`](Self::checkpoints), or if the key is held.
+    fn clear_checkpoint(
         &mut self,
         now: Instant,
         key: KeyRef<'_>,

@@ -17,6 +17,8 @@
 //!
 //! Version 5 is used only while a checkpoint exists. It follows the finished ids with the number of checkpoints
 //! (u64), and the fields of each one's [command](super::Change::Checkpoint) in key order.
+//!
+//! Version 6 is used only while a checkpoint has job fields. Each checkpoint is preceded by its command's format (u8).
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -77,6 +79,7 @@ impl<X: Default> Holds<X> {
     /// Returns the lowest format that can express this state.
     fn format(&self, has_extended: bool, has_shared: bool, checkpoints: &Checkpoints) -> Format {
         match (self.finished_len(), has_extended) {
+            _ if checkpoints.has_job_fields() => Format::Jobs,
             _ if !checkpoints.is_empty() => Format::Checkpoints,
             _ if has_shared => Format::Sharing,
             (0, false) => Format::Base,
@@ -150,7 +153,7 @@ impl Holds {
             }
         }
         if format >= Format::Checkpoints {
-            holds.checkpoints = Checkpoints::read_section(&mut input)?;
+            holds.checkpoints = Checkpoints::read_section(&mut input, format)?;
         }
         input.end()?;
         if format != holds.format(holds.has_extended(), !holds.groups.is_empty(), &holds.checkpoints) {
@@ -356,7 +359,7 @@ mod tests {
         let cases = [
             (
                 error_after(&|bytes| bytes[0] = 9),
-                "unsupported format version 9; this build reads versions 1 to 5",
+                "unsupported format version 9; this build reads versions 1 to 6",
             ),
             (error_after(&|bytes| bytes[16] = 3), "unexpected end of data"),
             (error_after(&|bytes| bytes[23..25].fill(0)), "token 0 is out of order"),

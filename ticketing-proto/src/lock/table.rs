@@ -36,7 +36,7 @@ use super::results::{Pending, Reply, Results, outcome_of};
 use super::waiting::Waiting;
 use super::watchers::{DEFAULT_MAX_WATCHERS, Watchers};
 use super::{Acquire, Answer, DEFAULT_MAX_CHECKPOINTS, Grant, Keys, Notice, Outcome, Release};
-use crate::checkpoint::MAX_NUMBER;
+use crate::checkpoint::{MAX_NUMBER, Report, RunResult};
 use crate::histogram::Histogram;
 use crate::id::{ConnectionId, Token};
 use crate::key::KeyRef;
@@ -357,7 +357,13 @@ impl<J: Journal> Locks for Table<J> {
             Operation::Advance { request, token, number, time, key }
                 if self.supports_checkpoints() && number.max(time) <= MAX_NUMBER =>
             {
-                self.advance(now, caller, (request, token), (number, time), key)
+                let report = Report::new(RunResult::Success, number, time, 0);
+                self.advance(now, caller, (request, token), &report, key, Detail::Checkpoint)
+            }
+            Operation::Report { request, token, key, ref report }
+                if self.supports_jobs() && report.is_in_range() =>
+            {
+                self.advance(now, caller, (request, token), report, key, Detail::Job)
             }
             _ => Some(unavailable(self, operation)),
         }
@@ -374,6 +380,10 @@ impl<J: Journal> Locks for Table<J> {
 
     fn supports_checkpoints(&self) -> bool {
         self.supports_extension && self.format >= Format::Checkpoints
+    }
+
+    fn supports_jobs(&self) -> bool {
+        self.supports_extension && self.format >= Format::Jobs
     }
 
     fn has_unsaved_checkpoints(&self) -> bool {

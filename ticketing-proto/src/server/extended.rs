@@ -7,7 +7,7 @@ use super::exchange::{Notice, WireRole};
 use crate::checkpoint::Checkpoint;
 use crate::lock::{self, Asked, Detail, Grant, Horizon, OperationKind, Status};
 use crate::sharing::KeyState;
-use crate::wire::extended::{Cancelled, Decoder, Reason, Reply, encode_blocked, encode_holders};
+use crate::wire::extended::{Cancelled, Decoder, Reason, Reply, encode_blocked, encode_holders, encode_job};
 use crate::wire::{self, FromClient, is_address};
 
 /// The state of a connection that was offered the extension.
@@ -83,9 +83,10 @@ pub(super) fn encode(
         (Status::TimedOut, Some(Detail::Blocker(blocker))) => encode_blocked(id, blocker, out),
         (Status::Holders, Some(Detail::Holders(state))) => encode_visible(id, state, scope, out),
         (Status::Checkpoint, Some(Detail::Checkpoint(checkpoint))) => {
-            let Checkpoint { number, token, time, ref label } = **checkpoint;
+            let Checkpoint { number, token, time, ref label, .. } = **checkpoint;
             Reply::Checkpoint { id, number, token, time, label: label.as_str() }.encode(out);
         }
+        (Status::Checkpoint, Some(Detail::Job(checkpoint))) => encode_job(id, checkpoint, out),
         (_, Some(&Detail::Slot(slot))) => reply(id, status, slot).encode(out),
         _ => reply(id, status, 0).encode(out),
     }

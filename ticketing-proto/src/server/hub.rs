@@ -198,6 +198,7 @@ impl<L: Locks> Hub<L> {
             if self.locks.supports_sharing() { features.union(Features::SHARING) } else { features };
         let features =
             if self.locks.supports_checkpoints() { features.union(Features::CHECKPOINTS) } else { features };
+        let features = if self.locks.supports_jobs() { features.union(Features::JOBS) } else { features };
         let features = if is_restricted { features.union(Features::RESTRICTED) } else { features };
         let is_standalone = self.is_standalone && matches!(self.role, Role::Active | Role::NotActive);
         let features = if is_standalone { features.union(Features::STANDALONE) } else { features };

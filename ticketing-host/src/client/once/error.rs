@@ -32,6 +32,9 @@ pub enum InvalidJob {
     /// The options have a limit above 1, or are shared.
     #[error("a job needs an exclusive lock; remove `limit` and `shared`")]
     NotExclusive,
+    /// The time until the next expected success is 0, has a fraction of a second, or is longer than 50 years.
+    #[error("the next success is expected in {0:?}; use a whole number of seconds, from 1 s to 50 years")]
+    ExpectNext(Duration),
 }
 
 /// The reason that `once` or `once_per` failed. `E` is the error type of the work.
@@ -49,6 +52,7 @@ pub enum OnceError<E> {
     /// [`TooManyCheckpoints`](CallError::TooManyCheckpoints).
     Checkpoint(CallError),
     /// The recorded number is more than a period and 60 s ahead of this host's clock (`ON-6`). The work did not run.
+    /// A changed period or numbering can also cause this.
     #[non_exhaustive]
     ClockAhead {
         /// The job's key.
@@ -84,14 +88,15 @@ impl<E: fmt::Display> fmt::Display for OnceError<E> {
             Self::Invalid(error) => error.fmt(f),
             Self::Lock(error) => error.fmt(f),
             Self::Checkpoint(CallError::Unsupported) => f.write_str(
-                "the job did not run, because the server does not offer checkpoints; upgrade every node, and check \
-                 that neither side forces the base protocol",
+                "the job did not run, because the server does not offer checkpoints, or the due times that \
+                 expecting a next run needs; upgrade every node, and check that neither side forces the base protocol",
             ),
             Self::Checkpoint(error) => write!(f, "the job did not run: {error}"),
             Self::ClockAhead { key, checkpoint: Checkpoint { number, label, .. } } => write!(
                 f,
                 "the job did not run, because {label:?} recorded number {number}, which is in the future; check the \
-                 clock and time zone of both hosts, and if that number is wrong, run `ticketing checkpoints forget {}`",
+                 clock and time zone of both hosts, and whether the job's period or numbering has changed; if that \
+                 number is wrong, run `ticketing checkpoints forget {}`",
                 key.escape_debug()
             ),
             Self::Unrecorded { number, cause } => {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use ticketing_proto::checkpoint::Checkpoint;
 use ticketing_proto::key::KeyRef;
 
+use super::super::disk::System;
 use super::*;
 
 fn records(key: &str, number: u64) -> Vec<u8> {
@@ -88,7 +89,7 @@ impl Disk for ModelDisk {
     }
 
     fn write_header(&mut self, file: &File, bytes: &[u8]) -> io::Result<()> {
-        self.step(|_| super::super::disk::System.write_header(file, bytes))
+        self.step(|_| System.write_header(file, bytes))
     }
 
     fn sync(&mut self, file: &File) -> io::Result<()> {
@@ -189,16 +190,100 @@ fn torn_tail_is_ignored_and_overwritten() {
     assert_eq!((number(&bytes, "job"), number(&bytes, "other")), (1, 2));
 }
 
-#[test]
-fn store_that_is_deleted_while_in_use_is_written_again() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut store = ModelDisk::default().store(dir.path());
+type Tamper = fn(&Path, &[u8]);
+
+/// Changes that another process can make to the file, given an old copy of it.
+const TAMPERING: [Tamper; 5] = [
+    |path, old| fs::write(path, old).unwrap(),
+    |path, _| fs::remove_file(path).unwrap(),
+    |path, _| fs::write(path, "").unwrap(),
+    |path, old| {
+        fs::write(path.with_extension("bak"), old).unwrap();
+        fs::rename(path.with_extension("bak"), path).unwrap();
+    },
+    |path, _| {
+        let file = File::options().write(true).open(path).unwrap();
+        file.write_all_at(b"x", HEADER_LEN as u64 + 3).unwrap();
+        file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+    },
+];
+
+/// Returns a store in which `job` has number 2, and a copy of its file with number 1.
+fn store_and_old_copy(dir: &Path, disk: Box<dyn Disk>) -> (Store, Vec<u8>) {
+    let mut store = Store::new(dir, disk);
     store.save(&records("job", 1)).unwrap();
-    fs::remove_file(dir.path().join(STORE)).unwrap();
-    assert!(store.save(&records("other", 2)).is_err());
-    store.save(&records("other", 2)).unwrap();
-    let bytes = fs::read(dir.path().join(STORE)).unwrap();
-    assert_eq!((number(&bytes, "job"), number(&bytes, "other")), (1, 2));
+    let old = fs::read(dir.join(STORE)).unwrap();
+    store.save(&records("job", 2)).unwrap();
+    (store, old)
+}
+
+#[test]
+fn changed_file_is_written_again_by_the_next_save() {
+    for tamper in TAMPERING {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut store, old) = store_and_old_copy(dir.path(), Box::new(System));
+        tamper(&dir.path().join(STORE), &old);
+        store.save(&records("other", 3)).unwrap();
+        let bytes = fs::read(dir.path().join(STORE)).unwrap();
+        assert_eq!((number(&bytes, "job"), number(&bytes, "other")), (2, 3));
+    }
+}
+
+#[test]
+fn changed_file_is_written_again_without_a_save() {
+    for tamper in TAMPERING {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, old) = store_and_old_copy(dir.path(), Box::new(System));
+        let store = WatchedStore::new(store).unwrap();
+        tamper(&dir.path().join(STORE), &old);
+        drop(store);
+        assert_eq!(number(&fs::read(dir.path().join(STORE)).unwrap(), "job"), 2);
+    }
+}
+
+#[test]
+fn save_fails_if_an_old_copy_arrives_during_a_sync() {
+    struct Overwriting(PathBuf, Vec<u8>, usize);
+
+    impl Disk for Overwriting {
+        fn sync(&mut self, _: &File) -> io::Result<()> {
+            self.2 = self.2.wrapping_sub(1);
+            if self.2 == 0 { fs::write(&self.0, &self.1) } else { Ok(()) }
+        }
+    }
+
+    for sync in [1, 2] {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut store, old) = store_and_old_copy(dir.path(), Box::new(System));
+        store.disk = Box::new(Overwriting(dir.path().join(STORE), old, sync));
+        let error = store.save(&records("other", 3)).unwrap_err();
+        assert!(error.to_string().contains("another process changed"), "{error}");
+        store.save(&records("other", 3)).unwrap();
+        let bytes = fs::read(dir.path().join(STORE)).unwrap();
+        assert_eq!((number(&bytes, "job"), number(&bytes, "other")), (2, 3));
+    }
+}
+
+#[test]
+fn version_2_is_used_only_while_the_file_has_job_fields() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut store, old) = store_and_old_copy(dir.path(), Box::new(System));
+    assert!(old.starts_with(MAGIC));
+    let mut checkpoint = Checkpoint::default();
+    checkpoint.due = 9;
+    let mut checkpoints = Checkpoints::default();
+    checkpoints.raise(KeyRef::new(b"due").unwrap(), &checkpoint);
+    let mut with_due = Vec::new();
+    checkpoints.write(&mut with_due);
+    let read = || fs::read(dir.path().join(STORE)).unwrap();
+
+    store.save(&with_due).unwrap();
+    assert!(read().starts_with(MAGIC_WITH_JOBS));
+    assert_eq!(parse(&read()).unwrap().checkpoints.get(KeyRef::new(b"due").unwrap()), Some(checkpoint));
+    store.save(&records("due", 1)).unwrap();
+    assert!(read().starts_with(MAGIC_WITH_JOBS), "the log still has the earlier record");
+    store.replace().unwrap();
+    assert!(read().starts_with(MAGIC));
 }
 
 #[test]

@@ -32,7 +32,7 @@ impl Links {
 
     /// Returns the features that a new connection selects if they are offered (`XP-4`).
     pub(super) fn wanted_features(&self) -> Features {
-        let all = Features::SHARING.union(Features::CHECKPOINTS);
+        let all = Features::SHARING.union(Features::JOBS);
         match (self.allows_extension, self.has_shared_address()) {
             (false, _) => Features::NONE,
             (true, false) => all,

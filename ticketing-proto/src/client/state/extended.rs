@@ -144,8 +144,8 @@ impl BrokerState {
                 Origin::AutoRenewal(ticket) | Origin::ManualRenewal(ticket) => {
                     outcome = cx.tickets.handle_renewal(now, ticket, id, outcome, cx.calls, cx.links);
                 }
-                Origin::Advance(ticket) => {
-                    cx.tickets.handle_advance(ticket, id, &outcome, cx.calls, cx.links);
+                Origin::Advance(ticket, feature) => {
+                    cx.tickets.handle_advance(ticket, (id, feature), &outcome, cx.calls, cx.links);
                 }
                 Origin::Acquire(owner) => acquires.handle_cancelled(owner, id, outcome.is_ok(), cx),
                 Origin::Application | Origin::Background => {}

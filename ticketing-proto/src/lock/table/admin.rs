@@ -12,8 +12,8 @@ use crate::key::{Key, KeyRef};
 use crate::label::Label;
 use crate::lock::record::{KeyId, Record};
 use crate::lock::{
-    CheckpointError, Checkpoints, Durability, Grant, HoldView, Journal, LostHold, Oversight, Receipt,
-    ReservedView, WaiterView,
+    CheckpointError, Checkpoints, Durability, Grant, HoldView, Journal, Listing, Locks as _, LostHold,
+    Oversight, Receipt, ReservedView, WaiterView,
 };
 use crate::sharing::{Blocker, Holder, Limit};
 use crate::time::Instant;
@@ -174,6 +174,27 @@ impl<J: Journal> Oversight for Table<J> {
 
     fn checkpoints(&self) -> Result<&Checkpoints, CheckpointError> {
         self.usable_checkpoints()
+    }
+
+    fn list_checkpoints(
+        &mut self,
+        prefix: &[u8],
+        after: Option<KeyRef<'_>>,
+        at_most: usize,
+    ) -> Result<Listing, CheckpointError> {
+        self.listing(prefix, after, at_most)
+    }
+
+    fn stores_results(&self) -> bool {
+        self.supports_jobs()
+    }
+
+    fn clear_checkpoint(
+        &mut self,
+        now: Instant,
+        key: KeyRef<'_>,
+    ) -> Result<(Option<Checkpoint>, Receipt), CheckpointError> {
+        Ok((self.clear(now, key)?, self.receipt()))
     }
 
     fn max_checkpoints(&self) -> u32 {

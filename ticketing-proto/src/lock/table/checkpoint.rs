@@ -1,4 +1,4 @@
-//! Advancing and administering checkpoints (`CP-2`, `CP-5`, `CP-6`).
+//! Advancing and administering checkpoints (`CP-2`, `CP-5`, `CP-6`, `JB-15`).
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -7,14 +7,14 @@ use core::mem::take;
 use super::Table;
 use super::release::Live;
 use super::unsaved::Unsaved;
-use crate::checkpoint::Checkpoint;
+use crate::checkpoint::{Checkpoint, Report};
 use crate::id::RequestId;
 use crate::key::KeyRef;
 use crate::lock::record::Record;
 use crate::lock::results::{Pending, Reply};
 use crate::lock::{
-    Caller, Change, CheckpointError, Checkpoints, Completion, Detail, Journal, Locks as _, OperationKind,
-    Receipt, Status,
+    Caller, Change, CheckpointError, Checkpoints, Completion, Detail, Journal, Listing, Locks as _,
+    OperationKind, Receipt, Status,
 };
 use crate::time::Instant;
 
@@ -78,20 +78,21 @@ impl<J: Journal> Table<J> {
         }
     }
 
-    /// Executes an advance, or returns `None` if its reply waits for a sync.
+    /// Executes an advance or a report, or returns `None` if its reply waits for a sync.
     #[inline(never)]
     pub(super) fn advance(
         &mut self,
         now: Instant,
         caller: Caller<'_>,
         owner: (RequestId, u64),
-        (number, time): (u64, u64),
+        report: &Report,
         key: KeyRef<'_>,
+        detail: fn(Box<Checkpoint>) -> Detail,
     ) -> Option<Status> {
         match &self.storage {
             Storage::None => return Some(Status::NoStateDir),
             // A read has no outcome to doubt, so it can name the cause.
-            Storage::Host(unsaved) if number == 0 && unsaved.is_failing() => {
+            Storage::Host(unsaved) if report.number == 0 && unsaved.is_failing() => {
                 return Some(Status::StorageFailed);
             }
             Storage::Host(unsaved) if unsaved.is_full(caller.connection) => return Some(Status::Unknown),
@@ -112,18 +113,16 @@ impl<J: Journal> Table<J> {
             return Some(Status::TooManyCheckpoints);
         }
         let mut checkpoint = stored.unwrap_or_default();
-        let is_raised = number > checkpoint.number;
-        if is_raised {
-            let label = holds.label(hold).cloned().unwrap_or_default();
-            checkpoint = Checkpoint { number, token: Some(hold.token), time, label };
-        }
-        if is_new || is_raised {
+        let previous = checkpoint.number;
+        let label = holds.label(hold).cloned().unwrap_or_default();
+        let is_changed = checkpoint.apply(report, hold.token, label);
+        if is_new || is_changed {
             self.set_checkpoint(key, Some(&checkpoint));
         }
         self.statistics.advances += 1;
-        self.statistics.checkpoints_raised += u64::from(is_raised);
+        self.statistics.checkpoints_raised += u64::from(checkpoint.number > previous);
         let origin = (caller.connection, caller.id);
-        self.details.insert(origin, Detail::Checkpoint(Box::new(checkpoint)));
+        self.details.insert(origin, detail(Box::new(checkpoint)));
         if let Storage::Host(unsaved) = &mut self.storage
             && unsaved.withhold(origin)
         {
@@ -170,6 +169,43 @@ impl<J: Journal> Table<J> {
         Ok(forgotten)
     }
 
+    pub(super) fn clear(
+        &mut self,
+        now: Instant,
+        key: KeyRef<'_>,
+    ) -> Result<Option<Checkpoint>, CheckpointError> {
+        let Some(stored) = self.usable_checkpoints()?.get(key) else { return Ok(None) };
+        self.check_not_held(now, key)?;
+        let cleared = Checkpoint { due: 0, is_started: false, failure: None, ..stored.clone() };
+        if cleared != stored {
+            self.set_checkpoint(key, Some(&cleared));
+        }
+        Ok(Some(stored))
+    }
+
+    /// Lists checkpoints. A standalone table lists them as they were last synced.
+    pub(super) fn listing(
+        &self,
+        prefix: &[u8],
+        after: Option<KeyRef<'_>>,
+        at_most: usize,
+    ) -> Result<Listing, CheckpointError> {
+        let current = self.usable_checkpoints()?.list(prefix, after);
+        let current = current.map(|(key, checkpoint)| (key.to_key(), checkpoint));
+        let Storage::Host(unsaved) = &self.storage else {
+            let checkpoints = current.take(at_most).collect();
+            return Ok(Listing { checkpoints, receipt: Receipt(0), is_failing: false });
+        };
+        let is_listed = |key: KeyRef<'_>| key.as_bytes().starts_with(prefix) && Some(key) > after;
+        let replaced = unsaved.replaced().filter(|(key, _)| is_listed(key.as_key_ref()));
+        let mut checkpoints: Vec<_> =
+            current.filter(|(key, _)| !unsaved.contains(key)).take(at_most).collect();
+        checkpoints.extend(replaced.map(|(key, checkpoint)| (key.clone(), checkpoint.clone())));
+        checkpoints.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
+        checkpoints.truncate(at_most);
+        Ok(Listing { checkpoints, receipt: Receipt(0), is_failing: unsaved.is_failing() })
+    }
+
     pub(super) fn import(&mut self, now: Instant, from: &Checkpoints) -> Result<usize, CheckpointError> {
         let (stored, limit) = (self.usable_checkpoints()?, self.max_checkpoints);
         let added = from.iter().filter(|&(key, _)| stored.get(key).is_none()).count();
@@ -181,9 +217,9 @@ impl<J: Journal> Table<J> {
         let mut changed = 0;
         for (key, checkpoint) in from.iter() {
             if self.leases.holds.checkpoints.is_below(key, checkpoint.number) {
-                // A token of another server could equal a later one of this server (`ON-3`).
-                let imported = (checkpoint.number > 0).then_some(Checkpoint { token: None, ..checkpoint });
-                self.set_checkpoint(key, Some(&imported.unwrap_or_default()));
+                let checkpoint =
+                    if self.supports_jobs() { checkpoint } else { checkpoint.without_job_fields() };
+                self.set_checkpoint(key, Some(&imported(checkpoint)));
                 changed += 1;
             }
         }
@@ -213,9 +249,21 @@ impl<J: Journal> Table<J> {
 
     fn set_checkpoint(&mut self, key: KeyRef<'_>, checkpoint: Option<&Checkpoint>) {
         self.leases.journal.append(|entry| Change::of_checkpoint(key, checkpoint.cloned()).write(entry));
-        self.leases.holds.checkpoints.set(key, checkpoint);
         if let Storage::Host(unsaved) = &mut self.storage {
-            unsaved.mark(key);
+            unsaved.mark(key, self.leases.holds.checkpoints.get(key));
         }
+        self.leases.holds.checkpoints.set(key, checkpoint);
     }
+}
+
+/// Removes the tokens, because one of another server could equal a later one of this server (`ON-3`, `JB-6`).
+fn imported(mut checkpoint: Checkpoint) -> Checkpoint {
+    checkpoint.token = None;
+    if let Some(failure) = &mut checkpoint.failure {
+        failure.token = None;
+    }
+    if checkpoint.number > 0 {
+        return checkpoint;
+    }
+    Checkpoint { due: checkpoint.due, failure: checkpoint.failure, ..Checkpoint::default() }
 }

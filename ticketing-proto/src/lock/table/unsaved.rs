@@ -1,8 +1,9 @@
 //! The checkpoints that a standalone server has yet to sync, and the replies that wait for them (`CP-3`).
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, VecDeque};
 use core::mem::take;
 
+use crate::checkpoint::Checkpoint;
 use crate::id::ConnectionId;
 use crate::key::{Key, KeyRef};
 use crate::lock::{Durability, Receipt};
@@ -16,15 +17,18 @@ const MAX_WITHHELD_EACH: u16 = 500;
 /// A reply's connection and request.
 type Origin = (ConnectionId, u64);
 
+/// The keys of a batch, each with the checkpoint that it had before that batch.
+type Batch = BTreeMap<Key, Option<Checkpoint>>;
+
 /// Groups changes into batches, which are numbered from 1 and written one at a time.
 ///
 /// A batch has the latest state of each changed key, so a failing disk costs at most one entry per key.
 #[derive(Default, Debug)]
 pub(super) struct Unsaved {
-    /// The keys of the next batch.
-    changed: BTreeSet<Key>,
-    /// The keys of the batch that is being written.
-    writing: BTreeSet<Key>,
+    /// The next batch.
+    changed: Batch,
+    /// The batch that is being written.
+    writing: Batch,
     /// The last batch that was taken, and the last that became durable.
     taken: u64,
     durable: u64,
@@ -35,8 +39,19 @@ pub(super) struct Unsaved {
 }
 
 impl Unsaved {
-    pub(super) fn mark(&mut self, key: KeyRef<'_>) {
-        self.changed.insert(key.to_key());
+    /// Adds a key whose checkpoint is about to change from `previous`.
+    pub(super) fn mark(&mut self, key: KeyRef<'_>, previous: Option<Checkpoint>) {
+        self.changed.entry(key.to_key()).or_insert(previous);
+    }
+
+    pub(super) fn contains(&self, key: &Key) -> bool {
+        self.writing.contains_key(key) || self.changed.contains_key(key)
+    }
+
+    /// Iterates over the durable checkpoints that unsaved changes have replaced or removed.
+    pub(super) fn replaced(&self) -> impl Iterator<Item = (&Key, &Checkpoint)> {
+        let only_changed = self.changed.iter().filter(|(key, _)| !self.writing.contains_key(*key));
+        self.writing.iter().chain(only_changed).filter_map(|(key, previous)| Some((key, previous.as_ref()?)))
     }
 
     /// Returns the batch that makes all changes so far durable.
@@ -79,19 +94,20 @@ impl Unsaved {
     }
 
     /// Starts the next batch and returns its keys.
-    pub(super) fn begin_batch(&mut self) -> Option<&BTreeSet<Key>> {
+    pub(super) fn begin_batch(&mut self) -> Option<impl Iterator<Item = &Key>> {
         if !self.has_batch() {
             return None;
         }
         self.writing = take(&mut self.changed);
         self.taken += 1;
-        Some(&self.writing)
+        Some(self.writing.keys())
     }
 
     /// Ends the batch that is being written, and takes the replies that waited for it.
     pub(super) fn end_batch(&mut self, is_durable: bool) -> impl Iterator<Item = Origin> {
         let mut written = take(&mut self.writing);
         if !is_durable {
+            // The earlier values of the failed batch are the durable ones, and replace those of the next.
             self.changed.append(&mut written);
         } else if !written.is_empty() {
             self.durable = self.taken;

@@ -67,7 +67,9 @@ fn covers(scope: &Credential, request: &Request<'_>) -> bool {
             acquire.keys.as_slice().iter().all(|&key| scope.covers(key))
         }
         Request::Release { token, key, .. } => *token == 0 || scope.covers(*key),
-        Request::Renew { key, .. } | Request::Advance { key, .. } => scope.covers(*key),
+        Request::Renew { key, .. } | Request::Advance { key, .. } | Request::Report { key, .. } => {
+            scope.covers(*key)
+        }
         Request::Query { key, .. } => scope.can_watch(*key),
         Request::Cancel { .. } | Request::Withdraw { .. } => !scope.is_read_only(),
         Request::Ping { .. } | Request::Stop { .. } => true,
@@ -157,6 +159,9 @@ impl<L: Locks> Serving<'_, L> {
             Request::Advance { request, token, number, time, key, .. } => {
                 Some(Operation::Advance { request, token, number, time, key })
             }
+            Request::Report { request, token, key, report, .. } => {
+                Some(Operation::Report { request, token, key, report })
+            }
         };
         if let Some(operation) = operation {
             self.execute(id, &operation, batch);
@@ -190,6 +195,7 @@ impl<L: Locks> Serving<'_, L> {
         match request {
             Request::AcquireLimited { .. } | Request::Query { .. } => self.locks.supports_sharing(),
             Request::Advance { .. } => self.locks.supports_checkpoints(),
+            Request::Report { .. } => self.locks.supports_jobs(),
             _ => true,
         }
     }

@@ -53,8 +53,8 @@ pub enum Malformed {
     /// A `D` or `O` reply has an invalid key, label, limit or count.
     #[error("the description of a key's holders has an invalid key, label, limit or count")]
     BadHolders,
-    /// A `V` reply has an invalid number, time or label.
-    #[error("the checkpoint has an invalid number, time or label")]
+    /// A `V` or `J` reply has an invalid number, time, label or result.
+    #[error("the checkpoint has an invalid number, time, label or result")]
     BadCheckpoint,
 }
 
@@ -202,6 +202,7 @@ fn frame_len(
 ) -> Result<Option<usize>, Malformed> {
     let is_added = |op| match op {
         b'V' => selected.contains(Features::CHECKPOINTS),
+        b'J' => selected.contains(Features::JOBS),
         _ => selected.contains(Features::SHARING) && sharing_ops.contains(&op),
     };
     match *bytes {

@@ -30,6 +30,8 @@ impl Features {
     pub const STANDALONE: Self = Self(33);
     /// Bits 0 and 6: the server accepts any secret (`XN-5`). Selecting bit 6 has no effect.
     pub const NO_SECRET: Self = Self(65);
+    /// Bits 0, 4 and 7: the results and due times of jobs (`JB-14`). Bit 7 is not valid on its own.
+    pub const JOBS: Self = Self(145);
 
     /// Creates a mask, or returns `None` if `bits` does not fit in 12 bits.
     #[must_use]

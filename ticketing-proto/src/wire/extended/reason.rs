@@ -50,10 +50,12 @@ pub enum Reason {
     TooManyCheckpoints,
     /// The credential has used up its share of the finished request ids (`XO-4`).
     Throttled,
+    /// The result or the reason of a report is invalid (`JB-16`).
+    BadResult,
 }
 
 impl Reason {
-    const KNOWN: [Self; 21] = [
+    const KNOWN: [Self; 22] = [
         Self::BadRequestId,
         Self::BadLease,
         Self::BadLabel,
@@ -75,6 +77,7 @@ impl Reason {
         Self::NoStateDir,
         Self::TooManyCheckpoints,
         Self::Throttled,
+        Self::BadResult,
     ];
 
     /// Returns the reason as sent on the wire.
@@ -102,6 +105,7 @@ impl Reason {
             Self::NoStateDir => "no_state_dir",
             Self::TooManyCheckpoints => "too_many_checkpoints",
             Self::Throttled => "throttled",
+            Self::BadResult => "bad_result",
             Self::Unknown => "unknown",
         }
     }

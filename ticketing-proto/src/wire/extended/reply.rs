@@ -2,6 +2,7 @@ use alloc::vec::Vec;
 
 use super::frame::{Fields, Frame, Malformed, encode};
 use super::holders::{EncodedBlocker, EncodedKeyState};
+use super::job::EncodedJob;
 use super::reason::Reason;
 use crate::checkpoint::MAX_NUMBER;
 use crate::id::{Position, Token};
@@ -77,7 +78,7 @@ pub enum Reply<'a> {
         /// The ID of the frame that this answers.
         id: u64,
     },
-    /// `N`: no hold matches the release, renewal or advance.
+    /// `N`: no hold matches the release, renewal, advance or report.
     NotHeld {
         /// The ID of the frame that this answers.
         id: u64,
@@ -157,6 +158,13 @@ pub enum Reply<'a> {
         /// The label of that hold, at most [`MAX_LABEL_LEN`] bytes.
         label: &'a str,
     },
+    /// `J`: the checkpoint after a report (`JB-16`). A server writes it with [`encode_job`](super::encode_job).
+    Job {
+        /// The ID of the frame that this answers.
+        id: u64,
+        /// The checkpoint, with its job fields.
+        checkpoint: EncodedJob<'a>,
+    },
 }
 
 impl<'a> Reply<'a> {
@@ -195,6 +203,7 @@ impl<'a> Reply<'a> {
             b'D' => Self::Blocked { id: fields.id()?, blocker: EncodedBlocker::parse(fields.rest())? },
             b'O' => Self::Holders { id: fields.id()?, state: EncodedKeyState::parse(fields.rest())? },
             b'V' => Self::parse_checkpoint(&mut fields)?,
+            b'J' => Self::Job { id: fields.id()?, checkpoint: EncodedJob::parse(fields.rest())? },
             b'Q' => Self::Queued { id: fields.id()?, position: Position::from_bytes(fields.array()?) },
             b'S' => Self::Stale { id: fields.id()?, stamp: fields.u32()? },
             b'M' => Self::Moved { id: fields.id()?, leader: address(&mut fields)? },
@@ -244,6 +253,7 @@ impl<'a> Reply<'a> {
             | Self::Blocked { id, .. }
             | Self::Holders { id, .. }
             | Self::Checkpoint { id, .. }
+            | Self::Job { id, .. }
             | Self::Queued { id, .. }
             | Self::Stale { id, .. }
             | Self::Cancelled { id, .. }
@@ -282,6 +292,7 @@ impl<'a> Reply<'a> {
                 let numbers = [id, number, token.map_or(0, Token::value), time].map(u64::to_be_bytes);
                 encode(out, b'V', [numbers.as_flattened(), &[label.len() as u8], label.as_bytes()]);
             }
+            Self::Job { id, checkpoint } => with_id(out, b'J', id, checkpoint.0),
             Self::Queued { id, position } => with_id(out, b'Q', id, &position.to_bytes()),
             Self::Stale { id, stamp } => with_id(out, b'S', id, &stamp.to_be_bytes()),
             Self::Cancelled { id, effect } => with_id(out, b'C', id, &[effect as u8]),

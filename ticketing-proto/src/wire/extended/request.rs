@@ -2,7 +2,7 @@ use alloc::vec::Vec;
 
 use super::frame::{Fields, Frame, Malformed, encode, push_prefixed, set_len};
 use super::reason::Reason;
-use crate::checkpoint::MAX_NUMBER;
+use crate::checkpoint::{MAX_NUMBER, Report, RunResult};
 use crate::id::{Position, RequestId, Token};
 use crate::key::{KeyRef, Keys};
 use crate::label::Label;
@@ -104,6 +104,19 @@ pub enum Request<'a> {
         time: u64,
         /// The key of the hold.
         key: KeyRef<'a>,
+    },
+    /// `J`: an advance with a job's result and due time (`JB-15`).
+    Report {
+        /// The nonzero frame ID, echoed in the reply.
+        id: u64,
+        /// The request ID of the acquire.
+        request: RequestId,
+        /// The fencing token. 0 never matches a hold.
+        token: u64,
+        /// The key of the hold.
+        key: KeyRef<'a>,
+        /// The report, whose number and times are at most [`MAX_NUMBER`].
+        report: Report,
     },
 }
 
@@ -210,6 +223,7 @@ impl<'a> Request<'a> {
                     Ok(Self::Advance { id, request, token, number: number?, time: time?, key: key? })
                 })
             }
+            b'J' => parse_report(id, &mut fields)?,
             op => return Err(Malformed::UnknownOp { op }.into()),
         };
         fields.finish()?;
@@ -225,6 +239,7 @@ impl<'a> Request<'a> {
             | Self::Query { id, .. }
             | Self::Stop { id, .. }
             | Self::Advance { id, .. }
+            | Self::Report { id, .. }
             | Self::Release { id, .. }
             | Self::Renew { id, .. }
             | Self::Cancel { id, .. }
@@ -263,6 +278,9 @@ impl<'a> Request<'a> {
             Self::Advance { request, token, number, time, key, .. } => {
                 let (numbers, key) = ([token, number, time].map(u64::to_be_bytes), key.as_bytes());
                 encode(out, b'V', [&id, &request.expose(), numbers.as_flattened(), &[key.len() as u8], key]);
+            }
+            Self::Report { id, request, token, key, ref report } => {
+                encode_report(id, request, token, key, report, out);
             }
         }
     }
@@ -342,6 +360,48 @@ pub(crate) fn parse_release(frame: Frame<'_, FromClient>) -> Result<(u64, u64, K
     let (id, token, key) = (fields.id()?, fields.u64()?, fields.prefixed()?);
     fields.finish()?;
     Ok((id, token, valid_key(id, key)?))
+}
+
+#[cold]
+fn parse_report<'a>(id: u64, fields: &mut Fields<'a>) -> Parsed<Request<'a>> {
+    let request = request_id(fields)?;
+    let token = fields.u64()?;
+    let result = fields.u8()?;
+    let [number, time, due] = [number(fields)?, number(fields)?, number(fields)?];
+    let key = key(fields)?;
+    let result = match (result, fields.prefixed()?) {
+        (0, []) => Ok(RunResult::Success),
+        (1, []) => Ok(RunResult::Start),
+        (2, reason) => Label::from_bytes(reason).map(RunResult::Failure).map_err(|_| Reason::BadResult),
+        _ => Err(Reason::BadResult),
+    };
+    Ok(request.and_then(|request| {
+        let report = Report::new(result?, number?, time?, due?);
+        Ok(Request::Report { id, request, token, key: key?, report })
+    }))
+}
+
+#[cold]
+fn encode_report(
+    id: u64,
+    request: RequestId,
+    token: u64,
+    key: KeyRef<'_>,
+    report: &Report,
+    out: &mut Vec<u8>,
+) {
+    let (result, reason) = match &report.result {
+        RunResult::Success => (0, &[][..]),
+        RunResult::Start => (1, &[][..]),
+        RunResult::Failure(reason) => (2, reason.as_bytes()),
+    };
+    let start = out.len();
+    let numbers = [report.number, report.time, report.due].map(u64::to_be_bytes);
+    let token = token.to_be_bytes();
+    encode(out, b'J', [&id.to_be_bytes(), &request.expose(), &token, &[result], numbers.as_flattened()]);
+    push_prefixed(out, key.as_bytes());
+    push_prefixed(out, reason);
+    set_len(out, start);
 }
 
 const fn refused(id: u64, reason: Reason) -> Invalid {
