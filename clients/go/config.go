@@ -29,7 +29,7 @@ type Config struct {
 	Poll time.Duration
 	// Logger receives a warning at most once a minute while requests fail, and as often for each node whose proxy
 	// refuses batches. It receives one warning if the URLs are probably wrong, and one if a certificate in CAFile
-	// is damaged. The default is [slog.Default].
+	// is damaged. Jobs log a superseded number, and a result that may not be recorded. The default is [slog.Default].
 	Logger *slog.Logger
 }
 

@@ -41,7 +41,8 @@ var (
 	// ErrNotRun means that the work did not start, but its number may be recorded, so it may never run. It needs
 	// [OnceOptions.AtMostOnce].
 	ErrNotRun = errors.New("the job did not run but may be recorded")
-	// ErrClockAhead means that the checkpoint is in the future, because some host's clock or zone is wrong.
+	// ErrClockAhead means that the checkpoint is in the future, because some host's clock or zone is wrong, or the
+	// job's period or numbering has changed.
 	ErrClockAhead = errors.New("the checkpoint is ahead of the clock")
 	// ErrNoStateDir means that the server has nowhere to store checkpoints.
 	ErrNoStateDir = fmt.Errorf("%w: checkpoints need a server with --state-dir", ErrRejected)

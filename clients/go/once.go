@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"strconv"
 	"strings"
@@ -13,6 +14,7 @@ import (
 
 const (
 	maxNumber      = 1<<53 - 1
+	maxExpectNext  = 50 * 366 * 24 * time.Hour
 	advanceTimeout = time.Minute
 )
 
@@ -27,6 +29,10 @@ type OnceOptions struct {
 	// At is the scheduled time, for OncePer with a trigger that may be late enough to reach the next period.
 	// The default is the current time.
 	At time.Time
+	// ExpectNext is how long after this run the next success is due. The server then reports the job as overdue.
+	// It is a whole number of seconds, up to 50 years. With a server before 0.1.5, the error matches
+	// [ErrUnsupported] and the work does not start. The default is no due time.
+	ExpectNext time.Duration
 }
 
 // A OnceStatus tells what became of a job. It is empty if the call returned an error.
@@ -70,6 +76,9 @@ type Checkpoint struct {
 // ended, or no node confirms the record, the error matches [ErrUnrecorded]. Once work has succeeded, ctx has no
 // effect.
 //
+// Work that fails, panics, calls [runtime.Goexit] or is told to stop is recorded as a failure, which takes at
+// most 5 s. The server gets the error's type, and never its text.
+//
 // With options.AtMostOnce the number is recorded first. If that may have happened but work cannot start, the
 // error matches [ErrNotRun].
 func (c *Client) Once(
@@ -87,6 +96,7 @@ func (c *Client) Once(
 // Weeks start on Monday.
 //
 // If the checkpoint is more than a period and a minute ahead of the clock, the error matches [ErrClockAhead].
+// If the period needs the local zone and Go could not load it, the error matches [ErrInvalid].
 func (c *Client) OncePer(
 	ctx context.Context, key string, period time.Duration, options OnceOptions,
 	work func(context.Context, *Ticket) error,
@@ -95,6 +105,11 @@ func (c *Client) OncePer(
 		return OnceResult{}, invalid("the period must be a positive whole number of seconds, not %v", period)
 	}
 	s := schedule{period, cmp.Or(options.Zone, time.Local)}
+	if period > time.Hour {
+		if err := checkZone(s.zone); err != nil {
+			return OnceResult{}, err
+		}
+	}
 	at := time.Now()
 	ceiling := s.ceiling(at)
 	if !options.At.IsZero() {
@@ -115,10 +130,13 @@ type job struct {
 	work     func(context.Context, *Ticket) error
 	schedule *schedule
 	result   OnceResult
+	// hasResults is set if the server stores results and due times.
+	hasResults bool
 }
 
 func (j *job) run(ctx context.Context, c *Client) (OnceResult, error) {
 	number := j.result.Number
+	expectNext := j.options.ExpectNext
 	switch {
 	case j.work == nil:
 		return OnceResult{}, invalid("the work must not be nil")
@@ -126,6 +144,8 @@ func (j *job) run(ctx context.Context, c *Client) (OnceResult, error) {
 		return OnceResult{}, invalid("the number must be from 1 to 2^53 - 1, not %d", number)
 	case j.options.Limit > 1 || j.options.Shared:
 		return OnceResult{}, invalid("a job needs an exclusive lock; remove the limit or shared")
+	case expectNext < 0 || expectNext > maxExpectNext || expectNext%time.Second != 0:
+		return OnceResult{}, invalid("ExpectNext must be a whole number of seconds up to 50 years, not %v", expectNext)
 	}
 	if j.options.Label == "" {
 		host, _ := os.Hostname()
@@ -148,12 +168,15 @@ func (j *job) run(ctx context.Context, c *Client) (OnceResult, error) {
 }
 
 func (j *job) runLocked(ctx context.Context, ticket *Ticket) (OnceStatus, error) {
-	if _, err := j.advance(ctx, ticket, 0); err != nil {
+	if _, err := j.advance(ctx, ticket, report{}); err != nil {
 		return "", err
+	}
+	if j.options.ExpectNext > 0 && !j.hasResults {
+		return "", fmt.Errorf("%w: ExpectNext needs version 0.1.5; upgrade every server", ErrUnsupported)
 	}
 	number := j.result.Number
 	if j.result.Checkpoint.Number >= number {
-		return j.skip()
+		return j.skip(ticket)
 	}
 	if j.options.AtMostOnce {
 		return j.recordThenWork(ctx, ticket)
@@ -161,14 +184,13 @@ func (j *job) runLocked(ctx context.Context, ticket *Ticket) (OnceStatus, error)
 	if err := ticket.interruption(ctx); err != nil {
 		return "", err
 	}
-	if err := j.work(ctx, ticket); err != nil {
+	stop, err := j.runWork(ctx, ticket)
+	if err != nil {
 		return "", err
 	}
-	ticket.endWork()
-	// Work whose context has ended may have stopped early.
-	err := ticket.interruption(ctx)
+	err = stop
 	if err == nil {
-		_, err = j.advance(ticket.ctx, ticket, number)
+		_, err = j.advance(ticket.ctx, ticket, report{number: number})
 	}
 	if err != nil {
 		return "", fmt.Errorf("%w: number %d of %q: %w", ErrUnrecorded, number, j.key, err)
@@ -178,13 +200,17 @@ func (j *job) runLocked(ctx context.Context, ticket *Ticket) (OnceStatus, error)
 
 func (j *job) recordThenWork(ctx context.Context, ticket *Ticket) (OnceStatus, error) {
 	number := j.result.Number
-	inDoubt, err := j.advance(ctx, ticket, number)
+	claim := report{number: number}
+	if j.hasResults {
+		claim.result = "start"
+	}
+	inDoubt, err := j.advance(ctx, ticket, claim)
 	if err != nil && !inDoubt {
 		return "", err
 	}
 	stored := j.result.Checkpoint
 	if err == nil && (stored.Number != number || stored.Token != ticket.token) {
-		return j.skip()
+		return j.skip(ticket)
 	}
 	if err == nil {
 		err = ticket.interruption(ctx)
@@ -192,20 +218,23 @@ func (j *job) recordThenWork(ctx context.Context, ticket *Ticket) (OnceStatus, e
 	if err != nil {
 		return "", fmt.Errorf("%w: number %d of %q: %w", ErrNotRun, number, j.key, err)
 	}
-	if err := j.work(ctx, ticket); err != nil {
+	stop, err := j.runWork(ctx, ticket)
+	if err != nil {
 		return "", err
 	}
-	ticket.endWork()
-	if err := ticket.interruption(context.Background()); errors.Is(err, ErrLost) {
-		return "", err
+	if errors.Is(stop, ErrLost) {
+		return "", stop
 	}
 	return Ran, nil
 }
 
 // skip returns the result for a checkpoint that covers the number.
-func (j *job) skip() (OnceStatus, error) {
+func (j *job) skip(ticket *Ticket) (OnceStatus, error) {
 	stored := j.result.Checkpoint
 	if j.schedule == nil || int64(stored.Number) <= j.schedule.ceiling(time.Now()) {
+		if stored.Number > j.result.Number {
+			j.log(ticket, slog.LevelInfo, "the job is skipped, because a higher number is recorded", "checkpoint", stored.Number)
+		}
 		return AlreadyDone, nil
 	}
 	key := j.key
@@ -213,20 +242,14 @@ func (j *job) skip() (OnceStatus, error) {
 		key = strconv.Quote(key)
 	}
 	return "", fmt.Errorf("%w: %q recorded %d, but this period is %d; correct the clock or zone that is wrong, "+
-		"and if it was that host's, run `ticketing checkpoints forget %s`",
+		"and if it was that host's, or the job's period or numbering has changed, run `ticketing checkpoints forget %s`",
 		ErrClockAhead, stored.Label, stored.Number, j.result.Number, key)
 }
 
-// advance raises the checkpoint to number, and stores it in the result. The number 0 only reads. After an
-// error, inDoubt reports whether the number may be recorded.
-func (j *job) advance(ctx context.Context, ticket *Ticket, number uint64) (inDoubt bool, _ error) {
+// advance raises the checkpoint or reads it, and stores it in the result. After an error, inDoubt reports whether
+// the number may be recorded.
+func (j *job) advance(ctx context.Context, ticket *Ticket, content report) (inDoubt bool, _ error) {
 	t := ticket.client.transport
-	body := ticket.fields().text("request_id", *ticket.id).number("number", number)
-	if number > 0 {
-		body = body.number("time", uint64(max(time.Now().Unix(), 0)))
-	}
-	build := fixed(message{fields: body, timeout: ticket.responseTimeout()})
-	isComplete := func(r *reply) bool { return r.Token != nil && r.Number != nil && *r.Number >= number }
 	// A node that predates checkpoints does not know the route, but another node may.
 	oldNodes := 0
 	isFinal := func(code string) bool {
@@ -236,10 +259,10 @@ func (j *job) advance(ctx context.Context, ticket *Ticket, number uint64) (inDou
 		oldNodes++
 		// Behind a proxy, this response can follow an attempt that another node executed.
 		inDoubt = true
-		return number == 0 && oldNodes >= t.nodeCount()
+		return content.number == 0 && oldNodes >= t.nodeCount()
 	}
 	limit := ticket.client.limit(advanceTimeout)
-	r, unanswered, err := t.call(ctx, limit, request{"advance", build, isComplete, isFinal})
+	r, unanswered, err := t.call(ctx, limit, j.request(ticket, content, isFinal))
 	inDoubt = inDoubt || unanswered
 	switch {
 	case err != nil:
@@ -253,6 +276,9 @@ func (j *job) advance(ctx context.Context, ticket *Ticket, number uint64) (inDou
 		return inDoubt, errors.Unwrap(r.err())
 	case r.Code != "":
 		return inDoubt, r.err()
+	}
+	if content.number == 0 {
+		j.hasResults = r.Due != nil
 	}
 	j.result.Checkpoint = &Checkpoint{Number: *r.Number, Token: *r.Token, Label: r.Label}
 	if r.Time != 0 {

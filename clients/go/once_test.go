@@ -167,6 +167,7 @@ func TestCheckpointAheadOfTheClockIsAnError(t *testing.T) {
 			if want != nil {
 				m.contains(err, `"other\x1b"`)
 				m.contains(err, "`ticketing checkpoints forget k`")
+				m.contains(err, "period or numbering has changed")
 			}
 		})
 	}

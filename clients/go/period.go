@@ -18,8 +18,7 @@ func (s schedule) clock(t time.Time) int64 {
 	if s.period <= time.Hour {
 		return t.Unix()
 	}
-	_, offset := t.In(s.zone).Zone()
-	return t.Unix() + int64(offset)
+	return t.Unix() + offset(t, s.zone)
 }
 
 // number returns the start of the period that a trigger at t belongs to.

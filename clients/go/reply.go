@@ -27,6 +27,7 @@ type reply struct {
 	Number *uint64
 	Label  string
 	Time   int64
+	Due    *uint64
 
 	Version string
 	Holders []struct {

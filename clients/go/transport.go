@@ -112,13 +112,15 @@ func (t *transport) warnOfRetry(operation string, err error) {
 	}
 }
 
-// warn logs on its own goroutine, because a handler that blocks must not delay a renewal.
-func (t *transport) warn(message string, err error) {
+func (t *transport) warn(message string, err error) { t.log(slog.LevelWarn, message, "error", err) }
+
+// log logs on its own goroutine, because a handler that blocks must not delay a renewal.
+func (t *transport) log(level slog.Level, message string, attributes ...any) {
 	logger := cmp.Or(t.logger, slog.Default())
 	keys := []string{message}
 	running := t.logging.add(keys)
 	go func() {
 		defer t.logging.remove(keys, running)
-		logger.Warn("ticketing: "+message, "error", err)
+		logger.Log(context.Background(), level, "ticketing: "+message, attributes...)
 	}()
 }

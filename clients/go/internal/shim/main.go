@@ -29,7 +29,10 @@ type command struct {
 	Limit                  *int64
 	Shared                 bool
 	Number                 uint64
-	AtMostOnce             bool `json:"at_most_once"`
+	AtMostOnce             bool  `json:"at_most_once"`
+	ExpectNext             int64 `json:"expect_next_ms"`
+	Fail                   string
+	Feature                string
 }
 
 type response map[string]any
@@ -106,13 +109,20 @@ func (c command) acquire(ctx context.Context) {
 
 func (c command) once(ctx context.Context) {
 	options := ticketing.OnceOptions{Options: ticketing.Options{Lease: millis(*c.Lease)}, AtMostOnce: c.AtMostOnce}
+	options.ExpectNext = millis(c.ExpectNext)
+	failure := errors.New(c.Fail)
 	result, err := client.Once(ctx, c.Key, c.Number, options, func(context.Context, *ticketing.Ticket) error {
 		c.respond("started", response{})
+		if c.Fail != "" {
+			return failure
+		}
 		return nil
 	})
 	switch {
 	case err == nil:
 		c.respond(strings.ReplaceAll(string(result.Status), " ", "_"), response{})
+	case errors.Is(err, failure):
+		c.respond("failed", response{})
 	case errors.Is(err, ticketing.ErrUnrecorded):
 		c.respond("unrecorded", response{})
 	case errors.Is(err, ticketing.ErrNotRun):
@@ -186,6 +196,11 @@ func main() {
 			go c.release()
 		case "watch":
 			go c.watch(ctx)
+		case "require":
+			if c.Feature != "jobs" {
+				os.Exit(89)
+			}
+			c.respond("supported", response{})
 		case "once":
 			go c.once(ctx)
 		case "cancel":

@@ -1,0 +1,122 @@
+package ticketing
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime"
+	"strings"
+	"time"
+)
+
+const maxReason = 128 // bytes
+
+// A report is the content of an advance (JB-15). Without a number it only reads.
+type report struct {
+	number uint64
+	result string // "start", "failure", or empty for a success
+	reason string
+}
+
+// runWork calls the work, and reports its failure (JB-6). If the work returned nil, stop is the reason why it
+// may have returned early.
+func (j *job) runWork(ctx context.Context, ticket *Ticket) (stop, err error) {
+	hasReturned := false
+	defer func() {
+		if hasReturned {
+			return
+		}
+		// Recovering would also tell the two apart, but would change the panic.
+		reason := "panic"
+		if pc, _, _, _ := runtime.Caller(1); runtime.FuncForPC(pc).Name() == "runtime.Goexit" {
+			reason = "runtime.Goexit"
+			j.log(ticket, slog.LevelWarn, "the work called runtime.Goexit, which counts as a failure")
+		}
+		j.reportResult(ticket, reason)
+	}()
+	err = j.work(ctx, ticket)
+	hasReturned = true
+	ticket.endWork()
+	stop = ticket.interruption(ctx)
+	switch {
+	case stop != nil:
+		j.reportResult(ticket, stopReason(stop))
+	case err != nil:
+		j.reportResult(ticket, errorType(err))
+	case j.options.AtMostOnce:
+		j.reportResult(ticket, "")
+	}
+	return stop, err
+}
+
+// reportResult reports a failure, or without a reason the success of a started run (JB-8).
+func (j *job) reportResult(ticket *Ticket, reason string) {
+	if !j.hasResults {
+		return
+	}
+	// The ticket ends first, so that a loss during the report cannot change the call's result.
+	ticket.lose(ErrReleased)
+	content := report{number: j.result.Number}
+	if reason != "" {
+		content.result = "failure"
+		content.reason = strings.ToValidUTF8(reason[:min(len(reason), maxReason)], "")
+	}
+	t := ticket.client.transport
+	r, _, err := t.call(context.Background(), newLimit(settleTimeout, nil), j.request(ticket, content, unlessBusy))
+	if err == nil && r.Code != "" {
+		err = r.err()
+	}
+	if err != nil {
+		j.log(ticket, slog.LevelWarn, "the job's "+cmp.Or(content.result, "success")+" may not be recorded", "error", err)
+	}
+}
+
+// request returns the advance that carries content. A success without a due time suits any server.
+func (j *job) request(ticket *Ticket, content report, isFinal func(string) bool) request {
+	body := ticket.fields().text("request_id", *ticket.id).number("number", content.number)
+	now := uint64(max(time.Now().Unix(), 0))
+	if content.number > 0 {
+		body = body.number("time", now)
+	}
+	if content.number > 0 && j.options.ExpectNext > 0 {
+		body = body.number("due", now+uint64(j.options.ExpectNext/time.Second))
+	}
+	if content.result != "" {
+		body = body.text("result", content.result)
+	}
+	lowest := content.number
+	if content.result == "failure" {
+		body = body.text("reason", content.reason)
+		lowest = 0
+	}
+	isComplete := func(r *reply) bool { return r.Token != nil && r.Number != nil && *r.Number >= lowest }
+	return request{"advance", fixed(message{fields: body, timeout: ticket.responseTimeout()}), isComplete, isFinal}
+}
+
+func (j *job) log(ticket *Ticket, level slog.Level, message string, attributes ...any) {
+	ticket.client.transport.log(level, message, append([]any{"key", j.key, "number", j.result.Number}, attributes...)...)
+}
+
+// stopReason names the signal that the work got.
+func stopReason(stop error) string {
+	switch {
+	case errors.Is(stop, ErrMaxHold):
+		return "max hold"
+	case errors.Is(stop, ErrClosed):
+		return "client closed"
+	case errors.Is(stop, ErrLost):
+		return "lock lost"
+	}
+	return "cancelled"
+}
+
+// errorType names the type of err, or of the error to which [fmt.Errorf] only added text.
+func errorType(err error) string {
+	name := fmt.Sprintf("%T", err)
+	if name == "*fmt.wrapError" && errors.Unwrap(err) != nil {
+		return errorType(errors.Unwrap(err))
+	}
+	return name
+}

@@ -1,0 +1,46 @@
+package ticketing
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"time"
+)
+
+const systemZoneFile = "/etc/localtime"
+
+var (
+	// startupZone differs from time.Local once the program has assigned its own.
+	startupZone = time.Local
+	utcName     = regexp.MustCompile(`(?i)^(.*/)?(UTC|UCT|GMT|Greenwich|Universal|Zulu)([+-]?0+(:00)?)?$`)
+)
+
+// checkZone fails if zone is the local one, and is not what the environment asks for. Go silently uses UTC for a
+// zone that it cannot load, and reads TZ only once.
+func checkZone(zone *time.Location) error {
+	// A zone that was loaded from TZ has that name.
+	isFallback := zone.String() == "UTC"
+	if zone != startupZone || zone == time.UTC || !isFallback && zone.String() != "Local" {
+		return nil
+	}
+	name, isSet := os.LookupEnv("TZ")
+	name = strings.TrimPrefix(name, ":")
+	if !isSet || name == systemZoneFile {
+		if !isFallback {
+			return nil
+		}
+		// A system without the link, such as an empty container, runs on UTC.
+		name, _ = os.Readlink(systemZoneFile)
+	}
+	wanted, err := time.LoadLocation(utcName.ReplaceAllString(name, "UTC"))
+	if now := time.Now(); err == nil && offset(now, wanted) == offset(now, zone) {
+		return nil
+	}
+	return invalid("the local time zone %q is not in effect; start the process with an IANA name such as Europe/Berlin "+
+		"in TZ, and install tzdata or import time/tzdata, or set OnceOptions.Zone", name)
+}
+
+func offset(t time.Time, zone *time.Location) int64 {
+	_, seconds := t.In(zone).Zone()
+	return int64(seconds)
+}

@@ -1,0 +1,53 @@
+//go:build go1.25 && unix
+
+package ticketing
+
+import (
+	"context"
+	"errors"
+	"os"
+	"os/exec"
+	"testing"
+	"time"
+)
+
+// Go reads TZ once, so each case runs in its own process.
+func TestLocalZoneThatGoCannotLoadIsInvalid(t *testing.T) {
+	if want, isChild := os.LookupEnv("ZONE_IS"); isChild {
+		checkLocalZone(t, want)
+		return
+	}
+	for want, zones := range map[string][]string{
+		"valid":   {"", "utc", "UTC0", ":Etc/UTC", "Asia/Tokyo", ":Asia/Tokyo", ":/etc/localtime"},
+		"invalid": {"Asia/Tokio", "JST-9", "GMT+8", "+09:00", "CET-1CEST,M3.5.0,M10.5.0/3", "/missing"},
+		"late":    {"UTC"},
+	} {
+		for _, zone := range zones {
+			child := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
+			child.Env = append(os.Environ(), "TZ="+zone, "ZONE_IS="+want, "GORACE=atexit_sleep_ms=0")
+			if output, err := child.CombinedOutput(); err != nil {
+				t.Errorf("TZ=%s: %v\n%s", zone, err, output)
+			}
+		}
+	}
+}
+
+func checkLocalZone(t *testing.T, want string) {
+	if want == "late" {
+		t.Log("loaded", time.Local.String())
+		t.Setenv("TZ", "Asia/Tokyo")
+	}
+	simulate(t, Config{}, func(m *mock) {
+		ctx, cancel := context.WithCancel(m.Context())
+		cancel()
+		isRefused := func(period time.Duration, zone *time.Location) bool {
+			_, err := m.client.OncePer(ctx, "k", period, OnceOptions{Zone: zone}, m.forbidden)
+			return errors.Is(err, ErrInvalid)
+		}
+		m.equal(isRefused(week, nil), want != "valid")
+		m.equal(isRefused(week, time.Local), want != "valid")
+		m.equal(isRefused(time.Hour, nil), false)
+		m.equal(isRefused(week, time.UTC), false)
+		m.equal(isRefused(week, time.FixedZone("UTC", 3600)), false)
+	})
+}
