@@ -69,6 +69,7 @@ use crate::thread::start_thread;
 
 use self::forward::LockTable;
 use self::live::Live;
+use self::metrics::JobMetrics;
 
 pub use cluster::{Asked, Change, Cluster, Clustered, Member, NodeStatus, NodeView, NotDone, Order};
 pub use diagnostics::{Diagnosed, Diagnostics};
@@ -247,14 +248,16 @@ impl State {
         }
     }
 
-    fn metrics(&self) -> String {
+    async fn metrics(&self) -> error::Result<String> {
+        let jobs = self.locks.local.scan(JobMetrics::read).await?;
         let ((overview, node), diagnostics) = (self.snapshot(), self.diagnostics());
         let certificate_end = self.credentials().certificate_end;
-        let mut page = metrics::render(&overview, node.as_ref(), diagnostics.as_ref(), certificate_end);
+        let mut page =
+            metrics::render(&overview, node.as_ref(), diagnostics.as_ref(), jobs.as_ref(), certificate_end);
         for write in &*self.more_metrics.lock().unwrap_or_else(PoisonError::into_inner) {
             write(&mut page);
         }
-        page.0
+        Ok(page.0)
     }
 
     /// Returns the status of the server and, in a cluster, of the node. The last token includes grants by

@@ -1,27 +1,30 @@
-//! Lists, forgets and imports checkpoints (`CP-6`).
+//! Lists, forgets, clears and imports checkpoints (`CP-6`, `JB-11`).
 
+mod entry;
 mod import;
+pub(super) mod jobs;
 
 use std::net::SocketAddr;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
-use ticketing_host::calendar::Second;
 use ticketing_host::server::Overseen;
-use ticketing_proto::checkpoint::{Checkpoint, MAX_NUMBER};
-use ticketing_proto::id::Token;
+use ticketing_proto::checkpoint::Checkpoint;
 use ticketing_proto::key::KeyRef;
-use ticketing_proto::label::Label;
-use ticketing_proto::lock::{CheckpointError, Checkpoints, Durability, Oversight, Receipt};
+use ticketing_proto::lock::{CheckpointError, Durability, Oversight, Receipt};
 use ticketing_proto::server::NotReady;
 use ticketing_proto::time::Instant;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
+pub use self::entry::{Entry, Failure, timestamp};
 pub(super) use self::import::import;
 pub use self::import::{Import, Imported};
+use self::jobs::{Job, visit_jobs};
 use super::error::{ApiError, Result, bad_request, unavailable};
+use super::scan::BATCH;
 use super::schema::truncated;
 use crate::escape::EscapedKey;
 
@@ -29,61 +32,18 @@ use crate::escape::EscapedKey;
 const DURABILITY_TIMEOUT: Duration = Duration::from_secs(10);
 const DURABILITY_POLL: Duration = Duration::from_millis(5);
 
-/// A checkpoint in a listing, an export or an import.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Entry {
-    /// The key.
-    pub key: String,
-    /// The highest number that was recorded, or 0.
-    pub number: u64,
-    /// The token of the hold that recorded it, or 0. An import ignores it.
-    #[serde(default)]
-    pub token: u64,
-    /// The label of that hold.
-    #[serde(default)]
-    pub label: String,
-    /// When it was recorded by that holder's clock, in seconds since the Unix epoch, or 0 if unknown.
-    #[serde(default)]
-    pub time: u64,
-}
-
-impl Entry {
-    /// Describes the checkpoint of `key`.
-    #[must_use]
-    pub fn new((key, checkpoint): (KeyRef<'_>, Checkpoint)) -> Self {
-        let Checkpoint { number, token, time, label, .. } = checkpoint;
-        let token = token.map_or(0, Token::value);
-        Self { key: key.as_str().to_owned(), number, token, label: label.as_str().to_owned(), time }
-    }
-
-    /// Returns the time of the last run in RFC 3339, `never` or `unknown`.
-    #[must_use]
-    pub fn last_run(&self) -> String {
-        match (self.number, self.time) {
-            (0, _) => "never".to_owned(),
-            (_, 0) => "unknown".to_owned(),
-            (_, time) => format!("{}Z", Second(time)),
-        }
-    }
-
-    fn import_into(&self, checkpoints: &mut Checkpoints) -> std::result::Result<(), String> {
-        let key = KeyRef::new(self.key.as_bytes()).map_err(|error| error.to_string())?;
-        if self.number.max(self.time) > MAX_NUMBER {
-            return Err(format!("the number and the time must be at most {MAX_NUMBER}"));
-        }
-        let mut checkpoint = Checkpoint::default();
-        let label = Label::new(&self.label).map_err(|error| error.to_string())?;
-        if self.number > 0 {
-            (checkpoint.number, checkpoint.time, checkpoint.label) = (self.number, self.time, label);
-        }
-        checkpoints.raise(key, &checkpoint);
-        Ok(())
-    }
+/// The parameters of `GET /api/checkpoints`.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Search {
+    pub(super) prefix: String,
+    pub(super) after: Option<String>,
+    pub(super) limit: usize,
+    /// Whether to list only the jobs with a problem, or only those without one.
+    pub(super) problem: Option<bool>,
 }
 
 /// The response of `GET /api/checkpoints`.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Default, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Page {
     /// The checkpoints, in key order.
@@ -94,9 +54,15 @@ pub struct Page {
     pub used: usize,
     /// The value of `--max-checkpoints`.
     pub limit: u32,
+    /// Whether the server stores results and due times. Otherwise no entry has a state.
+    #[serde(default)]
+    pub stores_results: bool,
+    /// Whether the server has newer changes that it has failed to save, and is retrying.
+    #[serde(default)]
+    pub is_failing: bool,
 }
 
-/// The body of `POST /api/checkpoints/forget`.
+/// The body of `POST /api/checkpoints/forget` and `POST /api/checkpoints/clear`.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Forget {
@@ -108,32 +74,91 @@ pub struct Forget {
     pub reason: Option<String>,
 }
 
-pub(super) fn list(server: &dyn Overseen, prefix: &str, after: Option<&str>, limit: usize) -> Result<Page> {
-    let after = after.map(|after| KeyRef::new(after.as_bytes())).transpose();
+/// Reads a page, which may be shown once its receipts are [confirmed](confirm). Blocks.
+pub(super) fn list(server: &dyn Overseen, search: &Search) -> Result<(Page, Vec<Receipt>)> {
+    let after = search.after.as_ref().map(|after| KeyRef::new(after.as_bytes())).transpose();
     let after = after.map_err(|error| bad_request(&format!("after: {error}")))?;
-    let (mut found, used, max) = call(server, |_, locks| {
-        let all = locks.checkpoints()?;
-        let found: Vec<_> = all.list(prefix.as_bytes(), after).take(limit + 1).map(Entry::new).collect();
-        Ok((found, all.len(), locks.max_checkpoints()))
-    })?;
-    let has_more = found.len() > limit;
-    found.truncate(limit);
-    let next = found.last().filter(|_| has_more).map(|last| last.key.clone());
-    Ok(Page { checkpoints: found, next, used, limit: max })
+    let mut page = Page::default();
+    let mut receipts = Vec::new();
+    let mut found = Vec::new();
+    visit_jobs(
+        server,
+        after.map(KeyRef::to_key),
+        |locks, after| {
+            let listing = locks.list_checkpoints(search.prefix.as_bytes(), after, BATCH)?;
+            receipts.push(listing.receipt);
+            page.is_failing |= listing.is_failing;
+            page.used = locks.checkpoints()?.len();
+            page.limit = locks.max_checkpoints();
+            page.stores_results = locks.stores_results();
+            Ok(listing.checkpoints)
+        },
+        |job| {
+            if search.problem.is_none_or(|wanted| wanted == job.problem.is_some()) {
+                found.push(job);
+            }
+            if found.len() > search.limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        },
+    )?;
+    let has_more = found.len() > search.limit;
+    found.truncate(search.limit);
+    page.next = found.last().filter(|_| has_more).map(|last| last.key.as_str().to_owned());
+    page.checkpoints = found.into_iter().map(|job| listed(job, page.stores_results)).collect();
+    Ok((page, receipts))
+}
+
+fn listed(job: Job, stores_results: bool) -> Entry {
+    let last_success = job.checkpoint.last_success();
+    let mut entry = Entry::new((job.key.as_key_ref(), job.checkpoint));
+    if stores_results {
+        entry.last_success = Some(last_success);
+        entry.state = Some(job.state.as_str().to_owned());
+        entry.problem = job.problem.map(|problem| problem.as_str().to_owned());
+    }
+    entry
+}
+
+/// Waits until what a page shows is durable, which also confirms that this node is still the leader (`CP-3`).
+pub(super) async fn confirm(server: &dyn Overseen, receipts: Vec<Receipt>) -> Result<()> {
+    let why = "this node cannot confirm that it is still the leader, so its checkpoints may be wrong; retry, or \
+               check `ticketing cluster status`";
+    for receipt in receipts {
+        durable(server, receipt).await.map_err(|_| unavailable(why))?;
+    }
+    Ok(())
 }
 
 pub(super) async fn forget(server: &dyn Overseen, what: Forget, peer: SocketAddr) -> Result<Entry> {
+    change(server, what, peer, "forgotten", |now, locks, key| locks.forget_checkpoint(now, key)).await
+}
+
+pub(super) async fn clear(server: &dyn Overseen, what: Forget, peer: SocketAddr) -> Result<Entry> {
+    change(server, what, peer, "cleared", |now, locks, key| locks.clear_checkpoint(now, key)).await
+}
+
+/// Changes one checkpoint, logs that it was `done`, and returns it as it was.
+async fn change(
+    server: &dyn Overseen,
+    what: Forget,
+    peer: SocketAddr,
+    done: &str,
+    act: impl Fn(
+        Instant,
+        &mut dyn Oversight,
+        KeyRef<'_>,
+    ) -> std::result::Result<(Option<Checkpoint>, Receipt), CheckpointError>,
+) -> Result<Entry> {
     let name = KeyRef::new(what.key.as_bytes()).map_err(|error| bad_request(&error))?;
     check_holders_known(server)?;
-    let (forgotten, receipt) = call(server, |now, locks| locks.forget_checkpoint(now, name))?;
-    let forgotten = forgotten.map(|checkpoint| Entry::new((name, checkpoint)));
-    if let Some(Entry { key, number, .. }) = &forgotten {
+    let (earlier, receipt) = call(server, |now, locks| act(now, locks, name))?;
+    let earlier = earlier.map(|checkpoint| Entry::new((name, checkpoint)));
+    if let Some(Entry { key, number, .. }) = &earlier {
         let (by, reason) = (truncated(what.by), truncated(what.reason));
-        warn!(%peer, by, reason, key, number, "checkpoint forgotten by an operator");
+        warn!(%peer, by, reason, key, number, "checkpoint {done} by an operator");
     }
     durable(server, receipt).await?;
     let missing = || ApiError(StatusCode::NOT_FOUND, format!("{} has no checkpoint", EscapedKey(&what.key)));
-    forgotten.ok_or_else(missing)
+    earlier.ok_or_else(missing)
 }
 
 /// Waits until a change is synced or committed.

@@ -14,7 +14,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
-use super::checkpoints::{self, Forget, Import};
+use super::checkpoints::{self, Forget, Import, Search};
 use super::error::{ApiError, Result, bad_request, internal, unavailable};
 use super::labeled::{KeyDetails, LabeledLocks, ReservedKey};
 use super::scan::{self, Entry, Filter, Order};
@@ -45,14 +45,15 @@ pub(super) enum LockRequest {
     Usage,
     Queues,
     Recent,
-    Checkpoints { prefix: String, after: Option<String>, limit: usize },
+    Checkpoints(Search),
     Forget { what: Forget, operator: SocketAddr },
+    Clear { what: Forget, operator: SocketAddr },
     Import { what: Import, operator: SocketAddr },
 }
 
 impl LockRequest {
     pub(super) const fn is_change(&self) -> bool {
-        matches!(self, Self::Break { .. } | Self::Forget { .. } | Self::Import { .. })
+        matches!(self, Self::Break { .. } | Self::Forget { .. } | Self::Clear { .. } | Self::Import { .. })
     }
 }
 
@@ -149,8 +150,12 @@ impl LockService {
             LockRequest::Break { key, what, operator } => {
                 Ok(to_json(&break_hold(server, key, what, operator)?))
             }
-            LockRequest::Checkpoints { prefix, after, limit } => {
-                Ok(to_json(&checkpoints::list(server, &prefix, after.as_deref(), limit)?))
+            LockRequest::Checkpoints(search) => {
+                let (page, receipts) = self.scan(move |server| checkpoints::list(server, &search)).await??;
+                checkpoints::confirm(server, receipts).await.map(|()| to_json(&page))
+            }
+            LockRequest::Clear { what, operator } => {
+                Ok(to_json(&checkpoints::clear(server, what, operator).await?))
             }
             LockRequest::Forget { what, operator } => {
                 Ok(to_json(&checkpoints::forget(server, what, operator).await?))
@@ -163,7 +168,8 @@ impl LockService {
         }
     }
 
-    async fn scan<T: Send + 'static>(
+    /// Runs blocking work on the table off the admin API's thread.
+    pub(super) async fn scan<T: Send + 'static>(
         &self,
         scan: impl FnOnce(&dyn Overseen) -> T + Send + 'static,
     ) -> Result<T> {

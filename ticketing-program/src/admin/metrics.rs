@@ -1,11 +1,14 @@
-//! The `/metrics` response. Keys, secrets, tokens and client addresses are never labels, because their
-//! cardinality is unbounded.
+//! The `/metrics` response. Secrets, tokens and client addresses are never labels, because their cardinality is
+//! unbounded. Only a limited number of jobs have their key as a label.
+
+mod jobs;
 
 use ticketing_host::server::Overview;
 use ticketing_proto::lock::Usage;
 use ticketing_proto::server::{HandshakeFailure, Wire};
 use ticketing_proto::wire::Reason;
 
+pub(super) use self::jobs::JobMetrics;
 use super::cluster::{NodeStatus, NodeView, readiness};
 use super::diagnostics::Diagnostics;
 use super::page::Page;
@@ -16,6 +19,7 @@ pub(super) fn render(
     overview: &Overview,
     node: Option<&NodeView>,
     diagnostics: Option<&Diagnostics>,
+    jobs: Option<&JobMetrics>,
     certificate_end: Option<u64>,
 ) -> Page {
     let mut page = Page::default();
@@ -32,6 +36,7 @@ pub(super) fn render(
     extension(&mut page, overview);
     locks(&mut page, overview);
     checkpoints(&mut page, overview);
+    jobs::write(&mut page, jobs);
     connections(&mut page, overview);
     if let Some(node) = node {
         cluster(&mut page, node);

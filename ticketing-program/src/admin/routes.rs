@@ -19,6 +19,7 @@ use ticketing_host::server::Overseen;
 use ticketing_proto::id::ConnectionId;
 use tracing::warn;
 
+use super::checkpoints::Search;
 use super::cluster::{Change, Clustered, readiness};
 use super::diagnostics::Diagnosed;
 use super::error::{ApiError, Result, bad_request};
@@ -96,6 +97,9 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
             "/api/checkpoints/forget" => {
                 LockRequest::Forget { what: read_json(request, MAX_BODY).await?, operator }
             }
+            "/api/checkpoints/clear" => {
+                LockRequest::Clear { what: read_json(request, MAX_BODY).await?, operator }
+            }
             "/api/checkpoints/import" => {
                 LockRequest::Import { what: read_json(request, MAX_IMPORT).await?, operator }
             }
@@ -113,7 +117,9 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
         ));
     }
     Ok(match path {
-        "/metrics" => with_type(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", state.metrics()),
+        "/metrics" => {
+            with_type(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", state.metrics().await?)
+        }
         "/api/status" => {
             let (overview, node) = state.snapshot();
             let mut status = view::status(&overview, node, credentials.certificate_end);
@@ -132,11 +138,7 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
         "/api/cluster" => json(StatusCode::OK, &node(state)?.survey_with_diagnostics().await?),
         "/api/locks" => ask(state, LockRequest::List(listing(query)?)).await?,
         "/api/recent" => ask(state, LockRequest::Recent).await?,
-        "/api/checkpoints" => {
-            let [prefix, after] = ["prefix", "after"].map(|name| query.text(name).map(Cow::into_owned));
-            let (prefix, limit) = (prefix.unwrap_or_default(), query.limit()?);
-            ask(state, LockRequest::Checkpoints { prefix, after, limit }).await?
-        }
+        "/api/checkpoints" => ask(state, LockRequest::Checkpoints(search(query)?)).await?,
         "/api/connections" => json(StatusCode::OK, &connections(&*state.server, query)?),
         _ => ask(state, LockRequest::Show(showing(path, query)?)).await?,
     })
@@ -156,6 +158,15 @@ fn listing(query: Query<'_>) -> Result<Listing> {
     }
     let filter = Filter::new(prefix, &query.text("label").unwrap_or_default(), query.has_all()?);
     Ok(Listing { filter, order, after, from, limit })
+}
+
+fn search(query: Query<'_>) -> Result<Search> {
+    Ok(Search {
+        prefix: query.text("prefix").unwrap_or_default().into_owned(),
+        after: query.text("after").map(Cow::into_owned),
+        limit: query.limit()?,
+        problem: query.value("problem")?,
+    })
 }
 
 fn showing(path: &str, query: Query<'_>) -> Result<Showing> {

@@ -44,11 +44,11 @@ impl Entry {
     }
 }
 
-/// The maximum number of holds in a batch.
-const BATCH: usize = 1024;
+/// The maximum number of holds or checkpoints in a batch.
+pub(super) const BATCH: usize = 1024;
 /// The pause between batches. It is several times longer than a batch takes, so the server's mutex is free
 /// most of the time.
-const PAUSE: Duration = Duration::from_micros(100);
+pub(super) const PAUSE: Duration = Duration::from_micros(100);
 
 /// Selects the locks of a listing.
 #[derive(Clone, Serialize, Deserialize)]

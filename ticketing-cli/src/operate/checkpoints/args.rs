@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use super::import::ImportArgs;
 use crate::operate::args::EndpointArgs;
 
-/// List, forget, export and import the records of jobs that run once.
+/// List, forget, clear, export and import the records of jobs that run once.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXIT_CODES)]
 pub(crate) struct CheckpointsArgs {
@@ -19,13 +19,19 @@ pub(crate) struct CheckpointsArgs {
 pub(super) enum CheckpointsCommand {
     List(ListArgs),
     Forget(ForgetArgs),
+    Clear(ClearArgs),
     Export(ExportArgs),
     Import(ImportArgs),
 }
 
-/// List each job's number, last run and host.
+/// List each job's state, last success and due time.
 ///
-/// LAST RUN is the time that the job's host reported, in UTC.
+/// The state is the first that applies of overdue, running, interrupted, failed and ok. Problems come first. Times
+/// are in UTC, by the clock of the job's host. A number near the time of its run is shown as a time, which for
+/// --once-per above an hour is the job's local time. --json has the plain number.
+///
+/// In a pipe, the columns are LAST RUN, NUMBER, KEY and LABEL, in key order, and problems go to stderr. LAST RUN is
+/// when the number was recorded, which with --at-most-once does not imply a success.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXIT_CODES)]
 pub(super) struct ListArgs {
@@ -36,6 +42,12 @@ pub(super) struct ListArgs {
     /// Print one JSON object per checkpoint
     #[arg(long)]
     pub(super) json: bool,
+
+    /// Exit with 75 if a job is overdue, interrupted or failed
+    ///
+    /// A job that is running again keeps its problem. The states are printed in a pipe too.
+    #[arg(long)]
+    pub(super) check: bool,
 
     #[command(flatten)]
     pub(super) endpoint: EndpointArgs,
@@ -60,6 +72,26 @@ pub(super) struct ForgetArgs {
     /// Skip the confirmation prompt
     #[arg(short, long)]
     pub(super) yes: bool,
+
+    #[command(flatten)]
+    pub(super) endpoint: EndpointArgs,
+}
+
+/// Retire a job: remove its failure and due time.
+///
+/// An interrupted run is dismissed too. The number is kept, so nothing runs again. A key that is held is refused.
+#[derive(Args, Debug)]
+#[command(after_long_help = EXIT_CODES)]
+pub(super) struct ClearArgs {
+    /// Key, as `checkpoints list` prints it
+    ///
+    /// `\u{HEX}` stands for one character, unless a checkpoint has exactly this key. Put `--` before a key that
+    /// starts with a hyphen.
+    pub(super) key: String,
+
+    /// Reason to record in the server log
+    #[arg(short, long, value_name = "TEXT")]
+    pub(super) reason: Option<String>,
 
     #[command(flatten)]
     pub(super) endpoint: EndpointArgs,
@@ -90,7 +122,9 @@ Exit codes:
   69  the admin API is unreachable, or the node cannot reach the leader
   70  unexpected response
   71  cannot write the output, or the state directory is unusable
-  75  no such checkpoint, a key is held, the limit would be exceeded, or you declined the prompt
+  74  with --check: the server cannot save checkpoints
+  75  no such checkpoint, a key is held, the limit would be exceeded, or you declined the prompt;
+      with --check: a job has a problem
   76  the change may or may not have been applied; repeat it
   77  wrong, missing or read-only admin token, or the certificate was rejected
   78  the server has no state directory, or needs an upgrade";

@@ -1,14 +1,17 @@
-// The table of checkpoints, which shows each job's last run.
+// The table of jobs, with problems first.
 
-import { count, displayName, fillCells, find, make, plain, renderList, unescapeKey, write } from "./elements.js";
+import {
+  count, displayName, fillCells, find, make, plain, plural, renderList, showMessage, unescapeKey, write,
+} from "./elements.js";
 import { getJson } from "./server.js";
 
 const REFRESH_MS = 3000;
 const PAGE = 20;
+const DAY = 86400;
 
-/** The stack of `after` keys for the pages visited. The current page's key is last. */
+/** The last job of each earlier page. The current page follows the last of them. */
 let cursors = [];
-/** The `after` key of the next page, if there is one. */
+/** The last job of the current page, if there is a next one. */
 let next = null;
 /** The ID of the latest request. Responses to earlier requests are ignored. */
 let latestRequest = 0;
@@ -19,34 +22,81 @@ export async function refreshCheckpoints() {
   if (performance.now() < nextRefresh) return;
   const requestId = ++latestRequest;
   nextRefresh = Infinity;
-  const query = new URLSearchParams({ limit: PAGE, prefix: unescapeKey(find("job-prefix").value) });
-  if (cursors.length > 0) query.set("after", cursors.at(-1));
-  const page = await getJson(`api/checkpoints?${query}`).catch((error) => ({ error }));
+  const page = await load(cursors.at(-1)).catch((error) => ({ error }));
   if (requestId !== latestRequest) return;
   nextRefresh = performance.now() + REFRESH_MS;
   // Status 501 says that this server or cluster keeps no checkpoints.
   const failure = page.error?.status === 501 ? "Not available" : "Failed to load jobs";
+  showMessage(find("checkpoints-warning"), page.error ? null : warning(page));
+  if (page.error) find("checkpoints-table").hidden = true;
   write(find("checkpoints-remark"), page.error ? `${failure}: ${page.error.message}` : show(page));
+}
+
+/** Fetches the jobs after `cursor`. The API has only key order, so the problems are a listing of their own. */
+async function load(cursor) {
+  if (cursor && !cursor.problem) return list(false, cursor);
+  const problems = await list(true, cursor);
+  if (problems.next !== null) return problems;
+  const rest = await list(false);
+  // A job can recover between the two requests, and an older leader ignores the filter.
+  const others = rest.checkpoints.filter((job) => !problems.checkpoints.some(({ key }) => key === job.key));
+  return { ...rest, checkpoints: [...problems.checkpoints, ...others] };
+}
+
+function list(problem, cursor) {
+  const query = new URLSearchParams({ problem, limit: PAGE, prefix: unescapeKey(find("job-prefix").value) });
+  if (cursor) query.set("after", cursor.key);
+  return getJson(`api/checkpoints?${query}`);
+}
+
+function warning(page) {
+  if (page.is_failing) return "The server cannot save checkpoints. These are the last saved values. Check its disk and log.";
+  return page.stores_results ? null : "This cluster records no failures or due times until every node is upgraded.";
 }
 
 /** Renders a page and returns its summary. */
 function show(page) {
-  const cells = ["", "holder", "figure more"];
+  const jobs = page.checkpoints.slice(0, PAGE);
+  const cells = ["holder", "", "more", "holder more", "figure more"];
   const row = () => make("tr", {}, make("th", { scope: "row" }), ...cells.map((className) => make("td", { className })));
-  renderList(find("checkpoints"), page.checkpoints, (job) => job.key, row, (line, job) => {
-    fillCells(line.children, [plain(job.key), lastRun(job), job.label ? displayName(job) : "–", job.number]);
+  renderList(find("checkpoints"), jobs, (job) => job.key, row, (line, job) => {
+    const host = job.label ? displayName(job) : "–";
+    fillCells(line.children, [plain(job.key), state(job), lastSuccess(job), job.due ? date(job.due) : "–", host, number(job)]);
+    line.classList.toggle("faulty", Boolean(job.problem));
   });
-  next = page.next;
-  find("checkpoints-table").hidden = page.checkpoints.length === 0;
+  next = page.next !== null || page.checkpoints.length > PAGE ? jobs.at(-1) : null;
+  find("checkpoints-table").hidden = jobs.length === 0;
   find("previous-jobs").disabled = cursors.length === 0;
   find("next-jobs").disabled = next === null;
-  if (page.checkpoints.length > 0) return `${count(page.used)} of at most ${count(page.limit)} checkpoints`;
-  return page.used > 0 ? "No jobs match this search." : "None.";
+  if (jobs.length > 0) return `${count(page.used)} of at most ${count(page.limit)} checkpoints`;
+  return find("job-prefix").value ? "No jobs match this search." : "None.";
 }
 
-function lastRun({ number, time }) {
-  if (number === 0) return "never";
-  return time === 0 ? "unknown" : new Date(time * 1000).toLocaleString("en-GB");
+const date = (seconds, options) => (seconds === 0 ? "unknown" : new Date(seconds * 1000).toLocaleString("en-GB", options));
+const onHost = (party) => (party.label ? ` on ${displayName(party)}` : "");
+
+/** Returns the state, and a line each for a run without a result and for the failures. */
+function state(job) {
+  const lines = [job.state ?? "unknown"];
+  if (job.started) lines.push(`no result from the run started ${date(job.time)}${onHost(job)}`);
+  const { failure } = job;
+  if (failure) {
+    const reason = failure.reason ? `: ${displayName({ label: failure.reason })}` : "";
+    lines.push(`${plural(failure.count, "failure", "failures")}, last ${date(failure.time)}${onHost(failure)}${reason}`);
+  }
+  return lines.join("\n");
+}
+
+function lastSuccess(job) {
+  const success = job.last_success ?? job.time;
+  const isUntimed = job.number > 0 && job.time === 0;
+  return success === 0 && !isUntimed ? "never" : date(success);
+}
+
+/** Adds the time to a number that is near the time of its run, as those of schedules and periods are. */
+function number(job) {
+  const isTime = job.number >= 1e9 && job.number >= job.time - 366 * DAY && job.number <= job.time + DAY;
+  return isTime ? `${job.number}\n${date(job.number, { timeZone: "UTC" })} UTC` : job.number;
 }
 
 function turnTo(stack) {

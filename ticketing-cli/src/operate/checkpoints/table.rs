@@ -1,0 +1,77 @@
+//! Jobs as table rows.
+
+use ticketing_program::admin::checkpoints::{Entry, timestamp};
+use ticketing_program::{Escaped, EscapedKey};
+
+/// The header in a pipe. Scripts rely on these columns, and a label can contain spaces, so none can be added.
+pub(super) const PLAIN_HEAD: &str = "LAST RUN                        NUMBER  KEY                      LABEL";
+pub(super) const HEAD: &str = "STATE        LAST SUCCESS          DUE                                 NUMBER  KEY                      LABEL";
+
+const DAY: u64 = 86_400;
+/// A lower number would be a time before 2001, so it is a version.
+const LEAST_TIME: u64 = 1_000_000_000;
+
+/// Formats a row for [`PLAIN_HEAD`].
+pub(super) fn plain_line(entry: &Entry) -> String {
+    format!("{:<21} {:>16}  {}", entry.last_run(), entry.number, names(entry)).trim_end().to_owned()
+}
+
+/// Formats a row for [`HEAD`], with its details on indented lines.
+pub(super) fn lines(entry: &Entry) -> String {
+    let state = Escaped(entry.state.as_deref().unwrap_or("unknown")).to_string();
+    let due = if entry.due == 0 { "-".to_owned() } else { timestamp(entry.due) };
+    let row =
+        format!("{state:<12} {:<21} {due:<21} {:>20}  {}", last_success(entry), number(entry), names(entry));
+    let mut lines = vec![row.trim_end().to_owned()];
+    lines.extend(details(entry));
+    lines.join("\n  ")
+}
+
+/// Describes a job's problem in one line, if it has one.
+pub(super) fn problem(entry: &Entry) -> Option<String> {
+    let mut parts = vec![format!("{}: {}", EscapedKey(&entry.key), Escaped(entry.problem.as_deref()?))];
+    if entry.due > 0 {
+        parts.push(format!("due {}", timestamp(entry.due)));
+    }
+    parts.extend(details(entry));
+    Some(parts.join("; "))
+}
+
+/// Describes a run without a result, and the failures.
+fn details(entry: &Entry) -> Vec<String> {
+    let mut details = Vec::new();
+    if entry.started {
+        details.push(format!("no result from the run started {}", event(entry.time, &entry.label)));
+    }
+    if let Some(failure) = &entry.failure {
+        let noun = if failure.count.get() == 1 { "failure" } else { "failures" };
+        let separator = if failure.reason.is_empty() { "" } else { ": " };
+        let last = event(failure.time, &failure.label);
+        details.push(format!("{} {noun}, last {last}{separator}{}", failure.count, Escaped(&failure.reason)));
+    }
+    details
+}
+
+fn names(entry: &Entry) -> String {
+    format!("{:<24} {}", EscapedKey(&entry.key).to_string(), Escaped(&entry.label))
+}
+
+fn event(seconds: u64, label: &str) -> String {
+    if label.is_empty() {
+        timestamp(seconds)
+    } else {
+        format!("{} on {}", timestamp(seconds), Escaped(label))
+    }
+}
+
+fn last_success(entry: &Entry) -> String {
+    let success = entry.last_success.unwrap_or(entry.time);
+    let is_untimed = entry.number > 0 && entry.time == 0;
+    if success == 0 && !is_untimed { "never".to_owned() } else { timestamp(success) }
+}
+
+/// Shows a number as a time if it is near the time of its run, as those of schedules and periods are.
+fn number(entry: &Entry) -> String {
+    let near = entry.time.saturating_sub(366 * DAY).max(LEAST_TIME)..=entry.time.saturating_add(DAY);
+    if near.contains(&entry.number) { timestamp(entry.number) } else { entry.number.to_string() }
+}
