@@ -247,7 +247,7 @@ def jobs(page: Page, server: Server) -> None:
     command = [server.command[0], "checkpoints", "import", "-", "--admin", server.admin]
     export = json.dumps({"checkpoints": [{"key": "<i>new</i>", "number": 0}, *entries]})
     subprocess.run([*command, "--admin-token-file", server.log.with_name("token")], input=export, text=True, check=True)
-    for text in ["<i>new</i> never", "job/18", "/2026", "<i>web-1</i>:77"]:
+    for text in ["<i>new</i> ok never", "job/18", "/2026", "<i>web-1</i>:77"]:
         page.says("checkpoints", text)
     assert not page.browser.find_elements(By.TAG_NAME, "i")
     page.says("checkpoints-remark", "26 of at most 100,000")
@@ -255,6 +255,43 @@ def jobs(page: Page, server: Server) -> None:
     page.says("checkpoints", "job/24")
     page.at("job-prefix").send_keys("job/0")
     page.until("the search result", lambda: re.findall(r"job/\d+", page.at("checkpoints").text) == names[:10])
+
+
+def job_problems(page: Page, server: Server) -> None:
+    def rows() -> list[list[str]]:
+        script = "return [...document.querySelectorAll('#checkpoints tr')].map((row) => [...row.cells].map((cell) => cell.textContent))"
+        return page.browser.execute_script(script)
+
+    def shows(keys: list[str]) -> None:
+        page.until(f"the jobs {keys}", lambda: [row[0] for row in rows()] == keys)
+
+    ran = {"number": 1796040000, "time": 1796040003, "label": "web-2"}
+    failure = {"count": 3, "time": 1796040009, "label": "<i>web-3</i>", "reason": "<i>Error</i>\n\u202e"}
+    late = [f"z/late/{number:02}" for number in range(20)]
+    entries = [
+        {"key": "z/failed", **ran, "last_success": 0, "failure": failure},
+        {"key": "z/interrupted", **ran, "last_success": 1764500000, "started": True},
+        *({"key": key, **ran, "due": 1700000000} for key in late),
+    ]
+    command = [server.command[0], "checkpoints", "import", "-", "--admin", server.admin]
+    export = json.dumps({"checkpoints": entries})
+    subprocess.run([*command, "--admin-token-file", server.log.with_name("token")], input=export, text=True, check=True)
+    page.at("job-prefix").send_keys(Keys.BACKSPACE * len("job/0"))
+    shows(["z/failed", "z/interrupted", *late[:18]])
+    failed, interrupted, overdue = rows()[:3]
+    assert re.fullmatch(r"failed\n3 failures, last .*/2026, .* on .<i>web-3</i>.: .<i>Error</i>\\u\{a}\\u\{202e}.", failed[1]), failed
+    assert failed[2] == "never" and failed[5] == "1796040000\n30/11/2026, 12:00:00 UTC", failed
+    assert interrupted[1].startswith("interrupted\nno result") and "/2025" in interrupted[2], interrupted
+    assert overdue[1] == "overdue" and "/2023" in overdue[3], overdue
+    assert not page.browser.find_elements(By.TAG_NAME, "i")
+    healthy = ["<i>new</i>", *(f"job/{number:02}" for number in range(25))]
+    page.at("next-jobs").click()
+    shows([*late[18:], *healthy[:18]])
+    page.at("next-jobs").click()
+    shows(healthy[18:])
+    assert not page.at("next-jobs").is_enabled()
+    page.at("previous-jobs").click()
+    shows([*late[18:], *healthy[:18]])
 
 
 def main():
@@ -275,6 +312,7 @@ def main():
             read_only_token(page)
             sharing(page, server)
             jobs(page, server)
+            job_problems(page, server)
             faults = [entry for entry in page.browser.get_log("browser") if "Content Security Policy" in entry["message"]]
             assert not faults, faults
         finally:

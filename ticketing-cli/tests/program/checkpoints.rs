@@ -1,5 +1,7 @@
 //! The storage and administration of checkpoints (`CP-3` to `CP-6`).
 
+mod jobs;
+
 use std::fs;
 use std::net::SocketAddr;
 use std::process::Output;
@@ -23,7 +25,11 @@ struct Job {
 
 impl Job {
     fn start(address: SocketAddr, key: &str) -> Self {
-        let (mut frames, request) = (Frames::checkpoints(address), fastrand::u128(1..).to_be_bytes());
+        Self::over(Frames::checkpoints(address), key)
+    }
+
+    fn over(mut frames: Frames, key: &str) -> Self {
+        let request = fastrand::u128(1..).to_be_bytes();
         let (op, fields) = frames.acquire(&request, 0, "host\n1", &[key]);
         assert_eq!(op, b'A', "{fields:?}");
         Self { frames, request, token: fields[..8].to_vec(), key: field(key) }
@@ -181,7 +187,7 @@ fn operators_list_forget_export_and_import() {
     }
     drop(fixture);
     let found = start(&files.text("state"), &[]).json("/api/checkpoints");
-    let imported = json!({ "key": "b/2", "number": 9, "token": 0, "label": "", "time": 0 });
+    let imported = json!({ "key": "b/2", "number": 9, "token": 0, "label": "", "time": 0, "last_success": 0, "state": "ok" });
     assert_eq!((&found["used"], &found["checkpoints"][0]["number"]), (&json!(2), &json!(5)));
     assert_eq!(found["checkpoints"][1], imported);
 }
@@ -207,7 +213,7 @@ fn changes_need_the_admin_token_a_state_directory_and_known_holders() {
     };
     assert_exit(&fixture.run(&["checkpoints", "list"]), 77, "requires a token");
     assert!(stdout(&run(&read, &["list"])).contains(" job "));
-    for change in [&["forget", "--yes", "job"][..], &["import", &export]] {
+    for change in [&["forget", "--yes", "job"][..], &["clear", "job"], &["import", &export]] {
         assert_exit(&run(&read, change), 77, "read-only");
         assert_exit(&run(&admin, change), 69, "the holders are unknown");
     }

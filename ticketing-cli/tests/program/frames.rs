@@ -26,6 +26,10 @@ impl Frames {
         Self::selecting(address, "", b" AV\n")
     }
 
+    pub(crate) fn jobs(address: SocketAddr) -> Self {
+        Self::selecting(address, "", b" CV\n")
+    }
+
     fn selecting(address: SocketAddr, secret: &str, features: &[u8]) -> Self {
         let mut peer = Peer::connect(address);
         let response = respond(&Secret::new(secret.as_bytes()), &peer.challenge());
