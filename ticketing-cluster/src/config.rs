@@ -366,7 +366,8 @@ pub struct NodeConfig {
     /// The checkpoints that a new cluster starts with, from a standalone server or an export (`CP-4`, `CP-6`).
     ///
     /// The cluster commits the highest numbers of all its initial members before it serves. Pass them on every
-    /// start until then. They are ignored afterwards, and by a node that joins an existing cluster.
+    /// start until then. They are ignored afterwards, and by a node that joins an existing cluster. A node
+    /// refuses to join if they come from the file `checkpoints` in its state directory.
     pub checkpoints: Arc<Checkpoints>,
     /// How long the node waits after starting before it bootstraps a cluster. This lets an existing cluster
     /// contact a member that has lost its state, even if the member's file lists no other nodes.

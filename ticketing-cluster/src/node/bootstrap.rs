@@ -56,13 +56,14 @@ pub(super) async fn run(
                 sleep(RETRY_INTERVAL).await;
                 continue;
             }
-            Err(Blocker::ClusterExists) => {
-                let peer = &candidate.member.peer_address;
-                format!(
-                    "the cluster already exists; to add this node: ticketing cluster add {me} {peer}; to \
-                     replace a failed node: ticketing cluster replace LOST-ID {me}"
-                )
-            }
+            Err(Blocker::ClusterExists) => match candidate.check_joining() {
+                Ok(()) => format!(
+                    "the cluster already exists; to add this node: ticketing cluster add {me} {}; to \
+                     replace a failed node: ticketing cluster replace LOST-ID {me}",
+                    candidate.member.peer_address
+                ),
+                Err(why) => format!("the cluster already exists, but {why}"),
+            },
         };
         if blocker != logged {
             tracing::info!(waiting_for = %blocker, "this node has not joined a cluster yet");

@@ -45,6 +45,8 @@ pub(super) struct NodeContext {
     pub(super) connect_failure: Mutex<Option<String>>,
     /// The warning that says what this node is waiting for, until it joins a cluster that can serve.
     pub(super) join_blocker: watch::Sender<Option<String>>,
+    /// The warning about imported checkpoints that the cluster lacks.
+    pub(super) import_warning: watch::Sender<Option<String>>,
     pub(super) certificates: watch::Sender<CertificateExpiry>,
     /// Cancelled once the role is final.
     pub(super) stopped: CancellationToken,

@@ -10,6 +10,7 @@ mod credentials;
 mod drift;
 mod forwarding;
 mod handle;
+mod imported;
 mod leadership;
 mod members;
 mod monitor;
@@ -136,6 +137,7 @@ impl Node {
 
     async fn start_with(config: NodeConfig, opened: Opened) -> Result<Self, StartError> {
         let id = config.id;
+        let seed_directory = imported::seed_directory(&config);
         let Opened { log, closed, machine, instance } = opened;
         let Some(addresses) = config.cluster.node(id).cloned() else {
             return Err(StartError::NoSuchNode { id, cluster: config.cluster.name });
@@ -191,6 +193,7 @@ impl Node {
             peer_time: Default::default(),
             connect_failure: Default::default(),
             join_blocker: watch::Sender::default(),
+            import_warning: watch::Sender::default(),
             certificates: watch::Sender::default(),
             membership_lock: tokio::sync::Mutex::new(()),
         });
@@ -213,6 +216,7 @@ impl Node {
             earlier_leases: config.earlier_leases,
             founding_delay: config.founding_delay,
             seed: config.checkpoints,
+            seed_directory: seed_directory.clone(),
         });
         let (leader_contact, state_lost) = (Arc::new(LeaderContact::default()), Arc::new(Notify::new()));
         let service = Service {
@@ -246,6 +250,11 @@ impl Node {
                 );
             }
         });
+        // No release lets the directory of a standalone server join a cluster.
+        if let Some(directory) = seed_directory.filter(|_| config.earlier_leases.is_none()) {
+            let context = Arc::clone(&context);
+            tasks.spawn(async move { context.track_import(&directory).await });
+        }
         tasks.spawn(log.clone().keep_watermark_durable(config.environment.clone()));
         tasks.spawn(timers::run(raft.clone(), log, Arc::clone(&connector), timing, config.environment));
         let (report_fatal, fatal_error) = oneshot::channel();

@@ -99,7 +99,8 @@ impl NodeContext {
         let slow = links.filter_map(|(id, time)| self.timing.link_warning(id, time)).chain(disk);
         let faults = self.connector.clones.warnings().into_iter().chain(self.drifts.warnings());
         let join_blocker = self.join_blocker.borrow().clone().filter(|_| !self.state.has_epoch());
-        let own = [join_blocker, self.expiry_warning(), self.connect_failure()];
+        let import_warning = self.import_warning.borrow().clone();
+        let own = [join_blocker, import_warning, self.expiry_warning(), self.connect_failure()];
         faults.chain(own.into_iter().flatten()).chain(slow).collect()
     }
 

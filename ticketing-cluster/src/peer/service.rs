@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -107,6 +108,8 @@ pub(crate) struct Candidate {
     pub(crate) founding_delay: Duration,
     /// The checkpoints that a new cluster starts with.
     pub(crate) seed: Arc<Checkpoints>,
+    /// The state directory, if the seed was read from it.
+    pub(crate) seed_directory: Option<PathBuf>,
 }
 
 /// Encodes the next checkpoints of `seed` after a key, or the first ones if `after` is empty.
@@ -163,7 +166,16 @@ impl Candidate {
         }
     }
 
-    fn check_joining(&self) -> Result<(), String> {
+    /// Fails with the reason if this node cannot join an existing cluster.
+    pub(crate) fn check_joining(&self) -> Result<(), String> {
+        if let Some(directory) = &self.seed_directory {
+            return Err(format!(
+                "the state directory has checkpoints, which only a new cluster takes over; save them with \
+                 `ticketing checkpoints export --state-dir {} > FILE`, run `ticketing checkpoints import FILE` \
+                 against the cluster, and restart the node with an empty directory",
+                directory.display()
+            ));
+        }
         match self.earlier_leases {
             Some(_) => {
                 Err("the state directory belongs to a standalone server, which only a new cluster can take \

@@ -286,6 +286,7 @@ fn a_node_without_a_first_token_cannot_bootstrap() {
             earlier_leases: None,
             founding_delay,
             seed: Default::default(),
+            seed_directory: None,
         }
         .check_bootstrap()
     };
