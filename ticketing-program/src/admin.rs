@@ -8,7 +8,7 @@
 //! The API has its own thread and runtime. It holds the server's mutex only to take a snapshot, and renders
 //! responses after releasing it. Each connection carries one request and is closed after 20 s. At most 64 are
 //! served concurrently, so slow readers can delay only other admin requests. A connection that has not sent its
-//! request within 1 s gives up its slot if another needs it.
+//! request within 1 s gives up its slot if another needs it. An import stays open for as long as it makes progress.
 //!
 //! # Access control
 //!
@@ -38,6 +38,7 @@ mod exchange;
 mod forward;
 pub mod gate;
 mod history;
+mod importer;
 mod labeled;
 mod live;
 mod locks;
@@ -102,6 +103,8 @@ struct State {
     /// The service that answers followers.
     followers: OnceLock<LockService>,
     more_metrics: Mutex<Vec<MetricsSource>>,
+    /// Admits one import at a time, which bounds their memory and their share of the log.
+    import_turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 type MetricsSource = Box<dyn Fn(&mut MetricsPage) + Send>;
@@ -245,6 +248,7 @@ impl State {
             live: Live::default(),
             followers: OnceLock::new(),
             more_metrics: Mutex::default(),
+            import_turn: Arc::default(),
         }
     }
 

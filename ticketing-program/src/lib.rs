@@ -65,6 +65,8 @@ pub use thread::start_thread;
 pub use ticketing_host::input;
 #[doc(hidden)]
 pub use ticketing_host::owner::inherit_owner;
+#[doc(hidden)]
+pub use ticketing_host::socket::configure as configure_socket;
 pub use values::{HttpAddress, switch, words};
 pub use variables::KnownVariables;
 

@@ -20,7 +20,7 @@ use ticketing_proto::wire::auth::Secret;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Runtime};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::destination::SERVERS_VARIABLE;
 use crate::destination::fallback::warn_of_other_admin_api;
@@ -35,6 +35,8 @@ const DEFAULT_ADDRESS: &str = "127.0.0.1:5226";
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for connecting, and separately for the response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// The pause between checks that the server of a slow request is alive.
+const LIVENESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The response size limit in bytes, enough for 1000 locks with the longest keys.
 const MAX_BODY: usize = 4 << 20;
 
@@ -74,7 +76,8 @@ impl AdminClient {
 
     /// Returns the response to a GET request, if one arrives within `limit`.
     pub(super) fn probe(&self, path: &str, limit: Duration) -> Option<(StatusCode, Bytes)> {
-        let response = async { timeout(limit, self.exchange(Method::GET, path, Bytes::new())).await };
+        let response =
+            async { timeout(limit, self.exchange(Method::GET, path, Bytes::new(), timed_out())).await };
         self.runtime.block_on(response).ok()?.ok()
     }
 
@@ -105,7 +108,7 @@ impl AdminClient {
 
     /// Returns the unparsed body of a successful GET request.
     pub(super) fn get(&self, path: &str) -> Result<String, Failure> {
-        self.request(Method::GET, path, Bytes::new())
+        self.request(Method::GET, path, Bytes::new(), timed_out())
     }
 
     pub(super) fn parse<T: DeserializeOwned>(&self, body: &str) -> Result<T, Failure> {
@@ -113,15 +116,34 @@ impl AdminClient {
     }
 
     pub(super) fn post<T: DeserializeOwned>(&self, path: &str, what: &impl Serialize) -> Result<T, Failure> {
-        self.parse(&self.request(
-            Method::POST,
-            path,
-            serde_json::to_vec(what).map_err(Failure::internal)?.into(),
-        )?)
+        let body = serde_json::to_vec(what).map_err(Failure::internal)?;
+        self.parse(&self.request(Method::POST, path, body.into(), timed_out())?)
     }
 
-    fn request(&self, method: Method, path: &str, body: Bytes) -> Result<String, Failure> {
-        let (status, body) = self.runtime.block_on(self.exchange(method, path, body))?;
+    /// Like [`post`](Self::post), but waits for as long as the server answers other requests.
+    pub(super) fn post_slow<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        what: &impl Serialize,
+    ) -> Result<T, Failure> {
+        let body = serde_json::to_vec(what).map_err(Failure::internal)?;
+        let silence = async {
+            sleep(LIVENESS_INTERVAL).await;
+            while self.exchange(Method::GET, "/livez", Bytes::new(), timed_out()).await.is_ok() {
+                sleep(LIVENESS_INTERVAL).await;
+            }
+        };
+        self.parse(&self.request(Method::POST, path, body.into(), silence)?)
+    }
+
+    fn request(
+        &self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+        give_up: impl Future<Output = ()>,
+    ) -> Result<String, Failure> {
+        let (status, body) = self.runtime.block_on(self.exchange(method, path, body, give_up))?;
         let body = String::from_utf8_lossy(&body).into_owned();
         if status.is_success() {
             return Ok(body);
@@ -144,11 +166,13 @@ impl AdminClient {
         })
     }
 
+    /// Connects, sends a request, and waits for the response until `give_up` resolves.
     async fn exchange(
         &self,
         method: Method,
         path: &str,
         body: Bytes,
+        give_up: impl Future<Output = ()>,
     ) -> Result<(StatusCode, Bytes), Failure> {
         let mut request = Request::builder()
             .method(method)
@@ -166,10 +190,9 @@ impl AdminClient {
             request.headers_mut().insert(AUTHORIZATION, token);
         }
         let is_change = request.method() == Method::POST;
-        let late = |_| format!("no response within {} s", REQUEST_TIMEOUT.as_secs());
-        let mut sender = timeout(REQUEST_TIMEOUT, self.connect())
-            .await
-            .map_err(|error| self.unreachable(late(error)))??;
+        let late = || format!("no response within {} s", REQUEST_TIMEOUT.as_secs());
+        let mut sender =
+            timeout(REQUEST_TIMEOUT, self.connect()).await.map_err(|_| self.unreachable(late()))??;
         let exchange = async {
             let response = sender
                 .send_request(request)
@@ -179,7 +202,10 @@ impl AdminClient {
             let body = Limited::new(response.into_body(), MAX_BODY).collect().await;
             body.map(|body| (status, body.to_bytes())).map_err(|error| error.to_string())
         };
-        let answer = timeout(REQUEST_TIMEOUT, exchange).await.unwrap_or_else(|error| Err(late(error)));
+        let answer = tokio::select! {
+            answer = exchange => answer,
+            () = give_up => Err(late()),
+        };
         answer.map_err(|why| match is_change {
             true => Failure::new(
                 UNKNOWN,
@@ -191,6 +217,7 @@ impl AdminClient {
 
     async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, Failure> {
         let stream = TcpStream::connect(&self.address).await.map_err(|error| self.unreachable(error))?;
+        ticketing_program::configure_socket(&stream).map_err(|error| self.unreachable(error))?;
         match &self.tls {
             None => self.http_handshake(stream).await,
             #[cfg(feature = "tls")]
@@ -252,6 +279,11 @@ impl AdminClient {
             self.address
         ))
     }
+}
+
+/// Resolves [`REQUEST_TIMEOUT`] after it is first polled.
+async fn timed_out() {
+    sleep(REQUEST_TIMEOUT).await;
 }
 
 /// Completes `args` from the client configuration file, unless a flag or variable names a server.

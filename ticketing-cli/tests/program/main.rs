@@ -19,6 +19,7 @@ mod habits;
 mod help;
 mod holders;
 mod http;
+mod imports;
 mod input;
 mod labels;
 mod leader_transfer;

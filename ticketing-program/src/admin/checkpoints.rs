@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 pub use self::entry::{Entry, Failure, timestamp};
-pub(super) use self::import::import;
+pub(super) use self::import::{Capacity, check_import, import};
 pub use self::import::{Import, Imported};
 use self::jobs::{Job, visit_jobs};
 use super::error::{ApiError, Result, bad_request, unavailable};
@@ -195,7 +195,11 @@ fn call<T>(
 ) -> Result<T> {
     let mut result = None;
     server.with_locks(&mut |now, locks| result = Some(act(now, locks)));
-    result.ok_or_else(|| unavailable(&NotReady::NotServing))?.map_err(|error| match error {
+    result.ok_or_else(|| unavailable(&NotReady::NotServing))?.map_err(refusal)
+}
+
+fn refusal(error: CheckpointError) -> ApiError {
+    match error {
         CheckpointError::Held(key) => ApiError(
             StatusCode::CONFLICT,
             format!(
@@ -211,5 +215,5 @@ fn call<T>(
         ),
         CheckpointError::NotLeader => unavailable(&error),
         _ => ApiError(StatusCode::NOT_IMPLEMENTED, error.to_string()),
-    })
+    }
 }

@@ -41,14 +41,33 @@ pub(super) const UNKNOWN_REQUEST: &str = "the leader does not support this reque
 pub(super) enum LockRequest {
     List(Listing),
     Show(Showing),
-    Break { key: String, what: Break, operator: SocketAddr },
+    Break {
+        key: String,
+        what: Break,
+        operator: SocketAddr,
+    },
     Usage,
     Queues,
     Recent,
     Checkpoints(Search),
-    Forget { what: Forget, operator: SocketAddr },
-    Clear { what: Forget, operator: SocketAddr },
-    Import { what: Import, operator: SocketAddr },
+    Forget {
+        what: Forget,
+        operator: SocketAddr,
+    },
+    Clear {
+        what: Forget,
+        operator: SocketAddr,
+    },
+    Import {
+        what: Import,
+        operator: SocketAddr,
+        /// Whether this is one page of an import, which the sender logs.
+        #[serde(default)]
+        is_page: bool,
+    },
+    CheckImport {
+        keys: Vec<String>,
+    },
 }
 
 impl LockRequest {
@@ -160,8 +179,9 @@ impl LockService {
             LockRequest::Forget { what, operator } => {
                 Ok(to_json(&checkpoints::forget(server, what, operator).await?))
             }
-            LockRequest::Import { what, operator } => {
-                let import = self.scan(move |server| checkpoints::import(server, what, operator));
+            LockRequest::CheckImport { keys } => Ok(to_json(&checkpoints::check_import(server, &keys)?)),
+            LockRequest::Import { what, operator, is_page } => {
+                let import = self.scan(move |server| checkpoints::import(server, what, operator, is_page));
                 let (imported, receipt) = import.await??;
                 checkpoints::durable(server, receipt).await.map(|()| to_json(&imported))
             }

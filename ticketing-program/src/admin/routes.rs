@@ -22,9 +22,10 @@ use tracing::warn;
 use super::checkpoints::Search;
 use super::cluster::{Change, Clustered, readiness};
 use super::diagnostics::Diagnosed;
-use super::error::{ApiError, Result, bad_request};
+use super::error::{ApiError, Result, bad_request, internal};
 use super::exchange::Exchange;
 use super::gate::{check_host, check_page, check_token};
+use super::importer::Importer;
 use super::live::MAX_STREAMS;
 use super::locks::{Listing, LockRequest, Showing, to_json};
 use super::scan::{Filter, Order};
@@ -38,8 +39,10 @@ const DEFAULT_PAGE: usize = 100;
 const MAX_PAGE: usize = 1000;
 /// The maximum size of a request body, in bytes.
 const MAX_BODY: usize = 4096;
-/// The maximum size of an import, which is enough for 100,000 checkpoints with the longest keys and labels.
-const MAX_IMPORT: usize = 64 << 20;
+/// The maximum size of an import, which is enough for 100,000 checkpoints with the longest texts, all escaped.
+const MAX_IMPORT: usize = 384 << 20;
+/// The timeout of a request restarts after this many bytes of its body.
+const UPLOAD_STEP: usize = 64 << 10;
 
 /// A response with either a complete body or an event stream.
 pub(super) type ApiResponse = Response<Either<Full<Bytes>, Channel<Bytes>>>;
@@ -95,17 +98,15 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
         let operator = exchange.peer;
         let change = match path {
             "/api/checkpoints/forget" => {
-                LockRequest::Forget { what: read_json(request, MAX_BODY).await?, operator }
+                LockRequest::Forget { what: read_json(exchange, request).await?, operator }
             }
             "/api/checkpoints/clear" => {
-                LockRequest::Clear { what: read_json(request, MAX_BODY).await?, operator }
+                LockRequest::Clear { what: read_json(exchange, request).await?, operator }
             }
-            "/api/checkpoints/import" => {
-                LockRequest::Import { what: read_json(request, MAX_IMPORT).await?, operator }
-            }
+            "/api/checkpoints/import" => return import(state, exchange, request).await,
             _ => {
                 let key = named_key(path, "/break", query)?;
-                LockRequest::Break { key, what: read_json(request, MAX_BODY).await?, operator }
+                LockRequest::Break { key, what: read_json(exchange, request).await?, operator }
             }
         };
         return ask(state, change).await;
@@ -197,14 +198,33 @@ async fn change_cluster(
     request: Request<Incoming>,
 ) -> Result<ApiResponse> {
     let node = node(state)?;
-    let Change { change, by } = read_json(request, MAX_BODY).await?;
+    let Change { change, by } = read_json(exchange, request).await?;
     warn!(peer = %exchange.peer, by = truncated(by), %change, "cluster change requested");
     node.change(change.clone()).await?;
     Ok(json(StatusCode::OK, &change))
 }
 
-/// Reads and parses a JSON request body.
-async fn read_json<T: DeserializeOwned>(request: Request<Incoming>, limit: usize) -> Result<T> {
+async fn import(state: &State, exchange: &Exchange, request: Request<Incoming>) -> Result<ApiResponse> {
+    let turn = exchange.without_deadline(Arc::clone(&state.import_turn).lock_owned()).await;
+    let body = read_body(exchange, request, MAX_IMPORT).await?;
+    let importer = Importer::parse(state.locks.clone(), exchange.peer, body);
+    // The task outlives the connection, so a client that stops waiting leaves no partial import.
+    let task = tokio::spawn(async move {
+        let _turn = turn;
+        importer.await?.run().await
+    });
+    let imported = exchange.without_deadline(task).await.map_err(|error| internal(&error))?;
+    Ok(json(StatusCode::OK, &imported?))
+}
+
+/// Reads and parses a small JSON request body.
+async fn read_json<T: DeserializeOwned>(exchange: &Exchange, request: Request<Incoming>) -> Result<T> {
+    serde_json::from_slice(&read_body(exchange, request, MAX_BODY).await?)
+        .map_err(|error| bad_request(&error))
+}
+
+/// Reads a JSON request body of at most `limit` bytes.
+async fn read_body(exchange: &Exchange, request: Request<Incoming>, limit: usize) -> Result<Vec<u8>> {
     // HTML forms cannot send this content type, which prevents cross-site form posts.
     let is_json = request.headers().get(CONTENT_TYPE).is_some_and(|given| {
         given.as_bytes().split(|&byte| byte == b';').next().is_some_and(|given| given == b"application/json")
@@ -213,9 +233,17 @@ async fn read_json<T: DeserializeOwned>(request: Request<Incoming>, limit: usize
         let why = "the Content-Type must be application/json".to_owned();
         return Err(ApiError(StatusCode::UNSUPPORTED_MEDIA_TYPE, why));
     }
-    let body = Limited::new(request.into_body(), limit).collect().await;
-    let body = body.map_err(|error| ApiError(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()))?;
-    serde_json::from_slice(&body.to_bytes()).map_err(|error| bad_request(&error))
+    let mut body = Limited::new(request.into_body(), limit);
+    let mut bytes = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| ApiError(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()))?;
+        let steps = bytes.len() / UPLOAD_STEP;
+        bytes.extend_from_slice(&frame.into_data().unwrap_or_default());
+        if bytes.len() / UPLOAD_STEP > steps {
+            exchange.extend_deadline();
+        }
+    }
+    Ok(bytes)
 }
 
 /// The query string of a URL.

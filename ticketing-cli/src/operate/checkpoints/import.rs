@@ -8,10 +8,11 @@ use clap::Args;
 use ticketing_program::admin::checkpoints::{Entry, Import, Imported};
 use ticketing_program::input::{read_text, read_text_from};
 use ticketing_program::{create_checkpoints, output};
+use ticketing_proto::lock::Checkpoints;
 
 use super::args::EXIT_CODES;
 use super::{fetch_page, unreadable};
-use crate::exit::{Failure, USAGE, say};
+use crate::exit::{Failure, UNKNOWN, USAGE, say};
 use crate::operate::args::EndpointArgs;
 use crate::operate::confirm::operator;
 use crate::operate::endpoint::AdminClient;
@@ -22,7 +23,7 @@ const MAX_IMPORT: u64 = 1 << 30;
 /// Raise checkpoints to those of an export.
 ///
 /// No number is lowered. If an entry is invalid, a key is held, or the result would exceed --max-checkpoints,
-/// nothing changes.
+/// nothing changes. A large import is then applied in pages. If it is interrupted, it exits 76 and is safe to repeat.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXIT_CODES)]
 pub(super) struct ImportArgs {
@@ -33,7 +34,7 @@ pub(super) struct ImportArgs {
     ///
     /// The admin API is not used. The directory must have neither checkpoints nor a Raft log, and is created if
     /// it is missing. A standalone server starts with these checkpoints, and so does a new cluster if one of its
-    /// nodes has them. Run the command as the server's user, or as root, whose files take the directory's owner.
+    /// initial nodes has them. Run the command as the server's user, or as root, whose files take the directory's owner.
     #[arg(long, value_name = "DIR", conflicts_with = "reason")]
     pub(super) state_dir: Option<PathBuf>,
 
@@ -56,18 +57,66 @@ pub(super) fn import(args: &ImportArgs) -> Result<(), Failure> {
     })?;
     let given = what.validate().map_err(invalid)?;
     let changed = if let Some(path) = &args.state_dir {
-        create_checkpoints(path, &given)?;
-        warn_if_not_for_owner(path);
+        write_directory(path, &given)?;
         given.len()
     } else {
-        let endpoint = AdminClient::new(&args.endpoint)?;
-        // A server that rejects the request before reading its large body may close the connection instead.
-        fetch_page(&endpoint, "limit=1")?;
-        (what.by, what.reason) = (operator(), args.reason.clone());
-        what.checkpoints = given.iter().map(Entry::new).collect();
-        endpoint.post::<Imported>("/api/checkpoints/import", &what)?.changed
+        what.by = operator();
+        what.reason.clone_from(&args.reason);
+        send(&AdminClient::new(&args.endpoint)?, what, &given)?
     };
     output(format_args!("created or raised {changed} of {} checkpoints\n", given.len()))
+}
+
+/// Imports `given` through the admin API, and returns how many checkpoints changed.
+fn send(endpoint: &AdminClient, mut what: Import, given: &Checkpoints) -> Result<usize, Failure> {
+    // A server that rejects the request before reading its large body may close the connection instead.
+    let stores_results = fetch_page(endpoint, "limit=1")?.stores_results;
+    what.checkpoints = given.iter().map(Entry::new).collect();
+    if !stores_results {
+        // An older server would ignore these fields, but count them against its size limits.
+        what.checkpoints.iter_mut().for_each(remove_job_fields);
+    }
+    let imported: Imported = endpoint.post_slow("/api/checkpoints/import", &what).map_err(explain_unknown)?;
+    let left_out =
+        given.iter().filter(|(_, checkpoint)| !stores_results && checkpoint.has_job_fields()).count();
+    if left_out > 0 {
+        say(format_args!(
+            "warning: the results and due times of {left_out} checkpoints were left out, so those jobs raise no \
+             alert until they run again; storing them needs 0.1.5 on every server"
+        ));
+    }
+    Ok(imported.changed)
+}
+
+fn remove_job_fields(entry: &mut Entry) {
+    entry.last_success = None;
+    entry.due = 0;
+    entry.started = false;
+    entry.failure = None;
+}
+
+fn explain_unknown(failure: Failure) -> Failure {
+    if failure.code != UNKNOWN {
+        return failure;
+    }
+    Failure::new(
+        UNKNOWN,
+        format_args!("the import may be partial, and is safe to repeat: {}", failure.message),
+    )
+}
+
+fn write_directory(path: &Path, given: &Checkpoints) -> Result<(), Failure> {
+    let is_new = !path.exists();
+    create_checkpoints(path, given)?;
+    if is_new {
+        let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        say(format_args!(
+            "created the directory {}; check that it is the server's --state-dir",
+            absolute.display()
+        ));
+    }
+    warn_if_not_for_owner(path);
+    Ok(())
 }
 
 /// Warns if a state directory has files that this user could not give to the directory's owner.
