@@ -73,6 +73,8 @@ export class Client implements AsyncDisposable {
    * Work that fails, or whose signal aborts before it returns, is not recorded, so the next caller runs it. The
    * call rejects with `unrecorded` if `work` returned but the lock was lost or no node confirmed the record.
    * With `atMostOnce`, it rejects with `not_run` if the number may be recorded although `work` did not start.
+   *
+   * The server records failed or stopped work as a failure, within 5 s, with the error's class and never its text.
    */
   once<T>(key: string, number: number, work: Work<T>): Promise<OnceResult<T>>;
   once<T>(key: string, number: number, options: OnceOptions, work: Work<T>): Promise<OnceResult<T>>;
@@ -86,7 +88,8 @@ export class Client implements AsyncDisposable {
    * seconds, as the number. `periodMs` must be whole seconds.
    *
    * Periods of up to an hour follow UTC, and longer ones the wall clock of `zone`. Weeks start on Monday. It
-   * rejects with `clock_ahead` if the recorded number is more than a period and a minute in the future.
+   * rejects with `clock_ahead` if the recorded number is more than a period and a minute in the future, and with
+   * `invalid` if it needs the local zone and the runtime does not follow `TZ` or /etc/localtime.
    */
   oncePer<T>(key: string, periodMs: number, work: Work<T>): Promise<OnceResult<T>>;
   oncePer<T>(key: string, periodMs: number, options: OncePerOptions, work: Work<T>): Promise<OnceResult<T>>;

@@ -26,7 +26,7 @@ export type ErrorCode =
   | "unrecorded"
   /** With `atMostOnce`: the work did not run, but its number may be recorded, so it may never run. */
   | "not_run"
-  /** A job's checkpoint is so far in the future that some host's clock or zone is wrong. */
+  /** A job's checkpoint is so far in the future that a clock or zone is wrong, or its numbering has changed. */
   | "clock_ahead"
   /** The server cannot store checkpoints, because it runs without `--state-dir`. */
   | "no_state_dir"

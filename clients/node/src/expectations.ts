@@ -30,7 +30,7 @@ export class Expectations {
   check(url: URL, service: string | undefined): void {
     if (this.#expectsCluster && lists(service, "standalone")) {
       this.#expectsCluster = false;
-      this.#warnings.misconfigured(
+      this.#warnings.log(
         `${url.origin} is standalone, but the client lists several servers; standalone servers do not share ` +
           "locks, so a key can have two holders; list one server, or the nodes of one cluster",
       );
@@ -42,7 +42,7 @@ export class Expectations {
   }
 
   #warnOfDefault(sign: string): void {
-    this.#warnings.misconfigured(
+    this.#warnings.log(
       `using the default URL ${DEFAULT_URL}, although ${sign}; to choose the servers, ${HOW_TO_SET_URLS}`,
     );
   }

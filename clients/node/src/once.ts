@@ -1,11 +1,12 @@
 import { hostname } from "node:os";
 import { inspect } from "node:util";
 import { type Blocker, causedBy, check, isLocked, LockLostError, TicketingError } from "./errors.js";
+import { errorType, noticingExit, stopReason } from "./failure.js";
 import { toFields } from "./fields.js";
 import { checkKey, checkNumber, checkOptions, type LockOptions, scopedTerms } from "./options.js";
 import { Period } from "./period.js";
 import { type Reply, serializable, toError } from "./reply.js";
-import { RESPONSE_TIMEOUT_MS, type Request } from "./request.js";
+import { RESPONSE_TIMEOUT_MS, type Request, SETTLE_TIMEOUT_MS } from "./request.js";
 import { Scope } from "./scope.js";
 import type { Session } from "./session.js";
 import type { Ticket } from "./ticket.js";
@@ -13,11 +14,24 @@ import type { Trigger } from "./trigger.js";
 import { checkWork, finishJob, type Work } from "./work.js";
 
 const ADVANCE_TIMEOUT_MS = 60_000;
+const MAX_EXPECT_NEXT_MS = 50 * 366 * 86_400_000;
+
+/** The content of an advance (JB-15). The number 0 only reads, and no result means a success. */
+interface Report {
+  number: number;
+  result?: "start" | "failure";
+  reason?: string;
+}
 
 /** The options of `once`. The default label is `HOST:PID`. */
 export interface OnceOptions extends Omit<LockOptions, "limit" | "shared"> {
   /** Records the number before the work starts, so that a failed run is not repeated. */
   atMostOnce?: boolean;
+  /**
+   * How long after this run the next success is due, in whole seconds up to 50 years. The server then reports the
+   * job as overdue. With a server before 0.1.5, the call is `unsupported` and the work does not start.
+   */
+  expectNextMs?: number;
 }
 
 /** The options of `oncePer`. */
@@ -48,6 +62,9 @@ export type OnceResult<T> =
 export class Job<T> {
   #number = 0;
   #period?: Period;
+  #expectNextMs?: number;
+  /** The server stores results and due times. */
+  #hasResults = false;
   /** A result that a loss or a failed release must not replace. */
   #verdict?: OnceResult<T> | TicketingError;
 
@@ -78,11 +95,13 @@ export class Job<T> {
     checkOptions(options);
     checkNumber("the number", number);
     check(Number.isSafeInteger(number) && number > 0, `the number must be from 1 to 2^53 - 1, not ${number}`);
-    const { atMostOnce = false, ...lock }: OnceOptions & LockOptions = options;
+    const { atMostOnce = false, expectNextMs, ...lock }: OnceOptions & LockOptions = options;
     check(typeof atMostOnce === "boolean", "atMostOnce must be a boolean");
+    if (expectNextMs !== undefined) checkExpectNext(expectNextMs);
     check(lock.limit === undefined && !lock.shared, "a job needs an exclusive lock; remove limit and shared");
     lock.label ||= `${hostname().slice(0, 100)}:${process.pid}`;
     this.#number = number;
+    this.#expectNextMs = expectNextMs;
     const scope = new Scope(this.session, scopedTerms(this.key, lock));
     try {
       await scope.run(async (ticket, stop) => {
@@ -101,44 +120,94 @@ export class Job<T> {
   async #runLocked(ticket: Ticket, stop: Trigger, atMostOnce: boolean, caller?: AbortSignal) {
     const { signal } = stop;
     const number = this.#number;
-    let [checkpoint] = await this.#advance(ticket, 0, stop);
+    let [checkpoint] = await this.#advance(ticket, { number: 0 }, stop);
     if (checkpoint instanceof Error) throw signal.aborted ? signal.reason : checkpoint;
+    if (this.#expectNextMs && !this.#hasResults) {
+      throw new TicketingError(
+        "unsupported",
+        "expectNextMs needs due times; upgrade the server to 0.1.5 or later",
+      );
+    }
     if (checkpoint.number >= number) return this.#done(checkpoint);
     if (isEnded(ticket, signal)) throw signal.reason;
     if (atMostOnce) {
-      const [claim, inDoubt] = await this.#advance(ticket, number, stop);
+      const result = this.#hasResults ? "start" : undefined;
+      const [claim, inDoubt] = await this.#advance(ticket, { number, result }, stop);
       if (claim instanceof Error && !inDoubt) throw signal.aborted ? signal.reason : claim;
       if (claim instanceof Error) return this.#uncertain("not_run", signal.reason ?? claim);
       if (claim.number !== number || claim.token !== ticket.token) return this.#done(claim);
       if (isEnded(ticket, signal)) return this.#uncertain("not_run", signal.reason);
       checkpoint = claim;
     }
-    const value = await finishJob(this.work.call(undefined, ticket, signal));
+    const value = await this.#runWork(ticket, signal);
     ticket.disarmGrace();
     // Work that was signalled may have returned early.
     if (isEnded(ticket, signal)) {
       const isLost = signal.reason instanceof LockLostError;
       const isReleased = !isLost && !caller?.aborted;
+      await this.#reportResult(ticket, stopReason(signal));
       if (atMostOnce && isReleased) return { status: "ran", number, checkpoint, value } as const;
       if (atMostOnce || !(isLost || isReleased)) throw signal.reason;
       return this.#uncertain("unrecorded", isLost ? signal.reason : new Error("the work released its lock"));
     }
-    if (!atMostOnce) {
-      [checkpoint] = await this.#advance(ticket, number, ticket.ended);
+    if (atMostOnce) await this.#reportResult(ticket);
+    else {
+      [checkpoint] = await this.#advance(ticket, { number }, ticket.ended);
       if (checkpoint instanceof Error)
         return this.#uncertain("unrecorded", ticket.signal.reason ?? checkpoint);
     }
     return { status: "ran", number, checkpoint, value } as const;
   }
 
+  /** Reports the failure of work that throws. */
+  async #runWork(ticket: Ticket, signal: AbortSignal): Promise<T> {
+    const { warnings } = this.session.transport;
+    try {
+      return await noticingExit(
+        () => finishJob(this.work.call(undefined, ticket, signal)),
+        () => warnings.logAtExit(`the process is exiting during ${this}, so its success is not recorded`),
+      );
+    } catch (error) {
+      await this.#reportResult(ticket, isEnded(ticket, signal) ? stopReason(signal) : errorType(error));
+      throw error;
+    }
+  }
+
+  /** Reports a failure, or without a reason the success of a started run (JB-8). */
+  async #reportResult(ticket: Ticket, reason?: string): Promise<void> {
+    if (!this.#hasResults) return;
+    // The ticket ends first, so that a loss during the report cannot change the call's result.
+    ticket.stop();
+    const { transport } = this.session;
+    const result = reason === undefined ? undefined : "failure";
+    const request = this.#request(
+      ticket,
+      { number: this.#number, result, reason },
+      (code) => code !== "busy",
+    );
+    const { reply, lastFailure } = await transport.call(request, undefined, SETTLE_TIMEOUT_MS);
+    if (reply && !reply.code) return;
+    const cause = reply ? toError(reply).message : lastFailure;
+    transport.warnings.log(`the ${result ?? "success"} of ${this} may not be recorded: ${cause}`);
+  }
+
+  toString(): string {
+    return `number ${this.#number} of ${inspect(this.key)}`;
+  }
+
   #done(checkpoint: Checkpoint): OnceResult<T> | TicketingError {
     if (checkpoint.number <= (this.#period?.limitAt(Date.now()) ?? Infinity)) {
+      if (checkpoint.number > this.#number) {
+        const message = `${this} is skipped, because the higher number ${checkpoint.number} is recorded`;
+        this.session.transport.warnings.log(message);
+      }
       return { status: "already_done", number: this.#number, checkpoint };
     }
     return new TicketingError(
       "clock_ahead",
       `checkpoint ${checkpoint.number}, set by ${inspect(checkpoint.label)}, is more than a period ahead of ` +
-        `this host's clock; fix the wrong clock or zone, and run \`ticketing checkpoints forget ${this.key}\``,
+        "this host's clock; fix the wrong clock or zone, and if it was that host's, or the job's period or " +
+        `numbering has changed, run \`ticketing checkpoints forget ${this.key}\``,
     );
   }
 
@@ -150,28 +219,43 @@ export class Job<T> {
   }
 
   /** Returns the checkpoint or the failure, and whether a failed advance may have been executed. */
-  async #advance(ticket: Ticket, number: number, signal: Trigger): Promise<[Checkpoint | Error, boolean]> {
+  async #advance(ticket: Ticket, report: Report, signal: Trigger): Promise<[Checkpoint | Error, boolean]> {
     const { transport } = this.session;
-    const time = number && Math.floor(Date.now() / 1000);
+    const isRead = report.number === 0;
     let oldServers = 0;
-    const request: Request = {
-      operation: "advance",
-      timeoutMs: RESPONSE_TIMEOUT_MS,
-      build: () => `${ticket.credentials()},${toFields({ number, time })}`,
-      isComplete: (reply) => typeof reply.token === "bigint" && reply.number >= number,
-      isFinal: (code) => {
-        if (code !== "not_found") return code !== "busy";
-        oldServers++;
-        // After a successful read, some node has the route, even if a proxy keeps choosing older ones.
-        return number === 0 && oldServers >= transport.nodes.all.length;
-      },
-    };
+    const request = this.#request(ticket, report, (code) => {
+      if (code !== "not_found") return code !== "busy";
+      oldServers++;
+      // After a successful read, some node has the route, even if a proxy keeps choosing older ones.
+      return isRead && oldServers >= transport.nodes.all.length;
+    });
     const { reply, lastFailure, ...outcome } = await transport.call(request, signal, ADVANCE_TIMEOUT_MS);
     // Behind a proxy, `not_found` can follow a copy that another node executed.
     const inDoubt = outcome.inDoubt || oldServers > 0;
     if (!reply) return [transport.unavailable(lastFailure), inDoubt];
+    if (isRead) this.#hasResults = reply.due !== undefined;
     return [reply.code ? toRefusal(reply) : toCheckpoint(reply), inDoubt];
   }
+
+  /** Returns the advance that carries `report`. A success without a due time suits any server. */
+  #request(ticket: Ticket, report: Report, isFinal: Request["isFinal"]): Request {
+    const time = report.number && Math.floor(Date.now() / 1000);
+    const due = time && this.#expectNextMs ? time + this.#expectNextMs / 1000 : undefined;
+    const lowest = report.result === "failure" ? 0 : report.number;
+    return {
+      operation: "advance",
+      timeoutMs: RESPONSE_TIMEOUT_MS,
+      build: () => `${ticket.credentials()},${toFields({ ...report, time, due })}`,
+      isComplete: (reply) => typeof reply.token === "bigint" && reply.number >= lowest,
+      isFinal,
+    };
+  }
+}
+
+function checkExpectNext(ms: number): void {
+  checkNumber("expectNextMs", ms);
+  const isValid = ms > 0 && ms <= MAX_EXPECT_NEXT_MS && ms % 1000 === 0;
+  check(isValid, `expectNextMs must be a positive multiple of 1000, up to 50 years, not ${ms}`);
 }
 
 /** Reads the clock, because a blocked event loop delays the signal. */

@@ -1,5 +1,6 @@
-import { check, TicketingError } from "./errors.js";
+import { check } from "./errors.js";
 import { checkNumber } from "./options.js";
+import { localZone, namedZone, type Zone } from "./zone.js";
 
 const WEEK = 604_800;
 /** Monday, 1970-01-05. */
@@ -8,22 +9,16 @@ const FIRST_MONDAY = 345_600;
 /** Numbers the periods of a scheduled job, by ON-5 and ON-6 of conformance/CHECKPOINTS.md. */
 export class Period {
   readonly #seconds: number;
-  readonly #zone?: Intl.DateTimeFormat;
+  /** Periods of up to an hour have none, and follow UTC. */
+  readonly #zone?: Zone;
 
   constructor(periodMs: number, timeZone?: string) {
     checkNumber("periodMs", periodMs);
     const isValid = Number.isSafeInteger(periodMs) && periodMs > 0 && periodMs % 1000 === 0;
     check(isValid, `periodMs must be a positive multiple of 1000, not ${periodMs}`);
     this.#seconds = periodMs / 1000;
-    if (timeZone === undefined) return;
-    try {
-      this.#zone = new Intl.DateTimeFormat("en-US", { timeZone, timeZoneName: "longOffset" });
-    } catch {
-      throw new TicketingError(
-        "invalid",
-        `unknown zone "${timeZone}"; use an IANA name such as Europe/Berlin`,
-      );
-    }
+    const named = timeZone === undefined ? undefined : namedZone(timeZone);
+    if (this.#seconds > 3600) this.#zone = named ?? localZone();
   }
 
   /** Returns the number of the period to which a trigger at this Unix time belongs. */
@@ -39,12 +34,6 @@ export class Period {
   }
 
   #clock(ms: number): number {
-    return Math.floor(ms / 1000) + (this.#seconds > 3600 ? this.#offset(ms) : 0);
-  }
-
-  #offset(ms: number): number {
-    if (!this.#zone) return -60 * new Date(ms).getTimezoneOffset();
-    const [, sign, hours = 0, minutes = 0] = /GMT([+−-])(\d+):(\d+)/.exec(this.#zone.format(ms)) ?? [];
-    return (sign === "+" ? 60 : -60) * (60 * Number(hours) + Number(minutes));
+    return Math.floor(ms / 1000) + (this.#zone?.(ms) ?? 0);
   }
 }

@@ -19,6 +19,7 @@ export interface Reply {
   number: number;
   label?: string;
   time?: number;
+  due?: number;
   /** The HTTP status, if the error applies to the whole request. */
   status?: number;
   code?: string;

@@ -82,8 +82,7 @@ export class Ticket implements AsyncDisposable {
     this.#release ??= this.#session
       .settle("release", holdFields(keys, this.token), keys)
       .then((outcome) => this.#onReleased(outcome));
-    this.remainingMs();
-    this.#end();
+    this.stop();
     return this.#release;
   }
 
@@ -139,6 +138,12 @@ export class Ticket implements AsyncDisposable {
   /** @internal Leaves the rest of the validity to the caller, because the work has ended. */
   disarmGrace(): void {
     this.#onGrace = undefined;
+  }
+
+  /** @internal Ends the ticket as a release does, but sends nothing. */
+  stop(): void {
+    this.remainingMs();
+    this.#end();
   }
 
   #remainingAt(time: number): number {

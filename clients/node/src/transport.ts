@@ -42,7 +42,7 @@ export class Transport implements Router, Sender {
     this.warnings = new Warnings(config.onWarning);
     this.#secret = new Secret(config);
     if (this.#secret.value) checkProxy(urls);
-    this.#agents = new Agents(readCa(config, (message) => this.warnings.misconfigured(message)));
+    this.#agents = new Agents(readCa(config, (message) => this.warnings.log(message)));
     this.#expectations = new Expectations(config, urls, this.warnings);
   }
 

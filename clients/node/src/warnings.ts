@@ -25,8 +25,15 @@ export class Warnings {
     this.#warn("fallback", `sending single requests, which is slower; allow /v1/batch at ${failure}`);
   }
 
-  misconfigured(message: string): void {
+  /** Passes on a message that needs no limit. */
+  log(message: string): void {
     void this.#deliver(message);
+  }
+
+  /** `process.emitWarning` waits for the next tick, which an exiting process never reaches. */
+  logAtExit(message: string): void {
+    if (this.#handler === emit) console.error(`TicketingWarning: ${message}`);
+    else this.log(message);
   }
 
   unfinished(result: string): void {

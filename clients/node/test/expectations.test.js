@@ -43,7 +43,7 @@ test("the default URL causes one warning at any sign of another configuration", 
   function warningsOf(config, header) {
     const warnings = [];
     const urls = baseUrls(config);
-    const expectations = new Expectations(config, urls, { misconfigured: (text) => warnings.push(text) });
+    const expectations = new Expectations(config, urls, { log: (text) => warnings.push(text) });
     expectations.check(new URL(urls[0]), header);
     expectations.check(new URL(urls[0]), header);
     return warnings;

@@ -53,6 +53,14 @@ test("periods match the vectors, in a named zone and in the local one", (t) => {
   }
 });
 
+test("only a period over an hour needs the local zone", (t) => {
+  t.after(() => delete process.env.TZ);
+  process.env.TZ = "Asia/Tokio";
+  assert.throws(() => new Period(2 * HOUR_MS), { code: "invalid", message: /TZ=Asia\/Tokio/ });
+  assert.equal(new Period(HOUR_MS).numberAt(3 * HOUR_MS), 10_800);
+  assert.equal(new Period(2 * HOUR_MS, "UTC").numberAt(3 * HOUR_MS), 7200);
+});
+
 test("five hosts start an hourly job 0 to 10 minutes late: one run", async (t) => {
   const hour = Date.UTC(2026, 2, 2, 10);
   const statuses = [];
@@ -312,7 +320,7 @@ test("a refused read names its cause, and nothing runs", async (t) => {
 
 test("a checkpoint from a wrong clock is an error", async (t) => {
   const { client, open, release } = await startJobs(t);
-  const message = /set by 'fast\\x1B'.*`ticketing checkpoints forget k`/;
+  const message = /set by 'fast\\x1B'.*numbering has changed.*`ticketing checkpoints forget k`/;
   const failed = assert.rejects(client.oncePer("k", HOUR_MS, assert.fail), { code: "clock_ahead", message });
   await open({ ...NEVER, number: Math.floor(Date.now() / 1000) + 7200, label: "fast\x1b" });
   await release();
@@ -333,6 +341,7 @@ test("an invalid job sends nothing", async (t) => {
     ...[0, 1.5, 2 ** 53, "1"].map((number) => ["once", "k", number]),
     ...[0, -1000, 1500, Infinity].map((periodMs) => ["oncePer", "k", periodMs]),
     ...[{ limit: 2 }, { shared: true }, { zone: "UTC" }, null].map((options) => ["once", "k", 1, options]),
+    ...[0, 1500, "1000", null, Infinity].map((expectNextMs) => ["once", "k", 1, { expectNextMs }]),
     ["once", ["a", "b"], 1],
     ["oncePer", "k", 1000, { zone: "Mars/Olympus" }],
     ["oncePer", "k", 1000, { at: 5 }],

@@ -1,6 +1,6 @@
 // What differs between the `node:http` of Node, Bun and Deno. The client runs under the command in RUNTIME.
 import assert from "node:assert/strict";
-import { execFileSync, spawn } from "node:child_process";
+import { execFile, execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import net from "node:net";
@@ -11,6 +11,7 @@ import { pipeline } from "node:stream";
 import { after, describe, test } from "node:test";
 import tls from "node:tls";
 import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
 import { latch, released, start } from "./mock.js";
 
 const [runtime, ...flags] = process.env.RUNTIME?.split(" ") ?? [process.execPath];
@@ -230,4 +231,39 @@ test("connections share one parse of the CA file", { skip: Boolean(process.env.R
   for (const { respond } of requests) respond(200, { version: "1", holders: [] });
   await Promise.all(pending);
   assert.equal(parse.mock.calls.filter((call) => call.arguments[0]?.ca).length, 1);
+});
+
+/** Runs a script of this directory, and resolves with its output. */
+function execute(script, parameters, TZ) {
+  const path = fileURLToPath(new URL(script, import.meta.url));
+  const env = { ...process.env, NO_PROXY: "*", no_proxy: "*", TZ };
+  return promisify(execFile)(runtime, [...flags, path, ...parameters], { env });
+}
+
+test("work that exits the process causes a warning, and is not recorded", async (t) => {
+  const { urls, expect, expectSilence } = await start(t);
+  const output = execute("job-worker.js", [urls[0]], "UTC");
+  (await expect("acquire")).grant();
+  (await expect("advance")).respond(200, { number: 0, token: 0, due: 0 });
+  assert.match((await output).stderr, /TicketingWarning: the process is exiting during number \d+ of 'k'/);
+  await expectSilence();
+});
+
+test("the local zone is that of TZ, or else invalid", async () => {
+  // The runtimes differ in the forms that they follow.
+  for (const [TZ, ...accepted] of [
+    ...["", "UTC", "utc", "UTC0", ":Etc/UTC"].map((TZ) => [TZ, "0,0"]),
+    [":Europe/Berlin", "1,2"],
+    ["Europe/Dublin", "0,1"],
+    ["Asia/Tokio", "invalid"],
+    ["/missing", "invalid"],
+    ["CET-1CEST,M3.5.0,M10.5.0/3", "invalid"],
+    ["/usr/share/zoneinfo/Europe/Berlin", "1,2", "invalid"],
+    ...["asia/tokyo", "JST", "JST-9", "+09:00"].map((TZ) => [TZ, "9,9", "invalid"]),
+    ["IST-5:30", "5.5,5.5", "invalid"],
+    ["GMT+8", "-8,-8", "invalid"],
+  ]) {
+    const { stdout } = await execute("zone-worker.js", [], TZ);
+    assert.ok(accepted.includes(stdout.trim()), `TZ=${TZ}: ${stdout}`);
+  }
 });

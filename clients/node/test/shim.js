@@ -53,9 +53,17 @@ const commands = {
       respond("holders", { holders: brief, waiting });
     }
   },
-  async once({ key, number, lease_ms, at_most_once }, respond) {
-    const options = { leaseMs: lease_ms, atMostOnce: at_most_once };
-    respond((await client.once(key, number, options, () => respond("started"))).status);
+  require({ feature }, respond) {
+    if (feature !== "jobs") process.exit(89);
+    respond("supported");
+  },
+  async once({ key, number, lease_ms, at_most_once, expect_next_ms, fail }, respond) {
+    const options = { leaseMs: lease_ms, atMostOnce: at_most_once, expectNextMs: expect_next_ms };
+    const { status } = await client.once(key, number, options, () => {
+      respond("started");
+      if (fail) throw Object.assign(new Error(fail), { code: "failed" });
+    });
+    respond(status);
   },
   cancel({ of }, respond) {
     controllers.get(of).abort();

@@ -99,7 +99,8 @@ public final class Client implements AutoCloseable {
     /**
      * Runs {@code work} under a lock, as {@link #withLock} does, unless the key's checkpoint is already at
      * least {@code number}. It records the number once the work has returned. If the work throws, or returns
-     * with its thread interrupted, the call throws and the number stays due.
+     * with its thread interrupted, the call throws and the number stays due. The server then records a
+     * failure, within 5 s, with the exception's class and never its message.
      *
      * <p>Work that returns a {@code Future} or {@code CompletionStage}, or a collection or stream of them,
      * has finished once they are done. A failure causes a {@link CompletionException}. An interruption does
@@ -122,6 +123,7 @@ public final class Client implements AutoCloseable {
      *
      * @param period a whole number of seconds
      * @throws TicketingException.ClockAhead if the checkpoint is too far ahead of this host's clock
+     * @throws IllegalArgumentException if the period needs the JVM's zone, and that is not the configured one
      */
     public <T, E extends Exception> OnceResult<T> oncePer(String key, Duration period, OnceOptions options,
             Work<T, E> work) throws E, InterruptedException {

@@ -11,7 +11,6 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.Set;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Predicate;
@@ -19,7 +18,6 @@ import java.util.function.Predicate;
 /** One call to {@link Client#once} or {@link Client#oncePer}: a scoped call around a checkpoint. */
 final class Once<T> {
     static final long MAX_NUMBER = (1L << 53) - 1;
-    private static final Set<String> TRANSIENT = Set.of("busy", "storage_failed", "not_found");
     private static final String DEFAULT_LABEL = hostName() + ":" + ProcessHandle.current().pid();
 
     private final Session session;
@@ -78,31 +76,41 @@ final class Once<T> {
 
     private <E extends Exception> Verdict<T> runHolding(Ticket ticket, Client.Work<T, E> work)
             throws E, InterruptedException {
-        Checkpoint checkpoint = read(ticket);
+        Reply reply = read(ticket);
+        boolean hasResults = reply.due != null;
+        if (options.expectNext != null && !hasResults) {
+            throw new TicketingException.Unsupported(
+                    "the server has no due times, which expectNext needs; upgrade it to 0.1.5 or later");
+        }
+        Checkpoint checkpoint = reply.checkpoint();
         if (checkpoint.number() >= number) {
             return alreadyDone(checkpoint);
         }
         throwIfInterrupted();
         throwIfPresent(ticket.signal());
-        return options.isAtMostOnce ? claimAndRun(ticket, work) : record(ticket, runToEnd(ticket, work));
+        var reporter = new Reporter(session, ticket, key, number, options, hasResults);
+        if (options.isAtMostOnce) {
+            return claimAndRun(ticket, reporter, work);
+        }
+        return record(ticket, reporter, runToEnd(ticket, reporter, work));
     }
 
-    private Checkpoint read(Ticket ticket) throws InterruptedException {
+    private Reply read(Ticket ticket) throws InterruptedException {
         // A server without the route may be one node of a cluster that is being upgraded.
         var refusals = new AtomicInteger();
         Predicate<String> isFinal = code -> code.equals("not_found")
                 ? refusals.incrementAndGet() >= session.transport.nodes.size() : Call.unlessBusy(code);
-        Call call = ticket.advance(0, 0, isFinal);
-        return checkpointOf(call, session.await(call, true), ticket);
+        Call call = ticket.advance(ticket.credentials().add("number", 0).add("time", 0), 0, isFinal);
+        return accepted(call, session.await(call, true), ticket);
     }
 
     /** Records the number, and then runs the work unless it has been signalled. */
-    private <E extends Exception> Verdict<T> claimAndRun(Ticket ticket, Client.Work<T, E> work)
-            throws E, InterruptedException {
-        Call call = raise(ticket);
+    private <E extends Exception> Verdict<T> claimAndRun(Ticket ticket, Reporter reporter,
+            Client.Work<T, E> work) throws E, InterruptedException {
+        Call call = reporter.raise();
         Checkpoint checkpoint;
         try {
-            checkpoint = checkpointOf(call, session.await(call, true), ticket);
+            checkpoint = accepted(call, session.await(call, true), ticket).checkpoint();
             throwIfPresent(ticket.signal());
         } catch (InterruptedException | TicketingException e) {
             Reply reply = call.result.join();
@@ -118,27 +126,39 @@ final class Once<T> {
         if (checkpoint.number() != number || checkpoint.token() != ticket.token()) {
             return alreadyDone(checkpoint);
         }
-        T value = runToEnd(ticket, work);
-        throwIfPresent(ticket.endWork());
+        T value = runToEnd(ticket, reporter, work);
+        Optional<Loss> signal = ticket.endWork();
+        reporter.returned(signal, Thread.currentThread().isInterrupted());
+        throwIfPresent(signal);
         return finished(OnceResult.Status.RAN, value, checkpoint);
     }
 
-    private <E extends Exception> T runToEnd(Ticket ticket, Client.Work<T, E> work)
+    private <E extends Exception> T runToEnd(Ticket ticket, Reporter reporter, Client.Work<T, E> work)
             throws E, InterruptedException {
-        var streamed = new ArrayList<Object>();
-        T value = LazyResults.evaluate(work.run(ticket), streamed);
-        Throwable failure = LazyResults.await(streamed.isEmpty() ? value : streamed, ticket::notifyFollowers);
-        if (failure != null) {
-            throw new CompletionException(failure);
+        var exitHook = new ExitHook(reporter);
+        try {
+            var streamed = new ArrayList<Object>();
+            T value = LazyResults.evaluate(work.run(ticket), streamed);
+            Object awaited = streamed.isEmpty() ? value : streamed;
+            Throwable failure = LazyResults.await(awaited, ticket::notifyFollowers);
+            if (failure != null) {
+                throw new CompletionException(failure);
+            }
+            return value;
+        } catch (Throwable e) {
+            reporter.threw(e);
+            throw e;
+        } finally {
+            exitHook.remove();
         }
-        return value;
     }
 
     /** Records work that has returned. An interruption no longer stops that, and stays pending. */
-    private Verdict<T> record(Ticket ticket, T value) throws InterruptedException {
+    private Verdict<T> record(Ticket ticket, Reporter reporter, T value) throws InterruptedException {
         // The work may have returned early because of an interruption, which the signal also causes.
         boolean isInterrupted = Thread.currentThread().isInterrupted();
         Optional<Loss> signal = ticket.endWork();
+        reporter.returned(signal, isInterrupted);
         if (signal.isPresent()) {
             return unrecorded(new TicketingException.Lost(signal.get()));
         }
@@ -146,26 +166,22 @@ final class Once<T> {
             throwIfInterrupted();
         }
         try {
-            Call call = raise(ticket);
-            Checkpoint checkpoint = checkpointOf(call, session.await(call, false), ticket);
+            Call call = reporter.raise();
+            Checkpoint checkpoint = accepted(call, session.await(call, false), ticket).checkpoint();
             return finished(OnceResult.Status.RAN, value, checkpoint);
         } catch (TicketingException e) {
             return unrecorded(e);
         }
     }
 
-    private Call raise(Ticket ticket) {
-        long time = Math.max(options.clock.instant().getEpochSecond(), 0);
-        return ticket.advance(number, time, code -> !TRANSIENT.contains(code));
-    }
-
-    private Checkpoint checkpointOf(Call call, Reply reply, Ticket ticket) {
+    /** Returns the reply of an advance that succeeded, and otherwise throws. */
+    private Reply accepted(Call call, Reply reply, Ticket ticket) {
         if (reply == null) {
             throwIfPresent(ticket.loss());
             throw session.transport.unavailable(call.lastFailure);
         }
         if (reply.code == null) {
-            return reply.checkpoint();
+            return reply;
         }
         throw switch (reply.code) {
             case "not_held" -> new TicketingException.Lost(Loss.NOT_HELD);
@@ -178,6 +194,10 @@ final class Once<T> {
     private Verdict<T> alreadyDone(Checkpoint checkpoint) {
         if (period != null && checkpoint.number() > period.highestAt(options.clock.instant())) {
             return failed(new TicketingException.ClockAhead(key, checkpoint));
+        }
+        if (checkpoint.number() > number) {
+            session.transport.log(System.Logger.Level.INFO, Reporter.describe(key, number)
+                    + " is skipped, because the higher number " + checkpoint.number() + " is recorded");
         }
         return finished(OnceResult.Status.ALREADY_DONE, null, checkpoint);
     }

@@ -40,6 +40,7 @@ final class Reply {
     Long number;
     String label;
     long time;
+    Long due;
 
     static final class HolderFields {
         BigInteger token;

@@ -25,7 +25,7 @@ final class Session {
     private final Set<CompletableFuture<?>> pending = ConcurrentHashMap.newKeySet();
     private volatile boolean isClosed;
 
-    /** The result of a release or cancel. The reply is null unless it succeeded. */
+    /** The result of a release, cancel or report. The reply is null unless it succeeded. */
     record Settled(Reply reply, boolean inDoubt, String failure) { }
 
     Session(Config config, Host host) {
@@ -94,7 +94,7 @@ final class Session {
         }
     }
 
-    /** Sends a release or cancel, which neither an interruption nor closing stops. */
+    /** Sends a release, cancel or report, which neither an interruption nor closing stops. */
     CompletableFuture<Settled> settle(String operation, Fields body, Predicate<Reply> isComplete) {
         var payload = new Call.Payload(body, Call.RESPONSE_TIMEOUT_MS);
         var request = new Call.Request(operation, isRetry -> payload, isComplete, Call::unlessBusy);

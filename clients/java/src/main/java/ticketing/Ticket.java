@@ -225,9 +225,8 @@ public final class Ticket implements AutoCloseable {
     }
 
     /** Starts to raise the key's checkpoint, or with 0 to read it. The call ends with the ticket. */
-    Call advance(long number, long time, Predicate<String> isFinal) {
-        var payload = new Call.Payload(fields().add("request_id", id).add("number", number).add("time", time),
-                Call.RESPONSE_TIMEOUT_MS);
+    Call advance(Fields body, long number, Predicate<String> isFinal) {
+        var payload = new Call.Payload(body, Call.RESPONSE_TIMEOUT_MS);
         var request = new Call.Request("advance", isRetry -> payload, r -> r.hasCheckpoint(number), isFinal);
         synchronized (mutex) {
             if (remaining().isZero()) {
@@ -253,13 +252,18 @@ public final class Ticket implements AutoCloseable {
         }
     }
 
+    /** Returns the fields that authorize a renewal or an advance. */
+    Fields credentials() {
+        return fields().add("request_id", id);
+    }
+
     private Fields fields() {
         var fields = new Fields().add("key", key);
         return token >= 0 ? fields.add("token", token) : fields.add("token", Long.toUnsignedString(token));
     }
 
     private Call.Request renewal() {
-        Fields fields = fields().add("request_id", id).add("lease", leaseMs / 1000);
+        Fields fields = credentials().add("lease", leaseMs / 1000);
         return new Call.Request("renew", isRetry -> new Call.Payload(fields, renewalTimeout()),
                 Reply::hasValidity, "not_held"::equals);
     }

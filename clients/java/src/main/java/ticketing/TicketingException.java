@@ -15,7 +15,7 @@ public abstract class TicketingException extends RuntimeException {
     }
 
     /** Replaces the characters with which a key or label could control a terminal. */
-    private static String printable(String text) {
+    static String printable(String text) {
         return text.replaceAll("[\\p{Cc}\\p{Cf}]", "?");
     }
 
@@ -129,14 +129,18 @@ public abstract class TicketingException extends RuntimeException {
         }
     }
 
-    /** The checkpoint is more than a period and a minute ahead, so some host's clock or zone is wrong. */
+    /**
+     * The checkpoint is more than a period and a minute ahead. Some host's clock or zone is wrong, or the
+     * job's period or numbering has changed.
+     */
     public static final class ClockAhead extends TicketingException {
         private final transient Checkpoint checkpoint;
 
         ClockAhead(String key, Checkpoint checkpoint) {
             super("checkpoint " + checkpoint.number() + ", recorded by \"" + printable(checkpoint.label())
                     + "\", is more than a period ahead of this host's clock; fix the wrong clock or zone, "
-                    + "and if it was that host's, run `ticketing checkpoints forget " + printable(key) + "`");
+                    + "and if it was that host's, or the job's period or numbering has changed, "
+                    + "run `ticketing checkpoints forget " + printable(key) + "`");
             this.checkpoint = checkpoint;
         }
 

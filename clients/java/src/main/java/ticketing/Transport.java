@@ -146,9 +146,13 @@ final class Transport {
         }
     }
 
-    /** Logs a warning from another thread, because the application's handler may block. */
-    void log(String message) {
-        loop.callback(pendingLogs.track(() -> LOG.log(System.Logger.Level.WARNING, message)));
+    void log(String warning) {
+        log(System.Logger.Level.WARNING, warning);
+    }
+
+    /** Logs from another thread, because the application's handler may block. */
+    void log(System.Logger.Level level, String message) {
+        loop.callback(pendingLogs.track(() -> LOG.log(level, message)));
     }
 
     /**

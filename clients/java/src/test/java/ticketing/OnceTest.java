@@ -34,7 +34,7 @@ class OnceTest extends Fixture {
     private final Client.Work<Integer, Exception> job = ticket -> runs.incrementAndGet();
 
     private static OnceOptions withClock(Instant now) {
-        return new OnceOptions(DEFAULTS, false, null, null, () -> now);
+        return new OnceOptions(DEFAULTS, false, null, null, null, () -> now);
     }
 
     private static void answer(MockServer.Exchange advance, long number, int token) throws IOException {
@@ -119,6 +119,7 @@ class OnceTest extends Fixture {
         confirmRelease();
         String message = failure(TicketingException.ClockAhead.class, pending).getMessage();
         assertTrue(message.matches(".*\"other\\?\".*ticketing checkpoints forget k.*"), message);
+        assertTrue(message.contains("period or numbering has changed"), message);
     }
 
     @Test

@@ -70,6 +70,7 @@ final class Shim {
                         Map.of("remaining_ms", TICKETS.get(number("of")).remaining().toMillis()));
                 case "release" -> respond(name(TICKETS.get(number("of")).release().name()), Map.of());
                 case "watch" -> watch();
+                case "require" -> require();
                 case "once" -> once();
                 case "cancel" -> {
                     THREADS.get(number("of")).interrupt();
@@ -124,14 +125,29 @@ final class Shim {
         });
     }
 
+    private void require() {
+        if (!text("feature").orElseThrow().equals("jobs")) {
+            System.exit(89);
+        }
+        respond("supported", Map.of());
+    }
+
     private void once() throws InterruptedException {
         var options = new OnceOptions(new LockOptions().lease(duration("lease_ms").orElseThrow()));
         options = text("at_most_once").orElse("").equals("true") ? options.atMostOnce() : options;
-        var result = client.once(text("key").orElseThrow(), number("number"), options, ticket -> {
-            respond("started", Map.of());
-            return ticket;
-        });
-        respond(name(result.status().name()), Map.of());
+        options = duration("expect_next_ms").map(options::expectNext).orElse(options);
+        try {
+            var result = client.once(text("key").orElseThrow(), number("number"), options, ticket -> {
+                respond("started", Map.of());
+                if (text("fail").isPresent()) {
+                    throw new ArithmeticException(text("fail").orElseThrow());
+                }
+                return ticket;
+            });
+            respond(name(result.status().name()), Map.of());
+        } catch (ArithmeticException e) {
+            respond("failed", Map.of());
+        }
     }
 
     private void watch() throws InterruptedException {

@@ -1,0 +1,105 @@
+package ticketing;
+
+import java.nio.ByteBuffer;
+import java.nio.CharBuffer;
+import java.nio.charset.StandardCharsets;
+import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.CompletionException;
+
+/**
+ * Reports one run of a job, as JB-6 to JB-9 of conformance/JOBS.md specify.
+ *
+ * @param hasResults true if the server stores results and due times
+ */
+record Reporter(Session session, Ticket ticket, String key, long number, OnceOptions options,
+        boolean hasResults) {
+    private static final int MAX_REASON_BYTES = 128;
+    private static final Set<String> TRANSIENT = Set.of("busy", "storage_failed", "not_found");
+
+    /** Starts to record the number: as a success, or with at-most-once as started. */
+    Call raise() {
+        Fields fields = fields().add("result", options.isAtMostOnce && hasResults ? "start" : null);
+        return ticket.advance(fields, number, code -> !TRANSIENT.contains(code));
+    }
+
+    /** Reports work that threw. */
+    void threw(Throwable failure) {
+        boolean isWrapper = failure instanceof CompletionException && failure.getCause() != null;
+        Class<?> type = (isWrapper ? failure.getCause() : failure).getClass();
+        finish(ticket.endWork().map(Reporter::reasonOf).orElse(type.getName()));
+    }
+
+    /** Reports work that returned. If it was told to stop, it may have returned early, and has failed. */
+    void returned(Optional<Loss> signal, boolean isInterrupted) {
+        if (signal.isPresent()) {
+            finish(reasonOf(signal.get()));
+        } else if (isInterrupted) {
+            finish("cancelled");
+        } else if (options.isAtMostOnce) {
+            finish(null);
+        }
+    }
+
+    /** Reports that the JVM is exiting during the work, which cannot return if it is the cause. */
+    void exiting(boolean isCause) {
+        // The shutdown hook of java.util.logging removes its handlers concurrently.
+        System.err.println("ticketing: " + this + (isCause ? " called System.exit, which counts as a failure"
+                : " is still running while the JVM exits, so its success may not be recorded"));
+        if (isCause && hasResults) {
+            send("System.exit");
+        }
+    }
+
+    @Override
+    public String toString() {
+        return describe(key, number);
+    }
+
+    static String describe(String key, long number) {
+        return "number " + number + " of " + TicketingException.printable(key);
+    }
+
+    /** Returns the longest prefix that fits in a reason. */
+    static String truncate(String text) {
+        var bytes = ByteBuffer.allocate(MAX_REASON_BYTES);
+        StandardCharsets.UTF_8.newEncoder().encode(CharBuffer.wrap(text), bytes, true);
+        return StandardCharsets.UTF_8.decode(bytes.flip()).toString();
+    }
+
+    private void finish(String reason) {
+        if (hasResults) {
+            // The ticket ends first, so that a loss during the report cannot change the call's result.
+            ticket.endAndNotify();
+            send(reason);
+        }
+    }
+
+    /** Sends a failure, or for null the success of a started run. It ignores interruption. */
+    private void send(String reason) {
+        Fields fields = fields();
+        if (reason != null) {
+            fields.add("result", "failure").add("reason", truncate(reason));
+        }
+        Session.Settled result = session.settle("advance", fields, reply -> reply.hasCheckpoint(0)).join();
+        if (result.reply() == null) {
+            session.transport.log("the " + (reason == null ? "success" : "failure") + " of " + this
+                    + " may not be recorded: " + result.failure());
+        }
+    }
+
+    /** Returns the fields of a success. Without a due time, they suit any server. */
+    private Fields fields() {
+        long now = Math.max(options.clock.instant().getEpochSecond(), 0);
+        Fields fields = ticket.credentials().add("number", number).add("time", now);
+        return options.expectNext == null ? fields : fields.add("due", now + options.expectNext.toSeconds());
+    }
+
+    private static String reasonOf(Loss signal) {
+        return switch (signal) {
+            case MAX_HOLD -> "max hold";
+            case CLOSED -> "client closed";
+            case EXPIRED, NOT_HELD -> "lock lost";
+        };
+    }
+}

@@ -1,0 +1,43 @@
+// How the work of a job can fail (JB-6 of conformance/JOBS.md).
+
+import { LockLostError } from "./errors.js";
+
+const MAX_REASON_BYTES = 128;
+const LOSSES = { max_hold: "max hold", closed: "client closed", expired: "lock lost", not_held: "lock lost" };
+
+/** The jobs share one listener, because Node warns of a leak when an event has more than 10. */
+const exitHandlers = new Set<() => void>();
+
+function onExit(): void {
+  for (const handler of exitHandlers) handler();
+}
+
+/** Runs `work`, and calls `handler` if the process exits first. */
+export async function noticingExit<T>(work: () => Promise<T>, handler: () => void): Promise<T> {
+  if (exitHandlers.size === 0) process.on("exit", onExit);
+  exitHandlers.add(handler);
+  try {
+    return await work();
+  } finally {
+    exitHandlers.delete(handler);
+    if (exitHandlers.size === 0) process.off("exit", onExit);
+  }
+}
+
+/** Names the signal that the work got. */
+export function stopReason({ reason }: AbortSignal): string {
+  return reason instanceof LockLostError ? LOSSES[reason.reason] : "cancelled";
+}
+
+/** Names the class of what the work threw. Its `name` and `message` may contain secrets. */
+export function errorType(error: unknown): string {
+  let type: string = typeof error;
+  try {
+    const { constructor: maker } = Object.getPrototypeOf(error);
+    if (typeof maker.name === "string" && maker.name) type = maker.name;
+  } catch {
+    // It has no class, or is a proxy whose trap throws.
+  }
+  const bytes = Buffer.alloc(MAX_REASON_BYTES);
+  return bytes.toString("utf8", 0, bytes.write(type));
+}
