@@ -6,18 +6,21 @@ use crate::case::CaseInfo;
 use crate::{client, server};
 
 /// The specification and its optional parts.
-const DOCUMENTS: [&str; 6] = [
+const DOCUMENTS: [&str; 7] = [
     include_str!("../SPEC.md"),
     include_str!("../WIRES.md"),
     include_str!("../EXTENSION.md"),
     include_str!("../SHARING.md"),
     include_str!("../CHECKPOINTS.md"),
+    include_str!("../JOBS.md"),
     include_str!("../HTTP.md"),
 ];
 /// The lines that enclose each document's coverage table.
 const MARKERS: [&str; 2] = ["<!-- the table begins -->\n", "<!-- the table ends -->\n"];
 
 const ONCE: &str = "shims do not run a caller's work";
+const SCHEDULES: &str = "specifies command-line behavior, not the protocol";
+const ADMINISTRATION: &str = "specifies administration, not the protocol";
 const PERIODS: &str = "`vectors/periods.txt` covers the calculation";
 
 /// Clauses that no case covers, each with the reason.
@@ -55,13 +58,22 @@ const EXEMPTIONS: &[(&str, &str)] = &[
     ("WA-4", "the suite has only one credential"),
     ("CP-3", "the suite does not crash the server or fail its disk"),
     ("CP-5", "checkpoints are never evicted, so the suite does not fill the server"),
-    ("CP-6", "specifies administration, not the protocol"),
+    ("CP-6", ADMINISTRATION),
     ("ON-1", ONCE),
     ("ON-2", ONCE),
     ("ON-3", ONCE),
     ("ON-4", ONCE),
     ("ON-5", PERIODS),
     ("ON-6", PERIODS),
+    ("JB-1", SCHEDULES),
+    ("JB-2", SCHEDULES),
+    ("JB-3", SCHEDULES),
+    ("JB-4", "describes the libraries' interfaces"),
+    ("JB-5", "a shim does not report log messages"),
+    ("JB-10", ADMINISTRATION),
+    ("JB-11", ADMINISTRATION),
+    ("JB-12", ADMINISTRATION),
+    ("JB-8", ONCE),
 ];
 
 /// Returns all clause ids of SPEC.md and its companion documents, in document order.
@@ -169,7 +181,7 @@ mod tests {
     #[test]
     fn clause_ids_are_parsed_from_the_documents() {
         let ids = ids();
-        assert_eq!((ids[0], ids.len()), ("TR-1", 222));
+        assert_eq!((ids[0], ids.len()), ("TR-1", 238));
         assert!(
             ["ER-1", "ER-8", "OP-11", "CA-13", "CC-6", "WV-1", "W3-9", "W2-7", "CP-8", "ON-6"]
                 .iter()

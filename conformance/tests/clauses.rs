@@ -17,6 +17,7 @@ fn coverage_tables_are_up_to_date() {
         ("EXTENSION.md", include_str!("../EXTENSION.md")),
         ("SHARING.md", include_str!("../SHARING.md")),
         ("CHECKPOINTS.md", include_str!("../CHECKPOINTS.md")),
+        ("JOBS.md", include_str!("../JOBS.md")),
     ];
     for (name, text) in documents {
         let updated = clauses::updated(text).expect("the document has table markers");

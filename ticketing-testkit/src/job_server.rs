@@ -1,4 +1,5 @@
-//! A server for one job, whose replies to advances a test chooses. It grants and renews every lock.
+//! A server for one job, whose replies to advances a test chooses. It grants and renews every lock, and does not
+//! offer reports.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -26,7 +27,7 @@ pub enum Answer {
     Refuse(Reason),
 }
 
-/// Chooses the reply to an advance from its number and the count of earlier advances on the connection.
+/// Chooses the reply to an advance from its number and the count of earlier advances.
 pub type Script = fn(u64, usize) -> Answer;
 
 #[derive(Debug)]
@@ -40,8 +41,13 @@ impl JobServer {
     pub fn start(script: Script) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let (address, (log, requests)) = (listener.local_addr().unwrap(), channel());
-        // Clients open two connections to one address. Serving only the first keeps the requests in order.
-        thread::spawn(move || serve(listener.accept()?.0, script, &log));
+        // Clients open two connections to one address. Serving one at a time keeps the requests in order.
+        thread::spawn(move || {
+            let mut advances = 0;
+            for stream in listener.incoming().map_while(Result::ok) {
+                _ = serve(stream, script, &mut advances, &log);
+            }
+        });
         Self { address, requests }
     }
 
@@ -63,12 +69,12 @@ impl JobServer {
     }
 }
 
-fn serve(stream: TcpStream, script: Script, log: &Sender<String>) -> io::Result<()> {
+fn serve(stream: TcpStream, script: Script, advances: &mut usize, log: &Sender<String>) -> io::Result<()> {
     let Peer { mut stream, .. } = Peer::from_stream(stream);
     stream.write_all(format!("sha256 Tkt-Ext_AR{}\n", "A".repeat(33)).as_bytes())?;
     stream.read_exact(&mut [0; 47])?;
     let mut decoder = Decoder::<FromClient>::with_features(Features::CHECKPOINTS);
-    let (mut space, mut advances) = ([0; 4096], 0);
+    let mut space = [0; 4096];
     while let len @ 1.. = stream.read(&mut space)? {
         let (mut input, mut output) = (&space[..len], Vec::new());
         while let Some(frame) = decoder.next(&mut input).unwrap() {
@@ -80,14 +86,14 @@ fn serve(stream: TcpStream, script: Script, log: &Sender<String>) -> io::Result<
                 Request::Release { .. } => ("release".into(), Reply::NotHeld { id }),
                 Request::Advance { number, time, .. } => {
                     let checkpoint = |token| Reply::Checkpoint { id, number, token, time, label: "" };
-                    let reply = match script(number, advances) {
+                    let reply = match script(number, *advances) {
                         Answer::Confirm => checkpoint(Some(TOKEN)),
                         Answer::ConfirmOther => checkpoint(None),
                         Answer::Unknown => Reply::Unknown { id },
                         Answer::NotHeld => Reply::NotHeld { id },
                         Answer::Refuse(reason) => Reply::Error { id, reason },
                     };
-                    advances += 1;
+                    *advances += 1;
                     (format!("advance {number}"), reply)
                 }
                 _ => {

@@ -210,6 +210,24 @@ impl Peer {
         time: u64,
     ) -> Result<Reply, Stop> {
         let id = self.send_advance(acquire, token, number, time)?;
+        self.stored_reply(id, acquire, token)
+    }
+
+    /// Sends a report with these fields after the token and this reason, and returns its id.
+    pub(crate) fn send_report(
+        &mut self,
+        acquire: &Acquire,
+        token: u64,
+        fields: &[u8],
+        reason: &[u8],
+    ) -> Result<u64, Stop> {
+        let texts = [with_length(acquire.key()), with_length(reason)].concat();
+        self.frames
+            .send_request(b'J', [&acquire.request_id[..], &token.to_be_bytes(), fields, &texts].concat())
+    }
+
+    /// Like [`advance`](Self::advance), for a request that has been sent.
+    pub(crate) fn stored_reply(&mut self, id: u64, acquire: &Acquire, token: u64) -> Result<Reply, Stop> {
         let reply = self.reply(id)?;
         if reply.is(b'E', b"no_state_dir").is_ok() {
             self.release(token, acquire.key())?;

@@ -24,7 +24,7 @@ use crate::report::Report;
 use crate::run::{RunConfig, Schedule};
 use crate::select::Selection;
 use crate::transcript::Transcript;
-use crate::wire::extended::{CHECKPOINTS, EXTENSION, SHARING};
+use crate::wire::extended::{CHECKPOINTS, EXTENSION, JOBS, SHARING};
 
 use cluster::Cluster;
 pub use cluster::Node;
@@ -74,6 +74,7 @@ impl Settings {
             ("extension/", EXTENSION, "the extension"),
             ("sharing/", SHARING, "sharing"),
             ("checkpoints/", CHECKPOINTS, "checkpoints"),
+            ("jobs/", JOBS, "jobs"),
         ];
         let (_, feature, name) = groups.into_iter().find(|(prefix, ..)| id.starts_with(prefix))?;
         (!self.offers(feature)).then_some(name)

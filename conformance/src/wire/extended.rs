@@ -10,6 +10,8 @@ pub(crate) const SHARING: u16 = 1 << 2;
 pub(crate) const RESTRICTED: u16 = 1 << 3;
 /// The feature bit of `CHECKPOINTS.md`.
 pub(crate) const CHECKPOINTS: u16 = 1 << 4;
+/// The feature bit of `JOBS.md`.
+pub(crate) const JOBS: u16 = 1 << 7;
 /// The start of a nonce that contains an offer (`XN-1`).
 pub(crate) const OFFER: &str = "Tkt-Ext_";
 

@@ -231,7 +231,7 @@ fn a_starting_node_offers_sharing_to_its_first_connection() {
         stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("TCP");
         let mut challenge = String::new();
         BufReader::new(stream).read_line(&mut challenge).expect("a challenge");
-        assert!(challenge.contains(" Tkt-Ext_BV"), "{challenge}");
+        assert!(challenge.contains(" Tkt-Ext_DV"), "{challenge}");
         drop(node);
         std::fs::remove_dir_all(cluster.evidence.path("1")).expect("the state directory");
     }

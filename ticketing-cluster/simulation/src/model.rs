@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ticketing_cluster::inject::{Change, Content, Record};
 use ticketing_proto::checkpoint::Checkpoint;
+use ticketing_proto::id::Token;
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::label::Label;
 use ticketing_proto::lock::{self, Command, Holds, Keys};
@@ -60,7 +61,7 @@ pub(crate) enum Effect {
         acquire: Option<usize>,
     },
     Renewed(Hold),
-    /// A checkpoint was lowered, or raised without an exclusive hold (`CP-2`).
+    /// A checkpoint was changed other than by one result of its exclusive holder (`CP-2`, `JB-15`).
     WronglyAdvanced(Checkpoint),
     Released {
         key: Vec<u8>,
@@ -137,13 +138,11 @@ impl Model {
             lock::Change::Finish { .. } => None,
             lock::Change::Checkpoint { key, checkpoint } => {
                 let key = key.as_bytes().to_vec();
-                let hold = checkpoint.token.and_then(|token| self.holds.get(&(key.clone(), token.value())));
+                let holder = self.shares(&key).into_iter().find(|share| share.limit == 1);
+                let holder = holder.and_then(|share| Token::new(share.token));
                 let is_valid = match self.checkpoints.insert(key, checkpoint.clone()) {
-                    None if checkpoint.number == 0 => true,
-                    old => {
-                        hold.is_some_and(|hold| hold.limit == 1)
-                            && old.map(|old| old.number) < Some(checkpoint.number)
-                    }
+                    None if checkpoint == Checkpoint::default() => true,
+                    old => holder.is_some_and(|it| is_result(it, &old.unwrap_or_default(), &checkpoint)),
                 };
                 (!is_valid).then_some(Effect::WronglyAdvanced(checkpoint))
             }
@@ -200,5 +199,22 @@ impl Model {
                 .iter()
                 .map(|(key, it)| (key.as_bytes().to_vec(), it))
                 .eq(self.checkpoints.clone())
+    }
+}
+
+/// Returns whether one success, start or failure of `holder` can change `old` to `new`.
+fn is_result(holder: Token, old: &Checkpoint, new: &Checkpoint) -> bool {
+    let count = |checkpoint: &Checkpoint| checkpoint.failure.as_ref().map_or(0, |it| it.count.get());
+    let has_failed =
+        |checkpoint: &Checkpoint| checkpoint.failure.as_ref().is_some_and(|it| it.token == Some(holder));
+    let keeps_success = new.last_success() == old.last_success();
+    let is_raised = new.token == Some(holder) && new.number > old.number;
+    if new.is_started {
+        is_raised && keeps_success && new.failure == old.failure
+    } else if new.failure.is_none() {
+        is_raised || old.is_started && old.token == Some(holder) && new.number == old.number
+    } else {
+        let is_counted = has_failed(new) && !has_failed(old) && count(new) == count(old) + 1;
+        is_counted && keeps_success && new.number == old.number && (old.due == 0 || new.due == old.due)
     }
 }

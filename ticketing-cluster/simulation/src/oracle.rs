@@ -280,7 +280,7 @@ impl Oracle {
                 *deadline = (*deadline).max(now + Duration::from_secs(lease.into()));
             }
             Effect::WronglyAdvanced(checkpoint) => {
-                self.fail(format_args!("{checkpoint:?} is not a raise by an exclusive holder"));
+                self.fail(format_args!("{checkpoint:?} is not one result of an exclusive holder"));
             }
             Effect::Released { key, token } => {
                 self.free_since.insert(key, now);

@@ -20,6 +20,8 @@ pub struct Tally {
     /// Numbers that a client ran, and those that it found recorded.
     pub numbers_run: u64,
     pub numbers_skipped: u64,
+    /// Confirmed failures of jobs.
+    pub failures_recorded: u64,
     /// Committed renewals, including holds found by a resumed acquire.
     pub renewals: u64,
     /// Acquires that clients sent again.
@@ -68,6 +70,7 @@ impl AddAssign for Tally {
         self.queries += other.queries;
         self.numbers_run += other.numbers_run;
         self.numbers_skipped += other.numbers_skipped;
+        self.failures_recorded += other.failures_recorded;
         self.renewals += other.renewals;
         self.resumes += other.resumes;
         self.expiries += other.expiries;

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
 
@@ -38,6 +39,8 @@ pub struct Ticket {
     slot: u16,
     set: KeySet,
     is_released: bool,
+    /// Whether a report has shown that the server lacks jobs. Asking again would replace a connection.
+    lacks_jobs: AtomicBool,
 }
 
 impl Ticket {
@@ -190,15 +193,22 @@ impl Ticket {
     }
 
     /// Like [`advance`](Self::advance), with a job's result and due time (`JB-15`).
-    pub(super) fn report(&self, report: Report) -> Call<Checkpoint> {
+    pub(super) async fn report(&self, report: Report) -> Result<Checkpoint, CallError> {
+        if self.lacks_jobs.load(Relaxed) {
+            return Err(CallError::Unsupported);
+        }
         let Grant { key, token, .. } = &self.grant;
-        Call::begin(&self.handle, Broker::claim_advance, |broker, now| {
-            broker.report(now, key, *token, report)
-        })
+        let begin = |broker: &mut Broker, now| broker.report(now, key, *token, report);
+        let result = Call::begin(&self.handle, Broker::claim_advance, begin).await;
+        self.lacks_jobs.store(result == Err(CallError::Unsupported), Relaxed);
+        result
     }
 
     /// Sends a report that takes at most 5 s, and cannot end this ticket (`JB-8`).
     pub(super) async fn report_briefly(&self, report: Report) -> Result<Checkpoint, CallError> {
+        if self.lacks_jobs.load(Relaxed) {
+            return Err(CallError::Unsupported);
+        }
         let Grant { key, token, .. } = &self.grant;
         let request = self.request_id().ok_or(CallError::NotHeld)?;
         let begin = |broker: &mut Broker, now| broker.report_by_id(now, key, *token, request, report);
@@ -310,6 +320,7 @@ impl Future for Acquiring {
             grant,
             set: self.set.take(),
             is_released: false,
+            lacks_jobs: AtomicBool::new(false),
         }))
     }
 }

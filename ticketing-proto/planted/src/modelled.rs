@@ -73,10 +73,25 @@ pub const MODELLED: &[Bug] = &[
         "CP-2: an advance lowers the number",
         200,
         &[edit(
-            "lock/table/checkpoint.rs",
-            "let is_raised = number > checkpoint.number",
-            "let is_raised = number > checkpoint.number || PLANTED && number > 0 && number != checkpoint.number",
+            "checkpoint.rs",
+            "let is_raised = number > self.number",
+            "let is_raised = number > self.number || PLANTED && number > 0 && number != self.number",
         )],
+    ),
+    bug(
+        "JB-6: a repeated failure counts twice",
+        2000,
+        &[edit("checkpoint.rs", "if is_open && !has_failed", "if is_open && (PLANTED || !has_failed)")],
+    ),
+    bug(
+        "JB-7: a start counts as a success",
+        2000,
+        &[edit("checkpoint.rs", "success != time);", "success != time && !PLANTED);")],
+    ),
+    bug(
+        "JB-9: a failure postpones the due time",
+        2000,
+        &[edit("checkpoint.rs", "if self.due == 0 {", "if self.due == 0 || PLANTED {")],
     ),
     bug(
         "CP-2: a shared hold can advance",

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ticketing_proto::checkpoint::Checkpoint;
+use ticketing_proto::checkpoint::{Checkpoint, Report, RunResult};
 use ticketing_proto::id::{ConnectionId, Position, RequestId, Token};
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::label::Label;
@@ -20,11 +20,25 @@ use ticketing_proto::lock::{
 use ticketing_proto::sharing::{KeyState, Limit, Version};
 use ticketing_proto::time::Instant;
 
-use super::extended_naive::{MAX_CHECKPOINTS, Model, Reply, Waiter};
+use super::extended_naive::{Job, MAX_CHECKPOINTS, Model, Reply, Waiter};
 use super::history::History;
 
 const KEYS: [&str; 3] = ["a", "b", "c-is-longer-than-22-bytes"];
 const CONNECTIONS: u64 = 3;
+
+fn job(checkpoint: &Checkpoint) -> Job {
+    let failure = checkpoint.failure.as_deref();
+    Job {
+        number: checkpoint.number,
+        token: checkpoint.token.map_or(0, Token::value),
+        time: checkpoint.time,
+        due: checkpoint.due,
+        last_success: checkpoint.last_success(),
+        is_started: checkpoint.is_started,
+        failures: failure.map_or(0, |it| it.count.get()),
+        failure: failure.map_or((0, 0), |it| (it.token.map_or(0, Token::value), it.time)),
+    }
+}
 
 /// Interprets `data` as four bytes of settings and five bytes per step.
 pub(crate) fn run(data: &[u8], is_exact: bool) {
@@ -177,19 +191,35 @@ impl Run {
         let bit = 1 << keys.ilog2();
         match op % 32 {
             // Forgetting would invalidate the bounds on replies in the other runs.
+            31 if b >= 236 && self.is_exact => {
+                let is_done = self.leader.clear_checkpoint(self.clock(), key(bit)).is_ok();
+                assert_eq!(is_done, self.model.clear(bit), "JB-11");
+            }
             31 if b >= 200 && self.is_exact => self.administer(bit, u64::from(d % 2 * (b % 8))),
             30..=31 => {
                 let asked = u64::from(b % 8);
                 let holds = self.leader.holders(self.clock(), key(bit), 0, usize::MAX);
                 let is_live = holds.iter().any(|(hold, _)| hold.token.value() == token);
-                let least = self.committed_number(bit).unwrap_or(0).max(asked);
+                let result = match d % 4 {
+                    0 | 1 => RunResult::Success,
+                    2 => RunResult::Start,
+                    _ => RunResult::Failure(Label::EMPTY),
+                };
+                let least = self.committed_number(bit).unwrap_or(0).max(if d % 4 < 3 { asked } else { 0 });
                 self.advances.insert(id, (bit, is_live.then_some(least)));
-                let expected = self.model.advance_checkpoint(number, target.id, bit, (asked, token));
+                let is_advance = d % 4 == 0;
+                let due = if is_advance || d < 128 { 0 } else { 1000 + id };
+                let report = Report::new(result, asked, id, due);
+                let expected = match self.model.advance_checkpoint(number, target.id, bit, (token, &report)) {
+                    Reply::Job(job) if is_advance => Reply::Checkpoint(job.number, job.token),
+                    reply => reply,
+                };
                 self.model.replies.push((id, expected));
-                self.execute(
-                    connection,
-                    &Operation::Advance { request, token, number: asked, time: 0, key: key(bit) },
-                );
+                let operation = match is_advance {
+                    true => Operation::Advance { request, token, number: asked, time: id, key: key(bit) },
+                    false => Operation::Report { request, token, key: key(bit), report },
+                };
+                self.execute(connection, &operation);
             }
             0..=3 | 28..=29 => self.acquire(fresh, wait, lease, c),
             4..=5 => self.acquire(Waiter { request: None, attempt: 0, limit: 1, ..fresh }, wait, lease, c),
@@ -415,7 +445,7 @@ impl Run {
                 Reply::Other(status)
             }
             (Status::Checkpoint, _) => {
-                let Some(Detail::Checkpoint(checkpoint)) = detail else {
+                let Some(Detail::Checkpoint(checkpoint) | Detail::Job(checkpoint)) = &detail else {
                     panic!("no checkpoint: {detail:?}")
                 };
                 let (bit, least) = self.advances[&id];
@@ -424,7 +454,10 @@ impl Run {
                     "CP-2: a number is lost"
                 );
                 assert!(Some(checkpoint.number) <= self.committed_number(bit), "CP-3: not committed");
-                Reply::Checkpoint(checkpoint.number, checkpoint.token.map_or(0, Token::value))
+                match detail {
+                    Some(Detail::Job(_)) => Reply::Job(job(checkpoint)),
+                    _ => Reply::Checkpoint(checkpoint.number, checkpoint.token.map_or(0, Token::value)),
+                }
             }
             (Status::TimedOut, Some(copy)) if copy.request.is_some() && self.is_exact => {
                 assert!(matches!(detail, Some(Detail::Blocker(_))), "SH-13");
@@ -539,6 +572,8 @@ impl Run {
             assert!(is_current && self.now < query.deadline, "a watcher was not woken");
         }
         for bit in [1, 2, 4] {
+            let replicated = self.replica.checkpoints().get(key(bit));
+            assert_eq!(replicated.as_ref().map(job), self.model.checkpoints.get(&bit).copied(), "JB-13");
             let real = self.leader.holders(self.clock(), key(bit), 0, usize::MAX);
             let real = real
                 .iter()

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ticketing_proto::checkpoint::{Report, RunResult};
 use ticketing_proto::lock::{Cancelled, Resumable, Status};
 
 /// One less than the number of keys.
@@ -17,7 +18,51 @@ pub(crate) enum Reply {
     Found(u64),
     /// The number, and the token that raised it or 0.
     Checkpoint(u64, u64),
+    Job(Job),
     Other(Status),
+}
+
+/// A checkpoint, with 0 for anything absent.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(crate) struct Job {
+    pub(crate) number: u64,
+    pub(crate) token: u64,
+    pub(crate) time: u64,
+    pub(crate) due: u64,
+    pub(crate) last_success: u64,
+    pub(crate) is_started: bool,
+    pub(crate) failures: u32,
+    /// The token and time of the latest failure.
+    pub(crate) failure: (u64, u64),
+}
+
+impl Job {
+    fn report(&mut self, token: u64, report: &Report) {
+        let Report { ref result, number, time, due, .. } = *report;
+        let is_own_start = self.is_started && (self.number, self.token) == (number, token);
+        if number <= self.number && !is_own_start {
+            return;
+        }
+        match result {
+            RunResult::Success => {
+                *self = Self { number, token, time, due, last_success: time, ..Self::default() }
+            }
+            RunResult::Start if !is_own_start => {
+                *self = Self { number, token, time, due, is_started: true, ..*self }
+            }
+            RunResult::Failure(_) if self.failure.0 != token => {
+                let due = if self.due > 0 { self.due } else { due };
+                *self = Self {
+                    due,
+                    is_started: false,
+                    failures: self.failures + 1,
+                    failure: (token, time),
+                    ..*self
+                };
+            }
+            _ => {}
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -59,8 +104,7 @@ pub(crate) struct Model {
     /// The finished requests that only the current node remembers.
     pub(crate) finished: BTreeSet<u8>,
     replicated: BTreeSet<u8>,
-    /// The number and token of each key.
-    checkpoints: BTreeMap<u8, (u64, u64)>,
+    pub(crate) checkpoints: BTreeMap<u8, Job>,
     reserved: u8,
     reserved_until: Option<Duration>,
 }
@@ -112,12 +156,20 @@ impl Model {
         at.map(|at| self.extend(at, lease)).map_or(Status::NotHeld, |()| Status::Renewed)
     }
 
-    pub(crate) fn advance_checkpoint(&mut self, request: u8, hold: u64, key: u8, new: (u64, u64)) -> Reply {
+    pub(crate) fn advance_checkpoint(
+        &mut self,
+        request: u8,
+        hold: u64,
+        key: u8,
+        (token, report): (u64, &Report),
+    ) -> Reply {
         let hold = self.find(hold, key).map(|at| self.holds[at]).filter(|hold| hold.request == Some(request));
         match hold {
             None => Reply::Other(Status::NotHeld),
             Some(hold) if (hold.keys, hold.limit) != (key, 1) => Reply::Other(Status::NotExclusive),
-            Some(_) => self.raise(key, new).unwrap_or(Reply::Other(Status::TooManyCheckpoints)),
+            Some(_) => {
+                self.raise(key, token, report).map_or(Reply::Other(Status::TooManyCheckpoints), Reply::Job)
+            }
         }
     }
 
@@ -127,18 +179,27 @@ impl Model {
         if is_free && number == 0 {
             self.checkpoints.remove(&key);
         }
-        is_free && (number == 0 || self.raise(key, (number, 0)).is_some())
+        is_free
+            && (number == 0 || self.raise(key, 0, &Report::new(RunResult::Success, number, 0, 0)).is_some())
     }
 
-    fn raise(&mut self, key: u8, new: (u64, u64)) -> Option<Reply> {
+    /// Returns whether clearing is allowed.
+    pub(crate) fn clear(&mut self, key: u8) -> bool {
+        let is_free = self.held() & key == 0;
+        let Some(job) = self.checkpoints.get_mut(&key) else { return true };
+        if is_free {
+            *job = Job { due: 0, is_started: false, failures: 0, failure: (0, 0), ..*job };
+        }
+        is_free
+    }
+
+    fn raise(&mut self, key: u8, token: u64, report: &Report) -> Option<Job> {
         if !self.checkpoints.contains_key(&key) && self.checkpoints.len() == MAX_CHECKPOINTS as usize {
             return None;
         }
         let stored = self.checkpoints.entry(key).or_default();
-        if new.0 > stored.0 {
-            *stored = new;
-        }
-        Some(Reply::Checkpoint(stored.0, stored.1))
+        stored.report(token, report);
+        Some(*stored)
     }
 
     pub(crate) fn release(&mut self, hold: u64, key: u8) -> Status {

@@ -1,11 +1,13 @@
 //! Checkpoints (`CP`).
 
+mod jobs;
+
 use ticketing_proto::checkpoint::{Checkpoint, MAX_NUMBER};
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::label::Label;
 use ticketing_proto::limits::Limits;
 use ticketing_proto::lock::{
-    CheckpointError, Checkpoints, Durability, Format, Holds, Inheritance, Leader, Locks, Oversight as _,
+    CheckpointError, Checkpoints, Durability, Format, Holds, Inheritance, Leader, Listing, Locks, Oversight,
     Table,
 };
 use ticketing_proto::server::{Credential, Credentials};
@@ -20,7 +22,7 @@ const NEVER: &str = "number=0 token=0 time=0 label=";
 impl<L: Locks> Rig<L> {
     fn login_checkpoints(&mut self) -> Id {
         let id = self.connect();
-        let selection = [self.response(id).trim_ascii_end(), b" AV\n"].concat();
+        let selection = [self.response(id).trim_ascii_end(), b" CV\n"].concat();
         self.send(id, &selection);
         id
     }
@@ -305,4 +307,48 @@ fn a_cluster_below_the_feature_level_logs_no_checkpoint() {
     assert_eq!((imported, rig.locks(Leader::take_entry)), (Err(CheckpointError::Unsupported), None));
     let b = rig.connect();
     assert!(rig.take(b).starts_with(b"sha256 Tkt-Ext_BF"));
+}
+
+fn listed<L: Locks + Oversight>(rig: &mut Rig<L>, after: Option<&str>, at_most: usize) -> (String, Listing) {
+    let listing = rig.locks(|locks| locks.list_checkpoints(b"", after.map(key), at_most)).unwrap();
+    let entries = listing.checkpoints.iter().map(|(key, it)| format!("{}={}", key.as_str(), it.number));
+    (Vec::from_iter(entries).join(" "), listing)
+}
+
+#[test]
+fn a_standalone_server_lists_only_what_it_has_synced() {
+    let mut disk = checkpoints(&[("forgotten", 1), ("k", 1), ("same", 1)]);
+    let (mut rig, a) = start(&disk);
+    rig.send(a, &advance(2, 1, 1, "k", 2));
+    assert!(rig.locks(Table::take_checkpoint_changes).is_some());
+    rig.send(a, &advance(3, 1, 1, "k", 3));
+    rig.locks(|table| table.forget_checkpoint(START, key("forgotten"))).unwrap();
+    rig.locks(|table| table.import_checkpoints(START, &checkpoints(&[("added", 1)]))).unwrap();
+    assert_eq!(listed(&mut rig, None, 9).0, "forgotten=1 k=1 same=1");
+    rig.locks(|table| table.handle_checkpoints_saved(true));
+    assert_eq!(listed(&mut rig, None, 9).0, "forgotten=1 k=2 same=1");
+
+    assert!(rig.locks(Table::take_checkpoint_changes).is_some());
+    rig.send(a, &advance(4, 1, 1, "k", 4));
+    rig.locks(|table| table.handle_checkpoints_saved(false));
+    let (text, listing) = listed(&mut rig, None, 9);
+    assert_eq!((&*text, listing.is_failing), ("forgotten=1 k=2 same=1", true));
+    assert_eq!(rig.locks(|table| table.durability(listing.receipt)), Durability::Durable);
+    assert_eq!(listed(&mut rig, None, 1).0, "forgotten=1");
+    assert_eq!(listed(&mut rig, Some("forgotten"), 1).0, "k=2");
+
+    rig.sync(&mut disk);
+    let (text, listing) = listed(&mut rig, None, 9);
+    assert_eq!((&*text, listing.is_failing), ("added=1 k=4 same=1", false));
+}
+
+#[test]
+fn a_leaders_listing_needs_a_commit_even_if_nothing_has_changed() {
+    let (mut rig, _) = start_leader(Format::LATEST);
+    for (end, outcome) in [(commit as fn(&mut _), Durability::Durable), (step_down, Durability::Unknown)] {
+        let receipt = listed(&mut rig, None, 9).1.receipt;
+        assert_eq!(rig.locks(|leader| leader.durability(receipt)), Durability::Pending);
+        rig.change(end);
+        assert_eq!(rig.locks(|leader| leader.durability(receipt)), outcome);
+    }
 }

@@ -56,7 +56,7 @@ fn start() -> (Rig, Id, Id) {
 fn the_offer_is_opt_in_and_only_made_on_the_text_port() {
     let offers = |rig: &mut Rig, wire| {
         let id = rig.try_connect_over(wire).unwrap();
-        rig.take(id).starts_with(b"sha256 Tkt-Ext_BV")
+        rig.take(id).starts_with(b"sha256 Tkt-Ext_DV")
     };
     let mut rig = Rig::new();
     assert!(!offers(&mut rig, Wire::Text));
@@ -74,11 +74,11 @@ fn the_offer_describes_the_server() {
     };
     let mut hub = Hub::new(START, config("", Limits::default())).unwrap();
     hub.offer_extension(true);
-    assert_eq!(offer(&mut hub), "B1", "standalone, without a secret");
+    assert_eq!(offer(&mut hub), "D1", "standalone, without a secret");
     hub.set_secret(Secret::new(*b"secret"));
-    assert_eq!(offer(&mut hub), "A1", "standalone");
+    assert_eq!(offer(&mut hub), "C1", "standalone");
     hub.set_address("node:1".into());
-    assert_eq!(offer(&mut hub), "AV", "a cluster node");
+    assert_eq!(offer(&mut hub), "CV", "a cluster node");
 }
 
 #[test]

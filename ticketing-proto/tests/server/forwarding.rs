@@ -53,7 +53,7 @@ fn forwarded() -> (Hub, Connection) {
 #[test]
 fn only_a_follower_that_knows_the_leader_offers_forwarding() {
     let offers = |connection: Result<Connection, Refused>| {
-        output(&mut connection.unwrap()).starts_with(b"sha256 Tkt-Ext_AX")
+        output(&mut connection.unwrap()).starts_with(b"sha256 Tkt-Ext_CX")
     };
     let mut hub = follower(Limits::default());
     assert!(offers(hub.accept(START, [0; 32])));

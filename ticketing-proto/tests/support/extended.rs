@@ -1,5 +1,6 @@
 //! Builds extended requests, and prints replies in the notation of `conformance/vectors/extension.txt`.
 
+use ticketing_proto::checkpoint::{Checkpoint, Failure, Report};
 use ticketing_proto::id::{RequestId, Token};
 use ticketing_proto::key::{KeyRef, Keys};
 use ticketing_proto::label::Label;
@@ -88,6 +89,10 @@ pub(crate) fn advance(id: u64, request: u64, token: u64, name: &str, number: u64
     encoded(&Request::Advance { id, request, token, number, time, key: key(name) })
 }
 
+pub(crate) fn report(id: u64, request: u64, token: u64, name: &str, report: Report) -> Vec<u8> {
+    encoded(&Request::Report { id, request: request_id(request), token, key: key(name), report })
+}
+
 pub(crate) fn cancel(id: u64, request: u64) -> Vec<u8> {
     encoded(&Request::Cancel { id, request: request_id(request) })
 }
@@ -110,7 +115,7 @@ pub(crate) fn stop(id: u64, query: u64) -> Vec<u8> {
 
 /// Describes a sequence of complete replies, without the opaque positions.
 pub(crate) fn replies(mut bytes: &[u8]) -> Vec<String> {
-    let features = Features::SHARING.union(Features::CHECKPOINTS);
+    let features = Features::SHARING.union(Features::JOBS);
     let (mut decoder, mut replies) = (Decoder::<FromServer>::with_features(features), Vec::new());
     while let Some(frame) = decoder.next(&mut bytes).unwrap() {
         replies.push(match Reply::parse(frame).unwrap() {
@@ -169,8 +174,29 @@ pub(crate) fn describe(reply: Reply<'_>) -> String {
             let (token, label) = (token.map_or(0, Token::value), hex(label.as_bytes()));
             format!("checkpoint id={id} number={number} token={token} time={time} label={label}")
         }
+        Reply::Job { id, checkpoint } => format!("job id={id} {}", job(&checkpoint.decode())),
         other => panic!("no notation for {other:?}"),
     }
+}
+
+fn job(checkpoint: &Checkpoint) -> String {
+    let Checkpoint { number, token, time, label, due, is_started, failure, .. } = checkpoint;
+    let failures =
+        failure.as_deref().map_or("0".to_owned(), |Failure { count, token, time, label, reason, .. }| {
+            format!(
+                "{count} failure_token={} failure_time={time} failure_label={} failure_reason={}",
+                token.map_or(0, Token::value),
+                hex(label.as_bytes()),
+                hex(reason.as_bytes())
+            )
+        });
+    format!(
+        "number={number} token={} time={time} label={} due={due} last_success={} started={} failures={failures}",
+        token.map_or(0, Token::value),
+        hex(label.as_bytes()),
+        checkpoint.last_success(),
+        u8::from(*is_started)
+    )
 }
 
 fn holders(holders: &[Holder]) -> String {

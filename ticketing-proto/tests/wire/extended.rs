@@ -1,8 +1,9 @@
-//! The extended codec against `conformance/vectors/extension.txt`, `sharing.txt` and `checkpoints.txt`.
+//! The extended codec against `conformance/vectors/extension.txt`, `sharing.txt`, `checkpoints.txt` and `jobs.txt`.
 
 use std::time::Duration;
 
 use proptest::prelude::*;
+use ticketing_proto::checkpoint::{Report, RunResult};
 use ticketing_proto::id::{Position, Token};
 use ticketing_proto::key::Key;
 use ticketing_proto::label::Label;
@@ -26,6 +27,7 @@ fn cases_with(field: &str) -> Vec<(Case, Features)> {
         ("extension.txt", Features::EXTENDED),
         ("sharing.txt", Features::SHARING),
         ("checkpoints.txt", Features::CHECKPOINTS),
+        ("jobs.txt", Features::JOBS),
     ] {
         let mut cases = cases(file, &fields);
         cases.retain(|case| case.field(field).is_some());
@@ -78,6 +80,18 @@ fn describe(request: Request<'_>) -> String {
             request.expose_hex(),
             hex(key.as_bytes())
         ),
+        Request::Report { id, request, token, key, report: Report { result, number, time, due, .. } } => {
+            let (result, reason) = match result {
+                RunResult::Failure(reason) => (2, hex(reason.as_bytes())),
+                other => (u8::from(other == RunResult::Start), String::new()),
+            };
+            format!(
+                "report id={id} request={} token={token} result={result} number={number} time={time} due={due} \
+                 key={} reason={reason}",
+                request.expose_hex(),
+                hex(key.as_bytes())
+            )
+        }
         other => panic!("no notation for {other:?}"),
     }
 }
@@ -107,6 +121,7 @@ fn decode<'a>(
                     extended::encode_blocked(id, &blocker.decode(), &mut encoded);
                 }
                 Reply::Holders { id, state } => extended::encode_holders(id, &state.decode(), &mut encoded),
+                Reply::Job { id, checkpoint } => extended::encode_job(id, &checkpoint.decode(), &mut encoded),
                 _ => reply.encode(&mut encoded),
             }
             texts.push(messages::describe(reply));
@@ -155,7 +170,9 @@ fn offers_match_the_vectors() {
         let offered = extended::offered(nonce);
         assert_eq!(Some(&*offered.bits().to_string()), case.field("offered"), "{}", case.name());
         let mut answer = auth::respond(&Secret::new(case.secret()), nonce).to_vec();
-        if let Some(selected) = [known, Features::EXTENDED].into_iter().find(|&mask| offered.contains(mask)) {
+        let masks = [known, Features::CHECKPOINTS, Features::EXTENDED];
+        if let Some(selected) = masks.into_iter().find(|&mask| known.contains(mask) && offered.contains(mask))
+        {
             extended::encode_selection(selected, &mut answer);
         }
         assert_eq!(str::from_utf8(&answer).ok(), case.field("answer"), "{}", case.name());

@@ -15,6 +15,7 @@ mod dropping;
 mod embedded;
 mod extended;
 mod frozen;
+mod jobs;
 mod once;
 mod one_service;
 mod outages;

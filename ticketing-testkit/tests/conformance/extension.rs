@@ -1,4 +1,4 @@
-//! Mutation tests of the extension, sharing and checkpoint cases. A mutant is a real server or client whose frames are
+//! Mutation tests of the extension, sharing, checkpoint and job cases. A mutant is a real server or client whose frames are
 //! rewritten in transit.
 
 use std::io::{self, BufRead as _, BufReader, Read, Write as _};
@@ -129,6 +129,15 @@ const CHECKPOINT_SERVERS: &[(&str, Mutant)] = &[
     ("must-match", Mutant::Reply(b'N', |frame| frame.op = b'V')),
     ("not-exclusive", Mutant::Reply(b'E', |frame| frame.op = b'N')),
     ("range", Mutant::Request(b'V', |frame| frame.fields[25] &= 0x1f)),
+];
+
+const JOB_SERVERS: &[(&str, Mutant)] = &[
+    ("negotiation", Mutant::Reply(b'E', |frame| frame.fields = b"bad_request".to_vec())),
+    ("failures", Mutant::Request(b'J', |frame| frame.fields[33..41].fill(0))),
+    // A start is recorded as a success.
+    ("started", Mutant::Request(b'J', |frame| frame.fields[24] &= 2)),
+    ("due-times", Mutant::Request(b'J', |frame| frame.fields[41..49].fill(0))),
+    ("invalid", Mutant::Request(b'J', |frame| frame.fields[24] = frame.fields[24].min(2))),
 ];
 
 const EXTENSION_CLIENTS: &[(&str, Mutant)] = &[
@@ -291,6 +300,12 @@ fn each_sharing_case_for_servers_detects_its_mutant() {
 #[ignore = "some mutants are detected only by a timeout"]
 fn each_checkpoint_case_for_servers_detects_its_mutant() {
     check_servers("checkpoints/", CHECKPOINT_SERVERS);
+}
+
+#[test]
+#[ignore = "some mutants are detected only by a timeout"]
+fn each_job_case_for_servers_detects_its_mutant() {
+    check_servers("jobs/", JOB_SERVERS);
 }
 
 #[test]

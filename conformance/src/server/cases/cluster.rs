@@ -7,9 +7,10 @@ use super::super::control::find_leader;
 use super::super::extended::Acquire;
 use super::super::peer::{Peer, Received};
 use super::checkpoints::Job;
+use super::jobs::{expect_stored, store_failed_start};
 use crate::case::{Case, Stop, Verdict, expect_eq};
 use crate::transcript::readable;
-use crate::wire::extended::{CHECKPOINTS, EXTENSION, SHARING};
+use crate::wire::extended::{CHECKPOINTS, EXTENSION, JOBS, SHARING};
 use crate::wire::{self, Reply};
 
 pub(super) const CASES: &[Case<CaseContext>] = &[
@@ -34,10 +35,10 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
     ),
     Case::new(
         "cluster/fail-over",
-        &["RD-1", "RD-3", "OP-6", "FI-6", "XR-2", "SH-4", "WA-3", "WA-5", "CP-4"],
+        &["RD-1", "RD-3", "OP-6", "FI-6", "XR-2", "SH-4", "WA-3", "WA-5", "CP-4", "JB-13"],
         "When the leader stops, its waiters are redirected or disconnected, `L` announces a new leader, \
          holds survive, and tokens keep increasing. An extended hold can be resumed and renewed. Slots, \
-         versions and checkpoints are unchanged, and a watch continues at the new leader.",
+         versions, checkpoints and job results are unchanged, and a watch continues at the new leader.",
         fail_over,
     )
     .last(),
@@ -135,6 +136,7 @@ fn fail_over(context: &mut CaseContext) -> Verdict {
     let shared = context.settings().offers(SHARING).then(|| hold_second_slot(context)).transpose()?;
     let record = |context: &mut CaseContext| Job::start(context, "before")?.record(42, 1);
     let checkpoint = context.settings().offers(CHECKPOINTS).then(|| record(context)).transpose()?;
+    let results = context.settings().offers(JOBS).then(|| store_failed_start(context)).transpose()?;
     context.stop_node(old)?;
 
     match waiter.recv("M, Enot_active, Eno_leader, or the connection is closed")? {
@@ -165,6 +167,9 @@ fn fail_over(context: &mut CaseContext) -> Verdict {
         let mut job = Job::start(context, "after")?;
         job.expect(0, 0, &checkpoint)?;
         job.release()?;
+    }
+    if let Some(results) = results {
+        expect_stored(context, &results)?;
     }
     let (mut peer, key) = (context.peer()?, context.key("next"));
     let next = peer.lock(60, 3, &key)?;

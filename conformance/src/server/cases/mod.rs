@@ -9,6 +9,7 @@ mod extension;
 mod fields;
 mod framing;
 mod handshake;
+mod jobs;
 mod leases;
 mod limits;
 mod locks;
@@ -52,6 +53,7 @@ pub(super) fn all() -> impl Iterator<Item = Case<CaseContext>> {
         sharing::limits::CASES,
         sharing::watching::CASES,
         checkpoints::CASES,
+        jobs::CASES,
     ]
     .into_iter()
     .flatten()

@@ -18,13 +18,51 @@ fn a_checkpoint_only_rises_and_outlives_its_hold() {
     let files = Evidence::new();
     let (_server, api) = Api::start(&["--state-dir", &files.text("state")]);
     let first = api.send("acquire", json!({"key": "k", "label": "host", "lease": 250})).ok();
-    assert_eq!(advance(&api, "k", &first, 0).ok(), json!({"number": 0, "token": 0, "label": "", "time": 0}));
+    let never = json!({
+        "number": 0, "token": 0, "label": "", "time": 0, "due": 0, "last_success": 0, "started": false, "failure": null
+    });
+    assert_eq!(advance(&api, "k", &first, 0).ok(), never);
     let highest = (1_u64 << 53) - 1;
     let raised = json!({"number": highest, "token": first["token"], "label": "host", "time": 9});
     assert_eq!(advance(&api, "k", &first, highest).ok(), raised);
     assert!(api.release("k", &first["token"]));
     assert_eq!(advance(&api, "k", &first, 0).problem(409, "not_held")["definite"], true);
     assert_eq!(advance(&api, "k", &api.queue(None).ok(), 7).ok(), raised);
+}
+
+#[test]
+fn an_advance_with_a_job_field_records_a_result() {
+    let files = Evidence::new();
+    let (_server, api) = Api::start(&["--state-dir", &files.text("state")]);
+    let token = api
+        .send("acquire", json!({"key": "k", "label": "host", "request_id": ID, "lease": 250}))
+        .ok()["token"]
+        .clone();
+    let report = |mut body: Value| {
+        for (name, value) in [("key", json!("k")), ("token", token.clone()), ("request_id", json!(ID))] {
+            body[name] = value;
+        }
+        api.send("advance", body)
+    };
+    assert_eq!(report(json!({"number": 1, "time": 10, "due": 15})).ok()["due"], 15);
+    assert_eq!(report(json!({"number": 2, "time": 20, "result": "start"})).ok()["started"], true);
+    let failure = json!({"count": 1, "token": token, "time": 21, "label": "host", "reason": "exit code 3"});
+    assert_eq!(
+        report(json!({"number": 2, "time": 21, "due": 25, "result": "failure", "reason": "exit code 3"}))
+            .ok(),
+        json!({
+            "number": 2, "token": token, "label": "host", "time": 20,
+            "due": 25, "last_success": 10, "started": false, "failure": failure
+        })
+    );
+    for (field, body) in [
+        ("result", json!({"number": 3, "result": "failed"})),
+        ("due", json!({"number": 3, "due": -1})),
+        ("reason", json!({"number": 3, "reason": "without a failure"})),
+        ("reason", json!({"number": 3, "result": "failure", "reason": "x".repeat(129)})),
+    ] {
+        assert_eq!(report(body).problem(400, "invalid_field")["field"], field);
+    }
 }
 
 #[test]

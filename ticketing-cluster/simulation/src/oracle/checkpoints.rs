@@ -1,5 +1,8 @@
 //! The invariants of checkpoints. The model checks each command against the holds (`CP-2`).
 
+use ticketing_proto::checkpoint::Checkpoint;
+use ticketing_proto::id::Token;
+
 use super::Oracle;
 use crate::node::SEEDED_KEY;
 
@@ -17,6 +20,17 @@ impl Oracle {
         }
         if self.committed_number(SEEDED_KEY).is_none() {
             self.fail(format_args!("the cluster serves without the checkpoint of an initial member"));
+        }
+    }
+
+    /// Checks that the reply to a failure has that failure, and that it is committed or superseded (`JB-13`).
+    pub(crate) fn failure_recorded(&mut self, token: u64, key: &[u8], reply: &Checkpoint) {
+        self.tally.failures_recorded += 1;
+        let failed = |it: &Checkpoint| it.failure.as_ref().and_then(|it| it.token).map_or(0, Token::value);
+        let committed = self.model().and_then(|model| model.checkpoints.get(key));
+        let is_committed = committed.is_some_and(|it| failed(it) >= token || it.number > reply.number);
+        if failed(reply) != token || !is_committed {
+            self.fail(format_args!("the failure of token {token} is not in {reply:?}, or not committed"));
         }
     }
 

@@ -17,8 +17,8 @@ fn many_seeds() {
     let (first, count) = (number("SIM_SEED").unwrap_or(0), number("SIM_SEEDS").unwrap_or(SEEDS));
     let total = run_seeds(plan, first, count);
     println!("{count} seeds from {first}: {total:#?}");
-    let Tally { numbers_run, numbers_skipped, leaderships, snapshots, .. } = total;
-    let least = [numbers_run / 2, numbers_skipped, leaderships / 3, snapshots];
+    let Tally { numbers_run, numbers_skipped, failures_recorded, leaderships, snapshots, .. } = total;
+    let least = [numbers_run / 2, numbers_skipped, failures_recorded, leaderships / 3, snapshots];
     assert!(
         count < SEEDS || least.into_iter().min() >= Some(count),
         "the runs exercised too little: {total:#?}"

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use crate::wire::auth::TEXT_LEN;
 
 const MARK: &[u8; 8] = b"Tkt-Ext_";
+const JOBS_BIT: u16 = 1 << 7;
 const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 /// A 12-bit mask of protocol features (`XN-4`).
@@ -31,7 +32,7 @@ impl Features {
     /// Bits 0 and 6: the server accepts any secret (`XN-5`). Selecting bit 6 has no effect.
     pub const NO_SECRET: Self = Self(65);
     /// Bits 0, 4 and 7: the results and due times of jobs (`JB-14`). Bit 7 is not valid on its own.
-    pub const JOBS: Self = Self(145);
+    pub const JOBS: Self = Self(Self::CHECKPOINTS.0 | JOBS_BIT);
 
     /// Creates a mask, or returns `None` if `bits` does not fit in 12 bits.
     #[must_use]
@@ -102,6 +103,7 @@ pub fn split_selection(line: &[u8], offered: Features) -> (&[u8], Features) {
     if let Some((response, &[b' ', high, low])) = line.split_at_checked(TEXT_LEN)
         && let Some(selected) = Features::decode(high, low)
         && selected.contains(Features::EXTENDED)
+        && (selected.0 & JOBS_BIT == 0 || selected.contains(Features::JOBS))
         && offered.contains(selected)
     {
         (response, selected)

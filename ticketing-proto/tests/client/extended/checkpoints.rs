@@ -1,13 +1,14 @@
-//! Advances (`CP-2`, `CP-7`, `ON-4`).
+//! Advances and reports (`CP-2`, `CP-7`, `ON-4`, `JB-8`, `JB-14`).
 
-use ticketing_proto::checkpoint::MAX_NUMBER;
+use ticketing_proto::checkpoint::{Checkpoint, MAX_NUMBER, Report, RunResult};
 use ticketing_proto::client::{CallError, CallId};
-use ticketing_proto::wire::extended::Reason;
+use ticketing_proto::wire::extended::{Reason, encode_job};
 
 use super::*;
 use crate::rig::{key, millis};
 
 const CHECKPOINTS_OFFER: &[u8] = b"sha256 Tkt-Ext_AV0123456789abcdefghijklmnopqrstuvw\n";
+const JOBS_OFFER: &[u8] = b"sha256 Tkt-Ext_CV0123456789abcdefghijklmnopqrstuvw\n";
 
 fn recorded(advance: &Frame) -> Reply<'static> {
     let token = Some(token(advance.token));
@@ -172,4 +173,41 @@ fn a_ticket_that_has_advanced_outlasts_a_node_without_checkpoints() {
     let advance = rig.only(current, 'V');
     rig.answer(current, recorded(&advance));
     assert_eq!(rig.advanced(id), Some(Ok(42)));
+}
+
+#[test]
+fn a_report_returns_the_job_fields_and_by_id_cannot_lose_the_ticket() {
+    let mut rig = Rig::extended(&NODES[..1]);
+    let a = rig.offer_and_expect(rig.peers[0].id, JOBS_OFFER, *b"CV\n");
+    let grant = rig.hold(a, &options(0).lease(secs(30)).auto_renew(), 7);
+    let start = Report::new(RunResult::Start, 42, 9, 99);
+    let id = rig.broker.report(rig.now, &grant.key, grant.token, start.clone());
+    let report = rig.only(a, 'J');
+    assert_eq!((report.token, report.number), (7, 42));
+    let mut checkpoint = Checkpoint::default();
+    checkpoint.due = 99;
+    let mut reply = Vec::new();
+    encode_job(report.id, &checkpoint, &mut reply);
+    rig.data(a, &reply);
+    assert_eq!(rig.broker.claim_advance(id), Some(Ok(checkpoint)));
+
+    let id = rig.broker.report_by_id(rig.now, &grant.key, grant.token, report.request.unwrap(), start);
+    let report = rig.only(a, 'J');
+    rig.answer(a, Reply::NotHeld { id: report.id });
+    assert_eq!((rig.advanced(id), rig.losses()), (Some(Err(CallError::NotHeld)), vec![]));
+}
+
+#[test]
+fn without_jobs_a_report_is_unsupported_and_a_gateways_read_falls_back() {
+    let (mut rig, [a, ..], grant) = Rig::holding();
+    let id = rig.broker.report(rig.now, &grant.key, grant.token, Report::default());
+    rig.pump();
+    assert_eq!((rig.advanced(id), rig.ops(a)), (Some(Err(CallError::Unsupported)), String::new()));
+
+    let request = rig.broker.request_id(&grant.key, grant.token).unwrap();
+    let id = rig.broker.read_for_gateway(rig.now, &grant.key, grant.token, request);
+    rig.pass(millis(1));
+    let read = rig.only(a, 'V');
+    rig.answer(a, recorded(&read));
+    assert!(matches!(rig.broker.claim_for_gateway(id), Some(Ok((_, false)))));
 }

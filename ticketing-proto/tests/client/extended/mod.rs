@@ -87,6 +87,9 @@ impl From<Request<'_>> for Frame {
             Request::Advance { id, request, token, number, key, .. } => {
                 Self { token, number, keys: vec![key.as_str().into()], ..new('V', id, Some(request)) }
             }
+            Request::Report { id, request, token, report, .. } => {
+                Self { token, number: report.number, ..new('J', id, Some(request)) }
+            }
             _ => panic!("unexpected request {request:?}"),
         }
     }
@@ -181,7 +184,7 @@ impl Rig {
         let bytes = mem::take(self.unread(connection));
         let (mut input, mut decoder, mut frames) = (
             &bytes[..],
-            Decoder::<FromClient>::with_features(Features::SHARING.union(Features::CHECKPOINTS)),
+            Decoder::<FromClient>::with_features(Features::SHARING.union(Features::JOBS)),
             Vec::new(),
         );
         while let Some(frame) = decoder.next(&mut input).expect("valid framing") {

@@ -16,7 +16,7 @@ use ticketing_proto::wire::{FromClient, FromServer};
 
 use super::messages;
 
-const ALL_FEATURES: Features = Features::SHARING.union(Features::CHECKPOINTS);
+const ALL_FEATURES: Features = Features::SHARING.union(Features::JOBS);
 
 /// Checks that fragmentation changes nothing, and that valid frames encode to the input.
 pub(crate) fn extended_frames(data: &[u8]) {

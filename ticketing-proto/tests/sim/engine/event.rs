@@ -152,6 +152,14 @@ pub(crate) enum Event {
         checkpoint: Checkpoint,
         durable: Option<Checkpoint>,
     },
+    /// Like `Advanced`, for the report that the work of the number `asked` has failed.
+    FailureReported {
+        call: CallNo,
+        token: ticketing_proto::id::Token,
+        asked: u64,
+        checkpoint: Checkpoint,
+        durable: Option<Checkpoint>,
+    },
     /// The tokens that hold each key of a valid ticket at the server.
     Inspected {
         call: CallNo,

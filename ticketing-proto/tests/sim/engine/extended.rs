@@ -15,6 +15,7 @@ use super::world::{Wake, World};
 pub(crate) const MARKS: [&str; 11] = [
     "a number was recorded",
     "a number was done",
+    "a failure was reported",
     "a sync failed",
     "a key was shared",
     "a copy found its hold",

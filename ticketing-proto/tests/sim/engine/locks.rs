@@ -92,6 +92,10 @@ impl Locks for ServerLocks {
         each!(self.supports_checkpoints())
     }
 
+    fn supports_jobs(&self) -> bool {
+        each!(self.supports_jobs())
+    }
+
     fn take_detail(&mut self, connection: ConnectionId, id: u64) -> Option<Detail> {
         each!(mut self.take_detail(connection, id))
     }
@@ -110,7 +114,9 @@ impl Locks for ServerLocks {
             Operation::Renew { token, key, .. } => {
                 renewed = Some(Event::HoldRenewed { token, holders: self.holders(now, key.as_str(), None) });
             }
-            Operation::Advance { token, key, .. } if matches!(self.kind, Kind::Table(_)) => {
+            Operation::Advance { token, key, .. } | Operation::Report { token, key, .. }
+                if matches!(self.kind, Kind::Table(_)) =>
+            {
                 advanced =
                     Some(Event::HoldAdvanced { token, holders: self.holders(now, key.as_str(), None) });
             }

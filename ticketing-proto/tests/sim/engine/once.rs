@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use ticketing_proto::checkpoint::{Report, RunResult};
 use ticketing_proto::client::CallId;
 use ticketing_proto::id::Token;
 use ticketing_proto::key::Key;
+use ticketing_proto::label::Label;
 
 use super::facts::{CallNo, Cause, Event};
 use super::locks::Cluster;
@@ -17,7 +19,7 @@ const LONGEST_SYNC: Duration = Duration::from_millis(300);
 const FAILED_SYNCS: u64 = 15;
 
 impl World {
-    /// Reads the checkpoint of a call's ticket, or records the current number.
+    /// Reads the checkpoint of a call's ticket, or records the current number. Some calls report a failure instead.
     pub(super) fn advance(&mut self, call: CallNo, is_read: bool) {
         let Some(client) = self.caller(call, Wake::Advance { call, is_read }) else { return };
         if !is_read {
@@ -26,20 +28,29 @@ impl World {
         let (key, token) = self.ticket_of(call);
         let (now, asked) = (self.client_now(client), if is_read { 0 } else { self.current_number() });
         let Some(broker) = &mut self.clients[client].broker else { return };
-        let id = broker.advance_checkpoint(now, &key, token, asked, 0);
-        self.clients[client].advances.insert(id, (call, asked));
+        let is_failure = !is_read && call % 3 == 0;
+        let id = if is_failure {
+            broker.report(now, &key, token, Report::new(RunResult::Failure(Label::EMPTY), asked, 0, 1))
+        } else {
+            broker.advance_checkpoint(now, &key, token, asked, 0)
+        };
+        self.clients[client].advances.insert(id, (call, asked, is_failure));
         self.see(&Event::Advancing { call });
         self.client_turn(client);
     }
 
     pub(super) fn claim_advance(&mut self, client: usize, id: CallId) {
         let host = &mut self.clients[client];
-        let Some((call, asked)) = host.advances.remove(&id) else { return };
+        let Some((call, asked, is_failure)) = host.advances.remove(&id) else { return };
         let Some(Ok(checkpoint)) = host.broker.as_mut().and_then(|broker| broker.claim_advance(id)) else {
             return;
         };
         let (key, token) = self.ticket_of(call);
         let durable = self.cluster.as_ref().map_or(&self.disk, Cluster::checkpoints).get(key.as_key_ref());
+        if is_failure {
+            self.count("a failure was reported");
+            return self.see(&Event::FailureReported { call, token, asked, checkpoint, durable });
+        }
         if asked == 0 && checkpoint.number < self.current_number() {
             self.wake_at(
                 self.now + self.scripts[&call].works_for / 2,

@@ -99,8 +99,8 @@ pub(super) struct Client {
     pub(super) recent_calls: Vec<CallNo>,
     pub(super) recent_releases: Vec<Instant>,
     pub(super) releases: BTreeMap<ReleaseId, (CallNo, Instant)>,
-    /// The call and the number of each unanswered advance.
-    pub(super) advances: BTreeMap<CallId, (CallNo, u64)>,
+    /// The call and the number of each unanswered advance, and whether it reports a failure.
+    pub(super) advances: BTreeMap<CallId, (CallNo, u64, bool)>,
     pub(super) resumed: Instant,
     pub(super) paused_until: Time,
     pub(super) reads_paused_until: Time,

@@ -248,9 +248,9 @@ const CLUSTER: &[Mutant] = &[
         "CP-2: a read resets the number",
         CHECKPOINT_SEEDS,
         &[edit(
-            "lock/table/checkpoint.rs",
-            "let is_raised = number > checkpoint.number;",
-            "let is_raised = number > checkpoint.number || PLANTED;",
+            "checkpoint.rs",
+            "let is_raised = number > self.number;",
+            "let is_raised = number > self.number || PLANTED;",
         )],
     ),
     in_core(

@@ -1,0 +1,221 @@
+//! The results and due times of jobs (`JB`).
+
+use crate::case::{Case, Stop, Verdict};
+use crate::server::context::CaseContext;
+use crate::server::extended::{Acquire, Peer, Reply};
+use crate::wire::extended::{CHECKPOINTS, EXTENSION, JOBS, with_length};
+
+const SUCCESS: u8 = 0;
+const START: u8 = 1;
+const FAILURE: u8 = 2;
+const MAX_NUMBER: u64 = (1 << 53) - 1;
+const TIME: u64 = 1_772_446_500;
+const DUE: u64 = TIME + 86_400;
+const REASON: &[u8] = b"exit code 3";
+
+pub(super) const CASES: &[Case<CaseContext>] = &[
+    Case::new(
+        "jobs/negotiation",
+        &["JB-14"],
+        "`J` is `bad_op` on a connection that selected checkpoints without jobs.",
+        negotiation,
+    ),
+    Case::new(
+        "jobs/failures",
+        &["JB-6", "JB-15", "JB-16"],
+        "A failure leaves the number due and counts once for each hold. A success clears the failures, and a late \
+         failure of that number changes nothing.",
+        failures,
+    ),
+    Case::new(
+        "jobs/started",
+        &["JB-7", "JB-15"],
+        "A start keeps the last success. Another hold cannot finish it, but its own hold can, with either result.",
+        started,
+    ),
+    Case::new(
+        "jobs/due-times",
+        &["JB-9", "JB-15"],
+        "A failure sets the due time only if there is none, a success replaces it, and an advance clears it.",
+        due_times,
+    ),
+    Case::new(
+        "jobs/invalid",
+        &["JB-15", "JB-16"],
+        "An invalid result, reason or due time is refused, the wrong token gets `N`, and neither changes anything.",
+        invalid,
+    ),
+];
+
+/// The expected fields of the reply `J`.
+#[derive(Clone, Default)]
+pub(super) struct Record {
+    number: u64,
+    token: u64,
+    time: u64,
+    label: Vec<u8>,
+    due: u64,
+    last_success: u64,
+    is_started: bool,
+    failures: u32,
+    /// The encoded fields of the latest failure.
+    failure: Vec<u8>,
+}
+
+impl Record {
+    fn encode(&self) -> Vec<u8> {
+        [
+            [self.number, self.token, self.time].map(u64::to_be_bytes).as_flattened(),
+            &with_length(&self.label),
+            [self.due, self.last_success].map(u64::to_be_bytes).as_flattened(),
+            &[self.is_started.into()],
+            &self.failures.to_be_bytes(),
+            &self.failure,
+        ]
+        .concat()
+    }
+}
+
+/// A hold of the key `results`.
+struct Run {
+    peer: Peer,
+    request: Acquire,
+    token: u64,
+}
+
+impl Run {
+    fn start(context: &mut CaseContext, label: &str) -> Result<Self, Stop> {
+        let request = Acquire { label: label.into(), ..context.request("results", 0) };
+        let mut peer = context.selecting(EXTENSION | CHECKPOINTS | JOBS)?;
+        let token = peer.acquire(&request)?.token()?;
+        Ok(Self { peer, request, token })
+    }
+
+    /// Sends a report with this number, time and due time.
+    fn send(&mut self, token: u64, result: u8, numbers: [u64; 3], reason: &[u8]) -> Result<Reply, Stop> {
+        let fields = [&[result], numbers.map(u64::to_be_bytes).as_flattened()].concat();
+        let id = self.peer.send_report(&self.request, token, &fields, reason)?;
+        self.peer.stored_reply(id, &self.request, self.token)
+    }
+
+    fn expect(&mut self, result: u8, numbers: [u64; 3], record: &Record) -> Verdict {
+        let reason = if result == FAILURE { REASON } else { b"" };
+        self.send(self.token, result, numbers, reason)?.is(b'J', &record.encode())
+    }
+
+    /// Reports a success that takes effect, and returns the record.
+    fn succeed(&mut self, [number, time, due]: [u64; 3]) -> Result<Record, Stop> {
+        let label = self.request.label.clone();
+        let record =
+            Record { number, token: self.token, time, label, due, last_success: time, ..Record::default() };
+        self.expect(SUCCESS, [number, time, due], &record)?;
+        Ok(record)
+    }
+
+    /// Reports a start that changes `old`, and returns the record.
+    fn begin(&mut self, [number, time, due]: [u64; 3], old: Record) -> Result<Record, Stop> {
+        let label = self.request.label.clone();
+        let record = Record { number, token: self.token, time, label, due, is_started: true, ..old };
+        self.expect(START, [number, time, due], &record)?;
+        Ok(record)
+    }
+
+    /// Reports a failure that changes `old`, and returns the record.
+    fn fail(&mut self, [number, time, due]: [u64; 3], old: Record) -> Result<Record, Stop> {
+        let numbers = [self.token, time].map(u64::to_be_bytes);
+        let record = Record {
+            due: if old.due == 0 { due } else { old.due },
+            is_started: false,
+            failures: old.failures + 1,
+            failure: [numbers.as_flattened(), &with_length(&self.request.label), &with_length(REASON)]
+                .concat(),
+            ..old
+        };
+        self.expect(FAILURE, [number, time, due], &record)?;
+        Ok(record)
+    }
+
+    /// Releases the key, and acquires it again with another label.
+    fn next(mut self, context: &mut CaseContext, label: &str) -> Result<Self, Stop> {
+        self.release()?;
+        Self::start(context, label)
+    }
+
+    fn release(&mut self) -> Verdict {
+        self.peer.release(self.token, self.request.key())
+    }
+}
+
+/// Leaves a record in which every field is set.
+pub(super) fn store_failed_start(context: &mut CaseContext) -> Result<Record, Stop> {
+    let mut run = Run::start(context, "before")?;
+    let record = run.succeed([1, TIME, 0])?;
+    let record = run.fail([2, TIME + 1, 0], record)?;
+    let record = run.begin([2, TIME + 2, DUE], record)?;
+    run.release()?;
+    Ok(record)
+}
+
+pub(super) fn expect_stored(context: &mut CaseContext, record: &Record) -> Verdict {
+    let mut run = Run::start(context, "after")?;
+    run.expect(SUCCESS, [0; 3], record)?;
+    run.release()
+}
+
+fn negotiation(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.selecting(EXTENSION | CHECKPOINTS)?;
+    peer.send_report(&context.request("results", 0), 1, &[0; 25], b"")?;
+    peer.expect_fatal("bad_op")
+}
+
+fn failures(context: &mut CaseContext) -> Verdict {
+    let mut run = Run::start(context, "first")?;
+    let record = run.fail([5, TIME, 0], Record::default())?;
+    run.expect(FAILURE, [5, TIME + 1, 0], &record)?;
+    let mut run = run.next(context, "second")?;
+    run.fail([5, TIME + 2, 0], record)?;
+    let mut run = run.next(context, "third")?;
+    let record = run.succeed([5, TIME + 3, 0])?;
+    run.expect(FAILURE, [5, TIME + 4, 0], &record)?;
+    run.release()
+}
+
+fn started(context: &mut CaseContext) -> Verdict {
+    let record = store_failed_start(context)?;
+    let mut run = Run::start(context, "other")?;
+    for result in [SUCCESS, START, FAILURE] {
+        run.expect(result, [2, TIME + 3, 0], &record)?;
+    }
+    let record = run.begin([3, TIME + 4, 0], record)?;
+    run.expect(START, [3, TIME + 5, DUE], &record)?;
+    let record = run.fail([3, TIME + 6, 0], record)?;
+    run.expect(START, [3, TIME + 7, 0], &record)?;
+    let mut run = run.next(context, "last")?;
+    run.begin([4, TIME + 8, 0], record)?;
+    run.succeed([4, TIME + 9, DUE])?;
+    run.release()
+}
+
+fn due_times(context: &mut CaseContext) -> Verdict {
+    let mut run = Run::start(context, "")?;
+    let record = run.fail([1, TIME, DUE], Record::default())?;
+    let mut run = run.next(context, "")?;
+    run.fail([1, TIME, DUE + 1], record)?;
+    let record = run.succeed([1, TIME, MAX_NUMBER])?;
+    run.expect(SUCCESS, [1, TIME, DUE], &record)?;
+    run.peer.advance(&run.request, run.token, 2, TIME)?;
+    run.expect(SUCCESS, [0; 3], &Record { number: 2, due: 0, ..record })?;
+    run.release()
+}
+
+fn invalid(context: &mut CaseContext) -> Verdict {
+    let mut run = Run::start(context, "")?;
+    let token = run.token;
+    for (result, reason) in [(3, &b""[..]), (SUCCESS, REASON), (FAILURE, b"\xff"), (FAILURE, &[b'x'; 129])] {
+        run.send(token, result, [1, TIME, 0], reason)?.is(b'E', b"bad_result")?;
+    }
+    run.send(token, SUCCESS, [1, TIME, MAX_NUMBER + 1], b"")?.is(b'E', b"bad_number")?;
+    run.send(token + 1, FAILURE, [1, TIME, 0], REASON)?.is(b'N', &[])?;
+    run.expect(FAILURE, [0, TIME, DUE], &Record::default())?;
+    run.release()
+}
