@@ -460,3 +460,14 @@ fn locks_list_shows_labels_on_a_terminal() {
     let screen = Session::start(&command, server).end();
     assert!(screen.contains("LABEL") && screen.contains("release 4.2"), "{screen}");
 }
+
+#[test]
+fn checkpoints_list_shows_states_on_a_terminal() {
+    let files = Evidence::new();
+    let fixture = AdminServer::start(&["--state-dir", &files.text("state")]);
+    let export = files.write("export", r#"{"checkpoints":[{"key":"late","number":1,"due":1}]}"#);
+    assert!(fixture.run(&["checkpoints", "import", &export]).status.success());
+    let command = [env!("CARGO_BIN_EXE_ticketing"), "checkpoints", "list", "--admin", &fixture.admin];
+    let screen = Session::start(&command, &fixture.server).end();
+    assert!(screen.starts_with("STATE") && screen.contains("\noverdue "), "{screen}");
+}
