@@ -1,6 +1,7 @@
-//! Checkpoints across an upgrade, a lost quorum and a stalled disk (`CP-3`, `CP-4`, `CP-7`).
+//! Checkpoints across an upgrade, a rollback, a lost quorum and a stalled disk (`CP-3`, `CP-4`, `CP-7`, `JB-13`).
 
 use std::fs;
+use std::path::Path;
 use std::process::{Output, Stdio};
 
 use nix::sys::signal::Signal;
@@ -10,16 +11,30 @@ use ticketing_testkit::process::Process;
 
 use crate::cluster::{Cluster, IDS, current, others, released, wait_until};
 use crate::jobs::{Holder, run_jobs};
-use crate::upgrade::{level_rises, switch};
+use crate::upgrade::{HIGHEST_LEVEL, level_rises, switch};
 
 fn once(cluster: &Cluster, number: u64) -> Output {
     cluster.client(&format!("run --once {number} --wait 60 report -- echo ran")).output().unwrap()
 }
 
 #[track_caller]
-fn succeeded(output: Output) -> String {
+pub(crate) fn succeeded(output: Output) -> String {
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap()
+}
+
+/// Returns the stderr of a command that must have exited with `code`.
+#[track_caller]
+pub(crate) fn failed(output: Output, code: i32) -> String {
+    assert!(output.status.code() == Some(code) && output.stdout.is_empty(), "{output:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+/// Returns the entry that node `id` lists for `key`, or null.
+#[track_caller]
+pub(crate) fn listed(cluster: &Cluster, id: usize, key: &str) -> Value {
+    let lines = succeeded(cluster.admin(id, &format!("checkpoints list --json --prefix {key}")));
+    lines.lines().next().map(|line| serde_json::from_str(line).unwrap()).unwrap_or_default()
 }
 
 #[test]
@@ -57,15 +72,126 @@ fn a_55d642a7_cluster_gains_checkpoints_without_downtime() {
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn a_685c890e_cluster_keeps_its_checkpoints_through_an_upgrade() {
+fn a_685c890e_cluster_keeps_its_checkpoints_and_gains_results_without_downtime() {
+    let released = released("685c890e");
     let mut cluster = Cluster::new("election-timeout = 3");
-    cluster.start_all(&released("685c890e"));
+    cluster.start_all(&released);
+    let run = |cluster: &Cluster, arguments: &str| {
+        cluster.client(&format!("run --wait 60 {arguments}")).output().unwrap()
+    };
     assert_eq!(succeeded(once(&cluster, 1)), "ran\n");
+    // These jobs read their checkpoints before the level rises, and record them afterwards.
+    let holders = [(&released, "old"), (&current(), "new")]
+        .map(|(program, key)| Holder::start_with(&cluster, program, &format!("--once 5 --lease 15 {key}")));
+    let jobs = ["jobs", "jobs"].map(|key| run_jobs(&cluster, "--wait 30", key));
+    // The leader is the release at first, and then an upgraded node that has an older peer.
     for (id, recorded) in IDS.into_iter().zip(1..) {
+        failed(run(&cluster, "--once 1 --expect-next 1h expected -- echo ran"), 78);
+        failed(run(&cluster, "--once 1 failing -- false"), 1);
+        assert!(listed(&cluster, id, "failing")["failure"].is_null());
+        let scheduled = format!("--schedule @yearly --zone UTC scheduled-{id} -- echo ran");
+        assert_eq!(succeeded(run(&cluster, &scheduled)), "ran\n");
         switch(&mut cluster, id, &current());
         assert_eq!(succeeded(once(&cluster, recorded)), "");
         assert_eq!(succeeded(once(&cluster, recorded + 1)), "ran\n");
     }
+    wait_until("every node is at the highest feature level", || {
+        IDS.iter().all(|&id| cluster.status(id)["diagnostics"][0]["feature_level"] == HIGHEST_LEVEL)
+    });
+    assert_eq!(succeeded(run(&cluster, "--once 1 --expect-next 1h expected -- echo ran")), "ran\n");
+    failed(run(&cluster, "--once 1 failing -- false"), 1);
+    holders.into_iter().for_each(Holder::finish);
+
+    switch(&mut cluster, 1, &current());
+    assert_eq!(listed(&cluster, 2, "failing")["failure"]["count"], 1);
+    assert!(listed(&cluster, 2, "expected")["due"].as_u64() > Some(0));
+    for (key, number) in [("report", 4), ("old", 5), ("new", 5)] {
+        assert_eq!(listed(&cluster, 2, key)["number"], number, "{key}");
+    }
+    // The released client still reads, records and lists checkpoints that have job fields.
+    for (number, printed) in [(1, ""), (2, "ran\n")] {
+        let job = format!("run --wait 60 --once {number} expected -- echo ran");
+        assert_eq!(succeeded(cluster.client_of(&released, &job).output().unwrap()), printed);
+    }
+    let list = format!("checkpoints list --admin {}", cluster.node(2).admin.address());
+    assert!(succeeded(cluster.client_of(&released, &list).output().unwrap()).contains("failing"));
+    jobs.into_iter().for_each(|finish| finish());
+
+    // The release now refuses the state directory, and leaves it intact.
+    cluster.stop(2, Signal::SIGTERM);
+    cluster.start(2, &released);
+    assert_ne!(cluster.exit_code(2), Some(0));
+    cluster.start(2, &current());
+    cluster.wait_until_healthy();
+}
+
+/// Starts a standalone server in the place of node 1, with the directory `state`.
+fn start_standalone(fixture: &mut Cluster, program: &Path) {
+    let node = fixture.node(1);
+    let mut serve = isolated_command(program);
+    serve.args(["serve", "--state-dir", "state"]);
+    serve.args([
+        "--listen",
+        &node.client.address().to_string(),
+        "--admin",
+        &node.admin.address().to_string(),
+    ]);
+    fixture.spawn(1, serve);
+}
+
+fn restart_standalone(fixture: &mut Cluster, program: &Path) {
+    fixture.stop(1, Signal::SIGTERM);
+    start_standalone(fixture, program);
+    wait_until("the server is ready", || fixture.admin(1, "status").status.success());
+}
+
+/// Follows "Rollback" in `docs/upgrading.md`.
+#[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn a_standalone_server_keeps_its_numbers_and_holds_through_an_upgrade_from_685c890e_and_a_rollback() {
+    let released = released("685c890e");
+    let mut fixture = Cluster::new("");
+    let server = format!("--server {}", fixture.node(1).client.address());
+    let run = |fixture: &Cluster, arguments: &str| {
+        fixture.client(&format!("run {server} --wait 10 {arguments}")).output().unwrap()
+    };
+    start_standalone(&mut fixture, &released);
+    assert_eq!(succeeded(run(&fixture, "--once 1 report -- echo ran")), "ran\n");
+    let holder = Holder::start(&fixture, &format!("{server} --lease 120 held"));
+
+    // Without job fields, the rollback needs no step.
+    for (program, number) in [(&current(), 1), (&released, 2), (&current(), 3)] {
+        restart_standalone(&mut fixture, program);
+        assert_eq!(succeeded(run(&fixture, &format!("--once {number} report -- echo ran"))), "");
+        assert_eq!(succeeded(run(&fixture, &format!("--once {} report -- echo ran", number + 1))), "ran\n");
+    }
+    succeeded(run(&fixture, "--once 5 --expect-next 1h report -- true"));
+    failed(run(&fixture, "--once 9 --at-most-once mailing -- false"), 1);
+    assert_eq!(listed(&fixture, 1, "mailing")["failure"]["count"], 1);
+    fixture.stop(1, Signal::SIGTERM);
+    start_standalone(&mut fixture, &released);
+    assert_eq!(fixture.exit_code(1), Some(71));
+    assert!(fixture.log(1).contains("requires a newer binary"));
+
+    let offline = |program: &Path, arguments: &str| {
+        let mut command = fixture.client_of(program, &format!("checkpoints {arguments} --state-dir state"));
+        succeeded(command.current_dir(fixture.path("")).output().unwrap())
+    };
+    fs::write(fixture.path("checkpoints.json"), offline(&current(), "export")).unwrap();
+    fs::rename(fixture.path("state/checkpoints"), fixture.path("checkpoints-0.1.5")).unwrap();
+    offline(&released, "import checkpoints.json");
+    start_standalone(&mut fixture, &released);
+    wait_until("the server is ready", || fixture.admin(1, "status").status.success());
+    for job in ["--once 5 report", "--once 9 mailing"] {
+        assert_eq!(succeeded(run(&fixture, &format!("{job} -- echo ran"))), "");
+    }
+    let held: Value = serde_json::from_str(&succeeded(fixture.admin(1, "locks list --json"))).unwrap();
+    assert_eq!(held["token"], holder.token);
+    let fence = succeeded(run(&fixture, "--once 6 report -- printenv TICKETING_FENCE"));
+    assert!(fence.trim().parse::<u64>().unwrap() > holder.token);
+    let log = fixture.log(1);
+    assert!(!log.contains("is a copy") && log.matches("new state directory").count() <= 1, "{log}");
+    holder.finish();
 }
 
 #[test]
@@ -95,7 +221,7 @@ fn recovery_from_a_lost_quorum_keeps_a_survivors_checkpoints() {
     new.start_all(&current());
     assert_eq!(succeeded(once(&new, 41)), "");
     assert_eq!(succeeded(once(&new, 42)), "ran\n");
-    // The imported file stays in the directory, and must not bring a forgotten checkpoint back.
+    // The imported file must not bring a forgotten checkpoint back.
     succeeded(new.admin(1, "checkpoints forget --yes job/0008"));
     IDS.into_iter().for_each(|id| new.stop(id, Signal::SIGKILL));
     new.start_all(&current());

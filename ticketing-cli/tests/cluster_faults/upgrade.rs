@@ -16,7 +16,7 @@ use crate::cluster::{Cluster, IDS, current, others, released, wait_until};
 use crate::gateways::{Gateways, credentials};
 use crate::jobs::{Holder, run_jobs};
 
-const HIGHEST_LEVEL: u64 = 6;
+pub(crate) const HIGHEST_LEVEL: u64 = 7;
 
 /// Restarts a node with `program`, and checks that it works first as a follower and then as the leader.
 pub(crate) fn switch(cluster: &mut Cluster, id: usize, program: &Path) {
