@@ -358,7 +358,7 @@ async fn the_feature_level_rises_only_when_all_members_respond() {
     let all_at = |level| cluster.nodes.values().all(|node| node.status().feature_level == level);
     assert!(all_at(1) && !cluster.leader().await.0.offers_extension());
     cluster.network.heal();
-    until("level 6", 15 * SECOND, || all_at(6)).await;
+    until("level 7", 15 * SECOND, || all_at(7)).await;
     assert!(cluster.nodes.values().all(Node::offers_extension));
 }
 
@@ -388,7 +388,7 @@ async fn a_new_cluster_offers_the_extension_from_the_start() {
         cluster.nodes.values().all(|node| node.context.state.has_epoch())
     })
     .await;
-    assert_eq!(cluster.leader().await.0.status().feature_level, 6);
+    assert_eq!(cluster.leader().await.0.status().feature_level, 7);
 }
 
 #[tokio::test(start_paused = true)]
