@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use ticketing_program::Escaped;
-use ticketing_tokio::now;
+use ticketing_tokio::{AcquireError, now};
 use tokio::time::timeout;
 
 use super::client::{Client, Held, NotAcquired};
@@ -64,6 +64,32 @@ pub(crate) enum AcquireFailure {
     Signal(Signal),
 }
 
+/// What a failed acquire shows about the lock.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Conflict {
+    /// Another client has it.
+    Held,
+    /// Nothing shows that a job is running elsewhere, so `-E` must not hide that it did not run here.
+    JobNotRunning,
+    Unknown,
+}
+
+impl Conflict {
+    fn of(missed: &NotAcquired, is_job: bool) -> Self {
+        // A wait can also time out without a reply, or behind readers or a key set. A job is an exclusive holder.
+        let names_job = |why: &AcquireError| {
+            let holder = why.blocker().and_then(|blocker| blocker.holder.as_ref());
+            holder.is_some_and(|holder| holder.limit.is_exclusive())
+        };
+        match missed {
+            NotAcquired::Definite(why) if names_job(why) => Self::Held,
+            _ if is_job => Self::JobNotRunning,
+            NotAcquired::Definite(why) if why.is_timeout() => Self::Held,
+            _ => Self::Unknown,
+        }
+    }
+}
+
 /// An acquire and its reporting options.
 pub(crate) struct Acquisition<'a> {
     pub(crate) request: &'a Request,
@@ -116,9 +142,10 @@ impl Acquisition<'_> {
             }
             Ok(Err(missed)) => {
                 fields.acquired = missed.is_definite().then_some(false);
-                let is_held = matches!(&missed, NotAcquired::Definite(why) if why.is_timeout());
-                fields.result = is_held.then_some(JobResult::RunningElsewhere);
-                let code = self.describe_failure(missed, waited, client.has_used_extension());
+                let is_job = fields.number.is_some();
+                let conflict = Conflict::of(&missed, is_job);
+                fields.result = (conflict == Conflict::Held).then_some(JobResult::RunningElsewhere);
+                let code = self.describe_failure(missed, conflict, waited, client.has_used_extension());
                 // This is the last chance to release a grant that arrived too late.
                 let left = (begun + self.plan.wait + BEYOND_WAIT).saturating_since(now());
                 close_client(client, signals, left).await;
@@ -132,7 +159,14 @@ impl Acquisition<'_> {
         }
     }
 
-    fn describe_failure(&self, missed: NotAcquired, waited: Duration, is_extended: bool) -> u8 {
+    fn describe_failure(
+        &self,
+        missed: NotAcquired,
+        conflict: Conflict,
+        waited: Duration,
+        is_extended: bool,
+    ) -> u8 {
+        let code = if conflict == Conflict::JobNotRunning { exit::NOT_ACQUIRED } else { self.conflict };
         let keys = self.request.keys.join(", ");
         let key = Escaped(&keys);
         let waited = seconds(waited);
@@ -142,12 +176,12 @@ impl Acquisition<'_> {
                 let (why_text, own) = (why.to_string(), own.unwrap_or_default());
                 let text = format!("{key} not acquired after {waited}: {}{own}", Escaped(&why_text));
                 // With `--no-wait`, a held lock is expected, and the exit code is enough to report it.
-                if self.plan.wait.is_zero() && why.is_timeout() {
+                if self.plan.wait.is_zero() && conflict == Conflict::Held {
                     self.verbosity.detail(format_args!("{text}"));
                 } else {
                     self.verbosity.warn(format_args!("{text}"));
                 }
-                self.conflict
+                code
             }
             NotAcquired::TooLate { left, needed } => {
                 let (left, needed) = (seconds(left), seconds(needed));
@@ -163,7 +197,7 @@ impl Acquisition<'_> {
                     exit::USAGE
                 } else {
                     self.verbosity.warn(format_args!("{problem}"));
-                    self.conflict
+                    code
                 }
             }
             NotAcquired::Other(failure) => {

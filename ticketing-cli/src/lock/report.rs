@@ -38,7 +38,7 @@ pub(crate) struct ReportFields {
     pub(crate) min_hold_kept: Option<bool>,
     /// The command's exit status.
     pub(crate) status: Option<ExitStatus>,
-    /// The number of `--once` or `--once-per`. Without one, `result` and `checkpoint` are omitted.
+    /// The number of a job. Without one, `result` and `checkpoint` are omitted.
     pub(crate) number: Option<u64>,
     pub(crate) result: Option<JobResult>,
     pub(crate) checkpoint: Option<Checkpoint>,

@@ -30,8 +30,9 @@ use crate::values::seconds;
 /// renewal is confirmed in time, the command is stopped in the same way. If the server reports that the lock
 /// is lost, SIGTERM is sent immediately. Suspending `ticketing run` (Ctrl-Z) also suspends renewal.
 ///
-/// With --once or --once-per, the command runs one time across all hosts: it is skipped if the server has
-/// recorded that it already succeeded. Both imply --renew, and do not wait unless --wait is given.
+/// With --schedule, --once or --once-per, the command is a job, which runs one time across all hosts: it is
+/// skipped if the server has recorded that it already succeeded. A job implies --renew, and does not wait
+/// unless --wait is given. `ticketing checkpoints list` shows the jobs that have failed or are overdue.
 ///
 /// The command runs without a shell, in its own process group. Signals are forwarded to that group, except
 /// KILL, STOP, CHLD, PIPE and faults such as SEGV. On a terminal, the command runs in the foreground. If
@@ -48,8 +49,8 @@ use crate::values::seconds;
 /// group, such as daemons, keep running.
 #[derive(Args, Debug)]
 #[command(after_long_help = RUN_EXIT_CODES, override_usage = "ticketing run [OPTIONS] <KEY> <COMMAND>...")]
-#[command(group = ArgGroup::new("renewing").args(["renew", "once", "once_per"]).multiple(true))]
-#[command(mut_arg("wait", |wait| wait.default_value_ifs([("once", IsPresent, "0"), ("once_per", IsPresent, "0")])))]
+#[command(group = ArgGroup::new("renewing").args(["renew", "schedule", "once", "once_per"]).multiple(true))]
+#[command(mut_arg("wait", |wait| wait.default_value_ifs(["schedule", "once", "once_per"].map(|job| (job, IsPresent, "0")))))]
 pub(crate) struct RunArgs {
     /// Lock name: 1 to 128 bytes of UTF-8, without spaces or line breaks
     ///
@@ -86,7 +87,7 @@ pub(crate) struct RunArgs {
 
     /// Hold the lock this long even if the command exits sooner
     ///
-    /// Prevents a short scheduled job from running again on a host whose clock is behind, though --once-per
+    /// Prevents a short scheduled job from running again on a host whose clock is behind, though --schedule
     /// does that better. `ticketing run` keeps running until the time has passed. If it receives a signal or is
     /// killed, the lock is released early. With --renew, the lease is extended to cover the remaining time, up to
     /// 250 s ahead, so that an outage does not end the hold. If the lock is lost anyway, a successful command
@@ -98,6 +99,8 @@ pub(crate) struct RunArgs {
     pub(super) once: OnceArgs,
 
     /// Exit code if the lock is held or the server is busy
+    ///
+    /// For a job, it applies only if the lock is held, because otherwise the job may have run nowhere.
     #[arg(short = 'E', long, value_name = "CODE", default_value_t = crate::exit::NOT_ACQUIRED, help_heading = "Output")]
     pub(crate) conflict_exit_code: u8,
 
@@ -120,7 +123,7 @@ pub(crate) struct RunArgs {
     /// values are null. The file is truncated before the lock is requested and filled with a single write on
     /// exit.
     ///
-    /// --once and --once-per add `number`, `result` and `checkpoint`. The result is "ran", "already_done",
+    /// A job adds `number`, `result` and `checkpoint`. The result is "ran", "already_done",
     /// "running_elsewhere", "failed", "unrecorded" (exit code 82), "not_run" (83), or null after another error. The
     /// checkpoint has the `number`, `token`, `label` and `time` (Unix seconds) of the recorded run.
     #[arg(long, value_name = "FILE", help_heading = "Output")]
@@ -151,13 +154,13 @@ Environment of the command:
                          only for planning: it is computed once from the wall
                          clock and is invalid after a clock change or suspend.
                          It does not reflect renewals
-  TICKETING_NUMBER       with --once or --once-per, the number of this run
+  TICKETING_NUMBER       for a job, the number of this run
 TICKETING_SECRET and TICKETING_SECRET_FILE are removed. Give a nested
 `ticketing run` its secret with --secret-file or `env TICKETING_SECRET_FILE=FILE`.
 
 Exit codes:
   The command's exit code, or 128+n if signal n ended the command or the wait.
-  0    also if the number of --once or --once-per is already done
+  0    also if a job's number is already done
   64   invalid arguments or environment, the servers belong to more than one
        service, or waiting used up too much of the lease (base protocol, with
        --lease less than --wait plus --budget)
@@ -167,13 +170,14 @@ Exit codes:
   74   not started: the server cannot write its state, or has reached
        --max-checkpoints
   75   not acquired: the wait timed out or the server is busy (-E changes this
-       code; with -n, add -v to see the reason)
+       code, but for a job only if it is running elsewhere; with -n, add -v to
+       see the reason)
   76   indeterminate: the command did not run, but the lock may stay held until
        its lease expires
   77   wrong or missing secret, or every server's certificate was rejected
        (reported without waiting), or the secret does not cover a key
-  78   the server does not support --renew, --key, --label, --limit, --shared
-       or --once, or needs --state-dir for --once
+  78   the server does not support --renew, --key, --label, --limit, --shared,
+       --expect-next or jobs, or needs --state-dir for jobs
   79   the command was stopped because the lease expired, --max-hold was
        reached or the lock was lost. Also used if it left processes of another
        user running. A command that exited on its own keeps its code, even if
@@ -181,13 +185,13 @@ Exit codes:
   80   the command succeeded, but the server lost the lock or an operator broke
        it, or it expired before --hold-at-least had passed, so another client
        may have held it. A failed command keeps its code
-  82   with --once or --once-per: the command exited with 0, but its number may
-       not be recorded, so it may run again. Also used if it had been asked to
-       stop
+  82   a job's command exited with 0, but its number may not be recorded, so it
+       may run again. Also used if it had been asked to stop
   83   with --at-most-once: the command did not run, but its number may be
        recorded, so it may be skipped
-  84   with --once-per: the recorded number is in the future, because some
-       host's clock or time zone is wrong
+  84   with --schedule or --once-per: the recorded number is in the future,
+       because some host's clock or time zone is wrong, or the job's period or
+       numbering has changed
   126  the command cannot be executed
   127  the command was not found";
 
@@ -195,7 +199,7 @@ impl RunArgs {
     /// Validates the durations.
     pub(super) fn plan(&self) -> Result<Plan, Failure> {
         let (wait, lease) = (self.lock.wait(), self.lock.lease);
-        let plan = if self.renew || self.once.is_given() {
+        let plan = if self.renew || self.once.flag().is_some() {
             Plan::renewed(wait, lease, self.budget, self.grace, self.max_hold)
         } else {
             Plan::of(wait, lease, self.budget, self.grace).map_err(|why| suggest("--renew", &self.lock, why))

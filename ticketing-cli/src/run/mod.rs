@@ -46,6 +46,7 @@
 
 pub(crate) mod args;
 mod conclusion;
+mod executable;
 pub(crate) mod guard;
 mod hold;
 mod lease;
@@ -55,12 +56,14 @@ mod pipe;
 mod processes;
 mod reaper;
 mod release;
+mod schedule;
 mod search;
 pub(crate) mod start;
 mod target;
 mod terminal;
 mod work;
 
+use std::cell::Cell;
 use std::ffi::OsString;
 use std::io::{self, PipeWriter};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -68,12 +71,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use nix::sys::signal::Signal;
 use nix::unistd::{Pid, getpgrp, getpid};
 use ticketing_program::Escaped;
-use ticketing_tokio::{Instant, Job, now};
+use ticketing_tokio::{Instant, now};
 
 use self::args::RunArgs;
 use self::guard::Guard;
 use self::hold::MinimumHold;
 use self::lease::{Deadlines, StopSchedule};
+use self::once::PlannedJob;
 use self::processes::ProcessTable;
 use self::reaper::Reaper;
 use self::release::ReleaseRequest;
@@ -101,11 +105,13 @@ pub(crate) fn run(args: &RunArgs) -> Result<u8, Failure> {
     let job = args.once.job(&request)?;
     let (destination, origin) = Destination::resolve(&args.client, |warning| verbosity.detail(warning))?;
     verbosity.detail(format_args!("{}", destination.describe(&origin)));
-    let run = Run { args, request, job, command, plan, verbosity, destination: &destination };
+    let is_failure_recorded = Cell::new(false);
+    let run =
+        Run { args, request, job, is_failure_recorded, command, plan, verbosity, destination: &destination };
     let mut fields = ReportFields {
         has_min_hold: !plan.hold_at_least.is_zero(),
         has_limit: args.lock.limit().is_some(),
-        number: run.job.as_ref().map(Job::number),
+        number: run.job.as_ref().map(PlannedJob::number),
         ..ReportFields::default()
     };
     let end = block_on(async {
@@ -159,7 +165,9 @@ enum End {
 struct Run<'a> {
     args: &'a RunArgs,
     request: Request,
-    job: Option<Job>,
+    job: Option<PlannedJob>,
+    /// The job's failure was reported while its command was still being stopped.
+    is_failure_recorded: Cell<bool>,
     command: Vec<OsString>,
     plan: Plan,
     verbosity: Verbosity,
@@ -216,10 +224,12 @@ impl Run<'_> {
         let result = tokio::select! {
             result = self.work(&held, valid_until, processes, signals) => result,
             never = hold.maintain() => match never {},
+            never = self.record_slow_stop(&held) => match never {},
         };
         match result {
             Ok(end) => self.conclude(held, &end, &processes.guard, signals, fields).await,
             Err(failure) => {
+                self.record_failure(&held, "internal error").await;
                 let outcome = self.release(held, signals).await;
                 fields.lost = self.report_release(outcome, false);
                 self.verbosity.warn(format_args!("{}", failure.message));
@@ -268,7 +278,7 @@ impl Run<'_> {
             fence: held.token().value(),
             slot: held.slot(),
             valid_until: wall_clock(held.valid_until()),
-            number: self.job.as_ref().map(Job::number),
+            number: self.job.as_ref().map(PlannedJob::number),
         };
         // Handle stop signals before the command starts, so that it cannot keep running while `run` is
         // suspended.

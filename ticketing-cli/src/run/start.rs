@@ -4,34 +4,29 @@
 //! sends the command only when both supervisors know the pid. The process then takes the terminal, checks the
 //! clock and that `run` is alive, and calls `exec`.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::fs::File;
-use std::io::{self, PipeWriter, Read as _, Write as _};
+use std::io::{self, PipeWriter, Write as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::os::unix::process::CommandExt as _;
-use std::path::Path;
 use std::process::{Child, Command};
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SigSet, Signal};
-use ticketing_program::Escaped;
 
+use super::executable::explain;
 use super::lease::Deadlines;
 use super::pipe;
 use super::release::{put, take};
-use super::search::find;
 use super::terminal::Terminal;
 use crate::clock::{from_argument, to_argument};
 use crate::dispositions::{become_command, set_mask, was_ignored};
-use crate::exit::{INTERNAL, LEASE_OVER, NOT_EXECUTABLE, NOT_FOUND, say};
+use crate::exit::{INTERNAL, LEASE_OVER, say};
 use crate::system;
 
 /// The first argument that makes the program start a command.
 pub(crate) const START: &str = "__start";
-
-/// The number of bytes of a `#!` line that the kernel reads.
-const LONGEST_FIRST_LINE: u64 = 256;
 
 /// The variables that describe the lock, in the order in which [`launch`] sends their values. An empty one is not set.
 const VARIABLES: [&str; 6] = [
@@ -120,37 +115,10 @@ pub(crate) fn main(mut arguments: impl Iterator<Item = OsString>) -> u8 {
     let variables = VARIABLES.into_iter().zip(values).filter(|(_, value)| !value.is_empty());
     match become_command(command, variables, is_pipe_ignored == 1) {
         Ok(never) => match never {},
-        Err(error) => report(&name, &error),
-    }
-}
-
-fn report(command: &OsStr, error: &io::Error) -> u8 {
-    let shown = command.to_string_lossy();
-    let shown = Escaped(&shown);
-    if error.kind() != io::ErrorKind::NotFound {
-        say(format_args!("{shown}: cannot execute: {error}"));
-        return NOT_EXECUTABLE;
-    }
-    match find(command) {
-        // The file exists, so its interpreter is missing.
-        Some(file) => {
-            let interpreter = interpreter(&file).unwrap_or_default();
-            let named = if interpreter.is_empty() { "" } else { " " };
-            say(format_args!("{shown}: interpreter{named}{} not found", Escaped(&interpreter)));
-            NOT_EXECUTABLE
-        }
-        None => {
-            say(format_args!("{shown}: not found"));
-            NOT_FOUND
+        Err(error) => {
+            let failure = explain(&name, &error);
+            say(format_args!("{}", failure.message));
+            failure.code
         }
     }
-}
-
-/// Returns the interpreter named in a script's `#!` line.
-fn interpreter(script: &Path) -> Option<String> {
-    let mut start = Vec::new();
-    File::open(script).ok()?.take(LONGEST_FIRST_LINE).read_to_end(&mut start).ok()?;
-    let line = start.strip_prefix(b"#!")?.split(|&byte| byte == b'\n').next()?;
-    let words = line.split(|byte| b" \t".contains(byte));
-    words.map(|word| String::from_utf8_lossy(word).into_owned()).find(|word| !word.is_empty())
 }

@@ -1,0 +1,253 @@
+//! The options of a job, and the number and due time that follow from them.
+
+use std::time::{Duration, SystemTime};
+
+use clap::{ArgGroup, Args};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use ticketing_tokio::{InvalidJob, Job, OnceOptions};
+
+use super::zone;
+use crate::exit::Failure;
+use crate::lock::plan::Plan;
+use crate::lock::request::Request;
+use crate::run::schedule::Schedule;
+use crate::values::seconds;
+
+/// Periods up to this length do not depend on the zone (`ON-5`).
+const LONGEST_UTC_PERIOD: Duration = Duration::from_secs(3600);
+/// The least time that a scheduled run gets to succeed (`JB-9`).
+const MIN_ALLOWANCE: Duration = Duration::from_secs(3600);
+
+/// The options that run the command one time across all hosts.
+#[derive(Args, Debug)]
+#[command(group = ArgGroup::new("job").args(["schedule", "once", "once_per"]).conflicts_with_all(["base_protocol", "hold_at_least"]))]
+#[command(group = ArgGroup::new("timed").args(["schedule", "once_per"]))]
+pub(crate) struct OnceArgs {
+    /// Run the command once for each occurrence of a cron expression
+    ///
+    /// Pass the expression that triggers the job: five fields as in crontab and Kubernetes, such as '0 9,17 * * 1-5',
+    /// or @daily and its siblings. This is --once with the Unix time of the latest occurrence as the number, so a late
+    /// start or a retry counts for the occurrence that it follows. A start up to 10 s early belongs to the coming one.
+    #[arg(long, value_name = "CRON", help_heading = "Once")]
+    schedule: Option<Schedule>,
+
+    /// Run the command unless number N or a higher one is done
+    ///
+    /// N is 1 to 9007199254740991, such as the number of a deploy. It is recorded on the server when the command exits
+    /// with 0 without having been asked to stop. Otherwise the failure is recorded, N stays due, and the next caller
+    /// runs it. If N is already done, `ticketing run` exits with 0, and prints a line only if a higher number is
+    /// recorded; -v and --report show who did it and when.
+    ///
+    /// Implies --renew, and changes the default of --wait to 0. Needs an exclusive lock on one key, and a cluster or a
+    /// server with --state-dir.
+    #[arg(long, value_name = "N", allow_negative_numbers = true, help_heading = "Once")]
+    once: Option<u64>,
+
+    /// Run the command once in each PERIOD, such as 15m, 1d or 1w
+    ///
+    /// This is --once with the start of the current period, in seconds, as the number. Periods of up to an hour follow
+    /// UTC. Longer ones follow the wall clock of --zone, and weeks start on Monday. A start up to 1 s early belongs to
+    /// the coming period. PERIOD must not exceed the shortest gap between two triggers, and changing it needs
+    /// `ticketing checkpoints forget`. For a job with a cron expression, use --schedule.
+    #[arg(long, value_name = "PERIOD", value_parser = period, help_heading = "Once")]
+    once_per: Option<Duration>,
+
+    /// Record the number first, so that a failed run is not repeated
+    #[arg(long, requires = "job", help_heading = "Once")]
+    pub(super) at_most_once: bool,
+
+    /// Report the job as overdue unless it succeeds again within DURATION
+    ///
+    /// A duration such as 26h, or `never`. It counts from the moment at which a run is recorded. The default is
+    /// `never`, except with --schedule: the next occurrence, plus --wait, plus the longest of an hour, --max-hold and
+    /// twice this run's duration.
+    #[arg(long, value_name = "DURATION", value_parser = expectation, requires = "job", help_heading = "Once")]
+    expect_next: Option<Expectation>,
+
+    /// The scheduler's time zone [default: TZ, or the system's]
+    ///
+    /// An IANA name such as Europe/Berlin, for --schedule and --once-per.
+    #[arg(long, value_name = "NAME", requires = "timed", conflicts_with = "once", help_heading = "Once")]
+    zone: Option<String>,
+
+    /// The time for which this run was scheduled [default: now]
+    ///
+    /// Unix seconds, or RFC 3339 such as 2026-12-01T03:00:00Z. With --schedule or --once-per, it keeps a run that
+    /// starts late from counting as the next one.
+    #[arg(long, value_name = "TIME", value_parser = time, requires = "timed", conflicts_with = "once", help_heading = "Once")]
+    at: Option<SystemTime>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Expectation {
+    Within(Duration),
+    Never,
+}
+
+fn expectation(text: &str) -> Result<Expectation, String> {
+    if text == "never" {
+        Ok(Expectation::Never)
+    } else if is_in_months(text) {
+        Err("months differ in length; use days, such as 32d, or `m` for minutes".into())
+    } else {
+        seconds(text).map(Expectation::Within)
+    }
+}
+
+fn period(text: &str) -> Result<Duration, String> {
+    if is_in_months(text) {
+        return Err("months differ in length; use --schedule @monthly, or `m` for minutes".into());
+    }
+    seconds(text)
+}
+
+/// Returns whether a duration is meant as months. Units ignore case, so `1M` would be a minute.
+fn is_in_months(text: &str) -> bool {
+    text.ends_with('M') || text.contains("mo")
+}
+
+fn time(text: &str) -> Result<SystemTime, &'static str> {
+    // As Unix seconds, 202612 or 20261201 would be in 1970, and the job would always count as done.
+    if matches!(text.len(), 6 | 8) && text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Err("this looks like a date; use Unix seconds, or RFC 3339 such as 2026-12-01T03:00:00Z");
+    }
+    let time = text.parse().map_or_else(|_| text.parse(), Timestamp::from_second);
+    time.and_then(TryInto::try_into).map_err(|_| "use Unix seconds, or RFC 3339 such as 2026-12-01T03:00:00Z")
+}
+
+impl OnceArgs {
+    /// Returns the option that makes this run a job.
+    pub(crate) const fn flag(&self) -> Option<&'static str> {
+        match self {
+            Self { schedule: Some(_), .. } => Some("--schedule"),
+            Self { once: Some(_), .. } => Some("--once"),
+            Self { once_per: Some(_), .. } => Some("--once-per"),
+            _ => None,
+        }
+    }
+
+    /// Validates the options, and numbers the run.
+    pub(crate) fn job(&self, request: &Request) -> Result<Option<PlannedJob>, Failure> {
+        let Some(flag) = self.flag() else { return Ok(None) };
+        if let Some(other) = request.sharing_option.or((request.keys.len() > 1).then_some("several keys")) {
+            return Err(Failure::usage(format_args!(
+                "{flag} cannot be used with {other}; a job needs an exclusive lock on one key"
+            )));
+        }
+        let options = self.options();
+        let mut expected = None;
+        let job = if let Some(schedule) = &self.schedule {
+            let zone = zone::find(self.zone.as_deref())?;
+            let number = self.occurrence(schedule, &zone);
+            if self.expect_next.is_none() {
+                expected = Some((schedule.clone(), zone));
+            }
+            number.ok_or(InvalidJob::ScheduledTime).and_then(|number| Job::scheduled(number, &options))
+        } else if let Some(period) = self.once_per {
+            if period > LONGEST_UTC_PERIOD {
+                zone::find(self.zone.as_deref())?;
+            }
+            Job::periodic(period, &options)
+        } else {
+            Job::numbered(self.once.expect("a job has one of three options"), &options)
+        };
+        match job {
+            Ok(job) => Ok(Some(PlannedJob { job, expected })),
+            Err(error @ InvalidJob::ExpectNext(_)) => {
+                Err(Failure::usage(format_args!("--expect-next: {error}")))
+            }
+            Err(InvalidJob::ScheduledTime) if self.schedule.is_some() => Err(Failure::usage(
+                "--schedule: the occurrence is not after 1970, or is more than 60 s from now; check --at and this \
+                 host's clock",
+            )),
+            Err(error) => Err(Failure::usage(format_args!("{flag}: {error}"))),
+        }
+    }
+
+    fn options(&self) -> OnceOptions {
+        let mut options = OnceOptions::default();
+        if self.at_most_once {
+            options = options.at_most_once();
+        }
+        if let Some(zone) = &self.zone {
+            options = options.zone(zone);
+        }
+        if let Some(at) = self.at {
+            options = options.at(at);
+        }
+        if let Some(Expectation::Within(delay)) = self.expect_next {
+            options = options.expect_next(delay);
+        }
+        options
+    }
+
+    /// Returns the Unix time of this run's occurrence, if that is after 1970.
+    fn occurrence(&self, schedule: &Schedule, zone: &TimeZone) -> Option<u64> {
+        let time = Timestamp::try_from(self.at.unwrap_or_else(SystemTime::now)).ok()?;
+        let occurrence = schedule.occurrence(zone, time)?;
+        u64::try_from(occurrence.as_second()).ok().filter(|&number| number > 0)
+    }
+}
+
+/// A numbered run.
+#[derive(Debug)]
+pub(crate) struct PlannedJob {
+    job: Job,
+    /// The schedule that gives the due time, unless `--expect-next` does.
+    expected: Option<(Schedule, TimeZone)>,
+}
+
+impl PlannedJob {
+    pub(crate) const fn number(&self) -> u64 {
+        self.job.number()
+    }
+
+    /// Returns the job with the due time of a report at `now`, after a run of `duration` (`JB-9`).
+    pub(super) fn reported_at(&self, now: Timestamp, duration: Duration, plan: Plan) -> Job {
+        self.due(now, duration, plan).map_or_else(|| self.job.clone(), |due| self.job.due_at(due))
+    }
+
+    fn due(&self, now: Timestamp, duration: Duration, plan: Plan) -> Option<SystemTime> {
+        let (schedule, zone) = self.expected.as_ref()?;
+        // A run that was triggered early can finish before its own occurrence.
+        let own = Timestamp::from_second(self.number().try_into().ok()?).ok()?;
+        let next = schedule.next_expected(zone, now.max(own))?;
+        let allowance = MIN_ALLOWANCE.max(plan.max_hold.unwrap_or_default()).max(duration * 2);
+        next.checked_add(allowance.checked_add(plan.wait)?).ok()?.try_into().ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: u64 = 3600;
+    /// 2026-03-02T00:00:00Z.
+    const MIDNIGHT: u64 = 1_772_409_600;
+
+    /// Returns the seconds from midnight to the due time of that midnight's daily run.
+    fn due(reported: i64, duration: u64, wait: u64, max_hold: Option<u64>) -> u64 {
+        let job = Job::numbered(MIDNIGHT, &OnceOptions::default()).unwrap();
+        let job = PlannedJob { job, expected: Some(("@daily".parse().unwrap(), TimeZone::UTC)) };
+        let plan =
+            Plan::renewed(Duration::from_secs(wait), None, None, None, max_hold.map(Duration::from_secs));
+        let now = Timestamp::from_second(MIDNIGHT as i64 + reported).unwrap();
+        let due = job.due(now, Duration::from_secs(duration), plan.unwrap()).unwrap();
+        due.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs() - MIDNIGHT
+    }
+
+    #[test]
+    fn the_due_time_allows_for_the_wait_and_the_longest_likely_run() {
+        assert_eq!(due(60, 60, 0, None), 25 * HOUR);
+        assert_eq!(due(60, 60, 600, Some(120)), 25 * HOUR + 600);
+        assert_eq!(due(7200, 2 * HOUR, 0, Some(3 * HOUR)), 28 * HOUR);
+        assert_eq!(due(7200, 2 * HOUR, HOUR, Some(6 * HOUR)), 31 * HOUR);
+    }
+
+    #[test]
+    fn the_due_time_follows_both_the_report_and_the_runs_own_occurrence() {
+        assert_eq!(due(-5, 1, 0, None), 25 * HOUR);
+        assert_eq!(due(30 * 3600, 1, 0, None), 49 * HOUR);
+    }
+}
