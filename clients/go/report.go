@@ -42,7 +42,7 @@ func (j *job) runWork(ctx context.Context, ticket *Ticket) (stop, err error) {
 	stop = ticket.interruption(ctx)
 	switch {
 	case stop != nil:
-		j.reportResult(ticket, stopReason(stop))
+		j.reportResult(ticket, "stopped")
 	case err != nil:
 		j.reportResult(ticket, errorType(err))
 	case j.options.AtMostOnce:
@@ -97,19 +97,6 @@ func (j *job) request(ticket *Ticket, content report, isFinal func(string) bool)
 
 func (j *job) log(ticket *Ticket, level slog.Level, message string, attributes ...any) {
 	ticket.client.transport.log(level, message, append([]any{"key", j.key, "number", j.result.Number}, attributes...)...)
-}
-
-// stopReason names the signal that the work got.
-func stopReason(stop error) string {
-	switch {
-	case errors.Is(stop, ErrMaxHold):
-		return "max hold"
-	case errors.Is(stop, ErrClosed):
-		return "client closed"
-	case errors.Is(stop, ErrLost):
-		return "lock lost"
-	}
-	return "cancelled"
 }
 
 // errorType names the type of err, or of the error to which [fmt.Errorf] only added text.

@@ -63,14 +63,14 @@ func TestFailureIsReportedByTypeBeforeTheRelease(t *testing.T) {
 }
 
 func TestStoppedWorkIsAFailure(t *testing.T) {
-	for reason, want := range map[string]error{
+	for cause, want := range map[string]error{
 		"cancelled": context.Canceled, "max hold": ErrMaxHold, "client closed": ErrClosed,
 	} {
 		simulate(t, Config{}, func(m *mock) {
 			ctx, cancel := context.WithCancel(m.Context())
 			defer cancel()
 			call := m.once(ctx, OnceOptions{Options: Options{MaxHold: second}}, func(ctx context.Context, _ *Ticket) error {
-				switch reason {
+				switch cause {
 				case "cancelled":
 					cancel()
 				case "client closed":
@@ -80,7 +80,7 @@ func TestStoppedWorkIsAFailure(t *testing.T) {
 				return nil
 			})
 			m.expectAdvance(0).job(4, 3)
-			m.expectReport("failure", reason, 0).job(4, 3)
+			m.expectReport("failure", "stopped", 0).job(4, 3)
 			m.confirmRelease(true)
 			_, err := call()
 			m.is(err, ErrUnrecorded)

@@ -1,9 +1,8 @@
 // How the work of a job can fail (JB-6 of conformance/JOBS.md).
 
-import { LockLostError } from "./errors.js";
-
+/** The reason for work that was told to stop. */
+export const STOPPED = "stopped";
 const MAX_REASON_BYTES = 128;
-const LOSSES = { max_hold: "max hold", closed: "client closed", expired: "lock lost", not_held: "lock lost" };
 
 /** The jobs share one listener, because Node warns of a leak when an event has more than 10. */
 const exitHandlers = new Set<() => void>();
@@ -22,11 +21,6 @@ export async function noticingExit<T>(work: () => Promise<T>, handler: () => voi
     exitHandlers.delete(handler);
     if (exitHandlers.size === 0) process.off("exit", onExit);
   }
-}
-
-/** Names the signal that the work got. */
-export function stopReason({ reason }: AbortSignal): string {
-  return reason instanceof LockLostError ? LOSSES[reason.reason] : "cancelled";
 }
 
 /** Names the class of what the work threw. Its `name` and `message` may contain secrets. */

@@ -1,7 +1,7 @@
 import { hostname } from "node:os";
 import { inspect } from "node:util";
 import { type Blocker, causedBy, check, isLocked, LockLostError, TicketingError } from "./errors.js";
-import { errorType, noticingExit, stopReason } from "./failure.js";
+import { errorType, noticingExit, STOPPED } from "./failure.js";
 import { toFields } from "./fields.js";
 import { checkKey, checkNumber, checkOptions, type LockOptions, scopedTerms } from "./options.js";
 import { Period } from "./period.js";
@@ -145,7 +145,7 @@ export class Job<T> {
     if (isEnded(ticket, signal)) {
       const isLost = signal.reason instanceof LockLostError;
       const isReleased = !isLost && !caller?.aborted;
-      await this.#reportResult(ticket, stopReason(signal));
+      await this.#reportResult(ticket, STOPPED);
       if (atMostOnce && isReleased) return { status: "ran", number, checkpoint, value } as const;
       if (atMostOnce || !(isLost || isReleased)) throw signal.reason;
       return this.#uncertain("unrecorded", isLost ? signal.reason : new Error("the work released its lock"));
@@ -168,7 +168,7 @@ export class Job<T> {
         () => warnings.logAtExit(`the process is exiting during ${this}, so its success is not recorded`),
       );
     } catch (error) {
-      await this.#reportResult(ticket, isEnded(ticket, signal) ? stopReason(signal) : errorType(error));
+      await this.#reportResult(ticket, isEnded(ticket, signal) ? STOPPED : errorType(error));
       throw error;
     }
   }

@@ -57,18 +57,18 @@ test("a failure is reported by its class before the release", async (t) => {
 test("stopped work is a failure", async (t) => {
   const { client, run, expectReport } = await startJobs(t);
   const controller = new AbortController();
-  for (const [options, work, reason, code] of [
-    [{ signal: controller.signal }, () => controller.abort({ code: "own" }), "cancelled", "own"],
-    [{ maxHoldMs: 20_000 }, () => suspend(20_000), "max hold", "unrecorded"],
+  for (const [options, work, code] of [
+    [{ signal: controller.signal }, () => controller.abort({ code: "own" }), "own"],
+    [{ maxHoldMs: 20_000 }, () => suspend(20_000), "unrecorded"],
     [
       {},
       (_, signal) => Promise.all([once(signal, "abort"), void client.close()]),
-      "client closed",
+
       "unrecorded",
     ],
   ]) {
     const finish = await run(options, work);
-    await expectReport("failure", reason, DUE);
+    await expectReport("failure", "stopped", DUE);
     assert.equal((await finish()).error.code, code);
   }
 });

@@ -128,7 +128,7 @@ final class Once<T> {
         }
         T value = runToEnd(ticket, reporter, work);
         Optional<Loss> signal = ticket.endWork();
-        reporter.returned(signal, Thread.currentThread().isInterrupted());
+        reporter.returned(signal.isPresent() || Thread.currentThread().isInterrupted());
         throwIfPresent(signal);
         return finished(OnceResult.Status.RAN, value, checkpoint);
     }
@@ -158,7 +158,7 @@ final class Once<T> {
         // The work may have returned early because of an interruption, which the signal also causes.
         boolean isInterrupted = Thread.currentThread().isInterrupted();
         Optional<Loss> signal = ticket.endWork();
-        reporter.returned(signal, isInterrupted);
+        reporter.returned(signal.isPresent() || isInterrupted);
         if (signal.isPresent()) {
             return unrecorded(new TicketingException.Lost(signal.get()));
         }

@@ -3,7 +3,6 @@ package ticketing;
 import java.nio.ByteBuffer;
 import java.nio.CharBuffer;
 import java.nio.charset.StandardCharsets;
-import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.CompletionException;
 
@@ -15,6 +14,7 @@ import java.util.concurrent.CompletionException;
 record Reporter(Session session, Ticket ticket, String key, long number, OnceOptions options,
         boolean hasResults) {
     private static final int MAX_REASON_BYTES = 128;
+    private static final String STOPPED = "stopped";
     private static final Set<String> TRANSIENT = Set.of("busy", "storage_failed", "not_found");
 
     /** Starts to record the number: as a success, or with at-most-once as started. */
@@ -27,15 +27,14 @@ record Reporter(Session session, Ticket ticket, String key, long number, OnceOpt
     void threw(Throwable failure) {
         boolean isWrapper = failure instanceof CompletionException && failure.getCause() != null;
         Class<?> type = (isWrapper ? failure.getCause() : failure).getClass();
-        finish(ticket.endWork().map(Reporter::reasonOf).orElse(type.getName()));
+        boolean wasStopped = ticket.endWork().isPresent() || failure instanceof InterruptedException;
+        finish(wasStopped ? STOPPED : type.getName());
     }
 
     /** Reports work that returned. If it was told to stop, it may have returned early, and has failed. */
-    void returned(Optional<Loss> signal, boolean isInterrupted) {
-        if (signal.isPresent()) {
-            finish(reasonOf(signal.get()));
-        } else if (isInterrupted) {
-            finish("cancelled");
+    void returned(boolean wasStopped) {
+        if (wasStopped) {
+            finish(STOPPED);
         } else if (options.isAtMostOnce) {
             finish(null);
         }
@@ -93,13 +92,5 @@ record Reporter(Session session, Ticket ticket, String key, long number, OnceOpt
         long now = Math.max(options.clock.instant().getEpochSecond(), 0);
         Fields fields = ticket.credentials().add("number", number).add("time", now);
         return options.expectNext == null ? fields : fields.add("due", now + options.expectNext.toSeconds());
-    }
-
-    private static String reasonOf(Loss signal) {
-        return switch (signal) {
-            case MAX_HOLD -> "max hold";
-            case CLOSED -> "client closed";
-            case EXPIRED, NOT_HELD -> "lock lost";
-        };
     }
 }

@@ -111,16 +111,16 @@ class ReporterTest extends Fixture {
             Thread.currentThread().interrupt();
             return 1;
         });
-        confirmFailure("cancelled");
+        confirmFailure("stopped");
         failure(InterruptedException.class, interrupted);
         var late = start(options(DEFAULTS.maxHold(ofSeconds(1))), DUE, ticket -> clock.addAndGet(1000));
-        confirmFailure("max hold");
+        confirmFailure("stopped");
         failure(TicketingException.Unrecorded.class, late);
         var closed = start(options(DEFAULTS), DUE, ticket -> {
             new Thread(client::close).start();
             return new CompletableFuture<>().get();
         });
-        confirmFailure("client closed");
+        confirmFailure("stopped");
         assertEquals(Loss.CLOSED, failure(TicketingException.Lost.class, closed).reason());
     }
 
