@@ -73,7 +73,6 @@ const EXEMPTIONS: &[(&str, &str)] = &[
     ("JB-10", ADMINISTRATION),
     ("JB-11", ADMINISTRATION),
     ("JB-12", ADMINISTRATION),
-    ("JB-8", ONCE),
 ];
 
 /// Returns all clause ids of SPEC.md and its companion documents, in document order.

@@ -3,6 +3,8 @@
 Each library's worker calls `once` for a range of numbers. It logs `start N TOKEN LANGUAGE` and `end N TOKEN LANGUAGE`
 inside the work, and then `ran N TOKEN LANGUAGE` or `done N CHECKPOINT LANGUAGE`. The Rust worker, the testkit's
 example `once_worker`, must be on the PATH.
+
+The Go, Java and Node libraries also report results to a real server, through their conformance shims.
 """
 
 import collections
@@ -12,12 +14,14 @@ import shutil
 import signal
 import sys
 import tempfile
+import time
 import unittest
 import uuid
 from pathlib import Path
 
-from deployment import CLIENT, HOST, HTTP, ROOT, SECRET, TIMEOUT, Deployment, eventually, freeze
+from deployment import ADMIN, CLIENT, HOST, HTTP, ROOT, SECRET, TIMEOUT, Deployment, eventually, freeze
 from libraries import CLIENTS, run
+from shim import Shim
 
 KEY = "job"
 NODES = (1, 2, 3)
@@ -31,6 +35,9 @@ VARIABLES = {
     "PYTHONPATH": str(ROOT / "ticketing-python/src"),
 }
 WORKERS: dict[str, list[str]] = {}
+SHIMS: dict[str, list[str]] = {}
+# The types of the errors that the shims' work fails with.
+REASONS = {"go": "*errors.errorString", "java": "java.lang.ArithmeticException", "node": "Error"}
 
 Event = collections.namedtuple("Event", "kind number value language")
 
@@ -40,16 +47,22 @@ def setUpModule() -> None:
     build = Path(tempfile.mkdtemp())
     unittest.addModuleCleanup(shutil.rmtree, build)
     run(CLIENTS / "go", "go", "build", "-o", build / "go", "./internal/once")
+    run(CLIENTS / "go", "go", "build", "-o", build / "go-shim", "./internal/shim")
     classes = f"{build}:/usr/share/java/gson.jar"
-    sources = [*CLIENTS.glob("java/src/main/java/ticketing/*.java"), *CLIENTS.glob("java/src/test/**/OnceWorker.java")]
+    programs = [CLIENTS / f"java/src/test/java/ticketing/{name}.java" for name in ("OnceWorker", "Shim", "MockServer")]
+    sources = [*CLIENTS.glob("java/src/main/java/ticketing/*.java"), *programs]
     run(build, "javac", "-cp", classes, "-d", build, *sources)
     shutil.copytree(CLIENTS / "node", build / "node", symlinks=True, ignore=shutil.ignore_patterns("dist", "*.tgz"))
     run(build / "node", "npm", "run", "build")
+    java = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", classes]
+    SHIMS.update(
+        go=[str(build / "go-shim")], java=[*java, "ticketing.Shim"], node=["node", str(build / "node/test/shim.js")]
+    )
     WORKERS.update(
         rust=["once_worker"],
         python=[sys.executable, str(ROOT / "ticketing-python/tests/once_worker.py")],
         go=[str(build / "go")],
-        java=["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", classes, "ticketing.OnceWorker"],
+        java=[*java, "ticketing.OnceWorker"],
         node=["node", str(build / "node/test/once-worker.js")],
     )
 
@@ -200,6 +213,81 @@ class FiveLanguages(unittest.TestCase):
         self.assertEqual(repeated(events, "start"), [])
         # A fault can cost the number that was being claimed.
         self.assertGreaterEqual(sum(event.kind == "start" for event in events), NUMBERS - 2 * STAGES)
+
+
+class Results(unittest.TestCase):
+    """Each library has its own key on one standalone server."""
+
+    def setUp(self):
+        self.site = self.enterContext(Deployment())
+        self.site.options.append("--state-dir=state")
+        self.site.start(1)
+        self.url = f"http://{HOST}:{HTTP + 1}"
+
+    def shims(self):
+        return {name: Shim(self.site, command, addresses=[self.url], secret=SECRET) for name, command in SHIMS.items()}
+
+    def run_job(self, shim, key, number, result, **options):
+        """Runs a job, and returns what the server then stores."""
+        call = shim.start("once", key=key, number=number, lease_ms=30_000, **options)
+        shim.expect(call, "started")
+        shim.expect(call, result)
+        return self.read(key)
+
+    def read(self, key):
+        hold = {"key": key, "request_id": str(uuid.uuid4())}
+        token = eventually(lambda: self.site.call(HTTP + 1, "/v1/acquire", wait=10, **hold).get("token"))
+        job = self.site.call(HTTP + 1, "/v1/advance", token=token, number=0, **hold)
+        self.site.call(HTTP + 1, "/v1/release", key=key, token=token)
+        return job
+
+    def test_failures_are_counted_until_a_success(self):
+        for language, shim in self.shims().items():
+            with self.subTest(language):
+                for count in (1, 2):
+                    job = self.run_job(shim, language, 1, "failed", fail="hunter2")
+                    self.assertEqual((job["number"], job["failure"]["count"]), (0, count))
+                    self.assertEqual(job["failure"]["reason"], REASONS[language])
+                    self.assertRegex(job["failure"]["label"], rf":{shim.process.pid}$")
+                job = self.run_job(shim, language, 1, "ran")
+                self.assertEqual((job["number"], job["failure"]), (1, None))
+
+    def test_at_most_once_run_ends_with_its_result(self):
+        for language, shim in self.shims().items():
+            with self.subTest(language):
+                job = self.run_job(shim, language, 1, "failed", at_most_once=True, fail="hunter2")
+                self.assertEqual((job["number"], job["started"], job["last_success"]), (1, False, 0))
+                self.assertEqual(job["failure"]["count"], 1)
+                job = self.run_job(shim, language, 2, "ran", at_most_once=True)
+                self.assertEqual((job["number"], job["started"], job["failure"]), (2, False, None))
+                self.assertGreater(job["last_success"], 0)
+
+    def test_due_time_is_stored_until_a_run_has_none(self):
+        for language, shim in self.shims().items():
+            with self.subTest(language):
+                before = int(time.time())
+                job = self.run_job(shim, language, 1, "ran", expect_next_ms=3_600_000)
+                self.assertTrue(before <= job["due"] - 3600 <= time.time(), job)
+                self.assertEqual(self.run_job(shim, language, 2, "ran")["due"], 0)
+
+    def test_at_most_once_run_whose_process_dies_stays_started(self):
+        # The work blocks when it logs its start to this full pipe.
+        os.mkfifo(self.site.dir / "full")
+        pipe = self.site.enter_context((self.site.dir / "full").open("r+b", buffering=0))
+        os.set_blocking(pipe.fileno(), False)
+        while pipe.write(bytes(4096)):
+            pass
+        for language in SHIMS:
+            with self.subTest(language):
+                command = [*WORKERS[language], language, "1", "1", "full", "--at-most-once"]
+                worker = self.site.spawn(language, command, TICKETING_URL=self.url, TICKETING_SECRET=SECRET)
+                listing = f"/api/checkpoints?prefix={language}"
+                eventually(
+                    lambda path=listing: any(it["number"] for it in self.site.call(ADMIN + 1, path)["checkpoints"])
+                )
+                worker.kill()
+                job = self.read(language)
+                self.assertEqual((job["number"], job["started"], job["last_success"]), (1, True, 0))
 
 
 def repeated(events, kind):

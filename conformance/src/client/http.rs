@@ -54,7 +54,7 @@ impl Route {
             Self::Release => &["key", "keys", "token", "request_id"],
             Self::Cancel => &["request_id"],
             Self::Watch => &["key", "version", "wait"],
-            Self::Advance => &["key", "token", "request_id", "number", "time"],
+            Self::Advance => &["key", "token", "request_id", "number", "time", "result", "due", "reason"],
         }
     }
 }
@@ -100,6 +100,9 @@ pub(super) struct Body {
     pub(super) version: Option<String>,
     pub(super) number: Option<u64>,
     pub(super) time: Option<u64>,
+    pub(super) result: Option<String>,
+    pub(super) due: Option<u64>,
+    pub(super) reason: Option<String>,
 }
 
 impl Body {

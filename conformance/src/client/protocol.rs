@@ -26,7 +26,14 @@ pub(super) enum Command {
     /// Watches the holders of a key.
     Watch { id: u64, key: String },
     /// For HTTP: runs work that reports `started`, unless the key's checkpoint has reached `number`.
-    Once { id: u64, key: String, number: u64, lease_ms: u64, at_most_once: bool },
+    Once {
+        id: u64,
+        key: String,
+        number: u64,
+        lease_ms: u64,
+        #[serde(flatten)]
+        options: JobOptions,
+    },
     /// Cancels the acquire or watch with id `of`.
     Cancel { id: u64, of: u64 },
     /// Checks that the shim supports an optional feature.
@@ -62,6 +69,17 @@ pub(super) struct ClientOptions {
     /// For HTTP: the duration of a long poll (`HA-4`).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) poll_ms: Option<u64>,
+}
+
+/// The options of a job.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
+pub(super) struct JobOptions {
+    pub(super) at_most_once: bool,
+    /// Makes the work fail with an error that has this text (`HC-4`).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) fail: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) expect_next_ms: Option<u64>,
 }
 
 /// The parameters of an acquire. `None` selects the client's default.

@@ -38,6 +38,11 @@ impl Harness {
     /// Opens a client with one node, and skips the case unless the shim supports `feature`.
     pub(in crate::client) fn open_requiring(&mut self, feature: &'static str, greeting: Greeting) -> Verdict {
         self.open(&[greeting])?;
+        self.require(feature)
+    }
+
+    /// Skips the case unless the shim supports `feature`.
+    pub(in crate::client) fn require(&mut self, feature: &'static str) -> Verdict {
         let call = self.call("the feature check", |id| Command::Require { id, feature });
         // A shim on a thread has no exit code, so any refusal counts.
         let supported = call.and_then(|call| self.expect(&call, "supported"));

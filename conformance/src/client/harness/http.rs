@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use super::super::http::{Response, Route};
-use super::super::protocol::{ClientOptions, Command};
+use super::super::protocol::{ClientOptions, Command, JobOptions};
 use super::super::servers::Greeting;
 use super::super::timeline::{Event, HttpRequest};
 use super::args::AcquireArgs;
@@ -115,10 +115,10 @@ impl Harness {
         &mut self,
         key: &str,
         number: u64,
-        at_most_once: bool,
+        options: JobOptions,
     ) -> Result<Call, Stop> {
         let (key, lease_ms) = (key.to_owned(), HTTP_LEASE.as_secs() * 1000);
-        self.call("the job", |id| Command::Once { id, key, number, lease_ms, at_most_once })
+        self.call("the job", |id| Command::Once { id, key, number, lease_ms, options })
     }
 
     /// Waits for the next request on `route`.

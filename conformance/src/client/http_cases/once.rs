@@ -1,9 +1,10 @@
-//! `HC-1` to `HC-3`: checkpoints, and running a job once.
+//! `HC-1` to `HC-4`: checkpoints, running a job once, and its results.
 
 use serde_json::json;
 
 use super::super::harness::{Call, HTTP_LEASE, Harness};
 use super::super::http::{Response, Route};
+use super::super::protocol::JobOptions;
 use super::super::timeline::HttpRequest;
 use crate::case::{Case, Stop, Verdict, expect_eq};
 
@@ -32,10 +33,40 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "After a 404, a job tries the other addresses. If all are too old, it is `unsupported` and does not start.",
         old_server,
     ),
+    Case::new(
+        "http/once/failure",
+        &["HC-4", "JB-6", "JB-8"],
+        "A failure is reported before the release, without the error's text. A refused report changes no result.",
+        failure,
+    ),
+    Case::new(
+        "http/once/started",
+        &["HC-4", "JB-7", "JB-8"],
+        "With `at_most_once`, a job reports its start before the work, and its success or failure afterwards.",
+        started,
+    ),
+    Case::new(
+        "http/once/due-time",
+        &["HC-4", "JB-9"],
+        "With `expect_next`, each report has a due time that counts from its own time.",
+        due_time,
+    ),
+    Case::new(
+        "http/once/no-results",
+        &["HC-4", "JB-8", "JB-9"],
+        "A server without results gets only the old fields, and `expect_next` is `unsupported` before the work.",
+        no_results,
+    ),
 ];
 
 /// The highest number, which a client must send exactly.
 const NUMBER: u64 = (1 << 53) - 1;
+/// The text of the work's error.
+const SECRET: &str = "hunter2";
+const PLAIN: JobOptions = JobOptions { at_most_once: false, fail: None, expect_next_ms: None };
+const AT_MOST_ONCE: JobOptions = JobOptions { at_most_once: true, ..PLAIN };
+const FAILING: JobOptions = JobOptions { fail: Some(SECRET), ..PLAIN };
+const HOURLY: JobOptions = JobOptions { expect_next_ms: Some(3_600_000), ..PLAIN };
 
 /// A job that holds its lock.
 struct Job {
@@ -45,21 +76,55 @@ struct Job {
 }
 
 impl Job {
-    fn start(harness: &mut Harness, at_most_once: bool) -> Result<Self, Stop> {
-        let call = harness.once("job", NUMBER, at_most_once)?;
+    fn start(harness: &mut Harness, options: JobOptions) -> Result<Self, Stop> {
+        let call = harness.once("job", NUMBER, options)?;
         let (acquire, token) = (harness.next_http_for(&call, Route::Acquire)?, harness.token());
         harness.respond(&acquire, &acquire.grant(token, HTTP_LEASE));
         Ok(Self { call, acquire, token })
     }
 
     /// Starts a job, and reports that it is due.
-    fn start_due(harness: &mut Harness, at_most_once: bool) -> Result<Self, Stop> {
-        let job = Self::start(harness, at_most_once)?;
+    fn start_due(harness: &mut Harness, options: JobOptions) -> Result<Self, Stop> {
+        let job = Self::start(harness, options)?;
         harness.respond(&job.next_advance(harness, 0)?, &checkpoint(NUMBER - 1, 1));
         Ok(job)
     }
 
+    /// Like [`start_due`](Self::start_due), on a server that stores results.
+    fn start_with_results(harness: &mut Harness, options: JobOptions) -> Result<Self, Stop> {
+        let job = Self::start(harness, options)?;
+        harness.respond(&job.next_advance(harness, 0)?, &state(NUMBER - 1, 1, false));
+        Ok(job)
+    }
+
+    /// Waits for an advance that a server without results accepts.
     fn next_advance(&self, harness: &Harness, number: u64) -> Result<HttpRequest, Stop> {
+        let advance = self.next_request(harness, number)?;
+        let body = &advance.body;
+        expect_eq(
+            "the result, due time and reason before the server has shown that it has results",
+            &(body.result.as_deref(), body.due, body.reason.as_deref()),
+            &(None, None, None),
+        )?;
+        Ok(advance)
+    }
+
+    /// Waits for a report of `result`, which must not reveal the error's text.
+    fn next_report(&self, harness: &Harness, result: &str) -> Result<HttpRequest, Stop> {
+        let report = self.next_request(harness, NUMBER)?;
+        expect_eq("the result of the report", &report.body.result.as_deref().unwrap_or("success"), &result)?;
+        let reason = report.body.reason.as_deref().unwrap_or_default();
+        expect_eq("whether the report has a reason", &!reason.is_empty(), &(result == "failure"))?;
+        if reason.len() > 128 || reason.contains(SECRET) {
+            return Err(Stop::failed(
+                format!("the reason {reason:?}"),
+                "at most 128 bytes, without the error's text",
+            ));
+        }
+        Ok(report)
+    }
+
+    fn next_request(&self, harness: &Harness, number: u64) -> Result<HttpRequest, Stop> {
         let advance = harness.next_http_for(&self.call, Route::Advance)?;
         let body = &advance.body;
         expect_eq(
@@ -90,13 +155,21 @@ fn checkpoint(number: u64, token: u64) -> Response {
     Response::ok(&json!({"number": number, "token": token, "label": "host", "time": 1}))
 }
 
+/// Returns the checkpoint of a server that stores results.
+fn state(number: u64, token: u64, is_started: bool) -> Response {
+    Response::ok(&json!({
+        "number": number, "token": token, "label": "host", "time": 1,
+        "due": 0, "last_success": 1, "started": is_started, "failure": null,
+    }))
+}
+
 fn steps(harness: &mut Harness) -> Verdict {
     harness.open_http(1)?;
-    let job = Job::start(harness, false)?;
+    let job = Job::start(harness, PLAIN)?;
     harness.respond(&job.next_advance(harness, 0)?, &checkpoint(NUMBER, 0));
     job.expect_release(harness, "already_done")?;
 
-    let job = Job::start_due(harness, false)?;
+    let job = Job::start_due(harness, PLAIN)?;
     harness.expect(&job.call, "started")?;
     harness.respond(&job.next_advance(harness, NUMBER)?, &checkpoint(NUMBER, job.token));
     job.expect_release(harness, "ran")
@@ -104,7 +177,7 @@ fn steps(harness: &mut Harness) -> Verdict {
 
 fn lost_advance(harness: &mut Harness) -> Verdict {
     harness.open_http(2)?;
-    let job = Job::start_due(harness, false)?;
+    let job = Job::start_due(harness, PLAIN)?;
     harness.expect(&job.call, "started")?;
     let lost = job.next_advance(harness, NUMBER)?;
     harness.respond(&lost, &Response::error("unavailable"));
@@ -113,32 +186,86 @@ fn lost_advance(harness: &mut Harness) -> Verdict {
     harness.respond(&repeat, &checkpoint(NUMBER, job.token));
     job.expect_release(harness, "ran")?;
 
-    let job = Job::start_due(harness, false)?;
+    let job = Job::start_due(harness, PLAIN)?;
     harness.expect(&job.call, "started")?;
     job.expect_after_loss(harness, "unrecorded")
 }
 
 fn at_most_once(harness: &mut Harness) -> Verdict {
     harness.open_http(2)?;
-    let job = Job::start_due(harness, true)?;
+    let job = Job::start_due(harness, AT_MOST_ONCE)?;
     harness.respond(&job.next_advance(harness, NUMBER)?, &checkpoint(NUMBER, job.token));
     harness.expect(&job.call, "started")?;
     job.expect_release(harness, "ran")?;
 
-    let job = Job::start_due(harness, true)?;
+    let job = Job::start_due(harness, AT_MOST_ONCE)?;
     harness.respond(&job.next_advance(harness, NUMBER)?, &checkpoint(NUMBER, job.token + 1));
     job.expect_release(harness, "already_done")?;
 
-    Job::start_due(harness, true)?.expect_after_loss(harness, "not_run")
+    Job::start_due(harness, AT_MOST_ONCE)?.expect_after_loss(harness, "not_run")
 }
 
 fn old_server(harness: &mut Harness) -> Verdict {
     harness.open_http(2)?;
-    let job = Job::start(harness, false)?;
+    let job = Job::start(harness, PLAIN)?;
     let first = job.next_advance(harness, 0)?;
     harness.respond(&first, &Response::error("not_found"));
     let second = job.next_advance(harness, 0)?;
     second.expect_other_node(&first)?;
     harness.respond(&second, &Response::error("not_found"));
     job.expect_release(harness, "unsupported")
+}
+
+fn failure(harness: &mut Harness) -> Verdict {
+    harness.open_http(1)?;
+    harness.require("jobs")?;
+    for response in [state(NUMBER - 1, 1, false), Response::error("forbidden")] {
+        let job = Job::start_with_results(harness, FAILING)?;
+        harness.expect(&job.call, "started")?;
+        harness.respond(&job.next_report(harness, "failure")?, &response);
+        job.expect_release(harness, "failed")?;
+    }
+    Ok(())
+}
+
+fn started(harness: &mut Harness) -> Verdict {
+    harness.open_http(1)?;
+    harness.require("jobs")?;
+    for (options, report, result) in [(PLAIN, "success", "ran"), (FAILING, "failure", "failed")] {
+        let job = Job::start_with_results(harness, JobOptions { at_most_once: true, ..options })?;
+        harness.respond(&job.next_report(harness, "start")?, &state(NUMBER, job.token, true));
+        harness.expect(&job.call, "started")?;
+        harness.respond(&job.next_report(harness, report)?, &Response::error("forbidden"));
+        job.expect_release(harness, result)?;
+    }
+    Ok(())
+}
+
+fn due_time(harness: &mut Harness) -> Verdict {
+    harness.open_http(1)?;
+    harness.require("jobs")?;
+    for (fail, report, result) in [(None, "success", "ran"), (Some(SECRET), "failure", "failed")] {
+        let job = Job::start_with_results(harness, JobOptions { fail, ..HOURLY })?;
+        harness.expect(&job.call, "started")?;
+        let report = job.next_report(harness, report)?;
+        let time = report.body.time.unwrap_or_default();
+        expect_eq("the due time", &report.body.due, &Some(time.saturating_add(3600)))?;
+        harness.respond(&report, &state(NUMBER, job.token, false));
+        job.expect_release(harness, result)?;
+    }
+    Ok(())
+}
+
+fn no_results(harness: &mut Harness) -> Verdict {
+    harness.open_http(1)?;
+    harness.require("jobs")?;
+    Job::start_due(harness, HOURLY)?.expect_release(harness, "unsupported")?;
+
+    let job = Job::start_due(harness, JobOptions { at_most_once: true, ..FAILING })?;
+    harness.respond(&job.next_advance(harness, NUMBER)?, &checkpoint(NUMBER, job.token));
+    harness.expect(&job.call, "started")?;
+    let next = harness.next_http_where("a release", |request| request.body.token == Some(job.token))?;
+    expect_eq("the request after the work has failed", &next.route, &Route::Release)?;
+    harness.respond(&next, &next.routine_response());
+    harness.expect(&job.call, "failed").map(drop)
 }

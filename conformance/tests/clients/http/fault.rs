@@ -123,6 +123,22 @@ pub(crate) enum Fault {
     AdvancesOnce,
     /// Gives up on the first node without checkpoints (`HC-3`).
     StopsAtOldNode,
+    /// Releases without reporting a failure (`HC-4`).
+    HidesFailure,
+    /// Sends the error's text as the reason (`HC-4`).
+    RevealsErrorText,
+    /// Returns the error of a report instead of the work's result (`HC-4`).
+    ReportChangesResult,
+    /// Records an at-most-once job as a success before its work (`HC-4`).
+    NeverStarts,
+    /// Sends a duration as the due time (`HC-4`).
+    RelativeDueTime,
+    /// Sends a start to a server without results (`HC-4`).
+    AssumesResults,
+    /// Sends a failure to a server without results (`HC-4`).
+    AlwaysReports,
+    /// Runs a job whose due time the server cannot store (`HC-4`).
+    DropsDueTime,
 }
 
 impl Fault {
@@ -213,4 +229,12 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
     (Fault::IgnoresAdvanceToken, &["http/once/at-most-once"]),
     (Fault::AdvancesOnce, &["http/once/lost-advance"]),
     (Fault::StopsAtOldNode, &["http/once/old-server"]),
+    (Fault::HidesFailure, &["http/once/failure", "http/once/started"]),
+    (Fault::RevealsErrorText, &["http/once/failure"]),
+    (Fault::ReportChangesResult, &["http/once/failure", "http/once/started"]),
+    (Fault::NeverStarts, &["http/once/started"]),
+    (Fault::RelativeDueTime, &["http/once/due-time"]),
+    (Fault::AssumesResults, &["http/once/no-results", "http/once/at-most-once"]),
+    (Fault::AlwaysReports, &["http/once/no-results"]),
+    (Fault::DropsDueTime, &["http/once/no-results"]),
 ];

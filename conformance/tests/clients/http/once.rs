@@ -9,6 +9,9 @@ use super::fault::Fault;
 use super::ticket::Ticket;
 use super::transport::Outcome;
 
+/// The model's wall clock, in Unix seconds.
+const NOW: u64 = 1_800_000_000;
+
 impl Operation<'_> {
     pub(super) fn once(&self, work: impl Fn()) -> Result<&'static str, &'static str> {
         let ticket = self.acquire()?;
@@ -19,27 +22,50 @@ impl Operation<'_> {
 
     fn run_locked(&self, ticket: &Ticket, work: impl Fn()) -> Result<&'static str, &'static str> {
         let number = self.command["number"].as_u64().expect("a number");
-        if self.advance(ticket, 0)?["number"].as_u64()
-            >= Some(number + u64::from(self.has(Fault::RepeatsJob)))
-        {
+        let checkpoint = self.advance(ticket, json!({"number": 0}))?;
+        let has_results = checkpoint["due"].is_u64();
+        let expect_next = self.command["expect_next_ms"].as_u64();
+        if expect_next.is_some() && !has_results && !self.has(Fault::DropsDueTime) {
+            return Err("unsupported");
+        }
+        if checkpoint["number"].as_u64() >= Some(number + u64::from(self.has(Fault::RepeatsJob))) {
             return Ok("already_done");
         }
-        if self.command["at_most_once"] == true {
-            let checkpoint = self.advance(ticket, number).map_err(|_| "not_run")?;
+        let origin = if self.has(Fault::RelativeDueTime) { 0 } else { NOW };
+        let due = expect_next.filter(|_| has_results).map(|millis| origin + millis / 1000);
+        let report = |result: Option<&str>, reason: Option<&str>| {
+            let fields =
+                json!({"number": number, "time": NOW, "due": due, "result": result, "reason": reason});
+            self.advance(ticket, fields)
+        };
+        let is_at_most_once = self.command["at_most_once"] == true;
+        if is_at_most_once {
+            let starts = (has_results || self.has(Fault::AssumesResults)) && !self.has(Fault::NeverStarts);
+            let checkpoint = report(starts.then_some("start"), None).map_err(|_| "not_run")?;
             if checkpoint["token"] != ticket.token && !self.has(Fault::IgnoresAdvanceToken) {
                 return Ok("already_done");
             }
-            work();
-        } else {
-            work();
-            self.advance(ticket, number).map_err(|_| "unrecorded")?;
         }
-        Ok("ran")
+        work();
+        let error = self.command["fail"].as_str();
+        let reported = match error {
+            None if !is_at_most_once => return report(None, None).map(|_| "ran").map_err(|_| "unrecorded"),
+            _ if !has_results && !self.has(Fault::AlwaysReports) => Ok(Value::Null),
+            None => report(None, None),
+            Some(_) if self.has(Fault::HidesFailure) => Ok(Value::Null),
+            Some(text) if self.has(Fault::RevealsErrorText) => report(Some("failure"), Some(text)),
+            Some(_) => report(Some("failure"), Some("Error")),
+        };
+        if self.has(Fault::ReportChangesResult) {
+            reported?;
+        }
+        Ok(if error.is_some() { "failed" } else { "ran" })
     }
 
-    fn advance(&self, ticket: &Ticket, number: u64) -> Result<Value, &'static str> {
-        let hold = &ticket.renewal;
-        let body = json!({"key": hold["key"], "token": ticket.token, "request_id": hold["request_id"], "number": number});
+    fn advance(&self, ticket: &Ticket, mut body: Value) -> Result<Value, &'static str> {
+        body["key"] = ticket.renewal["key"].clone();
+        body["token"] = ticket.token.into();
+        body["request_id"] = ticket.renewal["request_id"].clone();
         let mut call = self.transport.call("advance", || ticket.remaining().is_zero());
         while !call.is_interrupted() {
             match call.send(&body, Duration::ZERO) {

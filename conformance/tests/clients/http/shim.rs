@@ -68,6 +68,7 @@ impl Client {
             }
             (Some("release"), Some(ticket)) => ticket.release(),
             (Some("watch"), _) => operation.watch(|state| self.respond(command, "holders", state)),
+            (Some("require"), _) => "supported",
             (Some("once"), _) => {
                 let mut job = command.clone();
                 (job["wait_ms"], job["min_work_budget_ms"]) = (0.into(), 0.into());
