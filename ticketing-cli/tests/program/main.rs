@@ -21,6 +21,7 @@ mod holders;
 mod http;
 mod imports;
 mod input;
+mod jobs;
 mod labels;
 mod leader_transfer;
 mod lease;

@@ -1,0 +1,442 @@
+//! `ticketing run --schedule`, and the results and due times of jobs (`JB-1` to `JB-9`).
+
+use std::fs::{self, Permissions};
+use std::io::{Read as _, Write as _};
+use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::{Command, Output};
+use std::thread;
+
+use jiff::Timestamp;
+use nix::sys::signal::Signal;
+use serde_json::{Value, json};
+use ticketing_proto::wire::FromClient;
+use ticketing_proto::wire::extended::{Decoder, Features, Reply, Request};
+use ticketing_testkit::job_server::{Answer, JobServer};
+
+use crate::input::assert_exit;
+use crate::operate::AdminServer;
+use crate::support::{Evidence, Running, eventually, stderr, stdout, ticketing};
+
+/// A server with a state directory, whose jobs use the key `k`.
+struct Jobs(AdminServer);
+
+/// Splits options at spaces, and turns each `_` into a space.
+fn command(address: &str, options: &str) -> Command {
+    let mut run = ticketing("run");
+    run.env("TZ", "UTC").args(["-s", address]);
+    run.args(options.split(' ').map(|option| option.replace('_', " "))).args(["k", "--"]);
+    run
+}
+
+fn second(time: &str) -> i64 {
+    time.parse::<Timestamp>().unwrap().as_second()
+}
+
+impl Jobs {
+    fn start(options: &[&str]) -> Self {
+        let files = Evidence::new();
+        let state = files.text("state");
+        Self(AdminServer::with(files, &[&["--state-dir", &state], options].concat()))
+    }
+
+    fn command(&self, options: &str) -> Command {
+        command(&self.0.server.address(), options)
+    }
+
+    fn run(&self, options: &str, script: &str) -> Output {
+        self.command(options).args(["sh", "-c", script]).output().unwrap()
+    }
+
+    /// Returns the number for which the job ran, or `None` if it was silently skipped.
+    fn number(&self, options: &str) -> Option<i64> {
+        let output = self.run(options, "printf $TICKETING_NUMBER");
+        assert!(output.status.success() && output.stderr.is_empty(), "{options}: {output:?}");
+        stdout(&output).parse().ok()
+    }
+
+    fn entry(&self) -> Value {
+        self.0.json("/api/checkpoints")["checkpoints"][0].clone()
+    }
+
+    /// Returns the state, the number, and the count and reason of the failures.
+    fn summary(&self) -> Value {
+        let entry = self.entry();
+        json!([entry["state"], entry["number"], entry["failure"]["count"], entry["failure"]["reason"]])
+    }
+
+    fn forget(&self) {
+        let output = self.0.run(&["checkpoints", "forget", "--yes", "k"]);
+        assert!(output.status.success(), "{output:?}");
+    }
+
+    fn executable(&self, name: &str, content: &str) -> String {
+        let path = self.0.evidence.write(name, content);
+        fs::set_permissions(&path, Permissions::from_mode(0o755)).unwrap();
+        path
+    }
+
+    /// Starts a job that exits with 0 on SIGTERM.
+    fn spawn(&self, options: &str) -> Running {
+        let started = self.0.evidence.write("started", "");
+        let script = format!("trap 'exit 0' TERM; echo > {started}; sleep 60 & wait");
+        let run = Running::spawn_piped(self.command(options).args(["sh", "-c", &script]));
+        self.0.evidence.line("started");
+        run
+    }
+}
+
+#[test]
+fn each_unevenly_spaced_trigger_runs_once() {
+    for (schedule, times) in [
+        (
+            "*/45_*_*_*_*",
+            ["02T00:00", "02T00:45", "02T01:00", "02T01:45", "02T02:00", "02T02:45", "02T03:00"],
+        ),
+        (
+            "0_9,17_*_*_MON-fri",
+            ["05T09:00", "05T17:00", "06T09:00", "06T17:00", "09T09:00", "09T17:00", "10T09:00"],
+        ),
+    ] {
+        let jobs = Jobs::start(&[]);
+        for time in times.map(|time| second(&format!("2026-03-{time}Z"))) {
+            let hosts =
+                [-10, 600].map(|late| jobs.number(&format!("--schedule {schedule} --at {}", time + late)));
+            assert_eq!(hosts, [Some(time), None]);
+        }
+    }
+}
+
+#[test]
+fn occurrences_follow_both_dialects_and_daylight_saving() {
+    let jobs = Jobs::start(&[]);
+    for (schedule, at, occurrence) in [
+        ("@daily", "2025-01-01T23:59:49+01", "2025-01-01T00:00+01"),
+        ("0_0_*_*_7", "2025-01-08T12:00+01", "2025-01-05T00:00+01"),
+        // Kubernetes ends this step on Friday.
+        ("0_0_?_*_1/2", "2025-01-12T12:00+01", "2025-01-10T00:00+01"),
+        ("0_3_*/2_*_1", "2025-01-15T12:00+01", "2025-01-15T03:00+01"),
+        ("30_2_*_*_*", "2025-03-30T03:00+02", "2025-03-30T03:00+02"),
+        ("30_2_*_*_*", "2025-10-26T02:30+01", "2025-10-26T02:30+02"),
+        ("30_*_*_*_*", "2025-10-26T02:30+01", "2025-10-26T02:30+01"),
+    ] {
+        let options = format!("--schedule {schedule} --zone Europe/Berlin --at {}", second(at));
+        assert_eq!(jobs.number(&options), Some(second(occurrence)), "{options}");
+    }
+}
+
+#[test]
+fn a_failed_job_that_is_run_again_in_the_morning_does_not_skip_the_evening() {
+    let jobs = Jobs::start(&[]);
+    let at = |time: &str| format!("--schedule 0_23_*_*_* --at 2026-03-{time}:00Z");
+    assert_eq!(jobs.run(&at("02T23:00"), "exit 3").status.code(), Some(3));
+    assert_eq!(jobs.number(&at("03T08:00")), Some(second("2026-03-02T23:00Z")));
+    assert_eq!(jobs.number(&at("03T23:00")), Some(second("2026-03-03T23:00Z")));
+}
+
+#[test]
+fn a_new_schedule_or_zone_needs_no_forget() {
+    let jobs = Jobs::start(&[]);
+    for (options, at) in [
+        ("0_*/6_*_*_* --zone Asia/Tokyo", "2026-03-02T06:00:00+09:00"),
+        ("*/15_*_*_*_* --zone Asia/Tokyo", "2026-03-02T06:15:00+09:00"),
+        ("0_14_*_*_* --zone America/Vancouver", "2026-03-01T14:00:00-08:00"),
+    ] {
+        assert_eq!(jobs.number(&format!("--schedule {options} --at {at}")), Some(second(at)));
+    }
+}
+
+#[test]
+fn a_period_changes_to_a_schedule_after_forget_on_both_sides_of_utc() {
+    for (zone, offset) in [("Asia/Tokyo", "+09:00"), ("America/Vancouver", "-08:00")] {
+        let jobs = Jobs::start(&[]);
+        let at = |hour: &str| format!("2026-03-02T{hour}:00:00{offset}");
+        let scheduled = |hour| format!("--schedule 0_*/6_*_*_* --zone {zone} --at {}", at(hour));
+        assert!(jobs.number(&format!("--once-per 6h --zone {zone} --at {}", at("06"))).is_some());
+        if offset.starts_with('+') {
+            assert_exit(&jobs.run(&scheduled("12"), "false"), 0, "is already done");
+        }
+        jobs.forget();
+        for hour in ["12", "18"] {
+            assert_eq!([(); 2].map(|()| jobs.number(&scheduled(hour))), [Some(second(&at(hour))), None]);
+        }
+    }
+}
+
+#[test]
+fn a_checkpoint_in_the_future_names_a_changed_period_or_numbering() {
+    let jobs = Jobs::start(&[]);
+    jobs.number("--once-per 6h --zone Asia/Tokyo");
+    for options in ["--once-per 15m", "--schedule */15_*_*_*_*"] {
+        assert_exit(&jobs.run(options, "true"), 84, "period or numbering");
+    }
+}
+
+#[test]
+fn only_an_exact_repeat_is_silent() {
+    let jobs = Jobs::start(&[]);
+    assert_eq!([(); 2].map(|()| jobs.number("--once 42")), [Some(42), None]);
+    let output = jobs.run("--once 41", "false");
+    assert_exit(&output, 0, "number 41 is already done: 42 was recorded");
+    assert!(stderr(&output).lines().count() == 1 && !stderr(&output).contains("forget"), "{output:?}");
+    assert_eq!(jobs.number("--once 41 -q"), None);
+}
+
+#[test]
+fn failures_are_counted_until_a_success() {
+    for options in ["--once 7", "--once-per 1h --at 1772445600", "--schedule @hourly --at 1772445600"] {
+        let jobs = Jobs::start(&[]);
+        assert_eq!(stderr(&jobs.run(options, "exit 3")), "");
+        assert_eq!(jobs.summary(), json!(["failed", 0, 1, "exit code 3"]));
+        jobs.run(options, "kill -9 $$");
+        assert_eq!(jobs.summary(), json!(["failed", 0, 2, "signal 9 (SIGKILL)"]));
+        assert_exit(&jobs.command(options).arg("no-such-program").output().unwrap(), 127, "not found");
+        assert_eq!(jobs.summary(), json!(["failed", 0, 3, "exit code 127"]));
+        let mut run = jobs.spawn(options);
+        run.signal(Signal::SIGTERM);
+        assert_eq!(run.code(), Some(82));
+        assert_eq!(jobs.summary(), json!(["failed", 0, 4, "stopped by a signal"]));
+        let number = jobs.number(options);
+        assert_eq!(jobs.summary(), json!(["ok", number, null, null]));
+    }
+}
+
+#[test]
+fn max_hold_is_a_failure_even_if_the_command_ignores_sigterm() {
+    for script in ["sleep 60", "trap '' TERM; sleep 60"] {
+        let jobs = Jobs::start(&[]);
+        let output = jobs.run("--once 1 --max-hold 9 --grace 6", script);
+        assert_exit(&output, 79, "--max-hold was reached");
+        assert!(!stderr(&output).contains("may not be recorded"), "{output:?}");
+        assert_eq!(jobs.entry()["failure"]["reason"], "stopped by --max-hold");
+        assert_eq!(jobs.entry()["failure"]["count"], 1);
+    }
+}
+
+#[test]
+fn an_at_most_once_run_ends_as_failed_ok_or_interrupted() {
+    let jobs = Jobs::start(&[]);
+    assert_exit(&jobs.run("--once 1 --at-most-once", "exit 3"), 3, "--at-most-once has used it");
+    assert_eq!(jobs.summary(), json!(["failed", 1, 1, "exit code 3"]));
+    assert_eq!(jobs.number("--once 2 --at-most-once"), Some(2));
+    assert_eq!(jobs.summary(), json!(["ok", 2, null, null]));
+    let run = jobs.spawn("--once 3 --at-most-once");
+    assert_eq!(jobs.summary(), json!(["running", 3, null, null]));
+    run.signal(Signal::SIGKILL);
+    eventually("the job is interrupted", || jobs.entry()["state"] == "interrupted");
+}
+
+#[test]
+fn a_command_that_cannot_start_fails_without_using_its_number() {
+    let jobs = Jobs::start(&[]);
+    let files = &jobs.0.evidence;
+    let plain = files.write("plain", "true\n");
+    let cases = [
+        (plain.clone(), 126, "Permission denied"),
+        (files.text("state"), 126, "Permission denied"),
+        (files.text("missing"), 127, "not found"),
+        (jobs.executable("lost", "#!/no/such/shell\n"), 126, "interpreter /no/such/shell not found"),
+        (jobs.executable("crlf", "#!/bin/sh\r\n"), 126, "interpreter /bin/sh\\u{d} not found"),
+        (jobs.executable("indirect", &format!("#!{plain}\n")), 126, "Permission denied"),
+        (jobs.executable("searched", "#!/usr/bin/env no-such-shell\n"), 127, "no-such-shell: not found"),
+    ];
+    for (count, (program, code, message)) in (1..).zip(cases) {
+        assert_exit(
+            &jobs.command("--once 1 --at-most-once -q").arg(program).output().unwrap(),
+            code,
+            message,
+        );
+        assert_eq!(jobs.summary(), json!(["failed", 0, count, format!("exit code {code}")]));
+    }
+    // The search skips a file that it cannot execute.
+    files.write("true", "");
+    let mut run = jobs.command("--once 1 --at-most-once");
+    let output = run.env("PATH", format!("{}:/usr/bin:/bin", files.text(""))).arg("true").output().unwrap();
+    assert_exit(&output, 0, "");
+    assert_eq!(jobs.summary(), json!(["ok", 1, null, null]));
+}
+
+#[test]
+fn a_job_that_stops_becomes_overdue() {
+    let jobs = Jobs::start(&[]);
+    jobs.number("--once 1 --expect-next 1s");
+    eventually("the job is overdue", || jobs.entry()["state"] == "overdue");
+    jobs.number("--once 2 --expect-next 26h");
+    let entry = jobs.entry();
+    assert_eq!(entry["state"], "ok");
+    assert_eq!(entry["due"], entry["time"].as_i64().unwrap() + 26 * 3600);
+}
+
+#[test]
+fn a_schedule_stores_a_due_time_unless_told_otherwise() {
+    let jobs = Jobs::start(&[]);
+    let before = Timestamp::now().as_second();
+    jobs.run("--schedule @daily --wait 90 --max-hold 2h", "false");
+    let due = jobs.entry()["due"].as_i64().unwrap();
+    assert!(due % 86_400 == 7290 && due > before && due < before + 2 * 86_400, "{due}");
+    jobs.forget();
+    jobs.number("--schedule @daily --at 1772445600 --at-most-once");
+    assert_eq!(jobs.entry()["due"].as_i64().unwrap() % 86_400, 3600);
+    jobs.number("--schedule @daily --expect-next never");
+    assert_eq!(jobs.entry()["due"], Value::Null);
+}
+
+#[test]
+fn an_older_server_runs_jobs_without_results_unless_a_due_time_is_required() {
+    for (options, script, code) in [("--schedule @daily", "true", 0), ("--once 1", "exit 3", 3)] {
+        let server = JobServer::start(|_, _| Answer::Confirm);
+        let output = command(&server.address(), options).args(["sh", "-c", script]).output().unwrap();
+        assert!(output.status.code() == Some(code) && !stderr(&output).contains("record"), "{output:?}");
+    }
+    let server = JobServer::start(|_, _| Answer::Confirm);
+    let output = command(&server.address(), "--once 1 --expect-next 1h").arg("false").output().unwrap();
+    assert_exit(&output, 78, "due times");
+}
+
+#[test]
+fn the_conflict_code_does_not_cover_a_job_that_runs_nowhere() {
+    let jobs = Jobs::start(&["--max-keys", "1"]);
+    assert!(
+        ticketing("acquire")
+            .args(["-s", &jobs.0.server.address(), "other"])
+            .output()
+            .unwrap()
+            .status
+            .success()
+    );
+    assert_exit(&jobs.run("--schedule @daily -E 0", "true"), 75, "busy");
+    assert_exit(&jobs.run("-n -E 0", "true"), 0, "busy");
+
+    let jobs = Jobs::start(&[]);
+    let reader =
+        ticketing("acquire").args(["-s", &jobs.0.server.address(), "--shared", "k"]).output().unwrap();
+    assert!(reader.status.success());
+    assert_exit(&jobs.run("--once 1 -E 0", "true"), 75, "not acquired");
+    jobs.0.server.signal(Signal::SIGSTOP);
+    assert_exit(&jobs.run("--once 1 -E 0", "true"), 69, "not acquired");
+}
+
+#[test]
+fn a_timeout_that_names_no_holder_is_not_running_elsewhere() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    thread::spawn(move || -> std::io::Result<()> {
+        let mut stream = listener.accept()?.0;
+        stream.write_all(format!("sha256 Tkt-Ext_AR{}\n", "A".repeat(33)).as_bytes())?;
+        stream.read_exact(&mut [0; 47])?;
+        let mut decoder = Decoder::<FromClient>::with_features(Features::CHECKPOINTS);
+        let mut space = [0; 4096];
+        while let len @ 1.. = stream.read(&mut space)? {
+            let mut input = &space[..len];
+            let mut output = Vec::new();
+            while let Some(frame) = decoder.next(&mut input).unwrap() {
+                match Request::parse(frame).unwrap().unwrap() {
+                    request @ Request::Acquire(_) => Reply::TimedOut { id: request.id() }.encode(&mut output),
+                    request => Reply::Pong { id: request.id() }.encode(&mut output),
+                }
+            }
+            stream.write_all(&output)?;
+        }
+        Ok(())
+    });
+    let output = command(&address, "--once 1 -E 0 --report -").arg("true").output().unwrap();
+    assert_exit(&output, 75, "timed out");
+    assert!(stdout(&output).contains("\"result\":null"), "{output:?}");
+}
+
+#[test]
+fn every_form_of_tz_is_honoured_or_refused() {
+    let jobs = Jobs::start(&[]);
+    let files = &jobs.0.evidence;
+    // A version 1 TZif file without transitions, nine hours east of UTC.
+    let counts = [0_u32, 0, 0, 0, 1, 4].map(u32::to_be_bytes).concat();
+    let file = files
+        .write("zone", [b"TZif", &[0; 16][..], &counts, &32_400_u32.to_be_bytes(), b"\0\0JST\0"].concat());
+    let run = |tz: &str, options: &str| {
+        let mut run = jobs.command(&format!("{options} --at 2026-03-02T20:00:00Z --report -"));
+        run.env("TZ", tz).arg("false").output().unwrap()
+    };
+    let number =
+        |tz, options| serde_json::from_slice::<Value>(&run(tz, options).stdout).unwrap()["number"].take();
+    for tz in ["Asia/Tokyo", ":Asia/Tokyo", "JST-9", "<+09>-9", "/usr/share/zoneinfo/Asia/Tokyo", &file] {
+        assert_eq!(number(tz, "--schedule @daily"), second("2026-03-03T00:00+09"), "{tz}");
+        assert_eq!(number(tz, "--once-per 1d"), second("2026-03-03T00:00Z"), "{tz}");
+    }
+    for tz in ["", "UTC", ":UTC", "UTC0", "Etc/UTC"] {
+        assert_eq!(number(tz, "--schedule @daily"), second("2026-03-02T00:00Z"), "{tz}");
+    }
+    let damaged = files.write("damaged", "TZif");
+    for tz in ["Mars/Olympus", "JST", "CET-1CEST", "Etc/Unknown", "/no/such/zone", &damaged] {
+        for options in ["--schedule @daily", "--once-per 1d"] {
+            assert_exit(&run(tz, options), 64, "unknown time zone");
+        }
+        for options in ["--schedule @daily --zone UTC", "--once-per 1h"] {
+            assert_eq!(run(tz, options).status.code(), Some(1), "{tz} {options}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs root, for a mount namespace"]
+fn a_damaged_system_zone_is_refused_and_missing_tzdata_does_not_matter() {
+    let jobs = Jobs::start(&[]);
+    let run = |setup: &str, options: &str| {
+        let job = jobs.command(&format!("{options} --at 2026-03-02T20:00:00Z"));
+        let script =
+            format!("mount -t tmpfs tmpfs /etc && mount -t tmpfs tmpfs /usr/share && {setup} && \"$@\"");
+        let mut unshare = Command::new("unshare");
+        unshare.env_remove("TZ").args(["--mount", "sh", "-c", &script, "sh"]);
+        unshare.arg(job.get_program()).args(job.get_args()).args([
+            "sh",
+            "-c",
+            "printf $TICKETING_NUMBER; false",
+        ]);
+        unshare.output().unwrap()
+    };
+    for setup in ["echo damaged > /etc/localtime", "ln -s /no/such/zone /etc/localtime"] {
+        for options in ["--schedule @daily", "--once-per 1d"] {
+            assert_exit(&run(setup, options), 64, "/etc/localtime");
+        }
+    }
+    for (setup, occurrence) in [
+        ("true", "2026-03-02T00:00Z"),
+        ("export TZ=Asia/Tokyo", "2026-03-03T00:00+09"),
+        ("ln -s /usr/share/zoneinfo/Asia/Tokyo /etc/localtime", "2026-03-03T00:00+09"),
+    ] {
+        assert_eq!(stdout(&run(setup, "--schedule @daily")), second(occurrence).to_string(), "{setup}");
+    }
+}
+
+#[test]
+fn invalid_schedules_and_due_times_are_rejected() {
+    let jobs = Jobs::start(&[]);
+    for (options, message) in [
+        ("--schedule @reboot", "@reboot is not a time"),
+        ("--schedule @every_1h", "--once-per"),
+        ("--schedule @fortnightly", "@monthly"),
+        ("--schedule 0_0_0_*_*_*", "but found 6"),
+        ("--schedule _", "but found 0"),
+        ("--schedule 0_0_30_2_*", "never occurs"),
+        ("--schedule 60_0_*_*_*", "out of bounds"),
+        ("--schedule */0_0_*_*_*", "cannot be zero"),
+        ("--schedule 0_0_L_*_*", "do not support"),
+        ("--schedule 0_0_*_*_5#2", "do not support"),
+        ("--schedule TZ=UTC_0_0_*_*_*", "use --zone"),
+        ("--schedule @daily --zone Mars/Olympus", "unknown time zone"),
+        ("--schedule @daily --at 9999-01-01T00:00:00Z", "check --at"),
+        ("--schedule @daily --at 5", "check --at"),
+        ("--schedule @daily --once 1", "cannot be used with"),
+        ("--schedule @daily --once-per 1d", "cannot be used with"),
+        ("--schedule @daily --shared", "cannot be used with"),
+        ("--expect-next 1h", "--schedule"),
+        ("--once 1 --expect-next 0", "--expect-next: "),
+        ("--once 1 --expect-next 1M", "months differ"),
+    ] {
+        assert_exit(&jobs.run(options, "true"), 64, message);
+    }
+    let output = ticketing("run")
+        .args(["--schedule", "CRON_TZ=UTC @daily", "-s", &jobs.0.server.address(), "k", "true"])
+        .output();
+    assert_exit(&output.unwrap(), 64, "use --zone");
+    assert_eq!(jobs.entry(), Value::Null);
+}
