@@ -12,7 +12,8 @@ PERIOD = int(os.environ.get("REPORT_PERIOD", "3600"))
 client = Client.from_env()
 
 
-@client.once_per("report", PERIOD)
+# An interval ignores daylight saving. In the local zone, two runs would sometimes get one number.
+@client.once_per("report", PERIOD, zone="UTC")
 def report() -> None:
     print("writing the report", flush=True)
 

@@ -14,6 +14,22 @@ from ticketing_client import OnceStatus
 
 PERIOD, PERIODS = 2, 4
 
+# Kombu's file transport can read a message before it is written, which stops the worker.
+LOCKED_TRANSPORT = """
+import fcntl
+from kombu.transport.filesystem import Channel
+
+def locked(method):
+    def call(*args, **kwargs):
+        with open(__file__) as file:
+            fcntl.flock(file, fcntl.LOCK_EX)
+            return method(*args, **kwargs)
+    return call
+
+Channel._get = locked(Channel._get)
+Channel._put = locked(Channel._put)
+"""
+
 LIMITED_TASKS = """
 import asyncio, contextlib
 from celery import Celery
@@ -55,6 +71,7 @@ class Schedulers(ServerTest):
         }
         (self.files / "settings.py").write_text(
             f"broker_transport_options = { ({**folders, 'polling_interval': 0.1})!r}\nworker_prefetch_multiplier = 0\n"
+            + LOCKED_TRANSPORT
         )
         self.env = {
             "REPORT_PERIOD": str(PERIOD),
@@ -106,6 +123,50 @@ class Schedulers(ServerTest):
             until(lambda count=count: self.log.read_text().count("Scheduler started") == count)
             time.sleep(PERIOD / 3)
         self.check_periods(processes, schedulers=3)
+
+    def test_apscheduler_cron_trigger_numbers_each_run_with_its_scheduled_time(self) -> None:
+        seconds = [tens + unit for tens in range(0, 60, 10) for unit in (0, 3, 7)]
+        program = f"from apscheduler_cron import *; run(CronTrigger(second={','.join(map(str, seconds))!r}), grace=1)"
+        self.check_periods([self.start("-c", program) for _ in range(2)], schedulers=2)
+        self.assertLessEqual({number % 60 for number in self.calls()}, set(seconds))
+
+    def test_daily_intervals_drop_no_run_when_daylight_saving_ends(self) -> None:
+        program = """
+            import time_machine
+            from apscheduler.schedulers.blocking import BlockingScheduler
+            with mock.patch.object(BlockingScheduler, "start"):
+                import apscheduler_once
+            import celery_once
+
+            start = 1761431400  # 00:30 on 2025-10-26 in Berlin; a day later it is 23:30 on the same date
+            for job in (apscheduler_once.report, lambda: celery_once.report(time.time())):
+                for _ in range(2):
+                    with time_machine.travel(start):
+                        job()
+                    start += 86400
+                start += 362 * 86400
+        """
+        log = self.run_program(self.address, program, **{**self.env, "REPORT_PERIOD": "86400", "TZ": "Europe/Berlin"})
+        self.assertEqual(re.findall(r"number \d+: (\w+)", log), ["ran"] * 4)
+
+    def test_celery_crontab_runs_each_time_once_despite_a_late_and_a_restarted_beat(self) -> None:
+        program = """
+            import logging, time_machine
+            from celery.beat import Scheduler
+            from celery_once import app
+
+            logging.basicConfig(level=logging.INFO)
+            app.conf.task_always_eager = True
+            del app.conf.beat_schedule["report"]
+            with time_machine.travel(1751356800) as clock:  # 08:00 UTC
+                beats = {delay: Scheduler(app) for delay in (1, 20, 300)}
+                for scheduled in (1751360400, 1751389200):  # 09:00 and 17:00
+                    for delay, beat in beats.items():
+                        clock.move_to(scheduled + delay)
+                        beat.tick()
+        """
+        calls = re.findall(r"job 'digest', number (\d+): (\w+)", self.run_program(self.address, program, **self.env))
+        self.assertEqual(calls, [(at, it) for at in ("1751360400", "1751389200") for it in ("ran", "already_done")])
 
     def test_two_celery_beats(self) -> None:
         self.check_periods([*self.start_beats(), self.start_celery("worker -c 2 -l info")], schedulers=2)

@@ -40,6 +40,8 @@ class Request(NamedTuple):
 class Network:
     """Connects a broker to scripted nodes. `a` starts as the leader; nodes answer pings unless they are frozen."""
 
+    jobs = ""  # the nodes that offer that feature
+
     def __init__(self, hosts: str = "ab", base: str = "", sharing: str = "", checkpoints: str = "") -> None:
         self.broker = Broker(0, Config([(f"{host}:1", host, 1) for host in hosts]), chance=lambda: 0)
         self.now, self.base, self.sharing, self.frozen = 0.0, base, sharing, ""
@@ -76,6 +78,7 @@ class Network:
                 link = self.links[action.link.host] = action.link
                 offer = b"Tkt-Ext_AF" if link.host in self.sharing else b"Tkt-Ext_AB"
                 offer = b"Tkt-Ext_AV" if link.host in self.checkpoints else offer
+                offer = b"Tkt-Ext_CV" if link.host in self.jobs else offer
                 nonce = b"" if link.host in self.base else offer
                 self.broker.handle_connected(self.now, link)
                 self.broker.handle_data(self.now, link, b"sha256 " + nonce.ljust(43, b"A") + b"\n")

@@ -19,8 +19,10 @@ from ticketing_client._frames import (
     CHECKPOINTS,
     EXTENDED,
     GRANT,
+    JOBS,
     SHARING,
     Frame,
+    Result,
     acquire_payload,
     acquire_request,
     advance_payload,
@@ -28,6 +30,7 @@ from ticketing_client._frames import (
     query_payload,
     release_payload,
     renew_payload,
+    report_payload,
     take_frame,
 )
 from ticketing_client._periods import Period
@@ -35,14 +38,15 @@ from ticketing_client._requests import Link
 from ticketing_client._wire import ProtocolError
 
 NAMES = "acquired queued timed_out busy finished superseded stale released renewed not_held cancelled pong unknown"
-NAMES += " moved error leader_changed acquired_slot blocked holders checkpoint"
-REPLIES = dict(zip(NAMES.split(), "AQTBFUSRKNCPIMELATOV"))
+NAMES += " moved error leader_changed acquired_slot blocked holders checkpoint job"
+REPLIES = dict(zip(NAMES.split(), "AQTBFUSRKNCPIMELATOVJ"))
 VECTORS = PACKAGE.parent / "conformance/vectors"
+FILES = {"extension.txt": EXTENDED, "sharing.txt": SHARING, "checkpoints.txt": CHECKPOINTS, "jobs.txt": JOBS}
 
 
 def cases(marker: str) -> list[dict[str, str]]:
     found = []
-    for file, selected in (("extension.txt", EXTENDED), ("sharing.txt", SHARING), ("checkpoints.txt", CHECKPOINTS)):
+    for file, selected in FILES.items():
         for block in (VECTORS / file).read_text("utf-8").split("\n\n"):
             if f"\n{marker}" in block:
                 case: dict[str, str] = defaultdict(str)
@@ -67,9 +71,8 @@ class Vectors(unittest.TestCase):
             link.greet(0, Config([], Secret(bytes.fromhex(case["secret"]))))
             # The answers in each file are those of a client that knows only bit 0 and that file's feature.
             digest, _, is_extended = case["answer"].partition(" ")
-            mask = dict(zip(range(0, 32, 4), ["AB", "AF", "AJ", "AN", "AR", "AV", "AZ", "Ad"]))[
-                int(case["offered"]) & 28
-            ]
+            offered = int(case["offered"])
+            mask = "AC"[offered >> 7 & 1] + "BFJNRVZd"[offered >> 2 & 7]
             self.assertEqual(link.output.decode(), f"{digest} {mask}\n" if is_extended else f"{digest}\n", case["case"])
 
     def test_requests(self) -> None:
@@ -108,6 +111,14 @@ class Vectors(unittest.TestCase):
             ("advance", b"V"): lambda f: advance_payload(
                 raw(f["request"]), int(f["token"]), int(f["number"]), int(f["time"]), raw(f["key"])
             ),
+            ("report", b"J"): lambda f: report_payload(
+                raw(f["request"]),
+                int(f["token"]),
+                Result(int(f["result"])),
+                *(int(f[name]) for name in ("number", "time", "due")),
+                raw(f["key"]),
+                raw(f["reason"]),
+            ),
             ("cancel", b"C"): lambda f: raw(f["request"]),
             ("ping", b"P"): lambda _: b"",
         }
@@ -128,6 +139,8 @@ class Vectors(unittest.TestCase):
                     self.assertIsNone(take_frame(data[:length], features))
                 frame, expected = take_frame(data, features), fields(case)
                 self.assertEqual((frame.op, frame.id), (REPLIES[case["frame"].split()[0]], int(expected.pop("id", 0))))
+                if frame.op == "J":  # the client validates the other fields, but has no use for them
+                    expected = {name: expected[name] for name in ("number", "token", "time", "label")}
                 self.assertEqual((describe(frame), data), (" ".join(expected.values()), b""))
 
     def test_periods(self) -> None:

@@ -211,9 +211,12 @@ class AsyncClient(BaseClient):
                 return
             if (advance := run.claim(ticket)) and not run.is_claimed(ticket, await ticket._advance(advance)):
                 return
-            value = await finish_async(work(ticket), scope)
+            with run.working(ticket):
+                value = await finish_async(work(ticket), scope)
             supervisor.end_work()
-            if not supervisor.was_cancelled and (advance := run.record(ticket, value)):
+            if supervisor.was_cancelled:
+                run.fail(ticket, asyncio.CancelledError)
+            elif advance := run.record(ticket, value):
                 run.recorded(ticket, await outlast(ticket._advance(advance)))
 
         if not callable(work):

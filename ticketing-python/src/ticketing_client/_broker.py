@@ -22,6 +22,7 @@ from ._outages import Outages
 from ._queries import Queries
 from ._releases import Releases, retry_pause
 from ._renewals import Renewals
+from ._reports import Reports
 from ._requests import (
     Acquire,
     AcquireOutcome,
@@ -76,9 +77,10 @@ class Broker:
         self._timers = Timers()
         self.links = Links(now, config, self._timers)
         self.warnings: deque[str] = deque()  # for the driver to log
-        self.releases = Releases(self.links, self._timers, self.warnings)
         self.renewals = Renewals(self.links, self._timers, self.warnings)
         self.queries = Queries(self.links, self._timers, self.warnings)
+        self._reports = Reports(self.queries, self._timers, self.warnings)
+        self.releases = Releases(self.links, self._timers, self.warnings, self._reports.pending)
         self._outages = Outages(self.links, self.warnings)
         self._offers = Offers(config, self.warnings)
         self._reread_at = -math.inf
@@ -154,6 +156,11 @@ class Broker:
         self.queries.start(advance, tell)
         self.renewals.watch(now, hold, lambda loss: self.queries.finish(advance, hold.lost_error(loss)))
 
+    def report(self, report: Advance) -> None:
+        """Reports a job's result ahead of its release. The server may have the hold even if the ticket is lost."""
+        if not self.is_closed:
+            self._reports.start(report)
+
     def renew(
         self, now: float, hold: Hold, lease: int, tell: Tell[TicketingError | None], limit: float = math.inf
     ) -> None:
@@ -228,7 +235,7 @@ class Broker:
             for hold in self.holds.snapshot():
                 if hold.terms.is_scoped:  # stops the work now, so that its release arrives before the client has closed
                     hold.lose(Loss.CLOSED)
-            self.queries.fail_all(Closed())
+            self.queries.close()
             for acquire in self.direct.copy():
                 if self.direct.pop(acquire, False):
                     self._admit(acquire)
@@ -252,6 +259,7 @@ class Broker:
         Later calls complete immediately, and may come from any thread.
         """
         self.close(now)
+        self.queries.fail_all(TicketingError("the client is closed"))
         self.releases.end_all()
         self.releases.expired += len(self._resuming.active)
         self.renewals.end_all(now)
@@ -269,7 +277,7 @@ class Broker:
 
     @property
     def is_idle(self) -> bool:
-        return not (self._acquires or self.releases)
+        return not (self._acquires or self.releases or self._reports.pending)
 
     # Network and timer input.
 
@@ -362,7 +370,7 @@ class Broker:
             elif isinstance(timed, Link):
                 self._sessions.handle_timeout(now, timed)
         if self._closing_until is not None:
-            is_busy = self._acquires or self.releases or self.holds
+            is_busy = not self.is_idle or self.holds
             if now >= self._closing_until or not is_busy:
                 self.is_closed = True
                 for link in self.links:

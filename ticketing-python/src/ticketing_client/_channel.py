@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any, Callable, NamedTuple
 
 from ._config import Config
-from ._frames import BASE, CHECKPOINTS, FORWARDED, NO_SECRET, RESTRICTED, SHARING, STANDALONE, select, selection
+from ._frames import BASE, FORWARDED, JOBS, NO_SECRET, RESTRICTED, SHARING, STANDALONE, select, selection
 from ._names import Name
 from ._probe import Probe
 from ._wire import ProtocolError, response, take_line
@@ -159,7 +159,7 @@ class Channel:
                 self.is_forwarded = True
                 self.write(response(self.secret, line, selection(FORWARDED)))
                 continue
-            self.features = BASE if config.base_protocol else select(line, SHARING | CHECKPOINTS | RESTRICTED)
+            self.features = BASE if config.base_protocol else select(line, SHARING | JOBS | RESTRICTED)
             self.description = select(line, STANDALONE | NO_SECRET)
             self.is_extended = self.features != BASE
             self.write(response(self.secret, line, selection(self.features)))

@@ -94,8 +94,11 @@ class Client(BaseClient):
     def once(self, key: str, number: int, work: Any = NO_WORK, **options: Any) -> object:
         """Runs `work(ticket, stop)` as `with_lock` does, unless some client has recorded `number` or a higher one.
 
-        The number, from 1 to 2^53 - 1, is recorded when the work returns. If the work raises or its host dies, the
-        next caller runs it. With `at_most_once=True` the number is recorded first, so a failed run is not repeated.
+        The number, from 1 to 2^53 - 1, is recorded when the work returns. If the work raises, even `SystemExit(0)`,
+        or its host dies, the next caller runs it. With `at_most_once=True` the number is recorded first, so a failed
+        run is not repeated. The server also records each failure, with the exception's type as its reason.
+
+        With `expect_next`, a whole number of seconds, the job is overdue unless it succeeds again within that time.
         The other options are `wait`, `lease`, `min_work_budget`, `max_hold`, `grace` and `label`, which defaults to
         `host:pid`. Without `work`, this returns a decorator.
 
@@ -142,7 +145,8 @@ class Client(BaseClient):
             zone: The scheduler's time zone, as an IANA name or a `tzinfo`. The default is the local zone.
 
         Raises:
-            ClockAhead: The checkpoint is in the future, so some host's clock or zone is wrong.
+            ClockAhead: The checkpoint is in the future: a clock or zone is wrong, or the numbering has changed.
+            InvalidJob: The number depends on a zone that cannot be loaded.
         """
         job = Job(key, Period.check(period, zone), **options)
         return Once(self, job, at) if work is NO_WORK else self._run_once(job, work, at)
@@ -155,7 +159,8 @@ class Client(BaseClient):
                 return
             if (advance := run.claim(ticket)) and not run.is_claimed(ticket, ticket._advance(advance)):
                 return
-            value = finish(work(ticket, stop), scope)
+            with run.working(ticket):
+                value = finish(work(ticket, stop), scope)
             if advance := run.record(ticket, value):
                 run.recorded(ticket, ticket._advance(advance))
 

@@ -33,6 +33,7 @@ _REPLIES = {
     b"C": "CIME",
     b"O": "OTBIME",
     b"V": "VNIME",
+    b"J": "JNIME",
 }
 _ERRORS: dict[str, Callable[[], AcquireError]] = {
     "storage_failed": AcquireStorageFailed,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import enum
 import re
 import struct
 
@@ -16,6 +17,7 @@ MAX_LABEL = 128
 MAX_NUMBER = 2**53 - 1  # CP-1
 # Feature masks (XN-4, XP-2, SH-10, XC-2, CP-7).
 BASE, EXTENDED, FORWARDED, SHARING, RESTRICTED, CHECKPOINTS = 0b0, 0b1, 0b11, 0b101, 0b1001, 0b10001
+JOBS = 0b10010001  # JB-14
 # What a server says about itself (XN-5).
 STANDALONE = 0b100001
 NO_SECRET = 0b1000001
@@ -29,16 +31,26 @@ _BLOCKED = struct.Struct(">HIB")
 _STATE = struct.Struct(">16sHIB")
 _HOLDER = struct.Struct(">QHHQB")
 _CHECKPOINT = struct.Struct(">QQQ")
+_JOB = struct.Struct(">QQBI")
+_FAILURE = struct.Struct(">QQ")
 
 # The body length of each reply, or None if it varies.
 _LENGTHS: dict[str, int | None] = {
     **dict.fromkeys("TBFURKNPI", 8),
     **dict.fromkeys("MEL"),
     **{"A": 20, "Q": 24, "S": 12, "C": 9},
-    **{"G": 22, "D": None, "O": None, "V": None},
+    **{"G": 22, "D": None, "O": None, "V": None, "J": None},
 }
 # The replies that need a feature besides the extension.
-_FEATURES = {"G": SHARING, "D": SHARING, "O": SHARING, "V": CHECKPOINTS}
+_FEATURES = {"G": SHARING, "D": SHARING, "O": SHARING, "V": CHECKPOINTS, "J": JOBS}
+
+
+class Result(enum.IntEnum):
+    """The result in a report (JB-15)."""
+
+    SUCCESS = 0
+    START = 1
+    FAILURE = 2
 
 
 class Frame:
@@ -50,7 +62,7 @@ class Frame:
     slot = 0
     blocker: Blocker | None = None
     state: KeyState | None = None  # of an `O` reply, which does not repeat the key
-    checkpoint: Checkpoint | None = None  # of a `V` reply
+    checkpoint: Checkpoint | None = None  # of a `V` or `J` reply
 
     def __init__(self, op: str, number: int, payload: bytes) -> None:
         self.op, self.id, self.payload = op, number, payload
@@ -110,6 +122,13 @@ def advance_payload(request_id: bytes, token: int, number: int, time: int, key: 
     return struct.pack(">16sQQQB", request_id, token, number, time, len(key)) + key
 
 
+def report_payload(
+    request_id: bytes, token: int, result: Result, number: int, time: int, due: int, key: bytes, reason: bytes
+) -> bytes:
+    fields = struct.pack(">16sQBQQQ", request_id, token, result, number, time, due)
+    return b"%b%c%b%c%b" % (fields, len(key), key, len(reason), reason)
+
+
 def take_frame(buffer: bytearray, features: int) -> Frame | None:
     """Removes and returns the first reply in `buffer`, if it is complete. `features` is the connection's mask."""
     if not buffer:
@@ -151,16 +170,18 @@ def _is_valid(op: str, payload: bytes) -> bool:
 
 
 def _decode(frame: Frame) -> None:
-    """Decodes the fields of a `G`, `D`, `O` or `V` reply (SH-11, CP-8)."""
+    """Decodes the fields of a `G`, `D`, `O`, `V` or `J` reply (SH-11, CP-8, JB-16)."""
     payload = frame.payload
     if frame.op == "G":
         frame.op, frame.payload, frame.slot = "A", payload[:-2], int.from_bytes(payload[-2:], "big")
-    elif frame.op == "V":
+    elif frame.op in "VJ":
         number, token, time = _CHECKPOINT.unpack_from(payload)
-        label, at = _field(payload, _CHECKPOINT.size)
-        if max(number, time) > MAX_NUMBER or len(label) > MAX_LABEL or at != len(payload):
+        label, at = _label(payload, _CHECKPOINT.size)
+        if frame.op == "J":
+            at = _check_job(payload, at)
+        if max(number, time) > MAX_NUMBER or at != len(payload):
             raise ValueError("invalid checkpoint")
-        frame.checkpoint = Checkpoint(number, token, label.decode(), time)
+        frame.checkpoint = Checkpoint(number, token, label, time)
     elif frame.op == "D":
         key, at = _key(payload, 0)
         holds, waiters, flags = _BLOCKED.unpack_from(payload, at)
@@ -180,6 +201,20 @@ def _decode(frame: Frame) -> None:
         frame.state = KeyState("", tuple(holders), holds, waiters, tuple(needs), version)
 
 
+def _check_job(payload: bytes, at: int) -> int:
+    """Validates the fields that a `J` reply adds to a checkpoint, and returns the offset after them."""
+    due, last_success, started, failures = _JOB.unpack_from(payload, at)
+    at += _JOB.size
+    failed_at = 0
+    if failures:
+        _, failed_at = _FAILURE.unpack_from(payload, at)
+        _, at = _label(payload, at + _FAILURE.size)
+        _, at = _label(payload, at)  # the reason
+    if max(due, last_success, failed_at) > MAX_NUMBER or started > 1:
+        raise ValueError("invalid job")
+    return at
+
+
 def _field(payload: bytes, at: int) -> tuple[bytes, int]:
     """Returns the length-prefixed field at `at`, and the offset after it."""
     end = at + 1 + payload[at]
@@ -195,13 +230,20 @@ def _key(payload: bytes, at: int) -> tuple[str, int]:
     return key.decode(), end
 
 
+def _label(payload: bytes, at: int) -> tuple[str, int]:
+    label, end = _field(payload, at)
+    if len(label) > MAX_LABEL:
+        raise ValueError("invalid label")
+    return label.decode(), end
+
+
 def _holders(payload: bytes, at: int) -> list[Holder]:
     """Returns the holders from `at` to the end of the payload."""
     holders = []
     while at < len(payload):
         token, slot, limit, age_ms, flags = _HOLDER.unpack_from(payload, at)
-        label, at = _field(payload, at + _HOLDER.size)
-        if not (token and limit) or len(label) > MAX_LABEL:
+        label, at = _label(payload, at + _HOLDER.size)
+        if not (token and limit):
             raise ValueError("invalid holder")
-        holders.append(Holder(token, slot, limit, label.decode(), age_ms / 1000, bool(flags & 1)))
+        holders.append(Holder(token, slot, limit, label, age_ms / 1000, bool(flags & 1)))
     return holders

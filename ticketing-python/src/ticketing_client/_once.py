@@ -1,7 +1,8 @@
-"""The rules of `once` and `once_per` (ON), which the blocking and asyncio clients share."""
+"""The rules of `once` and `once_per` (ON, JB), which the blocking and asyncio clients share."""
 
 from __future__ import annotations
 
+import asyncio
 import enum
 import os
 import socket
@@ -14,7 +15,9 @@ from datetime import datetime, tzinfo
 from typing import Any, Generic, TypedDict, TypeVar
 
 from ._base import BaseTicket, Handle
-from ._frames import CHECKPOINTS, MAX_LABEL, MAX_NUMBER
+from ._driver import Driver
+from ._frames import CHECKPOINTS, JOBS, MAX_LABEL, MAX_NUMBER, Result
+from ._holds import Hold
 from ._periods import Period
 from ._requests import Acquire, Advance, QueryOutcome
 from ._results import (
@@ -22,6 +25,7 @@ from ._results import (
     ClockAhead,
     InvalidJob,
     LockLost,
+    Loss,
     NotRun,
     TicketingError,
     Timeout,
@@ -31,10 +35,13 @@ from ._results import (
 from ._runtime import log, now
 from ._scope import scoped_acquires
 from ._state import Blocker, Checkpoint
-from ._terms import Duration, Terms, check_grace, wrong_type
+from ._terms import Duration, Terms, check_grace, seconds, wrong_type
 
 T = TypeVar("T")
 K = TypeVar("K", bound=BaseTicket)
+
+MAX_EXPECT_NEXT = 50 * 366 * 86400  # JB-9
+STOPPED = b"stopped"  # the reason of work that was told to stop, in every library
 
 NO_WORK = object()
 """Selects the decorator. `None` is refused instead, because it is usually the result of calling the work by mistake."""
@@ -82,6 +89,7 @@ class OnceOptions(TypedDict, total=False):
     max_hold: Duration | None
     grace: Duration | None
     at_most_once: bool
+    expect_next: Duration | None
 
 
 class PeriodOptions(OnceOptions, total=False):
@@ -103,6 +111,7 @@ class Job:
         max_hold: Duration | None = None,
         grace: Duration | None = None,
         at_most_once: bool = False,
+        expect_next: Duration | None = None,
         **others: object,
     ) -> None:
         if not isinstance(key, str) or others.keys() & {"limit", "shared"}:
@@ -120,6 +129,7 @@ class Job:
         self.key = key
         self.numbering = numbering
         self.at_most_once = at_most_once
+        self.expect_next = None if expect_next is None else _check_expect_next(expect_next)
         self._terms = terms
         self._grace = check_grace(grace, terms.lease)
         self._wait = wait
@@ -140,8 +150,15 @@ class Job:
             None,
             False,
             self._grace,
-            CHECKPOINTS,
+            JOBS if self.expect_next else CHECKPOINTS,
         )
+
+
+def _check_expect_next(given: Duration) -> int:
+    length = seconds("expect_next", given)
+    if not 1 <= length <= MAX_EXPECT_NEXT or length % 1:
+        raise InvalidJob(f"expect_next is {length!r} s; it must be a whole number of seconds, from 1 s to 50 years")
+    return int(length)
 
 
 class Run:
@@ -155,6 +172,7 @@ class Run:
         self._number = job.numbering.number(at) if isinstance(job.numbering, Period) else job.numbering
         self._checkpoint: Checkpoint | None = None
         self._value: object = None
+        self._is_working = False
         self._has_finished = False  # the work returned without a signal
         self._outcome: OnceResult[Any] | TicketingError | None = None
 
@@ -190,7 +208,7 @@ class Run:
         if not self._job.at_most_once:
             return None
         self._outcome = NotRun(self._job.key, self._number)
-        return self._advance(ticket)
+        return self._advance(ticket._hold, Result.START)
 
     def is_claimed(self, ticket: BaseTicket, reply: QueryOutcome) -> bool:
         """Takes the reply to `claim`, and returns whether to start the work."""
@@ -203,18 +221,63 @@ class Run:
             self._outcome = NotRun(self._job.key, self._number, _cause(ticket, reply))
         return self._outcome is None
 
+    @contextmanager
+    def working(self, ticket: BaseTicket) -> Iterator[None]:
+        """Surrounds the work, and reports its failure (JB-6)."""
+        hold = ticket._hold
+        driver = ticket._engine.driver  # a watcher must not keep the ticket alive
+
+        def tell(loss: Loss | None) -> None:
+            # The server's hold outlasts these two only briefly, and the work may be slow to stop or may hang.
+            if self._is_working and loss in (Loss.MAX_HOLD, Loss.CLOSED):
+                self._report(driver, hold, Result.FAILURE, STOPPED)
+
+        self._is_working = True
+        ticket._watch(tell)
+        try:
+            yield
+        except BaseException as error:
+            self.fail(ticket, type(error))
+            raise
+        finally:
+            self._is_working = False
+
+    def fail(self, ticket: BaseTicket, kind: type[BaseException]) -> None:
+        """Reports that the work raised an exception or was told to stop."""
+        driver = ticket._engine.driver
+        if driver.is_inherited:  # a child of the work is exiting
+            return
+        hold = ticket._hold
+        hold.time_to_signal(now())  # records a signal or a loss that is due
+        lost = hold.work_error()
+        self._report(driver, hold, Result.FAILURE, STOPPED if lost or kind is asyncio.CancelledError else _name(kind))
+        # An exit or a cancellation usually leaves no traceback. After a loss, the call raises or logs that instead.
+        if not issubclass(kind, Exception) and not lost:
+            effect = "is used up" if self._job.at_most_once else "stays due, so the next call runs the work again"
+            log.warning(
+                "job %r failed, because its work ended with %s instead of returning; number %d %s",
+                self._job.key,
+                kind.__name__,
+                self._number,
+                effect,
+            )
+
     def record(self, ticket: BaseTicket, value: object) -> Advance | None:
         """Takes the result of the work, and returns the advance that must follow it, if any."""
         hold = ticket._hold
         hold.end_grace(now())  # recording may use the whole validity
         self._value = value
+        error = hold.work_error()
+        if error:
+            self.fail(ticket, LockLost)
         if self._checkpoint is None:
-            error = hold.work_error()
             self._has_finished = error is None
             self._outcome = Unrecorded(self._job.key, self._number, error)
-            return None if hold.is_signalled else self._advance(ticket)
+            return None if hold.is_signalled else self._advance(hold, Result.SUCCESS)
         if hold.time_to_signal(now()):  # otherwise the signal may have cut the work short
             self._outcome = OnceResult(OnceStatus.RAN, self._number, value, self._checkpoint)
+        if error is None:
+            self._report(ticket._engine.driver, hold, Result.SUCCESS)
         return None
 
     def recorded(self, ticket: BaseTicket, reply: QueryOutcome) -> None:
@@ -227,8 +290,17 @@ class Run:
             cause.args = (str(cause).replace(DURING_WORK, "before the record was confirmed"),)
         self._outcome = Unrecorded(self._job.key, self._number, cause)
 
-    def _advance(self, ticket: BaseTicket) -> Advance:
-        return Advance(ticket._hold, now(), self._number, max(int(time.time()), 0))
+    def _advance(self, hold: Hold, result: Result, reason: bytes = b"", is_best_effort: bool = False) -> Advance:
+        at = max(int(time.time()), 0)
+        due = at + self._job.expect_next if self._job.expect_next else 0
+        return Advance(hold, now(), self._number, at, due, result, reason, is_best_effort)
+
+    def _report(self, driver: Driver, hold: Hold, result: Result, reason: bytes = b"") -> None:
+        """Sends a result in the background, ahead of the release (JB-8)."""
+        if self._job.at_most_once and not hold.uses_reports:
+            return  # a plain advance has recorded the number, so the run is not started (JB-7)
+        report = self._advance(hold, result, reason, is_best_effort=True)
+        driver.order(lambda broker, _: broker.report(report))
 
     @contextmanager
     def holding(self) -> Iterator[None]:
@@ -248,12 +320,23 @@ class Run:
         result = self._outcome or OnceResult(OnceStatus.RAN, self._number, self._value, self._checkpoint)
         if isinstance(result, TicketingError):
             raise result
-        log.info("job %r, number %d: %s", self._job.key, self._number, result.status.value)
+        status = result.status.value
+        if result.checkpoint and result.checkpoint.number > self._number:  # JB-5
+            status += f", because the higher number {result.checkpoint.number} is recorded"
+        log.info("job %r, number %d: %s", self._job.key, self._number, status)
         return result
 
 
 def _may_start(ticket: BaseTicket) -> bool:
     return ticket._hold.time_to_signal(now()) > 0
+
+
+def _name(kind: type[BaseException]) -> bytes:
+    """Returns an exception's type as a reason. Its text could contain secrets (JB-6)."""
+    name = kind.__qualname__
+    if kind.__module__ not in ("builtins", "__main__"):
+        name = f"{kind.__module__}.{name}"
+    return name.encode(errors="replace")[:MAX_LABEL].decode(errors="ignore").encode()
 
 
 def _cause(ticket: BaseTicket, reply: QueryOutcome) -> TicketingError:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import time as clock
-from datetime import datetime, timezone, tzinfo
+from datetime import datetime, tzinfo
 from typing import NamedTuple
 
 from ._frames import MAX_NUMBER
 from ._results import InvalidJob
 from ._terms import Duration, seconds, wrong_type
+from ._zones import instant_of, local_zone, named_zone, offset
 
 MICROS = 1_000_000
 HOUR, WEEK = 3600, 7 * 86400
@@ -31,14 +32,9 @@ class Period(NamedTuple):
         if not 1 <= length <= MAX_NUMBER or length % 1:
             raise InvalidJob(f"period is {length!r} s; it must be a whole number of seconds, and at least 1")
         if isinstance(zone, str):
-            from zoneinfo import ZoneInfo  # slow to import, and rarely needed
-
-            try:
-                zone = ZoneInfo(zone)
-            except (KeyError, ValueError, OSError):
-                raise InvalidJob(
-                    f"unknown zone {zone!r}; use an IANA name such as 'Europe/Berlin', and install tzdata if it is one"
-                ) from None
+            zone = named_zone(zone)
+        elif type(zone).__name__ == "tzlocal":  # from dateutil, which trusts the C library
+            zone = None
         elif not (zone is None or isinstance(zone, tzinfo)):
             raise wrong_type("zone", "a str or a tzinfo", zone)
         return cls(int(length), zone)
@@ -48,12 +44,11 @@ class Period(NamedTuple):
         if not (at is None or isinstance(at, (datetime, int, float))):
             raise wrong_type("at", "a datetime or seconds since the Unix epoch", at)
         try:
-            if isinstance(at, datetime):
-                instant = (at if at.tzinfo else at.replace(tzinfo=self.zone)).timestamp()
-            else:
-                instant = time() if at is None else at
+            instant = time() if at is None else self._instant(at)
             margin = min(self.length * MICROS // 10, MICROS)
             wall = self._wall_clock((round(instant * MICROS) + margin) // MICROS)
+        except InvalidJob:
+            raise
         except (ValueError, OverflowError, OSError):
             raise InvalidJob(f"at is {at}; it must be a datetime or seconds since the Unix epoch") from None
         number = wall - (wall - (0 if self.length % WEEK else FIRST_MONDAY)) % self.length
@@ -67,8 +62,23 @@ class Period(NamedTuple):
         """Returns the highest checkpoint that a host with a correct clock can have set by now."""
         return self._wall_clock(int(time())) + self.length + CLOCK_TOLERANCE
 
+    def _instant(self, at: datetime | float) -> float:
+        if not isinstance(at, datetime):
+            return at
+        if at.utcoffset() is not None:
+            if at.tzname() == "LMT":
+                raise InvalidJob(f"at is {at}, in local mean time; with pytz, use zone.localize() instead of tzinfo=")
+            return at.timestamp()
+        zone = self._zone()
+        instant = instant_of(at, zone)
+        if self.zone is None and offset(zone, instant) != offset(None, instant):
+            # `datetime.now()` would then give a time in the other zone.
+            raise InvalidJob(f"at is {at}, but this process does not use the configured local zone; pass an aware time")
+        return instant
+
+    def _zone(self) -> tzinfo | None:
+        """Finds the local zone at each use, because a program may set `TZ` after it has created a decorator."""
+        return local_zone() if self.zone is None else self.zone
+
     def _wall_clock(self, instant: int) -> int:
-        if self.length <= HOUR:
-            return instant
-        offset = datetime.fromtimestamp(instant, timezone.utc).astimezone(self.zone).utcoffset()
-        return instant + (int(offset.total_seconds()) if offset else 0)
+        return instant if self.length <= HOUR else instant + offset(self._zone(), instant)

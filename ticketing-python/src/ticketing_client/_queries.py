@@ -12,7 +12,7 @@ from ._links import Links
 from ._outages import REPEAT
 from ._releases import retry_pause
 from ._requests import Advance, Query, QueryOutcome, Tell, unsupported
-from ._results import AcquireError, Closed, Loss, Timeout, Unavailable
+from ._results import Closed, Loss, TicketingError, Timeout, Unavailable
 from ._timers import Timers
 
 BUSY_PAUSE = 1.0
@@ -41,15 +41,20 @@ class Queries:
             self._timers.wake(query.deadline, query)
 
     def transmit(self, now: float) -> None:
-        for query in list(self.due):
+        queries = deque(self.due)
+        while queries:
+            query = queries.popleft()
             if link := self._links.route_extended(features=query.features):
                 del self.due[query]
-                query.latest = link.request(now, query, *query.next_copy())
+                query.latest = link.request(now, query, *query.next_copy(link))
                 query.lacking_since = math.inf
             elif not self._links.any_lacks(query.features):
                 return
             elif self._is_unsupported(now, query):
-                self.finish(query, unsupported(query.features))
+                if query.fall_back():
+                    queries.append(query)
+                else:
+                    self.finish(query, unsupported(query.features))
 
     def _is_unsupported(self, now: float, query: Query) -> bool:
         if query.was_supported:
@@ -62,6 +67,8 @@ class Queries:
             self.finish(query, dataclasses.replace(frame.state, key=query.key.decode()))
         elif frame.checkpoint:
             self.finish(query, frame.checkpoint)
+        elif isinstance(query, Advance) and query.is_best_effort:
+            self.finish(query, TicketingError("the server no longer has its lock"))
         elif isinstance(query, Advance):
             query.hold.lose(Loss.NOT_HELD)  # the hold's watcher finishes the advance
         elif frame.op == "B":
@@ -103,7 +110,11 @@ class Queries:
         """Ends a query that the caller no longer wants, even if it has not started yet."""
         self.finish(query, Closed())
 
-    def fail_all(self, error: AcquireError, started_by: float = math.inf) -> None:
+    def close(self) -> None:
+        for query in [query for query in self.active if not query.is_best_effort]:
+            self.stop(query)
+
+    def fail_all(self, error: TicketingError, started_by: float = math.inf) -> None:
         for query in [query for query in self.active if query.started <= started_by]:
             self.finish(query, copy.copy(error))  # each caller raises its own, with its own traceback
 

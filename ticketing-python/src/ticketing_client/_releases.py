@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Container
 
 from ._channel import Channel, State
 from ._holds import Hold
@@ -22,8 +23,11 @@ def retry_pause(pauses: int) -> float:
 
 
 class Releases:
-    def __init__(self, links: Links, timers: Timers, warnings: deque[str]) -> None:
+    def __init__(
+        self, links: Links, timers: Timers, warnings: deque[str], reporting: Container[tuple[bytes, int]]
+    ) -> None:
         self._links, self._timers, self._warnings = links, timers, warnings
+        self._reporting = reporting  # the holds whose result must arrive before their release (JB-6)
         self._releases: dict[tuple[bytes, int], Release] = {}
         self._wanting: dict[Release, None] = {}  # the subset that is waiting for a link, in order
         self._background: set[Release] = set()  # those that occupy a slot of the bounded queue
@@ -83,6 +87,8 @@ class Releases:
         found = None
         postponed = []
         for release in self._wanting:
+            if (release.key, release.token) in self._reporting:
+                continue
             if link := self._route(release):
                 found = release, link
                 break

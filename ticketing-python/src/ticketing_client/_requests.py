@@ -10,13 +10,16 @@ from typing import Callable, TypeVar, Union
 from ._channel import Channel
 from ._frames import (
     CHECKPOINTS,
+    JOBS,
     MAX_ATTEMPT,
     SHARING,
+    Result,
     acquire_payload,
     acquire_request,
     advance_payload,
     encode,
     query_payload,
+    report_payload,
 )
 from ._holds import DRIFT, Hold
 from ._results import AcquireError, Released, TicketingError, Unsupported
@@ -37,6 +40,7 @@ EXTENDED_GRACE = 0.5  # the most time for a reply after a deadline that has move
 PAUSE = 0.5  # a timer that is this late shows that the process was not running
 RESUME_TIME = 1.0
 ADVANCE_TIMEOUT = 60.0  # ON-4
+REPORT_TIMEOUT = 4.0  # JB-8; leaves time for the release within the 5 s that a call or a close waits for both
 
 AcquireOutcome = Union[Hold, AcquireError]
 ReleaseOutcome = Union[Released, AcquireError]
@@ -44,7 +48,7 @@ QueryOutcome = Union[KeyState, Checkpoint, TicketingError]
 
 
 def unsupported(features: int) -> Unsupported:
-    return Unsupported(sharing=features == SHARING, checkpoints=features == CHECKPOINTS)
+    return Unsupported(sharing=features == SHARING, checkpoints=features == CHECKPOINTS, jobs=features == JOBS)
 
 
 class Deadlined:
@@ -218,6 +222,7 @@ class Query(Deadlined):
 
     features = SHARING
     is_urgent = False  # a retry does not wait for a change
+    is_best_effort = False  # it continues while the client closes
 
     def __init__(self, key: bytes, now: float, version: bytes = b"", timeout: float | None = None) -> None:
         self.key, self.started, self.version = key, now, version
@@ -236,23 +241,61 @@ class Query(Deadlined):
         """Whether a server has offered the request's features before."""
         return bool(self.version or self.sent_away)
 
-    def next_copy(self) -> tuple[bytes, bytes]:
-        """Returns the op and payload to send."""
+    def fall_back(self) -> bool:
+        """Lowers `features` if the request can do without some. Returns whether it did."""
+        return False
+
+    def next_copy(self, link: Channel) -> tuple[bytes, bytes]:
+        """Returns the op and payload to send on `link`."""
         return b"O", query_payload(self.wait, self.key, self.version)
 
 
 class Advance(Query):
-    """An advance of a hold's checkpoint. It is repeated like a query, because a repeat is harmless (CP-2)."""
+    """An advance of a hold's checkpoint. It is repeated like a query, because a repeat is harmless (CP-2).
 
-    features = CHECKPOINTS
-    was_supported = True  # by the connection that carried the acquire
+    It is sent as a report where the connection allows that (JB-15). One that says more than a plain advance asks for
+    the jobs feature, so that an older connection is renegotiated in case the servers have been upgraded.
+    """
 
-    def __init__(self, hold: Hold, now: float, number: int, time: int) -> None:
-        super().__init__(hold.key, now, timeout=ADVANCE_TIMEOUT)
+    def __init__(
+        self,
+        hold: Hold,
+        now: float,
+        number: int,
+        time: int,
+        due: int = 0,
+        result: Result = Result.SUCCESS,
+        reason: bytes = b"",
+        is_best_effort: bool = False,
+    ) -> None:
+        super().__init__(hold.key, now, timeout=REPORT_TIMEOUT if is_best_effort else ADVANCE_TIMEOUT)
         self.hold, self.number, self.time = hold, number, time
+        self.due = due
+        self.result = result
+        self.reason = reason
+        self.is_best_effort = is_best_effort
+        is_plain = result is Result.SUCCESS and not (due or is_best_effort)
+        self.features = CHECKPOINTS if is_plain else JOBS
 
-    def next_copy(self) -> tuple[bytes, bytes]:
-        return b"V", advance_payload(self.hold.request_id, self.hold.token, self.number, self.time, self.key)
+    @property
+    def was_supported(self) -> bool:
+        return self.features == CHECKPOINTS or self.hold.uses_reports
+
+    def fall_back(self) -> bool:
+        if self.features == CHECKPOINTS or self.due or self.is_best_effort:
+            return False
+        self.features = CHECKPOINTS
+        self.lacking_since = math.inf
+        return True
+
+    def next_copy(self, link: Channel) -> tuple[bytes, bytes]:
+        hold = self.hold
+        if not link.supports(JOBS):
+            return b"V", advance_payload(hold.request_id, hold.token, self.number, self.time, self.key)
+        hold.uses_reports = True
+        return b"J", report_payload(
+            hold.request_id, hold.token, self.result, self.number, self.time, self.due, self.key, self.reason
+        )
 
 
 Request = Union[Acquire, Release, Renewal, Query]

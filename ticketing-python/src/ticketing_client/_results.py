@@ -120,14 +120,17 @@ class NotRun(_UncertainRun):
 
 
 class ClockAhead(TicketingError):
-    """The checkpoint of `once_per` is in the future, so some host's clock or zone is wrong. The work did not run."""
+    """The checkpoint of `once_per` is in the future, and the work did not run.
+
+    Some host's clock or zone is wrong, or the job's period or numbering has changed.
+    """
 
     def __init__(self, key: str, checkpoint: Checkpoint) -> None:
         word = shlex.quote(key) if key.isprintable() else repr(key)
         super().__init__(
             f"checkpoint {checkpoint.number} of job {key!r}, set by {checkpoint.label!r}, is over a period ahead of "
-            f"this host's clock; fix the wrong clock or zone, and if it was that holder's, run "
-            f"`ticketing checkpoints forget {word}`"
+            f"this host's clock; either a clock or zone is wrong, or the job's period or numbering has changed; fix "
+            f"the cause, and if the checkpoint is wrong, run `ticketing checkpoints forget {word}`"
         )
         self.key, self.checkpoint = key, checkpoint
 
@@ -160,12 +163,14 @@ class Unavailable(Timeout):
 class Unsupported(AcquireError):
     """The call needs a protocol feature that the servers do not offer. No lock was taken."""
 
-    def __init__(self, sharing: bool = False, checkpoints: bool = False) -> None:
+    def __init__(self, sharing: bool = False, checkpoints: bool = False, jobs: bool = False) -> None:
         what = "renewal, labels and key sets need the extended protocol"
         if sharing:
             what = "limit, shared, holders and watch need servers that support sharing and watching"
         elif checkpoints:
             what = "once and once_per need servers that support checkpoints"
+        elif jobs:
+            what = "expect_next and the results of jobs need servers that support them"
         super().__init__(f"{what}; upgrade every server and do not force the base protocol")
 
 
@@ -192,7 +197,7 @@ class InvalidLimit(AcquireError, ValueError):
 
 
 class InvalidJob(AcquireError, ValueError):
-    """The number, period, zone or scheduled time of a job is invalid. Nothing was sent."""
+    """The number, period, zone, scheduled time or `expect_next` of a job is invalid. Nothing was sent."""
 
     def __init__(self, why: str) -> None:
         super().__init__(f"invalid job: {why}")
