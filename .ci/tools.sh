@@ -55,6 +55,17 @@ from_debian() {
     (cd "$1" && apt-get -qq download "$2/$(. /etc/os-release && echo "$VERSION_CODENAME")" && dpkg -x ./*.deb .)
 }
 
+# Unpacks a source package of this Debian release into `source`, without changing the system's list of sources.
+from_debian_source() {
+    local apt=(apt-get -qq -o "Dir::Etc::SourceList=$1/sources.list" -o Dir::Etc::SourceParts=-
+        -o "Dir::State::Lists=$1/lists" -o "Dir::Cache=$1")
+    mkdir -p "$1/lists/partial"
+    # shellcheck disable=SC1091 # A system file.
+    echo "deb-src http://deb.debian.org/debian $(. /etc/os-release && echo "$VERSION_CODENAME") main" >"$1/sources.list"
+    "${apt[@]}" update
+    (cd "$1" && "${apt[@]}" source --download-only "$2" && dpkg-source --extract ./*.dsc source >/dev/null)
+}
+
 need_python() {
     need_debian 'python3 -c "import ensurepip"' python3 python3-venv
 }
