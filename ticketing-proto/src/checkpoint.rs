@@ -12,6 +12,9 @@ use crate::label::Label;
 /// The highest number and the highest time of a checkpoint: 2^53 − 1, which is exact in JSON (`CP-1`).
 pub const MAX_NUMBER: u64 = (1 << 53) - 1;
 
+/// The reason of the failure that an interrupted run becomes when the next run starts (`JB-15`).
+const INTERRUPTED: &str = "interrupted";
+
 /// A key's number, and the hold that last raised it (`CP-1`). The default has never been raised.
 ///
 /// The fields from `due` on are the *job fields*. Only a [`Report`] sets them, and only its reply has them.
@@ -132,15 +135,22 @@ impl Checkpoint {
                 *self = Self { number, token: Some(token), time, label, due, ..Self::default() };
             }
             RunResult::Start if is_raised => {
+                if self.is_started && self.token != Some(token) {
+                    // Otherwise a job that is interrupted every time would look healthy while it runs.
+                    self.add_failure(
+                        self.token,
+                        self.time,
+                        self.label.clone(),
+                        Label::truncated(INTERRUPTED),
+                    );
+                }
                 let earlier_success = Some(self.last_success()).filter(|&success| success != time);
                 let failure = self.failure.take();
                 let token = Some(token);
                 *self = Self { number, token, time, label, due, is_started: true, earlier_success, failure };
             }
             RunResult::Failure(reason) if is_open && !has_failed => {
-                let count = self.failure.as_ref().map_or(NonZeroU32::MIN, |it| it.count.saturating_add(1));
-                let reason = reason.clone();
-                self.failure = Some(Box::new(Failure { count, token: Some(token), time, label, reason }));
+                self.add_failure(Some(token), time, label, reason.clone());
                 self.is_started = false;
                 if self.due == 0 {
                     self.due = due;
@@ -149,5 +159,10 @@ impl Checkpoint {
             _ => return false,
         }
         true
+    }
+
+    fn add_failure(&mut self, token: Option<Token>, time: u64, label: Label, reason: Label) {
+        let count = self.failure.as_ref().map_or(NonZeroU32::MIN, |it| it.count.saturating_add(1));
+        self.failure = Some(Box::new(Failure { count, token, time, label, reason }));
     }
 }

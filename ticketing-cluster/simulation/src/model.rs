@@ -209,7 +209,10 @@ fn is_result(holder: Token, old: &Checkpoint, new: &Checkpoint) -> bool {
         |checkpoint: &Checkpoint| checkpoint.failure.as_ref().is_some_and(|it| it.token == Some(holder));
     let keeps_success = new.last_success() == old.last_success();
     let is_raised = new.token == Some(holder) && new.number > old.number;
-    if new.is_started {
+    if new.is_started && old.is_started && old.token != Some(holder) {
+        let blames_old = new.failure.as_ref().is_some_and(|it| it.token == old.token);
+        is_raised && keeps_success && blames_old && count(new) == count(old) + 1
+    } else if new.is_started {
         is_raised && keeps_success && new.failure == old.failure
     } else if new.failure.is_none() {
         is_raised || old.is_started && old.token == Some(holder) && new.number == old.number

@@ -89,6 +89,11 @@ pub const MODELLED: &[Bug] = &[
         &[edit("checkpoint.rs", "success != time);", "success != time && !PLANTED);")],
     ),
     bug(
+        "JB-15: a start erases an interruption",
+        2000,
+        &[edit("checkpoint.rs", "self.token != Some(token) {", "self.token != Some(token) && !PLANTED {")],
+    ),
+    bug(
         "JB-9: a failure postpones the due time",
         2000,
         &[edit("checkpoint.rs", "if self.due == 0 {", "if self.due == 0 || PLANTED {")],

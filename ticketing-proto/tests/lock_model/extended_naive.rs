@@ -48,6 +48,10 @@ impl Job {
                 *self = Self { number, token, time, due, last_success: time, ..Self::default() }
             }
             RunResult::Start if !is_own_start => {
+                if self.is_started && self.token != token {
+                    self.failures += 1;
+                    self.failure = (self.token, self.time);
+                }
                 *self = Self { number, token, time, due, is_started: true, ..*self }
             }
             RunResult::Failure(_) if self.failure.0 != token => {

@@ -30,7 +30,8 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "jobs/started",
         &["JB-7", "JB-15"],
-        "A start keeps the last success. Another hold cannot finish it, but its own hold can, with either result.",
+        "A start keeps the last success. Another hold cannot finish it, but its own hold can, with either result. \
+         The next start turns an interrupted run into a failure.",
         started,
     ),
     Case::new(
@@ -63,6 +64,13 @@ pub(super) struct Record {
 }
 
 impl Record {
+    /// Adds the failure of the hold with this token and label.
+    fn with_failure(self, token: u64, time: u64, label: &[u8], reason: &[u8]) -> Self {
+        let numbers = [token, time].map(u64::to_be_bytes);
+        let failure = [numbers.as_flattened(), &with_length(label), &with_length(reason)].concat();
+        Self { is_started: false, failures: self.failures + 1, failure, ..self }
+    }
+
     fn encode(&self) -> Vec<u8> {
         [
             [self.number, self.token, self.time].map(u64::to_be_bytes).as_flattened(),
@@ -122,15 +130,9 @@ impl Run {
 
     /// Reports a failure that changes `old`, and returns the record.
     fn fail(&mut self, [number, time, due]: [u64; 3], old: Record) -> Result<Record, Stop> {
-        let numbers = [self.token, time].map(u64::to_be_bytes);
-        let record = Record {
-            due: if old.due == 0 { due } else { old.due },
-            is_started: false,
-            failures: old.failures + 1,
-            failure: [numbers.as_flattened(), &with_length(&self.request.label), &with_length(REASON)]
-                .concat(),
-            ..old
-        };
+        let stored_due = if old.due == 0 { due } else { old.due };
+        let record =
+            Record { due: stored_due, ..old.with_failure(self.token, time, &self.request.label, REASON) };
         self.expect(FAILURE, [number, time, due], &record)?;
         Ok(record)
     }
@@ -186,7 +188,8 @@ fn started(context: &mut CaseContext) -> Verdict {
     for result in [SUCCESS, START, FAILURE] {
         run.expect(result, [2, TIME + 3, 0], &record)?;
     }
-    let record = run.begin([3, TIME + 4, 0], record)?;
+    let interrupted = record.clone().with_failure(record.token, record.time, &record.label, b"interrupted");
+    let record = run.begin([3, TIME + 4, 0], interrupted)?;
     run.expect(START, [3, TIME + 5, DUE], &record)?;
     let record = run.fail([3, TIME + 6, 0], record)?;
     run.expect(START, [3, TIME + 7, 0], &record)?;

@@ -12,7 +12,7 @@ use super::random::Random;
 use super::world::{Wake, World};
 
 /// Situations that a batch of extended runs must reach.
-pub(crate) const MARKS: [&str; 11] = [
+pub(crate) const MARKS: [&str; 12] = [
     "a number was recorded",
     "a number was done",
     "a failure was reported",
