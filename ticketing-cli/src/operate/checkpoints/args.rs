@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::import::ImportArgs;
 use crate::operate::args::EndpointArgs;
 
 /// List, forget, clear, export and import the records of jobs that run once.
@@ -115,7 +114,33 @@ pub(super) struct ExportArgs {
     pub(super) endpoint: EndpointArgs,
 }
 
-pub(super) const EXIT_CODES: &str = "\
+/// Raise checkpoints to those of an export.
+///
+/// No number is lowered. If an entry is invalid, a key is held, or the result would exceed --max-checkpoints,
+/// nothing changes. A large import is then applied in pages. If it is interrupted, it exits 76 and is safe to repeat.
+#[derive(Args, Debug)]
+#[command(after_long_help = EXIT_CODES)]
+pub(super) struct ImportArgs {
+    /// Output of `checkpoints export`, or - for stdin
+    pub(super) file: PathBuf,
+
+    /// Write to the directory of a server that has not started
+    ///
+    /// The admin API is not used. The directory must have neither checkpoints nor a Raft log, and is created if
+    /// it is missing. A standalone server starts with these checkpoints, and so does a new cluster if one of its
+    /// initial nodes has them. Run the command as the server's user, or as root, whose files take the directory's owner.
+    #[arg(long, value_name = "DIR", conflicts_with = "reason")]
+    pub(super) state_dir: Option<PathBuf>,
+
+    /// Reason to record in the server log
+    #[arg(short, long, value_name = "TEXT")]
+    pub(super) reason: Option<String>,
+
+    #[command(flatten)]
+    pub(super) endpoint: EndpointArgs,
+}
+
+const EXIT_CODES: &str = "\
 Exit codes:
   0   success
   64  invalid arguments, environment or import file

@@ -2,49 +2,21 @@
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use clap::Args;
 use ticketing_program::admin::checkpoints::{Entry, Import, Imported};
 use ticketing_program::input::{read_text, read_text_from};
 use ticketing_program::{create_checkpoints, output};
 use ticketing_proto::lock::Checkpoints;
 
-use super::args::EXIT_CODES;
+use super::args::ImportArgs;
 use super::{fetch_page, unreadable};
 use crate::exit::{Failure, UNKNOWN, USAGE, say};
-use crate::operate::args::EndpointArgs;
 use crate::operate::confirm::operator;
 use crate::operate::endpoint::AdminClient;
 
 /// The size limit of an import file, in bytes.
 const MAX_IMPORT: u64 = 1 << 30;
-
-/// Raise checkpoints to those of an export.
-///
-/// No number is lowered. If an entry is invalid, a key is held, or the result would exceed --max-checkpoints,
-/// nothing changes. A large import is then applied in pages. If it is interrupted, it exits 76 and is safe to repeat.
-#[derive(Args, Debug)]
-#[command(after_long_help = EXIT_CODES)]
-pub(super) struct ImportArgs {
-    /// Output of `checkpoints export`, or - for stdin
-    pub(super) file: PathBuf,
-
-    /// Write to the directory of a server that has not started
-    ///
-    /// The admin API is not used. The directory must have neither checkpoints nor a Raft log, and is created if
-    /// it is missing. A standalone server starts with these checkpoints, and so does a new cluster if one of its
-    /// initial nodes has them. Run the command as the server's user, or as root, whose files take the directory's owner.
-    #[arg(long, value_name = "DIR", conflicts_with = "reason")]
-    pub(super) state_dir: Option<PathBuf>,
-
-    /// Reason to record in the server log
-    #[arg(short, long, value_name = "TEXT")]
-    pub(super) reason: Option<String>,
-
-    #[command(flatten)]
-    pub(super) endpoint: EndpointArgs,
-}
 
 pub(super) fn import(args: &ImportArgs) -> Result<(), Failure> {
     let is_stdin = args.file == Path::new("-");
