@@ -87,7 +87,10 @@ func TestLockFollowsANameThatMoves(t *testing.T) {
 			m.expect("renew")
 			synctest.Wait()
 			m.resolveTo("127.0.0.9")
-			m.equal(m.serveAt("127.0.0.9", 59*second), 1)
+			// The first retry races with the lookup, so it may still go to an old address.
+			if ignored := m.serveAt("127.0.0.9", 59*second); ignored > 1 {
+				m.Fatalf("%d requests went to an old address", ignored)
+			}
 			m.serveUntilRelease()
 			m.equal([]any{result(), at}, []any{context.DeadlineExceeded, time.Minute})
 		})
