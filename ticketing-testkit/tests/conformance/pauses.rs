@@ -1,12 +1,15 @@
 //! A client that is paused and resumed. It runs in a child process, because SIGSTOP stops every thread.
 
+use std::fs;
 use std::io::{self, Write as _};
 use std::net::TcpListener;
 use std::thread;
 use std::time::Duration;
 
 use ticketing_conformance::wire::{Reply, Request};
+use ticketing_proto::wire::auth;
 use ticketing_testkit::adapter::Adapter;
+use ticketing_testkit::cluster::wait_until;
 use ticketing_testkit::peer::Peer;
 use ticketing_testkit::process::{self, Process};
 use ticketing_testkit::{on_each_adapter, shim};
@@ -40,13 +43,25 @@ fn input_received_during_a_pause_is_processed(adapter: Adapter) {
     )
     .unwrap();
     let Some(Request::Acquire { owner, key, .. }) = greeted.request() else { panic!("no acquire") };
+    // A client that is paused before it has noticed that it is connected would connect again.
+    other.send(b"sha256 ");
+    wait_until("the client reads the start of the challenge", || has_read_everything(&other));
     shim.stop();
     greeted.send_reply(&Reply::TimedOut { owner, key });
-    other.send_challenge();
+    other.send(format!("{}\n", "n".repeat(auth::TEXT_LEN)).as_bytes());
     // Exceed both the wait and the 10 s handshake timeout.
     thread::sleep(Duration::from_secs(11));
     shim.resume();
     let answer = shim.lines().map(Result::unwrap).find(|line| line.contains(r#""id":2"#)).unwrap();
     assert!(answer.contains(r#""result":"timeout""#), "{answer}");
     other.read_response();
+}
+
+/// Returns whether the queues at both ends of a connection on 127.0.0.1 are empty.
+fn has_read_everything(server: &Peer) -> bool {
+    let server_port = format!(":{:04X} ", server.stream.local_addr().unwrap().port());
+    let client_port = format!(":{:04X} ", server.stream.peer_addr().unwrap().port());
+    let sockets = fs::read_to_string("/proc/net/tcp").unwrap();
+    let ends = sockets.lines().filter(|line| line.contains(&server_port) && line.contains(&client_port));
+    ends.filter(|line| line.contains(" 01 00000000:00000000 ")).count() >= 2
 }
