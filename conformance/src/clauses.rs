@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn clause_ids_are_parsed_from_the_documents() {
         let ids = ids();
-        assert_eq!((ids[0], ids.len()), ("TR-1", 238));
+        assert_eq!((ids[0], ids.len()), ("TR-1", 239));
         assert!(
             ["ER-1", "ER-8", "OP-11", "CA-13", "CC-6", "WV-1", "W3-9", "W2-7", "CP-8", "ON-6"]
                 .iter()

@@ -32,7 +32,7 @@ pub(crate) struct Cli {
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
     Serve(Box<ServeArgs>),
-    Run(RunArgs),
+    Run(Box<RunArgs>),
     Acquire(AcquireArgs),
     Renew(RenewArgs),
     Release(ReleaseArgs),

@@ -299,7 +299,7 @@ async fn record_result(ticket: &Ticket, job: &Job, result: Result<(), &str>) -> 
         Ok(checkpoint) => return Some(checkpoint),
         Err(CallError::Unsupported) => {}
         Err(error) => {
-            warn!(key = ticket.key(), number = job.number(), %error, "cannot record the job's result")
+            warn!(key = ticket.key(), number = job.number(), %error, "cannot record the job's result");
         }
     }
     None

@@ -28,7 +28,7 @@ impl World {
         let (key, token) = self.ticket_of(call);
         let (now, asked) = (self.client_now(client), if is_read { 0 } else { self.current_number() });
         let Some(broker) = &mut self.clients[client].broker else { return };
-        let is_failure = !is_read && call % 3 == 0;
+        let is_failure = !is_read && call.is_multiple_of(3);
         let id = if is_failure {
             broker.report(now, &key, token, Report::new(RunResult::Failure(Label::EMPTY), asked, 0, 1))
         } else {
