@@ -234,7 +234,7 @@ const CLUSTER: &[Mutant] = &[
     ),
     in_core(
         "WA-3: a deposed leader answers a query without a commit",
-        SHARING_SEEDS,
+        "sharing::a_deposed_leader_shows_no_outdated_holder",
         &[edit(
             "lock/leader.rs",
             "let pending = Pending::new(caller, operation, status);",
