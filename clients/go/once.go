@@ -132,6 +132,8 @@ type job struct {
 	result   OnceResult
 	// hasResults is set if the server stores results and due times.
 	hasResults bool
+	// hasDueTime is set if the checkpoint had one when it was read.
+	hasDueTime bool
 }
 
 func (j *job) run(ctx context.Context, c *Client) (OnceResult, error) {
@@ -168,11 +170,8 @@ func (j *job) run(ctx context.Context, c *Client) (OnceResult, error) {
 }
 
 func (j *job) runLocked(ctx context.Context, ticket *Ticket) (OnceStatus, error) {
-	if _, err := j.advance(ctx, ticket, report{}); err != nil {
+	if err := j.read(ctx, ticket); err != nil {
 		return "", err
-	}
-	if j.options.ExpectNext > 0 && !j.hasResults {
-		return "", fmt.Errorf("%w: ExpectNext needs version 0.1.5; upgrade every server", ErrUnsupported)
 	}
 	number := j.result.Number
 	if j.result.Checkpoint.Number >= number {
@@ -196,6 +195,19 @@ func (j *job) runLocked(ctx context.Context, ticket *Ticket) (OnceStatus, error)
 		return "", fmt.Errorf("%w: number %d of %q: %w", ErrUnrecorded, number, j.key, err)
 	}
 	return Ran, nil
+}
+
+// read reads the checkpoint. It also stores a missing due time, in case the work dies without a result.
+func (j *job) read(ctx context.Context, ticket *Ticket) error {
+	_, err := j.advance(ctx, ticket, report{})
+	if err != nil || j.options.ExpectNext == 0 || j.hasDueTime {
+		return err
+	}
+	if !j.hasResults {
+		return fmt.Errorf("%w: ExpectNext needs version 0.1.5; upgrade every server", ErrUnsupported)
+	}
+	_, err = j.advance(ctx, ticket, report{})
+	return err
 }
 
 func (j *job) recordThenWork(ctx context.Context, ticket *Ticket) (OnceStatus, error) {
@@ -279,6 +291,7 @@ func (j *job) advance(ctx context.Context, ticket *Ticket, content report) (inDo
 	}
 	if content.number == 0 {
 		j.hasResults = r.Due != nil
+		j.hasDueTime = j.hasResults && *r.Due > 0
 	}
 	j.result.Checkpoint = &Checkpoint{Number: *r.Number, Token: *r.Token, Label: r.Label}
 	if r.Time != 0 {

@@ -77,10 +77,11 @@ func (j *job) reportResult(ticket *Ticket, reason string) {
 func (j *job) request(ticket *Ticket, content report, isFinal func(string) bool) request {
 	body := ticket.fields().text("request_id", *ticket.id).number("number", content.number)
 	now := uint64(max(time.Now().Unix(), 0))
-	if content.number > 0 {
+	sendsDue := j.hasResults && j.options.ExpectNext > 0
+	if content.number > 0 || sendsDue {
 		body = body.number("time", now)
 	}
-	if content.number > 0 && j.options.ExpectNext > 0 {
+	if sendsDue {
 		body = body.number("due", now+uint64(j.options.ExpectNext/time.Second))
 	}
 	if content.result != "" {

@@ -67,7 +67,7 @@ impl Default for Failure {
 pub struct Report {
     /// What happened.
     pub result: RunResult,
-    /// The number of the run. 0 only reads.
+    /// The number of the run. 0 reads, and stores `due` if there is no due time.
     pub number: u64,
     /// The holder's clock, in seconds since the Unix epoch, or 0 if unknown.
     pub time: u64,
@@ -156,6 +156,8 @@ impl Checkpoint {
                     self.due = due;
                 }
             }
+            // A job whose first run dies without a result must still become overdue.
+            _ if number == 0 && self.due == 0 && due > 0 => self.due = due,
             _ => return false,
         }
         true

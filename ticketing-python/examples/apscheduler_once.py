@@ -13,7 +13,7 @@ client = Client.from_env()
 
 
 # An interval ignores daylight saving. In the local zone, two runs would sometimes get one number.
-@client.once_per("report", PERIOD, zone="UTC")
+@client.once_per("report", PERIOD, zone="UTC", expect_next=2 * PERIOD)
 def report() -> None:
     print("writing the report", flush=True)
 

@@ -65,6 +65,8 @@ export class Job<T> {
   #expectNextMs?: number;
   /** The server stores results and due times. */
   #hasResults = false;
+  /** The checkpoint had a due time when it was read. */
+  #hasDueTime = false;
   /** A result that a loss or a failed release must not replace. */
   #verdict?: OnceResult<T> | TicketingError;
 
@@ -120,14 +122,8 @@ export class Job<T> {
   async #runLocked(ticket: Ticket, stop: Trigger, atMostOnce: boolean, caller?: AbortSignal) {
     const { signal } = stop;
     const number = this.#number;
-    let [checkpoint] = await this.#advance(ticket, { number: 0 }, stop);
+    let checkpoint = await this.#read(ticket, stop);
     if (checkpoint instanceof Error) throw signal.aborted ? signal.reason : checkpoint;
-    if (this.#expectNextMs && !this.#hasResults) {
-      throw new TicketingError(
-        "unsupported",
-        "expectNextMs needs due times; upgrade the server to 0.1.5 or later",
-      );
-    }
     if (checkpoint.number >= number) return this.#done(checkpoint);
     if (isEnded(ticket, signal)) throw signal.reason;
     if (atMostOnce) {
@@ -157,6 +153,18 @@ export class Job<T> {
         return this.#uncertain("unrecorded", ticket.signal.reason ?? checkpoint);
     }
     return { status: "ran", number, checkpoint, value } as const;
+  }
+
+  /** Reads the checkpoint. It also stores a missing due time, in case the work dies without a result. */
+  async #read(ticket: Ticket, stop: Trigger): Promise<Checkpoint | Error> {
+    const [checkpoint] = await this.#advance(ticket, { number: 0 }, stop);
+    if (checkpoint instanceof Error || !this.#expectNextMs || this.#hasDueTime) return checkpoint;
+    if (!this.#hasResults) {
+      const message = "expectNextMs needs due times; upgrade the server to 0.1.5 or later";
+      return new TicketingError("unsupported", message);
+    }
+    const [repeated] = await this.#advance(ticket, { number: 0 }, stop);
+    return repeated;
   }
 
   /** Reports the failure of work that throws. */
@@ -233,14 +241,18 @@ export class Job<T> {
     // Behind a proxy, `not_found` can follow a copy that another node executed.
     const inDoubt = outcome.inDoubt || oldServers > 0;
     if (!reply) return [transport.unavailable(lastFailure), inDoubt];
-    if (isRead) this.#hasResults = reply.due !== undefined;
+    if (isRead) {
+      this.#hasResults = reply.due !== undefined;
+      this.#hasDueTime = Boolean(reply.due);
+    }
     return [reply.code ? toRefusal(reply) : toCheckpoint(reply), inDoubt];
   }
 
   /** Returns the advance that carries `report`. A success without a due time suits any server. */
   #request(ticket: Ticket, report: Report, isFinal: Request["isFinal"]): Request {
-    const time = report.number && Math.floor(Date.now() / 1000);
-    const due = time && this.#expectNextMs ? time + this.#expectNextMs / 1000 : undefined;
+    const expectNextMs = this.#hasResults ? this.#expectNextMs : undefined;
+    const time = report.number || expectNextMs ? Math.floor(Date.now() / 1000) : 0;
+    const due = expectNextMs ? time + expectNextMs / 1000 : undefined;
     const lowest = report.result === "failure" ? 0 : report.number;
     return {
       operation: "advance",

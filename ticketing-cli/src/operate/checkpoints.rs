@@ -37,6 +37,10 @@ pub(crate) fn checkpoints(args: &CheckpointsArgs) -> Result<u8, Failure> {
 fn list(args: &ListArgs) -> Result<(), Failure> {
     let endpoint = AdminClient::new(&args.endpoint)?;
     let mut page = search(&args.prefix, |prefix| fetch_all(&endpoint, prefix))?;
+    if page.checkpoints.is_empty() && args.check && !args.prefix.is_empty() {
+        // The prefix is misspelt, or its jobs have never run.
+        return Err(Failure::new(NOT_ACQUIRED, "no checkpoints have this prefix"));
+    }
     if page.checkpoints.is_empty() && (args.check || !args.json) {
         say(format_args!("no checkpoints{}", if args.prefix.is_empty() { "" } else { " have this prefix" }));
     }

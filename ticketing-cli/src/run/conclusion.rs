@@ -53,7 +53,9 @@ impl Run<'_> {
             }
             self.hold_and_release(held, end, guard, signals, fields).await
         };
-        if end.others == Leftovers::Ended {
+        if end.others == Leftovers::Ended && self.job.is_some() && end.status.success() {
+            self.warn("the command left processes running, which were stopped; a job must wait for its work");
+        } else if end.others == Leftovers::Ended {
             self.verbosity.detail(format_args!(
                 "the command left processes in its group or below it; they have now exited"
             ));
@@ -67,6 +69,9 @@ impl Run<'_> {
             End::Code(exit::UNRECORDED)
         } else if (has_failed_hold || fields.lost == Some(true)) && end.status.success() {
             End::Code(exit::LOST)
+        } else if fields.result == Some(JobResult::Failed) && end.status.success() {
+            // An at-most-once command was asked to stop, so its work may be incomplete.
+            End::Code(exit::UNRECORDED)
         } else {
             End::Code(code(end.status))
         }

@@ -71,9 +71,11 @@ impl Run<'_> {
         let error = match verdict {
             Ok(Verdict::Done(checkpoint)) => {
                 let message = format!("number {number} is already done: {}", describe(&checkpoint));
-                // Only an exact repeat is silent (`JB-5`).
+                // Only an ordinary exact repeat is silent (`JB-5`).
                 if checkpoint.number > number {
                     self.warn(&message);
+                } else if let Some(doubt) = self.doubt_about(&checkpoint) {
+                    self.warn(&format!("{message}, {doubt}"));
                 } else {
                     self.detail(&message);
                 }
@@ -109,6 +111,24 @@ impl Run<'_> {
             OnceError::Checkpoint(CallError::NotHeld) => exit::LEASE_OVER,
             _ => exit::INTERNAL,
         }))
+    }
+
+    /// Returns why the caller may not expect this exact repeat to be skipped.
+    fn doubt_about(&self, checkpoint: &Checkpoint) -> Option<&'static str> {
+        // Another hold's failure is that of a higher number.
+        let failed_token = checkpoint.failure.as_ref().and_then(|failure| failure.token);
+        let has_failed = failed_token.is_some() && failed_token == checkpoint.token;
+        if has_failed || checkpoint.is_started {
+            Some(
+                "but that at-most-once run did not succeed; `ticketing checkpoints forget` lets it run again",
+            )
+        } else if self.job.as_ref()?.is_triggered_long_after(checkpoint.time) {
+            Some(
+                "long before this trigger; if it should have run, --schedule or --zone is not the scheduler's",
+            )
+        } else {
+            None
+        }
     }
 
     /// Passes renewals on to the guard. Returns when the guard is due to stop the command.

@@ -55,10 +55,9 @@ impl FromStr for Schedule {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let cron = Cron::from_str(&normalize(text)?).map_err(|error| {
-            let cause = error.to_string();
-            format!("{}; the fields are {FIELDS}", Escaped(cause.trim_end_matches('.')))
-        })?;
+        let text = normalize(text)?;
+        let cron =
+            Cron::from_str(&text).map_err(|error| name_invalid_field(&text).unwrap_or(error.to_string()))?;
         let pattern = &cron.pattern;
         if pattern.days.has_modifiers()
             || pattern.days_of_week.has_modifiers()
@@ -119,6 +118,27 @@ fn normalize(text: &str) -> Result<String, String> {
             Err(format!("expected five fields in one quoted argument ({FIELDS}), but found {}", fields.len()))
         }
     }
+}
+
+/// Describes the first field that is invalid by itself, because the parser's errors name none.
+fn name_invalid_field(text: &str) -> Option<String> {
+    const VALUES: [&str; 5] = [
+        "minute; use 0-59",
+        "hour; use 0-23",
+        "day of month; use 1-31",
+        "month; use 1-12 or jan-dec",
+        "day of week; use 0-7 or sun-sat",
+    ];
+    let (index, field) = text.split(' ').enumerate().find(|&(index, field)| {
+        let mut fields = ["*"; 5];
+        fields[index] = field;
+        Cron::from_str(&fields.join(" ")).is_err()
+    })?;
+    Some(format!(
+        "`{}` is not a valid {}, rising ranges, and steps that fit the range",
+        Escaped(field),
+        VALUES[index]
+    ))
 }
 
 /// Rewrites each `N/STEP` as `N-LAST/STEP`.

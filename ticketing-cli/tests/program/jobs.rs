@@ -218,12 +218,58 @@ fn an_at_most_once_run_ends_as_failed_ok_or_interrupted() {
     let jobs = Jobs::start(&[]);
     assert_exit(&jobs.run("--once 1 --at-most-once", "exit 3"), 3, "--at-most-once has used it");
     assert_eq!(jobs.summary(), json!(["failed", 1, 1, "exit code 3"]));
+    assert_exit(&jobs.run("--once 1 --at-most-once", "true"), 0, "that at-most-once run did not succeed");
     assert_eq!(jobs.number("--once 2 --at-most-once"), Some(2));
     assert_eq!(jobs.summary(), json!(["ok", 2, null, null]));
     let run = jobs.spawn("--once 3 --at-most-once");
     assert_eq!(jobs.summary(), json!(["running", 3, null, null]));
     run.signal(Signal::SIGKILL);
     eventually("the job is interrupted", || jobs.entry()["state"] == "interrupted");
+    let mut run = jobs.spawn("--once 4 --at-most-once");
+    assert_eq!(jobs.summary(), json!(["running", 4, 1, "interrupted"]));
+    run.signal(Signal::SIGTERM);
+    assert_eq!(run.code(), Some(82));
+    assert_eq!(jobs.summary(), json!(["failed", 4, 2, "stopped by a signal"]));
+}
+
+#[test]
+fn a_first_run_that_dies_is_interrupted_and_has_a_due_time() {
+    let jobs = Jobs::start(&[]);
+    let run = jobs.spawn("--schedule @daily");
+    assert_eq!((&jobs.entry()["state"], &jobs.entry()["problem"]), (&json!("running"), &Value::Null));
+    run.signal(Signal::SIGKILL);
+    eventually("the job is interrupted", || jobs.entry()["state"] == "interrupted");
+    assert!(jobs.entry()["due"].as_i64() > Some(Timestamp::now().as_second()));
+    assert_exit(&jobs.0.run(&["checkpoints", "clear", "k"]), 0, "");
+    assert_exit(&jobs.0.run(&["checkpoints", "list", "--check", "--prefix", "k"]), 0, "");
+    assert_exit(&jobs.0.run(&["checkpoints", "list", "--check", "--prefix", "kk"]), 75, "no checkpoints");
+}
+
+#[test]
+fn a_trigger_long_after_its_record_is_not_skipped_in_silence() {
+    let jobs = Jobs::start(&[]);
+    let trigger = Timestamp::now().as_second() + 3600;
+    // Its occurrence is in a later month, so it cannot come between the two triggers.
+    let month = Timestamp::now().in_tz("UTC").unwrap().month() % 12 + 1;
+    let schedule = format!("--schedule 0_0_15_{month}_*");
+    assert!(jobs.number(&schedule).is_some());
+    assert_eq!(jobs.number(&schedule), None);
+    assert_exit(&jobs.run(&format!("{schedule} --at {trigger}"), "false"), 0, "is not the scheduler's");
+}
+
+#[test]
+fn cron_tz_needs_an_explicit_zone_unless_it_is_the_local_one() {
+    let jobs = Jobs::start(&[]);
+    let run =
+        |zone: &str, options: &str| jobs.command(options).env("CRON_TZ", zone).arg("true").output().unwrap();
+    assert_exit(&run("Asia/Tokyo", "--schedule @daily"), 64, "--zone");
+    assert_exit(&run("UTC", "--schedule @daily"), 0, "");
+    assert_exit(&run("Asia/Tokyo", "--schedule @daily --zone Asia/Tokyo"), 0, "");
+}
+
+#[test]
+fn a_job_warns_that_its_background_work_was_stopped() {
+    assert_exit(&Jobs::start(&[]).run("--once 1", "sleep 60 &"), 0, "left processes running");
 }
 
 #[test]
@@ -417,8 +463,10 @@ fn invalid_schedules_and_due_times_are_rejected() {
         ("--schedule 0_0_0_*_*_*", "but found 6"),
         ("--schedule _", "but found 0"),
         ("--schedule 0_0_30_2_*", "never occurs"),
-        ("--schedule 60_0_*_*_*", "out of bounds"),
-        ("--schedule */0_0_*_*_*", "cannot be zero"),
+        ("--schedule 60_0_*_*_*", "`60` is not a valid minute"),
+        ("--schedule 0_22-2_*_*_*", "`22-2` is not a valid hour"),
+        ("--schedule 0_0_*_*_sunday", "sun-sat"),
+        ("--schedule */0_0_*_*_*", "`*/0` is not a valid minute"),
         ("--schedule 0_0_L_*_*", "do not support"),
         ("--schedule 0_0_*_*_5#2", "do not support"),
         ("--schedule TZ=UTC_0_0_*_*_*", "use --zone"),

@@ -90,13 +90,18 @@ pub const MODELLED: &[Bug] = &[
     ),
     bug(
         "JB-15: a start erases an interruption",
-        2000,
+        20_000,
         &[edit("checkpoint.rs", "self.token != Some(token) {", "self.token != Some(token) && !PLANTED {")],
     ),
     bug(
         "JB-9: a failure postpones the due time",
         2000,
         &[edit("checkpoint.rs", "if self.due == 0 {", "if self.due == 0 || PLANTED {")],
+    ),
+    bug(
+        "JB-9: a read postpones the due time",
+        2000,
+        &[edit("checkpoint.rs", "&& self.due == 0 && due", "&& (self.due == 0 || PLANTED) && due")],
     ),
     bug(
         "CP-2: a shared hold can advance",

@@ -40,6 +40,9 @@ impl Job {
     fn report(&mut self, token: u64, report: &Report) {
         let Report { ref result, number, time, due, .. } = *report;
         let is_own_start = self.is_started && (self.number, self.token) == (number, token);
+        if number == 0 && self.due == 0 {
+            self.due = due;
+        }
         if number <= self.number && !is_own_start {
             return;
         }

@@ -189,7 +189,7 @@ class Run:
         return self.result()
 
     def read(self, ticket: BaseTicket) -> Advance:
-        return Advance(ticket._hold, now(), 0, 0)
+        return Advance(ticket._hold, now(), 0, 0, self._due(max(int(time.time()), 0)))
 
     def is_due(self, ticket: BaseTicket, reply: QueryOutcome) -> bool:
         """Takes the reply to `read`, and returns whether to continue."""
@@ -292,8 +292,10 @@ class Run:
 
     def _advance(self, hold: Hold, result: Result, reason: bytes = b"", is_best_effort: bool = False) -> Advance:
         at = max(int(time.time()), 0)
-        due = at + self._job.expect_next if self._job.expect_next else 0
-        return Advance(hold, now(), self._number, at, due, result, reason, is_best_effort)
+        return Advance(hold, now(), self._number, at, self._due(at), result, reason, is_best_effort)
+
+    def _due(self, at: int) -> int:
+        return at + self._job.expect_next if self._job.expect_next else 0
 
     def _report(self, driver: Driver, hold: Hold, result: Result, reason: bytes = b"") -> None:
         """Sends a result in the background, ahead of the release (JB-8)."""

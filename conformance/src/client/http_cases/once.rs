@@ -48,7 +48,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "http/once/due-time",
         &["HC-4", "JB-9"],
-        "With `expect_next`, each report has a due time that counts from its own time.",
+        "With `expect_next`, a job stores a missing due time before its work. Each due time counts from its report.",
         due_time,
     ),
     Case::new(
@@ -246,14 +246,21 @@ fn due_time(harness: &mut Harness) -> Verdict {
     harness.require("jobs")?;
     for (fail, report, result) in [(None, "success", "ran"), (Some(SECRET), "failure", "failed")] {
         let job = Job::start_with_results(harness, JobOptions { fail, ..HOURLY })?;
+        let read = job.next_request(harness, 0)?;
+        expect_due_in_an_hour(&read)?;
+        harness.respond(&read, &state(NUMBER - 1, 1, false));
         harness.expect(&job.call, "started")?;
         let report = job.next_report(harness, report)?;
-        let time = report.body.time.unwrap_or_default();
-        expect_eq("the due time", &report.body.due, &Some(time.saturating_add(3600)))?;
+        expect_due_in_an_hour(&report)?;
         harness.respond(&report, &state(NUMBER, job.token, false));
         job.expect_release(harness, result)?;
     }
     Ok(())
+}
+
+fn expect_due_in_an_hour(report: &HttpRequest) -> Verdict {
+    let time = report.body.time.unwrap_or_default();
+    expect_eq("the due time", &report.body.due, &Some(time.saturating_add(3600)))
 }
 
 fn no_results(harness: &mut Harness) -> Verdict {

@@ -37,7 +37,7 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "jobs/due-times",
         &["JB-9", "JB-15"],
-        "A failure sets the due time only if there is none, a success replaces it, and an advance clears it.",
+        "A failure or a read sets the due time only if there is none, a success replaces it, and an advance clears it.",
         due_times,
     ),
     Case::new(
@@ -207,7 +207,11 @@ fn due_times(context: &mut CaseContext) -> Verdict {
     let record = run.succeed([1, TIME, MAX_NUMBER])?;
     run.expect(SUCCESS, [1, TIME, DUE], &record)?;
     run.peer.advance(&run.request, run.token, 2, TIME)?;
-    run.expect(SUCCESS, [0; 3], &Record { number: 2, due: 0, ..record })?;
+    let record = Record { number: 2, due: 0, ..record };
+    run.expect(SUCCESS, [0; 3], &record)?;
+    let record = Record { due: DUE, ..record };
+    run.expect(SUCCESS, [0, 0, DUE], &record)?;
+    run.expect(SUCCESS, [0, 0, DUE + 1], &record)?;
     run.release()
 }
 
@@ -219,6 +223,6 @@ fn invalid(context: &mut CaseContext) -> Verdict {
     }
     run.send(token, SUCCESS, [1, TIME, MAX_NUMBER + 1], b"")?.is(b'E', b"bad_number")?;
     run.send(token + 1, FAILURE, [1, TIME, 0], REASON)?.is(b'N', &[])?;
-    run.expect(FAILURE, [0, TIME, DUE], &Record::default())?;
+    run.expect(FAILURE, [0, TIME, 0], &Record::default())?;
     run.release()
 }

@@ -28,11 +28,14 @@ impl Operation<'_> {
         if expect_next.is_some() && !has_results && !self.has(Fault::DropsDueTime) {
             return Err("unsupported");
         }
+        let origin = if self.has(Fault::RelativeDueTime) { 0 } else { NOW };
+        let due = expect_next.filter(|_| has_results).map(|millis| origin + millis / 1000);
+        if due.is_some() && checkpoint["due"] == 0 {
+            self.advance(ticket, json!({"number": 0, "time": NOW, "due": due}))?;
+        }
         if checkpoint["number"].as_u64() >= Some(number + u64::from(self.has(Fault::RepeatsJob))) {
             return Ok("already_done");
         }
-        let origin = if self.has(Fault::RelativeDueTime) { 0 } else { NOW };
-        let due = expect_next.filter(|_| has_results).map(|millis| origin + millis / 1000);
         let report = |result: Option<&str>, reason: Option<&str>| {
             let fields =
                 json!({"number": number, "time": NOW, "due": due, "result": result, "reason": reason});

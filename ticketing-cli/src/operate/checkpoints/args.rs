@@ -44,7 +44,8 @@ pub(super) struct ListArgs {
 
     /// Exit with 75 if a job is overdue, interrupted or failed
     ///
-    /// A job that is running again keeps its problem. The states are printed in a pipe too.
+    /// A job that is running again keeps its problem. A prefix that matches no job also gives 75. The states are
+    /// printed in a pipe too.
     #[arg(long)]
     pub(super) check: bool,
 
@@ -149,7 +150,7 @@ Exit codes:
   71  cannot write the output, or the state directory is unusable
   74  with --check: the server cannot save checkpoints
   75  no such checkpoint, a key is held, the limit would be exceeded, or you declined the prompt;
-      with --check: a job has a problem
+      with --check: a job has a problem, or none has the prefix
   76  the change may or may not have been applied; repeat it
   77  wrong, missing or read-only admin token, or the certificate was rejected
   78  the server has no state directory, or needs an upgrade";

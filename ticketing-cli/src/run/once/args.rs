@@ -1,6 +1,6 @@
 //! The options of a job, and the number and due time that follow from them.
 
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{ArgGroup, Args};
 use jiff::Timestamp;
@@ -18,6 +18,8 @@ use crate::values::seconds;
 const LONGEST_UTC_PERIOD: Duration = Duration::from_secs(3600);
 /// The least time that a scheduled run gets to succeed (`JB-9`).
 const MIN_ALLOWANCE: Duration = Duration::from_secs(3600);
+/// Other hosts' triggers of one occurrence come within this time of its record (`JB-5`).
+const LATEST_REPEAT: Duration = Duration::from_secs(600);
 
 /// The options that run the command one time across all hosts.
 #[derive(Args, Debug)]
@@ -137,8 +139,9 @@ impl OnceArgs {
         }
         let options = self.options();
         let mut expected = None;
+        let trigger = self.schedule.is_some().then(|| self.trigger());
         let job = if let Some(schedule) = &self.schedule {
-            let zone = zone::find(self.zone.as_deref())?;
+            let zone = zone::find_for_schedule(self.zone.as_deref())?;
             let number = self.occurrence(schedule, &zone);
             if self.expect_next.is_none() {
                 expected = Some((schedule.clone(), zone));
@@ -153,13 +156,12 @@ impl OnceArgs {
             Job::numbered(self.once.expect("a job has one of three options"), &options)
         };
         match job {
-            Ok(job) => Ok(Some(PlannedJob { job, expected })),
+            Ok(job) => Ok(Some(PlannedJob { job, trigger, expected })),
             Err(error @ InvalidJob::ExpectNext(_)) => {
                 Err(Failure::usage(format_args!("--expect-next: {error}")))
             }
             Err(InvalidJob::ScheduledTime) if self.schedule.is_some() => Err(Failure::usage(
-                "--schedule: the occurrence is not after 1970, or is more than 60 s from now; check --at and this \
-                 host's clock",
+                "--schedule: the occurrence is in the future, or not after 1970; check --at and this host's clock",
             )),
             Err(error) => Err(Failure::usage(format_args!("{flag}: {error}"))),
         }
@@ -182,9 +184,13 @@ impl OnceArgs {
         options
     }
 
+    fn trigger(&self) -> SystemTime {
+        self.at.unwrap_or_else(SystemTime::now)
+    }
+
     /// Returns the Unix time of this run's occurrence, if that is after 1970.
     fn occurrence(&self, schedule: &Schedule, zone: &TimeZone) -> Option<u64> {
-        let time = Timestamp::try_from(self.at.unwrap_or_else(SystemTime::now)).ok()?;
+        let time = Timestamp::try_from(self.trigger()).ok()?;
         let occurrence = schedule.occurrence(zone, time)?;
         u64::try_from(occurrence.as_second()).ok().filter(|&number| number > 0)
     }
@@ -194,6 +200,8 @@ impl OnceArgs {
 #[derive(Debug)]
 pub(crate) struct PlannedJob {
     job: Job,
+    /// When the run was triggered, if it has a schedule.
+    trigger: Option<SystemTime>,
     /// The schedule that gives the due time, unless `--expect-next` does.
     expected: Option<(Schedule, TimeZone)>,
 }
@@ -201,6 +209,12 @@ pub(crate) struct PlannedJob {
 impl PlannedJob {
     pub(crate) const fn number(&self) -> u64 {
         self.job.number()
+    }
+
+    /// Returns whether a schedule's trigger came too long after this Unix time to be another host's copy.
+    pub(super) fn is_triggered_long_after(&self, recorded: u64) -> bool {
+        let latest = UNIX_EPOCH + Duration::from_secs(recorded) + LATEST_REPEAT;
+        recorded > 0 && self.trigger.is_some_and(|trigger| trigger > latest)
     }
 
     /// Returns the job with the due time of a report at `now`, after a run of `duration` (`JB-9`).
@@ -229,12 +243,13 @@ mod tests {
     /// Returns the seconds from midnight to the due time of that midnight's daily run.
     fn due(reported: i64, duration: u64, wait: u64, max_hold: Option<u64>) -> u64 {
         let job = Job::numbered(MIDNIGHT, &OnceOptions::default()).unwrap();
-        let job = PlannedJob { job, expected: Some(("@daily".parse().unwrap(), TimeZone::UTC)) };
+        let job =
+            PlannedJob { job, trigger: None, expected: Some(("@daily".parse().unwrap(), TimeZone::UTC)) };
         let plan =
             Plan::renewed(Duration::from_secs(wait), None, None, None, max_hold.map(Duration::from_secs));
         let now = Timestamp::from_second(MIDNIGHT as i64 + reported).unwrap();
         let due = job.due(now, Duration::from_secs(duration), plan.unwrap()).unwrap();
-        due.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs() - MIDNIGHT
+        due.duration_since(UNIX_EPOCH).unwrap().as_secs() - MIDNIGHT
     }
 
     #[test]

@@ -28,3 +28,15 @@ pub(super) fn find(name: Option<&str>) -> Result<TimeZone, Failure> {
         Ok(TimeZone::UTC)
     }
 }
+
+/// Like [`find`], but refuses to guess whether the scheduler follows `CRON_TZ`. cronie does, and Debian's cron does not.
+pub(super) fn find_for_schedule(name: Option<&str>) -> Result<TimeZone, Failure> {
+    let zone = find(name)?;
+    let cron_zone = env::var("CRON_TZ").unwrap_or_default();
+    if name.is_none() && !cron_zone.is_empty() && zone.iana_name() != Some(&cron_zone) {
+        return Err(Failure::usage(
+            "only some schedulers follow CRON_TZ; pass the scheduler's zone as --zone",
+        ));
+    }
+    Ok(zone)
+}

@@ -131,12 +131,10 @@ impl Job {
         }
     }
 
-    /// Reads the checkpoint without recording anything.
-    ///
-    /// # Errors
-    /// Fails if the server cannot run this job, or the checkpoint is in the future.
-    pub async fn read<E>(&self, ticket: &Ticket) -> Result<Checkpoint, OnceError<E>> {
-        let checkpoint = self.send(ticket, Report::default()).await.map_err(OnceError::Checkpoint)?;
+    /// Reads the checkpoint, and stores the due time if it has none. Fails if the checkpoint is in the future.
+    async fn read<E>(&self, ticket: &Ticket) -> Result<Checkpoint, OnceError<E>> {
+        let read = Report::new(RunResult::Success, 0, 0, self.report(RunResult::Success).due);
+        let checkpoint = self.send(ticket, read).await.map_err(OnceError::Checkpoint)?;
         if self.numbering.is_ahead(checkpoint.number) {
             return Err(OnceError::ClockAhead { key: ticket.key().to_owned(), checkpoint });
         }

@@ -52,9 +52,11 @@ impl Job {
     /// `holder` is the token that holds the key, and `unix_time` is the server's wall clock.
     fn new(key: Key, checkpoint: Checkpoint, holder: Option<Token>, unix_time: u64) -> Self {
         let is_recording_hold_live = holder.is_some() && holder == checkpoint.token;
+        // The read before the first run stores a due time, and only a result stores anything else.
+        let has_only_begun = checkpoint.number == 0 && checkpoint.due > 0 && checkpoint.failure.is_none();
         let problem = if (1..unix_time).contains(&checkpoint.due) {
             Some(State::Overdue)
-        } else if checkpoint.is_started && !is_recording_hold_live {
+        } else if (checkpoint.is_started && !is_recording_hold_live) || (has_only_begun && holder.is_none()) {
             Some(State::Interrupted)
         } else {
             checkpoint.failure.is_some().then_some(State::Failed)
@@ -120,6 +122,7 @@ mod tests {
             (0, false, true, FREE, Failed, Some(Failed)),
         ] {
             let mut checkpoint = Checkpoint::default();
+            checkpoint.number = 1;
             checkpoint.token = Token::new(RECORDER);
             checkpoint.due = due;
             checkpoint.is_started = is_started;

@@ -76,11 +76,16 @@ final class Once<T> {
 
     private <E extends Exception> Verdict<T> runHolding(Ticket ticket, Client.Work<T, E> work)
             throws E, InterruptedException {
-        Reply reply = read(ticket);
+        Reply reply = read(ticket, ticket.credentials().add("number", 0).add("time", 0));
         boolean hasResults = reply.due != null;
         if (options.expectNext != null && !hasResults) {
             throw new TicketingException.Unsupported(
                     "the server has no due times, which expectNext needs; upgrade it to 0.1.5 or later");
+        }
+        var reporter = new Reporter(session, ticket, key, number, options, hasResults);
+        if (options.expectNext != null && reply.due == 0) {
+            // This read stores the due time, in case the work dies without a result.
+            read(ticket, reporter.fields(0));
         }
         Checkpoint checkpoint = reply.checkpoint();
         if (checkpoint.number() >= number) {
@@ -88,19 +93,18 @@ final class Once<T> {
         }
         throwIfInterrupted();
         throwIfPresent(ticket.signal());
-        var reporter = new Reporter(session, ticket, key, number, options, hasResults);
         if (options.isAtMostOnce) {
             return claimAndRun(ticket, reporter, work);
         }
         return record(ticket, reporter, runToEnd(ticket, reporter, work));
     }
 
-    private Reply read(Ticket ticket) throws InterruptedException {
+    private Reply read(Ticket ticket, Fields fields) throws InterruptedException {
         // A server without the route may be one node of a cluster that is being upgraded.
         var refusals = new AtomicInteger();
         Predicate<String> isFinal = code -> code.equals("not_found")
                 ? refusals.incrementAndGet() >= session.transport.nodes.size() : Call.unlessBusy(code);
-        Call call = ticket.advance(ticket.credentials().add("number", 0).add("time", 0), 0, isFinal);
+        Call call = ticket.advance(fields, 0, isFinal);
         return accepted(call, session.await(call, true), ticket);
     }
 

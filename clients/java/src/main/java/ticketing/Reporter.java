@@ -19,7 +19,7 @@ record Reporter(Session session, Ticket ticket, String key, long number, OnceOpt
 
     /** Starts to record the number: as a success, or with at-most-once as started. */
     Call raise() {
-        Fields fields = fields().add("result", options.isAtMostOnce && hasResults ? "start" : null);
+        Fields fields = fields(number).add("result", options.isAtMostOnce && hasResults ? "start" : null);
         return ticket.advance(fields, number, code -> !TRANSIENT.contains(code));
     }
 
@@ -76,7 +76,7 @@ record Reporter(Session session, Ticket ticket, String key, long number, OnceOpt
 
     /** Sends a failure, or for null the success of a started run. It ignores interruption. */
     private void send(String reason) {
-        Fields fields = fields();
+        Fields fields = fields(number);
         if (reason != null) {
             fields.add("result", "failure").add("reason", truncate(reason));
         }
@@ -87,10 +87,10 @@ record Reporter(Session session, Ticket ticket, String key, long number, OnceOpt
         }
     }
 
-    /** Returns the fields of a success. Without a due time, they suit any server. */
-    private Fields fields() {
+    /** Returns the fields of a success, or of a read for 0. Without a due time, they suit any server. */
+    Fields fields(long reported) {
         long now = Math.max(options.clock.instant().getEpochSecond(), 0);
-        Fields fields = ticket.credentials().add("number", number).add("time", now);
+        Fields fields = ticket.credentials().add("number", reported).add("time", now);
         return options.expectNext == null ? fields : fields.add("due", now + options.expectNext.toSeconds());
     }
 }
