@@ -237,6 +237,9 @@ func (j *job) recordThenWork(ctx context.Context, ticket *Ticket) (OnceStatus, e
 	if errors.Is(stop, ErrLost) {
 		return "", stop
 	}
+	if stop != nil {
+		j.log(ticket, slog.LevelWarn, "the work was told to stop, which counts as a failure, and will not run again")
+	}
 	return Ran, nil
 }
 

@@ -11,7 +11,10 @@ import (
 	"time"
 )
 
-const maxReason = 128 // bytes
+const (
+	maxReason = 128       // bytes
+	stopped   = "stopped" // the reason of work that was told to stop
+)
 
 // A report is the content of an advance (JB-15). Without a number it only reads.
 type report struct {
@@ -23,6 +26,7 @@ type report struct {
 // runWork calls the work, and reports its failure (JB-6). If the work returned nil, stop is the reason why it
 // may have returned early.
 func (j *job) runWork(ctx context.Context, ticket *Ticket) (stop, err error) {
+	endWatch := j.watchForStop(ctx, ticket)
 	hasReturned := false
 	defer func() {
 		if hasReturned {
@@ -34,30 +38,58 @@ func (j *job) runWork(ctx context.Context, ticket *Ticket) (stop, err error) {
 			reason = "runtime.Goexit"
 			j.log(ticket, slog.LevelWarn, "the work called runtime.Goexit, which counts as a failure")
 		}
-		j.reportResult(ticket, reason)
+		j.reportResult(ticket, reason, endWatch())
 	}()
 	err = j.work(ctx, ticket)
 	hasReturned = true
+	stopReport := endWatch()
 	ticket.endWork()
 	stop = ticket.interruption(ctx)
 	switch {
 	case stop != nil:
-		j.reportResult(ticket, "stopped")
+		j.reportResult(ticket, stopped, stopReport)
 	case err != nil:
-		j.reportResult(ticket, errorType(err))
+		j.reportResult(ticket, errorType(err), nil)
 	case j.options.AtMostOnce:
-		j.reportResult(ticket, "")
+		j.reportResult(ticket, "", nil)
 	}
 	return stop, err
 }
 
-// reportResult reports a failure, or without a reason the success of a started run (JB-8).
-func (j *job) reportResult(ticket *Ticket, reason string) {
+// watchForStop reports work as soon as it is told to stop, because it may outlast the hold. The returned function
+// ends the watch, and returns that report if it has started.
+func (j *job) watchForStop(ctx context.Context, ticket *Ticket) func() task {
+	report := make(task)
+	disarm := context.AfterFunc(ctx, func() {
+		j.send(ticket, stopped)
+		close(report)
+	})
+	return func() task {
+		if disarm() {
+			return nil
+		}
+		return report
+	}
+}
+
+// reportResult reports the result of work that has ended, or waits for stopReport if there is one.
+func (j *job) reportResult(ticket *Ticket, reason string, stopReport task) {
+	if j.hasResults {
+		// The ticket ends first, so that a loss during the report cannot change the call's result.
+		ticket.lose(ErrReleased)
+	}
+	if stopReport != nil {
+		<-stopReport
+	} else {
+		j.send(ticket, reason)
+	}
+}
+
+// send reports a failure, or without a reason the success of a started run (JB-8).
+func (j *job) send(ticket *Ticket, reason string) {
 	if !j.hasResults {
 		return
 	}
-	// The ticket ends first, so that a loss during the report cannot change the call's result.
-	ticket.lose(ErrReleased)
 	content := report{number: j.result.Number}
 	if reason != "" {
 		content.result = "failure"

@@ -89,6 +89,22 @@ func TestStoppedWorkIsAFailure(t *testing.T) {
 	}
 }
 
+func TestHangingWorkIsReportedAtItsMaximumHold(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		hang := make(task)
+		call := m.once(m.Context(), OnceOptions{Options: Options{MaxHold: second}}, func(context.Context, *Ticket) error {
+			<-hang
+			return nil
+		})
+		m.expectAdvance(0).job(4, 3)
+		m.expectReport("failure", "stopped", 0).job(4, 3)
+		close(hang)
+		m.confirmRelease(true)
+		_, err := call()
+		m.is(err, ErrMaxHold)
+	})
+}
+
 func TestPanicAndGoexitAreFailures(t *testing.T) {
 	for reason, leave := range map[string]func(){"panic": func() { panic(errSecret) }, "runtime.Goexit": runtime.Goexit} {
 		simulate(t, Config{}, func(m *mock) {
@@ -142,6 +158,9 @@ func TestEveryReportCountsItsDueTimeFromNow(t *testing.T) {
 			call := m.once(m.Context(), options, func(context.Context, *Ticket) error { time.Sleep(3 * second); return nil })
 			read := m.expectAdvance(0)
 			m.equal(read.body["due"], nil)
+			read.job(4, 3)
+			read = m.expectAdvance(0)
+			m.equal(read.body["due"], time.Now().Unix()+3600)
 			read.job(4, 3)
 			if atMostOnce {
 				m.expectReport("start", nil, 3600).job(5, 7)

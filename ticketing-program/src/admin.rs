@@ -104,7 +104,7 @@ struct State {
     followers: OnceLock<LockService>,
     more_metrics: Mutex<Vec<MetricsSource>>,
     /// Admits one import at a time, which bounds their memory and their share of the log.
-    import_turn: Arc<tokio::sync::Mutex<()>>,
+    import_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 type MetricsSource = Box<dyn Fn(&mut MetricsPage) + Send>;
@@ -248,7 +248,7 @@ impl State {
             live: Live::default(),
             followers: OnceLock::new(),
             more_metrics: Mutex::default(),
-            import_turn: Arc::default(),
+            import_lock: Arc::default(),
         }
     }
 

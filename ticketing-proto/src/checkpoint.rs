@@ -33,7 +33,8 @@ pub struct Checkpoint {
     pub due: u64,
     /// Whether the number was recorded before its work, which has reported no result (`JB-7`).
     pub is_started: bool,
-    /// The [last success](Self::last_success), if it was not at `time`.
+    /// The [last success](Self::last_success), if it was not at `time`. It is not a stable API.
+    #[doc(hidden)]
     pub earlier_success: Option<u64>,
     /// The latest failure since the last success (`JB-6`).
     pub failure: Option<Box<Failure>>,
@@ -151,7 +152,7 @@ impl Checkpoint {
             }
             RunResult::Failure(reason) if is_open && !has_failed => {
                 self.add_failure(Some(token), time, label, reason.clone());
-                self.is_started = false;
+                self.is_started &= !is_own_start;
                 if self.due == 0 {
                     self.due = due;
                 }

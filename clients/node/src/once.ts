@@ -67,6 +67,8 @@ export class Job<T> {
   #hasResults = false;
   /** The checkpoint had a due time when it was read. */
   #hasDueTime = false;
+  /** The best-effort report of the run's result. */
+  #report?: Promise<void>;
   /** A result that a loss or a failed release must not replace. */
   #verdict?: OnceResult<T> | TicketingError;
 
@@ -142,7 +144,10 @@ export class Job<T> {
       const isLost = signal.reason instanceof LockLostError;
       const isReleased = !isLost && !caller?.aborted;
       await this.#reportResult(ticket, STOPPED);
-      if (atMostOnce && isReleased) return { status: "ran", number, checkpoint, value } as const;
+      if (atMostOnce && isReleased) {
+        this.session.transport.warnings.log(`${this} released its lock, which counts as a failure`);
+        return { status: "ran", number, checkpoint, value } as const;
+      }
       if (atMostOnce || !(isLost || isReleased)) throw signal.reason;
       return this.#uncertain("unrecorded", isLost ? signal.reason : new Error("the work released its lock"));
     }
@@ -170,6 +175,9 @@ export class Job<T> {
   /** Reports the failure of work that throws. */
   async #runWork(ticket: Ticket, signal: AbortSignal): Promise<T> {
     const { warnings } = this.session.transport;
+    // Work that is told to stop has failed, and may outlast the hold.
+    const reportStop = () => this.#send(ticket, STOPPED);
+    signal.addEventListener("abort", reportStop);
     try {
       return await noticingExit(
         () => finishJob(this.work.call(undefined, ticket, signal)),
@@ -178,14 +186,27 @@ export class Job<T> {
     } catch (error) {
       await this.#reportResult(ticket, isEnded(ticket, signal) ? STOPPED : errorType(error));
       throw error;
+    } finally {
+      signal.removeEventListener("abort", reportStop);
     }
   }
 
   /** Reports a failure, or without a reason the success of a started run (JB-8). */
   async #reportResult(ticket: Ticket, reason?: string): Promise<void> {
     if (!this.#hasResults) return;
-    // The ticket ends first, so that a loss during the report cannot change the call's result.
+    const report = this.#send(ticket, reason);
+    // The ticket ends now, so that a loss during the report cannot change the call's result.
     ticket.stop();
+    await report;
+  }
+
+  /** Sends the run's result, unless that has begun. */
+  #send(ticket: Ticket, reason?: string): Promise<void> | undefined {
+    if (this.#hasResults) this.#report ??= this.#deliver(ticket, reason);
+    return this.#report;
+  }
+
+  async #deliver(ticket: Ticket, reason?: string): Promise<void> {
     const { transport } = this.session;
     const result = reason === undefined ? undefined : "failure";
     const request = this.#request(

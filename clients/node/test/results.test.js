@@ -73,6 +73,21 @@ test("stopped work is a failure", async (t) => {
   }
 });
 
+test("hanging work is reported at its maximum hold", async (t) => {
+  const { run, expectReport } = await startJobs(t);
+  const advance = simulateTime();
+  let onStart;
+  const started = new Promise((resolve) => {
+    onStart = resolve;
+  });
+  const finish = await run({ maxHoldMs: 1000 }, () => new Promise(onStart));
+  const endWork = await started;
+  await advance(1000);
+  await expectReport("failure", "stopped", DUE);
+  endWork();
+  assert.equal((await finish()).error.code, "unrecorded");
+});
+
 test("an unanswered report warns after 5 s and changes no result", async (t) => {
   const { run, expect, expectReport, warnings } = await startJobs(t);
   const advance = simulateTime();
@@ -92,14 +107,18 @@ test("an unanswered report warns after 5 s and changes no result", async (t) => 
 });
 
 test("every report counts its due time from now", async (t) => {
-  const { run, expectReport } = await startJobs(t);
+  const { run, expect, expectReport } = await startJobs(t);
   for (const atMostOnce of [false, true]) {
     const finish = await run({ atMostOnce, expectNextMs: 3_600_000 }, () => suspend(3000));
-    const reports = atMostOnce ? [await expectReport("start", undefined, RECORDED)] : [];
+    const read = await expect("advance");
+    assert.equal(read.body.number, 0);
+    read.respond(200, DUE);
+    const reports = [read.body];
+    if (atMostOnce) reports.push(await expectReport("start", undefined, RECORDED));
     reports.push(await expectReport(undefined, undefined, RECORDED));
     assert.equal((await finish()).status, "ran");
     for (const { time, due } of reports) assert.equal(due, time + 3600);
-    if (atMostOnce) assert.ok(reports[1].time >= reports[0].time + 3);
+    if (atMostOnce) assert.ok(reports[2].time >= reports[1].time + 3);
   }
 });
 

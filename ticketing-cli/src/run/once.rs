@@ -46,10 +46,12 @@ impl Run<'_> {
         let number = job.number();
         let is_at_most_once = self.args.once.at_most_once;
         // A command that cannot start must not use up the number.
-        if is_at_most_once && let Err(failure) = check_executable(&self.command[0]) {
+        if is_at_most_once
+            && let Err(failure) = check_executable(&self.command[0])
+            && !job.read::<Infallible>(held.ticket()).await.is_ok_and(|stored| stored.number >= number)
+        {
             exit::say(format_args!("{}", failure.message));
             fields.result = Some(JobResult::Failed);
-            // The server ignores the failure of a number that is done.
             self.record_result(held, Err(&format!("exit code {}", failure.code))).await;
             return Some(End::Code(failure.code));
         }

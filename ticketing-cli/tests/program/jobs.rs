@@ -300,6 +300,7 @@ fn a_command_that_cannot_start_fails_without_using_its_number() {
     let output = run.env("PATH", format!("{}:/usr/bin:/bin", files.text(""))).arg("true").output().unwrap();
     assert_exit(&output, 0, "");
     assert_eq!(jobs.summary(), json!(["ok", 1, null, null]));
+    assert_exit(&jobs.command("--once 1 --at-most-once").arg(files.text("plain")).output().unwrap(), 0, "");
 }
 
 #[test]

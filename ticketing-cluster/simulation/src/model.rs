@@ -209,15 +209,22 @@ fn is_result(holder: Token, old: &Checkpoint, new: &Checkpoint) -> bool {
         |checkpoint: &Checkpoint| checkpoint.failure.as_ref().is_some_and(|it| it.token == Some(holder));
     let keeps_success = new.last_success() == old.last_success();
     let is_raised = new.token == Some(holder) && new.number > old.number;
-    if new.is_started && old.is_started && old.token != Some(holder) {
+    let is_start = new.is_started && is_raised;
+    if is_start && old.is_started && old.token != Some(holder) {
         let blames_old = new.failure.as_ref().is_some_and(|it| it.token == old.token);
-        is_raised && keeps_success && blames_old && count(new) == count(old) + 1
-    } else if new.is_started {
-        is_raised && keeps_success && new.failure == old.failure
+        keeps_success && blames_old && count(new) == count(old) + 1
+    } else if is_start {
+        keeps_success && new.failure == old.failure
     } else if new.failure.is_none() {
-        is_raised || old.is_started && old.token == Some(holder) && new.number == old.number
+        is_raised
+            || old.is_started && !new.is_started && old.token == Some(holder) && new.number == old.number
     } else {
         let is_counted = has_failed(new) && !has_failed(old) && count(new) == count(old) + 1;
-        is_counted && keeps_success && new.number == old.number && (old.due == 0 || new.due == old.due)
+        let keeps_interruption = new.is_started == (old.is_started && old.token != Some(holder));
+        is_counted
+            && keeps_success
+            && keeps_interruption
+            && new.number == old.number
+            && (old.due == 0 || new.due == old.due)
     }
 }

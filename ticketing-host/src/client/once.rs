@@ -3,24 +3,28 @@
 mod error;
 mod job;
 mod period;
+mod zone;
 
 use std::any::type_name;
 use std::future::poll_fn;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::pin;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::{Duration, SystemTime};
-use std::{process, thread};
+use std::{mem, process, thread};
 
-use ticketing_proto::checkpoint::Checkpoint;
+use ticketing_proto::checkpoint::{Checkpoint, Report, RunResult};
 use ticketing_proto::client::{AcquireError, CallError, LockOptions, Loss};
+use ticketing_proto::label::Label;
 use ticketing_proto::sharing::Blocker;
 use tracing::{info, warn};
 
 pub use self::error::{InvalidJob, OnceError};
 pub use self::job::{Job, Verdict};
-use super::scope::{LockError, enter_scope, leave_scope, unless_lost};
+pub use self::zone::scheduler_zone;
+use super::scope::{LockError, enter_scope, leave_scope, unless_lost, watch_signal};
 use super::{Client, Ticket};
 
 /// The reason that is recorded for work that was told to stop.
@@ -178,10 +182,51 @@ impl Client {
             Continue(entered) => entered,
             Break(outcome) => return Ok(outcome),
         };
+        let unfinished = Unfinished { ticket: &ticket, job };
         let outcome = catching_panic(unless_lost(&ticket, work)).await;
+        mem::forget(unfinished);
         let outcome = unless_panicked(&ticket, job, outcome).await;
         leave_job(ticket, job, claim, outcome).await
     }
+}
+
+/// Reports work that is cancelled because its call is dropped, as by a timeout.
+struct Unfinished<'a> {
+    ticket: &'a Ticket,
+    job: &'a Job,
+}
+
+impl Drop for Unfinished<'_> {
+    fn drop(&mut self) {
+        let Self { ticket, job } = self;
+        warn!(key = ticket.key(), number = job.number(), "the job failed, because its call was dropped");
+        if let Ok(report) = ticket.reporter() {
+            // The report continues in the background, ahead of the release.
+            drop(report(stopped(job)));
+        }
+    }
+}
+
+/// Returns a future that reports blocking work as soon as it reaches its maximum hold, which it may then outlast
+/// (`JB-6`). The future completes at the latest when the ticket ends.
+pub fn report_max_hold(ticket: &Ticket, job: &Job) -> impl Future<Output = ()> + Send + use<> {
+    let signal = watch_signal(ticket);
+    let reporter = ticket.reporter();
+    let token = ticket.token();
+    let job = job.clone();
+    async move {
+        // After a failure, the report that follows the work logs the cause.
+        if signal.await == Some(Loss::MaxHold)
+            && let Ok(report) = reporter
+            && report(stopped(&job)).await.is_ok()
+        {
+            job.stopped_token.store(token.value(), Relaxed);
+        }
+    }
+}
+
+fn stopped(job: &Job) -> Report {
+    job.report(RunResult::Failure(Label::truncated(STOPPED)))
 }
 
 async fn catching_panic<R>(work: impl Future<Output = R>) -> thread::Result<R> {
@@ -295,6 +340,9 @@ async fn leave_failed<T, E>(ticket: Ticket, job: &Job, outcome: Option<Result<T,
 
 /// Records a result that does not affect the call's own, and returns the checkpoint if that was confirmed (`JB-8`).
 async fn record_result(ticket: &Ticket, job: &Job, result: Result<(), &str>) -> Option<Checkpoint> {
+    if job.stopped_token.load(Relaxed) == ticket.token().value() {
+        return None;
+    }
     match job.record_result(ticket, result).await {
         Ok(checkpoint) => return Some(checkpoint),
         Err(CallError::Unsupported) => {}

@@ -206,13 +206,23 @@ impl Ticket {
 
     /// Sends a report that takes at most 5 s, and cannot end this ticket (`JB-8`).
     pub(super) async fn report_briefly(&self, report: Report) -> Result<Checkpoint, CallError> {
+        self.reporter()?(report).await
+    }
+
+    /// Returns a function that starts such a report, even after this ticket has been dropped.
+    pub(super) fn reporter(&self) -> Result<impl FnOnce(Report) -> Call<Checkpoint> + use<>, CallError> {
         if self.lacks_jobs.load(Relaxed) {
             return Err(CallError::Unsupported);
         }
-        let Grant { key, token, .. } = &self.grant;
         let request = self.request_id().ok_or(CallError::NotHeld)?;
-        let begin = |broker: &mut Broker, now| broker.report_by_id(now, key, *token, request, report);
-        Call::begin(&self.handle, Broker::claim_advance, begin).await
+        let handle = Arc::clone(&self.handle);
+        let key = self.grant.key.clone();
+        let token = self.grant.token;
+        Ok(move |report| {
+            Call::begin(&handle, Broker::claim_advance, |broker, now| {
+                broker.report_by_id(now, &key, token, request, report)
+            })
+        })
     }
 
     /// Returns the secret that authorizes renewal (`XA-1`), or `None` on the base protocol or after a loss.

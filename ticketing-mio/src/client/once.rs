@@ -2,9 +2,10 @@
 
 use std::ops::ControlFlow::{Break, Continue};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::thread;
 use std::time::Duration;
 
-use ticketing_host::client::internal::{Job, enter_job, leave_job, unless_panicked};
+use ticketing_host::client::internal::{Job, enter_job, leave_job, report_max_hold, unless_panicked};
 use ticketing_host::client::{OnceError, OnceOptions, OnceOutcome};
 
 use super::block::block_on;
@@ -60,6 +61,9 @@ impl Client {
             Continue((ticket, claim)) => (Ticket(ticket), claim),
             Break(outcome) => return Ok(outcome),
         };
+        let report = report_max_hold(&ticket.0, job);
+        // Without a thread, the report follows the work.
+        _ = thread::Builder::new().name("ticketing-job".into()).spawn(move || block_on(report));
         let outcome = catch_unwind(AssertUnwindSafe(|| unless_lost(&ticket, work)));
         let outcome = block_on(unless_panicked(&ticket.0, job, outcome));
         block_on(leave_job(ticket.0, job, claim, outcome))

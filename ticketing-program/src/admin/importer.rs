@@ -61,7 +61,7 @@ impl Importer {
         let keys: Vec<String> = self.pages.iter().flatten().map(|entry| entry.key.clone()).collect();
         let mut total = Capacity::default();
         for keys in keys.chunks(CHECKED_KEYS) {
-            let page: Capacity = self.ask(LockRequest::CheckImport { keys: keys.to_vec() }).await?;
+            let page: Capacity = self.request(LockRequest::CheckImport { keys: keys.to_vec() }).await?;
             total = Capacity { added: total.added + page.added, ..page };
         }
         total.check()
@@ -90,24 +90,24 @@ impl Importer {
 
     async fn apply(&self, checkpoints: Vec<Entry>, is_page: bool) -> Result<Imported> {
         let what = Import::new(checkpoints, self.by.clone(), self.reason.clone());
-        self.ask(LockRequest::Import { what, operator: self.operator, is_page }).await
+        self.request(LockRequest::Import { what, operator: self.operator, is_page }).await
     }
 
-    async fn ask<T: DeserializeOwned>(&self, request: LockRequest) -> Result<T> {
+    async fn request<T: DeserializeOwned>(&self, request: LockRequest) -> Result<T> {
         serde_json::from_str(&self.table.ask(request).await?).map_err(|error| internal(&error))
     }
 }
 
 fn paginate(entries: impl Iterator<Item = Entry>) -> Vec<Vec<Entry>> {
     let mut pages: Vec<Vec<Entry>> = Vec::new();
-    let mut room = 0;
+    let mut capacity = 0;
     for entry in entries {
         let len = to_json(&entry).len();
-        if len > room {
+        if len > capacity {
             pages.push(Vec::new());
-            room = PAGE_LEN;
+            capacity = PAGE_LEN;
         }
-        room -= len;
+        capacity -= len;
         pages.last_mut().expect("a page was started").push(entry);
     }
     pages

@@ -205,7 +205,7 @@ async fn change_cluster(
 }
 
 async fn import(state: &State, exchange: &Exchange, request: Request<Incoming>) -> Result<ApiResponse> {
-    let turn = exchange.without_deadline(Arc::clone(&state.import_turn).lock_owned()).await;
+    let turn = exchange.without_deadline(Arc::clone(&state.import_lock).lock_owned()).await;
     let body = read_body(exchange, request, MAX_IMPORT).await?;
     let importer = Importer::parse(state.locks.clone(), exchange.peer, body);
     // The task outlives the connection, so a client that stops waiting leaves no partial import.

@@ -61,7 +61,7 @@ impl Job {
                 let due = if self.due > 0 { self.due } else { due };
                 *self = Self {
                     due,
-                    is_started: false,
+                    is_started: self.is_started && !is_own_start,
                     failures: self.failures + 1,
                     failure: (token, time),
                     ..*self

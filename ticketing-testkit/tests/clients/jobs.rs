@@ -12,6 +12,7 @@ use ticketing_proto::key::KeyRef;
 use ticketing_proto::lock::Checkpoints;
 use ticketing_testkit::adapter::{Adapter, single_threaded};
 use ticketing_testkit::client::Client;
+use ticketing_testkit::cluster::wait_until;
 use ticketing_testkit::job_server::{Answer, JobServer};
 use ticketing_testkit::on_each_adapter;
 use ticketing_testkit::server::{Running, config};
@@ -80,7 +81,10 @@ fn failures_are_counted_by_type_until_a_success(adapter: Adapter) {
     let service = Service::start();
     let options = OnceOptions::from(waiting()).expect_next(DAY);
     for count in 1..=2 {
-        let outcome = once(adapter, service.address(), 7, &options, || Err("a secret"));
+        let outcome = once(adapter, service.address(), 7, &options, || {
+            assert!(service.stored().due > DAY.as_secs(), "the due time precedes the work");
+            Err("a secret")
+        });
         assert_eq!(outcome, Err(OnceError::Lock(LockError::Work("a secret"))));
         assert_eq!((service.stored().number, service.failure()), (0, Some((count, "&str".to_owned()))));
         assert!(service.stored().due > DAY.as_secs());
@@ -147,4 +151,36 @@ async fn work_that_reaches_its_maximum_hold_is_a_failure() {
         "{outcome:?}"
     );
     assert_eq!(service.failure(), Some((1, "stopped".to_owned())));
+}
+
+#[test]
+fn blocking_work_is_reported_at_its_maximum_hold_while_it_hangs() {
+    let service = Service::start();
+    let options = waiting().lease(Duration::from_secs(30)).max_hold(Duration::from_secs(8));
+    let outcome =
+        once(Adapter::Mio, service.address(), 7, &options.grace(Duration::from_secs(6)).into(), || {
+            wait_until("the failure is recorded", || service.failure().is_some());
+            Ok(())
+        });
+    assert!(matches!(outcome, Err(OnceError::Unrecorded { .. })), "{outcome:?}");
+    assert_eq!(service.failure(), Some((1, "stopped".to_owned())));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dropped_call_is_a_failure() {
+    let service = Service::start();
+    let client = ticketing_tokio::ClientBuilder::new().address(service.address()).build().unwrap();
+    let options = waiting().into();
+    for count in 1..=20 {
+        let (started, has_started) = tokio::sync::oneshot::channel();
+        let work = async move |_: &_| {
+            started.send(()).unwrap();
+            std::future::pending::<Result<(), ()>>().await
+        };
+        tokio::select! {
+            outcome = client.once("k", 7, &options, work) => panic!("{outcome:?}"),
+            _ = has_started => {}
+        }
+        wait_until("the failure is recorded", || service.failure() == Some((count, "stopped".to_owned())));
+    }
 }

@@ -68,7 +68,7 @@ impl Record {
     fn with_failure(self, token: u64, time: u64, label: &[u8], reason: &[u8]) -> Self {
         let numbers = [token, time].map(u64::to_be_bytes);
         let failure = [numbers.as_flattened(), &with_length(label), &with_length(reason)].concat();
-        Self { is_started: false, failures: self.failures + 1, failure, ..self }
+        Self { failures: self.failures + 1, failure, ..self }
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -131,8 +131,9 @@ impl Run {
     /// Reports a failure that changes `old`, and returns the record.
     fn fail(&mut self, [number, time, due]: [u64; 3], old: Record) -> Result<Record, Stop> {
         let stored_due = if old.due == 0 { due } else { old.due };
-        let record =
-            Record { due: stored_due, ..old.with_failure(self.token, time, &self.request.label, REASON) };
+        let is_started = old.is_started && old.token != self.token;
+        let failed = old.with_failure(self.token, time, &self.request.label, REASON);
+        let record = Record { due: stored_due, is_started, ..failed };
         self.expect(FAILURE, [number, time, due], &record)?;
         Ok(record)
     }
@@ -188,6 +189,8 @@ fn started(context: &mut CaseContext) -> Verdict {
     for result in [SUCCESS, START, FAILURE] {
         run.expect(result, [2, TIME + 3, 0], &record)?;
     }
+    let record = run.fail([3, TIME + 4, 0], record)?;
+    let mut run = run.next(context, "next")?;
     let interrupted = record.clone().with_failure(record.token, record.time, &record.label, b"interrupted");
     let record = run.begin([3, TIME + 4, 0], interrupted)?;
     run.expect(START, [3, TIME + 5, DUE], &record)?;

@@ -14,8 +14,6 @@ use crate::lock::request::Request;
 use crate::run::schedule::Schedule;
 use crate::values::seconds;
 
-/// Periods up to this length do not depend on the zone (`ON-5`).
-const LONGEST_UTC_PERIOD: Duration = Duration::from_secs(3600);
 /// The least time that a scheduled run gets to succeed (`JB-9`).
 const MIN_ALLOWANCE: Duration = Duration::from_secs(3600);
 /// Other hosts' triggers of one occurrence come within this time of its record (`JB-5`).
@@ -141,16 +139,13 @@ impl OnceArgs {
         let mut expected = None;
         let trigger = self.schedule.is_some().then(|| self.trigger());
         let job = if let Some(schedule) = &self.schedule {
-            let zone = zone::find_for_schedule(self.zone.as_deref())?;
+            let zone = zone::find(self.zone.as_deref())?;
             let number = self.occurrence(schedule, &zone);
             if self.expect_next.is_none() {
                 expected = Some((schedule.clone(), zone));
             }
             number.ok_or(InvalidJob::ScheduledTime).and_then(|number| Job::scheduled(number, &options))
         } else if let Some(period) = self.once_per {
-            if period > LONGEST_UTC_PERIOD {
-                zone::find(self.zone.as_deref())?;
-            }
             Job::periodic(period, &options)
         } else {
             Job::numbered(self.once.expect("a job has one of three options"), &options)

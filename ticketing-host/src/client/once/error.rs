@@ -18,7 +18,7 @@ pub enum InvalidJob {
     /// The period is 0, has a fraction of a second, or is longer than 50 years.
     #[error("the period is {0:?}; use a whole number of seconds, from 1 s to 50 years")]
     Period(Duration),
-    /// The zone, or the `TZ` variable, is not in the time zone database.
+    /// The zone, the `TZ` variable or `/etc/localtime` is not in the time zone database.
     #[error(
         "unknown time zone {0:?}; use an IANA name such as Europe/Berlin, and check that tzdata is installed"
     )]

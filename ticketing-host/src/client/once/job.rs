@@ -1,6 +1,8 @@
 //! Decides whether a job is due, and records its result, under a lock that the caller holds (`ON-1` to `ON-6`,
 //! `JB-5` to `JB-9`).
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use jiff::Timestamp;
@@ -20,6 +22,8 @@ pub struct Job {
     is_at_most_once: bool,
     numbering: Numbering,
     due: Due,
+    /// The token of a hold whose failure was recorded while its work was still running, or 0.
+    pub(super) stopped_token: Arc<AtomicU64>,
 }
 
 /// How a job's numbers relate to the clock.
@@ -67,7 +71,13 @@ impl Job {
             }
             Some(delay) => Due::After(delay),
         };
-        Ok(Self { number, is_at_most_once: options.is_at_most_once, numbering: Numbering::Unrelated, due })
+        Ok(Self {
+            number,
+            is_at_most_once: options.is_at_most_once,
+            numbering: Numbering::Unrelated,
+            due,
+            stopped_token: Arc::default(),
+        })
     }
 
     /// Creates the run of the current period, or of the scheduled time's.
@@ -131,8 +141,11 @@ impl Job {
         }
     }
 
-    /// Reads the checkpoint, and stores the due time if it has none. Fails if the checkpoint is in the future.
-    async fn read<E>(&self, ticket: &Ticket) -> Result<Checkpoint, OnceError<E>> {
+    /// Reads the checkpoint, and stores the due time if it has none.
+    ///
+    /// # Errors
+    /// Fails if the server cannot run this job, or the checkpoint is in the future.
+    pub async fn read<E>(&self, ticket: &Ticket) -> Result<Checkpoint, OnceError<E>> {
         let read = Report::new(RunResult::Success, 0, 0, self.report(RunResult::Success).due);
         let checkpoint = self.send(ticket, read).await.map_err(OnceError::Checkpoint)?;
         if self.numbering.is_ahead(checkpoint.number) {
@@ -195,7 +208,7 @@ impl Job {
         }
     }
 
-    fn report(&self, result: RunResult) -> Report {
+    pub(super) fn report(&self, result: RunResult) -> Report {
         let now = unix_seconds(SystemTime::now());
         let due = match self.due {
             Due::Never => 0,

@@ -1,12 +1,12 @@
 //! Numbers the periods of a scheduled job (`ON-5`, `ON-6`).
 
-use std::env;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::error::InvalidJob;
+use super::zone::scheduler_zone;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const WEEK: i64 = 7 * 86_400;
@@ -30,11 +30,11 @@ impl Period {
         if length.is_zero() || length.subsec_nanos() > 0 || length > MAX_LENGTH {
             return Err(InvalidJob::Period(length));
         }
-        let named = zone.map(|name| TimeZone::get(name).map_err(|_| InvalidJob::Zone(name.to_owned())));
+        let named = zone.map(|name| scheduler_zone(Some(name)));
         let zone = match named.transpose()? {
             _ if length <= HOUR => TimeZone::UTC,
             Some(zone) => zone,
-            None => local_zone()?,
+            None => scheduler_zone(None)?,
         };
         Ok(Self { seconds: length.as_secs() as i64, margin: MAX_MARGIN.min(length / 10), zone })
     }
@@ -54,14 +54,6 @@ impl Period {
     fn wall_clock(&self, time: Timestamp) -> i64 {
         time.as_second() + i64::from(self.zone.to_offset(time).seconds())
     }
-}
-
-/// Returns the system's zone. A system without one, such as an empty container, runs on UTC.
-fn local_zone() -> Result<TimeZone, InvalidJob> {
-    TimeZone::try_system().or_else(|_| match env::var_os("TZ") {
-        Some(name) => Err(InvalidJob::Zone(name.display().to_string())),
-        None => Ok(TimeZone::UTC),
-    })
 }
 
 #[cfg(test)]

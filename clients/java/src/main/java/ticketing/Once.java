@@ -139,6 +139,7 @@ final class Once<T> {
 
     private <E extends Exception> T runToEnd(Ticket ticket, Reporter reporter, Client.Work<T, E> work)
             throws E, InterruptedException {
+        reporter.watchMaxHold();
         var exitHook = new ExitHook(reporter);
         try {
             var streamed = new ArrayList<Object>();

@@ -4,18 +4,37 @@ import java.nio.ByteBuffer;
 import java.nio.CharBuffer;
 import java.nio.charset.StandardCharsets;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
+import java.util.concurrent.atomic.AtomicReference;
 
 /**
  * Reports one run of a job, as JB-6 to JB-9 of conformance/JOBS.md specify.
  *
  * @param hasResults true if the server stores results and due times
+ * @param report the best-effort report of the result, once it has started
  */
 record Reporter(Session session, Ticket ticket, String key, long number, OnceOptions options,
-        boolean hasResults) {
+        boolean hasResults, AtomicReference<CompletableFuture<Session.Settled>> report) {
     private static final int MAX_REASON_BYTES = 128;
     private static final String STOPPED = "stopped";
     private static final Set<String> TRANSIENT = Set.of("busy", "storage_failed", "not_found");
+
+    Reporter(Session session, Ticket ticket, String key, long number, OnceOptions options,
+            boolean hasResults) {
+        this(session, ticket, key, number, options, hasResults, new AtomicReference<>());
+    }
+
+    /** Reports work as soon as it reaches its maximum hold, which it may then outlast. */
+    void watchMaxHold() {
+        if (hasResults) {
+            ticket.lost().thenAccept(loss -> {
+                if (loss == Loss.MAX_HOLD) {
+                    start(STOPPED);
+                }
+            });
+        }
+    }
 
     /** Starts to record the number: as a success, or with at-most-once as started. */
     Call raise() {
@@ -33,6 +52,9 @@ record Reporter(Session session, Ticket ticket, String key, long number, OnceOpt
 
     /** Reports work that returned. If it was told to stop, it may have returned early, and has failed. */
     void returned(boolean wasStopped) {
+        if (wasStopped && options.isAtMostOnce) {
+            session.transport.log(this + " was told to stop, so it has failed and will not run again");
+        }
         if (wasStopped) {
             finish(STOPPED);
         } else if (options.isAtMostOnce) {
@@ -76,15 +98,23 @@ record Reporter(Session session, Ticket ticket, String key, long number, OnceOpt
 
     /** Sends a failure, or for null the success of a started run. It ignores interruption. */
     private void send(String reason) {
-        Fields fields = fields(number);
-        if (reason != null) {
-            fields.add("result", "failure").add("reason", truncate(reason));
-        }
-        Session.Settled result = session.settle("advance", fields, reply -> reply.hasCheckpoint(0)).join();
+        Session.Settled result = start(reason).join();
         if (result.reply() == null) {
             session.transport.log("the " + (reason == null ? "success" : "failure") + " of " + this
                     + " may not be recorded: " + result.failure());
         }
+    }
+
+    /** Starts the report of the result, unless it has started. */
+    private synchronized CompletableFuture<Session.Settled> start(String reason) {
+        if (report.get() == null) {
+            Fields fields = fields(number);
+            if (reason != null) {
+                fields.add("result", "failure").add("reason", truncate(reason));
+            }
+            report.set(session.settle("advance", fields, reply -> reply.hasCheckpoint(0)));
+        }
+        return report.get();
     }
 
     /** Returns the fields of a success, or of a read for 0. Without a due time, they suit any server. */

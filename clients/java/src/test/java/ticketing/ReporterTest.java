@@ -154,14 +154,31 @@ class ReporterTest extends Fixture {
     }
 
     @Test
+    void hangingWorkIsReportedAtItsMaximumHold() throws Exception {
+        var hang = new CompletableFuture<Void>();
+        var pending = start(options(DEFAULTS.maxHold(ofSeconds(1))), DUE, ticket -> {
+            clock.addAndGet(1000);
+            ticket.remaining();
+            return hang.join();
+        });
+        expectReport("failure", "stopped", null).respond(200, DUE);
+        hang.complete(null);
+        confirmRelease();
+        failure(TicketingException.Unrecorded.class, pending);
+    }
+
+    @Test
     void everyReportCountsItsDueTimeFromNow() throws Exception {
         var options = options(DEFAULTS).expectNext(ofHours(1));
         var started = start(options.atMostOnce(), DUE, ticket -> clock.addAndGet(3000));
+        var read = server.expect("advance");
+        assertEquals(List.of("0", "3600"), List.of(read.field("number"), read.field("due")));
+        read.respond(200, DUE);
         expectReport("start", null, "3600").respond(200, RECORDED);
         expectReport(null, null, "3603").respond(200, RECORDED);
         confirmRelease();
         assertEquals(OnceResult.Status.RAN, started.get().status());
-        var plain = start(options, DUE, ticket -> clock.addAndGet(3000));
+        var plain = start(options, DUE.replace("'due': 0", "'due': 9"), ticket -> clock.addAndGet(3000));
         expectReport(null, null, "3606").respond(200, RECORDED);
         confirmRelease();
         assertEquals(OnceResult.Status.RAN, plain.get().status());
