@@ -76,7 +76,7 @@ fn a_failed_command_is_repeated_unless_it_runs_at_most_once() {
     let server = durable(&files, &[]);
     for (options, repeat) in [("--once 1", "1"), ("--once 2 --at-most-once", "")] {
         assert_eq!(summary(&report(&server.address(), options, "exit 3").0), json!(["failed", 3, 3]));
-        assert_eq!(number(&server, options), repeat);
+        assert_eq!(number(&server, &format!("{options} -q")), repeat);
     }
 }
 

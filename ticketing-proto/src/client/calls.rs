@@ -19,7 +19,7 @@ use super::query::Query;
 use super::send_outcome::SendOutcome;
 use super::terms::less_drift;
 use super::timers::{Excuse, Timers};
-use crate::checkpoint::{Checkpoint, Report};
+use crate::checkpoint::{Checkpoint, Report, RunResult};
 use crate::id::{Owner, RequestId, Token};
 use crate::key::Key;
 use crate::label::Label;
@@ -179,6 +179,10 @@ impl Call {
         match self.op {
             Op::Renew { .. } if self.origin.is_awaited() => Lane::Renewals,
             Op::Renew { .. } => Lane::AutoRenewals,
+            // The release must not overtake a failure that its caller cannot wait for (`JB-6`).
+            Op::Advance(ref advance) if matches!(advance.report.result, RunResult::Failure(_)) => {
+                Lane::Renewals
+            }
             Op::Query(_) | Op::Stop(_) => Lane::Queries,
             _ => Lane::Calls,
         }
