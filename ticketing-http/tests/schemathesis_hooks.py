@@ -60,10 +60,12 @@ def breaks_a_rule_in_prose(body: dict[str, Any], field: str) -> bool:
     value = body.get(field)
     if field in ("key", "keys") and ("key" in body) == ("keys" in body):
         return True
-    if field in ("key", "keys", "label") and any(
+    if field in ("key", "keys", "label", "reason") and any(
         len(text.encode()) > 128 for text in (value if field == "keys" else [value])
     ):
         return True
+    if field == "reason":
+        return body.get("result") != "failure"
     if field == "token":
         return isinstance(value, float) or value >= 2**64
     if field in ("poll", "request_id") and "poll" in body and "request_id" not in body:
