@@ -99,7 +99,8 @@ pub async fn write(mut stream: &TcpStream, batch: Vec<u8>, over: impl Future) ->
 /// Yields so that pending input is read, up to a limit; `heard` counts the reads. The caller can then handle
 /// timeouts using a timestamp taken before this call (CA-7, FR-6, TR-8).
 pub async fn hear_out(heard: &Cell<u32>) {
-    let (start, mut quiet_turns) = (heard.get(), 0);
+    let start = heard.get();
+    let mut quiet_turns = 0;
     while quiet_turns < TURNS_OF_A_READ && heard.get().wrapping_sub(start) < READS_OF_OVERDUE {
         let before = heard.get();
         Runtime::with_current(|runtime| runtime.poll_with(Some(Duration::ZERO)));

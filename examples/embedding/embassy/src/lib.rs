@@ -58,7 +58,8 @@ impl Network {
     /// Fails if the OS poller cannot be created.
     pub fn start() -> io::Result<Self> {
         let mut poll = Poll::new()?;
-        let (inputs, has_inputs) = (Mutex::default(), Signal::new());
+        let inputs = Mutex::default();
+        let has_inputs = Signal::new();
         let network = Self(Arc::new(Shared { registry: poll.registry().try_clone()?, inputs, has_inputs }));
         let interrupt = network.clone();
         thread::spawn(move || {
@@ -110,7 +111,8 @@ impl Network {
 
     /// Connects on a separate thread, because name resolution blocks. [`Input::Connected`] carries the result.
     pub fn connect(&self, connection: ConnectionId, address: &str) {
-        let (network, address) = (self.clone(), address.to_owned());
+        let network = self.clone();
+        let address = address.to_owned();
         thread::spawn(move || network.raise(Input::Connected(connection, connect(&address))));
     }
 }

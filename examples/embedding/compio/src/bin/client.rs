@@ -49,7 +49,8 @@ struct Link {
 impl Client {
     /// Passes one input to the broker and handles the resulting events.
     fn call<T>(self: &Rc<Self>, act: impl FnOnce(&mut Broker, Instant) -> T) -> T {
-        let (mut broker, mut links) = (self.broker.borrow_mut(), self.links.borrow_mut());
+        let mut broker = self.broker.borrow_mut();
+        let mut links = self.links.borrow_mut();
         let result = act(&mut broker, now());
         while let Some(event) = broker.poll_event() {
             match event {
@@ -122,7 +123,8 @@ impl Client {
     /// Writes the broker's output to the socket. Never returns.
     async fn write(self: &Rc<Self>, connection: ConnectionId, mut stream: &TcpStream, link: &Link) {
         let writing = async {
-            let (mut writer, mut batch) = (stream, Vec::new());
+            let mut writer = stream;
+            let mut batch = Vec::new();
             loop {
                 batch.clear();
                 while !self.broker.borrow_mut().poll_transmit(now(), connection, &mut batch) {

@@ -87,7 +87,8 @@ impl Node {
             // Close a rejected connection without a response (AD-4).
             if let Ok(connection) = self.call(|hub, now| hub.accept(now, random())) {
                 let id = connection.id();
-                let (connection, is_lost) = (RefCell::new(connection), Cell::new(false));
+                let connection = RefCell::new(connection);
+                let is_lost = Cell::new(false);
                 let (may_read, changed, heard) = Default::default();
                 let peer = Rc::new(Peer { connection, stream, may_read, changed, heard, is_lost });
                 self.peers.borrow_mut().insert(id, Rc::clone(&peer));

@@ -114,7 +114,9 @@ async fn run() -> Result<(), NotImplemented> {
     let Some(Input::Console(Some(first))) = inputs.pop_front() else { return Ok(()) };
     let config = Application::open(&first, u64::from_ne_bytes(random()))?;
     let broker = Broker::new(now(), config).map_err(|_| NotImplemented)?;
-    let (application, streams, batch) = (Application::default(), BTreeMap::new(), Vec::new());
+    let application = Application::default();
+    let streams = BTreeMap::new();
+    let batch = Vec::new();
     let mut client = Client { broker, application, network, streams, batch };
     loop {
         inputs.drain(..).try_for_each(|input| client.handle_input(input))?;

@@ -155,7 +155,8 @@ async fn serve() -> Result<(), Box<dyn Error>> {
     println!("ready on {}", listener.local_addr()?);
     network.watch(LISTENER, &mut listener)?;
     let server = Server::new(now(), server_config(secret, LIMITS))?;
-    let (streams, batch) = (BTreeMap::new(), Vec::new());
+    let streams = BTreeMap::new();
+    let batch = Vec::new();
     let mut node = Node { server, network, listener: Some(listener), streams, batch };
     while node.listener.is_some() || !node.server.is_drained() {
         let inputs = node.network.wait(node.server.poll_timeout()).await;
