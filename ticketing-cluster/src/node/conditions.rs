@@ -5,6 +5,7 @@ mod latency;
 #[expect(dead_code, reason = "shared with the integration tests")]
 mod network;
 mod peers;
+mod resignation;
 mod retention;
 mod seeds;
 
@@ -309,80 +310,6 @@ async fn an_entry_may_take_longer_than_the_stall_timeout_to_arrive() {
 #[ignore = "simulates a long load: .ci/full slow-tests"]
 async fn a_node_catches_up_from_a_snapshot_on_a_slow_link() {
     catches_up(20, 300, 30_000, true).await;
-}
-
-/// Each epoch starts, because its first entry is small, and ends at its first batch.
-#[tokio::test(start_paused = true)]
-async fn a_leader_whose_batches_always_time_out_is_replaced() {
-    let cluster = Cluster::start(2 * MS, MS, SECOND).await;
-    let first = cluster.leader().await.0.status().id;
-    cluster.network.limit_each_connection(peer(first), 8000);
-    let (start, mut epochs) = (Instant::now(), 0);
-    while let (leader, leadership) = cluster.leader().await
-        && leader.status().id == first
-    {
-        assert!(start.elapsed() < 20 * SECOND, "node {first} is still the leader");
-        assert_ne!(leader.propose(leadership, grants(epochs, 200)).await, Proposal::Committed);
-        epochs += 1;
-        sleep(10 * MS).await;
-    }
-    assert!(epochs > 1);
-}
-
-/// The heartbeats keep the followers from an election, but the replies come too late to count as a quorum.
-#[tokio::test(start_paused = true)]
-async fn a_leader_whose_heartbeats_are_answered_too_late_is_replaced() {
-    for millis in [700, 850, 950, 1500, 2500] {
-        let mut cluster = Cluster::start(2 * MS, MS, SECOND).await;
-        let first = cluster.leader().await.0.status().id;
-        cluster.network.delay(peer(first), millis * MS);
-        let _slow = cluster.nodes.remove(&first);
-        let start = Instant::now();
-        cluster.leader().await;
-        assert!(start.elapsed() < 15 * SECOND, "at {millis} ms, failover took {:?}", start.elapsed());
-    }
-}
-
-/// A silent leader would make a returning follower wait.
-#[tokio::test(start_paused = true)]
-async fn a_leader_whose_followers_are_down_does_not_resign() {
-    let mut cluster = Cluster::start(2 * MS, MS, SECOND).await;
-    cluster.serves().await;
-    let first = cluster.leader().await.0.status().id;
-    let leader = cluster.nodes.remove(&first).unwrap();
-    for follower in cluster.nodes.into_values() {
-        follower.stop().await;
-    }
-    sleep(30 * SECOND).await;
-    assert!(!leader.context.connector.resignation.is_recent());
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_leader_waits_for_a_distant_voter_that_receives_a_snapshot() {
-    let mut cluster = Cluster::start(2 * MS, MS, SECOND).await;
-    cluster.serves().await;
-    let (leader, leadership) = cluster.leader().await;
-    let first = leader.status().id;
-    let behind = first % 3 + 1;
-    cluster.network.isolate(peer(behind));
-    for number in 0..20 {
-        assert_eq!(leader.propose(leadership, grants(number, 300)).await, Proposal::Committed);
-    }
-    let applied = leader.status().applied;
-    leader.context.raft.trigger().snapshot().await.unwrap();
-    until("a snapshot", SECOND, || leader.status().snapshot >= Some(applied)).await;
-    leader.context.raft.trigger().purge_log(applied).await.unwrap();
-    until("the purge", 30 * SECOND, || leader.status().dropped.is_some()).await;
-
-    cluster.network.limit(peer(behind), 30_000);
-    cluster.network.delay(peer(behind), SECOND);
-    cluster.network.heal();
-    let link = Arc::clone(&leader.context.links()[&behind]);
-    until("the transfer", 30 * SECOND, || link.is_receiving_snapshot()).await;
-    cluster.nodes.remove(&(behind % 3 + 1)).unwrap().stop().await;
-    sleep(10 * SECOND).await;
-    assert!(link.is_receiving_snapshot());
-    assert!(!cluster.nodes[&first].context.connector.resignation.is_recent());
 }
 
 #[tokio::test(start_paused = true)]

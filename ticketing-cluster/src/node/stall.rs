@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::context::NodeContext;
 use super::leadership::IDLE_ENTRY_INTERVAL;
 use super::role::Role;
+use super::status::MemberStatus;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -25,6 +26,8 @@ struct Stall {
     duration: Duration,
     /// The part of `duration` since an entry of its term last committed, even if too late to serve.
     since_commit: Duration,
+    /// How long the heartbeats have reached no quorum, without interruption.
+    without_quorum: Duration,
 }
 
 impl NodeContext {
@@ -58,7 +61,15 @@ impl NodeContext {
             if self.proposals.has_served.swap(false, Ordering::Relaxed) || is_idle_and_healthy {
                 self.connector.resignation.clear();
                 stall = Stall::default();
-            } else if silent_until <= Instant::now() && self.reaches_quorum() && !self.waits_for_snapshot() {
+            } else if !self.reaches_quorum() {
+                stall.without_quorum += CHECK_INTERVAL;
+                // A partition counts as a stall until its connections time out. Voters that return after a
+                // long one need the whole limit to catch up.
+                if stall.without_quorum >= self.timing.resignation() {
+                    stall = Stall::default();
+                }
+            } else if silent_until <= Instant::now() {
+                stall.without_quorum = Duration::ZERO;
                 stall.duration += CHECK_INTERVAL;
                 stall.since_commit =
                     if has_committed { Duration::ZERO } else { stall.since_commit + CHECK_INTERVAL };
@@ -100,27 +111,19 @@ impl NodeContext {
 
     /// Returns whether heartbeats reach a quorum, however late the replies are. Otherwise they prevent no
     /// election, and a silence would only delay the voters that return.
+    ///
+    /// A voter that is receiving a snapshot does not count, because a new leader would start the transfer again.
     fn reaches_quorum(&self) -> bool {
         let status = self.status();
         let links = self.links();
-        let is_connected = |id| links.get(&id).is_some_and(|link| !link.round_trip().is_zero());
+        let is_reached = |voter: &MemberStatus| {
+            let Some(link) = links.get(&voter.id) else { return false };
+            let is_prompt = voter.silent_for.is_some_and(|silence| silence < self.timing.lease());
+            let is_connected = !link.round_trip().is_zero();
+            (is_prompt || is_connected) && !link.is_receiving_snapshot()
+        };
         let voters: Vec<_> = status.members.iter().filter(|member| member.is_voter).collect();
-        let reached = voters.iter().filter(|voter| voter.id == status.id || is_connected(voter.id));
-        self.has_quorum() || 2 * reached.count() > voters.len()
-    }
-
-    /// Returns whether there is no quorum without the voters that are receiving a snapshot. A new leader
-    /// would start those transfers again.
-    fn waits_for_snapshot(&self) -> bool {
-        let status = self.status();
-        let links = self.links();
-        let is_receiving = |id| links.get(&id).is_some_and(|link| link.is_receiving_snapshot());
-        let voters: Vec<_> = status.members.iter().filter(|member| member.is_voter).collect();
-        // A transfer can delay the receiver's other replies, so only the other voters must be prompt.
-        let others = voters.iter().filter(|voter| !is_receiving(voter.id));
-        let responsive = others.filter(|voter| {
-            voter.id == status.id || voter.silent_for.is_some_and(|silence| silence < self.timing.lease())
-        });
-        voters.iter().any(|voter| is_receiving(voter.id)) && 2 * responsive.count() <= voters.len()
+        let reached = voters.iter().filter(|voter| voter.id == status.id || is_reached(voter));
+        2 * reached.count() > voters.len()
     }
 }
