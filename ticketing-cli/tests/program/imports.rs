@@ -107,6 +107,18 @@ fn an_import_says_that_it_created_its_directory() {
     assert!(existing.status.success() && stderr(&existing).is_empty(), "{existing:?}");
 }
 
+#[test]
+fn an_import_warns_about_a_directory_with_unrelated_files() {
+    let files = Evidence::new();
+    let export = files.write("export", export_of(1).to_string());
+    for (directory, entry, is_unrelated) in [("node", "state", true), ("volume", "lost+found", false)] {
+        std::fs::create_dir_all(files.path(directory).join(entry)).unwrap();
+        let output = checkpoints(&["import", "--state-dir", &files.text(directory), &export]);
+        assert_exit(&output, 0, "");
+        assert_eq!(stderr(&output).contains("no server's state"), is_unrelated, "{output:?}");
+    }
+}
+
 impl Cluster {
     fn admin(&self, id: usize, arguments: &[&str]) -> Output {
         ticketing(arguments[0]).args(&arguments[1..]).args(["--admin", &self.endpoint(id)]).output().unwrap()

@@ -79,9 +79,16 @@ fn explain_unknown(failure: Failure) -> Failure {
 
 fn write_directory(path: &Path, given: &Checkpoints) -> Result<(), Failure> {
     let is_new = !path.exists();
+    let is_unrelated = has_only_other_files(path);
     create_checkpoints(path, given)?;
-    if is_new {
-        let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    if is_unrelated {
+        say(format_args!(
+            "warning: {} had other files, but no server's state; unless it is the server's --state-dir, finished \
+             jobs will run again",
+            absolute.display()
+        ));
+    } else if is_new {
         say(format_args!(
             "created the directory {}; check that it is the server's --state-dir",
             absolute.display()
@@ -89,6 +96,12 @@ fn write_directory(path: &Path, given: &Checkpoints) -> Result<(), Failure> {
     }
     warn_if_not_for_owner(path);
     Ok(())
+}
+
+/// Returns whether a directory has files, although no server has stored its tokens there.
+fn has_only_other_files(directory: &Path) -> bool {
+    let mut entries = directory.read_dir().into_iter().flatten().flatten();
+    !directory.join("tokens").exists() && entries.any(|entry| entry.file_name() != "lost+found")
 }
 
 /// Warns if a state directory has files that this user could not give to the directory's owner.
