@@ -3,9 +3,6 @@
 //! ```console
 //! $ cargo run -p ticketing-testkit --example history -- [--pictures DIR] FILE...
 //! ```
-//!
-//! Multiple files are merged into one history. They must share a clock, as processes on one host do. The exit code
-//! is 1 for a violation, and 2 if a file is unusable.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -17,11 +14,16 @@ use clap::Parser;
 use ticketing_testkit::history::events::Event;
 use ticketing_testkit::history::{History, check, check_events, picture};
 
+/// Checks a recorded client history. Exits 1 for a violation, and 2 if the history is unusable.
+///
+/// Each line is one JSON record, with times in nanoseconds and leases in seconds. The format is described in
+/// ticketing-testkit/src/history/mod.rs.
 #[derive(Parser)]
 struct Arguments {
     /// Draw the first violation of each kind in this directory
     #[arg(long, value_name = "DIR")]
     pictures: Option<PathBuf>,
+    /// The parts of one history. They must share a clock, as processes on one host do
     #[arg(required = true)]
     files: Vec<PathBuf>,
 }
@@ -41,8 +43,12 @@ fn main() -> ExitCode {
 fn run(arguments: &Arguments) -> Result<bool, String> {
     let mut history = History::default();
     for path in &arguments.files {
+        let before = history.operations.len() + history.events.len();
         let read = File::open(path).and_then(|file| history.read(BufReader::new(file)));
         read.map_err(|error| format!("{}: {error}", path.display()))?;
+        if history.operations.len() + history.events.len() == before {
+            return Err(format!("{} has no records", path.display()));
+        }
     }
     history.validate()?;
     if let Some(directory) = &arguments.pictures {

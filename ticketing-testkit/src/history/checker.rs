@@ -91,6 +91,10 @@ pub fn check(history: &[Operation]) -> Result<Summary, Violation> {
         let after = last.map_or(0, |(_, last)| last.at);
         let free = of_key.last().map_or(0, |hold| hold.earliest_end);
         if let Some(hold) = of_key.last().filter(|_| free > grant.ended) {
+            // The hold with the smaller token was requested later.
+            if hold.grant.grant.began > grant.ended {
+                return violation(Fault::TokenNotIncreasing, [grant, hold.grant.grant]);
+            }
             return violation(Fault::OverlappingHolds, [hold.grant.grant, grant]);
         }
         if let Some((_, last)) = last.filter(|_| after > grant.ended) {
@@ -144,7 +148,7 @@ fn hold<'a>(grant: LinearizedGrant<'a>, lease: u64, releases: &[&Operation]) -> 
             }
             None => {
                 // Allow for 0.1% of clock drift between hosts (`CD-3`).
-                let expiry = grant.at + lease * (SECOND - SECOND / 1000);
+                let expiry = grant.at.saturating_add(lease.saturating_mul(SECOND - SECOND / 1000));
                 let unconfirmed =
                     releases.iter().filter(|release| matches!(release.outcome, Outcome::Unconfirmed { .. }));
                 (unconfirmed.map(|release| at(release)).fold(expiry, u64::min), u64::MAX)

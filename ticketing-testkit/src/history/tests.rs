@@ -65,6 +65,11 @@ fn valid_and_invalid_histories_are_distinguished() {
             "a 11..20 granted 1, b 0..10 granted 2",
             Fault::TokenNotIncreasing,
         ),
+        (
+            "k 0..9 granted 5, k 10..20 released 5, k 30..40 granted 6",
+            "k 0..9 granted 5, k 10..20 released 5, k 30..40 granted 2",
+            Fault::TokenNotIncreasing,
+        ),
         ("a 0..9 granted 1, b 0..9 granted 2", "a 0..9 granted 1, b 0..9 granted 1", Fault::DuplicateToken),
         // An unconfirmed release may explain an early end.
         (
@@ -125,6 +130,13 @@ fn valid_and_invalid_histories_are_distinguished() {
         assert!(checked(right).is_ok(), "{right}\n{}", checked(right).unwrap_err());
         assert_eq!(checked(wrong).map_err(|found| found.fault), Err(fault), "{wrong}");
     }
+}
+
+#[test]
+fn the_longest_lease_never_expires() {
+    let mut history = history("k 1..9 granted 1, k 90000..90009 granted 2");
+    history[0].outcome = Outcome::Granted { lease: u64::MAX, token: 1 };
+    assert_eq!(check(&history).unwrap_err().fault, Fault::OverlappingHolds);
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 
-use super::History;
 use super::events::{Call, Event};
+use super::{History, Outcome};
 
 impl History {
     /// Checks that the records are consistent.
@@ -11,6 +11,16 @@ impl History {
     /// # Errors
     /// Returns what is wrong with the first unusable record.
     pub fn validate(&self) -> Result<(), String> {
+        for operation in &self.operations {
+            if operation.ended < operation.began {
+                return Err(format!("a record ends before it begins: {operation:?}"));
+            }
+            if matches!(operation.outcome, Outcome::Granted { lease: 0, .. }) {
+                return Err(format!(
+                    "a grant has no lease; use a long one for a lock that never expires: {operation:?}"
+                ));
+            }
+        }
         let plain_keys: HashSet<&String> = self.operations.iter().map(|operation| &operation.key).collect();
         let mut ids = HashSet::new();
         for event in &self.events {
@@ -72,6 +82,8 @@ mod tests {
             (good.replace("work", "wrok"), "unknown field"),
             (good.replace("1900", "1100"), "out of order"),
             (good.replace("7000", "1000"), "ends before"),
+            (plain.replace(":1,", ":9,"), "ends before"),
+            (plain.replace(r#""refused""#, r#""granted","lease":0,"token":1"#), "no lease"),
             (good.clone() + plain, "one form"),
         ] {
             let error = load(&text).unwrap_err();
