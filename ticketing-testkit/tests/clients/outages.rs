@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use ticketing_host::client::{Client, LockError, OnceError, OnceOptions, Ticket};
@@ -21,6 +21,7 @@ use ticketing_testkit::on_each_adapter;
 use ticketing_testkit::peer::TEST_TIMEOUT;
 use ticketing_testkit::relay::Relay;
 use ticketing_testkit::server::{Running, config};
+use tokio::net::TcpSocket;
 use tokio::time::sleep;
 
 use super::scope::{connect, options};
@@ -80,9 +81,14 @@ async fn a_release_that_is_delayed_past_the_lease_is_not_a_loss(adapter: Adapter
     name.point_to(&[&relay]);
     let client = Client::clone(&name.client(adapter));
     let options = with_lease(3);
+    // An empty lookup would not cut the client off, because it then uses the last known address.
+    let not_listening = TcpSocket::new_v4().unwrap();
+    not_listening.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let dead_end = Relay::to(not_listening.local_addr().unwrap());
+    let start = Instant::now();
     let (cut_off, is_cut_off) = tokio::sync::oneshot::channel();
     let call = client.with_lock(&["k"], &options, async |_| {
-        name.point_to(&[]);
+        name.point_to(&[&dead_end]);
         relay.cut();
         until(|| !client.is_ready()).await;
         cut_off.send(()).unwrap();
@@ -91,6 +97,7 @@ async fn a_release_that_is_delayed_past_the_lease_is_not_a_loss(adapter: Adapter
     let rival = async {
         is_cut_off.await.unwrap();
         let ticket = connect(adapter, &server).acquire_with(&["k"], &options).await.unwrap();
+        assert!(start.elapsed() > Duration::from_millis(2900), "the release was not delayed");
         name.point_to(&[&relay]);
         ticket
     };
