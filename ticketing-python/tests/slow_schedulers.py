@@ -8,7 +8,7 @@ import subprocess
 import time
 from collections import defaultdict
 
-from support import PACKAGE, PATIENCE, ServerTest, until
+from support import PACKAGE, PATIENCE, ServerTest, stop_all, until
 
 from ticketing_client import OnceStatus
 
@@ -107,10 +107,7 @@ class Schedulers(ServerTest):
             return sum(len(calls) >= schedulers and "ran" in calls for calls in self.calls().values()) >= PERIODS
 
         until(has_enough)
-        for process in processes:
-            process.terminate()
-        for process in processes:
-            process.wait()
+        stop_all(*processes)
         runs = [calls.count("ran") for calls in self.calls().values()]
         self.assertEqual(max(runs), 1, self.log.read_text())
         # Each process may have been stopped between the work and its log line.
@@ -174,9 +171,7 @@ class Schedulers(ServerTest):
     def test_celery_backlog_runs_each_period_under_its_own_number(self) -> None:
         beats = self.start_beats()
         until(lambda: len(list(self.queue.iterdir())) >= 2 * PERIODS)
-        for beat in beats:
-            beat.terminate()
-            beat.wait()
+        stop_all(*beats)
         queued, stopped_at = len(list(self.queue.iterdir())), time.time()
         self.start_celery("worker -P solo -l info")
         until(lambda: sum(map(len, self.calls().values())) == queued)

@@ -43,6 +43,19 @@ def freeze(process: subprocess.Popen[Any]) -> None:
         os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
 
+def stop_all(*processes: subprocess.Popen[Any]) -> None:
+    """Sends SIGTERM, and kills each process that does not exit. Celery's pool can deadlock in its shutdown."""
+    for process in processes:
+        process.terminate()
+    for process in processes:
+        try:
+            process.wait(PATIENCE)
+        except subprocess.TimeoutExpired:
+            sys.stderr.write(f"killing {process.args}, which still runs {PATIENCE} s after SIGTERM\n")
+            process.kill()
+            process.wait()
+
+
 def warm_up(client: Client, prefix: str = "") -> Client:
     """Uses the client until its direct connection is open, however slow the machine is."""
     with mock.patch.multiple("ticketing_client._direct", FAST=PATIENCE, WARM_UP=1, REOPEN_PAUSE=0.05):
@@ -132,7 +145,7 @@ class ServerTest(unittest.TestCase):
             [sys.executable, *arguments], env=variables, cwd=PACKAGE / "tests", text=True, **options
         )
         self.addCleanup(process.__exit__, None, None, None)
-        self.addCleanup(process.terminate)
+        self.addCleanup(stop_all, process)
         return process
 
     def run_program(self, address: str, program: str, prelude: str = "", **env: str) -> str:
