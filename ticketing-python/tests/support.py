@@ -48,12 +48,16 @@ def stop_all(*processes: subprocess.Popen[Any]) -> None:
     for process in processes:
         process.terminate()
     for process in processes:
-        try:
-            process.wait(PATIENCE)
-        except subprocess.TimeoutExpired:
-            sys.stderr.write(f"killing {process.args}, which still runs {PATIENCE} s after SIGTERM\n")
-            process.kill()
-            process.wait()
+        wait_or_kill(process)
+
+
+def wait_or_kill(process: subprocess.Popen[Any]) -> None:
+    try:
+        process.wait(PATIENCE)
+    except subprocess.TimeoutExpired:
+        sys.stderr.write(f"killing {process.args}, which still runs {PATIENCE} s after SIGTERM\n")
+        process.kill()
+        process.wait()
 
 
 def warm_up(client: Client, prefix: str = "") -> Client:
