@@ -110,7 +110,7 @@ class Injection:
                 node.may_exit = True
                 node.process.kill()
             for node in self.rng.sample(nodes, len(nodes)):
-                node.process.wait()
+                node.stop(signal.SIGKILL)
                 node.start()
 
     def freeze(self):

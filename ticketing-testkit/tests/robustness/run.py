@@ -96,6 +96,7 @@ class Run:
         self.drained.set()
         for worker in self.workers:
             worker.kill()
+        self.report_panics()
         self.timeline.record(start, end, self.service.nodes, self.workers)
         self.recorder.close(self.timeline.is_rotating)
         if not self.failures:
@@ -138,6 +139,12 @@ class Run:
                 with LOCKS[part]:
                     part.kill()
                     part.start()
+
+    def report_panics(self):
+        """Searches the logs, because a process can outlive a panic of one of its tasks."""
+        for log in sorted(self.directory.glob("*.log")):
+            if b" panicked at " in log.read_bytes():
+                self.violate(f"{log.stem} panicked; see {log.name}")
 
     def violate(self, what):
         """Records a failure of the product that no call shows."""

@@ -15,6 +15,7 @@ from pathlib import Path
 from hosts import GATEWAY, PATIENCE, Failure, Host, Violation, eventually, sh
 
 CLIENT_PORT, ADMIN_PORT, HTTP_PORT = 5225, 5226, 5280
+OS_ERROR = 71
 FAKETIME = Path("/usr/lib", sysconfig.get_config_var("MULTIARCH"), "faketime/libfaketimeMT.so.1")
 
 
@@ -87,12 +88,17 @@ class Node:
         self.may_exit = False
 
     def stop(self, how):
+        """Sends a signal and returns the exit status. Only a failed disk excuses another kind of exit."""
         self.may_exit = True
         self.process.send_signal(how)
         try:
-            return self.process.wait(PATIENCE)
+            status = self.process.wait(PATIENCE)
         except subprocess.TimeoutExpired as error:
             raise Violation(f"{self.name} was still running {PATIENCE} s after {how.name}") from error
+        expected = 0 if how == signal.SIGTERM else -how
+        if status not in (expected, OS_ERROR):
+            raise Violation(f"{self.name} exited with {status} at {how.name}; see {self.log.name}")
+        return status
 
     def count(self, text):
         return self.log.read_text(errors="replace").count(text) if self.log.exists() else 0
