@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import signal
 import subprocess
 import time
 from collections import defaultdict
@@ -23,7 +24,11 @@ def locked(method):
     def call(*args, **kwargs):
         with open(__file__) as file:
             fcntl.flock(file, fcntl.LOCK_EX)
-            return method(*args, **kwargs)
+            try:
+                return method(*args, **kwargs)
+            finally:
+                # A process that was forked meanwhile would keep the lock after the file is closed.
+                fcntl.flock(file, fcntl.LOCK_UN)
     return call
 
 Channel._get = locked(Channel._get)
@@ -58,6 +63,13 @@ def blocking():
 """
 
 
+def kill_group(process: subprocess.Popen[str]) -> None:
+    """Kills a scheduler and its children. Celery's pool can deadlock in a graceful shutdown."""
+    if process.returncode is None:
+        os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+
+
 class Schedulers(ServerTest):
     def setUp(self) -> None:
         super().setUp()
@@ -84,7 +96,9 @@ class Schedulers(ServerTest):
 
     def start(self, *arguments: str) -> subprocess.Popen[str]:
         with self.log.open("a") as log:
-            return self.spawn(self.address, *arguments, env=self.env, stdout=log, stderr=log)
+            process = self.spawn(self.address, *arguments, env=self.env, stdout=log, stderr=log, start_new_session=True)
+        self.addCleanup(kill_group, process)
+        return process
 
     def start_celery(self, command: str) -> subprocess.Popen[str]:
         return self.start(*f"-m celery -q -A celery_once {command}".split())
@@ -107,7 +121,8 @@ class Schedulers(ServerTest):
             return sum(len(calls) >= schedulers and "ran" in calls for calls in self.calls().values()) >= PERIODS
 
         until(has_enough)
-        stop_all(*processes)
+        for process in processes:
+            kill_group(process)
         runs = [calls.count("ran") for calls in self.calls().values()]
         self.assertEqual(max(runs), 1, self.log.read_text())
         # Each process may have been stopped between the work and its log line.

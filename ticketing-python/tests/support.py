@@ -44,7 +44,7 @@ def freeze(process: subprocess.Popen[Any]) -> None:
 
 
 def stop_all(*processes: subprocess.Popen[Any]) -> None:
-    """Sends SIGTERM, and kills each process that does not exit. Celery's pool can deadlock in its shutdown."""
+    """Sends SIGTERM, and fails if a process has to be killed."""
     for process in processes:
         process.terminate()
     for process in processes:
@@ -55,9 +55,9 @@ def wait_or_kill(process: subprocess.Popen[Any]) -> None:
     try:
         process.wait(PATIENCE)
     except subprocess.TimeoutExpired:
-        sys.stderr.write(f"killing {process.args}, which still runs {PATIENCE} s after SIGTERM\n")
         process.kill()
         process.wait()
+        raise
 
 
 def warm_up(client: Client, prefix: str = "") -> Client:
