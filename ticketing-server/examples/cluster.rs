@@ -16,7 +16,8 @@ use tokio::net::TcpSocket;
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     // Nodes must know each other's addresses before they start.
-    let (mut ports, mut nodes) = (Ports::default(), Vec::new());
+    let mut ports = Ports::default();
+    let mut nodes = Vec::new();
     for id in 1..=3 {
         nodes.push(NodeAddresses { id, peer: ports.reserve()?, client: ports.reserve()?, client_t2: None });
     }
@@ -24,7 +25,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let security = Security::Secret(Secret::new(*b"only for this example"));
     let cluster = ClusterConfig::new("example".to_owned(), nodes, security);
 
-    let (directory, mut servers) = (tempfile::tempdir()?, Vec::new());
+    let directory = tempfile::tempdir()?;
+    let mut servers = Vec::new();
     for id in 1..=3 {
         let state = directory.path().join(id.to_string());
         servers.push(Server::builder().cluster(cluster.clone(), id).state_dir(state).start()?);
