@@ -5,6 +5,7 @@
 //! leader resigns by falling silent for a few election timeouts. If no other node can win, the term does not
 //! change and replication continues afterwards, so a needless resignation costs little.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -116,14 +117,18 @@ impl NodeContext {
     fn reaches_quorum(&self) -> bool {
         let status = self.status();
         let links = self.links();
-        let is_reached = |voter: &MemberStatus| {
-            let Some(link) = links.get(&voter.id) else { return false };
-            let is_prompt = voter.silent_for.is_some_and(|silence| silence < self.timing.lease());
+        let is_reached = |member: &MemberStatus| {
+            let Some(link) = links.get(&member.id) else { return false };
+            let is_prompt = member.silent_for.is_some_and(|silence| silence < self.timing.lease());
             let is_connected = !link.round_trip().is_zero();
             (is_prompt || is_connected) && !link.is_receiving_snapshot()
         };
-        let voters: Vec<_> = status.members.iter().filter(|member| member.is_voter).collect();
-        let reached = voters.iter().filter(|voter| voter.id == status.id || is_reached(voter));
-        2 * reached.count() > voters.len()
+        let reached = status.members.iter().filter(|member| member.id == status.id || is_reached(member));
+        let reached: BTreeSet<u64> = reached.map(|member| member.id).collect();
+        let server = self.raft.server_metrics();
+        let server = server.borrow_watched();
+        // During joint consensus, a candidate needs both the old and the new voters, so either can block it.
+        let voter_sets = server.membership_config.membership().get_joint_config();
+        voter_sets.iter().any(|voters| 2 * voters.intersection(&reached).count() > voters.len())
     }
 }

@@ -1,5 +1,9 @@
 //! A leader resigns if it cannot commit, unless that would only prolong the outage.
 
+use std::collections::BTreeSet;
+
+use openraft::{EntryPayload, Membership};
+
 use super::*;
 
 /// Each epoch starts, because its first entry is small, and ends at its first batch.
@@ -32,6 +36,27 @@ async fn a_leader_whose_heartbeats_are_answered_too_late_is_replaced() {
         cluster.leader().await;
         assert!(start.elapsed() < 15 * SECOND, "at {millis} ms, failover took {:?}", start.elapsed());
     }
+}
+
+/// Two of the four nodes are a quorum of both the old and the new voters.
+#[tokio::test(start_paused = true)]
+async fn a_stalled_leader_resigns_during_the_replacement_of_a_voter() {
+    let mut cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    cluster.add_learner(30 * SECOND).await;
+    let first = cluster.leader().await.0.status().id;
+    let second = first % 3 + 1;
+    let replaced = second % 3 + 1;
+    let leader = cluster.nodes.remove(&first).unwrap();
+    let _unfinished = leader.context.membership_lock.lock().await;
+    let voters = vec![BTreeSet::from([first, second, replaced]), BTreeSet::from([first, second, 4])];
+    let members = leader.status().members.into_iter().map(|status| (status.id, status.member));
+    let joint = Membership::new(voters, members.collect::<BTreeMap<_, _>>()).unwrap();
+    leader.context.raft.append_membership(joint, EntryPayload::Blank, []).await.unwrap();
+    for id in [replaced, 4] {
+        cluster.nodes.remove(&id).unwrap().stop().await;
+    }
+    cluster.network.delay(peer(first), 700 * MS);
+    until("the resignation", 30 * SECOND, || leader.context.connector.resignation.is_recent()).await;
 }
 
 /// A silent leader would make a returning follower wait.
