@@ -54,8 +54,8 @@ impl Run<'_> {
             }
             self.hold_and_release(held, end, guard, signals, fields).await
         };
-        if end.others == Leftovers::Ended && self.job.is_some() && end.status.success() {
-            self.warn("the command left processes running, which were stopped; a job must wait for its work");
+        if end.others == Leftovers::Ended && end.status.success() {
+            self.warn("the command left processes running, which were stopped; it must wait for its work");
         } else if end.others == Leftovers::Ended {
             self.verbosity.detail(format_args!(
                 "the command left processes in its group or below it; they have now exited"

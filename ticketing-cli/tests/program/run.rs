@@ -385,6 +385,11 @@ fn leftover_processes_are_terminated_before_the_release() {
     assert!(crate::support::alive(&format!("sleep {mark}")).is_empty());
     assert!(stderr(&output).contains("left processes in its group"), "{}", stderr(&output));
 
+    // Otherwise a forgotten `wait` would pass for a success.
+    let output = server.run_to_end(&["k", "--", "sh", "-c", &format!("sleep {mark} &")]);
+    assert_eq!(output.status.code(), Some(0));
+    assert!(stderr(&output).contains("left processes running, which were stopped"), "{}", stderr(&output));
+
     // A leftover process that ignores SIGTERM gets the grace period.
     let script = format!(
         "(trap '' TERM; echo up > '{up}'; while :; do sleep 0.02; done) &
