@@ -60,7 +60,7 @@ struct Hold<'a> {
 /// # Errors
 /// Returns the first violation found.
 pub fn check(history: &[Operation]) -> Result<Summary, Violation> {
-    let mut releases: HashMap<u64, Vec<&Operation>> = HashMap::new();
+    let mut releases: HashMap<(&str, u64), Vec<&Operation>> = HashMap::new();
     let mut grants = Vec::new();
     // The earliest indeterminate acquire of each key. From then on, the key may have an unobserved hold.
     let mut unknown: HashMap<&str, &Operation> = HashMap::new();
@@ -68,7 +68,7 @@ pub fn check(history: &[Operation]) -> Result<Summary, Violation> {
         match operation.outcome {
             Outcome::Granted { lease, token } => grants.push((token, lease, operation)),
             Outcome::Released { token } | Outcome::NotHeld { token } | Outcome::Unconfirmed { token } => {
-                releases.entry(token).or_default().push(operation);
+                releases.entry((&operation.key, token)).or_default().push(operation);
             }
             Outcome::Indeterminate => {
                 let first = unknown.entry(&operation.key).or_insert(operation);
@@ -101,7 +101,7 @@ pub fn check(history: &[Operation]) -> Result<Summary, Violation> {
             return violation(Fault::TokenNotIncreasing, [grant, last.grant]);
         }
         let placed = LinearizedGrant { grant, at: grant.began.max(after).max(free) };
-        let hold = hold(placed, lease, &releases.remove(&token).unwrap_or_default())?;
+        let hold = hold(placed, lease, &releases.remove(&(&grant.key, token)).unwrap_or_default())?;
         if let Some(before) = of_key.last_mut() {
             before.latest_end = before.latest_end.min(grant.ended);
         }
@@ -154,11 +154,10 @@ fn hold<'a>(grant: LinearizedGrant<'a>, lease: u64, releases: &[&Operation]) -> 
                 (unconfirmed.map(|release| at(release)).fold(expiry, u64::min), u64::MAX)
             }
         };
-    let is_early = |release: &&&Operation| {
-        matches!(release.outcome, Outcome::NotHeld { .. }) && release.ended < earliest_end
-    };
-    match releases.iter().find(is_early) {
-        Some(early) => violation(Fault::EndedEarly, [grant.grant, *early]),
+    let not_held = releases.iter().filter(|release| matches!(release.outcome, Outcome::NotHeld { .. }));
+    match not_held.min_by_key(|first| first.ended) {
+        Some(first) if first.ended < earliest_end => violation(Fault::EndedEarly, [grant.grant, *first]),
+        Some(first) => Ok(Hold { grant, earliest_end, latest_end: latest_end.min(first.ended) }),
         None => Ok(Hold { grant, earliest_end, latest_end }),
     }
 }

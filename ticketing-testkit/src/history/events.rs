@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 /// A record of a history.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-#[serde(tag = "event", rename_all = "snake_case")]
+#[serde(tag = "event", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Event {
     Call(Call),
     Pause(Pause),
@@ -99,6 +99,7 @@ pub struct Work {
 
 /// The number that a call runs once.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Job {
     pub number: u64,
     #[serde(default)]
@@ -107,6 +108,7 @@ pub struct Job {
 
 /// A time in which a client's process did not run, as it noticed itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Pause {
     pub client: u64,
     pub began: u64,
@@ -115,6 +117,7 @@ pub struct Pause {
 
 /// The holders of a key, at some time between the start of a watch and the arrival of this state.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct View {
     /// The views of one watch have the same id.
     pub watch: u64,
@@ -127,6 +130,7 @@ pub struct View {
 
 /// A hold in a [`View`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Holder {
     pub token: u64,
     pub slot: u16,
@@ -137,6 +141,7 @@ pub struct Holder {
 
 /// An operator read the number of a job.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Listing {
     pub key: String,
     pub number: u64,
@@ -146,6 +151,7 @@ pub struct Listing {
 
 /// A resource rejected a write of a call, because it had seen a higher token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct RejectedWrite {
     pub call: u64,
     pub at: u64,
@@ -153,6 +159,7 @@ pub struct RejectedWrite {
 
 /// An operator may have ended a hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Break {
     pub token: u64,
     pub began: u64,
@@ -173,14 +180,15 @@ pub struct Promise {
 
 /// What a [`Promise`] entitles to.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
-#[serde(tag = "of", rename_all = "snake_case")]
+#[serde(tag = "of", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Terms {
     /// Some work starts at least once in this many seconds.
     Grants { within: f64 },
     /// No hold with at least this lease is lost.
     Renewal { min_lease: f64 },
     /// Waiters are served in arrival order.
-    Order,
+    // A unit variant would accept unknown fields.
+    Order {},
     /// A call with at least this wait gets a key that no other call uses.
     FreeKeys { min_wait: f64 },
     /// A call gets a grant or ends at most this many seconds after its wait, and work ends as soon after a cancellation.

@@ -9,14 +9,15 @@
 //! ```
 //!
 //! The history must be complete for its keys. Omitting a release or an indeterminate acquire can make a
-//! correct service look wrong. Tokens must be unique and rise across all keys.
+//! correct service look wrong. Tokens must be unique and rise across all keys. A lease is in whole seconds, and
+//! a hold may outlast it. `cargo run -p ticketing-testkit --example history -- FILE` checks a file.
 //!
 //! [`check`] finds a linearization point within each operation such that the sequence is valid for locks that
 //! end by release or expiry. General checkers search all orders, which takes exponential time, and typically
 //! do not model expiry. Here the tokens order the grants of all keys, so one pass can assign each its
 //! earliest possible point.
 //!
-//! A history can also have [`events`]: the calls of client libraries, with key sets, limits and jobs, and what
+//! A history can instead have [`events`]: the calls of client libraries, with key sets, limits and jobs, and what
 //! watches showed. [`check_events`] checks those.
 
 mod checker;
@@ -29,6 +30,7 @@ mod validity;
 
 use std::io::{self, BufRead};
 
+use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
 
 pub use self::checker::{Fault, Summary, Violation, check};
@@ -87,17 +89,31 @@ impl History {
         for (number, line) in (1..).zip(from.lines()) {
             let line = line?;
             if !line.trim().is_empty() {
-                self.add(&line).map_err(|error| io::Error::other(format!("line {number}: {error}")))?;
+                self.add(&line).map_err(|error| {
+                    // The parser sees one line at a time.
+                    let message = error.to_string().replace(" at line 1 column ", " at column ");
+                    io::Error::other(format!("line {number}: {message}"))
+                })?;
             }
         }
         Ok(())
     }
 
     fn add(&mut self, line: &str) -> serde_json::Result<()> {
-        match serde_json::from_str::<serde_json::Value>(line)?.get("event") {
-            Some(_) => self.events.push(serde_json::from_str(line)?),
-            None => self.operations.push(serde_json::from_str(line)?),
+        let given: serde_json::Value = serde_json::from_str(line)?;
+        if given.get("event").is_some() {
+            self.events.push(serde_json::from_str(line)?);
+            return Ok(());
         }
+        let operation: Operation = serde_json::from_str(line)?;
+        let used = serde_json::to_value(&operation)?;
+        // Any other field is an annotation, but these would change the verdict.
+        for field in ["keys", "limit", "slot", "token"] {
+            if given.get(field).is_some_and(|value| !value.is_null()) && used.get(field).is_none() {
+                return Err(serde_json::Error::custom(format!("this operation cannot have `{field}`")));
+            }
+        }
+        self.operations.push(operation);
         Ok(())
     }
 }

@@ -83,7 +83,7 @@ struct Indexed<'a> {
     by_key: BTreeMap<&'a str, Vec<Held<'a>>>,
     /// Each client's pauses, in order and without overlaps.
     pauses: HashMap<u64, Vec<(u64, u64)>>,
-    /// By token.
+    /// The first attempt and the first confirmation, by token.
     breaks: HashMap<u64, Break>,
 }
 
@@ -100,7 +100,11 @@ impl<'a> Indexed<'a> {
         for event in events {
             match event {
                 Event::Call(call) => _ = history.calls.insert(call.id, call),
-                Event::Break(broken) => _ = history.breaks.entry(broken.token).or_insert(*broken),
+                Event::Break(broken) => {
+                    let first = history.breaks.entry(broken.token).or_insert(*broken);
+                    first.began = first.began.min(broken.began);
+                    first.ended = first.ended.into_iter().chain(broken.ended).min();
+                }
                 Event::Pause(Pause { client, began, ended }) => {
                     history.pauses.entry(*client).or_default().push((*began, *ended));
                 }

@@ -98,7 +98,23 @@ fn valid_and_invalid_histories_are_distinguished() {
             "k 10..20 granted 1, k 0..9 released 1",
             Fault::NeverGranted,
         ),
+        // A release ends only a hold of its own key.
+        (
+            "k 0..9 granted 1, k 10..20 unconfirmed 1, k 30..40 granted 2, j 0..9 not-held 1",
+            "k 0..9 granted 1, j 10..20 unconfirmed 1, k 30..40 granted 2",
+            Fault::OverlappingHolds,
+        ),
+        (
+            "k 0..9 granted 1, k 10..20 released 1",
+            "k 0..9 granted 1, j 10..20 released 1",
+            Fault::NeverGranted,
+        ),
         // An acquire cannot time out on a free key.
+        (
+            "k 0..9 granted 1, k 10..20000 not-held 1, k 20000..20005 timed-out",
+            "k 0..9 granted 1, k 10..20000 not-held 1, k 20001..20005 timed-out",
+            Fault::TimedOutOnFreeKey,
+        ),
         (
             "k 0..9 granted 1, k 10..20 released 1, k 20..25 timed-out",
             "k 0..9 granted 1, k 10..20 released 1, k 21..25 timed-out",
@@ -153,5 +169,5 @@ fn json_lines_round_trip_and_violations_list_their_evidence() {
         "an acquire timed out on a free key\n  0.005000 s to 0.006000 s, client 4, key \"k\": TimedOut"
     );
     let error = read("{\"client\":3}\n".as_bytes()).unwrap_err();
-    assert_eq!(error.to_string(), "line 1: missing field `key` at line 1 column 12");
+    assert_eq!(error.to_string(), "line 1: missing field `key` at column 12");
 }

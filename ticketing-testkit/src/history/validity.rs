@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use super::events::{Call, Event};
+use super::events::{Call, CallResult, Event};
 use super::{History, Outcome};
 
 impl History {
@@ -21,7 +21,10 @@ impl History {
                 ));
             }
         }
-        let plain_keys: HashSet<&String> = self.operations.iter().map(|operation| &operation.key).collect();
+        let is_checked = |event: &Event| !matches!(event, Event::Fault { .. });
+        if !self.operations.is_empty() && self.events.iter().any(is_checked) {
+            return Err("the history has both plain operations and events; use one form".to_owned());
+        }
         let mut ids = HashSet::new();
         for event in &self.events {
             let (began, ended) = event.span();
@@ -29,22 +32,48 @@ impl History {
                 return Err(format!("a record ends before it begins: {event:?}"));
             }
             let Event::Call(call) = event else { continue };
-            let Call { id, keys, work, .. } = call;
-            if !ids.insert(id) {
-                return Err(format!("two calls have the id {id}"));
+            if !ids.insert(call.id) {
+                return Err(format!("two calls have the id {}", call.id));
             }
-            if keys.is_empty() {
-                return Err(format!("call {id} has no key"));
-            }
-            if let Some(key) = keys.iter().find(|key| plain_keys.contains(key)) {
-                return Err(format!("the key {key:?} has both calls and plain operations; use one form"));
-            }
-            if work.is_some_and(|work| work.from < began || work.until < work.from) {
-                return Err(format!("the times of the work of call {id} are out of order"));
+            validate_call(call).map_err(|mistake| format!("call {} {mistake}", call.id))?;
+        }
+        for event in &self.events {
+            if let Event::RejectedWrite(write) = event
+                && !ids.contains(&write.call)
+            {
+                return Err(format!("no call has the id {} of a rejected write", write.call));
             }
         }
         Ok(())
     }
+}
+
+fn validate_call(call: &Call) -> Result<(), &'static str> {
+    if call.keys.is_empty() {
+        return Err("has no key");
+    }
+    if call.keys.iter().collect::<HashSet<_>>().len() < call.keys.len() {
+        return Err("repeats a key");
+    }
+    if call.limit == 0 {
+        return Err("has the limit 0");
+    }
+    if call.wait < 0.0 {
+        return Err("has a negative wait");
+    }
+    let is_job_result =
+        matches!(call.result, CallResult::AlreadyDone | CallResult::Unrecorded | CallResult::NotRun);
+    if is_job_result && call.job.is_none() {
+        return Err("has the result of a job, but no job");
+    }
+    let Some(work) = call.work else { return Ok(()) };
+    if call.lease <= 0.0 {
+        return Err("has work, but no lease");
+    }
+    if work.from < call.began || work.until < work.from {
+        return Err("has work whose times are out of order");
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -73,6 +102,21 @@ mod tests {
     }
 
     #[test]
+    fn plain_operations_may_have_annotations() {
+        load(r#"{"client":3,"key":"k","began":1,"ended":2,"outcome":"refused","node":"a"}"#).unwrap();
+    }
+
+    #[test]
+    fn unbounded_waits_and_leases_do_not_overflow() {
+        let call = documented().replace(r#""wait":5,"lease":4"#, r#""wait":1e18,"lease":1e18"#);
+        let others = r#"
+            {"event":"call","id":8,"client":4,"keys":["k"],"began":1,"ended":2,"wait":1e18,"lease":4,"result":"refused"}
+            {"event":"break","token":17,"began":8000,"ended":8050}
+            {"event":"rejected_write","call":7,"at":18446744073709551615}"#;
+        assert_eq!(check_events(&load(&(call + others)).unwrap().events), []);
+    }
+
+    #[test]
     fn unusable_histories_are_rejected() {
         let good = documented();
         let plain = r#"{"client":3,"key":"k","began":1,"ended":2,"outcome":"refused"}"#;
@@ -84,7 +128,21 @@ mod tests {
             (good.replace("7000", "1000"), "ends before"),
             (plain.replace(":1,", ":9,"), "ends before"),
             (plain.replace(r#""refused""#, r#""granted","lease":0,"token":1"#), "no lease"),
-            (good.clone() + plain, "one form"),
+            (good.clone() + &plain.replace(r#""k""#, r#""j""#), "one form"),
+            (good.replace(r#"["k"]"#, r#"["k","k"]"#), "repeats a key"),
+            (good.replace(r#""wait""#, r#""limit":0,"wait""#), "limit 0"),
+            (good.replace(r#""wait":5"#, r#""wait":-5"#), "negative wait"),
+            (good.replace(r#""lease":4"#, r#""lease":0"#), "no lease"),
+            (good.replace(r#""ok""#, r#""already_done""#), "no job"),
+            (good.replace(r#""wait""#, r#""job":{"number":1,"atMostOnce":true},"wait""#), "unknown field"),
+            (r#"{"event":"break","token":1,"began":1,"end":2}"#.to_owned(), "unknown field"),
+            (
+                r#"{"event":"promise","of":"order","clinet":1,"began":1,"ended":2}"#.to_owned(),
+                "unknown field",
+            ),
+            (r#"{"event":"rejected_write","call":8,"at":1}"#.to_owned(), "no call has the id 8"),
+            (plain.replace(r#""key""#, r#""limit":2,"key""#), "`limit`"),
+            (plain.replace(r#""key""#, r#""token":2,"key""#), "`token`"),
         ] {
             let error = load(&text).unwrap_err();
             assert!(error.contains(cause), "{error}");

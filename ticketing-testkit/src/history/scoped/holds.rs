@@ -20,7 +20,7 @@ pub(super) fn check(history: &Indexed<'_>, found: &mut Breaches) {
     for event in history.events {
         if let Event::RejectedWrite(write) = event
             && let Some(held) = history.calls.get(&write.call).and_then(|call| history.hold_of(call))
-            && write.at + REACTION < held.certain_until
+            && write.at.saturating_add(REACTION) < held.certain_until
         {
             found.add(
                 "the resource had seen a higher token than that of a current holder",
@@ -79,7 +79,8 @@ fn check_call(history: &Indexed<'_>, call: &Call, found: &mut Breaches) {
         if matches!(call.result, CallResult::Ok | CallResult::Failed) {
             found.add("a call reported the result of work that never started", &[call], &[]);
         }
-        if history.running(call.client, call.began, call.ended) > nanos(call.wait) + BEYOND_WAIT {
+        if history.running(call.client, call.began, call.ended) > nanos(call.wait).saturating_add(BEYOND_WAIT)
+        {
             found.add("a call took far longer than its wait", &[call], &[]);
         }
         return;
@@ -96,7 +97,7 @@ fn check_call(history: &Indexed<'_>, call: &Call, found: &mut Breaches) {
     }
     if let Some(broken) = history.breaks.get(&work.token)
         && let Some(confirmed) = broken.ended
-        && history.running(call.client, confirmed, work.until) > nanos(call.lease) + REACTION
+        && history.running(call.client, confirmed, work.until) > nanos(call.lease).saturating_add(REACTION)
     {
         found.add("work outlived a break by more than its lease", &[call], &[&Event::Break(*broken)]);
     }

@@ -17,7 +17,7 @@ pub(super) fn check(history: &Indexed<'_>, found: &mut Breaches) {
         match promise.terms {
             Terms::Grants { within } => check_grants(history, promise, nanos(within), found),
             Terms::Renewal { min_lease } => check_renewal(history, promise, min_lease, found),
-            Terms::Order => check_order(history, promise, found),
+            Terms::Order {} => check_order(history, promise, found),
             Terms::FreeKeys { min_wait } => check_free_keys(history, promise, min_wait, &uncontended, found),
             Terms::Answers { within } => check_answers(history, promise, within, found),
             Terms::Release { within } => check_release(history, promise, nanos(within), found),

@@ -99,7 +99,9 @@ fn a_call_tells_the_truth_about_its_work() {
 #[test]
 fn a_break_ends_work_within_a_lease() {
     let broken = json!({"event": "break", "token": 1, "began": MILLI, "ended": 2 * MILLI});
-    distinguish(&[broken, call(2, 10, 20)], call(1, 0, 4000), call(1, 0, 5000), "outlived a break");
+    let unconfirmed = json!({"event": "break", "token": 1, "began": 0});
+    let common = [unconfirmed, broken, call(2, 10, 20)];
+    distinguish(&common, call(1, 0, 4000), call(1, 0, 5000), "outlived a break");
 }
 
 #[test]
