@@ -221,3 +221,12 @@ fn closing_clients_leave_nothing_behind(transport: &Transport) {
     assert_eq!(world.open_ends(), 0);
     assert_nothing_is_left(&world);
 }
+
+#[test]
+fn simulated_time_never_goes_back() {
+    let mut world = world(&Transport::default(), 1, 1, IDEAL);
+    let earlier = world.now;
+    pass(&mut world, secs(1));
+    world.run_until(earlier);
+    assert_eq!(world.now, earlier + secs(1));
+}

@@ -234,7 +234,8 @@ impl World {
     pub(crate) fn run_until(&mut self, end: Time) {
         while self.oracle.violation.is_none() {
             let Some(at) = self.next().filter(|&at| at <= end) else {
-                self.now = end;
+                // `end` is in the past if it is the time of an overdue event.
+                self.now = self.now.max(end);
                 return;
             };
             self.now = self.now.max(at);
