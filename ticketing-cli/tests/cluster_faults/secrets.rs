@@ -26,12 +26,12 @@ fn configure(cluster: &Cluster, settings: &str) {
     replace("cluster.toml", &format!("{settings}\n{rest}"));
 }
 
-fn reload(cluster: &mut Cluster, ids: &[usize], settings: &str, expected: &str) {
+fn reload(cluster: &mut Cluster, ids: &[usize], settings: &str) {
     configure(cluster, settings);
     for &id in ids {
-        let before = cluster.log(id).matches(expected).count();
+        let before = cluster.log(id).matches(RELOADED).count();
         cluster.process(id).signal(Signal::SIGHUP);
-        wait_until(expected, || cluster.log(id).matches(expected).count() > before);
+        wait_until(RELOADED, || cluster.log(id).matches(RELOADED).count() > before);
         cluster.wait_until_healthy();
     }
 }
@@ -42,9 +42,13 @@ fn the_peer_secret_rotates_without_an_election() {
     let mut cluster = Cluster::running("election-timeout = 5");
     let term = cluster.status(1)["node"]["term"].as_u64().unwrap();
     let finish = run_jobs(&cluster, "--base-protocol --wait 10", "job");
-    reload(&mut cluster, &[1], "secret-file = 'missing'", "keeping the current peer secrets");
+    configure(&cluster, "secret-file = 'missing'");
+    cluster.process(1).signal(Signal::SIGHUP);
+    wait_until("the reload is rejected", || cluster.log(1).contains("keeping the current peer secrets"));
+    wait_until("the status is unhealthy", || cluster.admin(1, "cluster status").status.code() == Some(75));
+    cluster.acquire("after-a-rejected-reload", 1);
     for settings in STEPS {
-        reload(&mut cluster, &IDS, settings, RELOADED);
+        reload(&mut cluster, &IDS, settings);
     }
     finish();
     assert_eq!(cluster.status(1)["node"]["term"], term);
@@ -70,11 +74,11 @@ fn a_released_node_takes_part_in_a_rotation() {
     }
     let finish = run_jobs(&cluster, "--wait 60", "job");
     cluster.wait_until_healthy();
-    reload(&mut cluster, &[1, 2], STEPS[0], RELOADED);
-    reload(&mut cluster, &[1, 2], STEPS[1], RELOADED);
+    reload(&mut cluster, &[1, 2], STEPS[0]);
+    reload(&mut cluster, &[1, 2], STEPS[1]);
     cluster.stop(3, Signal::SIGTERM);
     configure(&cluster, STEPS[2]);
     cluster.start(3, &released("741c9fa"));
-    reload(&mut cluster, &[1, 2], STEPS[2], RELOADED);
+    reload(&mut cluster, &[1, 2], STEPS[2]);
     finish();
 }
