@@ -86,3 +86,20 @@ func TestConnectionIsReusedOnlyAfterACleanResponse(t *testing.T) {
 		}
 	}
 }
+
+func TestIdleSocketsToOtherNodesKeepThePoolWithinSixteen(t *testing.T) {
+	var p socketPool
+	for range 3 {
+		n := &node{}
+		var sockets []connection
+		for range maxBatches {
+			sockets = append(sockets, p.reserve(&batch{node: n}))
+		}
+		for _, s := range sockets {
+			s.(*socket).endBatch(true)
+		}
+	}
+	if p.count != 16 {
+		t.Fatalf("the pool has %d sockets", p.count)
+	}
+}
