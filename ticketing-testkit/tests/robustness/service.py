@@ -181,7 +181,8 @@ class Service:
                 status = node.ask("/api/status", timeout=1)["node"]
             except (OSError, Failure):
                 continue
-            if status["is_leading"] and status["is_ready"]:
+            # A node that is starting or stopping may answer without its Raft state.
+            if status and status["is_leading"] and status["is_ready"]:
                 return node
         return None
 
