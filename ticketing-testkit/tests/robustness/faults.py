@@ -93,8 +93,7 @@ class Injection:
     def kill(self):
         node = self.node()
         with LOCKS[node], self.active(f"kill {node.name}", node):
-            if node.stop(signal.SIGKILL) != -signal.SIGKILL:
-                raise Failure(f"{node.name} had exited before it was killed")
+            node.stop(signal.SIGKILL)
             if self.rng.random() < 0.5:
                 self.last("the exit", lambda: node.process.poll() is not None)
             self.restart(node)
@@ -182,7 +181,7 @@ class Injection:
             self.last("a failed write", lambda: node.count("No space left") > errors)
             is_killed = self.rng.random() < 0.7 or not self.service.is_standalone
             if is_killed:
-                node.stop(signal.SIGKILL)
+                node.stop(signal.SIGKILL, has_full_disk=True)
             filler.unlink()
             if is_killed:
                 self.restart(node)

@@ -87,8 +87,8 @@ class Node:
             raise failure(f"{self.name} exited with {self.process.returncode} at its start; see {self.log.name}")
         self.may_exit = False
 
-    def stop(self, how):
-        """Sends a signal and returns the exit status. Only a failed disk excuses another kind of exit."""
+    def stop(self, how, *, has_full_disk=False):
+        """Sends a signal and waits for the exit that it causes. Only a full disk excuses another kind of exit."""
         self.may_exit = True
         self.process.send_signal(how)
         try:
@@ -96,9 +96,9 @@ class Node:
         except subprocess.TimeoutExpired as error:
             raise Violation(f"{self.name} was still running {PATIENCE} s after {how.name}") from error
         expected = 0 if how == signal.SIGTERM else -how
-        if status not in (expected, OS_ERROR):
+        is_excused = has_full_disk and status == OS_ERROR
+        if status != expected and not is_excused:
             raise Violation(f"{self.name} exited with {status} at {how.name}; see {self.log.name}")
-        return status
 
     def count(self, text):
         return self.log.read_text(errors="replace").count(text) if self.log.exists() else 0
@@ -181,7 +181,7 @@ class Service:
                 status = node.ask("/api/status", timeout=1)["node"]
             except (OSError, Failure):
                 continue
-            # A node that is starting or stopping may answer without its Raft state.
+            # A node that is shutting down may answer without its Raft state.
             if status and status["is_leading"] and status["is_ready"]:
                 return node
         return None

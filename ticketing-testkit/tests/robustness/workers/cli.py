@@ -66,7 +66,7 @@ def run(plan):
         else:
             result = RESULTS.get(code, f"error exit code {code}: {text[:300]}")
     emit(plan.id, f"ended {result}")
-    if text and code != 75:
+    if (text and code != 75) or " panicked at " in text:
         print(plan.id, text, file=sys.stderr)
 
 
