@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 import signal
@@ -65,9 +66,9 @@ def blocking():
 
 def kill_group(process: subprocess.Popen[str]) -> None:
     """Kills a scheduler and its children. Celery's pool can deadlock in a graceful shutdown."""
-    if process.returncode is None:
+    with contextlib.suppress(ProcessLookupError):
         os.killpg(process.pid, signal.SIGKILL)
-        process.wait()
+    process.wait()
 
 
 class Schedulers(ServerTest):
