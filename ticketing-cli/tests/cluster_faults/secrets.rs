@@ -45,7 +45,11 @@ fn the_peer_secret_rotates_without_an_election() {
     configure(&cluster, "secret-file = 'missing'");
     cluster.process(1).signal(Signal::SIGHUP);
     wait_until("the reload is rejected", || cluster.log(1).contains("keeping the current peer secrets"));
-    wait_until("the status is unhealthy", || cluster.admin(1, "cluster status").status.code() == Some(75));
+    wait_until("the status reports the rejected reload", || {
+        let output = cluster.admin(1, "cluster status");
+        let text = String::from_utf8_lossy(&output.stdout);
+        output.status.code() == Some(75) && text.contains("Node 1 rejected its last reload")
+    });
     cluster.acquire("after-a-rejected-reload", 1);
     for settings in STEPS {
         reload(&mut cluster, &IDS, settings);
