@@ -161,6 +161,13 @@ public final class Ticket implements AutoCloseable {
         }
     }
 
+    /** Returns the end of the confirmed lease, which unlike {@link #remaining} ignores the maximum hold. */
+    long validUntil() {
+        synchronized (mutex) {
+            return validUntil;
+        }
+    }
+
     /** Disarms the grace, and returns why the work that has just ended was signalled. */
     Optional<Loss> endWork() {
         synchronized (mutex) {

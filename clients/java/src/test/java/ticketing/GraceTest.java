@@ -14,7 +14,6 @@ import java.util.Optional;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
-import java.util.concurrent.FutureTask;
 import java.util.concurrent.Semaphore;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
@@ -198,11 +197,8 @@ class GraceTest extends Fixture {
         var pending = start(DEFAULTS.maxHold(ofSeconds(29)));
         clock.set(10_000);
         server.expect("renew").grant("7", 30);
-        // The loop has applied the renewal once it has handled the reply to a later request.
-        var sentinel = new FutureTask<>(() -> client.holders("sentinel"));
-        Transport.daemon(sentinel).start();
-        server.expect("watch").respond(200, "{'version': '1', 'holders': []}");
-        sentinel.get();
+        Ticket ticket = working.get();
+        await(() -> ticket.validUntil() == 39_950);
         clock.set(28_999);
         assertEquals(Optional.empty(), working.get().signal());
         clock.set(29_000);
