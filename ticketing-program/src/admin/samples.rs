@@ -17,16 +17,21 @@ const SAMPLES: usize = 60;
 /// Tolerance for jitter in the one-second sampling timer.
 const JITTER: Duration = Duration::from_millis(500);
 
-/// The stored samples, oldest first.
 #[derive(Default)]
-pub(super) struct Samples(VecDeque<Sample>);
+pub(super) struct Samples {
+    /// Oldest first.
+    stored: VecDeque<Sample>,
+    /// The latest sample without the lock table, whether or not it was stored.
+    before_takeover: Option<Sample>,
+}
 
+#[derive(Clone)]
 struct Sample {
     at: Instant,
     held: u64,
     waiting: u64,
     stats: Statistics,
-    /// Whether the server had the lock table. Otherwise its figures are all zero.
+    /// Whether the server had the lock table. Otherwise `held` and `waiting` mean nothing.
     is_known: bool,
 }
 
@@ -52,24 +57,27 @@ impl Samples {
             Err(NotReady::Moved | NotReady::NoLeader | NotReady::Quarantined { .. })
         );
         let sample = Sample { at: now, held: usage.keys.used, waiting: usage.waiters.used, stats, is_known };
+        if !is_known {
+            self.before_takeover = Some(sample.clone());
+        }
         let recent = self.summarize(&sample);
-        if self.0.back().is_none_or(|last| now - last.at + JITTER >= STEP) {
-            if self.0.len() == SAMPLES {
-                self.0.pop_front();
+        if self.stored.back().is_none_or(|last| now - last.at + JITTER >= STEP) {
+            if self.stored.len() == SAMPLES {
+                self.stored.pop_front();
             }
-            self.0.push_back(sample);
+            self.stored.push_back(sample);
         }
         recent
     }
 
     fn summarize(&self, now: &Sample) -> Recent {
         // The summary covers only the time since the server last took over the lock table.
-        let first = self.0.iter().rev().take_while(|sample| sample.is_known).last().unwrap_or(now);
+        let oldest = self.stored.front().unwrap_or(now);
+        let first = self.before_takeover.as_ref().filter(|sample| sample.at > oldest.at).unwrap_or(oldest);
         // The latest sample may be too recent to give a meaningful rate.
-        let previous = self.0.iter().rev().find(|sample| now.at - sample.at >= STEP).unwrap_or(first);
-        let previous = if previous.is_known { previous } else { first };
-        let steps = self.0.iter().zip(self.0.iter().skip(1));
-        // Counters may restart at 0 when a node becomes the leader again.
+        let previous = self.stored.iter().rev().find(|sample| now.at - sample.at >= STEP);
+        let previous = previous.filter(|sample| sample.at > first.at).unwrap_or(first);
+        let steps = self.stored.iter().zip(self.stored.iter().skip(1));
         let since = |count: fn(&Statistics) -> u64| count(&now.stats).saturating_sub(count(&first.stats));
         Recent {
             seconds: seconds(now.at - first.at),
@@ -82,9 +90,9 @@ impl Samples {
             graphs: Graphs {
                 step_seconds: STEP.as_secs(),
                 granted_per_second: steps.map(|(one, next)| next.granted_per_second_since(one)).collect(),
-                keys: self.0.iter().skip(1).map(|sample| sample.held).collect(),
-                waiters: self.0.iter().skip(1).map(|sample| sample.waiting).collect(),
-                known: self.0.iter().skip(1).map(|sample| sample.is_known).collect(),
+                keys: self.stored.iter().skip(1).map(|sample| sample.held).collect(),
+                waiters: self.stored.iter().skip(1).map(|sample| sample.waiting).collect(),
+                known: self.stored.iter().skip(1).map(|sample| sample.is_known).collect(),
             },
         }
     }
@@ -128,7 +136,49 @@ fn waits(before: &Histogram, now: &Histogram) -> Option<Waits> {
 
 #[cfg(test)]
 mod tests {
+    use ticketing_proto::id::Token;
+    use ticketing_proto::lock::TokenRange;
+    use ticketing_proto::server::{Hub, ServerConfig};
+    use ticketing_proto::wire::auth::Secret;
+
     use super::*;
+
+    fn overview(readiness: Result<(), NotReady>, broken: u64) -> Overview {
+        let now = ticketing_proto::time::Instant::ORIGIN;
+        let token = |value| Token::new(value).expect("not 0");
+        let tokens = TokenRange { next: token(1), last: token(u64::MAX) };
+        let config = ServerConfig::new(Secret::default(), tokens, [0; 2]);
+        let hub = Hub::new(now, config).expect("the default limits are valid");
+        let mut overview = Overview::new(now, &hub, readiness);
+        overview.statistics.broken = broken;
+        overview
+    }
+
+    /// Records one overview per second, and returns the last summary.
+    async fn record_for(samples: &mut Samples, seconds: u32, overview: &Overview) -> Recent {
+        let mut last = None;
+        for _ in 0..seconds {
+            last = Some(samples.record(overview));
+            tokio::time::advance(Duration::from_secs(1)).await;
+        }
+        last.expect("at least one second")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_summary_covers_the_first_seconds_after_a_takeover() {
+        for reason in [NotReady::NoLeader, NotReady::Moved, NotReady::Quarantined { secs: 1 }] {
+            let mut samples = Samples::default();
+            record_for(&mut samples, 6, &overview(Ok(()), 0)).await;
+            record_for(&mut samples, 6, &overview(Err(reason), 3)).await;
+            let leading = overview(Ok(()), 4);
+            let recent = record_for(&mut samples, 1, &leading).await;
+            assert_eq!((recent.broken, recent.seconds), (1, 1.0));
+            let recent = record_for(&mut samples, 289, &leading).await;
+            assert_eq!((recent.broken, recent.seconds), (1, 290.0));
+            let recent = record_for(&mut samples, 20, &leading).await;
+            assert_eq!(recent.broken, 0, "the break is more than five minutes old");
+        }
+    }
 
     #[test]
     fn one_grant_has_one_wait_time() {
