@@ -1,11 +1,13 @@
 import http from "node:http";
 import https from "node:https";
-import { isIP } from "node:net";
+import { isIP, type Socket } from "node:net";
 import tls from "node:tls";
 import type { Node } from "./node.js";
 import { IS_BUN, IS_NODE, MAX_POLLS } from "./runtime.js";
 
 const IDLE_TIMEOUT_MS = 30_000;
+/** Above this number, a new connection replaces an idle one to another node. */
+const TARGET_CONNECTIONS = 16;
 const MAX_RESPONSE_LENGTH = 4 << 20;
 /** The codes of errors that precede the request. Bun has no other way to tell. */
 const UNSENT_CODES = /^(ECONNREFUSED|FailedToOpenSocket)$|^UNABLE_TO_|CERT/;
@@ -71,9 +73,7 @@ export class Agents {
    * them one by one could use up a lease.
    */
   closeIdle(): void {
-    for (const agent of [this.#http, this.#https]) {
-      for (const socket of Object.values(agent.freeSockets).flat()) socket?.destroy();
-    }
+    for (const socket of this.#idle()) socket.destroy();
   }
 
   /** Closes the idle connections, and from now on each connection after its response. */
@@ -83,9 +83,22 @@ export class Agents {
     this.closeIdle();
   }
 
+  #idle(): Socket[] {
+    const lists = [this.#http, this.#https].flatMap((agent) => Object.values(agent.freeSockets));
+    return lists.flatMap((list) => list ?? []).filter((socket) => !socket.destroyed);
+  }
+
+  #closeOneIdleAboveTarget(): void {
+    const idle = this.#idle();
+    const lists = [this.#http, this.#https].flatMap((agent) => Object.values(agent.sockets));
+    const busy = lists.reduce((sum, list) => sum + (list?.length ?? 0), 0);
+    if (busy + idle.length > TARGET_CONNECTIONS) idle[0]?.destroy();
+  }
+
   #exchange(post: Post, secret: string): Promise<Response> {
     return new Promise((resolve, reject) => {
       const request = this.#open(post, secret);
+      if (!request.reusedSocket) this.#closeOneIdleAboveTarget();
       const fail = (error: Error) => {
         reject(error);
         request.destroy();

@@ -7,6 +7,9 @@ import http from "node:http";
 import net from "node:net";
 import { Duplex, PassThrough } from "node:stream";
 import { test } from "node:test";
+import { setImmediate } from "node:timers/promises";
+import { Agents } from "../dist/http.js";
+import { Node } from "../dist/node.js";
 import { simulateTime } from "./clock.js";
 import { start } from "./mock.js";
 
@@ -26,6 +29,31 @@ test("a connection is reused, unless its response is too large", async (t) => {
   assert.notEqual(repeat.socket, socket);
   repeat.send(200, FREE);
   await second;
+});
+
+test("from 16 connections, a new one replaces an idle one to another node", async (t) => {
+  const agents = new Agents();
+  t.after(() => agents.close());
+  const sockets = [];
+  const postTogether = async (count) => {
+    const server = http.createServer((_, response) => response.end(FREE));
+    server.keepAliveTimeout = 0;
+    t.after(() => server.close());
+    await once(server.listen(0, "127.0.0.1"), "listening");
+    const node = new Node(new URL(`http://127.0.0.1:${server.address().port}`));
+    const post = () => agents.post({ node, route: "batch", encode: () => "" }, "");
+    await Promise.all(Array.from({ length: count }, post));
+    await setImmediate();
+  };
+  const { request } = http;
+  const collect = (socket) => sockets.push(socket);
+  t.mock.method(http, "request", (options) => request(options).on("socket", collect));
+  const countOpen = () => sockets.filter((socket) => !socket.destroyed).length;
+  await postTogether(8);
+  await postTogether(7);
+  assert.equal(countOpen(), 15);
+  await postTogether(8);
+  assert.equal(countOpen(), 16);
 });
 
 test("only a request in flight keeps the process running", async (t) => {

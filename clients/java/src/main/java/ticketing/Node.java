@@ -57,6 +57,10 @@ final class Node {
         List.copyOf(idle).forEach(entry -> discard(entry.connection()));
     }
 
+    void discardOldestIdleConnection() {
+        discard(idle.getFirst().connection());
+    }
+
     /** Keeps no idle connection from now on. */
     void close() {
         isClosed = true;

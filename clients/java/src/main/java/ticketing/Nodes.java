@@ -62,6 +62,15 @@ final class Nodes {
         all.forEach(Node::discardIdleConnections);
     }
 
+    void discardOneIdleConnection() {
+        for (Node node : all) {
+            if (node.idleConnections() > 0) {
+                node.discardOldestIdleConnection();
+                return;
+            }
+        }
+    }
+
     /** Keeps no idle connection from now on. */
     void close() {
         isClosed = true;

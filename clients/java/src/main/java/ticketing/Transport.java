@@ -17,6 +17,7 @@ final class Transport {
     static final Gson GSON = new Gson();
     /** For all nodes to load a new secret. */
     private static final long ROTATION_GRACE_MS = 10_000;
+    private static final int TARGET_CONNECTIONS = 2 * Lane.MAX_BATCHES;
 
     final Loop loop;
     final Nodes nodes;
@@ -75,11 +76,11 @@ final class Transport {
         batch.send();
     }
 
-    /** Closes the idle connections if a lane's new one would exceed the limit. */
+    /** Closes an idle connection to another node if a lane's new one would exceed the target. */
     void makeRoomFor(Node node) {
         int batches = acquires.batches() + renewals.batches() + releases.batches();
-        if (node.idleConnections() == 0 && batches + nodes.idleConnections() >= 3 * Lane.MAX_BATCHES) {
-            nodes.discardIdleConnections();
+        if (node.idleConnections() == 0 && batches + nodes.idleConnections() >= TARGET_CONNECTIONS) {
+            nodes.discardOneIdleConnection();
         }
     }
 
