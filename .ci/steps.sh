@@ -57,7 +57,24 @@ run_steps() {
     done
 }
 
-# Runs compile-heavy steps at the lowest priority while the caller runs steps that mostly wait.
+# run_two_lists 'STEP...' 'STEP...': runs two lists at the same time, and prints the second one's output at the end.
+run_two_lists() {
+    local first second
+    read -ra first <<<"$1"
+    read -ra second <<<"$2"
+    (
+        # Background jobs ignore INT and QUIT, which would break the signal tests.
+        trap - INT QUIT
+        run_steps "${second[@]}"
+    ) >"$scratch/second.log" 2>&1 &
+    local job=$! status=0
+    run_steps "${first[@]}"
+    wait "$job" || status=$?
+    cat "$scratch/second.log"
+    return "$status"
+}
+
+# Runs CPU-bound steps at the lowest priority while the caller runs steps that mostly wait.
 run_steps_in_background() {
     (
         renice --priority 19 --pid "$BASHPID" >/dev/null
