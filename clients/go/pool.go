@@ -18,8 +18,8 @@ const (
 	idleTimeout = 30 * time.Second
 	maxIdle     = 256
 	maxResponse = 4 << 20
-	// targetSockets is the size from which a new socket replaces an idle one to another node.
-	targetSockets = 2 * maxBatches
+	// targetConnections is the size from which a new socket replaces an idle one to another node.
+	targetConnections = 2 * maxBatches
 )
 
 // A pool lends HTTP/1.1 connections, each to one batch at a time.
@@ -56,7 +56,7 @@ func (p *socketPool) reserve(b *batch) connection {
 			return s
 		}
 	}
-	if p.count >= targetSockets && len(p.idle) > 0 {
+	if p.count >= targetConnections && len(p.idle) > 0 {
 		p.idle[0].close()
 	}
 	p.count++
