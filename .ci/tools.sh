@@ -19,6 +19,11 @@ need_debian() {
         apt-get -qq install --yes --no-install-recommends "$@" >/dev/null
 }
 
+# Runs a command that overlays the root file system, while no other step installs packages.
+without_apt() {
+    flock --close "$tools/apt.lock" "$@"
+}
+
 # use_tool INSTALLER ARGUMENT...: runs `INSTALLER DIRECTORY ARGUMENT...` once, and adds DIRECTORY/bin to PATH.
 use_tool() {
     local directory lock
