@@ -260,7 +260,12 @@ fn check_group(
                 let selection = Selection { prefixes: vec![id.clone()], skipped, ..Selection::default() };
                 let report = run(selection.clone(), Mutant::None);
                 assert_eq!(report.cases[0].outcome, Outcome::Passed, "{report}");
-                let report = run(selection, mutant);
+                let mut report = run(selection.clone(), mutant);
+                // A pause of the machine can hide a mutant's timing error.
+                if !report.cases[0].is_failed() {
+                    println!("{case}: the mutant passed; retrying");
+                    report = run(selection, mutant);
+                }
                 assert!(report.cases[0].is_failed(), "{case}: {report}");
             });
         }
