@@ -18,6 +18,10 @@ pub const LONGEST_SLEEP: Duration = Duration::from_secs(1);
 /// so a lease may have expired although [`remaining`](crate::client::Ticket::remaining) is not zero.
 #[must_use]
 pub fn now() -> Instant {
+    // Loom replays each model, so nothing in it may depend on real time.
+    if cfg!(all(test, loom)) {
+        return Instant::ORIGIN;
+    }
     system::now()
 }
 
@@ -64,7 +68,7 @@ mod system {
     }
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(all(test, not(loom), target_os = "linux"))]
 mod tests {
     use std::fs;
     use std::time::Duration;

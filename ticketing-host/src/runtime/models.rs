@@ -1,8 +1,8 @@
 //! Support for loom models: a runtime with scripted streams, timers that never fire, and no executor.
 //!
 //! A model runs the real tasks on loom threads, once for each interleaving of their accesses to shared state.
-//! A lost wakeup blocks a thread forever, which loom reports as a deadlock. Clocks are real, but a run is
-//! much shorter than any deadline.
+//! A lost wakeup blocks a thread forever, which loom reports as a deadlock. The clocks of the client and the
+//! server stand still, so no deadline passes if the process is paused.
 
 use std::cell::Cell;
 use std::collections::VecDeque;

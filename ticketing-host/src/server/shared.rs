@@ -35,6 +35,10 @@ impl Clock {
     }
 
     pub(super) fn now(self) -> Instant {
+        // Loom replays each model, so nothing in it may depend on real time.
+        if cfg!(all(test, loom)) {
+            return Instant::ORIGIN;
+        }
         Instant::from_origin(self.origin.elapsed())
     }
 }
