@@ -10,6 +10,7 @@ use std::{process, thread};
 use ticketing_proto::client::{
     AcquireError, AcquireId, Broker, CallError, CallId, Event, Grant, ReleaseError, ReleaseId, Released,
 };
+use ticketing_proto::id::RequestId;
 use ticketing_proto::time::Instant;
 use tracing::warn;
 
@@ -23,6 +24,14 @@ use crate::sync::{AtomicBool, Mutex, MutexGuard};
 
 /// The broker method that takes the result of a call.
 pub(super) type Claim<T> = fn(&mut Broker, CallId) -> Option<Result<T, CallError>>;
+
+/// The facts about a ticket that are fixed when the broker issues it.
+pub(super) struct Issued {
+    pub(super) grant: Grant,
+    pub(super) slot: u16,
+    /// `None` on the base protocol.
+    pub(super) request: Option<RequestId>,
+}
 
 /// The state that a client's handles share with its driver.
 ///
@@ -186,7 +195,7 @@ impl Shared {
         cx: &Context<'_>,
         id: AcquireId,
         set: &KeySet,
-    ) -> Poll<Result<(Grant, u16), AcquireError>> {
+    ) -> Poll<Result<Issued, AcquireError>> {
         self.poll(cx, Wait::Acquire(id), |state, now| {
             // A driver that is already notified will read the timers after this call.
             let timeout = (!self.is_notified.load(Ordering::Acquire)).then(|| state.broker.poll_timeout());
@@ -196,7 +205,8 @@ impl Shared {
                     state.broker.deadlines(&grant.key, grant.token).expect("the ticket was just issued");
                 state.with_leases(|leases| leases.insert(now, id, &grant, set.clone(), deadlines));
                 let slot = state.broker.slot(&grant.key, grant.token).expect("the ticket was just issued");
-                Ok((grant, slot))
+                let request = state.broker.request_id(&grant.key, grant.token);
+                Ok(Issued { grant, slot, request })
             });
             // A refused grant must be released, and a ticket may have set an earlier timer.
             let has_earlier_timer = timeout.is_some_and(|before| {

@@ -18,7 +18,7 @@ use ticketing_proto::time::Instant;
 use super::call::Call;
 use super::leases::{KeySet, Lease, Notice};
 use super::loss::LossWatch;
-use super::shared::Handle;
+use super::shared::{Handle, Issued};
 use super::wakers::Wait;
 use super::watchers::TicketId;
 use crate::clock;
@@ -37,6 +37,8 @@ pub struct Ticket {
     id: TicketId,
     grant: Grant,
     slot: u16,
+    /// The broker forgets the request ID at a loss, but the server's hold can outlast that and accept a job's failure.
+    request: Option<RequestId>,
     set: KeySet,
     is_released: bool,
     /// Whether a report has shown that the server lacks jobs. Asking again would replace a connection.
@@ -210,12 +212,12 @@ impl Ticket {
         self.reporter()?(report).await
     }
 
-    /// Returns a function that starts such a report, even after this ticket has been dropped.
+    /// Returns a function that starts such a report, even after this ticket has been lost or dropped.
     pub(super) fn reporter(&self) -> Result<impl FnOnce(Report) -> Call<Checkpoint> + use<>, CallError> {
         if self.lacks_jobs.load(Relaxed) {
             return Err(CallError::Unsupported);
         }
-        let request = self.request_id().ok_or(CallError::NotHeld)?;
+        let request = self.request.ok_or(CallError::Unsupported)?;
         let handle = Arc::clone(&self.handle);
         let key = self.grant.key.clone();
         let token = self.grant.token;
@@ -315,7 +317,7 @@ impl Future for Acquiring {
         let outcome = match std::mem::replace(&mut self.state, State::Done) {
             State::Refused(error) => Err(error),
             State::Waiting(id) => match self.handle.poll_acquire(cx, id, &self.set) {
-                Poll::Ready(outcome) => outcome.map(|(grant, slot)| ((grant.token, id), grant, slot)),
+                Poll::Ready(outcome) => outcome.map(|issued| (id, issued)),
                 Poll::Pending => {
                     self.state = State::Waiting(id);
                     return Poll::Pending;
@@ -324,10 +326,11 @@ impl Future for Acquiring {
             State::Done => panic!("acquire polled after completion"),
         };
         let handle = Arc::clone(&self.handle);
-        Poll::Ready(outcome.map(|(id, grant, slot)| Ticket {
+        Poll::Ready(outcome.map(|(id, Issued { grant, slot, request })| Ticket {
             slot,
+            request,
             handle,
-            id,
+            id: (grant.token, id),
             grant,
             set: self.set.take(),
             is_released: false,

@@ -138,14 +138,25 @@ fn expect_next_needs_a_valid_delay_and_a_server_with_jobs(adapter: Adapter) {
     }
 }
 
-#[tokio::test]
+/// The server keeps the hold for long after the ticket has ended.
+fn briefly_held() -> OnceOptions {
+    waiting().lease(Duration::from_secs(60)).max_hold(Duration::from_secs(8)).into()
+}
+
+/// Blocks until the driver's timer has ended the ticket, so that the call learns of the loss only afterwards.
+fn outlast(ticket: &ticketing_tokio::Ticket) {
+    wait_until("the driver ends the ticket", || ticket.request_id().is_none());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn work_that_reaches_its_maximum_hold_is_a_failure() {
     let service = Service::start();
     let client = ticketing_tokio::ClientBuilder::new().address(service.address()).build().unwrap();
-    let options = waiting().lease(Duration::from_secs(30)).max_hold(Duration::from_secs(8));
-    let options = options.grace(Duration::from_secs(6)).into();
-    let outcome =
-        client.once("k", 7, &options, async |_| std::future::pending::<Result<(), ()>>().await).await;
+    let work = async |ticket: &_| {
+        outlast(ticket);
+        std::future::pending::<Result<(), ()>>().await
+    };
+    let outcome = client.once("k", 7, &briefly_held(), work).await;
     assert!(
         matches!(outcome, Err(OnceError::Lock(LockError::Lost { loss: Loss::MaxHold, .. }))),
         "{outcome:?}"
@@ -153,15 +164,45 @@ async fn work_that_reaches_its_maximum_hold_is_a_failure() {
     assert_eq!(service.failure(), Some((1, "stopped".to_owned())));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn work_that_returns_after_its_maximum_hold_is_a_failure() {
+    let service = Service::start();
+    let client = ticketing_tokio::ClientBuilder::new().address(service.address()).build().unwrap();
+    let work = async |ticket: &_| {
+        outlast(ticket);
+        Ok::<(), ()>(())
+    };
+    let outcome = client.once("k", 7, &briefly_held(), work).await;
+    assert!(matches!(outcome, Err(OnceError::Unrecorded { .. })), "{outcome:?}");
+    assert_eq!(service.failure(), Some((1, "stopped".to_owned())));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_call_that_is_dropped_after_its_maximum_hold_is_a_failure() {
+    let service = Service::start();
+    let client = ticketing_tokio::ClientBuilder::new().address(service.address()).build().unwrap();
+    let options = briefly_held();
+    let (outlasted, has_outlasted) = tokio::sync::oneshot::channel();
+    let work = async move |ticket: &_| {
+        outlast(ticket);
+        outlasted.send(()).unwrap();
+        std::future::pending::<Result<(), ()>>().await
+    };
+    tokio::select! {
+        biased;
+        _ = has_outlasted => {}
+        outcome = client.once("k", 7, &options, work) => panic!("{outcome:?}"),
+    }
+    wait_until("the failure is recorded", || service.failure() == Some((1, "stopped".to_owned())));
+}
+
 #[test]
 fn blocking_work_is_reported_at_its_maximum_hold_while_it_hangs() {
     let service = Service::start();
-    let options = waiting().lease(Duration::from_secs(30)).max_hold(Duration::from_secs(8));
-    let outcome =
-        once(Adapter::Mio, service.address(), 7, &options.grace(Duration::from_secs(6)).into(), || {
-            wait_until("the failure is recorded", || service.failure().is_some());
-            Ok(())
-        });
+    let outcome = once(Adapter::Mio, service.address(), 7, &briefly_held(), || {
+        wait_until("the failure is recorded", || service.failure().is_some());
+        Ok(())
+    });
     assert!(matches!(outcome, Err(OnceError::Unrecorded { .. })), "{outcome:?}");
     assert_eq!(service.failure(), Some((1, "stopped".to_owned())));
 }
