@@ -72,6 +72,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::{Pid, getpgrp, getpid};
 use ticketing_program::Escaped;
 use ticketing_tokio::{Instant, now};
+use tokio::sync::Notify;
 
 use self::args::RunArgs;
 use self::guard::Guard;
@@ -223,10 +224,11 @@ impl Run<'_> {
     ) -> End {
         let hold = MinimumHold::new(&held, self.plan);
         hold.secure().await;
+        let lease_stop = Notify::new();
         let result = tokio::select! {
-            result = self.work(&held, valid_until, processes, signals) => result,
+            result = self.work(&held, valid_until, processes, signals, &lease_stop) => result,
             never = hold.maintain() => match never {},
-            never = self.record_slow_stop(&held) => match never {},
+            never = self.record_slow_stop(&held, &lease_stop) => match never {},
         };
         match result {
             Ok(end) => self.conclude(held, &end, &processes.guard, signals, fields).await,
@@ -261,6 +263,7 @@ impl Run<'_> {
         valid_until: Instant,
         Processes { guard, launch, reaper, is_subreaper }: &mut Processes<'_>,
         signals: &mut Signals,
+        lease_stop: &Notify,
     ) -> Result<work::End, Failure> {
         if system::TRACKS_DESCENDANTS && (!*is_subreaper || ProcessTable::open().is_none()) {
             self.warn(
@@ -292,7 +295,7 @@ impl Run<'_> {
         work.follow_renewal();
         // This fails only if the process has been killed, which `finish` then reports.
         drop(start::launch(launch, &self.command, &info, self.deadlines(held.valid_until()), foreground));
-        work.finish(signals, &|text| self.warn(text))
+        work.finish(signals, lease_stop, &|text| self.warn(text))
             .await
             .map_err(|error| Failure::internal(format_args!("cannot wait for the command: {error}")))
     }

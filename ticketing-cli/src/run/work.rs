@@ -12,6 +12,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getpgrp, getpid};
 use rustix::process::WaitIdOptions;
 use ticketing_tokio::{Instant, now};
+use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::guard::{Guard, State};
@@ -147,9 +148,15 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// Waits until the command and the processes that must exit with it have exited.
-    pub(crate) async fn finish(mut self, signals: &mut Signals, warn: &impl Fn(&str)) -> io::Result<End> {
-        let (status, lease_over) = match self.wait(signals, warn).await {
+    /// Waits until the command and the processes that must exit with it have exited. Notifies `lease_stop` as soon as
+    /// the command has been signalled because of the lease.
+    pub(crate) async fn finish(
+        mut self,
+        signals: &mut Signals,
+        lease_stop: &Notify,
+        warn: &impl Fn(&str),
+    ) -> io::Result<End> {
+        let (status, lease_over) = match self.wait(signals, lease_stop, warn).await {
             Ok(end) => end,
             Err(error) => {
                 self.sweep(signals, warn).await;
@@ -177,13 +184,21 @@ impl<'a> Work<'a> {
     }
 
     /// Waits for the command. Returns its status, and whether it was signalled because of the lease.
-    async fn wait(&mut self, signals: &mut Signals, warn: &impl Fn(&str)) -> io::Result<(ExitStatus, bool)> {
+    async fn wait(
+        &mut self,
+        signals: &mut Signals,
+        lease_stop: &Notify,
+        warn: &impl Fn(&str),
+    ) -> io::Result<(ExitStatus, bool)> {
         let mut missed_guard = false;
         let mut is_lost = false;
         let mut was_signalled = false;
         loop {
             let state = self.observe(signals);
             was_signalled |= self.guard.observed.was_terminated;
+            if was_signalled {
+                lease_stop.notify_one();
+            }
             if let Some(status) = self.guard.observed.status {
                 return Ok((status, was_signalled));
             }
@@ -226,6 +241,7 @@ impl<'a> Work<'a> {
                 Some(_) if has_exited && !was_signalled => {}
                 Some(act) => {
                     was_signalled = true;
+                    lease_stop.notify_one();
                     self.note_interrupt();
                     self.target.apply(act);
                 }

@@ -214,6 +214,15 @@ fn max_hold_is_a_failure_even_if_the_command_ignores_sigterm() {
 }
 
 #[test]
+fn max_hold_is_no_failure_if_the_command_had_already_exited() {
+    let jobs = Jobs::start(&[]);
+    // The leftover is killed after 10 s, and half of the grace before the maximum hold has passed after 9 s.
+    let output = jobs.run("--once 1 --at-most-once --max-hold 14 --grace 10", "trap '' TERM; sleep 60 &");
+    assert_exit(&output, 0, "the command left processes running");
+    assert_eq!(jobs.summary(), json!(["ok", 1, null, null]));
+}
+
+#[test]
 fn an_at_most_once_run_ends_as_failed_ok_or_interrupted() {
     let jobs = Jobs::start(&[]);
     assert_exit(&jobs.run("--once 1 --at-most-once", "exit 3"), 3, "--at-most-once has used it");

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use ticketing_tokio::{CallError, Checkpoint, now};
+use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
@@ -78,10 +79,14 @@ impl Run<'_> {
     /// Returns why the command's work is not known to be complete.
     fn failure_reason(&self, held: &Held, end: &work::End, was_asked_to_stop: bool) -> Option<String> {
         if end.lease_over {
-            let is_at_max_hold = held.is_at_max_hold(self.plan);
-            return Some(
-                if is_at_max_hold { MAX_HOLD_REASON } else { "stopped as the lease ended" }.to_owned(),
-            );
+            let reason = if held.is_lost() {
+                "stopped as the lock was lost"
+            } else if held.is_at_max_hold(self.plan) {
+                MAX_HOLD_REASON
+            } else {
+                "stopped as the lease ended"
+            };
+            return Some(reason.to_owned());
         }
         if let Some(number) = end.status.signal() {
             let name = Signal::try_from(number).map(|name| format!(" ({name})"));
@@ -109,10 +114,12 @@ impl Run<'_> {
 
     /// Records the failure of a command that `--max-hold` is stopping, if it is still running after half of the grace
     /// period. SIGKILL comes too late for that, as the hold ends.
-    pub(in crate::run) async fn record_slow_stop(&self, held: &Held) -> Infallible {
+    pub(in crate::run) async fn record_slow_stop(&self, held: &Held, lease_stop: &Notify) -> Infallible {
         if self.job.is_none() || self.plan.max_hold.is_none() {
             return pending().await;
         }
+        // The time alone does not show a failure, because the command may have exited by itself.
+        lease_stop.notified().await;
         loop {
             let halfway = self.deadlines(held.valid_until()).term_at + self.plan.grace / 2;
             if now() < halfway {
@@ -134,6 +141,8 @@ impl Run<'_> {
             Ok(checkpoint) => return Some(checkpoint),
             Err(CallError::Unsupported) => return None,
             Err(CallError::NotHeld) => "the lock is no longer held".to_owned(),
+            // The error's own text advises a retry, which an operator would apply to the job.
+            Err(CallError::Unconfirmed) => "the server did not confirm it in time".to_owned(),
             Err(error) => error.to_string(),
         };
         let outcome = if result.is_ok() { "success" } else { "failure" };
