@@ -56,9 +56,7 @@ pub mod internal {
     use std::sync::Arc;
 
     pub use super::addresses::{Addresses, split_addresses};
-    pub use super::once::{
-        Job, Verdict, enter_job, leave_job, report_max_hold, scheduler_zone, unless_panicked,
-    };
+    pub use super::once::{Job, Verdict, enter_job, leave_job, report_stop, scheduler_zone, unless_panicked};
     pub use super::outgoing::{Connections, Outgoing, READS_PER_TURN, WRITES_PER_TURN};
     pub use super::reload::SecretLoader;
     pub use super::scope::{end_work, enter_scope, leave_scope, watch_signal};

@@ -10,7 +10,9 @@ use std::future::poll_fn;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::pin;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::task::Poll;
 use std::time::{Duration, SystemTime};
 use std::{mem, process, thread};
@@ -207,20 +209,34 @@ impl Drop for Unfinished<'_> {
     }
 }
 
-/// Returns a future that reports blocking work as soon as it reaches its maximum hold, which it may then outlast
-/// (`JB-6`). The future completes at the latest when the ticket ends.
-pub fn report_max_hold(ticket: &Ticket, job: &Job) -> impl Future<Output = ()> + Send + use<> {
+/// Returns a future that reports blocking work as soon as it is told to stop, because it may outlast the hold (`JB-6`).
+/// The future completes at the latest when the ticket ends.
+///
+/// The caller clears `is_working` when the work returns, before it checks whether the work was told to stop.
+pub fn report_stop(
+    ticket: &Ticket,
+    job: &Job,
+    is_working: Arc<AtomicBool>,
+) -> impl Future<Output = ()> + Send + use<> {
     let signal = watch_signal(ticket);
     let reporter = ticket.reporter();
+    let key = ticket.key().to_owned();
     let token = ticket.token();
     let job = job.clone();
     async move {
-        // After a failure, the report that follows the work logs the cause.
-        if signal.await == Some(Loss::MaxHold)
-            && let Ok(report) = reporter
-            && report(stopped(&job)).await.is_ok()
-        {
-            job.stopped_token.store(token.value(), Relaxed);
+        let Some(loss) = signal.await else { return };
+        if !is_working.load(SeqCst) {
+            return;
+        }
+        let Ok(report) = reporter else { return };
+        match report(stopped(&job)).await {
+            Ok(_) => job.stopped_token.store(token.value(), Relaxed),
+            Err(error) if is_working.load(SeqCst) => {
+                let number = job.number();
+                warn!(key, number, %loss, %error, "cannot record the failure of work that has not stopped");
+            }
+            // The report that follows the work logs the cause.
+            Err(_) => {}
         }
     }
 }
@@ -309,17 +325,19 @@ pub async fn leave_job<T, E>(
     claim: Option<Checkpoint>,
     outcome: Option<Result<T, E>>,
 ) -> Result<OnceOutcome<T>, OnceError<E>> {
+    let was_stopped = ticket.loss().is_some();
     let (value, record) = match (outcome, claim) {
+        (Some(Ok(value)), None) if was_stopped => {
+            record_result(&ticket, job, Err(STOPPED)).await;
+            (value, Err(CallError::NotHeld))
+        }
         (Some(Ok(value)), None) => (value, job.record(&ticket).await),
-        (Some(Ok(value)), Some(checkpoint)) if ticket.loss().is_none() => {
+        (Some(Ok(value)), Some(checkpoint)) if !was_stopped => {
             let finished = record_result(&ticket, job, Ok(())).await;
             (value, Ok(finished.unwrap_or(checkpoint)))
         }
         (outcome, _) => return Err(OnceError::Lock(leave_failed(ticket, job, outcome).await)),
     };
-    if record.is_err() && ticket.loss().is_some() {
-        record_result(&ticket, job, Err(STOPPED)).await;
-    }
     release(ticket).await;
     let checkpoint = record.map_err(|cause| job.unrecorded(cause))?;
     Ok(OnceOutcome::Ran { number: job.number(), value, checkpoint })

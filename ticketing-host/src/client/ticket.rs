@@ -223,7 +223,7 @@ impl Ticket {
         let token = self.grant.token;
         Ok(move |report| {
             Call::begin(&handle, Broker::claim_advance, |broker, now| {
-                broker.report_by_id(now, &key, token, request, report)
+                broker.report_result(now, &key, token, request, report)
             })
         })
     }

@@ -2,10 +2,12 @@
 
 use std::ops::ControlFlow::{Break, Continue};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread;
 use std::time::Duration;
 
-use ticketing_host::client::internal::{Job, enter_job, leave_job, report_max_hold, unless_panicked};
+use ticketing_host::client::internal::{Job, enter_job, leave_job, report_stop, unless_panicked};
 use ticketing_host::client::{OnceError, OnceOptions, OnceOutcome};
 
 use super::block::block_on;
@@ -61,9 +63,15 @@ impl Client {
             Continue((ticket, claim)) => (Ticket(ticket), claim),
             Break(outcome) => return Ok(outcome),
         };
-        let report = report_max_hold(&ticket.0, job);
+        let is_working = Arc::new(AtomicBool::new(true));
+        let report = report_stop(&ticket.0, job, Arc::clone(&is_working));
         // Without a thread, the report follows the work.
         _ = thread::Builder::new().name("ticketing-job".into()).spawn(move || block_on(report));
+        let work = |ticket: &Ticket, stop: &Stop| {
+            let result = work(ticket, stop);
+            is_working.store(false, SeqCst);
+            result
+        };
         let outcome = catch_unwind(AssertUnwindSafe(|| unless_lost(&ticket, work)));
         let outcome = block_on(unless_panicked(&ticket.0, job, outcome));
         block_on(leave_job(ticket.0, job, claim, outcome))

@@ -95,6 +95,11 @@ impl BrokerState {
         self.lifecycle != Lifecycle::Open
     }
 
+    /// Returns whether closing has finished, so that nothing more is sent.
+    pub(super) fn has_stopped(&self) -> bool {
+        self.lifecycle == Lifecycle::Closed
+    }
+
     #[inline]
     pub(super) fn next_timer(&self) -> Option<(Instant, Timer)> {
         let acquire = self.acquires.timers.first().map(|(at, owner)| (at, Timer::Acquire(owner)));

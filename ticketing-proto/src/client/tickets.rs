@@ -121,11 +121,13 @@ impl Ticket {
         timers.set(&mut self.timer, id, Some(at));
     }
 
-    /// Returns a renewal that reaches the limit but does not keep the lock much longer.
+    /// Returns a renewal that reaches the limit but does not keep the lock much longer. A scoped call adds its grace,
+    /// in which its work stops and a job's failure is reported.
     fn op(&self, now: Instant, token: Token, lease: Option<Lease>) -> Option<Op> {
         let renewal = self.renewal?;
         let lease = lease.unwrap_or(renewal.lease);
-        let left = renewal.limit.map(|limit| limit.saturating_since(now));
+        let grace = self.grace.as_ref().map_or(Duration::ZERO, |grace| grace.length);
+        let left = renewal.limit.map(|limit| (limit + grace).saturating_since(now));
         let enough = left.and_then(|left| Lease::new(left + left / 998).ok()).unwrap_or(lease);
         Some(Op::Renew { request: renewal.request, token, lease: lease.min(enough), key: self.key.clone() })
     }

@@ -3,6 +3,7 @@
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex};
+use std::thread;
 use std::time::Duration;
 
 use ticketing_host::client::{InvalidJob, LockError, OnceError, OnceOptions, OnceOutcome};
@@ -15,6 +16,7 @@ use ticketing_testkit::client::Client;
 use ticketing_testkit::cluster::wait_until;
 use ticketing_testkit::job_server::{Answer, JobServer};
 use ticketing_testkit::on_each_adapter;
+use ticketing_testkit::relay::Relay;
 use ticketing_testkit::server::{Running, config};
 
 on_each_adapter! {
@@ -194,6 +196,42 @@ async fn a_call_that_is_dropped_after_its_maximum_hold_is_a_failure() {
         outcome = client.once("k", 7, &options, work) => panic!("{outcome:?}"),
     }
     wait_until("the failure is recorded", || service.failure() == Some((1, "stopped".to_owned())));
+}
+
+#[test]
+fn work_that_succeeds_in_time_is_no_failure_if_its_record_outlasts_the_ticket() {
+    let service = Service::start();
+    let relay = &Relay::to(service.server.address());
+    let client = ticketing_mio::ClientBuilder::new().address(relay.address.to_string()).build().unwrap();
+    let outcome = thread::scope(|scope| {
+        client.once("k", 7, &briefly_held(), |_, stop| {
+            relay.link().round_trip = DAY;
+            let stop = stop.clone();
+            scope.spawn(move || {
+                stop.wait();
+                relay.link().round_trip = Duration::ZERO;
+                relay.cut();
+            });
+            Ok::<(), ()>(())
+        })
+    });
+    assert!(matches!(outcome, Err(OnceError::Unrecorded { .. })), "{outcome:?}");
+    // Closing waits for any report that is still in flight.
+    client.close();
+    assert_eq!(service.failure(), None);
+}
+
+#[test]
+fn blocking_work_is_reported_at_any_stop_while_it_hangs() {
+    let service = Service::start();
+    let client = ticketing_mio::ClientBuilder::new().address(service.address()).build().unwrap();
+    let outcome = client.once("k", 7, &waiting().into(), |_, _| {
+        client.begin_close();
+        wait_until("the failure is recorded", || service.failure().is_some());
+        Ok::<(), ()>(())
+    });
+    assert!(matches!(outcome, Err(OnceError::Unrecorded { .. })), "{outcome:?}");
+    assert_eq!(service.failure(), Some((1, "stopped".to_owned())));
 }
 
 #[test]

@@ -61,6 +61,24 @@ impl Broker {
         self.advance_hold(now, checked(key, token, request, report, Features::JOBS))
     }
 
+    /// Like [`report_by_id`](Self::report_by_id), for a hold whose service has shown that it has jobs. It waits for a
+    /// node that offers them instead of failing as unsupported, and a client that is closing still sends it. It is not
+    /// a stable API.
+    #[doc(hidden)]
+    pub fn report_result(
+        &mut self,
+        now: Instant,
+        key: &Key,
+        token: Token,
+        request: RequestId,
+        report: Report,
+    ) -> CallId {
+        let result = checked(key, token, request, report, Features::JOBS);
+        self.call_unless(BrokerState::has_stopped, now, Event::AdvanceEnded, |now, state| {
+            Ok(begin_by_id(now, state, Advance { is_known_supported: true, ..result? }))
+        })
+    }
+
     /// Takes the result of an advance or a report: the durable checkpoint. Returns `None` if it is pending or was claimed.
     ///
     /// After [`CallError::Unconfirmed`], the number may have been raised. After any other error, this call has not
@@ -102,10 +120,12 @@ impl Broker {
     }
 
     fn advance_hold(&mut self, now: Instant, advance: Result<Advance, CallError>) -> CallId {
-        self.call(now, Event::AdvanceEnded, |now, state| {
-            Ok(state.calls.begin(Op::Advance(advance?.into()), Origin::Application, now + CALL_TIMEOUT))
-        })
+        self.call(now, Event::AdvanceEnded, |now, state| Ok(begin_by_id(now, state, advance?)))
     }
+}
+
+fn begin_by_id(now: Instant, state: &mut BrokerState, advance: Advance) -> CallId {
+    state.calls.begin(Op::Advance(advance.into()), Origin::Application, now + CALL_TIMEOUT)
 }
 
 fn checked(

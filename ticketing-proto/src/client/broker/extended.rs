@@ -267,9 +267,20 @@ impl Broker {
         event: fn(CallId) -> Event,
         start: impl FnOnce(Instant, &mut BrokerState) -> Result<CallId, CallError>,
     ) -> CallId {
+        self.call_unless(BrokerState::is_closed, now, event, start)
+    }
+
+    /// Starts a call, which fails with `Closed` if `is_too_late` holds.
+    pub(super) fn call_unless(
+        &mut self,
+        is_too_late: fn(&BrokerState) -> bool,
+        now: Instant,
+        event: fn(CallId) -> Event,
+        start: impl FnOnce(Instant, &mut BrokerState) -> Result<CallId, CallError>,
+    ) -> CallId {
         let now = self.advance(now);
         let state = &mut self.state;
-        let started = if state.is_closed() {
+        let started = if is_too_late(state) {
             Err(CallError::Closed)
         } else if !state.links.allows_extension {
             Err(CallError::Unsupported)

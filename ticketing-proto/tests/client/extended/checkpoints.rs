@@ -198,6 +198,36 @@ fn a_report_returns_the_job_fields_and_by_id_cannot_lose_the_ticket() {
 }
 
 #[test]
+fn a_result_outlasts_a_node_without_jobs() {
+    let mut rig = Rig::extended(&NODES[..1]);
+    let replaying = rig.offer_checkpoints(rig.peers[0].id);
+    let request = RequestId::from_bytes([1; 16]).unwrap();
+    let success = Report::new(RunResult::Success, 42, 9, 0);
+    let id = rig.broker.report_result(rig.now, &key("k").to_key(), token(7), request, success);
+    rig.pass(millis(500));
+    assert_eq!((rig.advanced(id), rig.ops(replaying)), (None, String::new()));
+    let current = rig.offer_and_expect(rig.peers[1].id, JOBS_OFFER, *b"CV\n");
+    rig.pass(millis(250));
+    assert_eq!(rig.only(current, 'J').number, 42);
+}
+
+#[test]
+fn a_result_is_sent_until_closing_has_finished() {
+    let mut rig = Rig::extended(&NODES[..1]);
+    let a = rig.offer_and_expect(rig.peers[0].id, JOBS_OFFER, *b"CV\n");
+    let grant = rig.hold(a, &options(0).lease(secs(30)).auto_renew(), 7);
+    let request = rig.broker.request_id(&grant.key, grant.token).unwrap();
+    let success = Report::new(RunResult::Success, 42, 9, 0);
+    rig.broker.close(rig.now);
+    let sent = rig.broker.report_result(rig.now, &grant.key, grant.token, request, success.clone());
+    assert_eq!(rig.only(a, 'J').number, 42);
+    rig.pass(secs(5));
+    assert_eq!(rig.advanced(sent), Some(Err(CallError::Unconfirmed)));
+    let refused = rig.broker.report_result(rig.now, &grant.key, grant.token, request, success);
+    assert_eq!(rig.advanced(refused), Some(Err(CallError::Closed)));
+}
+
+#[test]
 fn without_jobs_a_report_is_unsupported_and_a_gateways_read_falls_back() {
     let (mut rig, [a, ..], grant) = Rig::holding();
     let id = rig.broker.report(rig.now, &grant.key, grant.token, Report::default());

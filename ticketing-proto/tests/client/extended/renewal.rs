@@ -69,6 +69,15 @@ fn the_last_renewal_just_reaches_the_maximum_hold_time() {
 }
 
 #[test]
+fn the_last_renewal_of_a_scoped_call_adds_the_grace() {
+    let (mut rig, a) = Rig::standalone();
+    rig.hold(a, &auto().scoped().grace(secs(3)).max_hold(secs(45)), 7);
+    let renewals = rig.serve(a, secs(45), confirm);
+    assert_eq!(renewals.iter().map(|frame| frame.lease).collect::<Vec<_>>(), [30, 29]);
+    assert_eq!(rig.losses(), [(7, Loss::MaxHold)]);
+}
+
+#[test]
 fn breaking_one_of_100_holds_does_not_affect_the_others() {
     let (mut rig, a) = Rig::standalone();
     (1..=100).for_each(|value| _ = rig.hold(a, &auto(), value));
