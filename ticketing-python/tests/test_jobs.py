@@ -190,6 +190,15 @@ class StoppedWork(JobTest):
             self.in_loop(lambda it: it.once("k", 1, lambda _: asyncio.Future(), max_hold=2, at_most_once=True, **WAIT))
         self.assertEqual(self.outcome(), ("failed", 1, 2, "stopped"))
 
+    def test_broken_lock_is_a_warning_while_the_work_still_hangs(self) -> None:
+        def hang(*_):
+            command = [PROGRAM, "locks", "break", "--yes", "--admin", self.admin, "k"]
+            subprocess.run(command, check=True, capture_output=True)
+            until(lambda: "the failure of job 'k', number 1, may not be recorded" in str(logs.output))
+
+        with self.assertLogs("ticketing_client") as logs:
+            self.assertRaises(Unrecorded, self.jobs.once, "k", 1, hang, lease=6, wait=PATIENCE)
+
     def test_close_is_a_failure(self) -> None:
         has_started = threading.Event()
         with ThreadPoolExecutor() as threads:

@@ -229,8 +229,8 @@ class Run:
         driver = ticket._engine.driver  # a watcher must not keep the ticket alive
 
         def tell(loss: Loss | None) -> None:
-            # The server's hold outlasts these two only briefly, and the work may be slow to stop or may hang.
-            if self._is_working and loss in (Loss.MAX_HOLD, Loss.CLOSED):
+            # The server's hold outlasts a loss only briefly, if at all, and the work may be slow to stop or may hang.
+            if self._is_working and loss is not None:
                 self._report(driver, hold, Result.FAILURE, STOPPED)
 
         self._is_working = True

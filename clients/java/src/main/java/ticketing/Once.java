@@ -145,7 +145,7 @@ final class Once<T> {
 
     private <E extends Exception> T runToEnd(Ticket ticket, Reporter reporter, Client.Work<T, E> work)
             throws E, InterruptedException {
-        reporter.watchMaxHold();
+        Runnable endWatch = reporter.watchForStop();
         var exitHook = new ExitHook(reporter);
         try {
             var streamed = new ArrayList<Object>();
@@ -160,6 +160,7 @@ final class Once<T> {
             reporter.threw(e);
             throw e;
         } finally {
+            endWatch.run();
             exitHook.remove();
         }
     }

@@ -6,6 +6,7 @@ import java.nio.charset.StandardCharsets;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicReference;
 
 /**
@@ -15,7 +16,7 @@ import java.util.concurrent.atomic.AtomicReference;
  * @param report the best-effort report of the result, once it has started
  */
 record Reporter(Session session, Ticket ticket, String key, long number, OnceOptions options,
-        boolean hasResults, AtomicReference<CompletableFuture<Session.Settled>> report) {
+        boolean hasResults, AtomicReference<CompletableFuture<Void>> report) {
     private static final int MAX_REASON_BYTES = 128;
     private static final String STOPPED = "stopped";
     private static final Set<String> TRANSIENT = Set.of("busy", "storage_failed", "not_found");
@@ -25,15 +26,20 @@ record Reporter(Session session, Ticket ticket, String key, long number, OnceOpt
         this(session, ticket, key, number, options, hasResults, new AtomicReference<>());
     }
 
-    /** Reports work as soon as it reaches its maximum hold, which it may then outlast. */
-    void watchMaxHold() {
+    /**
+     * Reports work as soon as it is told to stop, because it may outlast the hold. The returned task ends the
+     * watch.
+     */
+    Runnable watchForStop() {
+        var isWorking = new AtomicBoolean(true);
         if (hasResults) {
-            ticket.lost().thenAccept(loss -> {
-                if (loss == Loss.MAX_HOLD) {
+            ticket.lost().thenRun(() -> {
+                if (isWorking.get()) {
                     start(STOPPED);
                 }
             });
         }
+        return () -> isWorking.set(false);
     }
 
     /** Starts to record the number: as a success, or with at-most-once as started. */
@@ -102,7 +108,10 @@ record Reporter(Session session, Ticket ticket, String key, long number, OnceOpt
 
     /** Sends a failure, or for null the success of a started run. It ignores interruption. */
     private void send(String reason) {
-        Session.Settled result = start(reason).join();
+        start(reason).join();
+    }
+
+    private void warnUnlessRecorded(String reason, Session.Settled result) {
         if (result.reply() == null) {
             session.transport.log("the " + (reason == null ? "success" : "failure") + " of " + this
                     + " may not be recorded: " + result.failure());
@@ -110,13 +119,14 @@ record Reporter(Session session, Ticket ticket, String key, long number, OnceOpt
     }
 
     /** Starts the report of the result, unless it has started. */
-    private synchronized CompletableFuture<Session.Settled> start(String reason) {
+    private synchronized CompletableFuture<Void> start(String reason) {
         if (report.get() == null) {
             Fields fields = fields(number);
             if (reason != null) {
                 fields.add("result", "failure").add("reason", truncate(reason));
             }
-            report.set(session.settle("advance", fields, reply -> reply.hasCheckpoint(0)));
+            var settled = session.settle("advance", fields, reply -> reply.hasCheckpoint(0));
+            report.set(settled.thenAccept(result -> warnUnlessRecorded(reason, result)));
         }
         return report.get();
     }

@@ -168,6 +168,30 @@ class ReporterTest extends Fixture {
     }
 
     @Test
+    void hangingWorkIsAWarningWhenItsLeaseExpires() throws Exception {
+        var hang = new CompletableFuture<Void>();
+        var pending = start(options(DEFAULTS), DUE, ticket -> {
+            clock.addAndGet(ofHours(1).toMillis());
+            ticket.remaining();
+            return hang.join();
+        });
+        expectReport("failure", "stopped", null).refuse(409, "not_held");
+        awaitLog("WARNING the failure of number 5 of k may not be recorded: not_held");
+        hang.complete(null);
+        confirmRelease();
+        failure(TicketingException.Unrecorded.class, pending);
+    }
+
+    @Test
+    void workThatReturnedInTimeIsNoFailureIfItsRecordOutlastsTheTicket() throws Exception {
+        var pending = start(options(DEFAULTS.maxHold(ofSeconds(1))), DUE, ticket -> 1);
+        expectReport(null, null, null);
+        clock.addAndGet(1000);
+        confirmRelease();
+        failure(TicketingException.Unrecorded.class, pending);
+    }
+
+    @Test
     void everyReportCountsItsDueTimeFromNow() throws Exception {
         var options = options(DEFAULTS).expectNext(ofHours(1));
         var started = start(options.atMostOnce(), DUE, ticket -> clock.addAndGet(3000));
