@@ -73,6 +73,8 @@ impl Client {
             result
         };
         let outcome = catch_unwind(AssertUnwindSafe(|| unless_lost(&ticket, work)));
+        // The work may have panicked, or not have started.
+        is_working.store(false, SeqCst);
         let outcome = block_on(unless_panicked(&ticket.0, job, outcome));
         block_on(leave_job(ticket.0, job, claim, outcome))
     }

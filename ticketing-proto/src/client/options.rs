@@ -128,8 +128,9 @@ impl LockOptions {
     /// no renewal is confirmed.
     ///
     /// The default is a tenth of the lease, and at most 5 s. The range is 0 to half the lease. The grace shrinks
-    /// where it would cut into `min_work_budget`, and does not apply to [`max_hold`](Self::max_hold). A plain
-    /// acquire has no work to stop, and fails with [`AcquireError::UnusedGrace`].
+    /// where it would cut into `min_work_budget`, and does not bring the signal at [`max_hold`](Self::max_hold)
+    /// forward: the server keeps the hold for up to the grace after that instead. A plain acquire has no work to stop,
+    /// and fails with [`AcquireError::UnusedGrace`].
     pub fn grace(self, grace: Duration) -> Self {
         Self { grace: Some(grace), ..self }
     }

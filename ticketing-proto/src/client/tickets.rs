@@ -121,8 +121,8 @@ impl Ticket {
         timers.set(&mut self.timer, id, Some(at));
     }
 
-    /// Returns a renewal that reaches the limit but does not keep the lock much longer. A scoped call adds its grace,
-    /// in which its work stops and a job's failure is reported.
+    /// Returns a renewal that reaches the limit but does not keep the lock much longer. As far as the lease allows,
+    /// a scoped call adds its grace, in which its work stops and a job's failure is reported.
     fn op(&self, now: Instant, token: Token, lease: Option<Lease>) -> Option<Op> {
         let renewal = self.renewal?;
         let lease = lease.unwrap_or(renewal.lease);
