@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use fastrand::Rng;
+use ticketing_proto::wire::extended::Reason;
 use ticketing_testkit::client::{Client, Ticket};
-use ticketing_tokio::{AcquireError, AcquireOptions, ReleaseError, Released};
+use ticketing_tokio::{AcquireError, AcquireOptions, ProtocolError, ReleaseError, Released};
 use tokio::time::{sleep, timeout};
 
 use crate::register::{Access, Registers};
@@ -133,6 +134,9 @@ fn outcome(world: &World, error: &AcquireError) -> &'static str {
         AcquireError::Busy => "busy",
         AcquireError::Indeterminate => "indeterminate",
         AcquireError::InsufficientLease { .. } => "insufficient lease",
+        // The server closes a connection whose frame the proxy stalls for 5 s (`FR-6`). An acquire that finds no other
+        // connection before its deadline reports that cause.
+        AcquireError::Protocol(ProtocolError::ConnectionError(Reason::BadRequest)) => "unsent after a stall",
         error => {
             world.violation(format_args!("unexpected acquire error: {error}"));
             "unexpected"
