@@ -223,6 +223,19 @@ fn max_hold_is_no_failure_if_the_command_had_already_exited() {
 }
 
 #[test]
+fn a_broken_lock_is_named_as_the_cause_of_a_failure() {
+    let jobs = Jobs::start(&[]);
+    let mut run = jobs.spawn("--once 1 --at-most-once --lease 18");
+    let output = jobs.0.run(&["locks", "break", "--yes", "k"]);
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(run.code(), Some(79));
+    let stderr = run.stderr();
+    assert!(stderr.contains("number 1 failed (stopped as the lock was lost)"), "{stderr}");
+    assert!(stderr.contains("may not be recorded: the lock is no longer held"), "{stderr}");
+    assert_eq!(jobs.entry()["state"], "interrupted");
+}
+
+#[test]
 fn an_at_most_once_run_ends_as_failed_ok_or_interrupted() {
     let jobs = Jobs::start(&[]);
     assert_exit(&jobs.run("--once 1 --at-most-once", "exit 3"), 3, "--at-most-once has used it");
