@@ -22,7 +22,7 @@ openraft::declare_raft_types!(
 
 // Spelled out because conversions to public types must not mention the private `TypeConfig`.
 type Term = openraft::vote::leader_id_std::CommittedLeaderId<u64>;
-pub(crate) type RaftEntry = openraft::Entry<Term, EntryPayload<Change, u64, Member>>;
+pub(crate) type RaftEntry = openraft::Entry<Term, EntryPayload<Change, Membership<u64, Member>>>;
 pub(crate) type RaftLogId = openraft::LogId<Term>;
 pub(crate) type RaftVote = Vote<leader_id_std::LeaderId<u64, u64>>;
 pub(crate) type RaftMembership = StoredMembershipOf<TypeConfig>;

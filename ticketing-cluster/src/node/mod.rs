@@ -414,7 +414,7 @@ fn raft_config(cluster_name: String, timing: Timing, environment: &Environment) 
         max_payload_entries: 256,
         // While the disk hangs, apply back-pressure to peers instead of buffering their messages.
         api_channel_size: Some(256),
-        backoff: "20ms 40ms 80ms ...500ms".to_owned(),
+        backoff: Some("20ms 40ms 80ms ...500ms".to_owned()),
         ..Config::default()
     }
 }

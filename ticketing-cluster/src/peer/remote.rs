@@ -10,8 +10,8 @@ use futures_util::{Stream, StreamExt as _};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
 use tokio::sync::Mutex;
@@ -61,12 +61,13 @@ impl RaftNetworkFactory<TypeConfig> for Remotes {
 impl Remote {
     async fn request_vote(
         &self,
-        VoteRequest { vote, last_log_id, leadership_transfer, .. }: VoteRequest<TypeConfig>,
+        VoteRequest { vote, last_log_id, leadership_transfer_from }: VoteRequest<TypeConfig>,
         is_pre_vote: bool,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let ballot = vote.into();
         let last = last_log_id.map(Place::from);
-        let request = Request::Vote { ballot, last, is_transfer: leadership_transfer, is_pre_vote };
+        let request =
+            Request::Vote { ballot, last, is_transfer: leadership_transfer_from.is_some(), is_pre_vote };
         match self.link.call(request).await.map_err(unreachable)? {
             Response::Vote { ballot, last, is_granted } => {
                 Ok(VoteResponse::new(RaftVote::from(ballot), last.map(Into::into), is_granted))
@@ -95,15 +96,8 @@ impl RaftNetworkV2<TypeConfig> for Remote {
         })))
     }
 
-    async fn append_entries(
-        &mut self,
-        request: AppendEntriesRequest<TypeConfig>,
-        _: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        Ok(match heartbeat(&self.link, request).await? {
-            Ok(matched) => AppendEntriesResponse::PartialSuccess(matched),
-            rejected => rejected.into(),
-        })
+    async fn append_entries(&mut self, request: AppendEntriesRequest<TypeConfig>, _: RPCOption) -> Outcome {
+        heartbeat(&self.link, request).await
     }
 
     async fn vote(

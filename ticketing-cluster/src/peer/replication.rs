@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::stream::{BoxStream, unfold};
 use futures_util::{Stream, StreamExt as _};
 use openraft::errors::{RPCError, Unreachable};
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::connection::Connection;
@@ -34,7 +34,7 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a new commit index waits for entries to travel with, before it gets a message of its own.
 const COMMIT_DELAY: Duration = Duration::from_millis(2);
 
-pub(super) type Outcome = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+pub(super) type Outcome = Result<openraft::raft::AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// The context needed to interpret the response to an append.
 struct Append {
@@ -68,10 +68,10 @@ impl Append {
                 if link.confirmed.covers(self.ballot, self.previous) {
                     return Err(unreachable("the peer processed appends out of order"));
                 }
-                return Ok(Err(StreamAppendError::Conflict(previous.into())));
+                return Ok(Err(AppendError::Conflict { log_id: previous.into(), hint: None }));
             }
             (Response::Append(AppendResult::HigherVote(ballot)), _) => {
-                return Ok(Err(StreamAppendError::HigherVote(ballot.into())));
+                return Ok(Err(AppendError::HigherVote(ballot.into())));
             }
             (other, _) => return Err(unexpected(other)),
         };

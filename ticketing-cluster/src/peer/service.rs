@@ -15,7 +15,7 @@ use futures_util::{FutureExt as _, SinkExt, StreamExt as _};
 use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest,
+    AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest,
 };
 use ticketing_host::server::Limiter;
 use ticketing_proto::key::KeyRef;
@@ -341,6 +341,15 @@ impl Service {
         metrics.running_state.is_ok() && RaftVote::from(ballot) >= metrics.vote
     }
 
+    /// Returns the vote of the leader that would have transferred leadership to `candidate`.
+    ///
+    /// Raft waives the leader lease only for a transfer from the current leader, which the request does not
+    /// name. The target of a transfer campaigns in the next term, and a term has only one leader.
+    fn predecessor(&self, candidate: Ballot) -> Option<RaftVote> {
+        let leader = self.raft.server_metrics().borrow_watched().vote.leader_id.voted_for;
+        Some(RaftVote::new_committed(candidate.term.checked_sub(1)?, leader))
+    }
+
     /// openraft responds to a heartbeat only when all earlier entries are durable, which costs the leader its
     /// lease on a slow disk. Responding sooner is safe if it only repeats an earlier acknowledgement: nothing
     /// new can commit.
@@ -363,15 +372,16 @@ impl Service {
                 };
                 let response = self.raft.append_entries(request).await;
                 self.has_conflict
-                    .store(matches!(response, Ok(AppendEntriesResponse::Conflict)), Ordering::Relaxed);
-                if matches!(response, Ok(AppendEntriesResponse::Success)) {
+                    .store(matches!(response, Ok(Err(AppendError::Conflict { .. }))), Ordering::Relaxed);
+                if matches!(response, Ok(Ok(_))) {
                     self.confirmed.advance(ballot, last);
                 }
-                response.map(|response| Response::Append(response.into()))
+                response
+                    .map(|response| Response::Append(response.map_or_else(Into::into, |_| AppendResult::All)))
             }
             Request::Vote { ballot, last, is_transfer, is_pre_vote } => {
                 let mut request = VoteRequest::new(ballot.into(), last.map(Into::into));
-                request.leadership_transfer = is_transfer;
+                request.leadership_transfer_from = self.predecessor(ballot).filter(|_| is_transfer);
                 let response = if is_pre_vote {
                     self.raft.pre_vote(request).await
                 } else {
@@ -513,13 +523,11 @@ impl From<TransferRejection> for TransferLeaderError<TypeConfig> {
     }
 }
 
-impl From<AppendEntriesResponse<TypeConfig>> for AppendResult {
-    fn from(response: AppendEntriesResponse<TypeConfig>) -> Self {
-        match response {
-            AppendEntriesResponse::Success => Self::All,
-            AppendEntriesResponse::PartialSuccess(last) => Self::Until(last.map(Into::into)),
-            AppendEntriesResponse::Conflict => Self::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => Self::HigherVote(vote.into()),
+impl From<AppendError<TypeConfig>> for AppendResult {
+    fn from(error: AppendError<TypeConfig>) -> Self {
+        match error {
+            AppendError::Conflict { .. } => Self::Conflict,
+            AppendError::HigherVote(vote) => Self::HigherVote(vote.into()),
         }
     }
 }
