@@ -80,7 +80,7 @@ impl Append {
     }
 }
 
-/// Sends one append on the control connection. openraft enforces the timeout.
+/// Sends one append on the control connection. The caller enforces the timeout.
 pub(super) async fn heartbeat(link: &Link, request: AppendEntriesRequest<TypeConfig>) -> Outcome {
     let ballot = request.vote.into();
     let previous = request.prev_log_id.map(Place::from);
@@ -175,8 +175,6 @@ impl Pipeline<'_> {
                 return Ok(self.sent.pop_front().zip(Some(response)));
             }
             let request = match self.connection.as_mut() {
-                // openraft backs off inside the request stream, so connecting first would retry without a
-                // pause.
                 None => self.requests.next().await,
                 Some(connection) => tokio::select! {
                     biased;

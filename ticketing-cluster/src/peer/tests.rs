@@ -11,23 +11,25 @@ use futures_util::future::BoxFuture;
 use futures_util::{SinkExt as _, StreamExt as _};
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;
-use openraft::raft::AppendEntriesRequest;
+use openraft::network::{RPCOption, RaftNetworkFactory as _, RaftNetworkV2 as _};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use ticketing_proto::wire::auth::Secret;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::handshake::{
     Expected, Frames, HandshakeContext, HandshakeError, Identity, NOT_A_PEER, WRONG_SECRET,
 };
 use super::message::{AppendResult, Numbered, decode, encode};
+use super::remote::Remotes;
 use super::replication::{pipeline, send_snapshot};
 use super::secrets::PeerSecret;
 use super::tls::PeerTls;
 use super::{Candidate, PeerConnector, Request, Response};
 use crate::network::{Listener, Network, Stream};
-use crate::raft_types::{RaftEntry, RaftVote};
+use crate::raft_types::{RaftEntry, RaftVote, TypeConfig};
 use crate::record::{Ballot, Member, Place};
 
 const SECRET: &[u8] = b"correct horse battery staple";
@@ -208,17 +210,72 @@ async fn accept(connected: &mut mpsc::UnboundedReceiver<Stream>) -> Frames {
     node("shop", 2, SECRET).accept(connected.recv().await.unwrap()).await.unwrap().frames
 }
 
+fn append(index: u64) -> AppendEntriesRequest<TypeConfig> {
+    AppendEntriesRequest {
+        vote: RaftVote::from(BALLOT),
+        prev_log_id: Some(Place { term: 1, index: index - 1 }.into()),
+        entries: vec![RaftEntry::new(Place { term: 1, index }.into(), EntryPayload::Blank)],
+        leader_commit: None,
+    }
+}
+
+/// Accepts every connection as a node 2 that is busy with its requests, and never answers them.
+async fn stay_busy(mut connected: mpsc::UnboundedReceiver<Stream>) {
+    while let Some(stream) = connected.recv().await {
+        let mut frames = node("shop", 2, SECRET).accept(stream).await.unwrap().frames;
+        tokio::spawn(async move {
+            while frames.send(encode(&Numbered { number: 0, body: Response::Busy })).await.is_ok() {
+                sleep(Duration::from_secs(1)).await;
+            }
+        });
+    }
+}
+
+const RPC_TIMEOUT: Duration = Duration::from_millis(900);
+
+async fn assert_times_out<T, E>(call: impl Future<Output = Result<T, E>>) {
+    let start = Instant::now();
+    let outcome = timeout(100 * RPC_TIMEOUT, call).await.expect("the call has no timeout");
+    assert!(outcome.is_err());
+    assert_eq!(start.elapsed(), RPC_TIMEOUT);
+}
+
+#[tokio::test(start_paused = true)]
+async fn votes_transfers_and_heartbeats_time_out_if_the_peer_stays_busy() {
+    let (connector, connected) = connector();
+    tokio::spawn(stay_busy(connected));
+    let mut remotes = Remotes::new(connector);
+    let mut remote = remotes.new_heartbeat_client(2, &member_two()).await;
+    let option = || RPCOption::new(RPC_TIMEOUT);
+    assert_times_out(remote.vote(VoteRequest::new(BALLOT.into(), None), option())).await;
+    assert_times_out(remote.pre_vote(VoteRequest::new(BALLOT.into(), None), option())).await;
+    let transfer = TransferLeaderRequest::new(BALLOT.into(), 2, None);
+    assert_times_out(remote.transfer_leader(transfer, option())).await;
+    assert_times_out(remote.append_entries(append(5), option())).await;
+    let mut heartbeats =
+        remote.stream_append(futures_util::stream::iter([append(5)]), option()).await.unwrap();
+    assert_times_out(async { heartbeats.next().await.unwrap() }).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pipeline_waits_for_a_busy_peer_until_raft_stops() {
+    let (connector, connected) = connector();
+    tokio::spawn(stay_busy(connected));
+    let mut remotes = Remotes::new(connector);
+    let mut remote = remotes.new_client(2, &member_two()).await;
+    let requests = futures_util::stream::iter([append(5)]);
+    let mut outcomes = remote.stream_append(requests, RPCOption::new(RPC_TIMEOUT)).await.unwrap();
+    timeout(10 * RPC_TIMEOUT, outcomes.next()).await.unwrap_err();
+    drop(remotes);
+    let outcome = timeout(RPC_TIMEOUT, outcomes.next()).await.expect("the pipeline is still waiting");
+    assert!(outcome.is_none());
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_conflict_stops_a_follower_only_if_it_had_acknowledged_the_entry_before() {
     let (connector, mut connected) = connector();
     let link = connector.link(2, &member_two());
     let mut control = accept(&mut connected).await;
-    let append = |index: u64| AppendEntriesRequest {
-        vote: RaftVote::from(BALLOT),
-        prev_log_id: Some(Place { term: 1, index: index - 1 }.into()),
-        entries: vec![RaftEntry::new(Place { term: 1, index }.into(), EntryPayload::Blank)],
-        leader_commit: None,
-    };
     let mut connection = None;
     let sent = pipeline(&link, &mut connection, futures_util::stream::iter([append(5), append(6)]));
     let (outcomes, mut frames) = tokio::join!(sent.collect::<Vec<_>>(), async {
