@@ -89,20 +89,16 @@ impl Log {
         }
     }
 
-    /// Returns the first entries of `range`, or `None` if they were purged and later ones remain.
-    fn read(&self, range: Range<u64>, at_most: usize) -> io::Result<Option<Vec<RaftEntry>>> {
+    /// Returns the first entries of `range`. Fails if they were purged and later ones remain.
+    fn read(&self, range: Range<u64>, at_most: usize) -> io::Result<Vec<RaftEntry>> {
         let journal = self.journal();
         let start = range.start;
         let records = self.run_io(|| journal.read(range, at_most))?;
         drop(journal);
         if !self.allows_gaps && records.first().is_some_and(|first| first.place.index != start) {
-            return Ok(None);
+            return Err(io::Error::other(format!("entry {start} was purged")));
         }
-        records
-            .into_iter()
-            .map(|record| to_raft_entry(record).map_err(io::Error::other))
-            .collect::<Result<_, _>>()
-            .map(Some)
+        records.into_iter().map(|record| to_raft_entry(record).map_err(io::Error::other)).collect()
     }
 }
 
@@ -130,14 +126,11 @@ impl RaftLogReader<TypeConfig> for Log {
             Bound::Excluded(&end) => end,
             Bound::Unbounded => u64::MAX,
         };
-        self.read(start..end, usize::MAX)?
-            .ok_or_else(|| io::Error::other(format!("entry {start} was purged")))
+        self.read(start..end, usize::MAX)
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<RaftEntry>> {
-        // The replication of a deposed leader can race a purge. openraft would send a late range as if it began at
-        // `start`, and an error would stop the node. It sends an empty range as a heartbeat.
-        Ok(self.read(start..end, MAX_READ)?.unwrap_or_default())
+        self.read(start..end, MAX_READ)
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<RaftVote>> {

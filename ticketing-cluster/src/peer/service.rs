@@ -44,8 +44,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_UNAUTHENTICATED: usize = 32;
 /// The maximum number of requests in progress on one connection.
 const MAX_REQUESTS: usize = 256;
-/// How many heartbeats on one connection may be acknowledged ahead of Raft. A node whose disk hangs falls
-/// silent after this many, which is four election timeouts.
+/// How many heartbeats on one connection may be acknowledged ahead of Raft. A node whose Raft task hangs
+/// falls silent after this many, which is four election timeouts.
 const MAX_EARLY_ACKS: usize = 32;
 /// The interval of [`Response::Busy`].
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
@@ -350,9 +350,9 @@ impl Service {
         Some(RaftVote::new_committed(candidate.term.checked_sub(1)?, leader))
     }
 
-    /// openraft responds to a heartbeat only when all earlier entries are durable, which costs the leader its
-    /// lease on a slow disk. Responding sooner is safe if it only repeats an earlier acknowledgement: nothing
-    /// new can commit.
+    /// openraft answers no heartbeat while it waits for the disk to store a vote, a truncation or a backlog,
+    /// which can cost the leader its lease. Responding sooner is safe if it only repeats an earlier
+    /// acknowledgement: nothing new can commit.
     fn may_ack_early(&self, ballot: Ballot, previous: Option<Place>, early_acks: usize) -> bool {
         early_acks < MAX_EARLY_ACKS && self.confirmed.covers(ballot, previous)
     }
@@ -475,16 +475,8 @@ impl Service {
             Ok(snapshot) => snapshot,
             Err(error) => return refuse(error),
         };
-        match self.raft.install_full_snapshot(RaftVote::from(ballot), snapshot).await {
-            // openraft skips a snapshot whose entries are already in the log, even if they are not durable
-            // yet.
-            Ok(response) => self
-                .log
-                .flush()
-                .await
-                .map_or_else(refuse, |()| Response::Snapshot(Some(response.vote.into()))),
-            Err(error) => refuse(error),
-        }
+        let response = self.raft.install_full_snapshot(RaftVote::from(ballot), snapshot).await;
+        response.map_or_else(refuse, |response| Response::Snapshot(Some(response.vote.into())))
     }
 
     /// Responds to a request to bootstrap or join, which only a node without a cluster accepts.

@@ -381,8 +381,7 @@ impl StateMachine {
         self.view.progress().applied
     }
 
-    /// Fails unless `index` follows the last applied entry. openraft can let an apply overtake a queued snapshot
-    /// install, and skipping entries could grant a held lock.
+    /// Fails unless `index` follows the last applied entry, because skipping entries could grant a held lock.
     fn check_is_next(&self, index: u64) -> io::Result<()> {
         let next = self.applied().map_or(0, |applied| applied.index + 1);
         if index == next || self.allows_gaps {

@@ -47,7 +47,7 @@ async fn a_read_never_starts_late_after_a_purge() {
     memory.append(records()).unwrap();
     for mut log in [Log::new(memory, None).0, reopen(directory.path()).unwrap().log] {
         log.purge(Place { term: 3, index: 4 }.into()).await.unwrap();
-        assert!(log.limited_get_log_entries(3, 8).await.unwrap().is_empty());
+        log.limited_get_log_entries(3, 8).await.unwrap_err();
         log.try_get_log_entries(3..8).await.unwrap_err();
         assert_eq!(log.limited_get_log_entries(5, 8).await.unwrap().len(), 3);
         assert_eq!(log.try_get_log_entries(..).await.unwrap().len(), 5);
