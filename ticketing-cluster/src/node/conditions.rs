@@ -387,6 +387,39 @@ async fn a_new_node_learns_hold_ages_from_its_peers() {
     assert!(19 * SECOND < age && age <= granted.elapsed(), "{age:?}");
 }
 
+/// Appends arrive more often than a request to a peer can complete.
+#[tokio::test(start_paused = true)]
+async fn a_new_node_learns_hold_ages_under_load() {
+    let mut cluster = Cluster::start(100 * MS, MS, SECOND).await;
+    let (leader, leadership) = cluster.leader().await;
+    assert_eq!(leader.propose(leadership, grants(0, 1)).await, Proposal::Committed);
+    sleep(20 * SECOND).await;
+    let proposals = Arc::clone(&leader.context.proposals);
+    tokio::spawn(async move {
+        loop {
+            drop(Arc::clone(&proposals).propose(leadership, Vec::new()));
+            sleep(20 * MS).await;
+        }
+    });
+    cluster.add_learner(5 * SECOND).await;
+    sleep(2 * SECOND).await;
+    let age = cluster.nodes[&4].inspect(|_, ages| ages.age(Token::new(1).unwrap(), Instant::now()));
+    assert!(age > 20 * SECOND, "{age:?}");
+}
+
+/// The node needs that configuration to warn that it may have been removed.
+#[tokio::test(start_paused = true)]
+async fn a_removed_voter_receives_the_joint_configuration() {
+    let cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    cluster.serves().await;
+    let (leader, _) = cluster.leader().await;
+    let id = leader.status().id % 3 + 1;
+    leader.handle().order(Order::Remove { id }).await.unwrap();
+    until("the joint configuration", SECOND, || cluster.nodes[&id].status().is_joint).await;
+    assert_eq!(leader.status().members.len(), 2);
+    assert!(!leader.status().is_joint);
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_inflated_ages_of_a_learner_do_not_reach_the_next_leader() {
     let mut cluster = Cluster::start(2 * MS, MS, SECOND).await;

@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant, MissedTickBehavior, interval};
 use tokio_util::sync::DropGuard;
 
+use super::changes::ServerChanges;
 use super::context::NodeContext;
 use super::proposals::{Leadership, Proposals};
 use super::role::Role;
@@ -48,7 +49,7 @@ pub(super) struct RoleTracker {
 impl RoleTracker {
     pub(super) async fn run(mut self, context: Arc<NodeContext>) {
         let state = &context.state;
-        let mut server = self.raft.server_metrics();
+        let mut server = ServerChanges::new(&self.raft);
         let mut data = self.raft.data_metrics();
         let mut ticks = interval(context.timing.lease().min(IDLE_ENTRY_INTERVAL) / 4);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -1,21 +1,23 @@
 //! Membership changes and their safety checks (`CL-16`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, RaftError};
-use openraft::{ChangeMembers, ServerState};
+use openraft::{ChangeMembers, EntryPayload, Precondition, ServerState};
 use ticketing_host::input::check_address;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::changes::ServerChanges;
 use super::context::NodeContext;
 use super::role::Role;
 use super::status::MemberStatus;
 use crate::order::MembersError;
 use crate::peer::{Request, Response};
-use crate::raft_types::TypeConfig;
+use crate::raft_types::{TypeConfig, to_members, to_raft_membership};
 use crate::record::Member;
 
 /// The maximum lag, in entries, at which a node can be promoted or receive leadership. A lagging voter can
@@ -71,7 +73,7 @@ impl NodeContext {
                 "the node's cluster file gives its peer address as {own}; use that address"
             )));
         }
-        wait_for_change(self.raft.add_learner(id, member, false)).await
+        wait_for_change(Instant::now() + CHANGE_TIMEOUT, self.raft.add_learner(id, member, false)).await
     }
 
     /// Promotes a learner that has caught up.
@@ -80,8 +82,7 @@ impl NodeContext {
         if self.member(id).is_some_and(|member| member.is_voter) {
             return Err(MembersError::Refused(format!("node {id} is already a voter")));
         }
-        self.check_voters(&self.voters().chain([id]).collect(), Some(id)).await?;
-        self.change(ChangeMembers::AddVoterIds(BTreeSet::from([id]))).await
+        self.change_voters(self.voters().chain([id]).collect(), Some(id)).await
     }
 
     /// Removes a node. Its id must not be reused.
@@ -89,11 +90,9 @@ impl NodeContext {
         self.check_leading()?;
         let Some(MemberStatus { is_voter, .. }) = self.member(id) else { return Err(unknown(id)) };
         if is_voter {
-            self.check_voters(&self.voters().filter(|&voter| voter != id).collect(), None).await?;
+            return self.change_voters(self.voters().filter(|&voter| voter != id).collect(), None).await;
         }
-        let ids = BTreeSet::from([id]);
-        self.change(if is_voter { ChangeMembers::RemoveVoters(ids) } else { ChangeMembers::RemoveNodes(ids) })
-            .await
+        self.change(ChangeMembers::RemoveNodes(BTreeSet::from([id]))).await
     }
 
     /// Promotes the learner `new` and removes the voter `old` in one change, so the number of voters never
@@ -107,9 +106,7 @@ impl NodeContext {
         if self.voters().any(|id| id == new) {
             return refused(format!("node {new} is already a voter; only a learner can replace node {old}"));
         }
-        let voters: BTreeSet<u64> = self.voters().filter(|&id| id != old).chain([new]).collect();
-        self.check_voters(&voters, Some(new)).await?;
-        self.change(ChangeMembers::ReplaceAllVoters(voters)).await
+        self.change_voters(self.voters().filter(|&id| id != old).chain([new]).collect(), Some(new)).await
     }
 
     /// Transfers leadership to a voter and waits until this node follows it. Raft rejects proposals
@@ -134,10 +131,10 @@ impl NodeContext {
 
     /// Completes interrupted changes of voters until Raft stops.
     ///
-    /// openraft leaves the second step of joint consensus to the caller of the first, which may have timed
-    /// out or lost leadership. Until that step, commits also need a quorum of the old voters.
+    /// The caller of the first step of joint consensus may have timed out or lost leadership. Until the second
+    /// step, commits also need a quorum of the old voters.
     pub(super) async fn complete_changes(&self) {
-        let mut server = self.raft.server_metrics();
+        let mut server = ServerChanges::new(&self.raft);
         while server.changed().await.is_ok() {
             while self.is_joint_leader() {
                 // If the change is still running, let it complete by itself.
@@ -237,17 +234,37 @@ impl NodeContext {
         )))
     }
 
-    async fn change(&self, change: ChangeMembers<u64, Member>) -> Result<(), MembersError> {
-        self.check_leading()?;
-        let last = || *self.raft.server_metrics().borrow_watched().membership_config.log_id();
-        let before = last();
-        match wait_for_change(self.raft.change_membership(change, false)).await {
-            // The first step of joint consensus was appended, and only the second was rejected.
-            Err(MembersError::NotLeading { .. }) if last() != before => Err(MembersError::Unknown(
+    /// Checks `voters`, of which `new` is still a learner, and changes to them by joint consensus.
+    ///
+    /// openraft would skip the joint configuration whenever the quorums overlap, but a removed voter receives
+    /// no other entry that tells it of the change.
+    async fn change_voters(&self, voters: BTreeSet<u64>, new: Option<u64>) -> Result<(), MembersError> {
+        let current = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
+        let mut joint = to_members(current.membership());
+        if joint.voters.len() > 1 {
+            let why = "another membership change is in progress; wait for it to complete";
+            return Err(MembersError::Refused(why.to_owned()));
+        }
+        self.check_voters(&voters, new).await?;
+        joint.voters.push(voters.clone());
+        let joint = to_raft_membership(joint).map_err(|error| MembersError::Refused(error.to_string()))?;
+        let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *current.log_id() };
+        let deadline = Instant::now() + CHANGE_TIMEOUT;
+        wait_for_change(deadline, self.raft.append_membership(joint, EntryPayload::Blank, [unchanged]))
+            .await?;
+        let complete = self.raft.change_membership(ChangeMembers::ReplaceAllVoters(voters), false);
+        match wait_for_change(deadline, complete).await {
+            Err(MembersError::NotLeading { .. } | MembersError::Refused(_)) => Err(MembersError::Unknown(
                 "this node lost leadership during the change; the next leader will complete it".to_owned(),
             )),
             outcome => outcome,
         }
+    }
+
+    /// Makes a change that needs only one entry.
+    async fn change(&self, change: ChangeMembers<u64, Member>) -> Result<(), MembersError> {
+        self.check_leading()?;
+        wait_for_change(Instant::now() + CHANGE_TIMEOUT, self.raft.change_membership(change, false)).await
     }
 }
 
@@ -255,11 +272,12 @@ fn unknown(id: u64) -> MembersError {
     MembersError::Refused(format!("no such member: {id}; see `ticketing cluster status`"))
 }
 
-/// Waits for a membership change, with a timeout because it never completes without a quorum.
+/// Waits for a membership change, with a deadline because it never completes without a quorum.
 async fn wait_for_change<T>(
+    deadline: Instant,
     change: impl Future<Output = Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>>,
 ) -> Result<(), MembersError> {
-    let Ok(outcome) = timeout(CHANGE_TIMEOUT, change).await else {
+    let Ok(outcome) = timeout_at(deadline, change).await else {
         return Err(MembersError::Unknown(
             "the change timed out; check that a majority of the voters is running".to_owned(),
         ));
@@ -268,9 +286,9 @@ async fn wait_for_change<T>(
         RaftError::APIError(ClientWriteError::ForwardToLeader(to)) => {
             MembersError::NotLeading { leader: to.leader_node.map(|leader| leader.client_address) }
         }
-        RaftError::APIError(error @ ClientWriteError::ChangeMembershipError(_)) => {
-            MembersError::Refused(error.to_string())
-        }
+        RaftError::APIError(
+            error @ (ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_)),
+        ) => MembersError::Refused(error.to_string()),
         error => MembersError::Unknown(error.to_string()),
     })
 }

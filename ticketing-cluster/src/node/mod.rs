@@ -2,6 +2,7 @@
 
 mod admin;
 mod bootstrap;
+mod changes;
 mod clock;
 #[cfg(test)]
 mod conditions;
@@ -260,7 +261,7 @@ impl Node {
             tasks.spawn(async move { context.track_import(&directory).await });
         }
         tasks.spawn(log.clone().keep_watermark_durable(config.environment.clone()));
-        tasks.spawn(timers::run(raft.clone(), log, Arc::clone(&connector), timing, config.environment));
+        tasks.spawn(timers::run(raft.clone(), log, Arc::clone(&connector), timing, state));
         let (report_fatal, fatal_error) = oneshot::channel();
         let join_blocker = context.join_blocker.clone();
         tasks.spawn(async move {
@@ -400,11 +401,10 @@ fn raft_config(cluster_name: String, timing: Timing, environment: &Environment) 
         enable_heartbeat: false,
         enable_elect: false,
         enable_pre_vote: Some(true),
-        // In a cluster of five, a leader that reaches only one follower would keep it from voting for
-        // another.
-        quorum_loss_probe_interval: Some(2 * lease),
-        // A restored leader would start from its applied state, without knowing which later entries had
-        // committed.
+        // `timers` pauses the heartbeats of a leader without a quorum. This option would also cancel a snapshot
+        // transfer, which on a slow link could then never restore the quorum.
+        quorum_loss_probe_interval: None,
+        // A restarted leader would campaign without a pre-vote, and could depose its successor.
         enable_leader_restore: Some(false),
         // The node triggers snapshots by log size. Entry counts are a poor measure, as entries vary widely in
         // size.

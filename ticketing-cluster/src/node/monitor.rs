@@ -8,6 +8,7 @@ use futures_util::future::{join_all, pending};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::changes::ServerChanges;
 use super::context::NodeContext;
 use crate::peer::{Link, Request, Response};
 use crate::state::Sighting;
@@ -28,8 +29,8 @@ impl NodeContext {
 
     /// Probes all other members until Raft stops.
     pub(super) async fn monitor_peers(&self) {
-        let mut server = self.raft.server_metrics();
-        let vote = server.borrow_watched().vote.leader_id;
+        let mut server = ServerChanges::new(&self.raft);
+        let vote = self.raft.server_metrics().borrow_watched().vote.leader_id;
         if vote.term > 0 && vote.voted_for == *self.raft.node_id() {
             sleep(SUCCESSION_DELAY).await;
         }

@@ -12,11 +12,11 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::{Instant as _, Raft, ServerState};
 use tokio::time::{Instant, timeout};
 
-use crate::environment::Environment;
+use super::changes::ServerChanges;
 use crate::log::Log;
 use crate::peer::PeerConnector;
 use crate::raft_types::TypeConfig;
-use crate::state::StateMachine;
+use crate::state::{StateMachine, StateView};
 
 /// An fsync that takes this long is reported in the status.
 const SLOW_SYNC: Duration = Duration::from_millis(250);
@@ -42,6 +42,16 @@ impl Timing {
 
     fn heartbeat(self) -> Duration {
         self.0 / 8
+    }
+
+    /// Returns whether a leader sends heartbeats when a quorum last acknowledged one `age` ago.
+    ///
+    /// Without a quorum, it pauses and resumes for two leases each. Its heartbeats would otherwise keep the
+    /// followers that it still reaches from voting for another node.
+    fn sends_heartbeats(self, age: Duration) -> bool {
+        let Some(overdue) = age.checked_sub(self.lease()) else { return true };
+        let phase = overdue.as_nanos() / (2 * self.lease()).as_nanos();
+        phase % 2 == 1
     }
 
     /// One heartbeat is in flight at a time, so the lease must cover two round trips and a heartbeat
@@ -85,27 +95,34 @@ pub(super) async fn run(
     log: Log,
     connector: Arc<PeerConnector>,
     timing: Timing,
-    environment: Environment,
+    state: StateView,
 ) {
     let Timing(period) = timing;
+    let environment = state.environment();
     let draw_jitter = || period / 20 * u32::from(u8::from_le_bytes(environment.random_bytes())) / 256;
     let started = Instant::now();
     let mut jitter = draw_jitter();
     let mut attempted: Option<Instant> = None;
-    let mut server = raft.server_metrics();
+    let mut server = ServerChanges::new(&raft);
     let me = *raft.node_id();
     loop {
         // Unlike the metrics, this waits while Raft is persisting a vote.
-        let state = raft.with_raft_state(|state| {
+        let read = raft.with_raft_state(|state| {
             let voters: Vec<u64> = state.membership_state.effective().voter_ids().collect();
             (state.server_state, *state.vote_ref(), state.vote_last_modified(), voters)
         });
-        let Ok((role, vote, touched, mut voters)) = state.await else { return };
+        let Ok((role, vote, touched, mut voters)) = read.await else { return };
+        let is_alone = voters == [me];
         let pause = if role == ServerState::Leader {
-            drop(raft.trigger().heartbeat().await);
+            let acked = raft.data_metrics().borrow_watched().last_quorum_acked;
+            let acked = acked.map(|at| *at).max(touched);
+            // An acknowledgement counts from when its entry was sent, which on a slow link is long before the commit.
+            let has_committed = state.is_current(vote.leader_id.term, timing.lease());
+            if is_alone || has_committed || acked.is_none_or(|at| timing.sends_heartbeats(at.elapsed())) {
+                drop(raft.trigger().heartbeat().await);
+            }
             timing.heartbeat()
         } else {
-            let is_alone = voters == [me];
             // Candidates take turns by id. Random timeouts alone would often split the vote on a slow link.
             voters.retain(|&id| !vote.committed || id != vote.leader_id.voted_for);
             let rank: u32 = voters.iter().map(|&id| u32::from(id < me)).sum();
@@ -116,11 +133,12 @@ pub(super) async fn run(
             let silence = touched.map_or(uptime, |at| at.elapsed());
             let allowed = if is_alone && role != ServerState::Candidate {
                 Duration::ZERO
+            } else if vote.committed {
+                // This includes a restarted follower, for which openraft renews its last leader's lease.
+                period + turn
             } else if silence >= uptime {
                 // There has been no leader or candidate since the start, so there is no lease to wait for.
                 period / 2 + turn
-            } else if vote.committed {
-                period + turn
             } else {
                 // An election is in progress, in which the candidate and the voters fsync one after the
                 // other.

@@ -38,6 +38,19 @@ async fn a_leader_whose_heartbeats_are_answered_too_late_is_replaced() {
     }
 }
 
+/// The heartbeats would keep the followers from an election until the connections time out.
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_heartbeats_are_not_answered_pauses_them() {
+    let mut cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    cluster.serves().await;
+    let first = cluster.leader().await.0.status().id;
+    let _deaf = cluster.nodes.remove(&first);
+    cluster.network.delay(peer(first), 60 * SECOND);
+    let start = Instant::now();
+    cluster.leader().await;
+    assert!(start.elapsed() < 3 * SECOND, "failover took {:?}", start.elapsed());
+}
+
 /// Two of the four nodes are a quorum of both the old and the new voters.
 #[tokio::test(start_paused = true)]
 async fn a_stalled_leader_resigns_during_the_replacement_of_a_voter() {
