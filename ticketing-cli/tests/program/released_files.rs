@@ -1,4 +1,4 @@
-//! Files that release 0.1.4 wrote. See the README of each `fixtures` directory.
+//! Files that releases 0.1.4 and 0.1.5 wrote. See the README of each `fixtures` directory.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +9,8 @@ use crate::provision::{cluster, succeeded};
 use crate::support::{Evidence, Server, ticketing};
 
 const STANDALONE: &str = "ticketing-program/tests/fixtures";
-const NODE: &str = "ticketing-cluster/tests/fixtures/685c890e";
+const NODES: [&str; 2] =
+    ["ticketing-cluster/tests/fixtures/685c890e", "ticketing-cluster/tests/fixtures/cb68f27c"];
 const CLI: &str = "ticketing-cli/tests/fixtures";
 
 fn copy_directory(from: &Path, to: &Path) {
@@ -38,7 +39,7 @@ fn offline(arguments: &[&str]) -> String {
 #[test]
 fn a_standalone_server_serves_the_released_checkpoints() {
     let files = fixture(STANDALONE);
-    for name in ["685c890e-clean", "685c890e-crash"] {
+    for name in ["685c890e-clean", "685c890e-crash", "cb68f27c-clean", "cb68f27c-crash"] {
         let server = AdminServer::start(&["--state-dir", &files.text(name), "--no-quarantine"]);
         let export = succeeded(&server.run(&["checkpoints", "export"]));
         assert_eq!(export, files.read(&format!("{name}.json")));
@@ -47,24 +48,28 @@ fn a_standalone_server_serves_the_released_checkpoints() {
 
 #[test]
 fn a_released_node_has_its_checkpoints_in_the_log_and_in_the_snapshot() {
-    let files = fixture(NODE);
-    for name in ["log-only", "with-snapshot"] {
-        assert_eq!(
-            offline(&["export", "--state-dir", &files.text(name)]),
-            files.read("export.json"),
-            "{name}"
-        );
+    for node in NODES {
+        let files = fixture(node);
+        for name in ["log-only", "with-snapshot"] {
+            let export = offline(&["export", "--state-dir", &files.text(name)]);
+            assert_eq!(export, files.read("export.json"), "{node}/{name}");
+        }
     }
 }
 
 #[test]
 fn a_released_export_is_imported_whole() {
-    let files = fixture(NODE);
-    let state = files.text("state");
-    offline(&["import", "--state-dir", &state, &files.text("export.json")]);
-    // An import stores no tokens.
-    let expected = files.read("export.json").replace(r#""token":1001"#, r#""token":0"#);
-    assert_eq!(offline(&["export", "--state-dir", &state]), expected);
+    for node in NODES {
+        let files = fixture(node);
+        let state = files.text("state");
+        offline(&["import", "--state-dir", &state, &files.text("export.json")]);
+        // An import stores no tokens.
+        let mut expected = files.read("export.json");
+        for token in 1000..=1004 {
+            expected = expected.replace(&format!(r#""token":{token}"#), r#""token":0"#);
+        }
+        assert_eq!(offline(&["export", "--state-dir", &state]), expected, "{node}");
+    }
 }
 
 #[test]

@@ -320,7 +320,13 @@ async fn replay(opened: &mut Opened) {
 
 #[tokio::test]
 async fn encoding_the_live_state_gives_the_same_snapshot_as_replaying_the_log() {
-    for name in ["741c9fa/with-snapshot", "b4c5df6/log-only", "55d642a7/log-only", "685c890e/log-only"] {
+    for name in [
+        "741c9fa/with-snapshot",
+        "b4c5df6/log-only",
+        "55d642a7/log-only",
+        "685c890e/log-only",
+        "cb68f27c/log-only",
+    ] {
         assert_snapshots_agree(name).await;
     }
 }

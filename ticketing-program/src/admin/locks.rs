@@ -312,3 +312,34 @@ fn not_held(server: &dyn Overseen, name: KeyRef<'_>) -> ApiError {
 pub(super) fn to_json(content: &impl Serialize) -> String {
     serde_json::to_string(content).expect("plain structs serialize to JSON")
 }
+
+#[cfg(test)]
+mod tests {
+    use serde::de::DeserializeOwned;
+
+    use super::*;
+
+    /// Decodes `json`, and checks that no field is lost or changed.
+    fn decoded<T: Serialize + DeserializeOwned>(json: &str) -> T {
+        let value = serde_json::from_str(json).expect("a released message");
+        assert_eq!(to_json(&value), json);
+        value
+    }
+
+    #[test]
+    fn released_requests_and_replies_keep_their_encoding() {
+        let lines: Vec<_> = include_str!("../../tests/fixtures/cb68f27c-requests.txt").lines().collect();
+        assert_eq!(lines.len(), 10);
+        for exchange in lines.chunks(2) {
+            let body = decoded::<Reply>(exchange[1]).expect("a success");
+            match decoded(exchange[0]) {
+                LockRequest::Usage => _ = decoded::<Usage>(&body),
+                LockRequest::Checkpoints(_) => _ = decoded::<checkpoints::Page>(&body),
+                LockRequest::History(_) => _ = decoded::<Part>(&body),
+                LockRequest::Import { .. } => _ = decoded::<checkpoints::Imported>(&body),
+                LockRequest::Clear { .. } => _ = decoded::<checkpoints::Entry>(&body),
+                _ => panic!("unexpected request: {}", exchange[0]),
+            }
+        }
+    }
+}

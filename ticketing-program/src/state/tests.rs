@@ -457,11 +457,13 @@ fn released_shared_holds_and_finished_requests_are_restored_whole() {
 
 #[test]
 fn released_holds_beside_checkpoints_are_restored() {
-    let dir = fixture("685c890e-clean");
-    let state = StateDir::open(dir.path()).expect("opened");
-    let holds = state.holds().expect("saved holds");
-    let hold = holds.hold(KeyRef::new(b"alpha").expect("a key")).expect("a hold");
-    assert_eq!((hold.token.value(), hold.lease.secs()), (1004, 250));
+    for (name, token) in [("685c890e-clean", 1004), ("cb68f27c-clean", 1006)] {
+        let dir = fixture(name);
+        let state = StateDir::open(dir.path()).expect("opened");
+        let holds = state.holds().expect("saved holds");
+        let hold = holds.hold(KeyRef::new(b"alpha").expect("a key")).expect("a hold");
+        assert_eq!((hold.token.value(), hold.lease.secs()), (token, 250), "{name}");
+    }
 }
 
 #[test]

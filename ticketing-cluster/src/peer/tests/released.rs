@@ -205,6 +205,18 @@ fn assert_commands_round_trip(exchange: (Request, Response)) {
 }
 
 #[test]
+fn level_7_keeps_its_encoding() {
+    let exchange = |name| decoded_in(6, find(include_str!("cb68f27c.txt"), name));
+    for name in ["success", "failure", "break"] {
+        assert_commands_round_trip(exchange(name));
+    }
+    assert!(matches!(exchange("report"), (Request::Report, Response::Report(it)) if it.feature_level == 7));
+    assert!(
+        matches!(exchange("health"), (Request::Application(it), Response::Application(_)) if it == br#""health""#)
+    );
+}
+
+#[test]
 fn protocol_6_keeps_its_encoding() {
     let exchange = |name| decoded_in(6, find(include_str!("685c890e.txt"), name));
     for name in ["read", "advance", "forget"] {
@@ -251,11 +263,12 @@ fn protocol_3_keeps_its_encoding() {
 #[tokio::test(start_paused = true)]
 async fn later_releases_are_accepted_at_their_feature_level() {
     let captures = [
-        (include_str!("b4c5df6.txt"), 3),
-        (include_str!("55d642a7.txt"), 5),
-        (include_str!("685c890e.txt"), 6),
+        (include_str!("b4c5df6.txt"), 3, 3),
+        (include_str!("55d642a7.txt"), 5, 5),
+        (include_str!("685c890e.txt"), 6, 6),
+        (include_str!("cb68f27c.txt"), 6, 7),
     ];
-    for (capture, level) in captures {
+    for (capture, protocol, level) in captures {
         let [hello, welcome] = find(capture, "hello");
         assert_eq!(["dialler", "acceptor"].map(|role| proof(role, &hello, &welcome)), find(capture, "proof"));
         // The captured greeting expects the identity in the captured response.
@@ -270,7 +283,6 @@ async fn later_releases_are_accepted_at_their_feature_level() {
             let welcome = release.next().await.unwrap().unwrap();
             release.send(proof("dialler", &hello, &welcome)).await.unwrap();
         });
-        // Each of these releases has the same number for its protocol and its level.
-        assert_eq!(accepted.unwrap().protocol, level);
+        assert_eq!(accepted.unwrap().protocol, protocol);
     }
 }

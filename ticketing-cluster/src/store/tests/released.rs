@@ -144,12 +144,15 @@ fn level_5_is_written_in_the_released_format() {
 /// The CLI's tests compare the checkpoints with the release's own export.
 #[tokio::test]
 async fn opens_released_holds_beside_checkpoints() {
-    for name in ["685c890e/log-only", "685c890e/with-snapshot"] {
-        let directory = fixture(name);
-        let mut opened = reopen(directory.path()).unwrap();
-        replay(&mut opened).await;
-        assert_eq!(opened.machine.view().level(), 6, "{name}");
-        assert_eq!(hold(&opened, "alpha"), Some((1004, 250)), "{name}");
+    for (release, level, token) in [("685c890e", 6, 1004), ("cb68f27c", 7, 1006)] {
+        for name in ["log-only", "with-snapshot"].map(|name| format!("{release}/{name}")) {
+            let directory = fixture(&name);
+            let mut opened = reopen(directory.path()).unwrap();
+            replay(&mut opened).await;
+            assert_eq!(opened.machine.view().level(), level, "{name}");
+            assert_eq!(hold(&opened, "alpha"), Some((token, 250)), "{name}");
+            assert_eq!(hold(&opened, "broken"), None, "{name}");
+        }
     }
 }
 
@@ -157,4 +160,10 @@ async fn opens_released_holds_beside_checkpoints() {
 #[test]
 fn level_6_is_written_in_the_released_format() {
     assert_rewrites_identically("685c890e/with-snapshot");
+}
+
+/// A rollback to cb68f27c depends on this.
+#[test]
+fn level_7_is_written_in_the_released_format() {
+    assert_rewrites_identically("cb68f27c/with-snapshot");
 }
