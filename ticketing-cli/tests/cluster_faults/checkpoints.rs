@@ -125,6 +125,30 @@ fn a_685c890e_cluster_keeps_its_checkpoints_and_gains_results_without_downtime()
     cluster.wait_until_healthy();
 }
 
+/// The feature level stays the same, so the rollback is possible after every node has been upgraded.
+#[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn a_cb68f27c_cluster_keeps_its_results_through_an_upgrade_and_a_rollback() {
+    let released = released("cb68f27c");
+    let mut cluster = Cluster::new("election-timeout = 3");
+    cluster.start_all(&released);
+    let holder = Holder::start_with(&cluster, &released, "--lease 15 held");
+    let mut failures = 0;
+    for program in [&current(), &released] {
+        for id in IDS {
+            failed(cluster.client("run --wait 60 --once 1 failing -- false").output().unwrap(), 1);
+            failures += 1;
+            switch(&mut cluster, id, program);
+            // The followers forward the query to the node that has just been switched.
+            for follower in others(id) {
+                assert_eq!(listed(&cluster, follower, "failing")["failure"]["count"], failures);
+            }
+        }
+    }
+    assert_eq!(cluster.lock("held")["token"], holder.token);
+    holder.finish();
+}
+
 /// Starts a standalone server in the place of node 1, with the directory `state`.
 fn start_standalone(fixture: &mut Cluster, program: &Path) {
     let node = fixture.node(1);
@@ -143,6 +167,25 @@ fn restart_standalone(fixture: &mut Cluster, program: &Path) {
     fixture.stop(1, Signal::SIGTERM);
     start_standalone(fixture, program);
     wait_until("the server is ready", || fixture.admin(1, "status").status.success());
+}
+
+#[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn a_standalone_server_keeps_its_results_and_holds_through_an_upgrade_from_cb68f27c_and_a_rollback() {
+    let released = released("cb68f27c");
+    let mut fixture = Cluster::new("");
+    let server = format!("--server {}", fixture.node(1).client.address());
+    start_standalone(&mut fixture, &released);
+    let holder = Holder::start(&fixture, &format!("{server} --lease 120 held"));
+    for (program, failures) in [(&current(), 1), (&released, 2)] {
+        let job = format!("run {server} --wait 10 --once 1 failing -- false");
+        failed(fixture.client(&job).output().unwrap(), 1);
+        restart_standalone(&mut fixture, program);
+        assert_eq!(listed(&fixture, 1, "failing")["failure"]["count"], failures);
+    }
+    let held: Value = serde_json::from_str(&succeeded(fixture.admin(1, "locks list --json"))).unwrap();
+    assert_eq!(held["token"], holder.token);
+    holder.finish();
 }
 
 /// Follows "Rollback" in `docs/upgrading.md`.

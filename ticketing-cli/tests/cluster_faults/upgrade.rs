@@ -107,6 +107,12 @@ fn renewed_jobs_survive_an_upgrade_from_685c890e_and_a_rollback() {
     renewed_jobs_survive_an_upgrade_and_a_rollback("685c890e");
 }
 
+#[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn renewed_jobs_survive_an_upgrade_from_cb68f27c_and_a_rollback() {
+    renewed_jobs_survive_an_upgrade_and_a_rollback("cb68f27c");
+}
+
 fn renewed_jobs_survive_an_upgrade_and_a_rollback(release: &str) {
     let released = released(release);
     let mut cluster = Cluster::new("election-timeout = 3");
@@ -151,6 +157,12 @@ fn http_holders_and_forwarded_clients_survive_an_upgrade_from_55d642a7() {
 #[ignore = "needs the released binary: .ci/full faults"]
 fn http_holders_and_forwarded_clients_survive_an_upgrade_from_685c890e() {
     http_holders_and_forwarded_clients_survive_an_upgrade("685c890e");
+}
+
+#[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn http_holders_and_forwarded_clients_survive_an_upgrade_from_cb68f27c() {
+    http_holders_and_forwarded_clients_survive_an_upgrade("cb68f27c");
 }
 
 fn http_holders_and_forwarded_clients_survive_an_upgrade(release: &str) {

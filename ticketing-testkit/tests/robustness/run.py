@@ -155,9 +155,6 @@ class Run:
     def list_checkpoints(self):
         rng = random.Random(self.seed)
         while not self.stopping.wait(0.3):
-            # The last release may list a number that is not durable.
-            if any(node.program != self.service.program for node in self.service.nodes):
-                continue
             began = self.recorder.now()
             with contextlib.suppress(OSError, Failure):
                 listed = rng.choice(self.service.nodes).ask("/api/checkpoints", timeout=1)["checkpoints"]
