@@ -3,15 +3,17 @@
 //! SIGHUP has no reply, and systemd learns of a failed reload only from the exit code of `ExecReload`. The
 //! client sends [`REQUEST`]. The server reloads, replies with [`DONE`] or an error message, and closes.
 
-use std::fs::{self, Permissions};
+use std::fs;
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::os::unix::net;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use nix::unistd::{AccessFlags, access};
+use nix::fcntl::AT_FDCWD;
+use nix::sys::stat::{FchmodatFlags, Mode, fchmodat};
+use nix::unistd::{AccessFlags, access, geteuid};
 use ticketing_program::Escaped;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixSocket, UnixStream};
@@ -104,7 +106,7 @@ impl ReloadListener {
             let socket = UnixSocket::new_stream()?;
             socket.bind(path)?;
             // Nobody can connect before `listen`, whatever the umask.
-            fs::set_permissions(path, Permissions::from_mode(0o600))?;
+            make_private(path)?;
             socket.listen(BACKLOG).map(Self)
         };
         bind().map_err(|error| unusable(path, &error))
@@ -128,6 +130,13 @@ impl ReloadListener {
             }
         }
     }
+}
+
+fn make_private(socket: &Path) -> io::Result<()> {
+    // The directory's owner could have replaced the socket with a link. Old C libraries can only follow links.
+    let is_exposed = geteuid().is_root() && socket.with_file_name(".").metadata()?.uid() != 0;
+    let flags = if is_exposed { FchmodatFlags::NoFollowSymlink } else { FchmodatFlags::FollowSymlink };
+    Ok(fchmodat(AT_FDCWD, socket, Mode::S_IRUSR | Mode::S_IWUSR, flags)?)
 }
 
 fn is_socket(path: &Path) -> bool {

@@ -1,11 +1,11 @@
 //! File system operations that make a state directory durable.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use ticketing_host::owner::{inherit_owner, write_options};
+use ticketing_host::owner::{check_link, inherit_owner, open};
 
 /// Returns a function that prefixes an error with `path`, unless the error already starts with it.
 pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
@@ -22,18 +22,29 @@ pub(crate) fn copy_error(error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), error.to_string())
 }
 
+/// Opens a file for reading, if it exists.
+pub(crate) fn open_existing(path: &Path) -> io::Result<Option<File>> {
+    match open(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        file => file.map(Some).map_err(at(path)),
+    }
+}
+
 /// Reads a file, if it exists.
 pub(crate) fn read_existing(path: &Path) -> io::Result<Option<Vec<u8>>> {
-    match fs::read(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        read => read.map(Some).map_err(at(path)),
-    }
+    let Some(mut file) = open_existing(path)? else { return Ok(None) };
+    let mut bytes = Vec::new();
+    file.read_to_end(&mut bytes).map_err(at(path))?;
+    Ok(Some(bytes))
 }
 
 /// Replaces a file in the state directory atomically and durably.
 pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("new");
-    let mut file = write_options(&temporary).truncate(true).open(&temporary).map_err(at(&temporary))?;
+    if temporary.symlink_metadata().is_ok() {
+        fs::remove_file(&temporary).map_err(at(&temporary))?;
+    }
+    let mut file = File::create_new(&temporary).map_err(at(&temporary))?;
     inherit_owner(&temporary);
     file.write_all(bytes).and_then(|()| file.sync_all()).map_err(at(&temporary))?;
     fs::rename(&temporary, path).map_err(at(&temporary))?;
@@ -42,18 +53,27 @@ pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 /// Gives the entries of `directory` that root created the directory's owner.
 pub(crate) fn inherit_owners(directory: &Path) -> io::Result<()> {
+    check_link(directory)?;
     for entry in fs::read_dir(directory).map_err(at(directory))? {
         inherit_owner(&entry.map_err(at(directory))?.path());
     }
     Ok(())
 }
 
+/// Applies [`check_link`] to `directory` and its entries, if it exists.
+pub(crate) fn check_links(directory: &Path) -> io::Result<()> {
+    check_link(directory)?;
+    match fs::read_dir(directory) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        entries => entries
+            .map_err(at(directory))?
+            .try_for_each(|entry| check_link(&entry.map_err(at(directory))?.path())),
+    }
+}
+
 /// Syncs a file left by an earlier process, if it exists, so that later reads return durable data.
 pub(crate) fn sync_existing(path: &Path) -> io::Result<()> {
-    let file = match File::open(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        file => file.map_err(at(path))?,
-    };
+    let Some(file) = open_existing(path)? else { return Ok(()) };
     file.sync_data().map_err(at(path))?;
     // After a failed fsync, Linux can keep the unwritten pages cached and marked clean, so the next fsync
     // succeeds without writing them. Evicting them makes recovery read what is really on the disk.

@@ -1,6 +1,7 @@
-//! Keeps a state directory usable for its owner after root has written to it.
+//! Lets root use another user's state directory. The directory stays usable for its owner, whose links cannot lead
+//! root to other files.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
@@ -23,16 +24,75 @@ pub fn inherit_owner(path: &Path) {
     }
 }
 
-/// Returns options that create or write `path`.
+/// Opens a file of a state directory, unless [`check_link`] rejects it. `options` must not truncate the file.
 ///
-/// Root follows no symbolic link in another user's directory, because that user could make it write anywhere.
+/// # Errors
+/// Fails like [`check_link`] and [`OpenOptions::open`].
+pub fn open_with(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
+    if !geteuid().is_root() {
+        return options.open(path);
+    }
+    check_link(path)?;
+    // The entry can become a link after the check.
+    let owner = directory_owner(path)?;
+    let is_own_link = path.symlink_metadata().is_ok_and(|entry| entry.is_symlink() && is_safe(&entry, owner));
+    if !is_own_link {
+        options.custom_flags(OFlags::NOFOLLOW.bits().cast_signed());
+    }
+    let file = options.open(path)?;
+    if is_safe(&file.metadata()?, owner) { Ok(file) } else { Err(unsafe_link(path)) }
+}
+
+/// Like [`open_with`], for reading.
+///
+/// # Errors
+/// Fails like [`open_with`].
+pub fn open(path: &Path) -> io::Result<File> {
+    open_with(File::options().read(true), path)
+}
+
+/// Checks an entry of a state directory that may not exist. Prefer [`open_with`], which no later change can bypass.
+///
+/// # Errors
+/// Fails if this process is root, and the entry is a link that another user may have placed.
+pub fn check_link(path: &Path) -> io::Result<()> {
+    match path.symlink_metadata() {
+        Ok(entry) if geteuid().is_root() && !is_safe(&entry, directory_owner(path)?) => {
+            Err(unsafe_link(path))
+        }
+        // The caller's own access reports any error.
+        _ => Ok(()),
+    }
+}
+
+/// Returns whether root may use an entry in a directory that belongs to `owner`.
+fn is_safe(entry: &Metadata, owner: u32) -> bool {
+    if entry.is_symlink() {
+        return owner == ROOT && entry.uid() == ROOT;
+    }
+    // A backup may have hard links to the owner's files.
+    entry.is_dir() || entry.nlink() <= 1 || entry.uid() == owner || owner == ROOT
+}
+
+fn directory_owner(path: &Path) -> io::Result<u32> {
+    Ok(path.with_file_name(".").metadata()?.uid())
+}
+
+fn unsafe_link(path: &Path) -> io::Error {
+    io::Error::other(format!(
+        "root does not follow the link {}, which another user controls; remove it, or run as that user",
+        path.display()
+    ))
+}
+
+/// Returns options that create or write `path`, and with which root follows no symbolic link in another user's
+/// directory.
+#[deprecated(since = "0.1.6", note = "use `open_with`, which also rejects hard links")]
 #[must_use]
 pub fn write_options(path: &Path) -> OpenOptions {
     let mut options = File::options();
     options.write(true).create(true);
-    if path.with_file_name(".").metadata().is_ok_and(|directory| directory.uid() != ROOT)
-        && geteuid().is_root()
-    {
+    if directory_owner(path).is_ok_and(|owner| owner != ROOT) && geteuid().is_root() {
         options.custom_flags(OFlags::NOFOLLOW.bits().cast_signed());
     }
     options

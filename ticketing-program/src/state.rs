@@ -63,7 +63,7 @@ use std::time::Duration;
 
 use rustix::fs::{Access, FlockOperation, access, flock};
 use rustix::io::Errno;
-use ticketing_host::owner::{inherit_owner, write_options};
+use ticketing_host::owner::{inherit_owner, open, open_with};
 use ticketing_host::server::Record;
 use ticketing_proto::id::Token;
 use ticketing_proto::limits::MAX_LEASE;
@@ -187,9 +187,10 @@ impl StateDir {
         let ignore = |error: &dyn fmt::Display| {
             warn!(path = %path.display(), %error, "cannot restore the saved holds");
         };
-        let written = match fs::read(&path) {
+        let mut written = Vec::new();
+        match open(&path).and_then(|mut file| file.read_to_end(&mut written)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
-            written => written.inspect_err(|error| ignore(error)).ok()?,
+            read => read.inspect_err(|error| ignore(error)).ok()?,
         };
         let holds = written.strip_prefix(&tokens.to_be_bytes())?;
         let seed = [getrandom::u64().ok()?, getrandom::u64().ok()?];
@@ -292,7 +293,7 @@ fn sync_existing(path: &Path, disk: &mut dyn Disk) -> io::Result<()> {
     use io::ErrorKind::{NotFound, PermissionDenied};
 
     for name in [STATE, HOLDS] {
-        match File::open(path.join(name)) {
+        match open(&path.join(name)) {
             Ok(file) => disk.sync(&file)?,
             // Nothing relies on a file that cannot be read.
             Err(error) if matches!(error.kind(), NotFound | PermissionDenied) => {}
@@ -330,7 +331,7 @@ fn sync_existing(path: &Path, disk: &mut dyn Disk) -> io::Result<()> {
 /// Locks the directory until the returned file is closed.
 fn lock(path: &Path) -> Result<File, Failure> {
     let file = path.join(LOCK);
-    let lock = write_options(&file).truncate(false).open(&file);
+    let lock = open_with(File::options().write(true).create(true), &file);
     let lock = lock.map_err(|error| unwritable_lock(path, &error))?;
     inherit_owner(&file);
     match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
@@ -442,7 +443,7 @@ fn check_access(path: &Path, max_missing: usize) -> Result<(), Failure> {
         return Err(failed(io::ErrorKind::NotADirectory.into()));
     }
     access(existing, needed).map_err(|errno| failed(errno.into()))?;
-    match File::options().write(true).open(path.join(LOCK)) {
+    match open_with(File::options().write(true), &path.join(LOCK)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(unwritable_lock(path, &error)),
         _ => Ok(()),
     }
@@ -501,7 +502,7 @@ fn read(path: &Path) -> Result<Option<Found>, Failure> {
     let state = path.join(STATE);
     let shown = state.display();
     let mut bytes = Vec::new();
-    let actual = match File::open(&state)
+    let actual = match open(&state)
         .and_then(|mut file| file.read_to_end(&mut bytes).and_then(|_| FileId::of(&file)))
     {
         Ok(actual) => actual,

@@ -13,7 +13,7 @@ use raft_log::{Config, RaftLog, RaftWalTypes, Segment};
 
 use super::format::{LogHeader, LogTypes, OnDurable};
 use super::journal::{Durable, Journal};
-use crate::files::{at, inherit_owners};
+use crate::files::{at, check_links, inherit_owners};
 use crate::record::{Ballot, Change, Content, Place, Record, check_level};
 
 /// The size of a log segment in bytes. The open segment is also cached in memory.
@@ -67,7 +67,10 @@ impl Disk {
             .map_err(at(directory))
     }
 
+    /// Checks the directory, and returns the configuration of its log.
     pub(crate) fn config(directory: &Path) -> io::Result<Config> {
+        // The library opens its files by name, and truncates its lock file.
+        check_links(directory)?;
         let name = directory.to_str().ok_or_else(|| {
             let message =
                 format!("{} is not valid UTF-8; choose another state directory", directory.display());

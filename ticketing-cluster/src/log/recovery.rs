@@ -14,12 +14,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 
 use raft_log::codeq::Decode as _;
 use raft_log::{RaftLogAction, RaftLogRecord, WALRecord, chunked_wal};
+use ticketing_host::owner::{check_link, open, open_with};
 
 use super::format::{LogHeader, LogTypes};
 use crate::files::at;
@@ -56,6 +57,7 @@ struct TornTail {
 
 /// Lists the segments in order, each with its offset in the log.
 pub(crate) fn segments(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+    check_link(directory)?;
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries.map_err(at(directory))?,
@@ -88,7 +90,7 @@ impl Scan {
         let mut files = Vec::new();
         let mut is_purging = false;
         for (offset, path) in segments(directory)?.into_iter().rev() {
-            let file = match File::open(&path) {
+            let file = match open(&path) {
                 // A running node has just purged this segment and the older ones.
                 Err(error) if error.kind() == ErrorKind::NotFound && !path.is_symlink() => {
                     is_purging = true;
@@ -130,7 +132,7 @@ impl Scan {
     /// Truncates torn tails. The caller must hold the directory lock.
     pub(crate) fn repair(self) -> io::Result<()> {
         for TornTail { path, valid, len } in self.torn {
-            let file = OpenOptions::new().write(true).open(&path).map_err(at(&path))?;
+            let file = open_with(File::options().write(true), &path).map_err(at(&path))?;
             file.set_len(valid).and_then(|()| file.sync_all()).map_err(at(&path))?;
             tracing::warn!(
                 file = %path.display(),

@@ -7,12 +7,14 @@
 //! Raising it only writes to the page cache, because a second fsync would double the commit latency. It is
 //! therefore exact after a process crash, and up to [`SYNC_INTERVAL`] behind after a power loss.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
+
+use ticketing_host::owner::open_with;
 
 use crate::files::{at, copy_error, read_existing, replace_file};
 use crate::record::unsupported;
@@ -107,7 +109,7 @@ impl WatermarkFile {
             bytes[start..][..Mark::LEN].copy_from_slice(&mark.encode());
         }
         replace_file(&path, &bytes)?;
-        let file = OpenOptions::new().write(true).open(&path).map_err(at(&path))?;
+        let file = open_with(File::options().write(true), &path).map_err(at(&path))?;
         Ok(Self { path, file, latest: Mutex::new(Ok(mark)), durable: Mutex::new(mark.position) })
     }
 

@@ -9,7 +9,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use ticketing_host::owner::inherit_owner;
+use ticketing_host::owner::{check_link, inherit_owner};
 use ticketing_proto::lock::Checkpoints;
 
 use crate::config::{NodeConfig, Storage};
@@ -81,6 +81,7 @@ fn open_blocking(config: &NodeConfig) -> io::Result<Opened> {
 
 fn open_directory(directory: &Path, config: &NodeConfig) -> io::Result<Opened> {
     let log = directory.join(LOG);
+    check_link(&log)?;
     // The files contain every key and the tokens that release them.
     DirBuilder::new().recursive(true).mode(0o700).create(&log).map_err(at(&log))?;
     inherit_owner(&log);

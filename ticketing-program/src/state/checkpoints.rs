@@ -1,11 +1,10 @@
 //! Checks a directory's checkpoint store against its state file, and connects the store to a server (`CP-4`).
 
-use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use ticketing_host::owner::inherit_owner;
+use ticketing_host::owner::{inherit_owner, open};
 use ticketing_host::server::ServerConfig;
 use ticketing_proto::id::Token;
 use ticketing_proto::lock::Checkpoints;
@@ -100,7 +99,7 @@ impl Writer {
 fn read_store(path: &Path, has_existed: bool) -> Result<Option<Contents>, Failure> {
     let store = path.join(STORE);
     let dir = path.display();
-    let (fault, first) = match File::open(&store).and_then(|file| Contents::read(&file)) {
+    let (fault, first) = match open(&store).and_then(|file| Contents::read(&file)) {
         Ok(contents) => return Ok(Some(contents)),
         Err(error) => match error.kind() {
             io::ErrorKind::NotFound if !has_existed => return Ok(None),

@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
-use ticketing_host::owner::{inherit_owner, write_options};
+use ticketing_host::owner::inherit_owner;
 
 use super::format::FileId;
 
@@ -48,11 +48,11 @@ impl dyn Disk {
         contents: impl FnOnce(FileId) -> Vec<u8>,
     ) -> io::Result<File> {
         let create = || {
-            // A file left by a crash would keep its permissions.
-            if path.is_file() {
+            // A file left by a crash would keep its permissions, and a link would lead to another file.
+            if path.symlink_metadata().is_ok() {
                 fs::remove_file(path)?;
             }
-            let mut file = write_options(path).read(true).truncate(true).mode(mode).open(path)?;
+            let mut file = File::options().read(true).write(true).create_new(true).mode(mode).open(path)?;
             inherit_owner(path);
             let bytes = contents(FileId::of(&file)?);
             // A partial file would take the rest of a full disk.

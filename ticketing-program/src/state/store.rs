@@ -25,6 +25,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use sha2::{Digest as _, Sha256};
+use ticketing_host::owner::open_with;
 use ticketing_proto::lock::Checkpoints;
 use tracing::warn;
 
@@ -139,7 +140,7 @@ impl Store {
     pub(super) fn resume(&mut self, contents: &Contents) -> io::Result<()> {
         let path = self.dir.join(STORE);
         let mut resume = || {
-            let file = File::options().read(true).write(true).open(&path)?;
+            let file = open_with(File::options().read(true).write(true), &path)?;
             // The records were synced before the header was written, but the header's own sync may have failed.
             self.disk.write_header(&file, &contents.confirmed.header(FileId::of(&file)?))?;
             self.disk.sync(&file)?;
