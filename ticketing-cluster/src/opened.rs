@@ -51,7 +51,7 @@ impl Opened {
     ) -> io::Result<Self> {
         let machine = StateMachine::open(archive)?;
         let (purged, last) = journal.ends();
-        check_complete(journal.ballot().is_some() || last.is_some(), purged, &machine)?;
+        check_complete(journal.ballot().is_some() || last.is_some(), purged, machine.applied())?;
         let (log, closed) = Log::new(journal, watermark);
         Ok(Self { log, closed, machine, instance })
     }
@@ -71,13 +71,12 @@ pub(crate) fn check_synced(end: u64, synced: u64) -> io::Result<()> {
     Err(io::Error::new(ErrorKind::InvalidData, problem))
 }
 
-/// Checks that the snapshot and the log together hold the node's whole history.
+/// Checks that the log and a snapshot that ends at `applied` together hold the node's whole history.
 pub(crate) fn check_complete(
     is_log_used: bool,
     purged: Option<Place>,
-    machine: &StateMachine,
+    applied: Option<Place>,
 ) -> io::Result<()> {
-    let applied = machine.applied();
     let problem = match purged {
         Some(Place { index, .. }) if purged > applied => {
             format!("the snapshot is missing or outdated: the Raft log starts after entry {index}")

@@ -16,7 +16,7 @@ use crate::profile::{Accepted, NextAccepted};
 
 /// The state is read again only after this many times the duration of the last reading.
 const DUTY_DIVISOR: u32 = 100;
-/// The state is not read if it has a larger file, because the server would need memory for a second copy.
+/// The state is not read if it has a larger file, because a slow disk would then look like a blocked one.
 const MAX_STATE_FILE: u64 = 16 << 20;
 
 /// The running server, as far as the next start must agree with it.

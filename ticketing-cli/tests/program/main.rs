@@ -4,6 +4,7 @@ mod backups;
 mod bench;
 mod causes;
 mod certificates;
+mod check_memory;
 mod checkpoints;
 mod client_file;
 mod cluster;

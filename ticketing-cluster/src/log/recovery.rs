@@ -15,7 +15,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read as _};
+use std::io::{self, BufReader, ErrorKind, Read as _};
+use std::ops::Range;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use raft_log::codeq::Decode as _;
@@ -102,9 +104,7 @@ impl Scan {
         }
         let mut scan = self;
         for (offset, len, file, path) in files.into_iter().rev() {
-            let mut bytes = Vec::new();
-            file.take(len).read_to_end(&mut bytes).map_err(at(&path))?;
-            let valid = scan.read_segment(&path, &bytes)? as u64;
+            let valid = scan.read_segment(&path, &file, len)?;
             if valid > 0 {
                 if let Some(torn) = scan.torn.first() {
                     return Err(corrupt(&torn.path, torn.valid, "incomplete record in a closed segment"));
@@ -144,11 +144,11 @@ impl Scan {
         Ok(())
     }
 
-    /// Returns the length of the segment without its torn tail.
-    fn read_segment(&mut self, path: &Path, bytes: &[u8]) -> io::Result<usize> {
-        let mut rest = bytes;
-        while !rest.is_empty() {
-            let start = bytes.len() - rest.len();
+    /// Reads `len` bytes of a segment, one record at a time, and returns their length without a torn tail.
+    fn read_segment(&mut self, path: &Path, file: &File, len: u64) -> io::Result<u64> {
+        let mut rest = BufReader::new(file).take(len);
+        while rest.limit() > 0 {
+            let start = len - rest.limit();
             let purged = match RaftLogRecord::<LogTypes>::decode(&mut rest) {
                 Ok(WALRecord::Checkpoint(state)) => {
                     if let Some(header) = state.user_data.as_ref().filter(|header| header.version > MAX_LEVEL)
@@ -176,12 +176,25 @@ impl Scan {
                     }
                     purged
                 }
-                Err(_) if is_torn(bytes, start) => return Ok(start),
-                Err(_) => return Err(corrupt(path, start as u64, "invalid record or checksum")),
+                Err(error) => return check_torn(path, file, start..len, error).map(|()| start),
             };
             self.purged = self.purged.max(purged.map(|(term, index)| Place { term, index }));
         }
-        Ok(bytes.len())
+        Ok(len)
+    }
+}
+
+/// Checks that the `tail` of a segment, which failed to decode with `error`, is a write that never completed.
+fn check_torn(path: &Path, file: &File, tail: Range<u64>, error: io::Error) -> io::Result<()> {
+    let size = |offset| usize::try_from(offset).map_err(io::Error::other);
+    let mut bytes = vec![0; size(tail.end)?];
+    file.read_exact_at(&mut bytes, 0).map_err(at(path))?;
+    let start = size(tail.start)?;
+    match RaftLogRecord::<LogTypes>::decode(&bytes[start..]) {
+        // The first read failed, which is no evidence of damage.
+        Ok(_) => Err(at(path)(error)),
+        Err(_) if is_torn(&bytes, start) => Ok(()),
+        Err(_) => Err(corrupt(path, tail.start, "invalid record or checksum")),
     }
 }
 

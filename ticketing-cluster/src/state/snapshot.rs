@@ -5,16 +5,19 @@
 //!
 //! Version 2 appends the feature level to the header. Version 1 is written until the level rises.
 
-use std::io;
+use std::io::{self, BufRead, Read as _};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
 use super::replica::Replica;
 use crate::record::{BASE_LEVEL, Members, Place, check_level, unsupported};
 
 /// The combined size of the version, length and checksum.
 const PREFIX_LEN: usize = 9;
+/// The size of the SHA-256 that ends the holds.
+const HOLDS_CHECKSUM_LEN: u64 = 32;
 
 /// The contents of a snapshot other than the holds.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -55,6 +58,32 @@ pub(crate) fn read(bytes: &[u8], hash_seed: [u64; 2]) -> io::Result<(Header, Rep
     let replica = Replica::read(header.leadership, header.batches, level, holds, hash_seed)
         .map_err(|error| invalid(format!("corrupt snapshot: {error}")))?;
     Ok((header, replica))
+}
+
+/// Verifies the checksums of a snapshot of `len` bytes, and returns its header. The holds are never in memory.
+pub(super) fn verify(reader: impl BufRead, len: u64) -> io::Result<Header> {
+    let mut rest = reader.take(len);
+    let mut bytes = Vec::new();
+    rest.by_ref().take(PREFIX_LEN as u64).read_to_end(&mut bytes)?;
+    if let [_, l0, l1, l2, l3, ..] = bytes[..] {
+        rest.by_ref().take(u32::from_be_bytes([l0, l1, l2, l3]).into()).read_to_end(&mut bytes)?;
+    }
+    let header = header(&bytes)?;
+
+    let holds_len = rest.limit().saturating_sub(HOLDS_CHECKSUM_LEN);
+    let mut holds = rest.by_ref().take(holds_len);
+    let mut digest = Sha256::new();
+    while let chunk @ [_, ..] = holds.fill_buf()? {
+        digest.update(chunk);
+        let read = chunk.len();
+        holds.consume(read);
+    }
+    let mut checksum = Vec::new();
+    rest.read_to_end(&mut checksum)?;
+    if digest.finalize()[..] != checksum[..] {
+        return Err(invalid("corrupt snapshot: checksum mismatch"));
+    }
+    Ok(header)
 }
 
 fn split(bytes: &[u8]) -> io::Result<(Header, u16, &[u8])> {
@@ -112,6 +141,8 @@ mod tests {
         let written = write(place(9), (place(1), members.clone()), &replica);
         let (header, read_back) = read(&written).unwrap();
         assert_eq!((u16::from(written[0]), read_back.level()), (level, level));
+        let verify = |bytes: &[u8]| verify(bytes, bytes.len() as u64);
+        assert_eq!(verify(&written).unwrap(), header);
         assert_eq!((header.applied, header.members), (place(9), (place(1), members)));
         assert_eq!(
             (read_back.leadership(), read_back.batches(), read_back.holds().last_given()),
@@ -120,11 +151,12 @@ mod tests {
 
         for len in 0..written.len() {
             assert!(read(&written[..len]).is_err(), "{len} of {} bytes", written.len());
+            assert!(verify(&written[..len]).is_err(), "{len} of {} bytes", written.len());
         }
         for bit in 0..8 * written.len() {
             let mut damaged = written.to_vec();
             damaged[bit / 8] ^= 1 << (bit % 8);
-            assert!(read(&damaged).is_err(), "bit {bit}");
+            assert!(read(&damaged).is_err() && verify(&damaged).is_err(), "bit {bit}");
         }
     }
 }

@@ -1,12 +1,14 @@
 //! Storage backends for the latest snapshot.
 
-use std::io;
+use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use bytes::Bytes;
 
-use crate::files::{read_existing, replace_file};
+use super::snapshot;
+use crate::files::{open_existing, read_existing, replace_file};
+use crate::record::Place;
 
 /// Stores the latest snapshot. Both methods may block.
 pub trait Snapshots: Send + Sync + 'static {
@@ -42,6 +44,13 @@ impl SnapshotFile {
 
     pub(crate) fn path(&self) -> PathBuf {
         self.directory.join("snapshot")
+    }
+
+    /// Verifies the snapshot without loading it, and returns the last entry that it includes. Blocks.
+    pub(crate) fn verify(&self) -> io::Result<Option<Place>> {
+        let Some(file) = open_existing(&self.path())? else { return Ok(None) };
+        let len = file.metadata()?.len();
+        Ok(snapshot::verify(BufReader::new(file), len)?.applied)
     }
 }
 

@@ -37,7 +37,7 @@ pub(crate) async fn open(config: &NodeConfig) -> io::Result<Opened> {
     Ok(opened)
 }
 
-/// Runs the validation of [`open`] without creating, locking or modifying anything. Blocks.
+/// Runs the validation of [`open`] without creating, locking or modifying anything, or loading the state. Blocks.
 pub(crate) fn check(config: &NodeConfig) -> io::Result<()> {
     let Storage::Directory(directory) = &config.storage else { return Ok(()) };
     let log = directory.join(LOG);
@@ -93,7 +93,10 @@ fn open_directory(directory: &Path, config: &NodeConfig) -> io::Result<Opened> {
     sync_directory(directory)?;
     sync_ancestors(directory)?;
 
-    let (scan, machine) = validate(directory, config)?;
+    let scan = validate(directory, config)?;
+    let snapshot = SnapshotFile::new(directory);
+    let path = snapshot.path();
+    let machine = StateMachine::open(Archive::new(snapshot, &config.environment)).map_err(at(&path))?;
     let position = scan.end.unwrap_or(0);
     scan.repair()?;
     drop(lock);
@@ -115,7 +118,7 @@ fn new_instance(environment: &Environment) -> u128 {
 }
 
 /// Reads and validates a state directory, and adds the remedy to errors about lost data.
-fn validate(directory: &Path, config: &NodeConfig) -> io::Result<(Scan, StateMachine)> {
+fn validate(directory: &Path, config: &NodeConfig) -> io::Result<Scan> {
     read(directory, config).map_err(|error| {
         if error.kind() != ErrorKind::InvalidData {
             return error;
@@ -131,7 +134,7 @@ fn validate(directory: &Path, config: &NodeConfig) -> io::Result<(Scan, StateMac
     })
 }
 
-fn read(directory: &Path, config: &NodeConfig) -> io::Result<(Scan, StateMachine)> {
+fn read(directory: &Path, config: &NodeConfig) -> io::Result<Scan> {
     // The order matters if the node is running. It writes the log before it raises the watermark, and saves a
     // snapshot before it purges the entries that the snapshot covers.
     let mark = Mark::read(&directory.join(WATERMARK))?;
@@ -140,12 +143,11 @@ fn read(directory: &Path, config: &NodeConfig) -> io::Result<(Scan, StateMachine
         header.check(directory, &config.cluster.name, config.id)?;
     }
     let snapshot = SnapshotFile::new(directory);
-    let path = snapshot.path();
-    let machine = StateMachine::open(Archive::new(snapshot, &config.environment)).map_err(at(&path))?;
-    check_complete(scan.is_used, scan.purged, &machine).map_err(at(directory))?;
+    let applied = snapshot.verify().map_err(at(&snapshot.path()))?;
+    check_complete(scan.is_used, scan.purged, applied).map_err(at(directory))?;
     // After a rollback, a release that ignores the watermark may have created another log here.
     let is_for_log = |mark: &Mark| scan.header.as_ref().is_none_or(|header| header.instance == mark.instance);
     let synced = mark.filter(is_for_log).map_or(0, |mark| mark.position);
     check_synced(scan.end.unwrap_or(0), synced).map_err(at(directory))?;
-    Ok((scan, machine))
+    Ok(scan)
 }

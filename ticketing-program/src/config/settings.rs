@@ -170,9 +170,7 @@ impl Settings {
         self.check_certificate()?;
         self.check_distinct(&self.listen)?;
         match (&self.state_dir, self.first_token) {
-            (Some(path), given) => {
-                state::check(path, given).and_then(|()| Stored::read(path, given).map(drop))
-            }
+            (Some(path), given) => state::check(path, given).and_then(|()| Stored::check(path, given)),
             (None, None) => first_token::from_clock().map(drop),
             (None, Some(_)) => Ok(()),
         }

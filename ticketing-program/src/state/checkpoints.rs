@@ -58,6 +58,14 @@ impl Stored {
         Ok(Self { contents, warning, least_token: highest.map_or(0, |token| token.saturating_add(1)) })
     }
 
+    /// Fails if [`read`](Self::read) would. It loads the store only to explain a problem.
+    pub(crate) fn check(path: &Path, given: Option<u64>) -> Result<(), Failure> {
+        if read(path)?.is_some() && open(&path.join(STORE)).and_then(Contents::is_intact).unwrap_or(false) {
+            return Ok(());
+        }
+        Self::read(path, given).map(drop)
+    }
+
     pub(crate) fn into_checkpoints(self) -> Checkpoints {
         self.contents.unwrap_or_default().checkpoints
     }

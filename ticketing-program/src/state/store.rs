@@ -19,7 +19,7 @@
 mod watch;
 
 use std::fs::File;
-use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::io::{self, BufRead as _, BufReader, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -69,6 +69,29 @@ impl Confirmed {
     }
 }
 
+/// The unverified fields of a header.
+struct Header {
+    len: u64,
+    id: FileId,
+    has_job_fields: bool,
+}
+
+impl Header {
+    fn parse(header: &[u8; HEADER_LEN]) -> Result<Self, &'static str> {
+        let has_job_fields = header.starts_with(MAGIC_WITH_JOBS);
+        if !has_job_fields && !header.starts_with(MAGIC) {
+            return Err("it is corrupt, or its format requires a newer binary");
+        }
+        let number = |at: usize, len: usize| {
+            header[MAGIC.len() + at..][..len].iter().fold(0, |number, &byte| number << 8 | u128::from(byte))
+        };
+        let len = u64::try_from(number(0, 8)).expect("8 bytes fit");
+        let inode = u64::try_from(number(8, 8)).expect("8 bytes fit");
+        let id = FileId { inode, born: Some(number(16, 16)).filter(|&born| born > 0) };
+        Ok(Self { len, id, has_job_fields })
+    }
+}
+
 /// The verified contents of a store.
 #[derive(Default)]
 pub(super) struct Contents {
@@ -87,19 +110,27 @@ impl Contents {
         Self::parse(&bytes, actual).map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))
     }
 
-    fn parse(bytes: &[u8], actual: FileId) -> Result<Self, &'static str> {
-        let (header, rest) = bytes.split_at_checked(HEADER_LEN).ok_or("it is truncated")?;
-        let has_job_fields = header.starts_with(MAGIC_WITH_JOBS);
-        if !has_job_fields && !header.starts_with(MAGIC) {
-            return Err("it is corrupt, or its format requires a newer binary");
+    /// Returns whether a store matches its checksum. The records are never in memory.
+    pub(super) fn is_intact(file: File) -> io::Result<bool> {
+        let mut reader = BufReader::new(file);
+        let mut header = [0; HEADER_LEN];
+        reader.read_exact(&mut header)?;
+        let Ok(Header { len, id, has_job_fields }) = Header::parse(&header) else { return Ok(false) };
+        let mut records = reader.take(len);
+        let mut confirmed = Confirmed { has_job_fields, ..Confirmed::default() };
+        while let chunk @ [_, ..] = records.fill_buf()? {
+            confirmed = confirmed.and(chunk);
+            let read = chunk.len();
+            records.consume(read);
         }
-        let number = |at: usize, len: usize| {
-            header[MAGIC.len() + at..][..len].iter().fold(0, |number, &byte| number << 8 | u128::from(byte))
-        };
-        let records = usize::try_from(number(0, 8)).ok().and_then(|len| rest.get(..len));
+        Ok(confirmed.header(id) == header)
+    }
+
+    fn parse(bytes: &[u8], actual: FileId) -> Result<Self, &'static str> {
+        let (header, rest) = bytes.split_first_chunk().ok_or("it is truncated")?;
+        let Header { len, id, has_job_fields } = Header::parse(header)?;
+        let records = usize::try_from(len).ok().and_then(|len| rest.get(..len));
         let records = records.ok_or("it is truncated")?;
-        let inode = u64::try_from(number(8, 8)).expect("8 bytes fit");
-        let id = FileId { inode, born: Some(number(16, 16)).filter(|&born| born > 0) };
         let confirmed = Confirmed { has_job_fields, ..Confirmed::default() }.and(records);
         let mut checkpoints = Checkpoints::default();
         if confirmed.header(id) != header || checkpoints.apply(records).is_err() {
