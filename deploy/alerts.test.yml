@@ -50,7 +50,17 @@ tests:
         values: "100x41"
       - series: 'ticketing_checkpoint_sync_failures_total{job="ticketing", instance="a"}'
         values: "0x20 1x20"
+      - series: 'ticketing_storage_failing{job="ticketing", instance="a"}'
+        values: "0x10 1x30"
     alert_rule_test:
+      - eval_time: 13m
+        alertname: TicketingStorageFailing
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ticketing, instance: a}
+            exp_annotations: {summary: "a cannot write its state directory. `ticketing status` shows why."}
+      - eval_time: 22m
+        alertname: TicketingStorageFailing
+        exp_alerts: []
       - eval_time: 22m
         alertname: TicketingCheckpointsNotSaved
         exp_alerts:

@@ -46,6 +46,13 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} cannot save checkpoints, so jobs fail or may repeat. Check its disk and log."
+      - alert: TicketingStorageFailing
+        expr: ticketing_storage_failing == 1 unless rate(ticketing_checkpoint_sync_failures_total[5m]) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its state directory. `ticketing status` shows why."
       - alert: TicketingHoldsExpire
         expr: >
           rate(ticketing_holds_expired_total[15m])

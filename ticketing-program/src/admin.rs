@@ -70,6 +70,7 @@ use tracing::{error, info};
 use crate::credentials::health::{FileHealth, FileReport};
 use crate::credentials::{Access, Loaded};
 use crate::failure::{Failure, SYSTEM};
+use crate::state::health::StorageHealth;
 use crate::thread::start_thread;
 
 use self::forward::LockTable;
@@ -109,6 +110,7 @@ struct State {
     /// The service that answers followers.
     followers: OnceLock<LockService>,
     files: OnceLock<Arc<FileHealth>>,
+    storage: OnceLock<Arc<StorageHealth>>,
     more_metrics: Mutex<Vec<MetricsSource>>,
     /// Admits one import at a time, which bounds their memory and their share of the log.
     import_lock: Arc<tokio::sync::Mutex<()>>,
@@ -208,6 +210,12 @@ impl Admin {
         self.state.files.get_or_init(|| files);
     }
 
+    /// Reports a standalone server's failed writes in the status and the metrics. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn report_storage(&self, storage: Arc<StorageHealth>) {
+        self.state.storage.get_or_init(|| storage);
+    }
+
     /// Returns the bound address.
     #[must_use]
     pub const fn local_addr(&self) -> SocketAddr {
@@ -261,6 +269,7 @@ impl State {
             live: Live::default(),
             followers: OnceLock::new(),
             files: OnceLock::new(),
+            storage: OnceLock::new(),
             more_metrics: Mutex::default(),
             import_lock: Arc::default(),
         }
@@ -278,6 +287,8 @@ impl State {
             let help = "Holds, waits and jobs that were left out of the log by its rate limit.";
             page.counter("ticketing_events_unlogged_total", help, history.unlogged_total());
         }
+        let help = "Whether a write to a standalone server's state directory fails or is blocked.";
+        page.gauge("ticketing_storage_failing", help, u8::from(!self.storage_faults().is_empty()));
         if let Some(files) = &files {
             metrics::files(&mut page, files);
         }
@@ -299,6 +310,10 @@ impl State {
 
     async fn check_files(&self) -> Option<FileReport> {
         Some(self.files.get()?.current().await)
+    }
+
+    fn storage_faults(&self) -> Vec<String> {
+        self.storage.get().map(|storage| storage.faults()).unwrap_or_default()
     }
 
     fn diagnostics(&self) -> Option<Diagnostics> {

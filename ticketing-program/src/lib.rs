@@ -57,6 +57,8 @@ pub use log::{Json, Log, LogFormat, LogHandle};
 pub use manager::{Look, Manager};
 #[doc(hidden)]
 pub use state::checkpoints::{create_checkpoints, read_checkpoints};
+#[doc(hidden)]
+pub use state::health::StorageHealth;
 pub use thread::start_thread;
 pub use ticketing_host::input;
 #[doc(hidden)]

@@ -52,6 +52,7 @@ pub(crate) mod checkpoints;
 mod disk;
 pub(crate) mod first_token;
 mod format;
+pub(crate) mod health;
 mod store;
 
 use std::fmt;
@@ -59,6 +60,7 @@ use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::fs::{Access, FlockOperation, access, flock};
@@ -72,6 +74,7 @@ use tracing::warn;
 
 use self::disk::{Disk, System};
 use self::format::{FileId, State};
+use self::health::StorageHealth;
 use crate::failure::{Failure, SYSTEM};
 
 /// The number of tokens in one reservation.
@@ -115,6 +118,7 @@ pub(crate) struct StateDir {
     /// Set at shutdown. All later writes fail.
     is_closed: bool,
     disk: Box<dyn Disk>,
+    pub(crate) health: Arc<StorageHealth>,
 }
 
 impl StateDir {
@@ -147,6 +151,7 @@ impl StateDir {
             leases,
             is_closed: false,
             disk,
+            health: Arc::default(),
         })
     }
 
@@ -200,7 +205,7 @@ impl StateDir {
     /// Durably reserves the block of tokens that starts at `next`, and returns its last token.
     pub(crate) fn reserve(&mut self, next: u64) -> io::Result<u64> {
         let tokens = next.saturating_add(BLOCK - 1);
-        self.persist(State { tokens, file: None, ..self.state.unwrap_or_default() })?;
+        self.persist_tracked(State { tokens, file: None, ..self.state.unwrap_or_default() })?;
         Ok(tokens)
     }
 
@@ -258,6 +263,11 @@ impl StateDir {
         self.state = Some(state);
         self.leases = state.leases;
         Ok(())
+    }
+
+    /// Like [`persist`](Self::persist), for a write that acquires may depend on.
+    fn persist_tracked(&mut self, state: State) -> io::Result<()> {
+        Arc::clone(&self.health).tokens.track(|| self.persist(state))
     }
 
     /// Persists that the directory has a checkpoint store, so that a later run notices its loss.
@@ -369,7 +379,7 @@ impl Record for StateDir {
 
     fn record_leases(&mut self, longest: Duration) -> io::Result<()> {
         let leases = longest.as_secs() + u64::from(longest.subsec_nanos() > 0);
-        self.persist(State { leases, file: None, ..self.state.unwrap_or_default() })
+        self.persist_tracked(State { leases, file: None, ..self.state.unwrap_or_default() })
     }
 
     fn leases_on_record(&self) -> Duration {

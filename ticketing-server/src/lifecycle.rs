@@ -111,6 +111,9 @@ async fn run_standalone(config: &Config, hooks: &mut Hooks, link: &Link) -> Resu
         let server = server.map_err(|error| Failure::new(SYSTEM, error))?;
         let local = Local { server: server.handle(), node: None };
         open(config, hooks, link, &local, Addresses::new(server.local_addrs(), server.other_addrs())).await?;
+        if let Some(admin) = &hooks.admin {
+            admin.report_storage(life.storage());
+        }
         Ok((server, local))
     };
     let (server, local) = match opened.await {

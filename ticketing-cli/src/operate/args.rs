@@ -277,5 +277,6 @@ Exit codes:
   69  the admin API is unreachable
   70  unexpected response
   71  cannot write the output
+  74  the server can grant locks, but cannot write its state directory
   75  the server is not ready
   77  wrong or missing admin token, or the server's certificate was rejected";

@@ -19,6 +19,7 @@ pub(super) struct View<'a> {
     /// The reason why the data is out of date.
     pub(super) error: Option<&'a str>,
     pub(super) status: &'a Status,
+    pub(super) storage_faults: &'a [String],
     pub(super) totals_scope: &'a str,
     /// The time since the previous sample, and that sample's totals.
     pub(super) before: Option<(Duration, &'a Totals)>,
@@ -32,7 +33,12 @@ pub(super) fn lines(view: &View<'_>, columns: u16, rows: u16) -> Vec<String> {
     let status = view.status;
     let mut lines = vec![
         match view.error {
-            None => format!("ticketing {} on {}: {}", status.version, view.address, readiness(status)),
+            None => format!(
+                "ticketing {} on {}: {}",
+                status.version,
+                view.address,
+                readiness(status, view.storage_faults)
+            ),
             Some(error) => format!("OUT OF DATE: {error}"),
         },
         format!(
@@ -156,6 +162,7 @@ mod tests {
             address: "127.0.0.1:5226",
             error: None,
             status: &status,
+            storage_faults: &[],
             totals_scope: "",
             before: Some((Duration::from_secs(2), &before)),
             order: Order::Queue,

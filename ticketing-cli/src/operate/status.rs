@@ -8,7 +8,7 @@ use super::args::StatusArgs;
 use super::diagnostics;
 use super::endpoint::AdminClient;
 use crate::display::span;
-use crate::exit::{Failure, NOT_ACQUIRED};
+use crate::exit::{Failure, NOT_ACQUIRED, STORAGE_FAILED};
 
 /// The fields of `/api/status` that only cluster nodes have.
 #[derive(Deserialize)]
@@ -17,11 +17,13 @@ struct LeaderFigures {
     leader_totals: Option<Totals>,
 }
 
-/// The field of `/api/status` that describes the server's files.
+/// The fields of `/api/status` that describe the server's files.
 #[derive(Deserialize)]
 struct Files {
     #[serde(default)]
     files: FileReport,
+    #[serde(default)]
+    storage_faults: Vec<String>,
 }
 
 /// A server's status, with the leader's figures in place of a follower's where they are known.
@@ -30,6 +32,7 @@ pub(super) struct Figures {
     /// The suffix that says which node `status.totals` describes.
     pub(super) totals_scope: &'static str,
     knows_locks: bool,
+    pub(super) storage_faults: Vec<String>,
 }
 
 impl Figures {
@@ -40,7 +43,13 @@ impl Figures {
         let is_leading = status.node.as_ref().is_none_or(|node| node.is_leading);
         let totals_scope = if leader.leader_totals.is_some() { " (leader)" } else { node_local(&status) };
         status.totals = leader.leader_totals.unwrap_or(status.totals);
-        Ok(Self { status, totals_scope, knows_locks: leader.knows_locks.unwrap_or(is_leading) })
+        let Files { storage_faults, .. } = endpoint.parse(body)?;
+        Ok(Self {
+            status,
+            totals_scope,
+            knows_locks: leader.knows_locks.unwrap_or(is_leading),
+            storage_faults,
+        })
     }
 }
 
@@ -49,12 +58,12 @@ pub(crate) fn status(args: &StatusArgs) -> Result<u8, Failure> {
     let endpoint = AdminClient::new(&args.endpoint)?;
     let body = endpoint.get("/api/status")?;
     let Diagnosed::<Status> { inner: status, diagnostics, .. } = endpoint.parse(&body)?;
+    let Files { files, storage_faults } = endpoint.parse(&body)?;
     if args.json {
         output(format_args!("{}\n", body.trim_end()))?;
     } else {
         let figures = Figures::parse(&endpoint, &body)?;
         output(format_args!("{}{}", render(&figures), diagnostics::lines(&diagnostics)))?;
-        let Files { files } = endpoint.parse(&body)?;
         for fault in diagnostics.iter().flat_map(|node| node.faults.clone()).chain(files.faults()) {
             output(format_args!("warning: this server {fault}\n"))?;
         }
@@ -62,13 +71,22 @@ pub(crate) fn status(args: &StatusArgs) -> Result<u8, Failure> {
             output(format_args!("warning: this server: {warning}\n"))?;
         }
     }
-    Ok(if status.is_ready { 0 } else { NOT_ACQUIRED })
+    Ok(match status.is_ready {
+        false => NOT_ACQUIRED,
+        true if storage_faults.is_empty() => 0,
+        true => STORAGE_FAILED,
+    })
 }
 
-/// Formats the server's readiness and the reason for it.
-pub(super) fn readiness(status: &Status) -> String {
-    let word = if status.is_ready { "ready" } else { "not ready" };
-    status.reason.as_ref().map_or_else(|| word.to_owned(), |why| format!("{word}: {why}"))
+/// Formats the server's readiness and the reasons for it.
+pub(super) fn readiness(status: &Status, storage_faults: &[String]) -> String {
+    let word = match status.is_ready {
+        false => "not ready",
+        true if storage_faults.is_empty() => "ready",
+        true => "degraded",
+    };
+    let reasons: Vec<&str> = status.reason.iter().chain(storage_faults).map(String::as_str).collect();
+    if reasons.is_empty() { word.to_owned() } else { format!("{word}: {}", reasons.join("; ")) }
 }
 
 /// Returns the suffix for figures that cover only the queried node of a cluster.
@@ -76,7 +94,7 @@ pub(super) const fn node_local(status: &Status) -> &'static str {
     if status.node.is_some() { " (this node)" } else { "" }
 }
 
-fn render(Figures { status, totals_scope, knows_locks }: &Figures) -> String {
+fn render(Figures { status, totals_scope, knows_locks, storage_faults }: &Figures) -> String {
     let here = node_local(status);
     let gate = |gate: &Gate| {
         if !knows_locks {
@@ -107,7 +125,7 @@ fn render(Figures { status, totals_scope, knows_locks }: &Figures) -> String {
          {timed_out} timed out, {busy} rejected as busy{totals_scope}\n\
          holds        {released} released, {expired} expired, {broken} broken{totals_scope}\n",
         status.version,
-        readiness(status),
+        readiness(status, storage_faults),
         node.unwrap_or_default(),
         gate(&status.keys),
         gate(&status.waiters),

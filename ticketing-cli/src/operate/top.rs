@@ -70,12 +70,15 @@ pub(crate) fn top(args: &TopArgs) -> Result<u8, Failure> {
         if needs_redraw {
             let (columns, rows) = size().map_err(failed)?;
             let since = before.as_ref().map(|(then, totals)| (sample.at - *then, totals));
-            let Sample { figures: Figures { status, totals_scope, .. }, locks, reserved, .. } = &sample;
+            let Sample {
+                figures: Figures { status, totals_scope, storage_faults, .. }, locks, reserved, ..
+            } = &sample;
             let error = error.as_deref();
             let view = View {
                 address: &address,
                 error,
                 status,
+                storage_faults,
                 totals_scope,
                 before: since,
                 order,

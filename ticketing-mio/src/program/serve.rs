@@ -9,7 +9,7 @@ use ticketing_mio::{Server, ServerConfig, ServerHandle};
 #[cfg(feature = "admin")]
 use ticketing_program::admin::Admin;
 use ticketing_program::{
-    Access, CredentialWatch, Credentials, Failure, FileHealth, KnownVariables, Loaded, LogHandle, Look,
+    Access, CredentialWatch, Credentials, Failure, FileHealth, KnownVariables, Life, Loaded, LogHandle, Look,
     Manager, SYSTEM, Settings, by_signal, output, print_line, ready_line, start_thread,
 };
 use tracing::info;
@@ -52,7 +52,7 @@ fn serve(settings: &Settings) -> Result<(), Failure> {
         .map_err(|error| Failure::internal(format_args!("failed to install signal handlers: {error}")))?;
     let (config, life) = settings.server_config()?;
     let manager = Manager::find();
-    let (server, start_threads) = match start(settings, &log, signals, manager, config) {
+    let (server, start_threads) = match start(settings, &log, signals, manager, config, &life) {
         Ok(started) => started,
         Err(failure) => {
             life.not_begun();
@@ -89,6 +89,11 @@ fn start(
     signals: Signals,
     manager: Manager,
     config: ServerConfig,
+    #[cfg_attr(
+        not(feature = "admin"),
+        expect(unused_variables, reason = "only the admin API reports faults")
+    )]
+    life: &Life,
 ) -> Result<(Server, impl FnOnce() -> Result<(), Failure> + use<>), Failure> {
     let bound = Server::bind(settings.listen.as_slice(), config);
     let server = bound.map_err(|error| Failure::new(SYSTEM, error))?;
@@ -103,6 +108,7 @@ fn start(
     #[cfg(feature = "admin")]
     if let Some(admin) = &admin {
         admin.report_files(Arc::clone(&files));
+        admin.report_storage(life.storage());
     }
     let credentials = settings.credentials.clone();
     let log = log.clone();

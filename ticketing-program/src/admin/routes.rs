@@ -132,7 +132,11 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
             let is_joint = state.node.as_ref().map(|node| node.is_joint());
             let is_read_only =
                 check_token(request.headers(), &credentials.token, &credentials.read_token, false).is_err();
-            json(StatusCode::OK, &FullStatus { status, is_joint, leader, files, is_read_only })
+            let storage_faults = state.storage_faults();
+            json(
+                StatusCode::OK,
+                &FullStatus { status, is_joint, leader, files, storage_faults, is_read_only },
+            )
         }
         "/api/events" => {
             let events = state.live.subscribe(state, exchange.clone()).ok_or_else(|| {

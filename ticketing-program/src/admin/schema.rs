@@ -195,6 +195,9 @@ pub(super) struct FullStatus {
     /// Whether the server's files would load, if it checks them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) files: Option<FileReport>,
+    /// The writes of a standalone server that fail or are blocked.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) storage_faults: Vec<String>,
     /// Whether the request's token may only read.
     pub(super) is_read_only: bool,
 }

@@ -19,6 +19,7 @@ use crate::extra_settings::ExtraSettings;
 use crate::failure::{Failure, SYSTEM, output};
 use crate::log::{Log, LogFormat, LogHandle};
 use crate::state::checkpoints::Stored;
+use crate::state::health::StorageHealth;
 use crate::state::{self, StandaloneState, StateDir, first_token, has_node_log};
 
 /// The server configuration, as produced by [`resolve`](crate::resolve).
@@ -419,6 +420,14 @@ pub struct NodeStart {
 pub struct Life(Option<Arc<Mutex<StateDir>>>);
 
 impl Life {
+    /// Returns the results of the server's writes. Without a state directory, it has no faults.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn storage(&self) -> Arc<StorageHealth> {
+        let dir = self.0.as_ref().map(|dir| dir.lock().unwrap_or_else(PoisonError::into_inner));
+        dir.map(|dir| Arc::clone(&dir.health)).unwrap_or_default()
+    }
+
     /// Restores the previous state after a failed start. Call this only if no client was served.
     pub fn not_begun(self) {
         if let Some(dir) = self.0 {

@@ -78,9 +78,11 @@ impl Stored {
             store.resume(contents)?;
             dir.lock().unwrap_or_else(PoisonError::into_inner).record_checkpoints()?;
         }
+        let health = Arc::clone(&dir.lock().unwrap_or_else(PoisonError::into_inner).health);
         let mut writer =
             Writer { store: WatchedStore::new(store)?, dir, is_recorded: self.contents.is_some() };
-        Ok(config.with_checkpoints(self.into_checkpoints(), move |records| writer.save(records)))
+        let save = move |records: &[u8]| health.checkpoints.track(|| writer.save(records));
+        Ok(config.with_checkpoints(self.into_checkpoints(), save))
     }
 }
 

@@ -25,7 +25,7 @@ export async function refreshVerdict(isNode, done) {
     document.body.classList.toggle("may-change", !status.is_read_only);
     find("read-only").hidden = !status.is_read_only;
     if (cluster) showCluster(cluster);
-    else showFiles(status.files ?? {});
+    else showFiles(status.files ?? {}, status.storage_faults ?? []);
   } catch (error) {
     showVerdict("The state of this server is unknown.", [{ is_fault: true, text: `The check failed: ${error.message}` }]);
   }
@@ -43,8 +43,8 @@ function showVerdict(headline, findings) {
   });
 }
 
-function showFiles({ start_error, reload_error, is_outdated, is_unchecked }) {
-  const findings = [];
+function showFiles({ start_error, reload_error, is_outdated, is_unchecked }, storageFaults) {
+  const findings = storageFaults.map((fault) => ({ is_fault: true, text: `It ${fault}. Check its disk.` }));
   if (start_error) findings.push({ is_fault: true, text: `It would not return from a restart: ${start_error}` });
   if (reload_error) findings.push({ is_fault: true, text: `It rejected its last reload: ${reload_error}` });
   if (is_outdated) findings.push({ is_fault: false, text: "Its credential files have changed since it loaded them." });
