@@ -497,9 +497,7 @@ tests:
       - series: 'ticketing_reload_pending{job="ticketing", instance="a"}'
         values: "1x90"
       - series: 'ticketing_cluster_refuses_secret_in_use{job="ticketing", instance="a"}'
-        values: "0 1 0x88"
-      - series: 'ticketing_cluster_members_with_other_credentials{job="ticketing", instance="a"}'
-        values: "2x20 0x70"
+        values: "0 1x19 0x70"
     alert_rule_test:
       - eval_time: 10m
         alertname: TicketingLongWait

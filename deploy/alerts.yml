@@ -163,11 +163,8 @@ groups:
           severity: warning
         annotations:
           summary: "Raft log writes on {{ $labels.instance }} take {{ $value | humanizeDuration }} at p99, which delays grants."
-      # Clients may be connected only for moments, so one sighting keeps the alert firing while the credentials differ.
       - alert: TicketingClusterSecretRefused
-        expr: >
-          max_over_time(ticketing_cluster_refuses_secret_in_use[1h]) == 1
-          and (ticketing_cluster_members_with_other_credentials > 0 or ticketing_cluster_refuses_secret_in_use == 1)
+        expr: ticketing_cluster_refuses_secret_in_use == 1
         for: 2m
         labels:
           severity: critical

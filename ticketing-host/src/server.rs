@@ -51,6 +51,8 @@ pub use admin::{KeyView, Labeled, Overseen, Overview, Page, Selection, inspect_l
 pub use checkpoints::CheckpointWriter;
 pub use compat::*;
 pub use handle::ServerHandle;
+#[doc(hidden)]
+pub use in_use::InUse;
 pub use leader::LeadHandle;
 pub use listening::Listening;
 pub use log::{Limiter, Log};

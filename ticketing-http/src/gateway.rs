@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use ticketing_host::socket;
+use ticketing_host::{clock, socket};
 use ticketing_program::admin::MetricsPage;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
@@ -70,11 +70,11 @@ impl Gateway {
         });
     }
 
-    /// Returns one credential for each secret that callers have used in the last minutes.
+    /// Returns one credential for each secret that callers have used in the last day.
     #[doc(hidden)]
     #[must_use]
     pub fn credentials_in_use(&self) -> Vec<ticketing_proto::server::Credential> {
-        self.state.in_use.list(std::time::Instant::now())
+        self.state.in_use.recent(clock::now())
     }
 
     /// Appends the gateway's Prometheus metrics to `page`.

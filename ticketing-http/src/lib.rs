@@ -19,7 +19,6 @@ mod eager;
 mod exchange;
 mod fields;
 mod gateway;
-mod in_use;
 mod json;
 mod limits;
 mod locks;

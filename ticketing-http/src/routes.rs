@@ -124,8 +124,9 @@ async fn dispatch(
             let mut access = state.access.subscribe();
             let credential = access.borrow_and_update().authenticate(request.headers());
             let credential = credential.inspect_err(|problem| report(state, peer, problem, None))?;
-            state.in_use.note(&credential, Instant::now());
-            let mut call = Call { state, credential, access, received: clock::now() };
+            let received = clock::now();
+            state.in_use.enter(received, &credential);
+            let mut call = Call { state, credential, access, received };
             let result = execute(&mut call, peer, slot, operation, request).await;
             result.inspect_err(|problem| report(state, peer, problem, Some(&call.credential)))
         }

@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use ticketing_host::server::Limiter;
+use ticketing_host::server::{InUse, Limiter};
 use ticketing_program::admin::ConnectionSlots;
 use tokio::sync::watch;
 
 use crate::access::Access;
 use crate::backend::Backend;
 use crate::capacity::Capacity;
-use crate::in_use::InUse;
 use crate::metrics::Metrics;
 use crate::upstream::Pool;
 

@@ -93,10 +93,10 @@ pub(crate) async fn start(
 
     let service = LockService::new(server.handle().overseen());
     let health = track_health(settings, &node, &node_server, hooks);
-    health.compare_periodically(runtime);
+    tokio::spawn(Arc::clone(&health).compare_periodically());
     tokio::spawn(log_long_waits(node_server.lead.clone()));
     admin::accept_requests(&node.handle(), service.clone(), Arc::clone(&health));
-    hooks.node = Some(Arc::new(AdminView::new(node.handle(), runtime.clone(), health, v3_fingerprint)));
+    hooks.node = Some(Arc::new(AdminView::new(node.handle(), health, v3_fingerprint)));
     hooks.lock_service = Some(service);
     Ok((server, StartedNode { node, server: node_server, runtime: runtime.clone(), start }))
 }

@@ -9,10 +9,12 @@ use std::thread;
 use nix::fcntl::{OFlag, open};
 use nix::sys::signal::Signal;
 use nix::sys::stat::Mode;
+use ticketing_proto::server::{Credential, Credentials};
 use ticketing_testkit::port::Port;
 
 use crate::cluster::Cluster;
 use crate::credentials::{NEW, OLD, reload, scoped};
+use crate::input::assert_exit;
 use crate::operate::AdminServer;
 use crate::support::{Evidence, Server, Wire, eventually, stdout, ticketing};
 
@@ -26,10 +28,14 @@ struct Fixture {
 
 impl Fixture {
     fn start() -> Self {
+        Self::with(&format!("ci {OLD} *\n"))
+    }
+
+    fn with(credentials: &str) -> Self {
         let mut cluster = Cluster::empty(3);
         let http = [(); 3].map(|()| Port::reserve());
         for id in 1..=3 {
-            cluster.evidence.write(&format!("credentials{id}"), format!("ci {OLD} *\n"));
+            cluster.evidence.write(&format!("credentials{id}"), credentials);
             let file = cluster
                 .evidence
                 .write(&format!("{id}.toml"), format!("credentials-file = 'credentials{id}'\n"));
@@ -106,15 +112,72 @@ fn a_voter_that_missed_a_rotation_fails_the_status_once_clients_use_the_new_secr
     assert!(fixture.metrics(leader).contains("\nticketing_cluster_refuses_secret_in_use 0\n"));
     eventually("the log line", || fixture.log(stale).contains("WARN this node would refuse"));
     drop(client);
-    eventually("no client with the new secret", || fixture.status().status.success());
-
-    let gateway = fixture.http[leader - 1].address().to_string();
-    request(&gateway, "POST /v1/watch", &format!("Authorization: Bearer {NEW}\r\n"));
-    fixture.assert_status(75, &fault);
 
     fixture.reload(stale, &both, "credentials reloaded");
     assert!(!fixture.assert_status(0, "").contains("differ"));
     assert!((1..=3).all(|id| !fixture.log(id).contains("hunter2")));
+}
+
+#[test]
+fn a_client_that_has_left_counts_until_the_rotation_is_complete() {
+    let fixture = Fixture::with(&format!("ci {OLD} *\nweb {RANDOM} *\n"));
+    let leader = fixture.cluster.leader() + 1;
+    let first = leader % 3 + 1;
+    let secret = fixture.cluster.evidence.write("secret", OLD);
+    assert_exit(&fixture.cluster.ask("run", &["--secret-file", &secret, "job", "--", "true"]), 0, "");
+    let gateway = fixture.http[leader - 1].address().to_string();
+    request(&gateway, "POST /v1/watch", &format!("Authorization: Bearer {RANDOM}\r\n"));
+
+    let rotated = format!("ci {NEW} *\n");
+    fixture.reload(first, &rotated, "credentials reloaded");
+    let refused = "the credential \"ci\" and the credential \"web\"";
+    fixture.assert_status(75, &format!("! Node {first} would refuse {refused}, which clients use. Give all"));
+    for id in (1..=3).filter(|&id| id != first) {
+        fixture.reload(id, &rotated, "credentials reloaded");
+    }
+    eventually("no fault", || fixture.status().status.success());
+}
+
+#[test]
+fn a_voter_that_needs_a_secret_fails_the_status_while_clients_have_none() {
+    let mut cluster = Cluster::start();
+    let status = |cluster: &Cluster| {
+        ticketing("cluster").args(["status", "--admin", &cluster.endpoint(1)]).output().expect("it starts")
+    };
+    let follower = (cluster.leader() + 1) % 3 + 1;
+    cluster.acquire("job");
+    cluster.nodes[follower - 1] = None;
+    let mut command = cluster.command(follower);
+    command.args(["--secret-file", &cluster.evidence.write("secret", RANDOM)]);
+    cluster.nodes[follower - 1] = Some(Server::spawn(command));
+    let fault = format!("! Node {follower} would refuse the connections without a secret");
+    eventually("the fault", || stdout(&status(&cluster)).contains(&fault));
+    assert_eq!(status(&cluster).status.code(), Some(75));
+}
+
+#[test]
+#[ignore = "three nodes with the largest credentials file"]
+fn the_maximum_number_of_credentials_and_prefixes_is_compared() {
+    let secret = |at: usize| format!("{RANDOM}{at:03}");
+    let prefixes: String = (0..Credential::MAX_PREFIXES).map(|at| format!(" team/{at:02}/")).collect();
+    let lines = (0..Credentials::MAX_LEN).map(|at| format!("service-{at} {}{prefixes}\n", secret(at)));
+    let credentials: String = lines.collect();
+    let fixture = Fixture::with(&credentials);
+    let leader = fixture.cluster.leader() + 1;
+    for at in 0..Credentials::MAX_LEN {
+        let mut client = Wire::connect(&fixture.cluster.address(leader), secret(at).as_bytes());
+        client.release(1, "team/00/job");
+        assert_eq!(client.released("team/00/job"), b'N');
+    }
+    let narrowed = leader % 3 + 1;
+    fixture.reload(
+        narrowed,
+        credentials.strip_suffix(" team/63/\n").expect("a prefix"),
+        "credentials reloaded",
+    );
+    let fault =
+        format!("! Node {narrowed} would refuse some rights of the credential \"service-255\", which");
+    eventually("the fault", || stdout(&fixture.status()).contains(&fault));
 }
 
 #[test]

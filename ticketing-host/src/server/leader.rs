@@ -139,11 +139,18 @@ impl LeadHandle {
         self.shared.call(|hub| hub.with(now, |leader| leader.note_long_waits(now)));
     }
 
-    /// Returns one credential for each secret that the server's TCP clients have authenticated with.
+    /// Returns one credential for each secret that the server's connected clients have authenticated with.
     #[doc(hidden)]
     #[must_use]
     pub fn credentials_in_use(&self) -> Vec<Credential> {
-        self.shared.in_use.list()
+        self.shared.in_use.connected()
+    }
+
+    /// Like [`credentials_in_use`](Self::credentials_in_use), and includes the clients of the last day.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn recent_credentials(&self) -> Vec<Credential> {
+        self.shared.in_use.recent(self.shared.clock.now())
     }
 }
 

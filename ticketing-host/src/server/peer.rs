@@ -197,7 +197,8 @@ impl<R: Runtime> Peer<R> {
             Some(opened) => hub.receive_opened(now, &mut self.connection, opened),
         });
         if self.credential.is_none() {
-            self.credential = self.connection.credential().map(|credential| shared.in_use.enter(credential));
+            self.credential =
+                self.connection.credential().map(|credential| shared.in_use.enter(now, credential));
         }
         if self.connection.poll_forbidden() {
             shared.log.forbidden(self.address, self.connection.credential());

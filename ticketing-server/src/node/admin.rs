@@ -10,6 +10,7 @@ use ticketing_program::admin::{
 };
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
+use tokio::task::{JoinError, spawn_blocking};
 
 use super::health::{self, Health};
 use crate::advice::{QueriedNode, findings};
@@ -28,17 +29,21 @@ pub(super) fn accept_requests(node: &NodeHandle, service: LockService, health: A
         let service = service.clone();
         let health = Arc::clone(&health);
         let answer = runtime.spawn(async move {
-            if request == health::REQUEST { health.answer().await } else { service.answer(&request).await }
+            if request == health::REQUEST {
+                health.answer().await
+            } else {
+                Ok(service.answer(&request).await)
+            }
         });
-        // The task fails only when the server stops.
-        async { answer.await.unwrap_or_default() }
+        // The tasks fail only when the server stops.
+        async { answer.await.and_then(|answer| answer).unwrap_or_default() }
     });
 }
 
 /// Exposes the node to the admin API.
 pub(super) struct AdminView {
     node: NodeHandle,
-    /// The node's runtime. The admin API runs on a different one.
+    /// The lock server's runtime. Large responses would delay Raft on the node's.
     runtime: Handle,
     /// Enforces [`CLUSTER_REQUESTS`].
     requests: Arc<Semaphore>,
@@ -52,16 +57,20 @@ pub(super) struct AdminView {
 }
 
 impl AdminView {
-    pub(super) fn new(
-        node: NodeHandle,
-        runtime: Handle,
-        health: Arc<Health>,
-        v3_fingerprint: Option<String>,
-    ) -> Self {
+    /// Creates a view whose requests run on the current runtime.
+    pub(super) fn new(node: NodeHandle, health: Arc<Health>, v3_fingerprint: Option<String>) -> Self {
         let requests = Arc::new(Semaphore::new(CLUSTER_REQUESTS));
         let lock_requests = Arc::new(Semaphore::new(LOCK_REQUESTS));
         let history_requests = Arc::new(Semaphore::new(HISTORY_REQUESTS));
-        Self { node, runtime, requests, lock_requests, history_requests, health, v3_fingerprint }
+        Self {
+            node,
+            runtime: Handle::current(),
+            requests,
+            lock_requests,
+            history_requests,
+            health,
+            v3_fingerprint,
+        }
     }
 
     fn ask<T: Send + 'static>(
@@ -78,7 +87,7 @@ impl AdminView {
                 let _permit = permit;
                 question.await
             });
-            task.await.unwrap_or_else(|_| Err(NotDone::Unknown("the node is shutting down".to_owned())))
+            task.await.map_err(shutting_down)?
         })
     }
 }
@@ -115,12 +124,18 @@ impl Clustered for AdminView {
         let health = Arc::clone(&self.health);
         let v3_fingerprint = self.v3_fingerprint.clone();
         self.ask(&self.requests, async move {
-            let (survey, reports) = tokio::join!(node.survey(), health.gather());
+            let (survey, replies) = tokio::join!(node.survey(), health.gather());
             let survey = survey.map_err(NotDone::Unknown)?;
             let mut diagnostics: Vec<_> = survey.members.iter().filter_map(member_diagnostics).collect();
-            for member in &mut diagnostics {
-                reports.diagnose(member, survey.by);
-            }
+            let reference = survey.by;
+            let diagnose = move || {
+                let reports = health.compare(replies);
+                for member in &mut diagnostics {
+                    reports.diagnose(member, reference);
+                }
+                diagnostics
+            };
+            let diagnostics = spawn_blocking(diagnose).await.map_err(shutting_down)?;
             let mut diagnosed = Diagnosed::new(surveyed(survey, v3_fingerprint), diagnostics);
             let queried = node.status().map(|status| QueriedNode {
                 id: status.id,
@@ -154,6 +169,10 @@ impl Clustered for AdminView {
         let node = self.node.clone();
         Some(self.ask(&self.lock_requests, async move { node.ask_leader(request).await.map_err(not_done) }))
     }
+}
+
+fn shutting_down(_: JoinError) -> NotDone {
+    NotDone::Unknown("the node is shutting down".to_owned())
 }
 
 fn not_done(error: MembersError) -> NotDone {

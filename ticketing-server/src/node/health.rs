@@ -1,4 +1,6 @@
 //! Asks the other members whether they could restart, and whether they would accept the same clients.
+//!
+//! The work grows with the credentials and their prefixes, so it runs on blocking threads of the lock server's runtime.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -11,32 +13,49 @@ use ticketing_http::Gateway;
 use ticketing_program::admin::{Diagnostics, MemberReply, MetricsPage};
 use ticketing_program::{FileHealth, FileReport};
 use ticketing_tokio::LeadHandle;
-use tokio::runtime::Handle;
+use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::hooks::Hooks;
-use crate::profile::{Accepted, Client, NextAccepted, Profile};
+use crate::profile::{Accepted, Client, Index, NextAccepted, Profile};
 
 /// The request for a [`Report`]. The lock service of an earlier release rejects it.
 pub(super) const REQUEST: &[u8] = br#""health""#;
 /// The feature level of the first release that answers [`REQUEST`].
 const FIRST_LEVEL: u32 = 7;
-/// The interval between the comparisons for the log and the metrics.
+/// The shortest interval between the comparisons for the log and the metrics.
 const INTERVAL: Duration = Duration::from_secs(10);
+/// Large reports lengthen the interval, so that they take at most this many bytes per second of a peer link.
+const MAX_RATE: u64 = 16 << 10;
 
 /// Nodes send this to each other, so keep it compatible with releases.
 #[derive(Serialize, Deserialize)]
 struct Report {
     files: FileReport,
     profile: Profile,
-    /// The profile after a restart.
+    /// The profile after a restart, if it differs.
     next_profile: Option<Profile>,
     /// The credentials of the node's clients.
     in_use: Vec<Client>,
 }
 
+/// The state of this node's files, and the encoded reports of the other members.
+pub(super) struct Replies {
+    files: FileReport,
+    others: Vec<MemberReply>,
+}
+
+impl Replies {
+    /// Returns the time until the next periodic comparison.
+    fn interval(&self) -> Duration {
+        let largest = self.others.iter().filter_map(|(_, reply)| reply.as_ref().ok()).map(Vec::len).max();
+        INTERVAL.max(Duration::from_secs(largest.unwrap_or(0) as u64 / MAX_RATE))
+    }
+}
+
 /// The report of each member, or why there is none.
+#[derive(Default)]
 pub(super) struct Reports(BTreeMap<u64, Result<Report, String>>);
 
 /// How this node's credentials compare with the others'.
@@ -76,38 +95,43 @@ impl Health {
     }
 
     /// Answers [`REQUEST`].
-    pub(super) async fn answer(&self) -> Vec<u8> {
-        serde_json::to_vec(&self.report().await).expect("plain structs serialize to JSON")
-    }
-
-    async fn report(&self) -> Report {
+    pub(super) async fn answer(self: Arc<Self>) -> Result<Vec<u8>, JoinError> {
         let files = self.files.current().await;
-        let mac = |parts: &[&[u8]]| self.node.authenticate(parts);
-        let accepted = lock(&self.accepted);
-        // A connection outlives the replacement of a shared secret, but an HTTP caller has already been refused.
-        let connected = self.lead.credentials_in_use();
-        let connected = connected.iter().map(|used| accepted.current(used).unwrap_or(used));
-        let callers = self.gateway.get().map(Gateway::credentials_in_use).unwrap_or_default();
-        let callers = callers.iter().filter_map(|used| accepted.current(used));
-        let in_use = connected.chain(callers).filter(|used| !used.secret().is_empty());
-        let mut profile = Profile::new(&accepted, &mac);
-        profile.peer_authorities = self.node.peer_authorities();
-        Report {
-            files,
-            profile,
-            next_profile: lock(&self.next_accepted).as_ref().map(|next| Profile::new(next, &mac)),
-            in_use: in_use.map(|used| Client::new(used, &mac)).collect(),
-        }
+        spawn_blocking(move || {
+            serde_json::to_vec(&self.report(files)).expect("plain structs serialize to JSON")
+        })
+        .await
     }
 
-    /// Queries all members, and updates the [latest](Self::latest) comparison. It must run on the node's runtime.
-    pub(super) async fn gather(&self) -> Reports {
-        let Some(status) = self.node.status() else { return Reports(BTreeMap::new()) };
-        let (own, others) = tokio::join!(self.report(), ask_members(&self.node, REQUEST));
+    fn report(&self, files: FileReport) -> Report {
+        let mac = |parts: &[&[u8]]| self.node.authenticate(parts);
+        let peer_authorities = self.node.peer_authorities();
+        let profile_of = |accepted: &Accepted| {
+            let mut profile = Profile::new(accepted, &mac);
+            profile.peer_authorities = peer_authorities;
+            profile
+        };
+        let profile = profile_of(&lock(&self.accepted));
+        let next_profile = lock(&self.next_accepted).as_ref().map(profile_of).filter(|next| *next != profile);
+        let mut recent = self.lead.recent_credentials();
+        recent.extend(self.gateway.get().into_iter().flat_map(Gateway::credentials_in_use));
+        let in_use = profile.index().in_use(&self.lead.credentials_in_use(), &recent, &mac);
+        Report { files, profile, next_profile, in_use }
+    }
+
+    /// Queries all members.
+    pub(super) async fn gather(&self) -> Replies {
+        let (files, others) = tokio::join!(self.files.current(), ask_members(&self.node, REQUEST));
+        Replies { files, others }
+    }
+
+    /// Decodes the replies, and updates the [latest](Self::latest) comparison. Blocks.
+    pub(super) fn compare(&self, Replies { files, others }: Replies) -> Reports {
+        let Some(status) = self.node.status() else { return Reports::default() };
         let parse = |reply: Vec<u8>| serde_json::from_slice(&reply).map_err(|error| error.to_string());
         let mut reports =
             Reports(others.into_iter().map(|(id, reply)| (id, reply.and_then(parse))).collect());
-        reports.0.insert(status.id, Ok(own));
+        reports.0.insert(status.id, Ok(self.report(files)));
         let others = reports.0.keys().filter_map(|&other| reports.difference(status.id, other));
         self.update(Comparison { fault: reports.refusal(status.id), warnings: others.collect() });
         reports
@@ -131,15 +155,20 @@ impl Health {
         lock(&self.latest).clone()
     }
 
-    /// Compares the credentials periodically, until `runtime`, the node's, shuts down.
-    pub(super) fn compare_periodically(self: &Arc<Self>, runtime: &Handle) {
-        let health = Arc::clone(self);
-        runtime.spawn(async move {
-            loop {
-                sleep(INTERVAL).await;
-                health.gather().await;
+    /// Compares the credentials periodically, until the runtime shuts down.
+    pub(super) async fn compare_periodically(self: Arc<Self>) {
+        let mut interval = INTERVAL;
+        loop {
+            sleep(interval).await;
+            let replies = self.gather().await;
+            interval = replies.interval();
+            let health = Arc::clone(&self);
+            if let Err(error) = spawn_blocking(move || drop(health.compare(replies))).await
+                && error.is_panic()
+            {
+                warn!(%error, "failed to compare the members' credentials");
             }
-        });
+        }
     }
 
     pub(super) fn write_metrics(&self, page: &mut MetricsPage) {
@@ -148,6 +177,15 @@ impl Health {
         page.gauge("ticketing_cluster_refuses_secret_in_use", help, u8::from(fault.is_some()));
         let help = "Members whose credentials differ from this node's.";
         page.gauge("ticketing_cluster_members_with_other_credentials", help, warnings.len());
+    }
+}
+
+impl Report {
+    /// Returns whether this node still accepts one of its clients that `other` would refuse.
+    fn accepts_client_refused_by(&self, other: &Index<'_>) -> bool {
+        let own = self.profile.index();
+        let mut refused = self.in_use.iter().filter(|used| other.refuses(used, &self.profile).is_some());
+        refused.any(|used| own.refuses(used, &self.profile).is_none())
     }
 }
 
@@ -179,9 +217,10 @@ impl Reports {
 
     /// Lists what a node with this profile would refuse of all members' clients.
     fn refused_by(&self, profile: &Profile) -> Option<String> {
+        let index = profile.index();
         let mut refused = BTreeSet::new();
         for report in self.0.values().flatten() {
-            refused.extend(report.in_use.iter().filter_map(|used| profile.refuses(used, &report.profile)));
+            refused.extend(report.in_use.iter().filter_map(|used| index.refuses(used, &report.profile)));
         }
         (!refused.is_empty()).then(|| Vec::from_iter(refused).join(" and "))
     }
@@ -194,8 +233,9 @@ impl Reports {
                 "would refuse {refused} after a restart, which clients use. Fix its files first."
             ));
         };
+        let own = report.profile.index();
         let is_accepted_elsewhere =
-            self.0.values().flatten().any(|other| self.refused_by(&other.profile).is_none());
+            self.0.values().flatten().any(|other| other.accepts_client_refused_by(&own));
         let remedy = match is_accepted_elsewhere {
             true => "Give all nodes the same credential files, and reload them.",
             false => {
@@ -222,4 +262,19 @@ pub(super) async fn ask_members(node: &NodeHandle, request: &[u8]) -> Vec<Member
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_reports_are_requested_less_often() {
+        let interval = |len| {
+            let others = vec![(2, Ok(vec![0; len])), (3, Err("down".to_owned()))];
+            Replies { files: FileReport::default(), others }.interval()
+        };
+        assert_eq!(interval(1000), INTERVAL);
+        assert_eq!(interval(1 << 20), Duration::from_secs(64));
+    }
 }
