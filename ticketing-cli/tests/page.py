@@ -147,6 +147,14 @@ def break_a_lock(page, server, waiting):
     assert "Ada" in line and "its host is gone" in line and "key=job/17" in line, line
 
 
+def storage_fault(page, server):
+    (server.log.with_name("state") / "checkpoints.new").mkdir()
+    job = [server.command[0], "run", "--server", ":".join(server.address), "--once", "1", "unsaved", "--", "true"]
+    assert subprocess.run(job, capture_output=True).returncode != 0
+    page.says("findings", "It cannot save checkpoints")
+    page.says("readiness", "Needs attention")
+
+
 def restart(page, server):
     server.stop()
     page.says("trouble", "Showing data from ")
@@ -312,6 +320,7 @@ def main():
             token(page)
             pages_and_search(page)
             break_a_lock(page, server, waiting)
+            storage_fault(page, server)
             restart(page, server)
             unusual_keys(page, server)
             labels(page, server)

@@ -8,7 +8,7 @@ use ticketing_proto::lock::DEFAULT_MAX_CHECKPOINTS;
 use ticketing_testkit::cluster::isolated_command;
 
 use crate::cluster::Cluster;
-use crate::input::assert_exit;
+use crate::input::{assert_exit, check_config};
 use crate::operate::AdminServer;
 use crate::support::{Evidence, eventually, program};
 
@@ -53,7 +53,7 @@ fn a_standalone_state_is_checked_without_loading_it() {
     drop(full_server(&arguments));
     assert_exit(&check_in_little_memory(&arguments).output().expect("it starts"), 0, "");
     damage_last_byte(&files.text("state/checkpoints"));
-    assert_exit(&crate::serve::check_config(&arguments), 71, "it is corrupt");
+    assert_exit(&check_config(&arguments), 71, "it is corrupt");
 }
 
 #[test]
