@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 use ticketing_proto::lock::DEFAULT_MAX_CHECKPOINTS;
 use ticketing_testkit::cluster::isolated_command;
 
-use crate::cluster::Cluster;
 use crate::input::{assert_exit, check_config};
 use crate::operate::AdminServer;
+use crate::serve::single_node;
 use crate::support::{Evidence, eventually, program};
 
 /// The length of each checkpoint's key.
@@ -59,7 +59,7 @@ fn a_standalone_state_is_checked_without_loading_it() {
 #[test]
 #[ignore = "imports 100,000 checkpoints"]
 fn a_log_and_a_snapshot_are_checked_without_loading_them() {
-    let cluster = Cluster::empty(1);
+    let cluster = single_node();
     let [file, state, snapshot] = ["cluster.toml", "1", "1/snapshot"].map(|name| cluster.evidence.text(name));
     let arguments = ["--cluster", &file, "--node", "1", "--state-dir", &state];
     let check = || check_in_little_memory(&arguments).output().expect("it starts");

@@ -10,6 +10,7 @@ use nix::fcntl::{OFlag, open};
 use nix::sys::signal::Signal;
 use nix::sys::stat::Mode;
 use ticketing_proto::server::{Credential, Credentials};
+use ticketing_testkit::peer::{Received, Reply};
 use ticketing_testkit::port::Port;
 
 use crate::cluster::Cluster;
@@ -166,8 +167,8 @@ fn the_maximum_number_of_credentials_and_prefixes_is_compared() {
     let leader = fixture.cluster.leader() + 1;
     for at in 0..Credentials::MAX_LEN {
         let mut client = Wire::connect(&fixture.cluster.address(leader), secret(at).as_bytes());
-        client.release(1, "team/00/job");
-        assert_eq!(client.released("team/00/job"), b'N');
+        // A node names the leader once the client has authenticated.
+        assert!(matches!(client.peer.receive(), Received::Reply(Reply::LeaderChanged { .. })));
     }
     let narrowed = leader % 3 + 1;
     fixture.reload(
