@@ -69,7 +69,8 @@ impl Disk {
 
     /// Checks the directory, and returns the configuration of its log.
     pub(crate) fn config(directory: &Path) -> io::Result<Config> {
-        // The library opens its files by name, and truncates its lock file.
+        // The library opens its files by name and truncates its lock file. It cannot be made to refuse a link that
+        // appears after this check.
         check_links(directory)?;
         let name = directory.to_str().ok_or_else(|| {
             let message =
