@@ -50,7 +50,17 @@ tests:
         values: "100x41"
       - series: 'ticketing_checkpoint_sync_failures_total{job="ticketing", instance="a"}'
         values: "0x20 1x20"
+      - series: 'ticketing_storage_failing{job="ticketing", instance="a"}'
+        values: "0x10 1x30"
     alert_rule_test:
+      - eval_time: 13m
+        alertname: TicketingStorageFailing
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ticketing, instance: a}
+            exp_annotations: {summary: "a cannot write its state directory. `ticketing status` shows why."}
+      - eval_time: 22m
+        alertname: TicketingStorageFailing
+        exp_alerts: []
       - eval_time: 22m
         alertname: TicketingCheckpointsNotSaved
         exp_alerts:
@@ -487,9 +497,7 @@ tests:
       - series: 'ticketing_reload_pending{job="ticketing", instance="a"}'
         values: "1x90"
       - series: 'ticketing_cluster_refuses_secret_in_use{job="ticketing", instance="a"}'
-        values: "0 1 0x88"
-      - series: 'ticketing_cluster_members_with_other_credentials{job="ticketing", instance="a"}'
-        values: "2x20 0x70"
+        values: "0 1x19 0x70"
     alert_rule_test:
       - eval_time: 10m
         alertname: TicketingLongWait

@@ -52,6 +52,7 @@ pub(crate) mod checkpoints;
 mod disk;
 pub(crate) mod first_token;
 mod format;
+pub(crate) mod health;
 mod store;
 
 use std::fmt;
@@ -59,11 +60,12 @@ use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::fs::{Access, FlockOperation, access, flock};
 use rustix::io::Errno;
-use ticketing_host::owner::{inherit_owner, write_options};
+use ticketing_host::owner::{inherit_owner, open, open_with};
 use ticketing_host::server::Record;
 use ticketing_proto::id::Token;
 use ticketing_proto::limits::MAX_LEASE;
@@ -72,6 +74,7 @@ use tracing::warn;
 
 use self::disk::{Disk, System};
 use self::format::{FileId, State};
+use self::health::StorageHealth;
 use crate::failure::{Failure, SYSTEM};
 
 /// The number of tokens in one reservation.
@@ -115,6 +118,7 @@ pub(crate) struct StateDir {
     /// Set at shutdown. All later writes fail.
     is_closed: bool,
     disk: Box<dyn Disk>,
+    pub(crate) health: Arc<StorageHealth>,
 }
 
 impl StateDir {
@@ -147,6 +151,7 @@ impl StateDir {
             leases,
             is_closed: false,
             disk,
+            health: Arc::default(),
         })
     }
 
@@ -187,9 +192,10 @@ impl StateDir {
         let ignore = |error: &dyn fmt::Display| {
             warn!(path = %path.display(), %error, "cannot restore the saved holds");
         };
-        let written = match fs::read(&path) {
+        let mut written = Vec::new();
+        match open(&path).and_then(|mut file| file.read_to_end(&mut written)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
-            written => written.inspect_err(|error| ignore(error)).ok()?,
+            read => read.inspect_err(|error| ignore(error)).ok()?,
         };
         let holds = written.strip_prefix(&tokens.to_be_bytes())?;
         let seed = [getrandom::u64().ok()?, getrandom::u64().ok()?];
@@ -199,7 +205,7 @@ impl StateDir {
     /// Durably reserves the block of tokens that starts at `next`, and returns its last token.
     pub(crate) fn reserve(&mut self, next: u64) -> io::Result<u64> {
         let tokens = next.saturating_add(BLOCK - 1);
-        self.persist(State { tokens, file: None, ..self.state.unwrap_or_default() })?;
+        self.persist_tracked(State { tokens, file: None, ..self.state.unwrap_or_default() })?;
         Ok(tokens)
     }
 
@@ -259,6 +265,11 @@ impl StateDir {
         Ok(())
     }
 
+    /// Like [`persist`](Self::persist), for a write that acquires may depend on.
+    fn persist_tracked(&mut self, state: State) -> io::Result<()> {
+        Arc::clone(&self.health).tokens.track(|| self.persist(state))
+    }
+
     /// Persists that the directory has a checkpoint store, so that a later run notices its loss.
     fn record_checkpoints(&mut self) -> io::Result<()> {
         let state = self.state.unwrap_or_default();
@@ -292,7 +303,7 @@ fn sync_existing(path: &Path, disk: &mut dyn Disk) -> io::Result<()> {
     use io::ErrorKind::{NotFound, PermissionDenied};
 
     for name in [STATE, HOLDS] {
-        match File::open(path.join(name)) {
+        match open(&path.join(name)) {
             Ok(file) => disk.sync(&file)?,
             // Nothing relies on a file that cannot be read.
             Err(error) if matches!(error.kind(), NotFound | PermissionDenied) => {}
@@ -330,7 +341,7 @@ fn sync_existing(path: &Path, disk: &mut dyn Disk) -> io::Result<()> {
 /// Locks the directory until the returned file is closed.
 fn lock(path: &Path) -> Result<File, Failure> {
     let file = path.join(LOCK);
-    let lock = write_options(&file).truncate(false).open(&file);
+    let lock = open_with(File::options().write(true).create(true), &file);
     let lock = lock.map_err(|error| unwritable_lock(path, &error))?;
     inherit_owner(&file);
     match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
@@ -368,7 +379,7 @@ impl Record for StateDir {
 
     fn record_leases(&mut self, longest: Duration) -> io::Result<()> {
         let leases = longest.as_secs() + u64::from(longest.subsec_nanos() > 0);
-        self.persist(State { leases, file: None, ..self.state.unwrap_or_default() })
+        self.persist_tracked(State { leases, file: None, ..self.state.unwrap_or_default() })
     }
 
     fn leases_on_record(&self) -> Duration {
@@ -442,7 +453,7 @@ fn check_access(path: &Path, max_missing: usize) -> Result<(), Failure> {
         return Err(failed(io::ErrorKind::NotADirectory.into()));
     }
     access(existing, needed).map_err(|errno| failed(errno.into()))?;
-    match File::options().write(true).open(path.join(LOCK)) {
+    match open_with(File::options().write(true), &path.join(LOCK)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(unwritable_lock(path, &error)),
         _ => Ok(()),
     }
@@ -501,7 +512,7 @@ fn read(path: &Path) -> Result<Option<Found>, Failure> {
     let state = path.join(STATE);
     let shown = state.display();
     let mut bytes = Vec::new();
-    let actual = match File::open(&state)
+    let actual = match open(&state)
         .and_then(|mut file| file.read_to_end(&mut bytes).and_then(|_| FileId::of(&file)))
     {
         Ok(actual) => actual,

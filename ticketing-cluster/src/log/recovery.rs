@@ -14,12 +14,15 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, ErrorKind, Read as _};
+use std::fs::{self, File};
+use std::io::{self, BufReader, ErrorKind, Read as _};
+use std::ops::Range;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use raft_log::codeq::Decode as _;
 use raft_log::{RaftLogAction, RaftLogRecord, WALRecord, chunked_wal};
+use ticketing_host::owner::{check_link, open, open_with};
 
 use super::format::{LogHeader, LogTypes};
 use crate::files::at;
@@ -56,6 +59,7 @@ struct TornTail {
 
 /// Lists the segments in order, each with its offset in the log.
 pub(crate) fn segments(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+    check_link(directory)?;
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries.map_err(at(directory))?,
@@ -88,7 +92,7 @@ impl Scan {
         let mut files = Vec::new();
         let mut is_purging = false;
         for (offset, path) in segments(directory)?.into_iter().rev() {
-            let file = match File::open(&path) {
+            let file = match open(&path) {
                 // A running node has just purged this segment and the older ones.
                 Err(error) if error.kind() == ErrorKind::NotFound && !path.is_symlink() => {
                     is_purging = true;
@@ -100,9 +104,7 @@ impl Scan {
         }
         let mut scan = self;
         for (offset, len, file, path) in files.into_iter().rev() {
-            let mut bytes = Vec::new();
-            file.take(len).read_to_end(&mut bytes).map_err(at(&path))?;
-            let valid = scan.read_segment(&path, &bytes)? as u64;
+            let valid = scan.read_segment(&path, &file, len)?;
             if valid > 0 {
                 if let Some(torn) = scan.torn.first() {
                     return Err(corrupt(&torn.path, torn.valid, "incomplete record in a closed segment"));
@@ -130,7 +132,7 @@ impl Scan {
     /// Truncates torn tails. The caller must hold the directory lock.
     pub(crate) fn repair(self) -> io::Result<()> {
         for TornTail { path, valid, len } in self.torn {
-            let file = OpenOptions::new().write(true).open(&path).map_err(at(&path))?;
+            let file = open_with(File::options().write(true), &path).map_err(at(&path))?;
             file.set_len(valid).and_then(|()| file.sync_all()).map_err(at(&path))?;
             tracing::warn!(
                 file = %path.display(),
@@ -142,11 +144,11 @@ impl Scan {
         Ok(())
     }
 
-    /// Returns the length of the segment without its torn tail.
-    fn read_segment(&mut self, path: &Path, bytes: &[u8]) -> io::Result<usize> {
-        let mut rest = bytes;
-        while !rest.is_empty() {
-            let start = bytes.len() - rest.len();
+    /// Reads `len` bytes of a segment, one record at a time, and returns their length without a torn tail.
+    fn read_segment(&mut self, path: &Path, file: &File, len: u64) -> io::Result<u64> {
+        let mut rest = BufReader::new(file).take(len);
+        while rest.limit() > 0 {
+            let start = len - rest.limit();
             let purged = match RaftLogRecord::<LogTypes>::decode(&mut rest) {
                 Ok(WALRecord::Checkpoint(state)) => {
                     if let Some(header) = state.user_data.as_ref().filter(|header| header.version > MAX_LEVEL)
@@ -174,12 +176,25 @@ impl Scan {
                     }
                     purged
                 }
-                Err(_) if is_torn(bytes, start) => return Ok(start),
-                Err(_) => return Err(corrupt(path, start as u64, "invalid record or checksum")),
+                Err(error) => return check_torn(path, file, start..len, error).map(|()| start),
             };
             self.purged = self.purged.max(purged.map(|(term, index)| Place { term, index }));
         }
-        Ok(bytes.len())
+        Ok(len)
+    }
+}
+
+/// Checks that the `tail` of a segment, which failed to decode with `error`, is a write that never completed.
+fn check_torn(path: &Path, file: &File, tail: Range<u64>, error: io::Error) -> io::Result<()> {
+    let size = |offset| usize::try_from(offset).map_err(io::Error::other);
+    let mut bytes = vec![0; size(tail.end)?];
+    file.read_exact_at(&mut bytes, 0).map_err(at(path))?;
+    let start = size(tail.start)?;
+    match RaftLogRecord::<LogTypes>::decode(&bytes[start..]) {
+        // The first read failed, which is no evidence of damage.
+        Ok(_) => Err(at(path)(error)),
+        Err(_) if is_torn(&bytes, start) => Ok(()),
+        Err(_) => Err(corrupt(path, tail.start, "invalid record or checksum")),
     }
 }
 

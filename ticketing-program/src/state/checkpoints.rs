@@ -1,11 +1,10 @@
 //! Checks a directory's checkpoint store against its state file, and connects the store to a server (`CP-4`).
 
-use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use ticketing_host::owner::inherit_owner;
+use ticketing_host::owner::{inherit_owner, open};
 use ticketing_host::server::ServerConfig;
 use ticketing_proto::id::Token;
 use ticketing_proto::lock::Checkpoints;
@@ -59,6 +58,14 @@ impl Stored {
         Ok(Self { contents, warning, least_token: highest.map_or(0, |token| token.saturating_add(1)) })
     }
 
+    /// Fails if [`read`](Self::read) would. It loads the store only to explain a problem.
+    pub(crate) fn check(path: &Path, given: Option<u64>) -> Result<(), Failure> {
+        if read(path)?.is_some() && open(&path.join(STORE)).and_then(Contents::is_intact).unwrap_or(false) {
+            return Ok(());
+        }
+        Self::read(path, given).map(drop)
+    }
+
     pub(crate) fn into_checkpoints(self) -> Checkpoints {
         self.contents.unwrap_or_default().checkpoints
     }
@@ -71,9 +78,11 @@ impl Stored {
             store.resume(contents)?;
             dir.lock().unwrap_or_else(PoisonError::into_inner).record_checkpoints()?;
         }
+        let health = Arc::clone(&dir.lock().unwrap_or_else(PoisonError::into_inner).health);
         let mut writer =
             Writer { store: WatchedStore::new(store)?, dir, is_recorded: self.contents.is_some() };
-        Ok(config.with_checkpoints(self.into_checkpoints(), move |records| writer.save(records)))
+        let save = move |records: &[u8]| health.checkpoints.track(|| writer.save(records));
+        Ok(config.with_checkpoints(self.into_checkpoints(), save))
     }
 }
 
@@ -100,7 +109,7 @@ impl Writer {
 fn read_store(path: &Path, has_existed: bool) -> Result<Option<Contents>, Failure> {
     let store = path.join(STORE);
     let dir = path.display();
-    let (fault, first) = match File::open(&store).and_then(|file| Contents::read(&file)) {
+    let (fault, first) = match open(&store).and_then(|file| Contents::read(&file)) {
         Ok(contents) => return Ok(Some(contents)),
         Err(error) => match error.kind() {
             io::ErrorKind::NotFound if !has_existed => return Ok(None),
