@@ -185,7 +185,7 @@ impl Client {
                 _ if advance.is_some() => None,
                 State::Pausing { until } | State::Holding { until, .. } => Some(*until),
                 State::Watching(watcher) => watcher.next_query,
-                State::Flooding(flood) => flood.next_acquire(),
+                State::Flooding(flood) => flood.next_step(service.calm_from),
                 _ => None,
             };
             let acts = acts.map(|at| at.saturating_sub(service.clock.time()) + Duration::from_micros(1));
@@ -291,6 +291,9 @@ impl Client {
                 oracle::with(|oracle| oracle.renewed(token.value(), clock.time_of_core(valid_until)));
                 self.timeline(|timeline| timeline.renewed.push(clock.time()));
             }
+            Event::Lost { .. } if matches!(self.state, State::Flooding(_)) => {
+                oracle::with(|oracle| oracle.count_failure(&"lost"));
+            }
             Event::Lost { token, .. } if self.holds(token) => {
                 let time = self.service.clock.time();
                 self.timeline(|timeline| timeline.lost = Some(time));
@@ -307,7 +310,7 @@ impl Client {
         let time = self.service.clock.time();
         match &mut self.state {
             State::Watching(watcher) => watcher.act(self.number, &mut self.broker, self.service.clock),
-            State::Flooding(flood) => flood.act(self.number, &mut self.broker, self.service.clock),
+            State::Flooding(flood) => flood.act(self.number, &mut self.broker, &self.service),
             &mut State::Acquiring { id, acquire, .. } if self.broker.position(id).is_some() => {
                 oracle::with(|oracle| oracle.queued(acquire, time));
             }

@@ -5,6 +5,10 @@ use std::time::Duration;
 
 /// The lease of each acquire, in seconds.
 pub(crate) const ACQUIRE_LEASE: u16 = 5;
+/// The lease of each hold that a load keeps, in seconds.
+pub(crate) const HOLD_LEASE: u16 = 10;
+/// The number of holds that are acquired together, and of operations in each HTTP batch.
+pub(crate) const BATCH_LEN: u32 = 20;
 
 /// One caller with its own connections.
 #[derive(Clone, Debug)]
@@ -15,13 +19,28 @@ pub struct Load {
     pub during: Range<Duration>,
     /// The length of each key in bytes, which determines the bandwidth that an operation needs.
     pub key_len: usize,
+    /// The wait of each acquire over TCP. Those over HTTP have none.
+    pub wait: Duration,
 }
 
-/// The operations of a [`Load`]. Each acquire has a key of its own, and each grant is released immediately.
+/// The operations of a [`Load`]. Each acquire has a key of its own.
+///
+/// Acquires are released immediately. Holds are renewed until the faults end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
     BaseAcquires,
-    ExtendedAcquires,
+    /// Acquires of a client that knows all nodes, or only the one that forwards it.
+    ExtendedAcquires {
+        through: Option<u64>,
+    },
+    /// Holds of such a client.
+    Holds {
+        through: Option<u64>,
+    },
+    /// Holds through a node's gateway, which are renewed in batches.
+    HttpHolds {
+        node: u64,
+    },
     /// Batches of acquires through a node's gateway.
     HttpAcquires {
         node: u64,

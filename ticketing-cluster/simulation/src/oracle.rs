@@ -91,6 +91,8 @@ pub(crate) struct Oracle {
     pub(crate) timelines: BTreeMap<u64, Timeline>,
     /// When each operation of a load was confirmed.
     pub(crate) confirmed: Vec<Duration>,
+    /// The number of failed acquires and lost holds of the loads, by cause.
+    pub(crate) failures: BTreeMap<String, u32>,
     pub(crate) longest_overrun: Duration,
     /// When the faults ended.
     pub(crate) calm_since: Option<Duration>,
@@ -338,6 +340,11 @@ impl Oracle {
             self.fail(format_args!("client {client} was told {refusal}, but was granted token {token}"));
         }
         self.acquires[acquire].refusal = Some(refusal);
+    }
+
+    /// Records that an acquire of a load has failed, or that one of its holds was lost.
+    pub(crate) fn count_failure(&mut self, cause: &impl ToString) {
+        *self.failures.entry(cause.to_string()).or_default() += 1;
     }
 
     /// Records that a client relies on a hold until `until`.

@@ -100,8 +100,8 @@ pub enum Fault {
     Shutdown { node: u64, lasts: Duration },
     /// A process is paused, as by `SIGSTOP`.
     Freeze { node: u64, lasts: Duration },
-    /// Syncs take up to this long.
-    SlowDisk { node: u64, sync_time: Duration, lasts: Duration },
+    /// Each sync takes a random time in this range.
+    SlowDisk { node: u64, sync_time: RangeInclusive<Duration>, lasts: Duration },
     /// Disk writes fail for lack of space.
     FullDisk { node: u64, lasts: Duration },
     /// A process is killed, and the last synced changes of its log are unreadable until the fault ends.
@@ -328,7 +328,10 @@ impl Fault {
             10..=11 => Self::CrashWriting { node, writes: random.between(1, 6), lasts },
             12 => Self::Shutdown { node, lasts },
             13 => Self::Freeze { node, lasts },
-            14 => Self::SlowDisk { node, sync_time: Duration::from_millis(random.between(50, 1500)), lasts },
+            14 => {
+                let longest = Duration::from_millis(random.between(50, 1500));
+                Self::SlowDisk { node, sync_time: longest / 4..=longest, lasts }
+            }
             15 => Self::FullDisk { node, lasts },
             16..=17 => Self::Transfer { to },
             18 => Self::AddVoter,

@@ -41,6 +41,8 @@ pub struct Report {
     pub timelines: BTreeMap<u64, Timeline>,
     /// The operations of [`Plan::loads`] that were confirmed in each second of the run.
     pub confirmed: Vec<u32>,
+    /// The number of failed acquires and lost holds of those loads, by cause.
+    pub failures: BTreeMap<String, u32>,
     /// A hash of all events, which is equal for identical runs.
     pub trace: u64,
     /// The longest time that a hold outlived its lease.
@@ -131,6 +133,7 @@ pub fn run(plan: &Plan, is_traced: bool) -> Report {
             tally: oracle.tally,
             timelines: std::mem::take(&mut oracle.timelines),
             confirmed,
+            failures: std::mem::take(&mut oracle.failures),
             trace: oracle.trace,
             longest_overrun: oracle.longest_overrun,
             lag_when_calm: world.lag_when_calm,
@@ -231,12 +234,21 @@ impl World {
         let mut tasks = Vec::new();
         for (number, load) in (first..).zip(self.plan.loads.clone()) {
             let caller = |node| Steady { number, node, service: service.clone() };
+            let mut flood = |load, service| {
+                client::run(number, Task::Flood(Flood::new(load)), service, self.random.split())
+            };
             clients.inside(|runtime| match load.kind {
                 Kind::HttpAcquires { node } => tasks.push(runtime.spawn(caller(node).run_acquires(load))),
                 Kind::HttpRenewals { node } => tasks.push(runtime.spawn(caller(node).run_renewals(load))),
-                Kind::BaseAcquires | Kind::ExtendedAcquires => {
-                    let task = Task::Flood(Flood::new(load));
-                    runtime.spawn(client::run(number, task, service.clone(), self.random.split()));
+                Kind::HttpHolds { node } => tasks.push(runtime.spawn(caller(node).run_holds(load))),
+                Kind::BaseAcquires => {
+                    runtime.spawn(flood(load, service.clone()));
+                }
+                Kind::ExtendedAcquires { through } | Kind::Holds { through } => {
+                    runtime.spawn(flood(
+                        load,
+                        through.map_or_else(|| service.clone(), |node| service.through(node)),
+                    ));
                 }
             });
         }
@@ -380,7 +392,7 @@ impl World {
                 }
             }
             Fault::SlowDisk { node, sync_time, lasts } => {
-                self.disks[&node].set_sync_time(sync_time / 4..=sync_time);
+                self.disks[&node].set_sync_time(sync_time);
                 self.recoveries.push((self.now + lasts, Recovery::FastDisk(node)));
             }
             Fault::FullDisk { node, lasts } => {

@@ -8,11 +8,9 @@ use tokio::time::sleep;
 use super::{FINAL_ERRORS, RETRY_PAUSE, forward, promised_deadline, share};
 use crate::client::Service;
 use crate::job::{Job, Timeline};
-use crate::load::{ACQUIRE_LEASE, Load};
+use crate::load::{ACQUIRE_LEASE, BATCH_LEN, HOLD_LEASE, Load};
 use crate::oracle;
 
-/// The number of operations in each batch of a load.
-const BATCH_LEN: u32 = 20;
 /// The lease of the holds that a load renews, in seconds.
 const RENEWED_LEASE: u16 = 60;
 
@@ -48,34 +46,66 @@ impl Hold {
 }
 
 impl Steady {
-    /// Holds a job's lock. Renews it after a third of each lease, and retries until the lease has expired.
+    /// Holds a job's lock.
     pub(crate) async fn run_job(self, job: Job) {
         self.sleep_until(job.starts).await;
-        let mut holds = self.acquire(vec![job.key.to_owned()], job.lease as u16).await;
-        let Some(hold) = holds.first_mut() else { return };
+        let holds = self.acquire(vec![job.key.to_owned()], job.lease as u16).await;
+        if !holds.is_empty() {
+            let timeline = self.keep(holds, self.time() + job.lasts).await;
+            oracle::with(|oracle| oracle.timelines.insert(self.number, timeline));
+        }
+    }
+
+    pub(crate) async fn run_holds(self, load: Load) {
+        for (batch, at) in (0..).zip(batch_times(&load)) {
+            self.sleep_until(at).await;
+            let keys = self.keys(&load, batch);
+            let caller = self.clone();
+            tokio::spawn(async move {
+                let holds = caller.acquire(keys, HOLD_LEASE).await;
+                oracle::with(|oracle| oracle.confirmed.extend(holds.iter().map(|_| caller.time())));
+                if caller.keep(holds, caller.service.calm_from).await.lost.is_some() {
+                    oracle::with(|oracle| oracle.count_failure(&"lost"));
+                }
+            });
+        }
+    }
+
+    /// Renews holds after a third of each lease, and releases them at `ends` or when one has expired. A failed
+    /// renewal is repeated in a patient batch (`HB-2`).
+    async fn keep(&self, mut holds: Vec<Hold>, ends: Duration) -> Timeline {
         let mut timeline = Timeline { granted: Some(self.time()), ..Timeline::default() };
-        let ends = self.time() + job.lasts;
-        loop {
-            self.sleep_until(ends.min(hold.valid_until - Duration::from_secs(job.lease) * 2 / 3)).await;
+        let mut is_patient = false;
+        while let Some(first) = holds.iter().min_by_key(|hold| hold.valid_until) {
+            let valid_until = first.valid_until;
+            let lease = Duration::from_secs(first.acquire.lease.into());
+            self.sleep_until(ends.min(valid_until - lease * 2 / 3)).await;
             if self.time() >= ends {
                 break;
             }
-            let renewed = self.send(vec![hold.renewal()]).await.pop().and_then(|(_, until)| until);
-            if self.time() >= hold.valid_until {
-                timeline.lost = Some(hold.valid_until);
+            let mut due: Vec<_> =
+                holds.iter_mut().filter(|hold| hold.valid_until < valid_until + lease / 6).collect();
+            let renewals: Vec<_> = due.iter().map(|hold| hold.renewal()).collect();
+            let outcomes = self.send_batch(json!({"operations": renewals, "patient": is_patient})).await;
+            if self.time() >= valid_until {
+                timeline.lost = Some(valid_until);
                 break;
             }
-            match renewed {
-                Some(until) => {
-                    hold.valid_until = until;
-                    timeline.renewed.push(self.time());
-                    oracle::with(|oracle| oracle.renewed(hold.token, until));
-                }
-                None => sleep(RETRY_PAUSE).await,
+            let mut confirmed = 0;
+            for (hold, (_, until)) in due.iter_mut().zip(outcomes) {
+                let Some(until) = until else { continue };
+                hold.valid_until = until;
+                confirmed += 1;
+                timeline.renewed.push(self.time());
+                oracle::with(|oracle| oracle.renewed(hold.token, until));
+            }
+            is_patient = confirmed < due.len();
+            if is_patient {
+                sleep(RETRY_PAUSE).await;
             }
         }
-        oracle::with(|oracle| oracle.timelines.insert(self.number, timeline));
         self.release(&holds).await;
+        timeline
     }
 
     pub(crate) async fn run_acquires(self, load: Load) {
@@ -130,11 +160,15 @@ impl Steady {
         (0..BATCH_LEN).map(|index| load.key(self.number, (batch * BATCH_LEN + index).into())).collect()
     }
 
-    /// Sends one batch. Returns no outcomes if no response arrives.
     async fn send(&self, operations: Vec<Value>) -> Vec<Outcome> {
+        self.send_batch(json!({"operations": operations})).await
+    }
+
+    /// Sends one batch. Returns no outcomes if no response arrives.
+    async fn send_batch(&self, body: Value) -> Vec<Outcome> {
         let Service { net, clock, .. } = &self.service;
         let sent_at = clock.now();
-        let line = format!("batch {}\n", json!({"operations": operations}));
+        let line = format!("batch {body}\n");
         let mut response = forward(net.clone(), self.node, Duration::ZERO, line).await.unwrap_or_default();
         let Value::Array(results) = response["results"].take() else { return Vec::new() };
         let with_deadline = |result| {
@@ -158,6 +192,10 @@ impl Steady {
         let outcomes = self.send(acquires.iter().map(operation).collect()).await;
         let mut holds = Vec::new();
         for (acquire, (result, deadline)) in acquires.into_iter().zip(outcomes) {
+            // After `still_waiting`, a library collects the result on the acquire's own route (`HB-1`).
+            if let Some(code) = result["code"].as_str().filter(|&code| code != "still_waiting") {
+                oracle::with(|oracle| oracle.count_failure(&code));
+            }
             if let Some((share, valid_until)) = share(&result, 1).zip(deadline) {
                 oracle::with(|oracle| oracle.ticket(self.number, &acquire.key, share, valid_until));
                 holds.push(Hold { acquire, token: share.token, valid_until });

@@ -3,47 +3,63 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ticketing_proto::client::{AcquireError, AcquireId, Broker, LockOptions};
+use ticketing_proto::client::{AcquireError, AcquireId, Broker, Grant, LockOptions};
 
+use super::Service;
 use crate::clock::Clock;
-use crate::load::{ACQUIRE_LEASE, Kind, Load};
+use crate::load::{ACQUIRE_LEASE, BATCH_LEN, HOLD_LEASE, Kind, Load};
 use crate::model::Share;
 use crate::oracle;
-
-/// How long each acquire may take.
-const WAIT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Flood {
     load: Load,
     started: u32,
     /// The oracle's number for each pending acquire.
     pending: BTreeMap<AcquireId, usize>,
+    /// The holds that are being renewed.
+    holds: Vec<Grant>,
 }
 
 impl Flood {
     pub(crate) const fn new(load: Load) -> Self {
-        Self { load, started: 0, pending: BTreeMap::new() }
+        Self { load, started: 0, pending: BTreeMap::new(), holds: Vec::new() }
     }
 
     pub(super) fn is_extended(&self) -> bool {
-        self.load.kind == Kind::ExtendedAcquires
+        self.load.kind != Kind::BaseAcquires
     }
 
-    pub(super) fn next_acquire(&self) -> Option<Duration> {
-        let at = self.load.during.start + Duration::from_secs(1) * self.started / self.load.rate;
+    const fn keeps_holds(&self) -> bool {
+        matches!(self.load.kind, Kind::Holds { .. })
+    }
+
+    fn next_acquire(&self) -> Option<Duration> {
+        let in_batch = if self.keeps_holds() { self.started % BATCH_LEN } else { 0 };
+        let at = self.load.during.start + Duration::from_secs(1) * (self.started - in_batch) / self.load.rate;
         self.load.during.contains(&at).then_some(at)
     }
 
-    /// Starts the acquires that are due.
-    pub(super) fn act(&mut self, client: u64, broker: &mut Broker, clock: Clock) {
+    /// Returns when to call [`act`](Self::act).
+    pub(super) fn next_step(&self, calm_from: Duration) -> Option<Duration> {
+        self.next_acquire().or_else(|| (!self.holds.is_empty()).then_some(calm_from))
+    }
+
+    /// Starts the acquires that are due, and releases the holds once the faults have ended.
+    pub(super) fn act(&mut self, client: u64, broker: &mut Broker, service: &Service) {
+        let clock = service.clock;
+        if service.calm_from <= clock.time() {
+            self.holds.drain(..).for_each(|grant| discard(grant, broker, clock));
+        }
+        let lease = if self.keeps_holds() { HOLD_LEASE } else { ACQUIRE_LEASE };
         while self.next_acquire().is_some_and(|at| at <= clock.time()) {
             let key = self.load.key(client, self.started.into());
             self.started += 1;
-            let acquire = oracle::with(|oracle| oracle.start_acquire(client, &key, ACQUIRE_LEASE));
+            let acquire = oracle::with(|oracle| oracle.start_acquire(client, &key, lease));
             let options = LockOptions::new(Duration::ZERO)
-                .wait(WAIT)
-                .lease(Duration::from_secs(ACQUIRE_LEASE.into()))
+                .wait(self.load.wait)
+                .lease(Duration::from_secs(lease.into()))
                 .label_if_supported(acquire.to_string());
+            let options = if self.keeps_holds() { options.auto_renew() } else { options };
             let id = broker.acquire_with(clock.now(), &[&key], &options).expect("the options are valid");
             self.pending.insert(id, acquire);
         }
@@ -52,20 +68,31 @@ impl Flood {
     pub(super) fn claim(&mut self, client: u64, id: AcquireId, broker: &mut Broker, clock: Clock) {
         let Some(outcome) = broker.claim(clock.now(), id) else { return };
         let acquire = self.pending.remove(&id).expect("the acquire is pending");
+        if let Err(error) = &outcome {
+            oracle::with(|oracle| oracle.count_failure(error));
+        }
         match outcome {
             Ok(grant) => {
                 let share = Share { token: grant.token.value(), slot: 0, limit: 1 };
                 let until = clock.time_of_core(grant.valid_until);
                 oracle::with(|oracle| {
                     oracle.ticket(client, grant.key.as_str(), share, until);
-                    oracle.drop_ticket(share.token);
                     oracle.confirmed.push(clock.time());
                 });
-                broker.discard(clock.now(), grant.key, grant.token);
+                if self.keeps_holds() {
+                    self.holds.push(grant);
+                } else {
+                    discard(grant, broker, clock);
+                }
             }
             Err(AcquireError::Indeterminate) => oracle::with(|oracle| oracle.tally.unknown += 1),
             Err(AcquireError::InsufficientLease { granted: Some(_), .. }) => {}
             Err(error) => oracle::with(|oracle| oracle.refused(acquire, error.to_string())),
         }
     }
+}
+
+fn discard(grant: Grant, broker: &mut Broker, clock: Clock) {
+    oracle::with(|oracle| oracle.drop_ticket(grant.token.value()));
+    broker.discard(clock.now(), grant.key, grant.token);
 }

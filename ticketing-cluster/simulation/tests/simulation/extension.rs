@@ -32,7 +32,7 @@ fn run_without_loss(plan: &Plan) -> Report {
 fn a_leader_with_a_stalled_disk_confirms_no_renewal() {
     // Two followers could commit without the leader's disk, so one is cut off from the leader.
     let faults = vec![
-        (ms(3500), Fault::SlowDisk { node: 1, sync_time: ms(40_000), lasts: ms(9000) }),
+        (ms(3500), Fault::SlowDisk { node: 1, sync_time: ms(10_000)..=ms(40_000), lasts: ms(9000) }),
         (ms(3500), Fault::Cut { from: 1, to: 3, lasts: ms(9000) }),
         (ms(5000), Fault::Partition { side: vec![1], lasts: ms(7500) }),
         (ms(5000), Fault::BlockClients { node: 2, lasts: ms(5000) }),

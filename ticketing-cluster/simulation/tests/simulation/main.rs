@@ -18,6 +18,7 @@ mod mutants;
 mod overload;
 mod scenarios;
 mod sharing;
+mod slow_paths;
 
 // The core's mutants are shared with the core's own simulation.
 #[path = "../../../../ticketing-proto/planted/src/bugs.rs"]

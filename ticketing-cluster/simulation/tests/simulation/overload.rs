@@ -14,7 +14,7 @@ const BYTES_PER_SECOND: u64 = 125_000;
 const LOADED: Range<u64> = 3..17;
 
 fn load(kind: Kind, rate: u32, key_len: usize) -> Load {
-    Load { kind, rate, during: ms(1000 * LOADED.start)..ms(1000 * LOADED.end), key_len }
+    Load { kind, rate, during: ms(1000 * LOADED.start)..ms(1000 * LOADED.end), key_len, wait: ms(2000) }
 }
 
 /// Runs the loads beside three quiet holders with 10 s leases, and checks that each keeps its lock. One is connected
@@ -66,7 +66,8 @@ fn quiet_holders_keep_their_locks_at_five_times_the_capacity_for_acquires() {
     const KEY_LEN: usize = 100;
     const CAPACITY: u32 = 500;
     const CALLERS: usize = 24;
-    let kinds = [Kind::BaseAcquires, Kind::ExtendedAcquires, Kind::HttpAcquires { node: 3 }];
+    let kinds =
+        [Kind::BaseAcquires, Kind::ExtendedAcquires { through: None }, Kind::HttpAcquires { node: 3 }];
     let loads = kinds.into_iter().cycle().take(CALLERS);
     let loads = loads.map(|kind| load(kind, 5 * CAPACITY / CALLERS as u32, KEY_LEN)).collect();
     let report = run_beside_quiet_holders(loads, Vec::new());

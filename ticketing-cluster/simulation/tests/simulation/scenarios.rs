@@ -9,7 +9,7 @@ use crate::{job, ms, run_traced};
 fn a_restarted_follower_acknowledges_only_synced_entries() {
     let faults = vec![
         (ms(4000), Fault::Crash { node: 3, has_power: true, lasts: ms(5000) }),
-        (ms(5000), Fault::SlowDisk { node: 2, sync_time: ms(8000), lasts: ms(3000) }),
+        (ms(5000), Fault::SlowDisk { node: 2, sync_time: ms(2000)..=ms(8000), lasts: ms(3000) }),
         (ms(5700), Fault::Crash { node: 2, has_power: true, lasts: ms(50) }),
     ];
     // The second grant is the only entry in flight at the crash. A later entry would force a sync.

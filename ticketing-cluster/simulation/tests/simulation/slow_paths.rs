@@ -1,0 +1,121 @@
+//! Disks and links that become slower under a load that they can carry. Node 1 is the leader throughout.
+
+use std::collections::BTreeMap;
+use std::ops::{Range, RangeInclusive};
+use std::time::Duration;
+
+use ticketing_simulation::job::Job;
+use ticketing_simulation::load::{Kind, Load};
+use ticketing_simulation::plan::{Fault, Plan};
+use ticketing_simulation::world::{Report, run};
+
+use crate::{job, ms, number};
+
+/// When the path changes.
+const CHANGE: Duration = ms(4000);
+/// When a steady load runs.
+const LOADED: Range<Duration> = ms(3000)..ms(13_000);
+const FOREVER: Duration = ms(60_000);
+const ROUTES: [Kind; 4] = [
+    Kind::ExtendedAcquires { through: None },
+    Kind::ExtendedAcquires { through: Some(3) },
+    Kind::HttpAcquires { node: 1 },
+    Kind::HttpAcquires { node: 3 },
+];
+
+fn try_locks(kind: Kind, rate: u32, during: Range<Duration>) -> Load {
+    Load { kind, rate, during, key_len: 16, wait: Duration::ZERO }
+}
+
+fn slow_disks(at: Duration, sync_time: &RangeInclusive<Duration>, lasts: Duration) -> Vec<(Duration, Fault)> {
+    (1..=3).map(|node| (at, Fault::SlowDisk { node, sync_time: sync_time.clone(), lasts })).collect()
+}
+
+fn plan(loads: Vec<Load>, faults: Vec<(Duration, Fault)>, ends: Duration) -> Plan {
+    Plan {
+        seed: number("SIM_SEED").unwrap_or(0),
+        clients: 0,
+        loads,
+        faults,
+        snapshot_after: usize::MAX,
+        ..Plan::quiet(ends)
+    }
+}
+
+/// Runs a plan, and checks that no acquire of its loads fails and that no hold is lost.
+fn run_without_failures(plan: &Plan) -> Report {
+    let report = run(plan, false);
+    println!("{:?}: {:?}, {:?}", plan.loads[0], report.failures, report.confirmed);
+    assert_eq!(report.violation, None);
+    assert_eq!(report.tally.leaderships, 1);
+    assert_eq!(report.failures, BTreeMap::new());
+    report
+}
+
+/// Checks a load on each route. A batch may be answered before its commit, so this counts the committed grants.
+fn assert_granted(rate: u32, wait: Duration, faults: &[(Duration, Fault)]) {
+    for kind in ROUTES {
+        let load = Load { wait, ..try_locks(kind, rate, LOADED) };
+        let report = run_without_failures(&plan(vec![load], faults.to_vec(), LOADED.end + ms(3000)));
+        let offered = u64::from(rate) * (LOADED.end - LOADED.start).as_secs();
+        assert!(report.tally.grants >= offered * 95 / 100, "{} of {offered}", report.tally.grants);
+    }
+}
+
+#[test]
+fn holds_are_kept_when_fsync_slows_to_600_ms() {
+    let routes = [
+        Kind::HttpHolds { node: 3 },
+        Kind::HttpHolds { node: 1 },
+        Kind::Holds { through: None },
+        Kind::Holds { through: Some(3) },
+    ];
+    for kind in routes {
+        // Acquiring for a third of the lease spreads the renewals evenly.
+        let load = try_locks(kind, 750, ms(2000)..ms(5330));
+        let faults = slow_disks(ms(6000), &(ms(600)..=ms(600)), FOREVER);
+        let report = run_without_failures(&plan(vec![load], faults, ms(22_000)));
+        assert_eq!(report.confirmed.iter().sum::<u32>(), 2500);
+    }
+}
+
+#[test]
+fn try_locks_succeed_when_fsync_slows_to_250_ms() {
+    assert_granted(1000, Duration::ZERO, &slow_disks(CHANGE, &(ms(250)..=ms(250)), FOREVER));
+}
+
+#[test]
+fn try_locks_succeed_when_only_a_distant_follower_remains() {
+    let by = ms(140);
+    let faults = [
+        (ms(2000), Fault::SlowLink { from: 1, to: 3, by, lasts: FOREVER }),
+        (ms(2000), Fault::SlowLink { from: 3, to: 1, by, lasts: FOREVER }),
+        (CHANGE, Fault::Freeze { node: 2, lasts: FOREVER }),
+    ];
+    assert_granted(2000, Duration::ZERO, &faults);
+}
+
+#[test]
+fn try_locks_succeed_when_fsync_varies_up_to_600_ms() {
+    assert_granted(1000, Duration::ZERO, &slow_disks(CHANGE, &(ms(0)..=ms(600)), FOREVER));
+}
+
+#[test]
+fn short_waits_succeed_when_fsync_slows_to_600_ms() {
+    assert_granted(1000, ms(1000), &slow_disks(CHANGE, &(ms(600)..=ms(600)), FOREVER));
+}
+
+#[test]
+fn waiters_that_arrive_during_a_slow_fsync_keep_their_order() {
+    // The larger burst exceeds the leader's window.
+    for callers in [1, 5] {
+        let burst = try_locks(ROUTES[0], 6000, CHANGE..CHANGE + ms(100));
+        let faults = slow_disks(CHANGE, &(ms(700)..=ms(700)), ms(100));
+        // The last job arrives first.
+        let jobs: Vec<Job> = (0..6).map(|index| job(4400 - 50 * index, 10, 100)).collect();
+        let report = run_without_failures(&Plan { jobs, ..plan(vec![burst; callers], faults, ms(8000)) });
+        let mut served: Vec<u64> = (0..6).collect();
+        served.sort_by_key(|index| report.timelines[index].granted.expect("every job gets the lock"));
+        assert_eq!(served, [5, 4, 3, 2, 1, 0]);
+    }
+}
