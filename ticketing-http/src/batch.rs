@@ -33,7 +33,7 @@ pub struct Batch {
     is_list: bool,
     /// Whether the response is due within the time limit of a batch.
     is_prompt: bool,
-    /// When to fail the operations that a backlog has kept unsent.
+    /// When to fail the operations that an overload has kept unsent.
     sheds_at: Option<Instant>,
 }
 

@@ -242,7 +242,7 @@ impl Exchange {
         Problem::still_waiting(left, position)
     }
 
-    /// Gives up a request that a backlog keeps unsent, and returns whether it did.
+    /// Gives up a request that an overload keeps unsent, and returns whether it did.
     pub(crate) fn shed(&self, now: Instant, broker: &mut Broker) -> bool {
         let is_held_back = broker.is_held_back(self.awaited_event());
         if is_held_back {

@@ -15,7 +15,7 @@ pub(crate) const BATCH_TIMEOUT: Duration = Duration::from_millis(900);
 pub(crate) const SMALL_BATCH_LEN: usize = 4;
 /// The maximum number of pending operations in larger batches.
 pub(crate) const BATCHED_OPERATIONS: usize = 1 << 16;
-/// How long a backlog may keep an operation of a batch unsent. After that, its reply would come too late.
+/// How long an overload may keep an operation of a batch unsent. After that, its reply would come too late.
 pub(crate) const SEND_TIMEOUT: Duration = Duration::from_millis(300);
 /// Like [`SEND_TIMEOUT`], for a patient batch.
 pub(crate) const PATIENT_SEND_TIMEOUT: Duration = Duration::from_millis(2500);

@@ -1,79 +1,131 @@
 //! A limit on unanswered requests that keeps the queue in front of a bottleneck short.
 //!
-//! A request that has been sent can neither be overtaken nor dropped. The window therefore admits only as many as
-//! the path answers within a target latency, and the others wait where that is still possible.
+//! A request that has been sent can neither be overtaken nor dropped, so the excess waits where that is still
+//! possible. The limit follows the update rule of FAST TCP (Wei, Jin, Low and Hegde, 2006): in each round trip, it is
+//! scaled by the ratio of a target latency to the observed one.
+//!
+//! Delay alone does not distinguish a queue from a slower disk or link. The target is therefore a fixed bound,
+//! [`MAX_LATENCY`], which no working path reaches by itself. It is short only during a [`Congestion`].
 
 use core::time::Duration;
 
 use crate::time::Instant;
 
-/// The units of `limit` per request.
+/// The units of a limit per request.
 const SCALE: u64 = 1 << 10;
-/// The longest latency that is taken for the path's own. A cluster does not work with a longer one.
-const MAX_BASE: Duration = Duration::from_secs(1);
-/// The time between two measurements of a busy path's own latency, in multiples of the target.
-const PROBE_INTERVAL: u32 = 8;
-/// How long an overload or a slow commit matters.
+/// The target without a congestion.
+const MAX_LATENCY: Duration = Duration::from_secs(2);
+/// The most that a past latency predicts. After a stall, the path is not as slow as it was.
+const MAX_EXPECTED: Duration = Duration::from_millis(2500);
+/// The latency that the fastest reply of each commit stays below. A cluster needs commits within 800 ms.
+const MAX_OWN_LATENCY: Duration = Duration::from_millis(1250);
+/// How long all replies must exceed that to show a queue. The replies of one commit arrive within this time.
+const STANDING_INTERVAL: Duration = Duration::from_millis(100);
+/// A reply within this time shows that the path is fast.
+const PROMPT: Duration = Duration::from_millis(150);
+/// A reply after this time shows that the path is slow or congested.
+const LATE: Duration = Duration::from_millis(300);
+/// How long a path counts as slow after a late reply.
 const MEMORY: Duration = Duration::from_secs(4);
+/// The fewest unanswered requests that can be a surge.
+const MIN_SURGE: usize = 128;
+/// The time over which replies are counted, and for which a surge must last to count as an overload.
+const RECENT: Duration = Duration::from_secs(1);
+/// The time between two decays of the measurements.
+const DECAY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Grows while replies arrive within the [target](Self::target), and shrinks while they do not.
-#[derive(Clone, Debug)]
-pub(crate) struct Window {
-    limit: u64,
-    floor: u64,
-    /// The limit without load, which a burst can use immediately.
-    resting: u64,
-    slack: Duration,
-    base: Base,
-    /// How much longer than the base a slow commit takes.
-    jitter: Duration,
-    /// The longest pause before a reply, since the last prompt one.
-    longest_pause: Duration,
-    /// The latency that even the smallest window often reaches.
-    tolerated: Duration,
-    /// When a latency last came near `tolerated`.
-    tolerated_at: Instant,
-    replied_at: Option<Instant>,
-    /// When the limit fell to the floor, while it is there.
-    at_floor_since: Option<Instant>,
-    /// When the base was last checked.
-    probed_at: Instant,
-}
-
-/// The latency of the path without a queue.
+/// The parameters of a [`Window`]. The sizes are numbers of requests.
 #[derive(Clone, Copy, Debug)]
-enum Base {
-    Unknown,
-    /// Measured on replies that needed no commit, so it may be too low for the others.
-    Provisional(Duration),
-    Known(Duration),
+pub(crate) struct Settings {
+    /// The smallest limit.
+    pub(crate) floor: u32,
+    /// The limit without load, which a burst can use immediately.
+    pub(crate) resting: u32,
+    /// How much of `resting` may remain unused once replies are late. The windows of many clients add up.
+    pub(crate) resting_when_late: u32,
+    /// How long requests may queue during a congestion.
+    pub(crate) queue_delay: Duration,
+    /// Whether a surge starts a congestion.
+    pub(crate) yields_early: bool,
 }
 
-/// Replies to requests that were sent together.
+/// Replies to requests that were sent together, and the state of their sender.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Replies {
     pub(crate) sent_at: Instant,
     pub(crate) count: usize,
-    /// Whether they took the whole path, which includes a commit.
-    pub(crate) are_committed: bool,
+    /// The number of unanswered requests, including these.
+    pub(crate) in_flight: usize,
+    /// Whether further requests wait for the window.
+    pub(crate) has_backlog: bool,
+}
+
+impl Replies {
+    /// Returns whether the sender is idle after these.
+    const fn are_last(self) -> bool {
+        self.in_flight == self.count && !self.has_backlog
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Window {
+    settings: Settings,
+    limit: u64,
+    path: Path,
+    /// The latency of the latest reply.
+    latency: Duration,
+    lowest_latency: Duration,
+    /// The highest latency, which decays over [`MEMORY`].
+    highest_latency: Duration,
+    /// Since when every reply has exceeded the bound that [`Path`] tolerates.
+    exceeded_since: Option<Instant>,
+    /// When at least half of the limit was last in use.
+    busy_at: Instant,
+    /// About the number of replies in the last [`RECENT`], as of `decayed_at`.
+    recent: u64,
+    decayed_at: Instant,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Path {
+    Fast,
+    /// Replies were late, or requests failed. If `until` is unknown, [`MEMORY`] counts from the next reply.
+    Slow {
+        until: Option<Instant>,
+    },
+    Congested(Congestion),
+}
+
+/// A period in which the delay is attributed to a queue.
+///
+/// It starts when no reply for a while is as fast as a working path, which is the test of CoDel (RFC 8289). It also
+/// starts when the load multiplies while replies are still prompt, because that surge explains the delay that follows.
+/// It ends with the backlog, or when sending less fails to lower the latency, which shows that the path is slow.
+#[derive(Clone, Copy, Debug)]
+struct Congestion {
+    /// Whether a queue was observed, or the backlog of a surge has lasted for [`RECENT`].
+    is_confirmed: bool,
+    since: Instant,
+    target: Duration,
+    first_limit: u64,
+    /// The limit before the congestion.
+    earlier_limit: u64,
+    backlog_at: Instant,
 }
 
 impl Window {
-    /// Creates a window that always admits `floor` requests, and lets them queue for about `slack`.
-    pub(crate) const fn new(floor: u32, resting: u32, slack: Duration) -> Self {
+    pub(crate) const fn new(settings: Settings) -> Self {
         Self {
-            limit: resting as u64 * SCALE,
-            floor: floor as u64 * SCALE,
-            resting: resting as u64 * SCALE,
-            slack,
-            base: Base::Unknown,
-            jitter: Duration::ZERO,
-            longest_pause: Duration::ZERO,
-            tolerated: Duration::ZERO,
-            tolerated_at: Instant::ORIGIN,
-            replied_at: None,
-            at_floor_since: None,
-            probed_at: Instant::ORIGIN,
+            settings,
+            limit: settings.resting as u64 * SCALE,
+            path: Path::Fast,
+            latency: Duration::ZERO,
+            lowest_latency: MAX_LATENCY,
+            highest_latency: Duration::ZERO,
+            exceeded_since: None,
+            busy_at: Instant::ORIGIN,
+            recent: 0,
+            decayed_at: Instant::ORIGIN,
         }
     }
 
@@ -83,311 +135,191 @@ impl Window {
         (self.limit / SCALE) as usize
     }
 
-    /// Returns the latency of a full window. It allows for a commit that waits for the previous one.
-    #[inline]
-    pub(crate) fn target(&self) -> Duration {
-        let commit = self.base() + self.jitter;
-        self.tolerated.max(commit + commit) + self.slack
+    /// Returns how long the reply to a request that is sent now is expected to take at most.
+    pub(crate) fn expected_latency(&self) -> Duration {
+        self.highest_latency.min(MAX_EXPECTED) + self.settings.queue_delay
     }
 
-    const fn base(&self) -> Duration {
-        match self.base {
-            Base::Unknown => Duration::ZERO,
-            Base::Provisional(base) | Base::Known(base) => base,
-        }
-    }
-
-    /// Returns whether the requests that were sent from `since` on have gone unanswered for longer than the target.
-    /// What is sent into such a stall would queue for long after it.
-    #[inline]
-    pub(crate) fn is_stalled(&self, now: Instant, since: Instant, in_flight: usize) -> bool {
-        let silence = now.saturating_since(self.replied_at.map_or(since, |at| at.max(since)));
-        silence > self.slack && silence > self.target() && in_flight as u64 * SCALE >= self.floor
-    }
-
-    /// Forgets an old overload. Call this before the first request of a busy period.
-    #[inline]
-    pub(crate) fn handle_idle(&mut self, now: Instant) {
-        if self.limit < self.resting && self.replied_at.is_some_and(|at| at + MEMORY <= now) {
-            self.limit = self.resting;
-        }
-    }
-
-    /// Returns the latency of the path without a queue, once a reply that took all of it has arrived.
-    pub(crate) const fn known_base(&self) -> Option<Duration> {
-        if let Base::Known(base) = self.base { Some(base) } else { None }
-    }
-
-    /// Adopts the base of a similar path, unless this one has its own.
-    pub(crate) const fn assume_base(&mut self, base: Duration) {
-        if self.known_base().is_none() {
-            self.base = Base::Known(base);
-        }
+    /// Returns whether a backlog exists because the load exceeds the capacity, and not because the limit has yet
+    /// to grow.
+    pub(crate) const fn is_overloaded(&self) -> bool {
+        matches!(self.path, Path::Congested(Congestion { is_confirmed: true, .. }))
     }
 
     /// Starts again from the floor.
     pub(crate) const fn restart(&mut self) {
-        self.limit = self.floor;
-        self.replied_at = None;
+        self.limit = self.floor();
+        self.path = Path::Slow { until: None };
+        self.exceeded_since = None;
     }
 
-    /// Adjusts the limit. `in_flight` includes the requests that `replies` answer.
+    /// Adjusts the limit.
     #[inline]
-    pub(crate) fn handle_replies(&mut self, now: Instant, replies: Replies, in_flight: usize) {
-        let latency = now.saturating_since(replies.sent_at);
-        self.lower_base(latency, replies.are_committed);
-        if self.replied_at != Some(now) {
-            self.update_allowances(now, replies.sent_at);
+    pub(crate) fn handle_replies(&mut self, now: Instant, replies: Replies) {
+        self.measure(now, replies);
+        let is_light = replies.in_flight < MIN_SURGE && 2 * replies.in_flight < self.limit();
+        match self.path {
+            Path::Fast if is_light && self.latency <= PROMPT && self.limit == self.resting() => {}
+            Path::Congested(congestion) => self.adjust_in_congestion(now, replies, congestion),
+            Path::Fast | Path::Slow { .. } => self.adjust(now, replies),
         }
-        if self.longest_pause > self.slack / 4 && latency <= self.base() + self.slack {
-            self.accept_pause(in_flight);
-        }
-        let is_underused = 2 * in_flight < self.limit();
-        if !(is_underused && self.limit == self.resting && latency <= self.slack) {
-            self.adjust(now, replies, in_flight);
-        }
+    }
+
+    const fn floor(&self) -> u64 {
+        self.settings.floor as u64 * SCALE
+    }
+
+    const fn resting(&self) -> u64 {
+        self.settings.resting as u64 * SCALE
     }
 
     #[inline]
-    fn lower_base(&mut self, latency: Duration, is_committed: bool) {
-        self.base = match self.base {
-            Base::Known(base) if !is_committed || base <= latency => return,
-            _ if is_committed => Base::Known(latency.min(MAX_BASE)),
-            Base::Provisional(base) => Base::Provisional(base.min(latency)),
-            _ => Base::Provisional(latency.min(MAX_BASE)),
-        };
-    }
-
-    /// Counts the longest pause as jitter. A prompt reply has shown that no queue caused it.
-    fn accept_pause(&mut self, in_flight: usize) {
-        // A window that is mostly in use may have caused the pause itself.
-        let longest = if 2 * in_flight < self.limit() { MAX_BASE } else { self.slack / 2 };
-        let pause = core::mem::take(&mut self.longest_pause).min(longest);
-        self.jitter += pause.saturating_sub(self.base() + self.jitter) / 2;
-    }
-
-    /// Notes the pause before a reply, which lasts one commit, and lets the allowances for slow commits decay.
-    fn update_allowances(&mut self, now: Instant, sent_at: Instant) {
-        let previous = self.replied_at.replace(now).unwrap_or(sent_at);
-        let elapsed = now.saturating_since(previous);
-        let pause = now.saturating_since(previous.max(sent_at));
-        self.jitter -=
-            Duration::from_micros(micros(self.jitter) * micros(elapsed.min(MEMORY)) / micros(MEMORY));
-        if pause <= MAX_BASE {
-            self.longest_pause = self.longest_pause.max(pause);
+    fn measure(&mut self, now: Instant, replies: Replies) {
+        self.latency = now.saturating_since(replies.sent_at);
+        self.lowest_latency = self.lowest_latency.min(self.latency);
+        if 2 * replies.in_flight >= self.limit() {
+            self.busy_at = now;
         }
-        if now.saturating_since(sent_at) > self.tolerated / 2 {
-            self.tolerated_at = now;
-        } else if self.tolerated_at + self.tolerated * PROBE_INTERVAL <= now {
-            self.tolerated_at = now;
-            self.tolerated /= 4;
+        if self.decayed_at + DECAY_INTERVAL <= now {
+            let elapsed = now.saturating_since(self.decayed_at);
+            self.recent = scaled(self.recent, RECENT, RECENT + elapsed);
+            self.highest_latency =
+                Duration::from_micros(scaled(micros(self.highest_latency), MEMORY, MEMORY + elapsed));
+            self.decayed_at = now;
+        }
+        self.recent += replies.count as u64;
+        self.highest_latency = self.highest_latency.max(self.latency);
+    }
+
+    /// Returns since when every reply has taken longer than `bound`.
+    fn exceeds_since(&mut self, now: Instant, bound: Duration) -> Option<Instant> {
+        self.exceeded_since = (self.latency > bound).then(|| self.exceeded_since.unwrap_or(now));
+        self.exceeded_since
+    }
+
+    fn adjust(&mut self, now: Instant, replies: Replies) {
+        let used = replies.in_flight as u64 * SCALE;
+        // A commit may wait for the previous one.
+        let target = MAX_LATENCY.min(2 * self.lowest_latency + self.settings.queue_delay);
+        let exceeded_since = self.exceeds_since(now, MAX_OWN_LATENCY.max(target));
+        if used > self.floor() && exceeded_since.is_some_and(|since| since + STANDING_INTERVAL <= now) {
+            let limit = scaled(used, self.settings.queue_delay, self.latency);
+            self.path = Path::Congested(Congestion { is_confirmed: true, ..self.reduce(now, target, limit) });
+        } else if self.is_surge(replies.in_flight) {
+            self.path = Path::Congested(self.reduce(now, self.settings.queue_delay, used));
+        } else {
+            self.update_allowance(now, replies);
+            self.approach(MAX_LATENCY, replies);
         }
     }
 
-    /// Over one round trip, moves the limit halfway to the number that the target allows, and doubles it at most.
-    fn adjust(&mut self, now: Instant, replies: Replies, in_flight: usize) {
-        let latency = now.saturating_since(replies.sent_at);
-        let target = self.target();
+    fn is_surge(&self, in_flight: usize) -> bool {
+        let is_multiplied = in_flight >= MIN_SURGE && 2 * in_flight as u64 > self.recent;
+        let is_fast = matches!(self.path, Path::Fast) && self.latency <= PROMPT;
+        self.settings.yields_early && is_multiplied && is_fast
+    }
+
+    /// Withdraws the unused part of the resting limit when replies become late, and restores it afterwards.
+    fn update_allowance(&mut self, now: Instant, replies: Replies) {
+        let is_late = self.latency > LATE;
+        let is_calm = replies.are_last() && self.latency <= PROMPT;
+        match self.path {
+            Path::Fast if is_late => {
+                let allowance = u64::from(self.settings.resting_when_late).max(replies.in_flight as u64);
+                self.limit = self.limit.min(allowance * SCALE);
+            }
+            Path::Slow { until } if is_calm || !is_late && until.is_some_and(|until| until <= now) => {
+                self.path = Path::Fast;
+                self.limit = self.limit.max(self.resting());
+            }
+            _ => {}
+        }
+        if is_late || matches!(self.path, Path::Slow { until: None }) {
+            self.path = Path::Slow { until: Some(now + MEMORY) };
+        }
+    }
+
+    /// Lowers the limit, and returns an unconfirmed congestion.
+    fn reduce(&mut self, now: Instant, target: Duration, limit: u64) -> Congestion {
+        let earlier_limit = self.limit;
+        self.limit = limit.min(earlier_limit).max(self.floor());
+        self.exceeded_since = None;
+        Congestion {
+            is_confirmed: false,
+            since: now,
+            target,
+            first_limit: self.limit,
+            earlier_limit,
+            backlog_at: now,
+        }
+    }
+
+    fn adjust_in_congestion(&mut self, now: Instant, replies: Replies, mut congestion: Congestion) {
+        if replies.has_backlog {
+            congestion.backlog_at = now;
+            congestion.is_confirmed |= congestion.since + RECENT <= now;
+            self.path = Path::Congested(congestion);
+        } else if replies.sent_at > congestion.backlog_at || replies.are_last() {
+            return self.end_congestion(congestion);
+        }
+        // The earlier requests only drain the queue that is already known.
+        if congestion.is_confirmed && replies.sent_at < congestion.since {
+            return;
+        }
+        if self.is_slow_path(now, replies.sent_at, congestion) {
+            self.end_congestion(congestion);
+        } else {
+            self.approach(congestion.target, replies);
+        }
+    }
+
+    /// Returns whether the latency has failed to follow the limit down.
+    fn is_slow_path(&mut self, now: Instant, sent_at: Instant, congestion: Congestion) -> bool {
+        let is_far_above = self.exceeds_since(now, 2 * congestion.target).is_some_and(|since| {
+            // For one round trip, the releases of earlier grants take the place of a standing queue.
+            !congestion.is_confirmed || since <= sent_at
+        });
+        let has_collapsed = self.limit <= self.floor().max(congestion.first_limit / 4);
+        is_far_above || has_collapsed && self.latency > congestion.target
+    }
+
+    fn end_congestion(&mut self, congestion: Congestion) {
+        // The whole earlier limit would bring a standing queue back within one round trip.
+        let divisor = if congestion.is_confirmed { 4 } else { 1 };
+        self.limit = self.limit.max(congestion.earlier_limit / divisor);
+        self.exceeded_since = None;
+        let was_late = congestion.is_confirmed || self.limit < self.resting();
+        self.path = if was_late { Path::Slow { until: None } } else { Path::Fast };
+    }
+
+    /// Over one round trip, moves the limit towards the number that `target` allows, by a factor of 2 at most.
+    fn approach(&mut self, target: Duration, replies: Replies) {
         let count = replies.count as u64;
-        let headroom = SCALE * micros(target) / micros(latency).max(1);
-        let resting = self.resting;
-        if headroom < SCALE && in_flight as u64 * SCALE < self.floor {
-            // So few requests cause no queue.
-        } else if headroom < SCALE {
-            let used = self.limit.min((in_flight as u64 + 1) * SCALE);
-            self.limit = used.saturating_sub(count * (SCALE - headroom) / 2);
-        } else if 2 * in_flight >= self.limit() {
-            self.limit += count * ((headroom - SCALE) / 2).min(SCALE);
-        } else if self.limit < resting {
-            self.limit = resting.min(self.limit + count * SCALE);
-        } else if 4 * in_flight < self.limit() {
+        let ratio = scaled(SCALE, target, self.latency);
+        // A small step keeps the latency near a short target. The bound needs no such care.
+        let damping = if target < MAX_LATENCY { 2 } else { 1 };
+        if ratio < SCALE {
+            self.limit = self.limit.saturating_sub(count * (SCALE - ratio) / 2).max(self.floor());
+        } else if self.busy_at >= replies.sent_at {
+            self.limit += count * SCALE.min((ratio - SCALE) / damping);
+        } else if self.limit > self.resting()
+            && 4 * replies.in_flight < self.limit()
+            && self.latency <= PROMPT
+        {
             // A limit that is not used says nothing about the path.
-            self.limit = resting.max(self.limit.saturating_sub(count * SCALE / 4));
-        }
-        let has_queue = latency + self.slack / 2 > target && 2 * in_flight >= self.limit();
-        if has_queue && self.base() > self.slack && self.probed_at + target * PROBE_INTERVAL <= now {
-            // A standing queue would hide that the base is too high.
-            self.probed_at = now;
-            self.limit /= 4;
-        }
-        self.limit = self.limit.max(self.floor);
-        self.tolerate_at_floor(now, replies.sent_at);
-    }
-
-    /// Accepts the latency of the smallest window, as after a disk has become slower. Other senders may be the
-    /// cause, so the new target only just exceeds it.
-    fn tolerate_at_floor(&mut self, now: Instant, sent_at: Instant) {
-        let latency = now.saturating_since(sent_at);
-        if self.limit >= 2 * self.floor {
-            self.at_floor_since = None;
-        } else if *self.at_floor_since.get_or_insert(now) <= sent_at {
-            // A single outlier, such as a lost packet, must not set the target.
-            self.tolerated += latency.min(2 * MAX_BASE).saturating_sub(self.tolerated) / 16;
+            self.limit = self.limit.saturating_sub(count * SCALE / 4).max(self.resting());
         }
     }
 }
 
-const fn micros(span: Duration) -> u64 {
-    span.as_micros() as u64
+/// Returns `value` times the ratio of two durations.
+fn scaled(value: u64, numerator: Duration, denominator: Duration) -> u64 {
+    value.saturating_mul(micros(numerator)) / micros(denominator).max(1)
+}
+
+fn micros(span: Duration) -> u64 {
+    u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
-mod tests {
-    use alloc::collections::VecDeque;
-    use alloc::vec::Vec;
-
-    use super::*;
-
-    const SLACK: Duration = Duration::from_millis(100);
-
-    /// A bottleneck that is followed by a fixed delay, and a sender that always fills the window.
-    struct Path {
-        window: Window,
-        now: Instant,
-        per_second: u32,
-        delay: Duration,
-        busy_until: Instant,
-        /// When each request was sent, and when its reply arrives.
-        in_flight: VecDeque<(Instant, Instant)>,
-    }
-
-    impl Path {
-        fn new(per_second: u32, delay_ms: u64) -> Self {
-            Self {
-                window: Window::new(16, 1024, SLACK),
-                now: Instant::ORIGIN,
-                per_second,
-                delay: Duration::from_millis(delay_ms),
-                busy_until: Instant::ORIGIN,
-                in_flight: VecDeque::new(),
-            }
-        }
-
-        /// Returns the percentage of the capacity that was used, and the highest latency.
-        fn run(&mut self, secs: u32) -> (u32, Duration) {
-            let end = self.now + Duration::from_secs(secs.into());
-            let mut count = 0;
-            let mut highest = Duration::ZERO;
-            while self.now < end {
-                while self.in_flight.len() < self.window.limit() {
-                    self.busy_until =
-                        self.busy_until.max(self.now) + Duration::from_secs(1) / self.per_second;
-                    self.in_flight.push_back((self.now, self.busy_until + self.delay));
-                }
-                let in_flight = self.in_flight.len();
-                let (sent_at, arrival) = self.in_flight.pop_front().unwrap();
-                self.now = self.now.max(arrival);
-                self.window.handle_replies(
-                    self.now,
-                    Replies { sent_at, count: 1, are_committed: true },
-                    in_flight,
-                );
-                highest = highest.max(self.now.saturating_since(sent_at));
-                count += 1;
-            }
-            (100 * count / (secs * self.per_second), highest)
-        }
-    }
-
-    #[test]
-    fn a_full_window_uses_the_capacity_with_a_short_queue() {
-        for (per_second, delay_ms) in [(1500, 1), (1500, 50), (50_000, 1), (20_000, 30), (20_000, 400)] {
-            let mut path = Path::new(per_second, delay_ms);
-            path.run(10);
-            let (used, latency) = path.run(30);
-            assert!(used >= 85, "{used} % of {per_second} a second with {delay_ms} ms");
-            assert!(latency <= (2 * path.delay + SLACK) * 3 / 2, "{latency:?} with {delay_ms} ms");
-        }
-    }
-
-    /// Offers `per_second` requests for 90 s to a disk of unlimited bandwidth, whose commits take between `low`
-    /// and `high` ms. Returns the percentage of the last minute that the window held back for a whole commit.
-    fn held_back_by_jitter(per_second: u64, low: u64, high: u64) -> u64 {
-        let mut window = Window::new(8, 1024, SLACK);
-        let mut unsent = VecDeque::new();
-        let mut next_commit = Vec::new();
-        let mut committing = Vec::new();
-        let mut committed_at = 0;
-        let mut random = 1_u64;
-        let mut late = 0;
-        for tick in 0..90_000 {
-            let now = Instant::ORIGIN + Duration::from_millis(tick);
-            unsent.extend((tick * per_second / 1000..(tick + 1) * per_second / 1000).map(|_| now));
-            while tick == committed_at
-                && let Some(&sent_at) = committing.first()
-            {
-                let in_flight = committing.len() + next_commit.len();
-                window.handle_replies(now, Replies { sent_at, count: 1, are_committed: true }, in_flight);
-                committing.remove(0);
-            }
-            while committing.len() + next_commit.len() < window.limit()
-                && let Some(offered_at) = unsent.pop_front()
-            {
-                late += u64::from(tick >= 30_000 && offered_at + Duration::from_millis(high) < now);
-                next_commit.push(now);
-            }
-            if tick == committed_at {
-                random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                committed_at += low + (random >> 33) % (high - low + 1);
-                committing = core::mem::take(&mut next_commit);
-            }
-        }
-        100 * (late + (unsent.len() as u64).saturating_sub(per_second)) / (60 * per_second)
-    }
-
-    #[test]
-    fn erratic_commits_are_not_taken_for_a_queue() {
-        for per_second in [30, 300, 1000, 5000] {
-            for (low, high) in [(5, 100), (10, 200), (20, 300), (150, 150)] {
-                let held_back = held_back_by_jitter(per_second, low, high);
-                assert!(held_back <= 2, "{held_back} % of {per_second} a second with {low} to {high} ms");
-            }
-        }
-    }
-
-    #[test]
-    fn one_slow_reply_leaves_room_for_a_burst() {
-        for (in_flight, idle) in [(1, Duration::ZERO), (100, MEMORY)] {
-            let mut window = Window::new(8, 1024, SLACK);
-            let now = Instant::ORIGIN + Duration::from_secs(2);
-            window.assume_base(Duration::ZERO);
-            window.handle_replies(
-                now,
-                Replies { sent_at: Instant::ORIGIN, count: 1, are_committed: true },
-                in_flight,
-            );
-            window.handle_idle(now + idle);
-            assert_eq!(window.limit(), 1024);
-        }
-    }
-
-    #[test]
-    fn the_queue_shrinks_with_the_capacity() {
-        let mut path = Path::new(20_000, 1);
-        path.run(5);
-        path.per_second = 2000;
-        path.run(5);
-        let (used, latency) = path.run(5);
-        assert!(used >= 99 && latency <= SLACK * 3 / 2, "{used} %, {latency:?}");
-    }
-
-    #[test]
-    fn a_path_that_becomes_slower_is_used_fully_again() {
-        let mut path = Path::new(5000, 1);
-        path.run(5);
-        path.delay = Duration::from_millis(400);
-        path.run(30);
-        let (used, _) = path.run(60);
-        assert!(used >= 75, "{used} %");
-    }
-
-    #[test]
-    fn a_standing_queue_does_not_keep_a_wrong_base() {
-        let mut path = Path::new(5000, 900);
-        path.run(30);
-        path.delay = Duration::from_millis(1);
-        path.run(60);
-        let (used, latency) = path.run(10);
-        assert!(used >= 99 && latency <= 4 * SLACK, "{used} %, {latency:?}");
-    }
-}
+mod tests;

@@ -129,8 +129,11 @@ enum State {
 
 /// Runs a client until it has finished with its last lock. A watcher or a flood runs forever.
 pub(crate) async fn run(number: u64, task: Task, service: Service, mut random: Random) {
+    let grace = random.pick(&[0, 1000, 1000]);
+    // An extended flood has the default of an application, which is not a strict deadline.
+    let is_application = matches!(&task, Task::Flood(flood) if flood.is_extended());
     let config = BrokerConfig {
-        response_grace: Duration::from_millis(random.pick(&[0, 1000, 1000])),
+        response_grace: Duration::from_millis(if is_application { 1000 } else { grace }),
         ..BrokerConfig::new(service.addresses.iter().map(|address| &**address), random.next())
     };
     let is_extended = match &task {

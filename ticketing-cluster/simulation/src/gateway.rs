@@ -30,6 +30,8 @@ const OPERATIONS: [(&str, Operation); 6] = [
 
 /// The most operations of a request that counts as small.
 const SMALL_BATCH_LEN: usize = 4;
+/// The most pending acquires, as with the default limit on connections.
+const MAX_IN_FLIGHT: usize = 10_000;
 
 /// A message from a connection's task.
 enum Input {
@@ -97,7 +99,10 @@ impl Lanes {
 
 impl Gateway {
     fn start(node: NodeHandle, clock: Clock) -> UnboundedSender<Input> {
-        let config = BrokerConfig::new(["leader.invalid:1"], random::u64());
+        let config = BrokerConfig {
+            max_in_flight: MAX_IN_FLIGHT,
+            ..BrokerConfig::new(["leader.invalid:1"], random::u64())
+        };
         let mut broker = Broker::with_extension(clock.now(), config, [0; 32]).expect("the address is valid");
         broker.serve_gateway();
         let (inputs, received) = unbounded_channel();

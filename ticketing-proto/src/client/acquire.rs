@@ -37,6 +37,8 @@ pub(super) struct Acquire {
     pub(super) excuse: Excuse,
     /// The deadline before any [extension](Self::extend_deadline).
     pub(super) wait_ends_at: Instant,
+    /// Whether the deadline is extended only until a server has queued the acquire.
+    is_deadline_provisional: bool,
     called_at: Instant,
     pub(super) stage: Stage,
     pub(super) caller: Caller,
@@ -141,6 +143,7 @@ impl Acquire {
             excuse,
             deadline,
             wait_ends_at: deadline,
+            is_deadline_provisional: false,
             called_at: now,
             confirmed_at: now,
             check_at: terms.leader_timeout().map(|timeout| now + timeout / 2),
@@ -184,13 +187,33 @@ impl Acquire {
         (self.wait_ends_at + self.terms.grace).max(self.deadline + self.terms.grace.min(EXTENDED_GRACE))
     }
 
+    /// Returns whether an immediate attempt would have a later deadline.
+    pub(super) fn is_short(&self) -> bool {
+        self.deadline < self.called_at + IMMEDIATE_TIMEOUT
+    }
+
+    /// Gives a short wait the time that an immediate attempt has to outlast a backlog or a slow commit (`XA-3`).
+    pub(super) fn allow_for_first_reply(&mut self) {
+        self.extend_deadline(self.called_at + IMMEDIATE_TIMEOUT);
+        self.is_deadline_provisional = true;
+    }
+
+    /// Undoes [`allow_for_first_reply`](Self::allow_for_first_reply).
+    pub(super) const fn restore_deadline(&mut self) {
+        if mem::replace(&mut self.is_deadline_provisional, false) && self.stage.is_active() {
+            self.deadline = self.wait_ends_at;
+        }
+    }
+
     /// Gives a short wait the time that an immediate attempt has to outlast a leader change (`XA-3`).
     pub(super) fn allow_for_redirect(&mut self) {
+        self.is_deadline_provisional = false;
         self.extend_deadline(self.called_at + IMMEDIATE_TIMEOUT);
     }
 
     /// Gives a short wait whose copy has just been queued the time to outlast a reservation (`XA-3`).
     pub(super) fn allow_for_reservation(&mut self, now: Instant) {
+        self.restore_deadline();
         self.extend_deadline((now + RESERVATION_TIME).min(self.called_at + IMMEDIATE_TIMEOUT));
     }
 

@@ -174,6 +174,9 @@ impl Acquires {
         self.requests.insert(owner, Acquire::new(now, terms, sessions_before, self.excuse));
         let must_wait = self.are_full() || !self.stages.held_back.is_empty();
         self.enter(owner, if must_wait { Stage::HeldBack } else { Stage::Pending });
+        if must_wait && links.is_any_extended() {
+            self.update(owner, Acquire::allow_for_first_reply);
+        }
         Ok(AcquireId(owner))
     }
 
@@ -455,6 +458,7 @@ impl Acquires {
         } else if cx.links.is_extended(link) || acquire.terms.requires_extension() {
             self.start_resumable(owner, link, cx.links);
         } else {
+            acquire.restore_deadline();
             self.enter(owner, Stage::SentOnce { link });
             cx.links.sender(link).enqueue(Lane::Acquires, Item::Acquire(owner));
         }

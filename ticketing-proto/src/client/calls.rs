@@ -449,12 +449,12 @@ impl Calls {
         }
     }
 
-    /// Returns whether no frame of a call has been sent, because the window of its connection is full.
-    pub(super) fn is_held_back(&self, id: CallId, links: &mut Links) -> bool {
+    /// Returns whether no frame of a call has been sent, because its connection is overloaded.
+    pub(super) fn is_excess(&self, id: CallId, links: &mut Links) -> bool {
         let Some(call) = self.calls.get(&id) else { return false };
         let &[number] = &call.attempts[..] else { return false };
         let Some(link) = self.last_link(call) else { return false };
-        links.sender(link).holds_back(Item::Call(number))
+        links.sender(link).is_excess(Item::Call(number))
     }
 
     fn last_link(&self, call: &Call) -> Option<usize> {

@@ -8,17 +8,25 @@ use core::time::Duration;
 
 use crate::id::{Owner, Token};
 use crate::time::Instant;
-use crate::window::{Replies, Window};
+use crate::window::{Replies, Settings, Window};
 
 /// The number of requests of one kind that an idle connection can send at once.
 const RESTING: u32 = 1024;
-/// The smallest window. It is small because the windows of all clients add up.
-const FLOOR: u32 = 8;
-/// The smallest window for requests that keep many holds: automatic renewals, and those of a gateway.
-const BULK_FLOOR: u32 = 128;
-/// How long requests may queue beyond the client. Renewals and releases are the last to yield.
-const SLACK: Duration = Duration::from_millis(100);
-const HOLD_SLACK: Duration = Duration::from_millis(250);
+/// The window for acquires and other calls. Its lower bounds are small, because the windows of all clients add up.
+const ORDINARY: Settings = Settings {
+    floor: 8,
+    resting: RESTING,
+    resting_when_late: 64,
+    queue_delay: Duration::from_millis(250),
+    yields_early: true,
+};
+/// A gateway sends the acquires of many callers.
+const FOR_MANY_CALLERS: Settings = Settings { resting_when_late: RESTING, ..ORDINARY };
+/// Renewals and releases are the last to yield.
+const FOR_HOLDS: Settings =
+    Settings { queue_delay: Duration::from_millis(400), yields_early: false, ..FOR_MANY_CALLERS };
+/// The window for requests that keep many holds: automatic renewals, and those of a gateway.
+const FOR_MANY_HOLDS: Settings = Settings { floor: 128, ..FOR_HOLDS };
 
 /// A request, identified by the value that its reply carries.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -65,17 +73,13 @@ struct Queue {
     unsent: VecDeque<Item>,
     /// The number of requests that were offered or sent, and have no reply yet.
     in_flight: usize,
-    /// When a request was last offered while none was in flight.
-    busy_since: Option<Instant>,
-    /// Whether nothing more is sent until the next reply.
-    is_stalled: bool,
     window: Option<Window>,
 }
 
 impl Queue {
     #[inline]
     fn limit(&self) -> usize {
-        if self.is_stalled { 0 } else { self.window.as_ref().map_or(usize::MAX, Window::limit) }
+        self.window.as_ref().map_or(usize::MAX, Window::limit)
     }
 
     #[inline]
@@ -95,12 +99,13 @@ pub(super) struct Lanes {
 impl Lanes {
     /// Enables the windows. The base protocol cannot have them, because it does not acknowledge a waiter.
     pub(super) fn enable_windows(&mut self, is_gateway: bool) {
-        let hold_floor = if is_gateway { BULK_FLOOR } else { FLOOR };
+        let for_holds = if is_gateway { FOR_MANY_HOLDS } else { FOR_HOLDS };
+        let ordinary = if is_gateway { FOR_MANY_CALLERS } else { ORDINARY };
         for lane in Lane::ALL {
             self.queues[lane as usize].window = match lane {
-                Lane::AutoRenewals => Some(Window::new(BULK_FLOOR, RESTING, HOLD_SLACK)),
-                Lane::Renewals | Lane::Releases => Some(Window::new(hold_floor, RESTING, HOLD_SLACK)),
-                Lane::Calls | Lane::Resumes | Lane::Acquires => Some(Window::new(FLOOR, RESTING, SLACK)),
+                Lane::AutoRenewals => Some(Window::new(FOR_MANY_HOLDS)),
+                Lane::Renewals | Lane::Releases => Some(Window::new(for_holds)),
+                Lane::Calls | Lane::Resumes | Lane::Acquires => Some(Window::new(ordinary)),
                 Lane::Queries => None,
             };
         }
@@ -143,21 +148,6 @@ impl Lanes {
         self.queues[lane as usize].has_backlog() || self.yields_to_releases(lane)
     }
 
-    /// Closes the windows whose replies have stalled. Call this before a series of [`pop`](Self::pop).
-    #[inline]
-    pub(super) fn check_progress(&mut self, now: Instant) {
-        for queue in self.queues.iter_mut().filter(|queue| !queue.unsent.is_empty()) {
-            let Some(window) = &mut queue.window else { continue };
-            match queue.busy_since.filter(|_| queue.in_flight > 0) {
-                Some(since) => queue.is_stalled = window.is_stalled(now, since, queue.in_flight),
-                None => {
-                    queue.busy_since = Some(now);
-                    window.handle_idle(now);
-                }
-            }
-        }
-    }
-
     /// Takes the next request that may be sent, and counts it as in flight.
     #[inline]
     pub(super) fn pop(&mut self) -> Option<(Lane, Item)> {
@@ -178,18 +168,17 @@ impl Lanes {
     /// Stops counting a request as in flight, without a conclusion about the path.
     #[inline]
     pub(super) const fn discount(&mut self, lane: Lane) {
-        let queue = &mut self.queues[lane as usize];
-        queue.in_flight -= 1;
-        queue.is_stalled = false;
+        self.queues[lane as usize].in_flight -= 1;
     }
 
     /// Records the first reply to a request.
     #[inline]
-    pub(super) fn handle_reply(&mut self, now: Instant, lane: Lane, sent_at: Instant, is_committed: bool) {
+    pub(super) fn handle_reply(&mut self, now: Instant, lane: Lane, sent_at: Instant) {
         let queue = &mut self.queues[lane as usize];
         if let Some(window) = &mut queue.window {
-            let replies = Replies { sent_at, count: 1, are_committed: is_committed };
-            window.handle_replies(now, replies, queue.in_flight);
+            let has_backlog = !queue.unsent.is_empty();
+            window
+                .handle_replies(now, Replies { sent_at, count: 1, in_flight: queue.in_flight, has_backlog });
         }
         self.discount(lane);
     }
@@ -208,19 +197,6 @@ impl Lanes {
                 window.restart();
             }
         }
-    }
-
-    /// Returns the lowest [base](Window::known_base) of the windows.
-    pub(super) fn known_base(&self) -> Option<Duration> {
-        self.queues.iter().filter_map(|queue| queue.window.as_ref()?.known_base()).min()
-    }
-
-    /// See [`Window::assume_base`].
-    pub(super) fn assume_base(&mut self, base: Duration) {
-        self.queues
-            .iter_mut()
-            .flat_map(|queue| &mut queue.window)
-            .for_each(|window| window.assume_base(base));
     }
 
     fn find(&self, item: Item) -> Option<(Lane, usize)> {
@@ -251,12 +227,22 @@ impl Lanes {
         self.find(item).is_some_and(|(lane, _)| self.has_backlog(lane))
     }
 
+    /// Returns whether a request is [held back](Self::holds_back) because the load exceeds the path's capacity.
+    pub(super) fn is_excess(&self, item: Item) -> bool {
+        let is_overloaded =
+            |lane: Lane| self.queues[lane as usize].window.as_ref().is_some_and(Window::is_overloaded);
+        self.find(item).is_some_and(|(lane, _)| {
+            self.queues[lane as usize].has_backlog() && is_overloaded(lane)
+                || self.yields_to_releases(lane) && is_overloaded(Lane::Releases)
+        })
+    }
+
     /// Returns the oldest request of a backlog, and the time that its reply is expected to take at most.
     #[inline]
     pub(super) fn oldest_held_back(&self, lane: Lane) -> Option<(Item, Duration)> {
         let queue = &self.queues[lane as usize];
         let &oldest = queue.unsent.front().filter(|_| self.has_backlog(lane))?;
-        Some((oldest, queue.window.as_ref()?.target() * 2))
+        Some((oldest, queue.window.as_ref()?.expected_latency()))
     }
 
     /// Removes and returns all unsent requests.

@@ -75,7 +75,8 @@ pub(super) struct Links {
     /// Whether connections select the extension when it is offered.
     pub(super) allows_extension: bool,
     was_extension_offered: bool,
-    history: overload::History,
+    /// Whether an extended session has ended, so that a new one may start with a backlog.
+    was_interrupted: bool,
     /// The union of all offers so far.
     pub(super) offers: Features,
     have_routes_changed: bool,
@@ -117,7 +118,7 @@ impl Links {
             is_stopping: false,
             allows_extension: false,
             was_extension_offered: false,
-            history: overload::History::default(),
+            was_interrupted: false,
             offers: Features::NONE,
             have_routes_changed: false,
             renegotiated_at: None,
@@ -380,8 +381,7 @@ impl Links {
             self.lift_restriction(link);
         }
         let pending = self.take_requests(link);
-        self.history.was_interrupted |= self.links[link].is_extended && failure != Failure::Replaced;
-        self.share_base();
+        self.was_interrupted |= self.links[link].is_extended && failure != Failure::Replaced;
         let is_failed = self.links[link].counts_as_failed(now, failure);
         let state = &mut self.links[link];
         state.reader = None;
@@ -452,7 +452,6 @@ impl Links {
                     link.role = Role::Unknown;
                 }
                 self.restricted = None;
-                self.share_base();
                 self.have_routes_changed = true;
             }
             self.have_routes_changed |= self.links[from].announced.as_deref() != Some(leader);

@@ -92,6 +92,11 @@ impl Sender {
         !self.sent.contains_key(&item) && self.lanes.holds_back(item)
     }
 
+    /// See [`Lanes::is_excess`].
+    pub(super) fn is_excess(&self, item: Item) -> bool {
+        !self.sent.contains_key(&item) && self.lanes.is_excess(item)
+    }
+
     /// Removes an unsent request. Returns `false` if the request may have been sent.
     pub(super) fn withdraw(&mut self, item: Item) -> bool {
         !self.sent.contains_key(&item) && self.lanes.remove(item)
@@ -119,17 +124,9 @@ impl Sender {
             let offered = self.offered.iter_mut().find(|offered| offered.item == Some(item));
             (self.offered_at, offered.and_then(|offered| offered.lane.take()))
         };
-        let is_committed = matches!(
-            reply,
-            Reply::Acquired { .. }
-                | Reply::AcquiredSlot { .. }
-                | Reply::Released { .. }
-                | Reply::Renewed { .. }
-                | Reply::NotHeld { .. }
-        );
         match lane {
             Some(lane) if SendOutcome::of(*reply).is_some() => self.lanes.handle_refusal(lane),
-            Some(lane) => self.lanes.handle_reply(now, lane, sent_at, is_committed),
+            Some(lane) => self.lanes.handle_reply(now, lane, sent_at),
             None => {}
         }
     }
@@ -157,7 +154,6 @@ impl Sender {
             return &[];
         }
         self.requeue_offered();
-        self.lanes.check_progress(now);
         self.offered_at = now;
         self.offered_bytes.extend_from_slice(&self.head);
         let mut stopped = Vec::new();

@@ -1,5 +1,6 @@
 mod backlog;
 mod pacing;
+mod turns;
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -443,7 +444,7 @@ impl Locks for Leader {
 
     fn disconnect(&mut self, now: Instant, connection: ConnectionId, mut each: impl FnMut(u64)) {
         self.table.disconnect(now, connection, &mut each);
-        let postponed = self.backlog.remove(connection);
+        let postponed = self.backlog.turns.remove(connection);
         self.table.answered(postponed.len());
         postponed.into_iter().for_each(each);
     }

@@ -9,7 +9,7 @@ use crate::extended_leader::{lead, step_down};
 use crate::messages::*;
 use crate::rig::{self as base, Id, Rig, START, config, millis, secs};
 
-/// The number of acquires that a leader with a floor of 1 executes without a commit.
+/// The number of acquires that a leader with a floor of 4 executes without a commit.
 const WINDOW: u64 = 16;
 
 /// Starts a leader whose window is full. Request N holds the key `full-N` with token N.
@@ -18,7 +18,7 @@ fn congested() -> (Rig<Leader>, Id) {
     let mut leader = Leader::new(START, config.table());
     leader.enable_extension(true);
     leader.allow_format(Format::LATEST);
-    leader.pace_acquires(1);
+    leader.pace_acquires(4);
     let mut rig = Rig::with_locks(config, leader).extended();
     rig.change(lead);
     let filler = rig.login_extended();
@@ -84,20 +84,65 @@ fn connections_take_turns() {
 }
 
 #[test]
+fn waiters_of_one_key_keep_their_arrival_order() {
+    let (mut rig, first) = congested();
+    let clients = [first, rig.login_extended(), rig.login_extended()];
+    // The earliest waiter is behind another acquire, on the connection whose turn is last.
+    rig.call(clients[2], &acquire(9, 99, "free"));
+    for (request, &client) in (100..).zip(clients.iter().rev()) {
+        rig.call(client, &acquire(1, request, "contended"));
+    }
+    commit_one(&mut rig);
+    commit_one(&mut rig);
+    assert_eq!(
+        rig.replies(clients[2]),
+        "acquired id=9 token=17 queued_ms=0; acquired id=1 token=18 queued_ms=0"
+    );
+    assert_eq!(rig.call(clients[2], &release(2, 18, "contended")), "");
+    commit_one(&mut rig);
+    assert_eq!(rig.replies(clients[1]), "queued id=1; acquired id=1 token=19 queued_ms=0");
+    assert_eq!(rig.replies(clients[0]), "queued id=1");
+}
+
+#[test]
+fn a_half_close_does_not_overtake_an_earlier_waiter() {
+    let (mut rig, earlier) = congested();
+    rig.call(earlier, &acquire(1, 100, "contended"));
+    let later = rig.login();
+    rig.send(later, &base::acquire(0, 9, 1, "contended"));
+    rig.eof(later);
+    commit_one(&mut rig);
+    assert_eq!(rig.replies(earlier), "acquired id=1 token=17 queued_ms=0");
+}
+
+fn with_wait(id: u64, request: u64, key: &str, wait: u16, attempt: u16) -> Vec<u8> {
+    acquire_with(id, request, key, |copy| {
+        copy.wait = wait;
+        copy.attempt = attempt;
+    })
+}
+
+#[test]
 fn an_acquire_is_busy_after_half_of_its_wait_unless_another_copy_may_hold_the_lock() {
     let (mut rig, a) = congested();
-    let short = |id, request, key, attempt| {
-        acquire_with(id, request, key, |copy| {
-            copy.wait = 2;
-            copy.attempt = attempt;
-        })
-    };
-    let copies = [short(1, 100, "free", 0), short(2, 101, "free", u16::MAX)];
-    rig.call(a, &copies.concat());
-    rig.advance(secs(1));
+    rig.call(a, &[with_wait(1, 100, "free", 6, 0), with_wait(2, 101, "free", 6, u16::MAX)].concat());
+    rig.advance(secs(3));
     commit_one(&mut rig);
     assert_eq!(rig.replies(a), "busy id=1; unknown id=2");
     assert_eq!(in_flight(&rig), 0);
+}
+
+#[test]
+fn a_short_wait_may_be_postponed_for_as_long_as_an_immediate_attempt() {
+    let (mut rig, a) = congested();
+    rig.call(a, &[with_wait(1, 100, "a", 0, 0), with_wait(2, 101, "b", 1, 0)].concat());
+    rig.advance(millis(1900));
+    commit_one(&mut rig);
+    commit_one(&mut rig);
+    assert_eq!(
+        rig.replies(a),
+        "acquired id=1 token=17 queued_ms=1900; acquired id=2 token=18 queued_ms=1900"
+    );
 }
 
 #[test]

@@ -55,8 +55,11 @@ fn run_without_failures(plan: &Plan) -> Report {
 /// Checks a load on each route. A batch may be answered before its commit, so this counts the committed grants.
 fn assert_granted(rate: u32, wait: Duration, faults: &[(Duration, Fault)]) {
     for kind in ROUTES {
-        let load = Load { wait, ..try_locks(kind, rate, LOADED) };
-        let report = run_without_failures(&plan(vec![load], faults.to_vec(), LOADED.end + ms(3000)));
+        // The flow control of a forwarded connection carries only 16 KiB in each round trip.
+        let callers = if kind == (Kind::ExtendedAcquires { through: Some(3) }) { 10 } else { 1 };
+        let load = Load { wait, ..try_locks(kind, rate / callers, LOADED) };
+        let loads = vec![load; callers as usize];
+        let report = run_without_failures(&plan(loads, faults.to_vec(), LOADED.end + ms(3000)));
         let offered = u64::from(rate) * (LOADED.end - LOADED.start).as_secs();
         assert!(report.tally.grants >= offered * 95 / 100, "{} of {offered}", report.tally.grants);
     }

@@ -52,7 +52,11 @@ impl Acquires {
         acquire.copies = Some(Copies::new(request, acquire.terms.position()));
         acquire.stage = Stage::Done;
         acquire.pauses = 0;
+        let is_short = acquire.is_short() && links.is_extended(link);
         self.send_next_copy(owner, link, links);
+        if is_short {
+            self.update(owner, Acquire::allow_for_first_reply);
+        }
     }
 
     /// Stops tracking a copy, and returns it with its acquire.

@@ -4,7 +4,7 @@
 
 use super::{Acquires, Context};
 use crate::client::acquire::Stage;
-use crate::client::copies::Ending;
+use crate::client::copies::{Ending, SentCopy};
 use crate::client::error::AcquireError;
 use crate::client::lanes::{Item, Lane};
 use crate::client::links::Links;
@@ -26,10 +26,18 @@ impl Acquires {
     }
 
     /// Returns whether an acquire's latest copy is unsent, because the window of its connection is full.
-    pub(in crate::client) fn is_held_back(&self, owner: Owner, links: &mut Links) -> bool {
-        let Some(acquire) = self.requests.get(&owner) else { return false };
-        let latest = acquire.copies.as_ref().and_then(|copies| copies.sent.last());
-        latest.is_some_and(|copy| links.sender(copy.link).holds_back(Item::Copy(copy.number)))
+    pub(super) fn is_held_back(&self, owner: Owner, links: &mut Links) -> bool {
+        self.latest_copy(owner)
+            .is_some_and(|copy| links.sender(copy.link).holds_back(Item::Copy(copy.number)))
+    }
+
+    /// Returns whether an acquire's latest copy is unsent, because its connection is overloaded.
+    pub(in crate::client) fn is_excess(&self, owner: Owner, links: &mut Links) -> bool {
+        self.latest_copy(owner).is_some_and(|copy| links.sender(copy.link).is_excess(Item::Copy(copy.number)))
+    }
+
+    fn latest_copy(&self, owner: Owner) -> Option<&SentCopy> {
+        self.requests.get(&owner)?.copies.as_ref()?.sent.last()
     }
 
     pub(super) fn shed(&mut self, owner: Owner, cx: &mut Context<'_>) {

@@ -34,14 +34,14 @@ impl Broker {
         }
     }
 
-    /// Returns whether the request whose result `event` announces is unsent, because of a backlog.
+    /// Returns whether the request whose result `event` announces is unsent, because of an overload.
     #[must_use]
     pub fn is_held_back(&mut self, event: Event) -> bool {
         let BrokerState { acquires, releases, calls, links, .. } = &mut self.state;
         match event {
-            Event::AcquireEnded(id) => acquires.is_held_back(id.0, links),
-            Event::ReleaseEnded(id) => releases.is_held_back(id, links),
-            Event::RenewEnded(id) | Event::CancelEnded(id) => calls.is_held_back(id, links),
+            Event::AcquireEnded(id) => acquires.is_excess(id.0, links),
+            Event::ReleaseEnded(id) => releases.is_excess(id, links),
+            Event::RenewEnded(id) | Event::CancelEnded(id) => calls.is_excess(id, links),
             _ => false,
         }
     }

@@ -6,32 +6,13 @@ use super::Links;
 use crate::client::lanes::{Item, Lane};
 use crate::time::Instant;
 
-/// What earlier sessions have shown about the path to the leader.
-#[derive(Default, Debug)]
-pub(super) struct History {
-    /// The latest known latency without a queue.
-    base: Option<Duration>,
-    /// Whether an extended session has ended, so that a new one may start with a backlog.
-    pub(super) was_interrupted: bool,
-}
-
 impl Links {
     pub(super) fn enable_windows(&mut self, link: usize) {
         let lanes = &mut self.links[link].sender.lanes;
         lanes.enable_windows(self.is_sticky);
-        if self.history.was_interrupted {
+        if self.was_interrupted {
             lanes.restart_windows();
         }
-        self.share_base();
-    }
-
-    /// Gives the known latency to the windows that have measured none. Their first replies may follow a failure,
-    /// and include the backlog of every client.
-    pub(super) fn share_base(&mut self) {
-        let current = self.links.iter().filter_map(|link| link.sender.lanes.known_base()).min();
-        let Some(base) = current.or(self.history.base) else { return };
-        self.history.base = Some(base);
-        self.links.iter_mut().for_each(|link| link.sender.lanes.assume_base(base));
     }
 
     /// Returns when to consider again whether a request that is unanswered on `link` should also take another

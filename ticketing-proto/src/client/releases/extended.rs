@@ -40,11 +40,11 @@ impl Releases {
         Some(Request::Release { id, token: token.value(), key: release.key.as_key_ref() })
     }
 
-    /// Returns whether no attempt of a release has been sent, because the window of its connection is full.
-    pub(in crate::client) fn is_held_back(&self, id: ReleaseId, links: &mut Links) -> bool {
+    /// Returns whether no attempt of a release has been sent, because its connection is overloaded.
+    pub(in crate::client) fn is_excess(&self, id: ReleaseId, links: &mut Links) -> bool {
         let Some(&Claim { token, .. }) = self.claims.get(&id) else { return false };
         let attempts = self.requests.get(&token).map(|release| &release.attempts[..]);
-        matches!(attempts, Some([attempt]) if links.sender(attempt.link).holds_back(Item::Release(token)))
+        matches!(attempts, Some([attempt]) if links.sender(attempt.link).is_excess(Item::Release(token)))
     }
 
     /// Like [`forget`](Self::forget), but ends the release if no other caller waits for it, and more than `limit`

@@ -1,24 +1,21 @@
 //! The acquires that a leader has postponed, and the window that decides when (`XO-3`).
 
-use alloc::collections::{BTreeMap, VecDeque};
-use alloc::vec::Vec;
-use core::ops::Bound;
+use alloc::collections::VecDeque;
 use core::time::Duration;
 
 use smallvec::SmallVec;
 
-use crate::id::{ConnectionId, Position, RequestId};
+use super::turns::Turns;
+use crate::id::{Position, RequestId};
 use crate::key::{Key, KeyRef};
 use crate::label::Label;
 use crate::lock::{Acquire, Keys, Resumable};
 use crate::sharing::Limit;
 use crate::time::Instant;
-use crate::window::{Replies, Window};
+use crate::window::{Replies, Settings, Window};
 
-/// How long acquires may delay the other commands in the log. Clients that have a window yield before that.
-const SLACK: Duration = Duration::from_millis(150);
-/// The window of an idle leader, in multiples of the smallest.
-const RESTING_FACTOR: u32 = 16;
+/// How long acquires may delay the other commands in a congested log. Clients that have a window yield before that.
+const QUEUE_DELAY: Duration = Duration::from_millis(300);
 /// How long an immediate attempt may be postponed.
 const IMMEDIATE_PATIENCE: Duration = Duration::from_secs(2);
 
@@ -86,6 +83,10 @@ impl Postponed {
         match self.acquire.wait {
             None => false,
             Some(Duration::ZERO) => self.arrived_at + IMMEDIATE_PATIENCE <= now,
+            // An extended client gives a short wait the time of an immediate attempt (`XA-3`).
+            Some(wait) if matches!(self.kind, Kind::Copy(_)) => {
+                self.arrived_at + IMMEDIATE_PATIENCE.max(wait / 2) <= now
+            }
             Some(wait) => self.arrived_at + wait / 2 <= now,
         }
     }
@@ -98,27 +99,39 @@ impl Postponed {
     }
 }
 
+/// The acquires whose replies wait for one log entry.
+#[derive(Clone, Copy, Debug)]
+struct Uncommitted {
+    entry: u64,
+    since: Instant,
+    count: usize,
+}
+
 #[derive(Default, Debug)]
 pub(super) struct Backlog {
     /// `None` if nothing is postponed, however slow commits are.
     window: Option<Window>,
-    /// The acquires whose replies wait for a commit, with the number of their entry.
-    uncommitted: VecDeque<(u64, Replies)>,
+    uncommitted: VecDeque<Uncommitted>,
     in_flight: usize,
-    /// No queue is empty.
-    queues: BTreeMap<ConnectionId, VecDeque<Postponed>>,
-    /// The connection that had the last turn.
-    served: Option<ConnectionId>,
+    pub(super) turns: Turns,
 }
 
 impl Backlog {
     pub(super) const fn enable(&mut self, floor: u32) {
-        self.window = Some(Window::new(floor, RESTING_FACTOR * floor, SLACK));
+        let resting = floor.saturating_mul(floor);
+        let settings = Settings {
+            floor,
+            resting,
+            resting_when_late: resting,
+            queue_delay: QUEUE_DELAY,
+            yields_early: true,
+        };
+        self.window = Some(Window::new(settings));
     }
 
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
-        self.queues.is_empty()
+        self.turns.is_empty()
     }
 
     #[inline]
@@ -141,23 +154,26 @@ impl Backlog {
     /// Counts an acquire whose reply waits for `entry`.
     #[inline]
     pub(super) fn count(&mut self, now: Instant, entry: u64) {
-        if let Some(window) = self.window.as_mut().filter(|_| self.in_flight == 0) {
-            window.handle_idle(now);
-        }
         self.in_flight += 1;
         match self.uncommitted.back_mut() {
-            Some((last, replies)) if *last == entry => replies.count += 1,
-            _ => self.uncommitted.push_back((entry, Replies { sent_at: now, count: 1, are_committed: true })),
+            Some(last) if last.entry == entry => last.count += 1,
+            _ => self.uncommitted.push_back(Uncommitted { entry, since: now, count: 1 }),
         }
     }
 
     pub(super) fn handle_committed(&mut self, now: Instant, entry: u64) {
-        while let Some(&(_, replies)) = self.uncommitted.front().filter(|&&(first, _)| first <= entry) {
+        while let Some(&Uncommitted { since, count, .. }) =
+            self.uncommitted.front().filter(|first| first.entry <= entry)
+        {
             self.uncommitted.pop_front();
             if let Some(window) = &mut self.window {
-                window.handle_replies(now, replies, self.in_flight);
+                let has_backlog = !self.turns.is_empty();
+                window.handle_replies(
+                    now,
+                    Replies { sent_at: since, count, in_flight: self.in_flight, has_backlog },
+                );
             }
-            self.in_flight -= replies.count;
+            self.in_flight -= count;
         }
     }
 
@@ -165,48 +181,5 @@ impl Backlog {
     pub(super) fn abandon_entries(&mut self) {
         self.uncommitted.clear();
         self.in_flight = 0;
-    }
-
-    pub(super) fn push(&mut self, postponed: Postponed) {
-        self.queues.entry(postponed.acquire.connection).or_default().push_back(postponed);
-    }
-
-    /// Takes the oldest acquire of the next connection in turn, so that a flood mostly delays its own sender.
-    pub(super) fn pop(&mut self) -> Option<Postponed> {
-        let after = self.served.map_or(Bound::Unbounded, Bound::Excluded);
-        let mut turns = self.queues.range((after, Bound::Unbounded)).chain(&self.queues);
-        let (&connection, _) = turns.next()?;
-        self.served = Some(connection);
-        self.take_first(connection, |_| true)
-    }
-
-    /// Takes the oldest acquire of `connection` that `filter` accepts.
-    pub(super) fn take_first(
-        &mut self,
-        connection: ConnectionId,
-        filter: impl FnMut(&Postponed) -> bool,
-    ) -> Option<Postponed> {
-        let queue = self.queues.get_mut(&connection)?;
-        let postponed = queue.remove(queue.iter().position(filter)?);
-        if queue.is_empty() {
-            self.queues.remove(&connection);
-        }
-        postponed
-    }
-
-    /// Returns the number of acquires of `connection` up to and including the last that `filter` accepts.
-    pub(super) fn count_through_last(
-        &self,
-        connection: ConnectionId,
-        filter: impl FnMut(&Postponed) -> bool,
-    ) -> usize {
-        let last = self.queues.get(&connection).and_then(|queue| queue.iter().rposition(filter));
-        last.map_or(0, |at| at + 1)
-    }
-
-    /// Removes the acquires of `connection`, and returns their IDs.
-    pub(super) fn remove(&mut self, connection: ConnectionId) -> Vec<u64> {
-        let queue = self.queues.remove(&connection).unwrap_or_default();
-        queue.iter().map(|postponed| postponed.acquire.id).collect()
     }
 }

@@ -19,9 +19,10 @@ const BUDGET: usize = 1024;
 impl Leader {
     /// The `floor` that a server passes to [`pace_acquires`](Self::pace_acquires).
     #[doc(hidden)]
-    pub const MIN_WINDOW: u32 = 32;
+    pub const MIN_WINDOW: u32 = 45;
 
-    /// Postpones acquires while commits are behind, but lets at least `floor` wait for a commit.
+    /// Postpones acquires while commits are behind, but lets at least `floor` wait for a commit. An idle leader
+    /// admits the square of `floor`.
     ///
     /// A [`Completion`] can then be [`Status::Queued`], which a [`Hub`](crate::server::Hub) handles.
     #[doc(hidden)]
@@ -38,7 +39,7 @@ impl Leader {
     #[cold]
     pub(super) fn postpone(&mut self, now: Instant, acquire: Acquire, keys: &[KeyRef<'_>], kind: Kind) {
         self.table.count_postponed();
-        self.backlog.push(Postponed::new(now, acquire, keys, kind));
+        self.backlog.turns.push(Postponed::new(now, acquire, keys, kind));
     }
 
     /// Postpones an extended acquire, unless it resumes a request or is about to be refused. Returns whether it did.
@@ -61,7 +62,7 @@ impl Leader {
             if !(self.is_leading && self.backlog.is_due()) {
                 return;
             }
-            let Some(postponed) = self.backlog.pop() else { return };
+            let Some(postponed) = self.backlog.turns.pop() else { return };
             self.execute_postponed(now, &postponed);
         }
     }
@@ -79,15 +80,19 @@ impl Leader {
         self.resume_through_last(now, connection, overlaps);
     }
 
-    /// Executes the acquires of `connection` up to the last that `filter` accepts, regardless of the window.
+    /// Executes the acquires of `connection` up to the last that `filter` accepts, and those that must precede them,
+    /// regardless of the window.
     pub(super) fn resume_through_last(
         &mut self,
         now: Instant,
         connection: ConnectionId,
         filter: impl FnMut(&Postponed) -> bool,
     ) {
-        for _ in 0..self.backlog.count_through_last(connection, filter) {
-            let Some(postponed) = self.backlog.take_first(connection, |_| true) else { return };
+        let mut left = self.backlog.turns.count_through_last(connection, filter);
+        while left > 0
+            && let Some(postponed) = self.backlog.turns.pop_for(connection)
+        {
+            left -= usize::from(postponed.acquire.connection == connection);
             self.execute_postponed(now, &postponed);
         }
     }
@@ -104,7 +109,7 @@ impl Leader {
             postponed.acquire.id == id
                 && matches!(&postponed.kind, Kind::Copy(terms) if terms.request == request)
         };
-        if self.backlog.take_first(connection, is_named).is_none() {
+        if self.backlog.turns.take_first(connection, is_named).is_none() {
             return false;
         }
         self.complete_unexecuted(Caller::new(connection, id), Status::TimedOut);

@@ -47,12 +47,15 @@ fn every_way_of_giving_up_only_withdraws() {
 
 #[test]
 fn only_the_servers_own_timeout_is_definite() {
-    for (delay, ops, error) in [(1400, "", TIMEOUT), (1500, "W", AcquireError::Indeterminate)] {
+    for (delay, ops, error) in [(5400, "", TIMEOUT), (5500, "W", AcquireError::Indeterminate)] {
         let (mut rig, a) = Rig::standalone();
-        let (id, copy) = rig.lock_on(a, &shared().response_grace(millis(500)));
-        rig.pass(millis(delay));
+        let (id, copy) = rig.lock_on(a, &shared().wait(secs(5)).response_grace(millis(500)));
+        let sent = rig.serve(a, millis(delay), |_| None);
         rig.answer(a, Reply::TimedOut { id: copy.id });
-        assert_eq!((rig.ops(a), rig.error(id)), (ops.into(), error));
+        assert_eq!(
+            (String::from_iter(sent.iter().map(|frame| frame.op)), rig.error(id)),
+            (ops.into(), error)
+        );
     }
 }
 

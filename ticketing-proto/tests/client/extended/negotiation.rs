@@ -122,7 +122,7 @@ fn an_acquire_that_may_have_been_executed_never_changes_protocol() {
     let (id, _) = rig.lock_on(a, &options(2));
     rig.reset(a);
     rig.greet(rig.peers[1].id);
-    rig.pass(secs(3));
+    rig.pass(secs(6));
     assert_eq!((rig.error(id), rig.seen()), (AcquireError::Indeterminate, vec![]));
 
     let mut rig = Rig::extended(&["a:1"]);

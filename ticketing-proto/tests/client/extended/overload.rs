@@ -20,7 +20,8 @@ fn renew(rig: &mut Rig, number: u64) -> CallId {
 }
 
 fn flood_with_acquires(rig: &mut Rig, wait: u64) -> Vec<AcquireId> {
-    (0..FLOOD).map(|_| rig.broker.acquire_with(rig.now, &["flood"], &options(wait)).unwrap()).collect()
+    let options = options(wait).response_grace(secs(1));
+    (0..FLOOD).map(|_| rig.broker.acquire_with(rig.now, &["flood"], &options).unwrap()).collect()
 }
 
 /// Returns a client with two extended connections, whose limit on acquires in flight is above [`FLOOD`].
@@ -120,7 +121,7 @@ fn an_acquire_that_cannot_be_answered_in_time_is_busy_and_never_sent() {
     let (mut rig, a, _) = gateway();
     let acquires = flood_with_acquires(&mut rig, 1);
     let sent = rig.frames(a);
-    rig.pass(millis(950));
+    rig.serve(a, millis(4900), |_| None);
     for copy in &sent {
         rig.answer(a, Reply::TimedOut { id: copy.id });
     }
@@ -130,22 +131,29 @@ fn an_acquire_that_cannot_be_answered_in_time_is_busy_and_never_sent() {
 
 #[test]
 fn an_acquire_that_a_stall_keeps_unsent_does_not_claim_that_the_key_is_held() {
-    let (mut rig, ..) = gateway();
+    let (mut rig, a, _) = gateway();
     let acquires = flood_with_acquires(&mut rig, 1);
-    rig.pump();
-    rig.pass(secs(1));
+    rig.serve(a, secs(5), |_| None);
     assert_eq!(rig.error(*acquires.last().unwrap()), AcquireError::Busy);
 }
 
 #[test]
-fn little_is_sent_into_a_stall() {
-    let (mut rig, a, _) = gateway();
-    for number in 1..=1000 {
-        renew(&mut rig, number);
-        rig.pump();
-        rig.pass(millis(1));
+fn a_short_wait_outlasts_a_backlog_and_a_slow_commit_as_an_immediate_attempt_does() {
+    // The window holds back a gateway's acquires, and the limit on acquires in flight those of an application.
+    let (gateway, link, _) = gateway();
+    for (mut rig, a) in [(gateway, link), Rig::standalone()] {
+        let acquires = flood_with_acquires(&mut rig, 1);
+        let mut tokens = 1..;
+        while tokens.start <= FLOOD {
+            let sent = rig.frames(a);
+            assert!(!sent.is_empty(), "an acquire was given up");
+            rig.serve(a, millis(1200), |_| None);
+            for (copy, token) in sent.iter().zip(&mut tokens) {
+                rig.answer(a, acquired(copy, token));
+                assert!(matches!(rig.broker.claim(rig.now, acquires[token as usize - 1]), Some(Ok(_))));
+            }
+        }
     }
-    assert!((250..300).contains(&rig.frames(a).len()));
 }
 
 #[test]
@@ -164,13 +172,25 @@ fn an_automatic_renewal_overtakes_manual_ones_and_late_ones_are_never_sent() {
 }
 
 #[test]
+fn a_gateway_sheds_a_backlog_only_behind_a_standing_queue() {
+    let (mut rig, a, _) = gateway();
+    let calls: Vec<_> = (1..=FLOOD).map(|number| renew(&mut rig, number)).collect();
+    let sent = rig.frames(a);
+    let is_shed = |rig: &mut Rig, call| rig.broker.is_held_back(Event::RenewEnded(call));
+    let last = *calls.last().unwrap();
+    for (frame, (pause, expected)) in sent.iter().zip([(10, false), (1300, false), (200, true)]) {
+        rig.serve(a, millis(pause), |_| None);
+        rig.answer(a, Reply::Renewed { id: frame.id });
+        assert_eq!(is_shed(&mut rig, last), expected);
+    }
+    assert!(!is_shed(&mut rig, calls[3]), "a sent request is never shed");
+}
+
+#[test]
 fn abandoned_requests_are_dropped_but_occupy_the_window_until_they_are_answered() {
     let (mut rig, a, _) = gateway();
     let calls: Vec<_> = (1..=FLOOD).map(|number| renew(&mut rig, number)).collect();
     let sent = rig.frames(a);
-    let is_held_back = |rig: &mut Rig, call| rig.broker.is_held_back(Event::RenewEnded(call));
-    assert!(!is_held_back(&mut rig, calls[0]));
-    assert!(is_held_back(&mut rig, calls[sent.len()]));
     for call in calls {
         rig.broker.abandon(rig.now, Event::RenewEnded(call));
     }
@@ -196,20 +216,6 @@ fn a_backlog_starts_slowly_after_a_failure() {
         rig.pass(millis(100));
         assert_eq!(rig.frames(a).len(), 8);
     }
-}
-
-#[test]
-fn a_backlog_after_a_failure_is_not_taken_for_a_slow_path() {
-    let (mut rig, a) = Rig::standalone();
-    rig.hold(a, &options(1), 7);
-    (100..1000).for_each(|number| _ = renew(&mut rig, number));
-    rig.pump();
-    rig.reset(a);
-    let b = rig.offer(rig.peers[1].id);
-    let sent = rig.frames(b);
-    rig.pass(millis(900));
-    sent.iter().for_each(|frame| rig.answer(b, Reply::Renewed { id: frame.id }));
-    assert!(rig.frames(b).len() <= sent.len());
 }
 
 #[test]

@@ -24,8 +24,9 @@ fn a_grant_that_is_read_or_claimed_late_becomes_a_ticket() {
 #[test]
 fn a_grant_that_arrives_late_is_still_refused() {
     let (mut rig, a) = tolerant();
-    let (id, copy) = rig.lock_on(a, &options(1));
-    rig.pass(millis(1200));
+    let (id, copy) = rig.lock_on(a, &options(2));
+    rig.answer(a, queued(&copy, 1));
+    rig.serve(a, millis(2200), |_| None);
     rig.answer(a, acquired(&copy, 7));
     rig.pass(secs(1));
     assert!(matches!(rig.claim(id), Some(Err(_))));

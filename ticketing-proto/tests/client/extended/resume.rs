@@ -126,9 +126,9 @@ fn a_strict_deadline_keeps_the_connection() {
 #[test]
 fn a_grant_that_crosses_the_deadline_is_cancelled() {
     let (mut rig, a) = Rig::standalone();
-    let (id, copy) = rig.lock_on(a, &options(1));
-    rig.pass(secs(1));
-    rig.only(a, 'W');
+    let (id, copy) = rig.lock_on(a, &options(2));
+    rig.answer(a, queued(&copy, 1));
+    assert_eq!(rig.serve(a, secs(2), |_| None)[0].op, 'W');
     rig.answer(a, acquired(&copy, 7));
     assert_eq!(rig.claim(id), None);
     let cancel = rig.only(a, 'C');
@@ -142,7 +142,7 @@ fn after_a_lost_copy_only_a_confirmed_cancel_makes_a_failure_definite() {
         let (mut rig, b, id, copy) = resumed();
         rig.answer(b, Reply::Busy { id: copy.id });
         assert_eq!(rig.claim(id), None);
-        let cancels = rig.serve(b, secs(2), |frame| is_confirmed.then(|| cancelled(frame)));
+        let cancels = rig.serve(b, secs(6), |frame| is_confirmed.then(|| cancelled(frame)));
         assert_eq!((cancels[0].op, cancels[0].request, rig.error(id)), ('C', copy.request, error));
     }
 }
@@ -218,7 +218,8 @@ fn cancels_and_releases_outlast_an_election_but_not_forever() {
     for (outage, ops, expired) in [(20, "RRC", 0), (31, "", 3)] {
         let (mut rig, nodes @ [a, ..]) = Rig::cluster();
         let [released, dropped] = [7, 8].map(|value| rig.hold(a, &options(1).lease(secs(250)), value));
-        let (id, _) = rig.lock_on(a, &options(1));
+        let (id, copy) = rig.lock_on(a, &options(2));
+        rig.answer(a, queued(&copy, 1));
         nodes.into_iter().for_each(|node| rig.reset(node));
         let release = rig.release(&released);
         rig.broker.discard(rig.now, dropped.key, dropped.token);
@@ -257,7 +258,7 @@ fn abandoned_acquires_count_against_the_in_flight_limit() {
 fn an_unsent_acquire_needs_no_cancel() {
     let (mut rig, a) = Rig::standalone();
     rig.takes = 0;
-    let id = rig.lock(&options(1));
+    let id = rig.lock(&options(1).response_grace(Duration::ZERO));
     rig.pass(secs(1));
     rig.takes = usize::MAX;
     assert_eq!((rig.error(id), rig.frames(a)), (TIMEOUT, vec![]));

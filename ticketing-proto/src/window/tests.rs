@@ -1,0 +1,222 @@
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::mem;
+use core::ops::RangeInclusive;
+
+use super::*;
+
+const SETTINGS: Settings = Settings {
+    floor: 8,
+    resting: 1024,
+    resting_when_late: 1024,
+    queue_delay: Duration::from_millis(250),
+    yields_early: true,
+};
+
+/// A sender with a window, in front of a link, a disk that syncs in groups, and a delay. Times are in milliseconds.
+struct Rig {
+    window: Window,
+    now: u64,
+    random: u64,
+    /// Requests per second.
+    offered: u64,
+    capacity: u64,
+    sync_time: RangeInclusive<u64>,
+    delay: u64,
+    /// When each unsent request was offered. It is dropped after 3 s.
+    unsent: VecDeque<u64>,
+    /// When each request was sent, by stage.
+    on_link: VecDeque<u64>,
+    written: Vec<u64>,
+    syncing: Vec<u64>,
+    synced_at: u64,
+    /// Also when each reply arrives.
+    replies: VecDeque<(u64, u64)>,
+}
+
+#[derive(Default, Debug)]
+struct Outcome {
+    replies_per_second: u64,
+    dropped: u64,
+    longest_hold_back: u64,
+    longest_latency: u64,
+    was_overloaded: bool,
+}
+
+impl Rig {
+    fn new(offered: u64, capacity: u64) -> Self {
+        Self {
+            window: Window::new(SETTINGS),
+            now: 0,
+            random: 1,
+            offered,
+            capacity,
+            sync_time: 2..=2,
+            delay: 0,
+            unsent: VecDeque::new(),
+            on_link: VecDeque::new(),
+            written: Vec::new(),
+            syncing: Vec::new(),
+            synced_at: 0,
+            replies: VecDeque::new(),
+        }
+    }
+
+    fn in_flight(&self) -> usize {
+        self.on_link.len() + self.written.len() + self.syncing.len() + self.replies.len()
+    }
+
+    /// Returns this millisecond's share of a rate.
+    const fn share(&self, per_second: u64) -> usize {
+        ((self.now + 1) * per_second / 1000 - self.now * per_second / 1000) as usize
+    }
+
+    fn send(&mut self, outcome: &mut Outcome) {
+        self.unsent.extend((0..self.share(self.offered)).map(|_| self.now));
+        while let Some(&offered_at) = self.unsent.front() {
+            if offered_at + 3000 <= self.now {
+                outcome.dropped += 1;
+            } else if self.in_flight() < self.window.limit() {
+                outcome.longest_hold_back = outcome.longest_hold_back.max(self.now - offered_at);
+                self.on_link.push_back(self.now);
+            } else {
+                return;
+            }
+            self.unsent.pop_front();
+        }
+    }
+
+    fn commit(&mut self) {
+        let count = self.share(self.capacity).min(self.on_link.len());
+        self.written.extend(self.on_link.drain(..count));
+        if self.synced_at <= self.now {
+            self.replies.extend(self.syncing.drain(..).map(|sent_at| (sent_at, self.now + self.delay)));
+            self.syncing = mem::take(&mut self.written);
+            if !self.syncing.is_empty() {
+                self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                let choices = self.sync_time.end() - self.sync_time.start() + 1;
+                self.synced_at = self.now + self.sync_time.start() + (self.random >> 33) % choices;
+            }
+        }
+    }
+
+    fn run(&mut self, secs: u64) -> Outcome {
+        let at = |millis| Instant::ORIGIN + Duration::from_millis(millis);
+        let mut outcome = Outcome::default();
+        let mut count = 0;
+        for _ in 0..1000 * secs {
+            self.send(&mut outcome);
+            self.commit();
+            while let Some(&(sent_at, _)) = self.replies.front().filter(|reply| reply.1 <= self.now) {
+                let has_backlog = !self.unsent.is_empty();
+                let replies =
+                    Replies { sent_at: at(sent_at), count: 1, in_flight: self.in_flight(), has_backlog };
+                self.window.handle_replies(at(self.now), replies);
+                self.replies.pop_front();
+                outcome.longest_latency = outcome.longest_latency.max(self.now - sent_at);
+                count += 1;
+            }
+            outcome.was_overloaded |= self.window.is_overloaded();
+            self.now += 1;
+        }
+        Outcome { replies_per_second: count / secs, ..outcome }
+    }
+}
+
+/// Sync times and delays.
+const SLOW_PATHS: [(RangeInclusive<u64>, u64); 5] =
+    [(250..=250, 0), (600..=600, 0), (0..=600, 0), (2..=2, 300), (100..=300, 300)];
+
+#[test]
+fn a_path_that_becomes_slower_is_not_overloaded() {
+    for (sync_time, delay) in SLOW_PATHS {
+        for (offered, longest_hold_back) in [(30, 0), (700, 0), (1000, 600), (4000, 2500)] {
+            let mut rig = Rig::new(offered, 1_000_000);
+            rig.run(3);
+            rig.sync_time = sync_time.clone();
+            rig.delay = delay;
+            let change = rig.run(10);
+            let is_served = change.longest_hold_back <= longest_hold_back && change.dropped == 0;
+            assert!(is_served && !change.was_overloaded, "{offered}, {sync_time:?}, {delay}: {change:?}");
+            assert_eq!(rig.run(20).longest_hold_back, 0, "{offered}, {sync_time:?}, {delay}");
+        }
+    }
+}
+
+#[test]
+fn a_load_that_starts_on_a_slow_path_is_served() {
+    for (sync_time, delay) in SLOW_PATHS {
+        for random in 0..20 {
+            let mut rig = Rig { random, sync_time: sync_time.clone(), delay, ..Rig::new(1000, 1_000_000) };
+            let outcome = rig.run(8);
+            assert!(outcome.longest_hold_back <= 2000, "{random}, {sync_time:?}, {delay}: {outcome:?}");
+        }
+    }
+}
+
+#[test]
+fn a_surge_causes_only_a_short_queue() {
+    for capacity in [600, 3000, 20_000] {
+        let mut rig = Rig::new(capacity / 10, capacity);
+        rig.run(3);
+        rig.offered = 5 * capacity;
+        let surge = rig.run(10);
+        assert!(surge.was_overloaded && surge.longest_latency <= 400, "{capacity}: {surge:?}");
+        assert!(surge.replies_per_second >= capacity * 98 / 100, "{capacity}: {surge:?}");
+    }
+}
+
+#[test]
+fn a_queue_that_grows_without_a_surge_is_bounded_and_then_drained() {
+    for capacity in [2700, 1500, 600] {
+        let mut rig = Rig::new(3000, 50_000);
+        rig.run(3);
+        rig.capacity = capacity;
+        let change = rig.run(20);
+        assert!(change.was_overloaded && change.longest_latency <= 3000, "{capacity}: {change:?}");
+        let later = rig.run(10);
+        assert!(later.longest_latency <= 400, "{capacity}: {later:?}");
+        assert!(later.replies_per_second >= capacity * 98 / 100, "{capacity}: {later:?}");
+    }
+}
+
+#[test]
+fn an_overloaded_distant_path_is_used_fully() {
+    let mut rig = Rig { delay: 300, ..Rig::new(15_000, 3000) };
+    rig.run(10);
+    let later = rig.run(10);
+    assert!(later.replies_per_second >= 2950 && later.longest_latency <= 1000, "{later:?}");
+}
+
+#[test]
+fn a_congestion_ends_when_the_path_turns_out_to_be_slow() {
+    for (sync_time, delay) in SLOW_PATHS {
+        let mut rig = Rig::new(3000, 600);
+        assert!(rig.run(10).was_overloaded);
+        rig.capacity = 1_000_000;
+        rig.sync_time = sync_time.clone();
+        rig.delay = delay;
+        rig.run(15);
+        let later = rig.run(10);
+        assert!(later.dropped == 0 && !later.was_overloaded, "{sync_time:?}, {delay}: {later:?}");
+    }
+}
+
+#[test]
+fn the_resting_limit_returns_after_an_overload() {
+    let mut rig = Rig::new(3000, 600);
+    rig.run(10);
+    assert!(rig.window.limit() < 200);
+    rig.offered = 10;
+    rig.run(10);
+    assert_eq!(rig.window.limit(), 1024);
+}
+
+#[test]
+fn late_replies_withdraw_the_unused_limit() {
+    let mut rig = Rig::new(100, 1_000_000);
+    rig.window = Window::new(Settings { resting_when_late: 64, ..SETTINGS });
+    rig.delay = 400;
+    assert_eq!(rig.run(5).longest_hold_back, 0);
+    assert!(rig.window.limit() < 200);
+}
