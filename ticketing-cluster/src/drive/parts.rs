@@ -103,17 +103,22 @@ impl Parts {
         let outcome = (&mut self.in_flight.front_mut()?.outcome).await;
         let part = self.in_flight.pop_front()?;
         self.in_flight_len -= part.len;
+        let commit_time = self.progress.at.elapsed();
         self.progress = Progress { committed: self.progress.committed + part.len as u64, at: Instant::now() };
-        self.update_budget(part.before);
+        self.update_budget(part.before, commit_time);
         Some((outcome, part.is_last))
     }
 
     /// Allows what commits within the span, at the rate since `before`.
-    fn update_budget(&mut self, before: Progress) {
+    ///
+    /// A slow fsync lowers that rate too, whatever its size. The budget therefore falls only if the latest
+    /// commit took half of the span.
+    fn update_budget(&mut self, before: Progress, commit_time: Duration) {
         let committed = u128::from(self.progress.committed - before.committed);
-        let elapsed = (self.progress.at - before.at).as_micros().max(1);
-        let budget = usize::try_from(committed * self.span.as_micros() / elapsed).unwrap_or(usize::MAX);
-        self.budget = budget.max(MIN_BUDGET);
+        let elapsed = self.progress.at - before.at;
+        let estimate = committed * self.span.as_micros() / elapsed.as_micros().max(1);
+        let least = if commit_time <= self.span / 2 { self.budget } else { MIN_BUDGET };
+        self.budget = usize::try_from(estimate).unwrap_or(usize::MAX).max(least);
     }
 }
 
@@ -195,6 +200,23 @@ mod tests {
     async fn latency_alone_does_not_limit_a_backlog() {
         let (total, _) = commit(entry(100_000), Duration::from_millis(50), u32::MAX).await;
         assert!(total < Duration::from_millis(200), "{total:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_commit_that_nears_the_timeout_lowers_the_budget() {
+        let mut parts = Parts::new(TIMEOUT);
+        let mut budgets = Vec::new();
+        for millis in [2, 600, 700, 1000] {
+            let done = Instant::now() + Duration::from_millis(millis);
+            parts.push(entry(10));
+            parts.propose(|_| async move {
+                sleep_until(done).await;
+                Proposal::Committed
+            });
+            parts.next_outcome().await;
+            budgets.push(parts.budget);
+        }
+        assert_eq!(budgets, [795_000, 795_000, 795_000, MIN_BUDGET]);
     }
 
     #[tokio::test(start_paused = true)]
