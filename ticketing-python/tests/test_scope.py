@@ -136,6 +136,14 @@ class ShortWait(unittest.TestCase):
             net.reply(request, "A", GRANT.pack(7, 0))
             self.assertEqual(net.kinds, [Hold])
 
+    def test_wait_outlasts_a_slow_commit(self) -> None:
+        net = Network()
+        net.acquire(wait=1)
+        request = net.take("A")
+        net.advance(2.5)
+        net.reply(request, "A", GRANT.pack(7, 0))
+        self.assertEqual(net.kinds, [Hold])
+
     def test_every_wait_gives_a_silent_leader_as_long_as_a_try_does(self) -> None:
         for wait in (0, 0.5, 1, 1.5, 4, 5):
             with self.subTest(wait), mock.patch("ticketing_client._scope.now", return_value=0):

@@ -53,12 +53,15 @@ class Resuming:
         self.active[acquire] = None
         self.due[acquire] = None
 
-    def excuse_pause(self, now: float, acquire: Acquire) -> None:
+    def excuse_delay(self, now: float, acquire: Acquire) -> None:
+        """Moves a deadline that a slow commit, a backlog or a pause of this process has used up (XA-3)."""
+        if now >= acquire.deadline and (acquire.unanswered or acquire.may_hold) and not acquire.position:
+            self.extend_deadline(acquire)
         if acquire.excuse_pause(now):
             self._set_timers(acquire)
 
     def extend_deadline(self, acquire: Acquire, until: float = math.inf) -> None:
-        """Gives a short wait the time that a try has to outlast a leader change (XA-3)."""
+        """Gives a short wait the time that a try has (XA-3)."""
         until = min(until, acquire.started + TRY_TIMEOUT)
         follows_try = acquire.is_exact and acquire.terms.wait == 1
         if (
@@ -77,7 +80,7 @@ class Resuming:
         stalled: dict[Acquire, None] = {}  # those that need a missing feature, which must not hold up the others
         while self.due:
             acquire = next(iter(self.due))
-            self.excuse_pause(now, acquire)
+            self.excuse_delay(now, acquire)
             if acquire.cancel_until is None and now >= acquire.deadline:
                 self._expire(now, acquire)
                 continue
@@ -122,7 +125,7 @@ class Resuming:
             self.due[acquire] = None
 
     def handle_timeout(self, now: float, acquire: Acquire) -> None:
-        self.excuse_pause(now, acquire)
+        self.excuse_delay(now, acquire)
         if acquire.explain_at <= now < acquire.deadline:
             self._query_blocker(now, acquire)
         if now >= acquire.deadline and acquire.error is None:
@@ -246,7 +249,7 @@ class Resuming:
         left = hold.remaining(now)
         is_enough = left > 0 and left >= terms.budget
         has_drifted = (queued_ms / 1000 + terms.lease) * DRIFT > terms.lease / 10
-        self.excuse_pause(now, acquire)
+        self.excuse_delay(now, acquire)
         if now >= acquire.deadline:
             self.give_up(now, acquire, Timeout())
         elif has_drifted or not (is_enough or acquire.is_refreshed):
