@@ -27,6 +27,8 @@ const PROMPT: Duration = Duration::from_millis(150);
 const LATE: Duration = Duration::from_millis(300);
 /// How long a path counts as slow after a late reply.
 const MEMORY: Duration = Duration::from_secs(4);
+/// How long a high latency is expected to return. When many clients share a queue, it does so every few seconds.
+const PEAK_MEMORY: Duration = Duration::from_secs(30);
 /// The fewest unanswered requests that can be a surge.
 const MIN_SURGE: usize = 128;
 /// The time over which replies are counted, and for which a surge must last to count as an overload.
@@ -75,7 +77,7 @@ pub(crate) struct Window {
     /// The latency of the latest reply.
     latency: Duration,
     lowest_latency: Duration,
-    /// The highest latency, which decays over [`MEMORY`].
+    /// The highest latency, which decays over [`PEAK_MEMORY`].
     highest_latency: Duration,
     /// Since when every reply has exceeded the bound that [`Path`] tolerates.
     exceeded_since: Option<Instant>,
@@ -183,8 +185,11 @@ impl Window {
         if self.decayed_at + DECAY_INTERVAL <= now {
             let elapsed = now.saturating_since(self.decayed_at);
             self.recent = scaled(self.recent, RECENT, RECENT + elapsed);
-            self.highest_latency =
-                Duration::from_micros(scaled(micros(self.highest_latency), MEMORY, MEMORY + elapsed));
+            self.highest_latency = Duration::from_micros(scaled(
+                micros(self.highest_latency),
+                PEAK_MEMORY,
+                PEAK_MEMORY + elapsed,
+            ));
             self.decayed_at = now;
         }
         self.recent += replies.count as u64;
