@@ -21,7 +21,8 @@ const BLOCKING_THRESHOLD: Duration = Duration::from_millis(50);
 const SLOW_SYNC: Duration = Duration::from_millis(250);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// An fsync that is still pending after this long is logged, because a hung disk reports no error.
+/// An fsync that is still pending after this long counts as stalled and is logged, because a hung disk
+/// reports no error.
 const STALLED_SYNC: Duration = Duration::from_secs(5);
 
 /// The state of group commit.
@@ -125,6 +126,20 @@ impl Log {
     /// Waits until everything in the log is durable.
     pub(crate) async fn flush(&self) -> io::Result<()> {
         self.write_through(|_| Ok(())).await
+    }
+
+    /// Waits for the disk if an fsync is stalled. Takes no lock that a hung write could hold.
+    pub(crate) async fn wait_if_stalled(&self) {
+        let (report, synced) = oneshot::channel();
+        {
+            let mut syncs = self.syncs();
+            if syncs.in_flight.is_none_or(|since| since.elapsed() < STALLED_SYNC) {
+                return;
+            }
+            syncs.waiting.push(Box::new(move |outcome| drop(report.send(outcome))));
+        }
+        // The stalled writes report a failure to Raft, which stops the node.
+        drop(synced.await);
     }
 
     /// Syncs the watermark periodically. A failure ends this loop and fails the next write, which stops the

@@ -267,6 +267,25 @@ async fn slow_disks_commit_and_elect_with_a_warning() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_follower_is_silent_while_its_disk_hangs_and_causes_no_election() {
+    let mut cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    cluster.add_learner(SECOND).await;
+    let (leader, leadership) = cluster.leader().await;
+    leader.handle().order(Order::Promote { id: 4 }).await.unwrap();
+    let term = leader.status().term;
+    let silence =
+        || leader.status().members.iter().find(|member| member.id == 4).unwrap().silent_for.unwrap();
+    cluster.is_hung.store(true, Ordering::Relaxed);
+    // `TicketingClusterMemberGone` needs 30 s of silence, and then another minute.
+    until("the silence", 110 * SECOND, || silence() > 90 * SECOND).await;
+    assert_eq!(leader.propose(leadership, grants(0, 1)).await, Proposal::Committed);
+    cluster.is_hung.store(false, Ordering::Relaxed);
+    until("a response", 5 * SECOND, || silence() < SECOND).await;
+    assert_eq!(leader.propose(leadership, grants(1, 1)).await, Proposal::Committed);
+    assert!(cluster.nodes.values().all(|node| node.status().term == term));
+}
+
+#[tokio::test(start_paused = true)]
 async fn overlapping_proposals_take_one_round_trip() {
     let median = Cluster::start(50 * MS, MS, SECOND).await.serves().await;
     assert!(median <= 55 * MS, "{median:?}");

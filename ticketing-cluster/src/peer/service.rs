@@ -44,8 +44,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_UNAUTHENTICATED: usize = 32;
 /// The maximum number of requests in progress on one connection.
 const MAX_REQUESTS: usize = 256;
-/// How many heartbeats on one connection may be acknowledged ahead of Raft. A node whose Raft task hangs
-/// falls silent after this many, which is four election timeouts.
+/// How many heartbeats on one connection may be acknowledged ahead of Raft. A node whose disk or Raft
+/// task hangs falls silent after this many, which is four election timeouts.
 const MAX_EARLY_ACKS: usize = 32;
 /// The interval of [`Response::Busy`].
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
@@ -375,6 +375,8 @@ impl Service {
                     .store(matches!(response, Ok(Err(AppendError::Conflict { .. }))), Ordering::Relaxed);
                 if matches!(response, Ok(Ok(_))) {
                     self.confirmed.advance(ballot, last);
+                    // Raft answers heartbeats despite a hung disk, and the leader would report a healthy follower.
+                    self.log.wait_if_stalled().await;
                 }
                 response
                     .map(|response| Response::Append(response.map_or_else(Into::into, |_| AppendResult::All)))
