@@ -70,10 +70,18 @@ impl Gateway {
         });
     }
 
-    /// Returns one credential for each secret that callers have used in the last day.
+    /// Returns one credential for each secret that callers have used in the last minutes.
     #[doc(hidden)]
     #[must_use]
     pub fn credentials_in_use(&self) -> Vec<ticketing_proto::server::Credential> {
+        // Unlike a TCP client, a holder keeps no connection open. It usually calls again much sooner than this.
+        self.state.in_use.within(clock::now(), std::time::Duration::from_secs(250))
+    }
+
+    /// Like [`credentials_in_use`](Self::credentials_in_use), and includes the callers of the last day.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn recent_credentials(&self) -> Vec<ticketing_proto::server::Credential> {
         self.state.in_use.recent(clock::now())
     }
 

@@ -14,6 +14,8 @@ use ticketing_tokio::Secret;
 const SHARED: &str = "shared secret";
 /// The name of what clients use on a node that checks no secret. Names in a credentials file have no spaces.
 const NO_SECRET: &str = "no secret";
+/// The description of those clients. Such a node does not check their responses, so they may have a secret.
+pub(crate) const WITHOUT_SECRET: &str = "the connections without a secret";
 
 /// Returns a MAC of its argument under each of the node's peer secrets.
 pub(crate) type Mac<'a> = &'a dyn Fn(&[&[u8]]) -> Vec<[u8; 32]>;
@@ -109,7 +111,7 @@ impl Client {
     fn describe(&self) -> String {
         match self.name.as_str() {
             SHARED => format!("the {SHARED}"),
-            NO_SECRET => "the connections without a secret".to_owned(),
+            NO_SECRET => WITHOUT_SECRET.to_owned(),
             name => format!("the credential {name:?}"),
         }
     }
@@ -201,11 +203,24 @@ impl Index<'_> {
         in_use.into_values().collect()
     }
 
+    /// Like [`in_use`](Self::in_use) for `recent` credentials, but omits those that are still `in_use`.
+    pub(crate) fn idle(&self, recent: &[Credential], in_use: &[Client], mac: Mac<'_>) -> Vec<Client> {
+        let active: BTreeSet<&Tag> = in_use.iter().map(|client| &client.secret).collect();
+        let mut idle = self.in_use(&[], recent, mac);
+        idle.retain(|client| !active.contains(&client.secret));
+        idle
+    }
+
     /// Says what this node would refuse of a client that uses `used` with the node `other`.
     pub(crate) fn refuses(&self, used: &Client, other: &Profile) -> Option<String> {
         if self.profile.has_tls != other.has_tls {
             return Some(format!("the connections {} TLS", if other.has_tls { "with" } else { "without" }));
         }
+        self.refuses_credential(used)
+    }
+
+    /// Like [`refuses`](Self::refuses), but ignores TLS.
+    pub(crate) fn refuses_credential(&self, used: &Client) -> Option<String> {
         match self.find(&used.secret) {
             None if self.profile.is_open => None,
             None => Some(used.describe()),

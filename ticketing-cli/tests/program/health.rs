@@ -33,21 +33,34 @@ impl Fixture {
     }
 
     fn with(credentials: &str) -> Self {
-        let mut cluster = Cluster::empty(3);
-        let http = [(); 3].map(|()| Port::reserve());
+        Self::configured(|files, id| {
+            files.write(&format!("credentials{id}"), credentials);
+            format!("credentials-file = 'credentials{id}'\n")
+        })
+    }
+
+    fn open() -> Self {
+        Self::configured(|_, _| String::new())
+    }
+
+    fn configured(config: impl Fn(&Evidence, usize) -> String) -> Self {
+        let mut fixture = Self { cluster: Cluster::empty(3), http: [(); 3].map(|()| Port::reserve()) };
         for id in 1..=3 {
-            cluster.evidence.write(&format!("credentials{id}"), credentials);
-            let file = cluster
-                .evidence
-                .write(&format!("{id}.toml"), format!("credentials-file = 'credentials{id}'\n"));
-            let mut command = cluster.command(id);
-            command.args(["--config", &file, "--listen-http", &http[id - 1].address().to_string()]);
-            command.stderr(File::create(cluster.evidence.path(&format!("{id}.log"))).expect("made"));
-            cluster.nodes.push(Some(Server::spawn(command)));
+            let files = &fixture.cluster.evidence;
+            files.write(&format!("{id}.toml"), config(files, id));
+            let node = fixture.spawn(id);
+            fixture.cluster.nodes.push(Some(node));
         }
-        let fixture = Self { cluster, http };
         eventually("a healthy cluster", || fixture.status().status.success());
         fixture
+    }
+
+    fn spawn(&self, id: usize) -> Server {
+        let file = self.cluster.evidence.text(&format!("{id}.toml"));
+        let mut command = self.cluster.command(id);
+        command.args(["--config", &file, "--listen-http", &self.http[id - 1].address().to_string()]);
+        command.stderr(File::create(self.cluster.evidence.path(&format!("{id}.log"))).expect("made"));
+        Server::spawn(command)
     }
 
     fn status(&self) -> Output {
@@ -154,6 +167,34 @@ fn a_voter_that_needs_a_secret_fails_the_status_while_clients_have_none() {
     let fault = format!("! Node {follower} would refuse the connections without a secret");
     eventually("the fault", || stdout(&status(&cluster)).contains(&fault));
     assert_eq!(status(&cluster).status.code(), Some(75));
+}
+
+#[test]
+fn an_open_cluster_gets_a_secret_one_node_at_a_time() {
+    let mut fixture = Fixture::open();
+    let secret = fixture.cluster.evidence.write("secret", RANDOM);
+    let run = |fixture: &Fixture| {
+        let output = fixture.cluster.ask("run", &["--secret-file", &secret, "job", "--", "true"]);
+        assert_exit(&output, 0, "");
+    };
+    let leader = fixture.cluster.leader() + 1;
+    let first = leader % 3 + 1;
+    run(&fixture);
+    for id in 1..=3 {
+        fixture.cluster.evidence.write(&format!("{id}.toml"), "secret-file = 'secret'\n");
+    }
+    for id in [first, first % 3 + 1, leader] {
+        eventually("no other problem", || {
+            let text = stdout(&fixture.status());
+            let faults: Vec<&str> = text.lines().filter(|line| line.starts_with("! ")).collect();
+            faults.len() == 3 && faults.iter().all(|fault| fault.contains("A node that checks no secret"))
+        });
+        run(&fixture);
+        fixture.cluster.nodes[id - 1] = None;
+        fixture.cluster.nodes[id - 1] = Some(fixture.spawn(id));
+    }
+    eventually("no fault", || fixture.status().status.success());
+    run(&fixture);
 }
 
 #[test]

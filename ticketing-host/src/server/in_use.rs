@@ -52,9 +52,16 @@ impl InUse {
     /// Returns the credentials of the last day. An open connection counts as a use at each call.
     #[must_use]
     pub fn recent(&self, now: Instant) -> Vec<Credential> {
+        self.within(now, PERIOD)
+    }
+
+    /// Like [`recent`](Self::recent), for a `span` of at most a day.
+    #[must_use]
+    pub fn within(&self, now: Instant, span: Duration) -> Vec<Credential> {
         let mut all = self.lock();
         expire(now, &mut all);
-        all.values().map(|entry| Credential::clone(&entry.credential)).collect()
+        let used = all.values().filter(|entry| now.saturating_since(entry.used) < span);
+        used.map(|entry| Credential::clone(&entry.credential)).collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<u64, Entry>> {
@@ -90,6 +97,7 @@ mod tests {
         in_use.enter(start + PERIOD / 2, &credential("new"));
         assert_eq!(in_use.connected(), []);
         assert_eq!(in_use.recent(start + PERIOD / 2).len(), 2);
+        assert_eq!(in_use.within(start + PERIOD / 2, PERIOD / 4), [credential("new")]);
         assert_eq!(in_use.recent(start + PERIOD), [credential("new")]);
     }
 

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::hooks::Hooks;
-use crate::profile::{Accepted, Client, Index, NextAccepted, Profile};
+use crate::profile::{Accepted, Client, Index, NextAccepted, Profile, WITHOUT_SECRET};
 
 /// The request for a [`Report`]. The lock service of an earlier release rejects it.
 pub(super) const REQUEST: &[u8] = br#""health""#;
@@ -28,6 +28,9 @@ const FIRST_LEVEL: u32 = 7;
 const INTERVAL: Duration = Duration::from_secs(10);
 /// Large reports lengthen the interval, so that they take at most this many bytes per second of a peer link.
 const MAX_RATE: u64 = 16 << 10;
+/// The remedy while only some nodes check a secret. The operator must confirm what the open nodes cannot.
+const ADD_SECRET: &str = "A node that checks no secret counts all its clients as having none. If they all have the \
+    secret, restart the nodes with it one at a time, followers first, whenever no other problem is reported.";
 
 /// Nodes send this to each other, so keep it compatible with releases.
 #[derive(Serialize, Deserialize)]
@@ -36,8 +39,11 @@ struct Report {
     profile: Profile,
     /// The profile after a restart, if it differs.
     next_profile: Option<Profile>,
-    /// The credentials of the node's clients.
+    /// The credentials of the node's connected clients, and of its HTTP callers of the last minutes.
     in_use: Vec<Client>,
+    /// The other credentials of the last day. Their clients may have changed their TLS setting since.
+    #[serde(default)]
+    idle: Vec<Client>,
 }
 
 /// The state of this node's files, and the encoded reports of the other members.
@@ -114,9 +120,12 @@ impl Health {
         let profile = profile_of(&lock(&self.accepted));
         let next_profile = lock(&self.next_accepted).as_ref().map(profile_of).filter(|next| *next != profile);
         let mut recent = self.lead.recent_credentials();
-        recent.extend(self.gateway.get().into_iter().flat_map(Gateway::credentials_in_use));
-        let in_use = profile.index().in_use(&self.lead.credentials_in_use(), &recent, &mac);
-        Report { files, profile, next_profile, in_use }
+        recent.extend(self.gateway.get().into_iter().flat_map(Gateway::recent_credentials));
+        let callers = self.gateway.get().map(Gateway::credentials_in_use).unwrap_or_default();
+        let index = profile.index();
+        let in_use = index.in_use(&self.lead.credentials_in_use(), &callers, &mac);
+        let idle = index.idle(&recent, &in_use, &mac);
+        Report { files, profile, next_profile, in_use, idle }
     }
 
     /// Queries all members.
@@ -181,11 +190,17 @@ impl Health {
 }
 
 impl Report {
+    /// Returns the clients of this node that `other` would refuse, each with what it would refuse.
+    fn refused_by(&self, other: &Index<'_>) -> impl Iterator<Item = (&Client, String)> {
+        let in_use = self.in_use.iter().filter_map(|used| Some((used, other.refuses(used, &self.profile)?)));
+        let idle = self.idle.iter().filter_map(|used| Some((used, other.refuses_credential(used)?)));
+        in_use.chain(idle)
+    }
+
     /// Returns whether this node still accepts one of its clients that `other` would refuse.
     fn accepts_client_refused_by(&self, other: &Index<'_>) -> bool {
         let own = self.profile.index();
-        let mut refused = self.in_use.iter().filter(|used| other.refuses(used, &self.profile).is_some());
-        refused.any(|used| own.refuses(used, &self.profile).is_none())
+        self.refused_by(other).any(|(used, _)| own.refuses_credential(used).is_none())
     }
 }
 
@@ -220,7 +235,7 @@ impl Reports {
         let index = profile.index();
         let mut refused = BTreeSet::new();
         for report in self.0.values().flatten() {
-            refused.extend(report.in_use.iter().filter_map(|used| index.refuses(used, &report.profile)));
+            refused.extend(report.refused_by(&index).map(|(_, what)| what));
         }
         (!refused.is_empty()).then(|| Vec::from_iter(refused).join(" and "))
     }
@@ -229,6 +244,9 @@ impl Reports {
         let report = self.0.get(&id)?.as_ref().ok()?;
         let Some(refused) = self.refused_by(&report.profile) else {
             let refused = self.refused_by(report.next_profile.as_ref()?)?;
+            if refused == WITHOUT_SECRET {
+                return Some(format!("would refuse {refused} after a restart. {ADD_SECRET}"));
+            }
             return Some(format!(
                 "would refuse {refused} after a restart, which clients use. Fix its files first."
             ));
@@ -236,6 +254,9 @@ impl Reports {
         let own = report.profile.index();
         let is_accepted_elsewhere =
             self.0.values().flatten().any(|other| other.accepts_client_refused_by(&own));
+        if is_accepted_elsewhere && refused == WITHOUT_SECRET {
+            return Some(format!("would refuse {refused}. {ADD_SECRET}"));
+        }
         let remedy = match is_accepted_elsewhere {
             true => "Give all nodes the same credential files, and reload them.",
             false => {
@@ -266,7 +287,33 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
+
+    /// Returns the report of a node whose only credential is listed in `field`. 0.1.5 sends no `idle`.
+    fn report(has_tls: bool, secret: u64, field: &str) -> Report {
+        let clients = json!([{"name": "ci", "secret": [secret], "prefixes": [""], "is_read_only": false}]);
+        let profile = json!({"clients": clients, "is_open": false, "has_tls": has_tls, "peer_secrets": [0]});
+        let mut report: Value = json!({"files": FileReport::default(), "profile": profile, "in_use": []});
+        report[field] = clients;
+        serde_json::from_value(report).unwrap()
+    }
+
+    #[test]
+    fn an_idle_client_counts_for_its_secret_but_not_for_tls() {
+        for has_tls in [false, true] {
+            let refusal = |field, secret| {
+                let reports = [(1, Ok(report(has_tls, 7, field))), (2, Ok(report(!has_tls, secret, "idle")))];
+                let reports = Reports(reports.into());
+                assert!(reports.difference(2, 1).unwrap().contains("whether clients need TLS"));
+                reports.refusal(2)
+            };
+            assert_eq!(refusal("idle", 7), None);
+            assert!(refusal("idle", 8).unwrap().contains("the credential \"ci\""));
+            assert!(refusal("in_use", 7).unwrap().contains("TLS"));
+        }
+    }
 
     #[test]
     fn large_reports_are_requested_less_often() {
