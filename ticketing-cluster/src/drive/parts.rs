@@ -22,6 +22,8 @@ const _: () = assert!(PART_LEN <= MAX_ENTRY);
 const MIN_PART_LEN: usize = 4 << 10;
 /// The bytes that may always be in flight.
 const MIN_BUDGET: usize = 32 << 10;
+/// The most budget that outlasts a lower rate. The bandwidth may have fallen since it was measured.
+const KEPT_BUDGET: usize = 256 << 10;
 
 struct Part {
     outcome: Pin<Box<dyn Future<Output = Proposal> + Send>>,
@@ -111,13 +113,13 @@ impl Parts {
 
     /// Allows what commits within the span, at the rate since `before`.
     ///
-    /// A slow fsync lowers that rate too, whatever its size. The budget therefore falls only if the latest
-    /// commit took half of the span.
+    /// A slow fsync lowers that rate too, whatever its size. The budget is therefore kept, unless the latest
+    /// commit took more than half of the span.
     fn update_budget(&mut self, before: Progress, commit_time: Duration) {
         let committed = u128::from(self.progress.committed - before.committed);
         let elapsed = self.progress.at - before.at;
         let estimate = committed * self.span.as_micros() / elapsed.as_micros().max(1);
-        let least = if commit_time <= self.span / 2 { self.budget } else { MIN_BUDGET };
+        let least = if commit_time <= self.span / 2 { self.budget.min(KEPT_BUDGET) } else { MIN_BUDGET };
         self.budget = usize::try_from(estimate).unwrap_or(usize::MAX).max(least);
     }
 }
@@ -216,7 +218,7 @@ mod tests {
             parts.next_outcome().await;
             budgets.push(parts.budget);
         }
-        assert_eq!(budgets, [795_000, 795_000, 795_000, MIN_BUDGET]);
+        assert_eq!(budgets, [795_000, KEPT_BUDGET, KEPT_BUDGET, MIN_BUDGET]);
     }
 
     #[tokio::test(start_paused = true)]

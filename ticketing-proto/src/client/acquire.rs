@@ -198,6 +198,11 @@ impl Acquire {
         self.is_deadline_provisional = true;
     }
 
+    pub(super) const fn move_deadline(&mut self, deadline: Instant) {
+        self.deadline = deadline;
+        self.is_deadline_provisional = false;
+    }
+
     /// Undoes [`allow_for_first_reply`](Self::allow_for_first_reply).
     pub(super) const fn restore_deadline(&mut self) {
         if mem::replace(&mut self.is_deadline_provisional, false) && self.stage.is_active() {

@@ -248,7 +248,7 @@ impl Acquires {
     fn excuse_pause(&mut self, now: Instant, owner: Owner) -> bool {
         let acquire = self.requests.get_mut(&owner).filter(|it| it.stage.is_active() && !it.is_shared());
         let Some(deadline) = acquire.and_then(|it| it.excuse.apply(now, it.deadline)) else { return false };
-        self.update(owner, |acquire| acquire.deadline = deadline);
+        self.update(owner, |acquire| acquire.move_deadline(deadline));
         true
     }
 

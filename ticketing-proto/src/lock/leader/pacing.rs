@@ -81,7 +81,7 @@ impl Leader {
     }
 
     /// Executes the acquires of `connection` up to the last that `filter` accepts, and those that must precede them,
-    /// regardless of the window.
+    /// regardless of the window. Only the limit on acquires in flight bounds their number.
     pub(super) fn resume_through_last(
         &mut self,
         now: Instant,

@@ -22,6 +22,17 @@ fn a_grant_that_is_read_or_claimed_late_becomes_a_ticket() {
 }
 
 #[test]
+fn a_queue_position_that_is_read_late_does_not_undo_the_allowance() {
+    let (mut rig, a) = tolerant();
+    let (id, copy) = rig.lock_on(a, &options(1));
+    rig.now = rig.now + secs(6);
+    rig.broker.handle_timeout(rig.now);
+    rig.answer(a, queued(&copy, 1));
+    rig.answer(a, acquired(&copy, 7));
+    assert_eq!(rig.ticket(id).token, token(7));
+}
+
+#[test]
 fn a_grant_that_arrives_late_is_still_refused() {
     let (mut rig, a) = tolerant();
     let (id, copy) = rig.lock_on(a, &options(2));
