@@ -15,26 +15,28 @@ use crate::time::Instant;
 const SCALE: u64 = 1 << 10;
 /// The target without a congestion.
 const MAX_LATENCY: Duration = Duration::from_secs(2);
-/// The most that a past latency predicts. After a stall, the path is not as slow as it was.
-const MAX_EXPECTED: Duration = Duration::from_millis(2500);
 /// The latency that the fastest reply of each commit stays below. A cluster needs commits within 800 ms.
 const MAX_OWN_LATENCY: Duration = Duration::from_millis(1250);
 /// How long all replies must exceed that to show a queue. The replies of one commit arrive within this time.
 const STANDING_INTERVAL: Duration = Duration::from_millis(100);
+/// A reply within this time has met no queue that matters.
+const NEGLIGIBLE: Duration = Duration::from_millis(50);
 /// A reply within this time shows that the path is fast.
 const PROMPT: Duration = Duration::from_millis(150);
 /// A reply after this time shows that the path is slow or congested.
 const LATE: Duration = Duration::from_millis(300);
 /// How long a path counts as slow after a late reply.
 const MEMORY: Duration = Duration::from_secs(4);
-/// How long a high latency is expected to return. When many clients share a queue, it does so every few seconds.
-const PEAK_MEMORY: Duration = Duration::from_secs(30);
 /// The fewest unanswered requests that can be a surge.
-const MIN_SURGE: usize = 128;
-/// The time over which replies are counted, and for which a surge must last to count as an overload.
+const MIN_SURGE: usize = 112;
+/// The time over which replies are counted.
 const RECENT: Duration = Duration::from_secs(1);
-/// The time between two decays of the measurements.
+/// The time between two decays of that count.
 const DECAY_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a backlog must last to confirm a congestion that was only expected.
+const CONFIRMATION_TIME: Duration = Duration::from_millis(1500);
+/// How long a confirmed congestion may exceed its target with a small limit. The floors of many clients add up.
+const FLOOR_PATIENCE: Duration = Duration::from_secs(10);
 
 /// The parameters of a [`Window`]. The sizes are numbers of requests.
 #[derive(Clone, Copy, Debug)]
@@ -43,8 +45,9 @@ pub(crate) struct Settings {
     pub(crate) floor: u32,
     /// The limit without load, which a burst can use immediately.
     pub(crate) resting: u32,
-    /// How much of `resting` may remain unused once replies are late. The windows of many clients add up.
-    pub(crate) resting_when_late: u32,
+    /// While replies are delayed, bounds the limit to this many requests beyond what the path has recently answered
+    /// in [`MAX_OWN_LATENCY`]. Many clients could otherwise queue their resting limits together.
+    pub(crate) shared_allowance: Option<u32>,
     /// How long requests may queue during a congestion.
     pub(crate) queue_delay: Duration,
     /// Whether a surge starts a congestion.
@@ -73,12 +76,12 @@ impl Replies {
 pub(crate) struct Window {
     settings: Settings,
     limit: u64,
+    /// The bound that follows from [`Settings::shared_allowance`], in requests.
+    shared_bound: usize,
     path: Path,
     /// The latency of the latest reply.
     latency: Duration,
     lowest_latency: Duration,
-    /// The highest latency, which decays over [`PEAK_MEMORY`].
-    highest_latency: Duration,
     /// Since when every reply has exceeded the bound that [`Path`] tolerates.
     exceeded_since: Option<Instant>,
     /// When at least half of the limit was last in use.
@@ -91,21 +94,24 @@ pub(crate) struct Window {
 #[derive(Clone, Copy, Debug)]
 enum Path {
     Fast,
-    /// Replies were late, or requests failed. If `until` is unknown, [`MEMORY`] counts from the next reply.
+    /// Replies were late, less than [`MEMORY`] before `until`.
     Slow {
-        until: Option<Instant>,
+        until: Instant,
     },
+    /// Requests have failed, and no reply has arrived since.
+    Restarted,
     Congested(Congestion),
 }
 
 /// A period in which the delay is attributed to a queue.
 ///
-/// It starts when no reply for a while is as fast as a working path, which is the test of CoDel (RFC 8289). It also
-/// starts when the load multiplies while replies are still prompt, because that surge explains the delay that follows.
-/// It ends with the backlog, or when sending less fails to lower the latency, which shows that the path is slow.
+/// It starts when no reply for a while is as fast as a working path, which is the test of CoDel (RFC 8289). It is
+/// also expected after a failure, when all clients repeat their requests, and when the load multiplies while replies
+/// are still prompt. It ends with the backlog, or when sending less fails to lower the latency, which shows that the
+/// path is slow.
 #[derive(Clone, Copy, Debug)]
 struct Congestion {
-    /// Whether a queue was observed, or the backlog of a surge has lasted for [`RECENT`].
+    /// Whether a queue was observed, or the backlog has lasted for [`CONFIRMATION_TIME`].
     is_confirmed: bool,
     since: Instant,
     target: Duration,
@@ -120,10 +126,10 @@ impl Window {
         Self {
             settings,
             limit: settings.resting as u64 * SCALE,
+            shared_bound: usize::MAX,
             path: Path::Fast,
             latency: Duration::ZERO,
             lowest_latency: MAX_LATENCY,
-            highest_latency: Duration::ZERO,
             exceeded_since: None,
             busy_at: Instant::ORIGIN,
             recent: 0,
@@ -133,13 +139,17 @@ impl Window {
 
     /// Returns the number of requests that may be unanswered.
     #[inline]
-    pub(crate) const fn limit(&self) -> usize {
-        (self.limit / SCALE) as usize
+    pub(crate) fn limit(&self) -> usize {
+        self.shared_bound.min((self.limit / SCALE) as usize)
     }
 
     /// Returns how long the reply to a request that is sent now is expected to take at most.
     pub(crate) fn expected_latency(&self) -> Duration {
-        self.highest_latency.min(MAX_EXPECTED) + self.settings.queue_delay
+        if self.latency <= PROMPT {
+            return self.settings.queue_delay;
+        }
+        // A queue that other clients share can grow to the bound within one round trip.
+        MAX_LATENCY + self.latency.min(MAX_OWN_LATENCY)
     }
 
     /// Returns whether a backlog exists because the load exceeds the capacity, and not because the limit has yet
@@ -151,8 +161,15 @@ impl Window {
     /// Starts again from the floor.
     pub(crate) const fn restart(&mut self) {
         self.limit = self.floor();
-        self.path = Path::Slow { until: None };
-        self.exceeded_since = None;
+        self.path = Path::Restarted;
+    }
+
+    /// Treats a silence like a delayed reply. Requests have been unanswered since `busy_since`.
+    #[inline]
+    pub(crate) fn check_silence(&mut self, now: Instant, busy_since: Instant) {
+        if busy_since.max(self.decayed_at) + LATE <= now {
+            self.shared_bound = self.bound_for_sharing();
+        }
     }
 
     /// Adjusts the limit.
@@ -163,6 +180,11 @@ impl Window {
         match self.path {
             Path::Fast if is_light && self.latency <= PROMPT && self.limit == self.resting() => {}
             Path::Congested(congestion) => self.adjust_in_congestion(now, replies, congestion),
+            Path::Restarted => {
+                let congestion = self.reduce(now, self.target_for(self.latency), self.limit);
+                self.path = Path::Congested(congestion);
+                self.adjust_in_congestion(now, replies, congestion);
+            }
             Path::Fast | Path::Slow { .. } => self.adjust(now, replies),
         }
     }
@@ -179,21 +201,26 @@ impl Window {
     fn measure(&mut self, now: Instant, replies: Replies) {
         self.latency = now.saturating_since(replies.sent_at);
         self.lowest_latency = self.lowest_latency.min(self.latency);
-        if 2 * replies.in_flight >= self.limit() {
+        if 2 * SCALE * replies.in_flight as u64 >= self.limit {
             self.busy_at = now;
         }
         if self.decayed_at + DECAY_INTERVAL <= now {
-            let elapsed = now.saturating_since(self.decayed_at);
-            self.recent = scaled(self.recent, RECENT, RECENT + elapsed);
-            self.highest_latency = Duration::from_micros(scaled(
-                micros(self.highest_latency),
-                PEAK_MEMORY,
-                PEAK_MEMORY + elapsed,
-            ));
+            self.recent = scaled(self.recent, RECENT, RECENT + now.saturating_since(self.decayed_at));
             self.decayed_at = now;
         }
         self.recent += replies.count as u64;
-        self.highest_latency = self.highest_latency.max(self.latency);
+        let is_delayed = self.latency > NEGLIGIBLE && !replies.are_last();
+        self.shared_bound = if is_delayed { self.bound_for_sharing() } else { usize::MAX };
+    }
+
+    fn bound_for_sharing(&self) -> usize {
+        let Some(allowance) = self.settings.shared_allowance else { return usize::MAX };
+        (u64::from(allowance) + scaled(self.recent, MAX_OWN_LATENCY, RECENT)) as usize
+    }
+
+    /// Returns the target of a congestion on a path with this latency. A commit may wait for the previous one.
+    fn target_for(&self, own_latency: Duration) -> Duration {
+        MAX_LATENCY.min(2 * own_latency.min(MAX_LATENCY) + self.settings.queue_delay)
     }
 
     /// Returns since when every reply has taken longer than `bound`.
@@ -204,49 +231,42 @@ impl Window {
 
     fn adjust(&mut self, now: Instant, replies: Replies) {
         let used = replies.in_flight as u64 * SCALE;
-        // A commit may wait for the previous one.
-        let target = MAX_LATENCY.min(2 * self.lowest_latency + self.settings.queue_delay);
+        let target = self.target_for(self.lowest_latency);
         let exceeded_since = self.exceeds_since(now, MAX_OWN_LATENCY.max(target));
         if used > self.floor() && exceeded_since.is_some_and(|since| since + STANDING_INTERVAL <= now) {
             let limit = scaled(used, self.settings.queue_delay, self.latency);
             self.path = Path::Congested(Congestion { is_confirmed: true, ..self.reduce(now, target, limit) });
         } else if self.is_surge(replies.in_flight) {
-            self.path = Path::Congested(self.reduce(now, self.settings.queue_delay, used));
+            self.path = Path::Congested(self.reduce(now, self.settings.queue_delay, used / 2));
         } else {
-            self.update_allowance(now, replies);
+            self.classify(now, replies);
             self.approach(MAX_LATENCY, replies);
         }
     }
 
     fn is_surge(&self, in_flight: usize) -> bool {
-        let is_multiplied = in_flight >= MIN_SURGE && 2 * in_flight as u64 > self.recent;
+        let is_multiplied = in_flight >= MIN_SURGE && 4 * in_flight as u64 > self.recent;
         let is_fast = matches!(self.path, Path::Fast) && self.latency <= PROMPT;
         self.settings.yields_early && is_multiplied && is_fast
     }
 
-    /// Withdraws the unused part of the resting limit when replies become late, and restores it afterwards.
-    fn update_allowance(&mut self, now: Instant, replies: Replies) {
-        let is_late = self.latency > LATE;
-        let is_calm = replies.are_last() && self.latency <= PROMPT;
-        match self.path {
-            Path::Fast if is_late => {
-                let allowance = u64::from(self.settings.resting_when_late).max(replies.in_flight as u64);
-                self.limit = self.limit.min(allowance * SCALE);
-            }
-            Path::Slow { until } if is_calm || !is_late && until.is_some_and(|until| until <= now) => {
-                self.path = Path::Fast;
-                self.limit = self.limit.max(self.resting());
-            }
-            _ => {}
+    /// Notes whether the path is slow, and restores the resting limit once it is fast or idle.
+    fn classify(&mut self, now: Instant, replies: Replies) {
+        if self.latency > LATE {
+            self.path = Path::Slow { until: now + MEMORY };
+        } else if let Path::Slow { until } = self.path
+            && (until <= now || replies.are_last() && self.latency <= PROMPT)
+        {
+            self.path = Path::Fast;
         }
-        if is_late || matches!(self.path, Path::Slow { until: None }) {
-            self.path = Path::Slow { until: Some(now + MEMORY) };
+        if matches!(self.path, Path::Fast) || replies.are_last() {
+            self.limit = self.limit.max(self.resting());
         }
     }
 
     /// Lowers the limit, and returns an unconfirmed congestion.
     fn reduce(&mut self, now: Instant, target: Duration, limit: u64) -> Congestion {
-        let earlier_limit = self.limit;
+        let earlier_limit = self.limit() as u64 * SCALE;
         self.limit = limit.min(earlier_limit).max(self.floor());
         self.exceeded_since = None;
         Congestion {
@@ -262,17 +282,17 @@ impl Window {
     fn adjust_in_congestion(&mut self, now: Instant, replies: Replies, mut congestion: Congestion) {
         if replies.has_backlog {
             congestion.backlog_at = now;
-            congestion.is_confirmed |= congestion.since + RECENT <= now;
+            congestion.is_confirmed |= congestion.since + CONFIRMATION_TIME <= now;
             self.path = Path::Congested(congestion);
         } else if replies.sent_at > congestion.backlog_at || replies.are_last() {
-            return self.end_congestion(congestion);
+            return self.end_congestion(now, congestion);
         }
         // The earlier requests only drain the queue that is already known.
         if congestion.is_confirmed && replies.sent_at < congestion.since {
             return;
         }
         if self.is_slow_path(now, replies.sent_at, congestion) {
-            self.end_congestion(congestion);
+            self.end_congestion(now, congestion);
         } else {
             self.approach(congestion.target, replies);
         }
@@ -280,21 +300,24 @@ impl Window {
 
     /// Returns whether the latency has failed to follow the limit down.
     fn is_slow_path(&mut self, now: Instant, sent_at: Instant, congestion: Congestion) -> bool {
-        let is_far_above = self.exceeds_since(now, 2 * congestion.target).is_some_and(|since| {
-            // For one round trip, the releases of earlier grants take the place of a standing queue.
-            !congestion.is_confirmed || since <= sent_at
-        });
-        let has_collapsed = self.limit <= self.floor().max(congestion.first_limit / 4);
-        is_far_above || has_collapsed && self.latency > congestion.target
+        let far_above_since = self.exceeds_since(now, 2 * congestion.target);
+        let is_small = self.limit <= self.floor().max(congestion.first_limit / 4);
+        let has_collapsed = is_small && self.latency > congestion.target;
+        if !congestion.is_confirmed {
+            return far_above_since.is_some() || has_collapsed;
+        }
+        // The releases and withdrawals of earlier grants take the place of a standing queue for a while.
+        far_above_since.is_some_and(|since| since + MAX_LATENCY <= sent_at)
+            || has_collapsed && congestion.since + FLOOR_PATIENCE <= now
     }
 
-    fn end_congestion(&mut self, congestion: Congestion) {
+    fn end_congestion(&mut self, now: Instant, congestion: Congestion) {
         // The whole earlier limit would bring a standing queue back within one round trip.
         let divisor = if congestion.is_confirmed { 4 } else { 1 };
         self.limit = self.limit.max(congestion.earlier_limit / divisor);
         self.exceeded_since = None;
         let was_late = congestion.is_confirmed || self.limit < self.resting();
-        self.path = if was_late { Path::Slow { until: None } } else { Path::Fast };
+        self.path = if was_late { Path::Slow { until: now + MEMORY } } else { Path::Fast };
     }
 
     /// Over one round trip, moves the limit towards the number that `target` allows, by a factor of 2 at most.
@@ -319,11 +342,8 @@ impl Window {
 
 /// Returns `value` times the ratio of two durations.
 fn scaled(value: u64, numerator: Duration, denominator: Duration) -> u64 {
+    let micros = |span: Duration| u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
     value.saturating_mul(micros(numerator)) / micros(denominator).max(1)
-}
-
-fn micros(span: Duration) -> u64 {
-    u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -183,8 +183,8 @@ impl AcquireOptions {
     /// connection, which affects its other requests (`CA-5`). Use zero only if you need a strict deadline. A
     /// grant that arrives after the deadline is never returned, whatever the grace period.
     ///
-    /// With a grace period, a leader change can move the deadline of a short wait on the extended protocol to
-    /// 5 s after the call, which is that of an immediate attempt (`XA-3`).
+    /// With a grace period, a leader change, a slow commit or a backlog can move the deadline of a short wait on
+    /// the extended protocol to 5 s after the call, which is that of an immediate attempt (`XA-3`).
     #[must_use]
     pub const fn response_grace(self, response_grace: Duration) -> Self {
         Self { response_grace: Some(response_grace), ..self }

@@ -14,17 +14,17 @@ use crate::window::{Replies, Settings, Window};
 const RESTING: u32 = 1024;
 /// The window for acquires and other calls. Its lower bounds are small, because the windows of all clients add up.
 const ORDINARY: Settings = Settings {
-    floor: 8,
+    floor: 4,
     resting: RESTING,
-    resting_when_late: 64,
+    shared_allowance: Some(24),
     queue_delay: Duration::from_millis(250),
     yields_early: true,
 };
 /// A gateway sends the acquires of many callers.
-const FOR_MANY_CALLERS: Settings = Settings { resting_when_late: RESTING, ..ORDINARY };
+const FOR_MANY_CALLERS: Settings = Settings { shared_allowance: None, ..ORDINARY };
 /// Renewals and releases are the last to yield.
 const FOR_HOLDS: Settings =
-    Settings { queue_delay: Duration::from_millis(400), yields_early: false, ..FOR_MANY_CALLERS };
+    Settings { floor: 8, queue_delay: Duration::from_millis(400), yields_early: false, ..FOR_MANY_CALLERS };
 /// The window for requests that keep many holds: automatic renewals, and those of a gateway.
 const FOR_MANY_HOLDS: Settings = Settings { floor: 128, ..FOR_HOLDS };
 
@@ -73,6 +73,8 @@ struct Queue {
     unsent: VecDeque<Item>,
     /// The number of requests that were offered or sent, and have no reply yet.
     in_flight: usize,
+    /// When a request was last offered while none was in flight.
+    busy_since: Option<Instant>,
     window: Option<Window>,
 }
 
@@ -146,6 +148,18 @@ impl Lanes {
     #[inline]
     fn has_backlog(&self, lane: Lane) -> bool {
         self.queues[lane as usize].has_backlog() || self.yields_to_releases(lane)
+    }
+
+    /// Narrows the windows whose replies have stalled. Call this before a series of [`pop`](Self::pop).
+    #[inline]
+    pub(super) fn check_progress(&mut self, now: Instant) {
+        for queue in self.queues.iter_mut().filter(|queue| !queue.unsent.is_empty()) {
+            let Some(window) = &mut queue.window else { continue };
+            match queue.busy_since.filter(|_| queue.in_flight > 0) {
+                Some(since) => window.check_silence(now, since),
+                None => queue.busy_since = Some(now),
+            }
+        }
     }
 
     /// Takes the next request that may be sent, and counts it as in flight.

@@ -154,6 +154,7 @@ impl Sender {
             return &[];
         }
         self.requeue_offered();
+        self.lanes.check_progress(now);
         self.offered_at = now;
         self.offered_bytes.extend_from_slice(&self.head);
         let mut stopped = Vec::new();

@@ -8,7 +8,7 @@ use super::*;
 const SETTINGS: Settings = Settings {
     floor: 8,
     resting: 1024,
-    resting_when_late: 1024,
+    shared_allowance: None,
     queue_delay: Duration::from_millis(250),
     yields_early: true,
 };
@@ -173,7 +173,7 @@ fn a_queue_that_grows_without_a_surge_is_bounded_and_then_drained() {
         rig.run(3);
         rig.capacity = capacity;
         let change = rig.run(20);
-        assert!(change.was_overloaded && change.longest_latency <= 3000, "{capacity}: {change:?}");
+        assert!(change.was_overloaded && change.longest_latency <= 3500, "{capacity}: {change:?}");
         let later = rig.run(10);
         assert!(later.longest_latency <= 400, "{capacity}: {later:?}");
         assert!(later.replies_per_second >= capacity * 98 / 100, "{capacity}: {later:?}");
@@ -195,8 +195,8 @@ fn a_congestion_ends_when_the_path_turns_out_to_be_slow() {
         assert!(rig.run(10).was_overloaded);
         rig.capacity = 1_000_000;
         rig.sync_time = sync_time.clone();
-        rig.delay = delay;
-        rig.run(15);
+        rig.delay = delay + 20;
+        rig.run(20);
         let later = rig.run(10);
         assert!(later.dropped == 0 && !later.was_overloaded, "{sync_time:?}, {delay}: {later:?}");
     }
@@ -213,10 +213,27 @@ fn the_resting_limit_returns_after_an_overload() {
 }
 
 #[test]
-fn late_replies_withdraw_the_unused_limit() {
-    let mut rig = Rig::new(100, 1_000_000);
-    rig.window = Window::new(Settings { resting_when_late: 64, ..SETTINGS });
-    rig.delay = 400;
-    assert_eq!(rig.run(5).longest_hold_back, 0);
+fn delayed_replies_bound_a_client_until_it_is_idle() {
+    let mut rig = Rig { delay: 400, ..Rig::new(100, 1_000_000) };
+    rig.window = Window::new(Settings { shared_allowance: Some(24), ..SETTINGS });
+    assert!(rig.run(5).longest_hold_back <= 100);
     assert!(rig.window.limit() < 200);
+    rig.offered = 0;
+    rig.run(1);
+    assert_eq!(rig.window.limit(), 1024);
+}
+
+#[test]
+fn a_backlog_after_a_failure_keeps_the_queue_short_on_any_path() {
+    for (capacity, delay, longest_latency) in [(1250, 0, 400), (1_000_000, 300, 400), (1_000_000, 1000, 1100)]
+    {
+        let mut rig = Rig::new(1000, 1_000_000);
+        rig.run(1);
+        rig.window.restart();
+        rig.unsent.extend([rig.now; 1000]);
+        rig.capacity = capacity;
+        rig.delay = delay;
+        assert!(rig.run(15).longest_latency <= longest_latency, "{capacity}, {delay}");
+        assert_eq!(rig.run(5).longest_hold_back, 0, "{capacity}, {delay}");
+    }
 }

@@ -119,13 +119,8 @@ pub(super) struct Backlog {
 impl Backlog {
     pub(super) const fn enable(&mut self, floor: u32) {
         let resting = floor.saturating_mul(floor);
-        let settings = Settings {
-            floor,
-            resting,
-            resting_when_late: resting,
-            queue_delay: QUEUE_DELAY,
-            yields_early: true,
-        };
+        let settings =
+            Settings { floor, resting, shared_allowance: None, queue_delay: QUEUE_DELAY, yields_early: true };
         self.window = Some(Window::new(settings));
     }
 

@@ -157,6 +157,16 @@ fn a_short_wait_outlasts_a_backlog_and_a_slow_commit_as_an_immediate_attempt_doe
 }
 
 #[test]
+fn an_application_sends_few_acquires_into_a_stall() {
+    let (mut rig, a) = Rig::standalone();
+    for _ in 0..1000 {
+        rig.lock(&options(60));
+        rig.pass(millis(1));
+    }
+    assert_eq!(rig.ops(a).matches('A').count(), 300);
+}
+
+#[test]
 fn an_automatic_renewal_overtakes_manual_ones_and_late_ones_are_never_sent() {
     let (mut rig, a) = Rig::standalone();
     rig.hold(a, &options(1).lease(secs(12)).auto_renew(), 7);
