@@ -29,7 +29,7 @@ const LATE: Duration = Duration::from_millis(300);
 const MEMORY: Duration = Duration::from_secs(4);
 /// The fewest unanswered requests that can be a surge.
 const MIN_SURGE: usize = 112;
-/// The time over which replies are counted.
+/// The time over which replies are counted, and after which the backlog of a congestion is an overload.
 const RECENT: Duration = Duration::from_secs(1);
 /// The time between two decays of that count.
 const DECAY_INTERVAL: Duration = Duration::from_millis(20);
@@ -154,8 +154,9 @@ impl Window {
 
     /// Returns whether a backlog exists because the load exceeds the capacity, and not because the limit has yet
     /// to grow.
-    pub(crate) const fn is_overloaded(&self) -> bool {
-        matches!(self.path, Path::Congested(Congestion { is_confirmed: true, .. }))
+    pub(crate) fn is_overloaded(&self) -> bool {
+        let Path::Congested(congestion) = self.path else { return false };
+        congestion.is_confirmed || congestion.since + RECENT <= congestion.backlog_at
     }
 
     /// Starts again from the floor.

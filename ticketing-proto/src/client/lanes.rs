@@ -25,6 +25,8 @@ const FOR_MANY_CALLERS: Settings = Settings { shared_allowance: None, ..ORDINARY
 /// Renewals and releases are the last to yield.
 const FOR_HOLDS: Settings =
     Settings { floor: 8, queue_delay: Duration::from_millis(400), yields_early: false, ..FOR_MANY_CALLERS };
+/// An application can repeat its renewals without limit, as it can its acquires.
+const FOR_MANUAL_RENEWALS: Settings = Settings { shared_allowance: ORDINARY.shared_allowance, ..FOR_HOLDS };
 /// The window for requests that keep many holds: automatic renewals, and those of a gateway.
 const FOR_MANY_HOLDS: Settings = Settings { floor: 128, ..FOR_HOLDS };
 
@@ -101,12 +103,14 @@ pub(super) struct Lanes {
 impl Lanes {
     /// Enables the windows. The base protocol cannot have them, because it does not acknowledge a waiter.
     pub(super) fn enable_windows(&mut self, is_gateway: bool) {
-        let for_holds = if is_gateway { FOR_MANY_HOLDS } else { FOR_HOLDS };
+        let releases = if is_gateway { FOR_MANY_HOLDS } else { FOR_HOLDS };
+        let renewals = if is_gateway { FOR_MANY_HOLDS } else { FOR_MANUAL_RENEWALS };
         let ordinary = if is_gateway { FOR_MANY_CALLERS } else { ORDINARY };
         for lane in Lane::ALL {
             self.queues[lane as usize].window = match lane {
                 Lane::AutoRenewals => Some(Window::new(FOR_MANY_HOLDS)),
-                Lane::Renewals | Lane::Releases => Some(Window::new(for_holds)),
+                Lane::Renewals => Some(Window::new(renewals)),
+                Lane::Releases => Some(Window::new(releases)),
                 Lane::Calls | Lane::Resumes | Lane::Acquires => Some(Window::new(ordinary)),
                 Lane::Queries => None,
             };

@@ -1,5 +1,6 @@
 mod backlog;
 mod pacing;
+mod postponed;
 mod turns;
 
 use alloc::collections::VecDeque;
@@ -7,7 +8,8 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 
-use self::backlog::{Backlog, Kind};
+use self::backlog::Backlog;
+use self::postponed::Kind;
 use super::encoding::Format;
 use super::finished::Horizon;
 use super::history::{Ending, Notable};

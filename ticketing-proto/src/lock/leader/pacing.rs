@@ -2,7 +2,7 @@
 //!
 //! To a client, a postponed acquire looks like one that was slow to arrive.
 
-use super::backlog::{CopyTerms, Kind, Postponed};
+use super::postponed::{CopyTerms, Kind, Postponed};
 use super::{Leader, answer_needs_commit, needs_commit};
 use crate::id::{ConnectionId, RequestId};
 use crate::key::KeyRef;

@@ -7,7 +7,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::ops::Bound;
 
-use super::backlog::Postponed;
+use super::postponed::Postponed;
 use crate::id::ConnectionId;
 use crate::key::Key;
 
