@@ -50,8 +50,9 @@ pub(crate) struct Settings {
     pub(crate) shared_allowance: Option<u32>,
     /// How long requests may queue during a congestion.
     pub(crate) queue_delay: Duration,
-    /// Whether a surge starts a congestion.
-    pub(crate) yields_early: bool,
+    /// Whether the requests keep or end holds. A wrong guess must not delay those, so only a failure starts a
+    /// congestion, and any doubt ends it.
+    pub(crate) is_for_holds: bool,
 }
 
 /// Replies to requests that were sent together, and the state of their sender.
@@ -234,7 +235,9 @@ impl Window {
         let used = replies.in_flight as u64 * SCALE;
         let target = self.target_for(self.lowest_latency);
         let exceeded_since = self.exceeds_since(now, MAX_OWN_LATENCY.max(target));
-        if used > self.floor() && exceeded_since.is_some_and(|since| since + STANDING_INTERVAL <= now) {
+        let is_standing =
+            used > self.floor() && exceeded_since.is_some_and(|since| since + STANDING_INTERVAL <= now);
+        if is_standing && !self.settings.is_for_holds {
             let limit = scaled(used, self.settings.queue_delay, self.latency);
             self.path = Path::Congested(Congestion { is_confirmed: true, ..self.reduce(now, target, limit) });
         } else if self.is_surge(replies.in_flight) {
@@ -248,7 +251,7 @@ impl Window {
     fn is_surge(&self, in_flight: usize) -> bool {
         let is_multiplied = in_flight >= MIN_SURGE && 4 * in_flight as u64 > self.recent;
         let is_fast = matches!(self.path, Path::Fast) && self.latency <= PROMPT;
-        self.settings.yields_early && is_multiplied && is_fast
+        is_multiplied && is_fast && !self.settings.is_for_holds
     }
 
     /// Notes whether the path is slow, and restores the resting limit once it is fast or idle.
@@ -304,7 +307,7 @@ impl Window {
         let far_above_since = self.exceeds_since(now, 2 * congestion.target);
         let is_small = self.limit <= self.floor().max(congestion.first_limit / 4);
         let has_collapsed = is_small && self.latency > congestion.target;
-        if !congestion.is_confirmed {
+        if !congestion.is_confirmed || self.settings.is_for_holds {
             return far_above_since.is_some() || has_collapsed;
         }
         // The releases and withdrawals of earlier grants take the place of a standing queue for a while.

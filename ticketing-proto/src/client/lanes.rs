@@ -18,13 +18,13 @@ const ORDINARY: Settings = Settings {
     resting: RESTING,
     shared_allowance: Some(24),
     queue_delay: Duration::from_millis(250),
-    yields_early: true,
+    is_for_holds: false,
 };
 /// A gateway sends the acquires of many callers.
 const FOR_MANY_CALLERS: Settings = Settings { shared_allowance: None, ..ORDINARY };
 /// Renewals and releases are the last to yield.
 const FOR_HOLDS: Settings =
-    Settings { floor: 8, queue_delay: Duration::from_millis(400), yields_early: false, ..FOR_MANY_CALLERS };
+    Settings { floor: 8, queue_delay: Duration::from_millis(400), is_for_holds: true, ..FOR_MANY_CALLERS };
 /// An application can repeat its renewals without limit, as it can its acquires.
 const FOR_MANUAL_RENEWALS: Settings = Settings { shared_allowance: ORDINARY.shared_allowance, ..FOR_HOLDS };
 /// The window for requests that keep many holds: automatic renewals, and those of a gateway.

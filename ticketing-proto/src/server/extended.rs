@@ -14,7 +14,7 @@ use crate::wire::{self, FromClient, is_address};
 pub(super) struct Session {
     pub(super) decoder: Decoder<FromClient>,
     pub(super) stamp: Stamp,
-    /// Whether the connection is exempt from `acquires_per_connection`.
+    /// Whether the connection is a gateway's, which is exempt from `acquires_per_connection`.
     pub(super) is_local: bool,
     /// The reason with which to reject a request because the connection is restricted (`XC-2`).
     pub(super) restriction: Reason,

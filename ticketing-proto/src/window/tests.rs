@@ -10,7 +10,7 @@ const SETTINGS: Settings = Settings {
     resting: 1024,
     shared_allowance: None,
     queue_delay: Duration::from_millis(250),
-    yields_early: true,
+    is_for_holds: false,
 };
 
 /// A sender with a window, in front of a link, a disk that syncs in groups, and a delay. Times are in milliseconds.

@@ -481,7 +481,7 @@ class Broker:
         elif acquire.request_id:
             self._resuming.handle_timeout(now, acquire)
         elif acquire.link is None:
-            self._resuming.excuse_pause(now, acquire)
+            self._resuming.excuse_delay(now, acquire)
             if now >= acquire.deadline:
                 self._end(acquire, self.links.why_unsent(acquire))
             elif now >= acquire.pauses_until:

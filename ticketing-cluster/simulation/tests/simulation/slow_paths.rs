@@ -74,8 +74,7 @@ fn holds_are_kept_when_fsync_slows_to_600_ms() {
         Kind::Holds { through: Some(3) },
     ];
     for kind in routes {
-        // Acquiring for a third of the lease spreads the renewals evenly.
-        let load = try_locks(kind, 750, ms(2000)..ms(5330));
+        let load = try_locks(kind, 1000, ms(2000)..ms(4500));
         let faults = slow_disks(ms(6000), &(ms(600)..=ms(600)), FOREVER);
         let report = run_without_failures(&plan(vec![load], faults, ms(22_000)));
         assert_eq!(report.confirmed.iter().sum::<u32>(), 2500);

@@ -3,10 +3,11 @@
 use alloc::boxed::Box;
 
 use super::super::close::CloseReason;
+use super::super::codec::Requests;
 use super::super::exchange::{Notice, WireRole};
 use super::super::role::Role;
 use super::Connection;
-use super::phase::{FinalFrame, Phase};
+use super::phase::{FinalFrame, Open, Phase};
 use crate::limits::{FLUSH_TIMEOUT, LINGER_TIMEOUT, MAX_OWED};
 use crate::time::Instant;
 use crate::tls::TlsError;
@@ -15,6 +16,8 @@ use crate::wire::Reason;
 /// The number of pending releases at which reading pauses (`AD-5`). Their replies do not yet count as pending
 /// output.
 const MAX_PENDING_RELEASES: u32 = 1024;
+/// The same for a gateway, whose one connection carries the renewals of many callers through each slow commit.
+const MAX_PENDING_RELEASES_OF_GATEWAY: u32 = 1 << 14;
 
 impl Connection {
     /// Closes the connection because the node is not active. Pending requests get their replies, followed by
@@ -185,9 +188,15 @@ impl Connection {
             owed = self.owed();
         }
         let releases = self.delivery.pending_releases();
-        if owed >= MAX_OWED || releases >= MAX_PENDING_RELEASES {
+        let max_releases = match &self.phase {
+            Phase::Open(Open { requests: Requests::Extended(session), .. }) if session.is_local => {
+                MAX_PENDING_RELEASES_OF_GATEWAY
+            }
+            _ => MAX_PENDING_RELEASES,
+        };
+        if owed >= MAX_OWED || releases >= max_releases {
             self.is_paused = true;
-        } else if owed < MAX_OWED / 2 && releases < MAX_PENDING_RELEASES / 2 {
+        } else if owed < MAX_OWED / 2 && releases < max_releases / 2 {
             self.is_paused = false;
         }
         self.watch_waiters(now);
