@@ -88,7 +88,7 @@ fn renewals_and_releases_overtake_a_backlog_of_acquires() {
     renew(&mut rig, 7);
     rig.broker.release(rig.now, &name(), token(8));
     assert_eq!(rig.ops(a), "KR");
-    rig.answer(a, queued(&sent[0], 1));
+    sent.iter().zip(1..).for_each(|(copy, sequence)| rig.answer(a, queued(copy, sequence)));
     assert!(rig.ops(a).starts_with('A'), "a waiter does not occupy the window");
 }
 
@@ -142,9 +142,9 @@ fn a_short_wait_outlasts_a_backlog_and_a_slow_commit_as_an_immediate_attempt_doe
     // The window holds back a gateway's acquires, and the limit on acquires in flight those of an application.
     let (gateway, link, _) = gateway();
     for (mut rig, a) in [(gateway, link), Rig::standalone()] {
-        let acquires = flood_with_acquires(&mut rig, 1);
+        let acquires: Vec<_> = (0..1500).map(|_| rig.lock(&options(1).response_grace(secs(1)))).collect();
         let mut tokens = 1..;
-        while tokens.start <= FLOOD {
+        while tokens.start <= 1500 {
             let sent = rig.frames(a);
             assert!(!sent.is_empty(), "an acquire was given up");
             rig.serve(a, millis(1200), |_| None);
@@ -184,16 +184,16 @@ fn an_automatic_renewal_overtakes_manual_ones_and_late_ones_are_never_sent() {
 #[test]
 fn a_gateway_sheds_a_backlog_only_behind_a_standing_queue() {
     let (mut rig, a, _) = gateway();
-    let calls: Vec<_> = (1..=FLOOD).map(|number| renew(&mut rig, number)).collect();
+    let acquires = flood_with_acquires(&mut rig, 60);
     let sent = rig.frames(a);
-    let is_shed = |rig: &mut Rig, call| rig.broker.is_held_back(Event::RenewEnded(call));
-    let last = *calls.last().unwrap();
-    for (frame, (pause, expected)) in sent.iter().zip([(10, false), (1300, false), (200, true)]) {
+    let is_shed = |rig: &mut Rig, id| rig.broker.is_held_back(Event::AcquireEnded(id));
+    let last = *acquires.last().unwrap();
+    for (copy, (pause, expected)) in sent.iter().zip([(400, false), (1000, false), (200, true)]) {
         rig.serve(a, millis(pause), |_| None);
-        rig.answer(a, Reply::Renewed { id: frame.id });
+        rig.answer(a, Reply::TimedOut { id: copy.id });
         assert_eq!(is_shed(&mut rig, last), expected);
     }
-    assert!(!is_shed(&mut rig, calls[3]), "a sent request is never shed");
+    assert!(!is_shed(&mut rig, acquires[3]), "a sent request is never shed");
 }
 
 #[test]
