@@ -11,6 +11,7 @@ use std::fmt;
 use std::time::Duration;
 
 use ticketing_cluster::inject::{Change, Content, Place, Probe, Record};
+use ticketing_proto::client::AcquireError;
 use ticketing_proto::lock::Holds;
 
 use self::sharing::Watch;
@@ -110,6 +111,7 @@ struct Acquire {
     client: u64,
     key: Vec<u8>,
     began: Duration,
+    lease: Duration,
     /// From when no new acquire may overtake this one, if the plan keeps the order.
     queued_from: Option<Duration>,
     token: Option<u64>,
@@ -317,6 +319,7 @@ impl Oracle {
             client,
             key,
             began,
+            lease: Duration::from_secs(lease.into()),
             queued_from: None,
             token: None,
             is_extended: false,
@@ -335,8 +338,11 @@ impl Oracle {
 
     /// Records that an acquire ended with a definite failure (`CL-10`).
     pub(crate) fn refused(&mut self, acquire: usize, refusal: String) {
-        let Acquire { client, token, is_extended, .. } = self.acquires[acquire];
-        if let Some(token) = token.filter(|&token| !is_extended || self.is_held(token)) {
+        let Acquire { client, token, is_extended, began, lease, .. } = self.acquires[acquire];
+        // A leader answers a base acquire with `B` if the lease has expired before its grant was committed.
+        let may_have_expired = refusal == AcquireError::Busy.to_string() && began + lease <= self.now();
+        let contradicts = |&token: &u64| if is_extended { self.is_held(token) } else { !may_have_expired };
+        if let Some(token) = token.filter(contradicts) {
             self.fail(format_args!("client {client} was told {refusal}, but was granted token {token}"));
         }
         self.acquires[acquire].refusal = Some(refusal);

@@ -91,6 +91,12 @@ fn an_earlier_commit_does_not_delay_a_resignation() {
     run_seeds(Plan::new, 76, 1);
 }
 
+/// In this seed, a commit takes longer than the lease that it grants.
+#[test]
+fn a_base_grant_that_expires_before_its_commit_is_busy() {
+    run_seeds(Plan::new, 5_149_013, 1);
+}
+
 #[test]
 #[ignore = "runs 60 seeds"]
 fn many_seeds() {
