@@ -55,8 +55,9 @@ fn run_without_failures(plan: &Plan) -> Report {
 /// Checks a load on each route. A batch may be answered before its commit, so this counts the committed grants.
 fn assert_granted(rate: u32, wait: Duration, faults: &[(Duration, Fault)]) {
     for kind in ROUTES {
-        // The flow control of a forwarded connection carries only 16 KiB in each round trip.
-        let callers = if kind == (Kind::ExtendedAcquires { through: Some(3) }) { 10 } else { 1 };
+        // As in the overload benchmark, TCP loads come from many clients. One client has at most 1,024 acquires in
+        // flight, and a forwarded connection carries 16 KiB in each round trip.
+        let callers = if matches!(kind, Kind::ExtendedAcquires { .. }) { 20 } else { 1 };
         let load = Load { wait, ..try_locks(kind, rate / callers, LOADED) };
         let loads = vec![load; callers as usize];
         let report = run_without_failures(&plan(loads, faults.to_vec(), LOADED.end + ms(3000)));
