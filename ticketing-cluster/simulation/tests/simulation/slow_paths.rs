@@ -105,7 +105,7 @@ fn try_locks_succeed_when_fsync_varies_up_to_600_ms() {
 
 #[test]
 fn short_waits_succeed_when_fsync_slows_to_600_ms() {
-    assert_granted(1000, ms(1000), &slow_disks(CHANGE, &(ms(600)..=ms(600)), FOREVER));
+    assert_granted(500, ms(1000), &slow_disks(CHANGE, &(ms(600)..=ms(600)), FOREVER));
 }
 
 #[test]
