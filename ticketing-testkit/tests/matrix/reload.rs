@@ -121,6 +121,9 @@ fn change_certificates(kind: ServerKind, clients: usize, changes: usize) {
     let address = server.address();
     let holder = Client::connect(Adapter::Tokio, address, SECRET, Some(trust()));
     let held = holder.acquire("held", OPTIONS.lease(LONG)).expect("the key is free");
+    // On a busy machine, the first handshakes can time out (`CC-8`).
+    eventually("the holder has both connections", || holder.sessions() >= 2);
+    let failed = holder.failed_sessions();
 
     let is_over = &AtomicBool::new(false);
     thread::scope(|scope| {
@@ -156,7 +159,7 @@ fn change_certificates(kind: ServerKind, clients: usize, changes: usize) {
     });
     // The connections from before the reloads are still open.
     assert_eq!(held.release(), Ok(Released::Released));
-    assert_eq!(holder.failed_sessions(), 0);
+    assert_eq!(holder.failed_sessions(), failed);
 }
 
 #[test]
