@@ -124,3 +124,16 @@ fn a_disk_that_hangs_while_the_cluster_is_idle_fails() {
         state["members"][2]["lag"] = json!(index);
     });
 }
+
+#[test]
+fn one_new_entry_is_enough_if_another_was_in_flight_at_the_start() {
+    let output = status(&[], |state| {
+        let request = state["node"]["applied"].as_u64().expect("an index") / 10;
+        let index = if request < 10 { 1 } else { 2 };
+        state["node"]["applied"] = json!(index);
+        state["node"]["last_entry"] = json!(index);
+        // The queried node has entry 1, but the first survey precedes its acknowledgement.
+        state["members"][0]["lag"] = json!(u8::from(request == 1));
+    });
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
+}

@@ -43,7 +43,7 @@ pub(super) fn status(args: &StatusArgs) -> Result<u8, Failure> {
     let endpoint = AdminClient::new(&args.endpoint)?;
     let start = Instant::now();
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    let mut baseline = None;
+    let mut baseline = u64::MAX;
     let (body, cluster, diagnostics, findings) = loop {
         // Both values are read before the survey, so that they underestimate the voters' progress.
         let local: Local = endpoint.fetch("/api/status")?;
@@ -56,10 +56,8 @@ pub(super) fn status(args: &StatusArgs) -> Result<u8, Failure> {
         let mut findings = findings(&diagnosed, local.queried().as_ref(), now);
         let Diagnosed { inner: cluster, diagnostics, .. } = diagnosed;
         if !findings.iter().any(|finding| finding.is_fault) {
-            let baseline = match baseline {
-                Some(index) => index,
-                None => *baseline.insert(leader_log_end(&endpoint, &cluster)?),
-            };
+            // An entry in flight counts twice in one bound, and an idle leader may not append two in time.
+            baseline = baseline.min(leader_log_end(&endpoint, &cluster)?);
             let new_entries = applied.saturating_sub(baseline);
             let voters = cluster.members.iter().filter(|member| member.is_voter);
             let stalled: Vec<Finding> = match &local.node {
