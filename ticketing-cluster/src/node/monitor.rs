@@ -36,12 +36,14 @@ impl NodeContext {
         }
         let mut probes = BTreeMap::<u64, Probe>::new();
         loop {
+            for &id in probes.keys() {
+                self.state.ages().forget(id);
+            }
             let renewed = self.links().into_iter().map(|(id, link)| {
                 (id, Probe { link, warned: probes.get(&id).and_then(|probe| probe.warned) })
             });
             probes = renewed.collect();
             self.peer_time().has_peers = !probes.is_empty();
-            self.state.ages().retain_members(|id| probes.contains_key(&id));
             let probing = async {
                 join_all(probes.iter_mut().map(|(&id, probe)| self.probe(id, probe))).await;
                 pending::<()>().await;
@@ -60,7 +62,7 @@ impl NodeContext {
         let mut is_leader = false;
         loop {
             // Ages are requested again after a snapshot, which has holds but not their ages, after a
-            // discount, and when the peer starts to serve as the leader.
+            // discount or a lost connection, and when the peer starts to serve as the leader.
             let snapshot = self.raft.data_metrics().borrow_watched().snapshot;
             let occasion = Some((snapshot, self.state.ages().discounts, is_leader));
             let mut is_fresh = false;
@@ -74,6 +76,10 @@ impl NodeContext {
             // The link records the round trip, even of a late response.
             let asked_at = Instant::now();
             let response = timeout(PROBE_INTERVAL, link.call(Request::Report)).await;
+            if matches!(response, Ok(Err(_))) {
+                self.state.ages().forget(id);
+                learned_at = None;
+            }
             // Only the peer itself knows that it has not been deposed.
             is_leader = matches!(&response, Ok(Ok(Response::Report(report))) if report.leader == Some(id));
             if let Ok(Ok(Response::Report(report))) = response {

@@ -38,7 +38,7 @@ impl AgeExchange {
     /// grants that this node has not applied yet.
     pub(crate) fn receive(&mut self, member: u64, report: &AgeReport) {
         let reported = Ages::from_report(report);
-        self.reports.remove(&member);
+        self.forget(member);
         for other in self.reports.values() {
             Arc::make_mut(&mut self.trusted).keep_greater(&reported.lesser(other));
         }
@@ -52,10 +52,10 @@ impl AgeExchange {
         }
     }
 
-    /// Drops the reports of former members. A replacement node may run on the same machine, with the same
-    /// clock.
-    pub(crate) fn retain_members(&mut self, is_member: impl Fn(u64) -> bool) {
-        self.reports.retain(|&id, _| is_member(id));
+    /// Drops a member's report. Once the member is gone, its report could confirm a later error of another clock,
+    /// or of the same clock in a replacement node.
+    pub(crate) fn forget(&mut self, member: u64) {
+        self.reports.remove(&member);
     }
 
     /// Lowers all ages by `span`, which this node's clock has counted in error.
@@ -102,7 +102,7 @@ mod tests {
         advance(Duration::from_secs(1000)).await;
         let (mut exchange, report) = (AgeExchange::new(Ages::default()), AgeReport(vec![(30, 100_000)]));
         exchange.receive(3, &report);
-        exchange.retain_members(|id| id != 3);
+        exchange.forget(3);
         exchange.receive(4, &report);
         assert_eq!(ages(&exchange), [0, 0, 0]);
     }

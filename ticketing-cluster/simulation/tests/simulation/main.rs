@@ -97,6 +97,12 @@ fn a_base_grant_that_expires_before_its_commit_is_busy() {
     run_seeds(Plan::new, 5_149_013, 1);
 }
 
+/// In this seed, two followers have fast clocks, the second after the first has exited.
+#[test]
+fn successive_fast_clocks_do_not_confirm_each_other() {
+    run_seeds(Plan::new, 5_149_105, 1);
+}
+
 #[test]
 #[ignore = "runs 60 seeds"]
 fn many_seeds() {
