@@ -17,10 +17,10 @@ fn load(kind: Kind, rate: u32, key_len: usize) -> Load {
     Load { kind, rate, during: ms(1000 * LOADED.start)..ms(1000 * LOADED.end), key_len, wait: ms(2000) }
 }
 
-/// Runs the loads beside three quiet holders with 10 s leases, and checks that each keeps its lock. One is connected
-/// to the leader, and the others reach it through node 3.
-fn run_beside_quiet_holders(loads: Vec<Load>, faults: Vec<Fault>) -> Report {
-    let holder = |key| Job { key, ..job(2000, 10, 1000 * LOADED.end - 2000) };
+/// Runs the loads beside three quiet holders with leases of `lease` seconds, and checks that each keeps its lock. One
+/// is connected to the leader, and the others reach it through node 3.
+fn run_beside_quiet_holders(lease: u64, loads: Vec<Load>, faults: Vec<Fault>) -> Report {
+    let holder = |key| Job { key, ..job(2000, lease, 1000 * LOADED.end - 2000) };
     let plan = Plan {
         jobs: vec![holder("forwarded"), holder("direct")],
         forwarded_clients: 1,
@@ -51,7 +51,7 @@ fn batched_renewals_recover_within_5_s_of_a_stall() {
     const RATE: u32 = 2100;
     let lasts = ms(3000);
     let stall = vec![Fault::Cut { from: 3, to: 1, lasts }, Fault::Cut { from: 1, to: 3, lasts }];
-    let report = run_beside_quiet_holders(vec![load(Kind::HttpRenewals { node: 3 }, RATE, 8)], stall);
+    let report = run_beside_quiet_holders(10, vec![load(Kind::HttpRenewals { node: 3 }, RATE, 8)], stall);
     assert_eq!(report.confirmed[6..8], [0, 0], "the link did not stall");
     let recovered = confirmed_from(&report, 13);
     assert!(recovered.iter().all(|&count| count >= RATE * 95 / 100), "{:?}", report.confirmed);
@@ -70,8 +70,22 @@ fn quiet_holders_keep_their_locks_at_five_times_the_capacity_for_acquires() {
         [Kind::BaseAcquires, Kind::ExtendedAcquires { through: None }, Kind::HttpAcquires { node: 3 }];
     let loads = kinds.into_iter().cycle().take(CALLERS);
     let loads = loads.map(|kind| load(kind, 5 * CAPACITY / CALLERS as u32, KEY_LEN)).collect();
-    let report = run_beside_quiet_holders(loads, Vec::new());
+    let report = run_beside_quiet_holders(3, loads, Vec::new());
     let confirmed = confirmed_from(&report, 5);
     let mean = confirmed.iter().sum::<u32>() / confirmed.len() as u32;
     assert!((CAPACITY * 8 / 10..CAPACITY * 12 / 10).contains(&mean), "{:?}", report.confirmed);
+}
+
+#[test]
+fn quiet_holders_keep_their_locks_when_an_overload_builds_up_gradually() {
+    const CALLERS: u64 = 50;
+    let kinds =
+        [Kind::BaseAcquires, Kind::ExtendedAcquires { through: None }, Kind::HttpAcquires { node: 3 }];
+    let loads = (0..CALLERS).zip(kinds.into_iter().cycle()).map(|(caller, kind)| {
+        let mut load = load(kind, 50, 100);
+        load.during.start += ms(200 * caller);
+        load
+    });
+    let report = run_beside_quiet_holders(5, loads.collect(), Vec::new());
+    assert!(!report.failures.is_empty(), "the load was within the capacity");
 }
