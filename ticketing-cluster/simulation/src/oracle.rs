@@ -336,6 +336,11 @@ impl Oracle {
         number
     }
 
+    /// Returns whether a committed entry has granted the acquire.
+    pub(crate) fn was_granted(&self, acquire: usize) -> bool {
+        self.acquires[acquire].token.is_some()
+    }
+
     /// Records that an acquire ended with a definite failure (`CL-10`).
     pub(crate) fn refused(&mut self, acquire: usize, refusal: String) {
         let Acquire { client, token, is_extended, began, lease, .. } = self.acquires[acquire];

@@ -91,10 +91,11 @@ fn an_earlier_commit_does_not_delay_a_resignation() {
     run_seeds(Plan::new, 76, 1);
 }
 
-/// In this seed, a commit takes longer than the lease that it grants.
+/// In these seeds, a commit takes longer than the lease that it grants: during the faults, and after them.
 #[test]
 fn a_base_grant_that_expires_before_its_commit_is_busy() {
     run_seeds(Plan::new, 5_149_013, 1);
+    run_seeds(Plan::new, 6_100_131, 1);
 }
 
 /// In this seed, two followers have fast clocks, the second after the first has exited.
