@@ -6,9 +6,9 @@ use std::fmt;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Level {
-    /// Required. A failure fails the run.
+    /// Required for safety or interoperability. A failure fails the run.
     Must,
-    /// Recommended. A failure is reported but does not fail the run.
+    /// Recommended. A failure is reported, and fails only a strict run.
     Should,
 }
 
@@ -42,6 +42,9 @@ pub struct CaseInfo {
     pub clauses: &'static [&'static str],
     /// A short statement of the required behavior.
     pub requirement: &'static str,
+    /// Whether the case belongs to a strict run, which also fails on level SHOULD.
+    #[serde(skip)]
+    pub(crate) is_strict: bool,
 }
 
 /// A case that runs in a context `C`.
@@ -59,7 +62,9 @@ impl<C> Case<C> {
         requirement: &'static str,
         run: fn(&mut C) -> Verdict,
     ) -> Self {
-        Self { info: CaseInfo { id, level: Level::Must, pace: Pace::Quick, clauses, requirement }, run }
+        let info =
+            CaseInfo { id, level: Level::Must, pace: Pace::Quick, clauses, requirement, is_strict: false };
+        Self { info, run }
     }
 
     /// Sets the level to SHOULD.
@@ -133,10 +138,10 @@ pub type Verdict = Result<(), Stop>;
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Stop {
-    /// The requirement was violated.
+    /// The requirement was violated. The case is never retried.
     Failed(Failure),
     /// The expected event was later than the tolerance allows. The case is retried, and fails only if this
-    /// recurs while the test machine is not overloaded.
+    /// recurs while the test machine is not overloaded. Never use it for a violation of safety.
     Late(Failure),
     /// The suite ran too slowly to check the requirement.
     Disturbed(Failure),

@@ -21,6 +21,7 @@ pub mod case;
 pub mod clauses;
 pub mod client;
 mod detached;
+mod feature;
 pub mod gaps;
 mod lag;
 pub mod report;
@@ -33,3 +34,5 @@ mod tls;
 pub mod transcript;
 pub mod vectors;
 pub mod wire;
+
+pub use feature::Feature;

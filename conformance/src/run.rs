@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 
 use crate::case::{Case, CaseInfo, Failure, Outcome, Pace, Stop, Verdict};
 use crate::detached;
+use crate::feature::Feature;
 use crate::gaps::Gaps;
 use crate::lag::LagMonitor;
 use crate::report::{CaseReport, Report};
 use crate::select::Selection;
-use crate::transcript::Transcript;
+use crate::transcript::{Line, Transcript};
 
 /// The maximum number of retries of a case that was late or disturbed.
 const MAX_RETRIES: u64 = 4;
@@ -49,16 +50,19 @@ pub(crate) struct Schedule {
     pub(crate) tolerance: Duration,
 }
 
-/// The subject, case selection and known gaps of a run.
+/// The options that server and client runs share.
 #[derive(Debug, Default)]
 pub(crate) struct RunConfig {
     pub(crate) subject: String,
     pub(crate) selection: Selection,
     pub(crate) gaps: Gaps,
+    pub(crate) required: Vec<Feature>,
+    pub(crate) is_strict: bool,
 }
 
 impl RunConfig {
-    /// Calls `set_up` and, if it succeeds, runs each selected case through `body`.
+    /// Calls `set_up` and, if it succeeds, runs each selected case through `body`. Finally calls
+    /// `check_feature` for each required feature, with the results. Its error says what is missing.
     pub(crate) fn run<C: 'static>(
         self,
         seed: u64,
@@ -66,8 +70,9 @@ impl RunConfig {
         schedule: Schedule,
         set_up: impl FnOnce() -> Result<(), String>,
         body: impl Fn(Case<C>, &Transcript, u64) -> Verdict + Send + Sync + 'static,
+        check_feature: impl Fn(Feature, &[CaseReport]) -> Result<(), String>,
     ) -> Report {
-        let Self { subject, selection, gaps } = self;
+        let Self { subject, selection, gaps, required, is_strict } = self;
         let mut report =
             Report { subject, setup_error: None, cases: Vec::new(), stale_gaps: Vec::new(), seed };
         let selected = selection.apply(cases, Case::info).map_err(|error| error.to_string());
@@ -79,12 +84,17 @@ impl RunConfig {
         let jobs = cases.into_iter().map(|case| {
             let body = Arc::clone(&body);
             Job {
-                info: case.info(),
+                info: CaseInfo { is_strict, ..case.info() },
                 body: Box::new(move |transcript, attempt| body(case, transcript, attempt)),
             }
         });
         report.cases = run(jobs.collect(), schedule);
         report.stale_gaps = gaps.apply(&mut report.cases);
+        for feature in required {
+            if let Err(reason) = check_feature(feature, &report.cases) {
+                report.cases.push(feature.missing(reason));
+            }
+        }
         report
     }
 }
@@ -125,10 +135,12 @@ fn run(jobs: Vec<Job>, schedule: Schedule) -> Vec<CaseReport> {
     reports.into_iter().map(|(_, report)| report).collect()
 }
 
+/// Runs a case. Only a late or disturbed attempt is retried, so no later attempt can erase a failure.
 fn run_job(job: Job, schedule: Schedule, monitor: &LagMonitor) -> CaseReport {
     let job = Arc::new(job);
     let mut attempt = 0;
     let mut unexplained = 0;
+    let mut retries = Vec::new();
     loop {
         let start = Instant::now();
         let limit =
@@ -142,14 +154,15 @@ fn run_job(job: Job, schedule: Schedule, monitor: &LagMonitor) -> CaseReport {
             Err(Stop::Failed(failure)) => Outcome::Failed(failure),
             Err(Stop::NotRun(reason)) => Outcome::NotRun(reason),
             Err(Stop::Late(failure)) if unexplained > MAX_UNEXPLAINED_DELAYS => Outcome::Failed(failure),
-            Err(Stop::Late(_) | Stop::Disturbed(_)) if attempt < MAX_RETRIES => {
+            Err(Stop::Late(failure) | Stop::Disturbed(failure)) if attempt < MAX_RETRIES => {
+                retries.push(Line::retry(&failure));
                 attempt += 1;
                 continue;
             }
             Err(Stop::Late(failure) | Stop::Disturbed(failure)) => Outcome::Inconclusive(failure),
         };
         return CaseReport {
-            transcript: transcript.lines(),
+            transcript: [retries, transcript.lines()].concat(),
             duration: start.elapsed(),
             ..CaseReport::new(job.info, outcome)
         };
@@ -255,5 +268,56 @@ mod tests {
         let reports = run(vec![job("a/disturbed", disturbed)], SCHEDULE);
         assert!(matches!(reports[0].outcome, Outcome::Inconclusive(_)));
         assert_eq!(attempt.load(Ordering::Relaxed), 1 + MAX_RETRIES);
+    }
+
+    #[test]
+    fn pass_after_a_late_attempt_shows_the_retry() {
+        let late_once = |_: &Transcript, attempt| match attempt {
+            0 => Err(Stop::late("after 9 s", "after 5 s")),
+            _ => Ok(()),
+        };
+        let reports = run(vec![job("a/late-once", late_once)], SCHEDULE);
+        assert_eq!(reports[0].outcome, Outcome::Passed);
+        assert_eq!(reports[0].retries().collect::<Vec<_>>(), ["after 9 s; expected: after 5 s"]);
+    }
+
+    #[test]
+    fn failure_on_overloaded_machine_is_not_retried() {
+        let fails_once = |_: &Transcript, attempt| match attempt {
+            0 => Err(Stop::failed("two holders", "one holder")),
+            _ => Ok(()),
+        };
+        let overloaded = Schedule { tolerance: Duration::ZERO, ..SCHEDULE };
+        let reports = run(vec![job("a/fails-once", fails_once)], overloaded);
+        assert!(matches!(reports[0].outcome, Outcome::Failed(_)));
+        assert_eq!(reports[0].retries().count(), 0);
+    }
+
+    /// Runs one passing case and one failing SHOULD case against a subject that has only the extension.
+    fn run_with(config: RunConfig) -> Report {
+        let cases = [
+            Case::<()>::new("a/passes", &["FR-1"], "", |()| Ok(())),
+            Case::new("a/tuning", &["FR-1"], "", |()| Err(Stop::failed("this", "that"))).should(),
+        ];
+        let check_feature = |feature, _: &[CaseReport]| match feature {
+            Feature::Extension => Ok(()),
+            _ => Err("not offered".to_owned()),
+        };
+        config.run(1, cases.into_iter(), SCHEDULE, || Ok(()), |case, _, _| case.run(&mut ()), check_feature)
+    }
+
+    #[test]
+    fn should_failure_fails_only_a_strict_run() {
+        assert_eq!(run_with(RunConfig::default()).exit_code(), 0);
+        assert_eq!(run_with(RunConfig { is_strict: true, ..RunConfig::default() }).exit_code(), 1);
+    }
+
+    #[test]
+    fn missing_required_feature_fails_the_run() {
+        let requiring = |feature| run_with(RunConfig { required: vec![feature], ..RunConfig::default() });
+        assert_eq!(requiring(Feature::Extension).exit_code(), 0);
+        let report = requiring(Feature::Jobs);
+        assert_eq!(report.exit_code(), 1);
+        assert_eq!(report.failed_ids(), ["a/tuning", "require/jobs"]);
     }
 }

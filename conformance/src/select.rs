@@ -8,9 +8,9 @@ use crate::case::{CaseInfo, Pace};
 /// A filter on cases. The default selects all cases except the long ones.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Selection {
-    /// Run only cases whose id starts with one of these prefixes. An empty list matches every id.
+    /// Run only cases that match one of these id prefixes or clause ids. An empty list matches every case.
     pub prefixes: Vec<String>,
-    /// Skip cases whose id starts with one of these prefixes.
+    /// Skip cases that match one of these id prefixes or clause ids.
     pub skipped: Vec<String>,
     /// Skip cases that take 5 s or more.
     pub quick: bool,
@@ -30,31 +30,41 @@ impl Selection {
     ) -> Result<Vec<T>, NoMatch> {
         let cases: Vec<T> = cases.into_iter().collect();
         for prefix in self.prefixes.iter().chain(&self.skipped) {
-            if !cases.iter().any(|case| has_prefix(info(case).id, prefix)) {
+            if !cases.iter().any(|case| matches(&info(case), prefix)) {
                 return Err(NoMatch { prefix: prefix.clone() });
             }
         }
         let is_selected = |case: &CaseInfo| {
-            let begins_with = |prefix: &String| has_prefix(case.id, prefix);
-            (self.prefixes.is_empty() || self.prefixes.iter().any(begins_with))
-                && !self.skipped.iter().any(begins_with)
+            let is_match = |prefix: &String| matches(case, prefix);
+            (self.prefixes.is_empty() || self.prefixes.iter().any(is_match))
+                && !self.skipped.iter().any(is_match)
                 && !(self.quick && case.pace == Pace::Slow)
                 && (self.long || case.pace != Pace::Long)
         };
         Ok(cases.into_iter().filter(|case| is_selected(&info(case))).collect())
     }
+
+    /// Returns whether either list explicitly matches `case`.
+    pub(crate) fn names(&self, case: &CaseInfo) -> bool {
+        self.prefixes.iter().chain(&self.skipped).any(|prefix| matches(case, prefix))
+    }
 }
 
-/// A prefix or glob matches no case id.
+/// Returns whether `pattern` is a prefix of the case's id, or one of its clauses.
+fn matches(case: &CaseInfo, pattern: &str) -> bool {
+    has_prefix(case.id, pattern) || case.clauses.contains(&pattern)
+}
+
+/// A prefix, clause id or glob matches no case.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NoMatch {
-    /// The prefix or glob.
+    /// The prefix, clause id or glob.
     pub prefix: String,
 }
 
 impl fmt::Display for NoMatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "no case id matches `{}`; use --list to show the ids", self.prefix)
+        write!(f, "no case id matches `{}`; use --list to show the ids and clauses", self.prefix)
     }
 }
 
@@ -67,8 +77,8 @@ mod tests {
 
     const CASES: [Case<()>; 4] = [
         Case::new("a/one", &["FR-1"], "", |()| Ok(())),
-        Case::new("a/two", &["FR-1"], "", |()| Ok(())).slow(),
-        Case::new("b/one", &["FR-1"], "", |()| Ok(())),
+        Case::new("a/two", &["FR-10"], "", |()| Ok(())).slow(),
+        Case::new("b/one", &["FR-2", "FR-1"], "", |()| Ok(())),
         Case::new("b/two", &["FR-1"], "", |()| Ok(())).long(),
     ];
 
@@ -88,6 +98,13 @@ mod tests {
         assert_eq!(ids(&["a/"], &["a/two"], false), Ok(vec!["a/one"]));
         let long = Selection { long: true, ..Selection::default() }.apply(CASES, Case::info);
         assert_eq!(long.map(|cases| cases.len()), Ok(4));
+    }
+
+    #[test]
+    fn selection_filters_by_whole_clause_id() {
+        assert_eq!(ids(&["FR-1"], &[], false), Ok(vec!["a/one", "b/one"]));
+        assert_eq!(ids(&[], &["FR-2"], false), Ok(vec!["a/one", "a/two"]));
+        assert_eq!(ids(&["FR-"], &[], false), Err(NoMatch { prefix: "FR-".to_owned() }));
     }
 
     /// Otherwise a misspelled filter would silently select the wrong cases.

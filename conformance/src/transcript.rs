@@ -5,6 +5,10 @@ use std::fmt::{self, Write as _};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::case::Failure;
+
+/// The [`Line::who`] of a line that records a retry.
+const RETRY: &str = "retry";
 /// The maximum number of lines kept. The oldest lines are dropped first.
 const MAX_LINES: usize = 200;
 /// The maximum number of bytes kept per line.
@@ -39,6 +43,25 @@ pub struct Line {
     pub meaning: String,
     /// Whether the line belongs to a successful handshake, which reports may abbreviate.
     pub is_handshake: bool,
+}
+
+impl Line {
+    /// Creates the line that records why an earlier attempt was retried.
+    pub(crate) fn retry(cause: &Failure) -> Self {
+        Self {
+            at: Duration::ZERO,
+            who: RETRY.to_owned(),
+            direction: Direction::Event,
+            bytes: Vec::new(),
+            len: 0,
+            meaning: format!("{}; expected: {}", cause.got, cause.right.join(", or: ")),
+            is_handshake: false,
+        }
+    }
+
+    pub(crate) fn is_retry(&self) -> bool {
+        self.who == RETRY
+    }
 }
 
 impl fmt::Display for Line {

@@ -189,6 +189,23 @@ fn correct_server_succeeds_in_every_report() {
 }
 
 #[test]
+fn missing_feature_is_listed_and_fails_the_run_only_if_required() {
+    let server = Running::start(None, Limits::default());
+    let secret = File::new("secret-of-base", SECRET);
+    let selection = ["--only", "locks/free-key", "--only", "XR-1"];
+    let output = run_against(&server, &secret, &selection);
+    let text = stdout(&output);
+    assert_eq!(output.status.code(), Some(0), "{text}");
+    assert!(text.contains("not run: extension/renewal-extends: requires a server that offers"), "{text}");
+
+    let output = run_against(&server, &secret, &[&selection[..], &["--require", "extension"]].concat());
+    let text = stdout(&output);
+    assert_eq!(output.status.code(), Some(1), "{text}");
+    assert!(text.contains("FAILED require/extension: the server does not offer `extension`"), "{text}");
+    assert_eq!(run_against(&server, &secret, &["--require", "renewal"]).status.code(), Some(2));
+}
+
+#[test]
 fn cluster_is_tested_regardless_of_which_node_leads() {
     let cluster = Cluster::start(None, 3);
     cluster.stop(&cluster.addresses[0]).unwrap();

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::case::{Case, CaseInfo, Stop, Verdict};
+use crate::feature::Feature;
 use crate::gaps::Gaps;
 use crate::report::Report;
 use crate::run::{RunConfig, Schedule};
@@ -145,6 +146,21 @@ impl Suite {
         self
     }
 
+    /// Sets whether a failed SHOULD case also fails the run.
+    #[must_use]
+    pub const fn strict(mut self, is_strict: bool) -> Self {
+        self.config.is_strict = is_strict;
+        self
+    }
+
+    /// Sets the features without which the run fails. The suite checks each with the shim's `require`
+    /// command.
+    #[must_use]
+    pub fn require(mut self, features: impl IntoIterator<Item = Feature>) -> Self {
+        self.config.required = features.into_iter().collect();
+        self
+    }
+
     /// Runs the selected cases and blocks until they finish. The default selection takes less than a minute
     /// with a conforming client.
     #[must_use]
@@ -169,6 +185,10 @@ impl Suite {
             // Any failure may be caused by load: the client shares this machine, and most cases depend on
             // timing.
             move |case, transcript, _| case.run(&mut for_cases(transcript)).map_err(Stop::perhaps_late),
+            |feature, _| {
+                let mut harness = harness(&Transcript::new());
+                set_up(&mut harness).and_then(|()| harness.require(feature.name())).map_err(set_up_error)
+            },
         )
     }
 }

@@ -8,9 +8,9 @@ use crate::server::Server;
 
 /// Test a server or client for conformance to the Ticketing protocol
 ///
-/// Exit codes: 0 on success; 1 if a MUST case failed or was inconclusive, no case passed, or a known gap is
-/// stale; 2 on a usage error or if a report cannot be written; 3 if the implementation could not be tested at
-/// all.
+/// Exit codes: 0 on success; 1 if a MUST case (with --strict, any case) failed or was inconclusive, a required
+/// feature is missing, no case passed, or a known gap is stale; 2 on a usage error or if a report cannot be
+/// written; 3 if the implementation could not be tested at all.
 #[derive(Parser)]
 #[command(version)]
 pub(crate) struct Args {
@@ -24,6 +24,6 @@ pub(crate) enum Command {
     Server(Box<Server>),
     /// Test a client library through its shim
     Client(Box<Client>),
-    /// Print the cases that cover each clause of SPEC.md and WIRES.md
+    /// Print the cases that cover each clause of the specification
     Table(Table),
 }

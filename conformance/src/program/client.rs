@@ -33,6 +33,8 @@ impl Client {
             .subject(subject)
             .select(self.run.selection())
             .known_gaps(self.run.gaps()?)
+            .strict(self.run.strict)
+            .require(self.run.require.clone())
             .timeout(self.run.timeout())
             .tolerance(self.run.tolerance()?)
             .seed(self.run.seed());

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use ticketing_conformance::Feature;
 use ticketing_conformance::case::{CaseInfo, Level, Pace};
 use ticketing_conformance::clauses;
 use ticketing_conformance::gaps::Gaps;
@@ -22,11 +23,11 @@ pub(crate) type Result<T = ExitCode> = std::result::Result<T, Box<dyn Error>>;
 /// Options shared by `server` and `client`.
 #[derive(clap::Args)]
 pub(crate) struct RunOptions {
-    /// Run only case ids with this prefix (repeatable)
-    #[arg(long = "only", value_name = "PREFIX", help_heading = "Case selection")]
+    /// Run only cases with this id prefix or clause id (repeatable)
+    #[arg(long = "only", value_name = "PREFIX|CLAUSE", help_heading = "Case selection")]
     prefixes: Vec<String>,
-    /// Skip case ids with this prefix (repeatable)
-    #[arg(long, value_name = "PREFIX", help_heading = "Case selection")]
+    /// Skip cases with this id prefix or clause id (repeatable)
+    #[arg(long, value_name = "PREFIX|CLAUSE", help_heading = "Case selection")]
     skip: Vec<String>,
     /// Skip cases that take 5 s or more
     #[arg(long, help_heading = "Case selection")]
@@ -39,6 +40,15 @@ pub(crate) struct RunOptions {
     /// List the selected cases without running them
     #[arg(long, help_heading = "Case selection")]
     list: bool,
+    /// Also fail the run if a SHOULD case fails
+    #[arg(long, help_heading = "Reporting")]
+    pub(crate) strict: bool,
+    /// Fail the run if this feature is missing (repeatable)
+    ///
+    /// Servers can offer extension, sharing, checkpoints and jobs. A shim can support extension and sharing,
+    /// or with --http, jobs.
+    #[arg(long, value_name = "FEATURE", value_delimiter = ',', help_heading = "Reporting")]
+    pub(crate) require: Vec<Feature>,
     /// File of expected failures
     ///
     /// Each line has the form `case id glob = reason`. The run fails if an entry matches only passing cases.
@@ -150,7 +160,7 @@ fn write(path: &Path, text: &str) -> Result<()> {
 /// Arguments of the `table` subcommand.
 #[derive(clap::Args)]
 pub(crate) struct Table {
-    /// Replace the table in this copy of SPEC.md or WIRES.md
+    /// Replace the table in this specification document, such as SPEC.md
     #[arg(long, value_name = "FILE")]
     update: Option<PathBuf>,
 }

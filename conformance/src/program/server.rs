@@ -84,6 +84,8 @@ impl Server {
             .limits(self.limits.unwrap_or_default())
             .select(self.run.selection())
             .known_gaps(self.run.gaps()?)
+            .strict(self.run.strict)
+            .require(self.run.require.clone())
             .timeout(self.run.timeout())
             .tolerance(self.run.tolerance()?)
             .seed(self.run.seed());

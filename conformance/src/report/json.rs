@@ -49,6 +49,7 @@ fn case(case: &CaseReport) -> Value {
         "outcome": outcome,
         "reason": reason,
         "failure": failure,
+        "retries": case.retries().collect::<Vec<_>>(),
         "duration_ms": millis(case.duration),
         "transcript": case.transcript.iter().map(line).collect::<Vec<_>>(),
     })

@@ -3,7 +3,7 @@
 use std::fmt::{self, Write as _};
 
 use super::{CaseReport, Report};
-use crate::case::{Failure, Level, Outcome};
+use crate::case::{Failure, Outcome};
 
 /// Renders the report as one JUnit XML test suite, with case groups as class names and case ids as test
 /// names.
@@ -17,9 +17,9 @@ pub fn junit(report: &Report) -> String {
 
 fn write(out: &mut String, report: &Report) -> fmt::Result {
     let errors = usize::from(report.setup_error.is_some()) + report.stale_gaps.len();
-    let failures = report.cases.iter().filter(|case| is_failure(case)).count();
+    let failures = report.cases.iter().filter(|case| case.fails_run()).count();
     let skipped =
-        report.cases.iter().filter(|case| !is_failure(case) && case.outcome != Outcome::Passed).count();
+        report.cases.iter().filter(|case| !case.fails_run() && case.outcome != Outcome::Passed).count();
     let tests = report.cases.len() + errors;
     let time: f64 = report.cases.iter().map(|case| case.duration.as_secs_f64()).sum();
     let name = Escaped(&report.subject);
@@ -39,10 +39,6 @@ fn write(out: &mut String, report: &Report) -> fmt::Result {
     writeln!(out, "</testsuite>\n</testsuites>")
 }
 
-fn is_failure(case: &CaseReport) -> bool {
-    case.info.level == Level::Must && case.is_failed()
-}
-
 fn write_error(out: &mut String, name: &str, message: &str) -> fmt::Result {
     let name = Escaped(name);
     let message = Escaped(message);
@@ -58,11 +54,15 @@ fn write_case(out: &mut String, case: &CaseReport) -> fmt::Result {
         Outcome::Passed => {}
         Outcome::NotRun(reason) => write_skipped(out, &format!("not run: {reason}"))?,
         Outcome::KnownGap { reason, .. } => write_skipped(out, &format!("known gap: {reason}"))?,
-        Outcome::Failed(failure) | Outcome::Inconclusive(failure) if !is_failure(case) => {
+        Outcome::Failed(failure) | Outcome::Inconclusive(failure) if !case.fails_run() => {
             write_skipped(out, &format!("SHOULD requirement not met: {}", failure.got))?;
         }
         Outcome::Failed(failure) => write_failure(out, case, "failed", failure)?,
         Outcome::Inconclusive(failure) => write_failure(out, case, "inconclusive", failure)?,
+    }
+    let retries: Vec<_> = case.retries().map(|cause| format!("retried: {}", Escaped(cause))).collect();
+    if !retries.is_empty() {
+        write!(out, "<system-out>{}</system-out>", retries.join("\n"))?;
     }
     writeln!(out, "</testcase>")
 }

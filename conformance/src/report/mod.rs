@@ -36,7 +36,7 @@ pub struct CaseReport {
     pub info: CaseInfo,
     /// The final outcome.
     pub outcome: Outcome,
-    /// The traffic and events of the last attempt.
+    /// One line for each [retry](Self::retries), then the traffic and events of the last attempt.
     pub transcript: Vec<Line>,
     /// The duration of the last attempt.
     pub duration: Duration,
@@ -54,17 +54,26 @@ impl CaseReport {
     pub const fn is_failed(&self) -> bool {
         matches!(self.outcome, Outcome::Failed(_) | Outcome::Inconclusive(_))
     }
+
+    /// Returns the cause of each retry, oldest first. Only an attempt that was late is retried.
+    pub fn retries(&self) -> impl Iterator<Item = &str> {
+        self.transcript.iter().filter(|line| line.is_retry()).map(|line| line.meaning.as_str())
+    }
+
+    fn fails_run(&self) -> bool {
+        self.is_failed() && (self.info.level == Level::Must || self.info.is_strict)
+    }
 }
 
 impl Report {
     /// Returns whether the run succeeded: setup worked, at least one case passed, no MUST case failed or was
-    /// inconclusive, and no known gap is stale.
+    /// inconclusive, and no known gap is stale. A strict run treats SHOULD cases like MUST cases.
     #[must_use]
     pub fn is_success(&self) -> bool {
         self.setup_error.is_none()
             && self.stale_gaps.is_empty()
             && self.cases.iter().any(|case| case.outcome == Outcome::Passed)
-            && !self.cases.iter().any(|case| case.info.level == Level::Must && case.is_failed())
+            && !self.cases.iter().any(CaseReport::fails_run)
     }
 
     /// Returns the process exit code: 0 for success, 1 for failures or stale gaps, 3 for a setup error.

@@ -147,6 +147,29 @@ fn text_shows_the_tail_of_a_long_transcript() {
 }
 
 #[test]
+fn retry_of_a_passing_case_appears_in_every_format() {
+    let mut report = report(&[(Level::Must, Outcome::Passed)]);
+    report.cases[0].transcript.insert(0, Line::retry(&failure()));
+    assert_eq!(
+        text(&report),
+        "retried: a/first: this & that; expected: one, or: two\n\
+         a \"server\": 1 passed, 0 failed, 1 retried (seed 1)\n"
+    );
+    let value: serde_json::Value = serde_json::from_str(&json(&report)).unwrap();
+    assert_eq!(value["cases"][0]["retries"][0], "this & that; expected: one, or: two");
+    assert!(
+        junit(&report).contains("<system-out>retried: this &amp; that; expected: one, or: two</system-out>")
+    );
+}
+
+#[test]
+fn strict_junit_reports_should_failures_as_failures() {
+    let mut report = three();
+    report.cases[2].info.is_strict = true;
+    assert!(junit(&report).contains(r#"failures="2" errors="0" skipped="0""#));
+}
+
+#[test]
 fn setup_error_appears_in_every_format() {
     let report = Report { setup_error: Some("connection refused".to_owned()), ..report(&[]) };
     assert_eq!(text(&report), "cannot test a \"server\": connection refused\n");

@@ -9,7 +9,7 @@ use crate::transcript::Line;
 /// The number of lines shown from the end of a transcript.
 const MAX_LINES: usize = 24;
 
-/// Renders a human-readable report of the cases that did not pass.
+/// Renders a human-readable report of the cases that did not pass or were retried.
 ///
 /// One-line summaries come first, followed by each failure's requirement and transcript. Identical failures
 /// are grouped, and only the first handshake is shown in full.
@@ -148,6 +148,7 @@ fn write_summary(out: &mut String, report: &Report) -> std::fmt::Result {
         (count(|case| matches!(case.outcome, Outcome::Inconclusive(_))), "inconclusive"),
         (count(|case| matches!(case.outcome, Outcome::NotRun(_))), "not run"),
         (count(|case| matches!(case.outcome, Outcome::KnownGap { .. })), "known gaps"),
+        (count(|case| case.retries().next().is_some()), "retried"),
     ] {
         if count > 0 {
             write!(out, ", {count} {what}")?;
@@ -163,6 +164,7 @@ fn write_others(out: &mut String, report: &Report) -> std::fmt::Result {
             Outcome::KnownGap { reason, .. } => writeln!(out, "known gap: {}: {reason}", case.info.id)?,
             _ => {}
         }
+        case.retries().try_for_each(|cause| writeln!(out, "retried: {}: {cause}", case.info.id))?;
     }
     for glob in &report.stale_gaps {
         writeln!(out, "STALE known gap `{glob}`: no matching case failed; remove the entry")?;

@@ -8,6 +8,9 @@ use crate::wire;
 use crate::wire::extended::{Blocker, KeyState, mask, offered, with_length};
 use crate::wire::v3::{Frame, set};
 
+/// Why a case is not run if the server cannot store checkpoints.
+pub(super) const NO_STATE_DIR: &str = "requires a server with a state directory";
+
 /// One copy of an acquire. The fields are not validated.
 #[derive(Clone)]
 pub(crate) struct Acquire {
@@ -231,7 +234,7 @@ impl Peer {
         let reply = self.reply(id)?;
         if reply.is(b'E', b"no_state_dir").is_ok() {
             self.release(token, acquire.key())?;
-            return Err(Stop::not_run("requires a server with a state directory"));
+            return Err(Stop::not_run(NO_STATE_DIR));
         }
         Ok(reply)
     }

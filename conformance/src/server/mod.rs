@@ -17,14 +17,13 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use crate::aliases::has_prefix;
-use crate::case::{CaseInfo, Stop};
+use crate::case::{CaseInfo, Outcome, Stop};
+use crate::feature::Feature;
 use crate::gaps::Gaps;
-use crate::report::Report;
+use crate::report::{CaseReport, Report};
 use crate::run::{RunConfig, Schedule};
 use crate::select::Selection;
 use crate::transcript::Transcript;
-use crate::wire::extended::{CHECKPOINTS, EXTENSION, JOBS, SHARING};
 
 use cluster::Cluster;
 pub use cluster::Node;
@@ -68,16 +67,28 @@ impl Settings {
         self.features.get().is_some_and(|features| features & feature != 0)
     }
 
-    /// Returns the name of the feature that a case needs, if the server does not offer it.
-    fn missing_feature(&self, id: &str) -> Option<&'static str> {
-        let groups = [
-            ("extension/", EXTENSION, "the extension"),
-            ("sharing/", SHARING, "sharing"),
-            ("checkpoints/", CHECKPOINTS, "checkpoints"),
-            ("jobs/", JOBS, "jobs"),
-        ];
-        let (_, feature, name) = groups.into_iter().find(|(prefix, ..)| id.starts_with(prefix))?;
-        (!self.offers(feature)).then_some(name)
+    /// Returns why the case `id` does not apply to this server, if that is known before it runs.
+    fn missing_prerequisite(&self, id: &str) -> Option<String> {
+        if id.starts_with("cluster/") && self.cluster.is_none() {
+            return Some("requires the addresses of all cluster nodes".to_owned());
+        }
+        let feature = Feature::of_case(id).filter(|feature| !self.offers(feature.bit()))?;
+        Some(format!("requires a server that offers `{feature}`"))
+    }
+
+    /// Checks that the server offers `feature`, and that its `cases` found it usable.
+    fn check_feature(&self, feature: Feature, cases: &[CaseReport]) -> Result<(), String> {
+        if !self.offers(feature.bit()) {
+            return Err(format!("the server does not offer `{feature}`"));
+        }
+        let stateless = Outcome::NotRun(extended::NO_STATE_DIR.to_owned());
+        match cases
+            .iter()
+            .any(|case| Feature::of_case(case.info.id) == Some(feature) && case.outcome == stateless)
+        {
+            true => Err(format!("the server offers `{feature}`, but has no state directory")),
+            false => Ok(()),
+        }
     }
 }
 
@@ -223,21 +234,33 @@ impl Suite {
         self
     }
 
+    /// Sets whether a failed SHOULD case also fails the run.
+    #[must_use]
+    pub const fn strict(mut self, is_strict: bool) -> Self {
+        self.config.is_strict = is_strict;
+        self
+    }
+
+    /// Sets the features without which the run fails.
+    #[must_use]
+    pub fn require(mut self, features: impl IntoIterator<Item = Feature>) -> Self {
+        self.config.required = features.into_iter().collect();
+        self
+    }
+
     /// Runs the selected cases and blocks until they finish. The default selection takes less than a minute
     /// against a conforming server.
     #[must_use]
     pub fn run(self) -> Report {
         let Self { connectors, settings, config } = self;
         let wires = connectors.clone();
-        let prefixes = config.selection.prefixes.clone();
-        let is_requested = |id: &str| prefixes.iter().any(|prefix| has_prefix(id, prefix));
-        // Omit the cluster cases for a standalone server. Some run last, when that server has already
-        // stopped.
+        // Omit the cases for addresses that the suite was not given, unless the selection names them.
         let is_known = |id: &str| {
             wires.get(Wire::of(id)).is_some() && (settings.cluster.is_some() || !id.starts_with("cluster/"))
         };
-        let cases: Vec<_> =
-            cases::all().filter(|case| is_known(case.info().id) || is_requested(case.info().id)).collect();
+        let cases: Vec<_> = cases::all()
+            .filter(|case| is_known(case.info().id) || config.selection.names(&case.info()))
+            .collect();
         let seed = settings.seed;
         let settings = Arc::new(settings);
         let schedule = Schedule {
@@ -250,7 +273,7 @@ impl Suite {
             CaseContext::new(connectors.clone(), Arc::clone(&shared), transcript.clone(), id, attempt)
         };
         let for_cases = context.clone();
-        let mut report = config.run(
+        config.run(
             seed,
             cases.into_iter(),
             schedule,
@@ -262,17 +285,14 @@ impl Suite {
             move |case, transcript, attempt| {
                 let wire = Wire::of(case.info().id);
                 let mut control = for_cases(transcript, "control", attempt);
-                if let Some(feature) = control.settings().missing_feature(case.info().id) {
-                    return Err(Stop::not_run(format!("requires a server that offers {feature}")));
+                if let Some(reason) = control.settings().missing_prerequisite(case.info().id) {
+                    return Err(Stop::NotRun(reason));
                 }
                 control::expect_served(&mut control, wire)?;
                 transcript.clear();
                 case.run(&mut for_cases(transcript, case.info().id, attempt))
             },
-        );
-        report
-            .cases
-            .retain(|case| settings.missing_feature(case.info.id).is_none() || is_requested(case.info.id));
-        report
+            |feature, cases| settings.check_feature(feature, cases),
+        )
     }
 }
