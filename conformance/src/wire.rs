@@ -1,6 +1,7 @@
 //! The suite's independent codec, which can also encode invalid frames.
 
 pub(crate) mod extended;
+pub(crate) mod layout;
 pub mod v3;
 
 use std::fmt;

@@ -13,6 +13,7 @@ use super::socket::{Security, Socket};
 use super::timeline::{AcquireFrame, Event, ExtendedFrame, HttpRequest, Peer, ReleaseFrame, Timeline};
 use crate::detached;
 use crate::transcript::{Transcript, readable};
+use crate::wire::layout::{EXTENDED_REPLIES, EXTENDED_REQUESTS};
 use crate::wire::v3::Frame;
 use crate::wire::{self, Decoder, Message as _, Reply, Request, extended};
 
@@ -374,19 +375,19 @@ fn receive_response(shared: &Shared, peer: Peer, at: Instant, line: Vec<u8>) -> 
 }
 
 fn receive_extended(shared: &Shared, peer: Peer, at: Instant, frame: &Frame, bytes: &[u8]) {
-    shared.transcript.received(at, &name(peer), bytes, frame.to_string());
+    shared.transcript.received(at, &name(peer), bytes, EXTENDED_REQUESTS.describe(frame));
     match extended::Request::decode(frame) {
         // A client may ping at any time (`XF-4`), so cases never see pings.
         Some(ping) if ping.op == b'P' => {
             let answers = shared.lock().connections.iter().any(|it| it.peer == peer && it.answers_pings);
             if answers {
-                send(shared, peer, bytes, frame.to_string());
+                send(shared, peer, bytes, EXTENDED_REPLIES.describe(frame));
             }
         }
         Some(request) => {
             shared.timeline.add(at, Event::Extended(ExtendedFrame { peer, at, request: request.into() }));
         }
-        None => shared.timeline.add(at, Event::Malformed { peer, what: frame.to_string() }),
+        None => shared.timeline.add(at, Event::Malformed { peer, what: EXTENDED_REQUESTS.describe(frame) }),
     }
 }
 

@@ -1,11 +1,13 @@
 //! A test connection that uses the extended protocol of `EXTENSION.md` and its features.
 
+use std::fmt;
 use std::time::Duration;
 
 use super::{peer, v3};
 use crate::case::{Stop, Verdict, expect_eq};
 use crate::wire;
 use crate::wire::extended::{Blocker, KeyState, mask, offered, with_length};
+use crate::wire::layout::EXTENDED_REPLIES;
 use crate::wire::v3::{Frame, set};
 
 /// Why a case is not run if the server cannot store checkpoints.
@@ -61,7 +63,11 @@ impl Reply {
     /// Checks the op and the fields.
     pub(crate) fn is(&self, op: u8, fields: &[u8]) -> Verdict {
         let expected = Frame { op, id: self.0.id, fields: fields.to_vec() };
-        if self.0 == expected { Ok(()) } else { Err(Stop::failed(self.0.to_string(), expected.to_string())) }
+        if self.0 == expected {
+            Ok(())
+        } else {
+            Err(Stop::failed(self.to_string(), Self(expected).to_string()))
+        }
     }
 
     /// Returns the token and queued time of an `A`.
@@ -93,13 +99,13 @@ impl Reply {
     /// Returns the fields of a `D`.
     pub(crate) fn blocker(&self) -> Result<Blocker, Stop> {
         let blocker = Blocker::decode(&self.0.fields).filter(|_| self.0.op == b'D');
-        blocker.ok_or_else(|| Stop::failed(self.0.to_string(), "D with the cause of the timeout"))
+        blocker.ok_or_else(|| Stop::failed(self.to_string(), "D with the cause of the timeout"))
     }
 
     /// Returns the fields of an `O`.
     pub(crate) fn state(&self) -> Result<KeyState, Stop> {
         let state = KeyState::decode(&self.0.fields).filter(|_| self.0.op == b'O');
-        state.ok_or_else(|| Stop::failed(self.0.to_string(), "O with the holders"))
+        state.ok_or_else(|| Stop::failed(self.to_string(), "O with the holders"))
     }
 
     /// Checks that the reply is an `A` for an existing hold with `token`, rather than a new grant.
@@ -119,7 +125,13 @@ impl Reply {
 
     fn fields<const N: usize>(&self, op: u8, expected: &str) -> Result<[u8; N], Stop> {
         let fields = self.0.fields[..].try_into().ok().filter(|_| self.0.op == op);
-        fields.ok_or_else(|| Stop::failed(self.0.to_string(), expected))
+        fields.ok_or_else(|| Stop::failed(self.to_string(), expected))
+    }
+}
+
+impl fmt::Display for Reply {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&EXTENDED_REPLIES.describe(&self.0))
     }
 }
 
@@ -143,7 +155,7 @@ impl Peer {
         let response = format!("{} {mask}\n", wire::response(secret, &nonce));
         stream.send_redacted(response.as_bytes(), &format!("the response and the mask {mask}"))?;
         stream.authenticated();
-        Ok(Self { frames: v3::Peer::new(stream), stamp: 0, early: Vec::new() })
+        Ok(Self { frames: v3::Peer::extended(stream), stamp: 0, early: Vec::new() })
     }
 
     /// Waits for the next reply with this id.
@@ -252,7 +264,9 @@ impl Peer {
     /// Checks that the connection is open and that no unexpected reply has arrived.
     pub(crate) fn ping(&mut self) -> Verdict {
         self.call(b'P', &[])?.is(b'P', &[])?;
-        self.early.first().map_or(Ok(()), |frame| Err(Stop::failed(frame.to_string(), "no other reply")))
+        self.early
+            .first()
+            .map_or(Ok(()), |frame| Err(Stop::failed(EXTENDED_REPLIES.describe(frame), "no other reply")))
     }
 
     /// Checks for a connection error, followed by a close (`XF-3`).

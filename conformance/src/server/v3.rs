@@ -5,6 +5,7 @@ use std::time::Instant;
 use super::peer;
 use crate::case::{Stop, Verdict};
 use crate::transcript::{hex, readable};
+use crate::wire::layout::{EXTENDED_REPLIES, EXTENDED_REQUESTS, Layouts, V3_REPLIES, V3_REQUESTS};
 use crate::wire::v3::{self, Frame, HELLO_LEN, Hello};
 
 /// The length of a frame header: the op and the body length.
@@ -14,11 +15,18 @@ const HEAD_LEN: usize = 3;
 pub(crate) struct Peer {
     pub(crate) stream: peer::Peer,
     last_id: u64,
+    requests: &'static Layouts,
+    replies: &'static Layouts,
 }
 
 impl Peer {
     pub(crate) const fn new(stream: peer::Peer) -> Self {
-        Self { stream, last_id: 0 }
+        Self { stream, last_id: 0, requests: &V3_REQUESTS, replies: &V3_REPLIES }
+    }
+
+    /// Like [`new`](Self::new), for the extended protocol, which has the same framing.
+    pub(crate) const fn extended(stream: peer::Peer) -> Self {
+        Self { stream, last_id: 0, requests: &EXTENDED_REQUESTS, replies: &EXTENDED_REPLIES }
     }
 
     /// Reads the server greeting.
@@ -63,9 +71,20 @@ impl Peer {
     /// Sends a request and returns its id.
     pub(crate) fn send_request(&mut self, op: u8, fields: Vec<u8>) -> Result<u64, Stop> {
         self.last_id += 1;
-        let frame = Frame::new(op, self.last_id, fields);
-        self.stream.send_described(&frame.encode(), &frame.to_string())?;
+        self.send_frames(&[Frame::new(op, self.last_id, fields)])?;
         Ok(self.last_id)
+    }
+
+    /// Sends requests in one write. Their ids must not be those of other unanswered requests.
+    pub(crate) fn send_frames(&mut self, frames: &[Frame]) -> Verdict {
+        const MAX_DESCRIBED: usize = 4;
+        let mut parts: Vec<_> =
+            frames.iter().take(MAX_DESCRIBED).map(|frame| self.requests.describe(frame)).collect();
+        if frames.len() > MAX_DESCRIBED {
+            parts.push(format!("{} more", frames.len() - MAX_DESCRIBED));
+        }
+        let bytes: Vec<u8> = frames.iter().flat_map(Frame::encode).collect();
+        self.stream.send_described(&bytes, &parts.join("; "))
     }
 
     /// Receives the next frame, skipping any `L`.
@@ -80,7 +99,7 @@ impl Peer {
             };
             bytes.extend(body);
             let (frame, _) = Frame::decode(&bytes).expect("the frame is complete");
-            self.stream.record_received(&bytes, frame.to_string());
+            self.stream.record_received(&bytes, self.replies.describe(&frame));
             if frame.op != b'L' {
                 return Ok(frame);
             }
@@ -90,9 +109,9 @@ impl Peer {
     /// Checks that the next frame has this op, id and fields.
     pub(crate) fn expect(&mut self, op: u8, id: u64, fields: &[u8]) -> Verdict {
         let reply = Frame::new(op, id, fields);
-        let expected = reply.to_string();
+        let expected = self.replies.describe(&reply);
         let received = self.recv(&expected)?;
-        if received == reply { Ok(()) } else { Err(Stop::failed(received.to_string(), expected)) }
+        if received == reply { Ok(()) } else { Err(Stop::failed(self.replies.describe(&received), expected)) }
     }
 
     /// Expects the grant for the request with this op and id, and returns its token.
@@ -103,7 +122,7 @@ impl Peer {
             Ok(token) if received.op == op && received.id == Some(id) && token != [0; 8] => {
                 Ok(u64::from_be_bytes(token))
             }
-            _ => Err(Stop::failed(received.to_string(), expected)),
+            _ => Err(Stop::failed(self.replies.describe(&received), expected)),
         }
     }
 

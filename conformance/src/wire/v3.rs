@@ -74,10 +74,14 @@ impl Frame {
     /// Encodes the frame.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let id = self.id.map(u64::to_be_bytes);
-        let body = [id.as_ref().map_or(&[][..], |id| &id[..]), &self.fields].concat();
+        let body = self.body();
         // The length wraps if a case builds an oversized frame.
         [&[self.op][..], &(body.len() as u16).to_be_bytes(), &body].concat()
+    }
+
+    pub(super) fn body(&self) -> Vec<u8> {
+        let id = self.id.map(u64::to_be_bytes);
+        [id.as_ref().map_or(&[][..], |id| &id[..]), &self.fields].concat()
     }
 
     /// Decodes the first frame in `bytes` and returns it with its length, or `None` if it is incomplete.
@@ -97,6 +101,10 @@ impl Frame {
 impl fmt::Display for Frame {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.op.escape_ascii())?;
+        // `L` has no id, so its whole body names the leader.
+        if self.op == b'L' {
+            return write!(f, ", {}", readable(&self.body()));
+        }
         if let Some(id) = self.id {
             write!(f, ", id {id}")?;
         }

@@ -8,7 +8,9 @@ use super::super::timeline::{Event, ExtendedFrame};
 use super::args::AcquireArgs;
 use super::{Call, Harness, secs};
 use crate::case::{Stop, Verdict, expect_eq};
+use crate::transcript::{text, texts};
 use crate::wire::extended::mask;
+use crate::wire::layout::EXTENDED_REPLIES;
 use crate::wire::v3::Frame;
 
 /// The ops of an acquire.
@@ -22,7 +24,7 @@ pub(in crate::client) fn waiting_args(key: &str) -> AcquireArgs {
 impl ExtendedFrame {
     /// Checks that this acquire is a later copy of `earlier` (`XA-2`).
     pub(in crate::client) fn expect_copy_of(&self, earlier: &Self) -> Verdict {
-        let terms = |it: &Self| (it.request_id, it.keys.clone(), it.lease, it.label.clone(), it.limit);
+        let terms = |it: &Self| (it.request_id, texts(&it.keys), it.lease, text(&it.label), it.limit);
         expect_eq("the request id, keys, lease, label and limit", &terms(self), &terms(earlier))?;
         match self.attempt > earlier.attempt {
             true => Ok(()),
@@ -85,7 +87,7 @@ impl Harness {
 
     pub(in crate::client) fn reply_to(&self, request: &ExtendedFrame, op: u8, fields: &[u8]) {
         let frame = Frame::new(op, request.id, fields);
-        self.servers.send(request.peer, &frame.encode(), frame.to_string());
+        self.servers.send(request.peer, &frame.encode(), EXTENDED_REPLIES.describe(&frame));
     }
 
     /// Grants an acquire that was `queued` for a while, and checks that `call` returns the ticket.
