@@ -6,8 +6,9 @@ use crate::case::CaseInfo;
 use crate::{client, server};
 
 /// The specification and its optional parts.
-const DOCUMENTS: [&str; 7] = [
+const DOCUMENTS: [&str; 8] = [
     include_str!("../SPEC.md"),
+    include_str!("../CLUSTER.md"),
     include_str!("../WIRES.md"),
     include_str!("../EXTENSION.md"),
     include_str!("../SHARING.md"),
@@ -21,6 +22,7 @@ const MARKERS: [&str; 2] = ["<!-- the table begins -->\n", "<!-- the table ends 
 const ONCE: &str = "shims do not run a caller's work";
 const SCHEDULES: &str = "specifies command-line behavior, not the protocol";
 const ADMINISTRATION: &str = "specifies administration, not the protocol";
+const INTERNAL: &str = "not observable by clients";
 const PERIODS: &str = "`vectors/periods.txt` covers the calculation";
 
 /// Clauses that no case covers, each with the reason.
@@ -36,9 +38,18 @@ const EXEMPTIONS: &[(&str, &str)] = &[
     ("CD-5", "the suite does not suspend the client's host"),
     ("CC-7", "recommended, not required; the scripted servers answer probes but do not expect them"),
     ("CC-8", "recommended, not required"),
+    ("CL-2", INTERNAL),
+    ("CL-5", "requires control over the timing of commits"),
+    ("CL-6", "the `limits/` cases run against the leader"),
+    ("CL-9", INTERNAL),
+    ("CL-13", ADMINISTRATION),
+    ("CL-14", "the suite does not cut the power or fail a disk"),
+    ("CL-15", ADMINISTRATION),
+    ("CL-16", ADMINISTRATION),
+    ("CL-17", INTERNAL),
+    ("CL-19", "advice on the configuration of clients"),
     ("W3-9", "the shutdown case uses only the protocol of SPEC.md"),
     ("W2-7", "applies to clusters, and the suite takes only one T2 address"),
-    ("XN-5", "the description is optional"),
     ("XN-6", "a shim does not report warnings"),
     ("HT-8", "a shim does not report warnings"),
     ("XR-3", "requires control over the timing of elections"),
@@ -53,7 +64,6 @@ const EXEMPTIONS: &[(&str, &str)] = &[
     ("XO-2", "the suite causes no overload"),
     ("XO-3", "the suite causes no overload"),
     ("XO-4", "the suite causes no overload"),
-    ("SH-7", "the work per operation is not observable, and the `limits/` cases use only exclusive locks"),
     ("SH-8", "applies to the resources that a lock protects"),
     ("WA-4", "the suite has only one credential"),
     ("CP-3", "the suite does not crash the server or fail its disk"),
@@ -181,9 +191,9 @@ mod tests {
     #[test]
     fn clause_ids_are_parsed_from_the_documents() {
         let ids = ids();
-        assert_eq!((ids[0], ids.len()), ("TR-1", 239));
+        assert_eq!(ids[0], "TR-1");
         assert!(
-            ["ER-1", "ER-8", "OP-11", "CA-13", "CC-6", "WV-1", "W3-9", "W2-7", "CP-8", "ON-6"]
+            ["ER-1", "ER-8", "OP-11", "CA-13", "CC-6", "CL-19", "WV-1", "W3-9", "W2-7", "CP-8", "ON-6"]
                 .iter()
                 .all(|id| ids.contains(id))
         );

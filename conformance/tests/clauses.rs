@@ -13,6 +13,7 @@ fn coverage_tables_are_up_to_date() {
     let documents = [
         ("HTTP.md", include_str!("../HTTP.md")),
         ("SPEC.md", include_str!("../SPEC.md")),
+        ("CLUSTER.md", include_str!("../CLUSTER.md")),
         ("WIRES.md", include_str!("../WIRES.md")),
         ("EXTENSION.md", include_str!("../EXTENSION.md")),
         ("SHARING.md", include_str!("../SHARING.md")),

@@ -101,6 +101,12 @@ impl CaseContext {
         }
     }
 
+    /// Like [`request`](Self::request), for the keys `names` in this order.
+    pub(crate) fn request_set(&mut self, names: &[&str], wait: u16) -> extended::Acquire {
+        let keys = names.iter().map(|name| self.key(name)).collect();
+        extended::Acquire { keys, ..self.request("", wait) }
+    }
+
     /// Opens a connection and sends the challenge response.
     pub(crate) fn peer(&mut self) -> Result<Peer, Stop> {
         let mut peer = self.connect()?;

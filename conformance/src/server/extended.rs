@@ -39,6 +39,10 @@ impl Acquire {
         &self.keys[0]
     }
 
+    fn op(&self) -> u8 {
+        if self.limit.is_some() { b'G' } else { b'A' }
+    }
+
     /// Encodes the fields that follow the id.
     pub(crate) fn fields(&self, stamp: u32) -> Vec<u8> {
         [
@@ -102,6 +106,11 @@ impl Reply {
         blocker.ok_or_else(|| Stop::failed(self.to_string(), "D with the cause of the timeout"))
     }
 
+    /// Returns the explanation of a timeout, or `None` for a plain `T` (`SH-13`).
+    pub(crate) fn timeout(&self) -> Result<Option<Blocker>, Stop> {
+        if self.0.op == b'D' { self.blocker().map(Some) } else { self.is(b'T', &[]).map(|()| None) }
+    }
+
     /// Returns the fields of an `O`.
     pub(crate) fn state(&self) -> Result<KeyState, Stop> {
         let state = KeyState::decode(&self.0.fields).filter(|_| self.0.op == b'O');
@@ -146,14 +155,26 @@ pub(crate) struct Peer {
 
 impl Peer {
     /// Reads the challenge and selects `features`, authenticating with `secret`.
-    pub(crate) fn select(mut stream: peer::Peer, secret: &[u8], features: u16) -> Result<Self, Stop> {
+    pub(crate) fn select(stream: peer::Peer, secret: &[u8], features: u16) -> Result<Self, Stop> {
+        Self::select_with(stream, secret, features, &[])
+    }
+
+    /// Like [`select`](Self::select), and sends `frames` in the same write as the response.
+    pub(crate) fn select_with(
+        mut stream: peer::Peer,
+        secret: &[u8],
+        features: u16,
+        frames: &[Frame],
+    ) -> Result<Self, Stop> {
         let nonce = stream.challenge()?;
         if offered(&nonce) & features != features {
             return Err(Stop::failed("a nonce without the offer", "the offer on every connection"));
         }
         let mask = mask(features);
         let response = format!("{} {mask}\n", wire::response(secret, &nonce));
-        stream.send_redacted(response.as_bytes(), &format!("the response and the mask {mask}"))?;
+        let bytes: Vec<u8> = response.bytes().chain(frames.iter().flat_map(Frame::encode)).collect();
+        let more = if frames.is_empty() { "" } else { ", followed by frames" };
+        stream.send_redacted(&bytes, &format!("the response and the mask {mask}{more}"))?;
         stream.authenticated();
         Ok(Self { frames: v3::Peer::extended(stream), stamp: 0, early: Vec::new() })
     }
@@ -177,13 +198,23 @@ impl Peer {
         self.reply(id)
     }
 
-    /// Sends an acquire, and resends it once if its stamp is stale (`XA-4`).
+    /// Sends an acquire, and resends it a few times if its stamp is stale (`XA-4`).
     pub(crate) fn acquire(&mut self, acquire: &Acquire) -> Result<Reply, Stop> {
-        let op = if acquire.limit.is_some() { b'G' } else { b'A' };
-        let reply = self.call(op, &[&acquire.fields(self.stamp)])?;
-        let Ok(stamp) = reply.stamp() else { return Ok(reply) };
-        self.stamp = stamp;
-        self.call(op, &[&acquire.fields(stamp)])
+        const MAX_RESENDS: usize = 4;
+        let mut reply = self.call(acquire.op(), &[&acquire.fields(self.stamp)])?;
+        for _ in 0..MAX_RESENDS {
+            let Ok(stamp) = reply.stamp() else { break };
+            self.stamp = stamp;
+            reply = self.call(acquire.op(), &[&acquire.fields(stamp)])?;
+        }
+        Ok(reply)
+    }
+
+    /// Checks that a copy gets `F`, or `S` if the server has forgotten the request id (`XA-4`). The connection
+    /// must have received its latest stamp before that id was finished.
+    pub(crate) fn expect_finished(&mut self, acquire: &Acquire) -> Verdict {
+        let reply = self.call(acquire.op(), &[&acquire.fields(self.stamp)])?;
+        reply.stamp().map(drop).or_else(|_| reply.is(b'F', &[]))
     }
 
     /// Releases a hold and checks for `R`.

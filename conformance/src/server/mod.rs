@@ -17,7 +17,7 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use crate::case::{CaseInfo, Outcome, Stop};
+use crate::case::{CaseInfo, Outcome, Stop, Verdict};
 use crate::feature::Feature;
 use crate::gaps::Gaps;
 use crate::report::{CaseReport, Report};
@@ -67,13 +67,20 @@ impl Settings {
         self.features.get().is_some_and(|features| features & feature != 0)
     }
 
-    /// Returns why the case `id` does not apply to this server, if that is known before it runs.
-    fn missing_prerequisite(&self, id: &str) -> Option<String> {
-        if id.starts_with("cluster/") && self.cluster.is_none() {
-            return Some("requires the addresses of all cluster nodes".to_owned());
+    /// Ends the case as not run unless the server offers `feature`.
+    pub(crate) fn require(&self, feature: Feature) -> Verdict {
+        match self.offers(feature.bit()) {
+            true => Ok(()),
+            false => Err(Stop::not_run(format!("requires a server that offers `{feature}`"))),
         }
-        let feature = Feature::of_case(id).filter(|feature| !self.offers(feature.bit()))?;
-        Some(format!("requires a server that offers `{feature}`"))
+    }
+
+    /// Checks the prerequisites that follow from the group in a case's id.
+    fn require_group(&self, id: &str) -> Verdict {
+        if id.starts_with("cluster/") && self.cluster.is_none() {
+            return Err(Stop::not_run("requires the addresses of all cluster nodes"));
+        }
+        Feature::of_case(id).map_or(Ok(()), |feature| self.require(feature))
     }
 
     /// Checks that the server offers `feature`, and that its `cases` found it usable.
@@ -285,9 +292,7 @@ impl Suite {
             move |case, transcript, attempt| {
                 let wire = Wire::of(case.info().id);
                 let mut control = for_cases(transcript, "control", attempt);
-                if let Some(reason) = control.settings().missing_prerequisite(case.info().id) {
-                    return Err(Stop::NotRun(reason));
-                }
+                control.settings().require_group(case.info().id)?;
                 control::expect_served(&mut control, wire)?;
                 transcript.clear();
                 case.run(&mut for_cases(transcript, case.info().id, attempt))

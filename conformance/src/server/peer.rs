@@ -386,17 +386,20 @@ impl Peer {
         self.expect_grant(owner, key)
     }
 
-    /// Releases a hold and waits for the `R`. Grants that overtake the `R` (`TR-6`) are kept for later
-    /// receives.
+    /// Releases a hold and waits for the `R`.
     pub(crate) fn unlock(&mut self, token: u64, key: &[u8]) -> Verdict {
         self.release(token, key)?;
-        let released = Reply::Released { token, key: key.to_vec() };
+        self.expect_among_grants(&Reply::Released { token, key: key.to_vec() })
+    }
+
+    /// Like [`expect`](Self::expect), but keeps grants that overtake the reply (`TR-6`) for later receives.
+    pub(crate) fn expect_among_grants(&mut self, expected: &Reply) -> Verdict {
         let mut before = Vec::new();
         loop {
-            match self.recv(&released.to_string())? {
-                Received::Reply(reply) if reply == released => break,
+            match self.recv(&expected.to_string())? {
+                Received::Reply(reply) if reply == *expected => break,
                 Received::Reply(reply @ Reply::Acquired { .. }) => before.push(reply),
-                other => return Err(Stop::failed(other.to_string(), released.to_string())),
+                other => return Err(Stop::failed(other.to_string(), expected.to_string())),
             }
         }
         self.early.extend(before);

@@ -10,6 +10,10 @@ pub(crate) const SHARING: u16 = 1 << 2;
 pub(crate) const RESTRICTED: u16 = 1 << 3;
 /// The feature bit of `CHECKPOINTS.md`.
 pub(crate) const CHECKPOINTS: u16 = 1 << 4;
+/// Describes a server that shares its locks with no other (`XN-5`).
+pub(crate) const STANDALONE: u16 = 1 << 5;
+/// Describes a server without a secret (`XN-5`).
+pub(crate) const NO_SECRET: u16 = 1 << 6;
 /// The feature bit of `JOBS.md`.
 pub(crate) const JOBS: u16 = 1 << 7;
 /// The start of a nonce that contains an offer (`XN-1`).

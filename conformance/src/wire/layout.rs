@@ -200,6 +200,24 @@ mod tests {
     }
 
     #[test]
+    fn example_session_matches_its_descriptions() {
+        let document = include_str!("../../EXTENSION.md");
+        let (_, session) = document.split_once("## Example session").unwrap();
+        let lines: Vec<_> = session.split("```").nth(1).unwrap().lines().collect();
+        let nonce = lines[2].strip_prefix("S→C1  sha256 ").unwrap();
+        assert_eq!(lines[3], format!("C1→S  {} AB", crate::wire::response(b"secret", nonce.as_bytes())));
+        let frames: Vec<_> = lines[4..].windows(2).filter(|pair| pair[0].contains('→')).collect();
+        assert!(!frames.is_empty());
+        for pair in frames {
+            let (direction, digits) = pair[0].split_once(' ').unwrap();
+            let layouts = if direction.starts_with('S') { &EXTENDED_REPLIES } else { &EXTENDED_REQUESTS };
+            let (frame, _) = Frame::decode(&bytes(digits)).unwrap();
+            assert_eq!(frame.encode(), bytes(digits));
+            assert_eq!(layouts.describe(&frame), pair[1].trim());
+        }
+    }
+
+    #[test]
     fn valid_vectors_are_decoded_to_their_last_byte() {
         let files = [
             include_str!("../../vectors/extension.txt"),

@@ -36,6 +36,7 @@ pub(crate) const EXPECTED: &[(Fault, &[&str])] = &[
     (Fault::ExecutesAfterWrongResponse, &["handshake/wrong-response", "handshake/no-second-try"]),
     (Fault::UnboundedHandshakeLine, &["handshake/response-of-193-bytes", "vectors/responses"]),
     (Fault::NoHandshakeTimeout, &["handshake/silence", "handshake/trickle"]),
+    (Fault::ShortHandshakeTimeout, &["handshake/silence", "handshake/trickle", "handshake/slow-response"]),
     (Fault::HandshakeTimeoutPerByte, &["handshake/trickle"]),
     (Fault::HandshakeTimeoutSendsError, &["handshake/silence", "handshake/trickle"]),
     (Fault::LineFeedInHeader, &["framing/header-with-lf", "framing/byte-by-byte"]),

@@ -13,6 +13,7 @@ pub(crate) enum Fault {
     ExecutesAfterWrongResponse,
     UnboundedHandshakeLine,
     NoHandshakeTimeout,
+    ShortHandshakeTimeout,
     HandshakeTimeoutPerByte,
     HandshakeTimeoutSendsError,
     /// Closes a connection that is idle for this many seconds.

@@ -41,6 +41,7 @@ fn run_suite(fault: Option<Fault>, selection: Selection) -> Report {
         .limits(LIMITS)
         .timeout(Duration::from_secs(10))
         .tolerance(Duration::from_secs(3))
+        .strict(true)
         .select(selection)
         .run()
 }

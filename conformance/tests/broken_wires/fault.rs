@@ -34,7 +34,7 @@ pub(crate) enum Fault {
 pub(crate) const EXPECTED: &[(Fault, &[&str])] = &[
     (Fault::FixedNonce, &["v3/fresh-nonces"]),
     (Fault::RejectsSilently, &["v3/wrong-proof"]),
-    (Fault::RejectsIncompleteProof, &["v3/end-inside-the-proof", "v3/silence"]),
+    (Fault::RejectsIncompleteProof, &["v3/end-inside-the-proof", "v3/silence", "v3/late-proof"]),
     (Fault::NoHandshakeTimeout, &["v3/silence"]),
     (Fault::RejectsSplitFrames, &["v3/byte-by-byte"]),
     (

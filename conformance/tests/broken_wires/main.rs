@@ -29,6 +29,7 @@ fn run_suite(fault: Option<Fault>, selection: Selection) -> Report {
         .also(Wire::T2, move || tcp(t2))
         .subject(format!("{fault:?}"))
         .secret(SECRET)
+        .strict(true)
         .select(selection)
         .run()
 }

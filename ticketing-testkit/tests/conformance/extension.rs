@@ -10,8 +10,8 @@ use ticketing_conformance::case::{CaseInfo, Outcome};
 use ticketing_conformance::client::{self, Shim};
 use ticketing_conformance::report::Report;
 use ticketing_conformance::select::Selection;
-use ticketing_conformance::server::{Suite, cases, tcp};
-use ticketing_conformance::wire::v3::Frame;
+use ticketing_conformance::server::{Limits, Suite, cases, tcp};
+use ticketing_conformance::wire::{self, v3::Frame};
 use ticketing_host::server::{ServerConfig, fresh_tokens};
 use ticketing_proto::lock::Checkpoints;
 use ticketing_proto::wire::auth::Secret;
@@ -31,9 +31,20 @@ enum Mutant {
     Reply(u8, Rewrite),
     /// Selects the extension whatever the mask is.
     AnyMask,
+    /// Describes the server as having no secret.
+    OffersNoSecret,
     /// Removes a field from the shim's commands.
     Ignores(&'static str),
 }
+
+// Choices that the specification allows, but does not recommend.
+const NO_QUEUED_TIME: Mutant = Mutant::Reply(b'A', |frame| frame.fields[8..].fill(0));
+const NO_EXPLANATION: Mutant =
+    Mutant::Reply(b'D', |frame| *frame = Frame { op: b'T', id: frame.id, fields: Vec::new() });
+const ALWAYS_A_SLOT: Mutant = Mutant::Reply(b'A', |frame| {
+    frame.op = b'G';
+    frame.fields.extend([0, 0]);
+});
 
 /// Makes each copy of an acquire a new request, by mixing the attempt into the request id.
 fn forget_request_id(acquire: &mut Frame) {
@@ -48,6 +59,20 @@ fn forget_position(acquire: &mut Frame) {
 fn withdraw_as_cancel(withdraw: &mut Frame) {
     withdraw.op = b'C';
     withdraw.fields.truncate(16);
+}
+
+/// Reduces an acquire without a label to its first key.
+fn first_key_only(acquire: &mut Frame) {
+    acquire.fields[26] = 1;
+    forget_position(acquire);
+}
+
+/// Reduces an acquire of two keys without a label to its second key.
+fn second_key_only(acquire: &mut Frame) {
+    if acquire.fields[26] == 2 {
+        acquire.fields[26] = 1;
+        acquire.fields.drain(27..28 + usize::from(acquire.fields[27]));
+    }
 }
 
 const EXTENSION_SERVERS: &[(&str, Mutant)] = &[
@@ -68,13 +93,31 @@ const EXTENSION_SERVERS: &[(&str, Mutant)] = &[
     ("queued-time", Mutant::Reply(b'A', |frame| frame.fields[9] += 1)),
     ("silent-waiter", Mutant::Reply(b'S', |frame| frame.op = b'T')),
     ("position", Mutant::Request(b'A', forget_position)),
-    (
-        "key-set",
-        Mutant::Request(b'A', |frame| {
-            frame.fields[26] = 1;
-            forget_position(frame);
-        }),
-    ),
+    ("position-after-a-close", Mutant::Request(b'A', forget_position)),
+    ("queued-time-is-close", NO_QUEUED_TIME),
+    ("waits-and-leases", Mutant::Request(b'A', |frame| frame.fields[22] = 0)),
+    ("offer", Mutant::OffersNoSecret),
+    ("pipelining", Mutant::Reply(b'P', |frame| frame.id = frame.id.map(|id| id & 0xffff_ffff))),
+    ("vectors", Mutant::Request(b'W', |frame| frame.fields[0] |= 1)),
+    ("whole-request-id", Mutant::Request(b'A', |frame| frame.fields[19] = 0)),
+    ("attempt-order", Mutant::Request(b'A', |frame| frame.fields[20] = 0)),
+    ("other-keys", Mutant::Request(b'A', first_key_only)),
+    ("longer-copy", Mutant::Request(b'A', |frame| frame.fields[24] -= 2 * frame.fields[21])),
+    ("shorter-copy", Mutant::Request(b'A', |frame| frame.fields[23] += 60 * frame.fields[21])),
+    ("finished-holds", Mutant::Request(b'A', |frame| frame.fields[21] = 0)),
+    ("finished-ids-are-kept", Mutant::Request(b'C', |frame| frame.fields[0] ^= 1)),
+    ("withdraw-must-match", Mutant::Request(b'W', withdraw_as_cancel)),
+    ("silent-holder", Mutant::Request(b'A', |frame| frame.fields[23] = frame.fields[23].min(10))),
+    ("stalled-frame", Mutant::Reply(b'E', |frame| frame.fields = b"bad_op".to_vec())),
+    ("closed-connection", Mutant::Reply(b'E', |frame| frame.fields = b"bad_op".to_vec())),
+    ("key-set", Mutant::Request(b'A', first_key_only)),
+    ("set-order", Mutant::Request(b'A', first_key_only)),
+    ("set-reserves-keys", Mutant::Request(b'A', second_key_only)),
+    ("set-has-one-lease", Mutant::Request(b'K', |frame| frame.fields[24] = 1)),
+    ("every-renewal-counts", Mutant::Request(b'K', |frame| frame.fields[24] = 1)),
+    ("longer-renewal", Mutant::Request(b'K', |frame| frame.fields[24] = 2)),
+    ("refused-renewal", Mutant::Request(b'K', |frame| frame.fields[24] = frame.fields[24].min(250))),
+    ("unnoticed-expiry", Mutant::Request(b'A', |frame| frame.fields[24] += 5)),
     ("renewal-extends", Mutant::Request(b'K', |frame| frame.fields[24] = 1)),
     ("resume-renews", Mutant::Request(b'A', |frame| frame.fields[24] -= 2 * frame.fields[21])),
     ("renewal-never-shortens", Mutant::Request(b'A', |frame| frame.fields[24] = 1)),
@@ -109,13 +152,29 @@ const SHARING_SERVERS: &[(&str, Mutant)] = &[
     ("dead-holders", Mutant::Request(b'G', |frame| frame.fields[26] = 60)),
     ("separate-leases", Mutant::Request(b'G', |frame| frame.fields[26] = 1)),
     ("one-hold-at-a-time", Mutant::Request(b'K', |frame| frame.fields[24] = 1)),
-    ("blocker", Mutant::Reply(b'D', |frame| frame.op = b'T')),
+    ("wide-limits", Mutant::Request(b'G', |frame| frame.fields[0] = 0)),
+    ("acquire-in-every-respect", Mutant::Request(b'G', |frame| frame.fields[2..6].fill(0))),
+    ("first-slot-gets-a", ALWAYS_A_SLOT),
+    ("vectors", Mutant::Request(b'G', |frame| frame.fields[1] = frame.fields[1].max(1))),
+    ("timeout-is-explained", NO_EXPLANATION),
+    // The count includes the acquire that timed out.
+    (
+        "blocker",
+        Mutant::Reply(b'D', |frame| {
+            let waiters = usize::from(frame.fields[0]) + 6;
+            frame.fields[waiters] += 1;
+        }),
+    ),
     ("blocker-of-a-set", Mutant::Reply(b'D', |frame| frame.fields[1] = b'x')),
     ("query", Mutant::Reply(b'O', |frame| frame.fields[21] = 0)),
     ("long-list", Mutant::Reply(b'O', |frame| frame.fields[17] = 15)),
     ("needs", Mutant::Reply(b'O', |frame| frame.fields[22] = 0)),
     ("watch-wakes", Mutant::Request(b'O', ignore_wait)),
     ("watch-sleeps", Mutant::Request(b'O', ignore_wait)),
+    ("query-of-other-holds", Mutant::Reply(b'O', |frame| frame.fields[21] = 0)),
+    ("query-does-not-wait", Mutant::Request(b'O', |frame| frame.fields[1] |= 60)),
+    ("every-change-wakes", Mutant::Request(b'O', ignore_wait)),
+    ("silent-watcher", Mutant::Request(b'O', |frame| frame.fields[1] = frame.fields[1].min(10))),
     ("versions", Mutant::Reply(b'O', |frame| frame.fields[..8].fill(0))),
     ("stop", Mutant::Request(b'X', |frame| frame.fields[0] ^= 1)),
 ];
@@ -128,6 +187,9 @@ const CHECKPOINT_SERVERS: &[(&str, Mutant)] = &[
     ("ordered", Mutant::Reply(b'N', |frame| frame.op = b'I')),
     ("must-match", Mutant::Reply(b'N', |frame| frame.op = b'V')),
     ("not-exclusive", Mutant::Reply(b'E', |frame| frame.op = b'N')),
+    ("vectors", Mutant::Request(b'V', |frame| frame.fields[33] &= 0x1f)),
+    ("one-per-key", Mutant::Reply(b'V', |frame| frame.fields[7] = 9)),
+    ("no-renewal", Mutant::Request(b'A', |frame| frame.fields[24] = frame.fields[24].max(4))),
     ("range", Mutant::Request(b'V', |frame| frame.fields[25] &= 0x1f)),
 ];
 
@@ -137,7 +199,20 @@ const JOB_SERVERS: &[(&str, Mutant)] = &[
     // A start is recorded as a success.
     ("started", Mutant::Request(b'J', |frame| frame.fields[24] &= 2)),
     ("due-times", Mutant::Request(b'J', |frame| frame.fields[41..49].fill(0))),
+    ("vectors", Mutant::Request(b'J', |frame| frame.fields[24] = frame.fields[24].min(2))),
+    ("closed-numbers", Mutant::Request(b'J', |frame| frame.fields[25..29].fill(0))),
+    ("advance-is-a-success", Mutant::Request(b'V', |frame| frame.fields[24..32].fill(0))),
+    // The longest reply is cut short.
+    ("reasons", Mutant::Reply(b'J', |frame| frame.fields.truncate(255))),
+    ("needs-an-exclusive-hold", Mutant::Request(b'A', |frame| frame.fields[24] = frame.fields[24].max(4))),
     ("invalid", Mutant::Request(b'J', |frame| frame.fields[24] = frame.fields[24].min(2))),
+];
+
+/// The mutants of cases that fill or stop their server.
+const EXCLUSIVE_SERVERS: &[(&str, Mutant)] = &[
+    ("limits/extended-acquires", Mutant::Reply(b'B', |frame| frame.op = b'T')),
+    ("limits/shared-holds", Mutant::Reply(b'G', |frame| frame.fields[12] = 0)),
+    ("closing/shut-down", Mutant::Reply(b'E', |frame| frame.id = Some(0))),
 ];
 
 const EXTENSION_CLIENTS: &[(&str, Mutant)] = &[
@@ -186,10 +261,17 @@ fn proxy(mut client: &TcpStream, mut server: &TcpStream, mutant: Mutant) -> io::
     let (mut requests, mut replies) = (BufReader::new(client), BufReader::new(server));
     let (mut challenge, mut response) = (String::new(), String::new());
     replies.read_line(&mut challenge)?;
-    client.write_all(challenge.as_bytes())?;
+    let mut offer = challenge.clone();
+    if let Mutant::OffersNoSecret = mutant {
+        offer = challenge.replace("Ext_C", "Ext_D");
+    }
+    client.write_all(offer.as_bytes())?;
     requests.read_line(&mut response)?;
+    let [received, expected] = [&offer, &challenge]
+        .map(|line| wire::response(SECRET, line.trim_start_matches("sha256 ").trim_end().as_bytes()));
+    response = response.replace(&received, &expected);
     let (on_request, on_reply) = match (response.find(' '), mutant) {
-        (None, _) | (_, Mutant::None | Mutant::Ignores(_)) => (None, None),
+        (None, _) | (_, Mutant::None | Mutant::OffersNoSecret | Mutant::Ignores(_)) => (None, None),
         (Some(_), Mutant::Request(op, rewrite)) => (Some((op, rewrite)), None),
         (Some(_), Mutant::Reply(op, rewrite)) => (None, Some((op, rewrite))),
         (Some(space), Mutant::AnyMask) => {
@@ -249,6 +331,16 @@ fn check_group(
     run: impl Fn(Selection, Mutant) -> Report + Sync,
 ) {
     assert_eq!(cases.iter().filter(|case| case.id.starts_with(group)).count(), mutants.len());
+    check_cases(group, cases, mutants, run);
+}
+
+/// Like [`check_group`], for some of the cases.
+fn check_cases(
+    group: &str,
+    cases: &[CaseInfo],
+    mutants: &[(&str, Mutant)],
+    run: impl Fn(Selection, Mutant) -> Report + Sync,
+) {
     let run = &run;
     thread::scope(|scope| {
         for &(case, mutant) in mutants {
@@ -272,15 +364,21 @@ fn check_group(
     });
 }
 
-fn check_servers(group: &str, mutants: &[(&str, Mutant)]) {
-    let config = ServerConfig::new(Secret::new(SECRET), fresh_tokens().unwrap())
+fn start_server(max_keys: Option<u32>) -> Running {
+    let mut config = ServerConfig::new(Secret::new(SECRET), fresh_tokens().unwrap())
         .with_checkpoints(Checkpoints::default(), |_| Ok(()));
-    let server =
-        Running::on(Adapter::Tokio.flavours()[0], &["127.0.0.1:0".parse().unwrap()], config).unwrap();
+    config.limits.keys = max_keys.unwrap_or(config.limits.keys);
+    Running::on(Adapter::Tokio.flavours()[0], &["127.0.0.1:0".parse().unwrap()], config).unwrap()
+}
+
+fn suite(server: &Running, mutant: Mutant) -> Suite {
     let address = server.address();
-    check_group(group, &cases(), mutants, |selection, mutant| {
-        Suite::new(move || connect(address, mutant)).secret(SECRET).select(selection).run()
-    });
+    Suite::new(move || connect(address, mutant)).secret(SECRET)
+}
+
+fn check_servers(group: &str, mutants: &[(&str, Mutant)]) {
+    let server = start_server(None);
+    check_group(group, &cases(), mutants, |selection, mutant| suite(&server, mutant).select(selection).run());
 }
 
 fn check_clients(group: &str, mutants: &[(&str, Mutant)]) {
@@ -311,6 +409,37 @@ fn each_checkpoint_case_for_servers_detects_its_mutant() {
 #[ignore = "some mutants are detected only by a timeout"]
 fn each_job_case_for_servers_detects_its_mutant() {
     check_servers("jobs/", JOB_SERVERS);
+}
+
+#[test]
+#[ignore = "some mutants are detected only by a timeout"]
+fn each_case_that_needs_its_own_server_detects_its_mutant() {
+    check_cases("", &cases(), EXCLUSIVE_SERVERS, |selection, mutant| {
+        let limits = Limits { keys: Some(400), ..Limits::default() };
+        let server = start_server(limits.keys);
+        let handle = server.handle.clone();
+        let stop = move || {
+            handle.shut_down();
+            Ok(())
+        };
+        suite(&server, mutant).limits(limits).stop(stop).select(selection).run()
+    });
+}
+
+#[test]
+#[ignore = "waits for leases to expire"]
+fn legal_choices_fail_only_should_cases() {
+    let server = start_server(None);
+    for (mutant, prefix, recommendation) in [
+        (NO_QUEUED_TIME, "extension/", "extension/queued-time-is-close"),
+        (NO_EXPLANATION, "sharing/", "sharing/timeout-is-explained"),
+        (ALWAYS_A_SLOT, "SH-12", "sharing/first-slot-gets-a"),
+    ] {
+        let selection = Selection { prefixes: vec![prefix.to_owned()], quick: true, ..Selection::default() };
+        let report = suite(&server, mutant).select(selection).run();
+        assert!(report.is_success(), "{report}");
+        assert_eq!(report.failed_ids(), [recommendation], "{report}");
+    }
 }
 
 #[test]

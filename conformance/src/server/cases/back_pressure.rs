@@ -25,6 +25,7 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
         "A connection whose replies are not read for 10 s is closed, and its waiters leave their queues.",
         no_reader,
     )
+    .should()
     .slow(),
     Case::new(
         "back-pressure/undelivered-grant-is-released",
@@ -33,6 +34,7 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
          waiting for lease expiry.",
         undelivered_grant_is_released,
     )
+    .should()
     .slow(),
 ];
 

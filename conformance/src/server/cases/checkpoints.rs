@@ -1,5 +1,6 @@
 //! Checkpoints (`CP`).
 
+use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::case::{Case, Stop, Verdict};
@@ -44,7 +45,7 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "checkpoints/not-exclusive",
         &["CP-2", "CP-8"],
-        "An advance of a key set or of a hold with a limit above 1 gets `not_exclusive`.",
+        "An advance of a key set or of a hold with a limit above 1 gets `not_exclusive` and changes nothing.",
         not_exclusive,
     ),
     Case::new(
@@ -53,6 +54,21 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
         "A number or time above 2^53 - 1 gets `bad_number`, and the highest valid one is stored exactly.",
         range,
     ),
+    Case::new(
+        "checkpoints/one-per-key",
+        &["CP-1", "CP-2"],
+        "Each key has its own checkpoint, which its holder can advance from any connection. It outlives a \
+         cancel.",
+        one_per_key,
+    ),
+    Case::new(
+        "checkpoints/no-renewal",
+        &["CP-1", "CP-2"],
+        "An advance does not extend its hold, and gets `N` once that has expired. The checkpoint outlives \
+         the expiry and a sweep.",
+        no_renewal,
+    )
+    .slow(),
 ];
 
 /// A hold that advances its key's checkpoint.
@@ -72,7 +88,7 @@ impl Job {
     fn acquire(context: &mut CaseContext, request: Acquire) -> Result<Self, Stop> {
         let sharing = if request.limit.is_some() { SHARING } else { 0 };
         let mut peer = context.selecting(EXTENSION | CHECKPOINTS | sharing)?;
-        let token = peer.acquire(&request)?.token()?;
+        let token = peer.acquire(&request)?.token_in(0)?;
         Ok(Self { peer, request, token })
     }
 
@@ -126,6 +142,9 @@ fn only_rises(context: &mut CaseContext) -> Verdict {
     let raised = second.raised(43, TIME - 1);
     second.expect(43, TIME - 1, &raised)?;
     second.expect(43, TIME + 2, &raised)?;
+    let raised = second.raised(1 << 32, 0);
+    second.expect(1 << 32, 0, &raised)?;
+    second.expect(u32::MAX.into(), TIME, &raised)?;
     second.release()
 }
 
@@ -158,6 +177,7 @@ fn must_match(context: &mut CaseContext) -> Verdict {
         [(&expired, expired_token), (&expired, token), (&next, expired_token), (&other_key, token)]
     {
         peer.advance(request, token, 5, TIME)?.is(b'N', &[])?;
+        peer.advance(request, token, 0, 0)?.is(b'N', &[])?;
     }
     let mut job = Job { peer, request: next, token };
     job.expect(0, 0, &checkpoint)?;
@@ -165,16 +185,22 @@ fn must_match(context: &mut CaseContext) -> Verdict {
 }
 
 fn not_exclusive(context: &mut CaseContext) -> Verdict {
-    let mut requests =
-        vec![Acquire { keys: vec![context.key("a"), context.key("b")], ..context.request("a", 0) }];
+    let mut requests = vec![context.request_set(&["job", "other"], 0)];
     if context.settings().offers(SHARING) {
         requests.push(Acquire { limit: Some(2), ..context.request("job", 0) });
     }
-    requests.into_iter().try_for_each(|request| {
+    for request in requests {
         let mut job = Job::acquire(context, request)?;
-        job.peer.advance(&job.request, job.token, 2, TIME)?.is(b'E', b"not_exclusive")?;
-        job.release()
-    })
+        for number in [2, 0] {
+            job.peer.advance(&job.request, job.token, number, TIME)?.is(b'E', b"not_exclusive")?;
+        }
+        job.release()?;
+    }
+    let request =
+        Acquire { limit: context.settings().offers(SHARING).then_some(1), ..context.request("job", 0) };
+    let mut job = Job::acquire(context, request)?;
+    job.expect(0, 0, NEVER_RAISED)?;
+    job.release()
 }
 
 fn range(context: &mut CaseContext) -> Verdict {
@@ -184,4 +210,38 @@ fn range(context: &mut CaseContext) -> Verdict {
     }
     job.expect(0, 0, NEVER_RAISED)?;
     job.record(MAX_NUMBER, MAX_NUMBER).map(drop)
+}
+
+fn one_per_key(context: &mut CaseContext) -> Verdict {
+    let mut job = Job::start(context, "é")?;
+    job.peer = context.selecting(EXTENSION | CHECKPOINTS)?;
+    let checkpoint = job.raised(9, TIME);
+    job.expect(9, TIME, &checkpoint)?;
+    let request = context.request("job2", 0);
+    let mut other = Job::acquire(context, request)?;
+    other.expect(0, 0, NEVER_RAISED)?;
+    other.record(3, TIME + 1)?;
+    job.peer.cancel(&job.request)?.is(b'C', &[2])?;
+    job.peer.advance(&job.request, job.token, 10, TIME)?.is(b'N', &[])?;
+    let mut next = Job::start(context, "")?;
+    next.expect(0, 0, &checkpoint)?;
+    next.release()
+}
+
+fn no_renewal(context: &mut CaseContext) -> Verdict {
+    const LEASE: Duration = Duration::from_secs(3);
+    let request = Acquire { lease: 3, ..context.request("job", 0) };
+    let start = Instant::now();
+    let mut job = Job::acquire(context, request)?;
+    let expired = Instant::now() + LEASE + Duration::from_millis(200);
+    thread::sleep(Duration::from_secs(1));
+    let checkpoint = job.raised(4, TIME);
+    let advanced = job.expect(4, TIME, &checkpoint);
+    context.checked_within(start, LEASE, advanced)?;
+    thread::sleep(expired.saturating_duration_since(Instant::now()));
+    job.peer.advance(&job.request, job.token, 5, TIME)?.is(b'N', &[])?;
+    thread::sleep(Duration::from_millis(5500));
+    let mut next = Job::start(context, "")?;
+    next.expect(0, 0, &checkpoint)?;
+    next.release()
 }

@@ -41,7 +41,7 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
     ),
     Case::new(
         "closing/shut-down",
-        &["TR-8", "TR-9", "ER-7", "RD-1"],
+        &["TR-8", "TR-9", "ER-7", "RD-1", "XF-2", "XF-3"],
         "On shutdown, the server stops accepting, sends `Enot_active` to authenticated connections only \
          (including waiters), and closes all connections.",
         shut_down,
@@ -138,7 +138,17 @@ fn shut_down(context: &mut CaseContext) -> Verdict {
     waiter.sentinel(&context.key("queued"))?;
     quiet.sentinel(&context.key("in"))?;
     quiet.send_described(&wire::acquire(0, 60, 3, &key)[..5], "half a frame")?;
+    let mut extended = None;
+    if context.settings().offers(wire::extended::EXTENSION) {
+        let mut peer = context.extended()?;
+        let (id, _) = peer.acquire(&context.request("k", 60))?.queued()?;
+        extended = Some((peer, id));
+    }
     context.stop_server()?;
+    if let Some((mut peer, id)) = extended {
+        peer.reply(id)?.is(b'E', b"not_active")?;
+        peer.expect_fatal("not_active")?;
+    }
     for peer in [&mut holder, &mut waiter, &mut quiet] {
         peer.expect_error("not_active")?;
         expect_eof(peer)?;

@@ -16,7 +16,7 @@ use crate::wire::{self, Reply};
 pub(super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "cluster/redirect",
-        &["RD-1"],
+        &["RD-1", "CL-10"],
         "A follower does not execute an acquire: it replies `M` with the leader's address and closes the \
          connection.",
         redirect,
@@ -29,13 +29,16 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
     ),
     Case::new(
         "cluster/leader-is-named",
-        &["RD-3"],
+        &["RD-3", "CL-11"],
         "Each node announces the leader with one `L` after authentication and keeps the connection open.",
         leader_is_named,
     ),
     Case::new(
         "cluster/fail-over",
-        &["RD-1", "RD-3", "OP-6", "FI-6", "XR-2", "SH-4", "WA-3", "WA-5", "CP-4", "JB-13"],
+        &[
+            "RD-1", "RD-3", "OP-6", "FI-6", "XR-2", "SH-4", "WA-3", "WA-5", "CP-4", "JB-13", "CL-1", "CL-3",
+            "CL-4", "CL-7", "CL-8", "CL-18",
+        ],
         "When the leader stops, its waiters are redirected or disconnected, `L` announces a new leader, \
          holds survive, and tokens keep increasing. An extended hold can be resumed and renewed. Slots, \
          versions, checkpoints and job results are unchanged, and a watch continues at the new leader.",
@@ -44,7 +47,7 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
     .last(),
     Case::new(
         "cluster/no-leader",
-        &["ER-8", "RD-1", "RD-3"],
+        &["ER-8", "RD-1", "RD-3", "CL-12"],
         "Without a quorum, nothing is granted: requests get `Eno_leader`, and idle connections get an \
          empty `L`.",
         no_leader,

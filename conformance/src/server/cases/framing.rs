@@ -179,7 +179,7 @@ fn byte_by_byte(context: &mut CaseContext) -> Verdict {
     for byte in [b"\n\n", &release[..], b"\n", &acquire, b"\n\n\n"].concat() {
         peer.send_described(&[byte], "one byte")?;
     }
-    peer.expect(&Reply::NotHeld { token: 10, key: other })?;
+    peer.expect_among_grants(&Reply::NotHeld { token: 10, key: other })?;
     let token = peer.expect_grant(10, &key)?;
     peer.unlock(token, &key)
 }

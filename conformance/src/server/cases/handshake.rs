@@ -106,12 +106,21 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
         "The server silently closes a connection that has not authenticated within 10 s.",
         silence,
     )
+    .should()
     .slow(),
     Case::new(
         "handshake/trickle",
         &["TR-7"],
         "Partial input does not extend the 10 s handshake timeout.",
         trickle,
+    )
+    .should()
+    .slow(),
+    Case::new(
+        "handshake/slow-response",
+        &["TR-7"],
+        "A response that arrives after 8 s is accepted.",
+        slow_response,
     )
     .slow(),
     Case::new(
@@ -216,7 +225,7 @@ fn no_second_try(context: &mut CaseContext) -> Verdict {
     expect_rejection(&mut peer, "auth_failed")
 }
 
-/// A04
+/// A03
 fn replayed_response(context: &mut CaseContext) -> Verdict {
     require_secret(context)?;
     let mut first = context.connect()?;
@@ -319,6 +328,17 @@ fn trickle(context: &mut CaseContext) -> Verdict {
         sleep(Duration::from_secs(1));
     }
     expect_timeout(context, &mut peer, start)
+}
+
+fn slow_response(context: &mut CaseContext) -> Verdict {
+    let start = Instant::now();
+    let mut peer = context.connect()?;
+    let nonce = peer.challenge()?;
+    sleep(Duration::from_secs(8).saturating_sub(start.elapsed()));
+    peer.send_described(&peer.response(&nonce), "the response")?;
+    context.not_later_than(start, Duration::from_millis(9500))?;
+    let served = peer.sentinel(&context.key("sentinel"));
+    context.checked_within(start, HANDSHAKE_TIMEOUT, served)
 }
 
 fn expect_timeout(context: &CaseContext, peer: &mut Peer, start: Instant) -> Verdict {

@@ -1,5 +1,9 @@
 //! The results and due times of jobs (`JB`).
 
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::extension::frames::expect_invalid_mask;
 use crate::case::{Case, Stop, Verdict};
 use crate::server::context::CaseContext;
 use crate::server::extended::{Acquire, Peer, Reply};
@@ -17,7 +21,7 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "jobs/negotiation",
         &["JB-14"],
-        "`J` is `bad_op` on a connection that selected checkpoints without jobs.",
+        "`J` is `bad_op` on a connection that selected checkpoints without jobs. Bit 7 without bit 4 is invalid.",
         negotiation,
     ),
     Case::new(
@@ -46,6 +50,31 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
         "An invalid result, reason or due time is refused, the wrong token gets `N`, and neither changes anything.",
         invalid,
     ),
+    Case::new(
+        "jobs/closed-numbers",
+        &["JB-15"],
+        "A report of a lower number, or of the number 0, changes nothing, whatever its result.",
+        closed_numbers,
+    ),
+    Case::new(
+        "jobs/advance-is-a-success",
+        &["JB-7", "JB-15"],
+        "An advance clears the failures and finishes its own started run, and reads the number that a \
+         report has stored.",
+        advance_is_a_success,
+    ),
+    Case::new(
+        "jobs/reasons",
+        &["JB-6", "JB-16"],
+        "A reason has 0 to 128 bytes of any UTF-8, and each failure replaces the last.",
+        reasons,
+    ),
+    Case::new(
+        "jobs/needs-an-exclusive-hold",
+        &["JB-15", "CP-2"],
+        "A report needs the request id of a live hold with a single key, and does not extend that hold.",
+        needs_an_exclusive_hold,
+    ),
 ];
 
 /// The expected fields of the reply `J`.
@@ -71,10 +100,15 @@ impl Record {
         Self { failures: self.failures + 1, failure, ..self }
     }
 
+    /// Encodes the fields of the reply `V`.
+    fn checkpoint(&self) -> Vec<u8> {
+        [[self.number, self.token, self.time].map(u64::to_be_bytes).as_flattened(), &with_length(&self.label)]
+            .concat()
+    }
+
     fn encode(&self) -> Vec<u8> {
         [
-            [self.number, self.token, self.time].map(u64::to_be_bytes).as_flattened(),
-            &with_length(&self.label),
+            &self.checkpoint()[..],
             [self.due, self.last_success].map(u64::to_be_bytes).as_flattened(),
             &[self.is_started.into()],
             &self.failures.to_be_bytes(),
@@ -94,6 +128,10 @@ struct Run {
 impl Run {
     fn start(context: &mut CaseContext, label: &str) -> Result<Self, Stop> {
         let request = Acquire { label: label.into(), ..context.request("results", 0) };
+        Self::acquire(context, request)
+    }
+
+    fn acquire(context: &mut CaseContext, request: Acquire) -> Result<Self, Stop> {
         let mut peer = context.selecting(EXTENSION | CHECKPOINTS | JOBS)?;
         let token = peer.acquire(&request)?.token()?;
         Ok(Self { peer, request, token })
@@ -166,6 +204,7 @@ pub(super) fn expect_stored(context: &mut CaseContext, record: &Record) -> Verdi
 }
 
 fn negotiation(context: &mut CaseContext) -> Verdict {
+    expect_invalid_mask(context, "CB")?;
     let mut peer = context.selecting(EXTENSION | CHECKPOINTS)?;
     peer.send_report(&context.request("results", 0), 1, &[0; 25], b"")?;
     peer.expect_fatal("bad_op")
@@ -176,7 +215,8 @@ fn failures(context: &mut CaseContext) -> Verdict {
     let record = run.fail([5, TIME, 0], Record::default())?;
     run.expect(FAILURE, [5, TIME + 1, 0], &record)?;
     let mut run = run.next(context, "second")?;
-    run.fail([5, TIME + 2, 0], record)?;
+    let record = run.fail([5, TIME + 2, 0], record)?;
+    run.expect(FAILURE, [6, TIME + 3, DUE], &record)?;
     let mut run = run.next(context, "third")?;
     let record = run.succeed([5, TIME + 3, 0])?;
     run.expect(FAILURE, [5, TIME + 4, 0], &record)?;
@@ -215,6 +255,8 @@ fn due_times(context: &mut CaseContext) -> Verdict {
     let record = Record { due: DUE, ..record };
     run.expect(SUCCESS, [0, 0, DUE], &record)?;
     run.expect(SUCCESS, [0, 0, DUE + 1], &record)?;
+    run.succeed([3, TIME, DUE - 1])?;
+    run.succeed([4, TIME, 0])?;
     run.release()
 }
 
@@ -228,4 +270,76 @@ fn invalid(context: &mut CaseContext) -> Verdict {
     run.send(token + 1, FAILURE, [1, TIME, 0], REASON)?.is(b'N', &[])?;
     run.expect(FAILURE, [0, TIME, 0], &Record::default())?;
     run.release()
+}
+
+fn closed_numbers(context: &mut CaseContext) -> Verdict {
+    let mut run = Run::start(context, "first")?;
+    let record = run.succeed([1 << 32, TIME, 0])?;
+    let mut run = run.next(context, "second")?;
+    let record = run.fail([(1 << 32) + 1, TIME + 1, 0], record)?;
+    let mut run = run.next(context, "third")?;
+    for result in [SUCCESS, START, FAILURE] {
+        run.expect(result, [u32::MAX.into(), TIME + 2, DUE], &record)?;
+        run.expect(result, [1 << 32, TIME + 2, DUE], &record)?;
+        run.expect(result, [0, TIME + 2, 0], &record)?;
+    }
+    run.release()
+}
+
+fn advance_is_a_success(context: &mut CaseContext) -> Verdict {
+    let mut run = Run::start(context, "run")?;
+    let record = run.fail([1, TIME, 0], Record::default())?;
+    let started = run.begin([1, TIME + 1, DUE], record)?;
+    run.peer.advance(&run.request, run.token, 0, 0)?.is(b'V', &started.checkpoint())?;
+    run.expect(SUCCESS, [0; 3], &started)?;
+    let time = TIME + 2;
+    let record = Record {
+        number: 1,
+        token: run.token,
+        time,
+        label: started.label,
+        last_success: time,
+        ..Record::default()
+    };
+    run.peer.advance(&run.request, run.token, 1, time)?.is(b'V', &record.checkpoint())?;
+    run.expect(SUCCESS, [0; 3], &record)?;
+    run.release()
+}
+
+fn reasons(context: &mut CaseContext) -> Verdict {
+    let label = "x".repeat(128);
+    let mut record = Record::default();
+    for (time, reason) in
+        [(MAX_NUMBER, "é\n\0".repeat(32)), (0, String::new()), (TIME, "signal 9".to_owned())]
+    {
+        let mut run = Run::start(context, &label)?;
+        record = record.with_failure(run.token, time, label.as_bytes(), reason.as_bytes());
+        run.send(run.token, FAILURE, [1, time, 0], reason.as_bytes())?.is(b'J', &record.encode())?;
+        run.release()?;
+    }
+    Ok(())
+}
+
+fn needs_an_exclusive_hold(context: &mut CaseContext) -> Verdict {
+    const LEASE: Duration = Duration::from_secs(3);
+    let set = context.request_set(&["results", "set"], 0);
+    let mut run = Run::acquire(context, set)?;
+    run.send(run.token, START, [1, TIME, DUE], b"")?.is(b'E', b"not_exclusive")?;
+    run.release()?;
+
+    let request = Acquire { lease: 3, ..context.request("results", 0) };
+    let start = Instant::now();
+    let mut run = Run::acquire(context, request)?;
+    let expired = Instant::now() + LEASE + Duration::from_millis(200);
+    run.request.request_id[15] ^= 1;
+    run.send(run.token, SUCCESS, [1, TIME, DUE], b"")?.is(b'N', &[])?;
+    run.request.request_id[15] ^= 1;
+    thread::sleep(Duration::from_secs(1));
+    let record = run.begin([1, TIME, 0], Record::default());
+    let record = context.checked_within(start, LEASE, record)?;
+    thread::sleep(expired.saturating_duration_since(Instant::now()));
+    for (result, reason) in [(SUCCESS, &b""[..]), (FAILURE, REASON)] {
+        run.send(run.token, result, [1, TIME + 1, DUE], reason)?.is(b'N', &[])?;
+    }
+    expect_stored(context, &record)
 }

@@ -4,8 +4,10 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use super::super::context::CaseContext;
+use super::super::extended::Acquire;
 use super::super::peer::{Peer, Received};
-use crate::case::{Case, Stop, Verdict};
+use crate::case::{Case, Stop, Verdict, expect_eq};
+use crate::feature::Feature;
 use crate::wire::{self, Reply, extended};
 
 pub(super) const CASES: &[Case<CaseContext>] = &[
@@ -23,6 +25,21 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
         "Expired holds do not count toward the key limit, even before a sweep, so admission resumes \
          automatically.",
         expired_keys_do_not_count,
+    )
+    .alone(),
+    Case::new(
+        "limits/extended-acquires",
+        &["AD-1", "AD-2", "XA-4"],
+        "At the key limit, an extended acquire gets `B`, which finishes its request id. Holds can still \
+         be renewed, resumed and cancelled.",
+        extended_acquires,
+    )
+    .alone(),
+    Case::new(
+        "limits/shared-holds",
+        &["SH-4", "SH-7", "WA-7"],
+        "The key limit counts every hold of a shared key, and does not apply to queries.",
+        shared_holds,
     )
     .alone(),
     Case::new(
@@ -219,6 +236,39 @@ fn expired_keys_do_not_count(context: &mut CaseContext) -> Verdict {
             other => return Err(Stop::failed(other.to_string(), "B until the leases expire, then A")),
         }
     }
+}
+
+fn extended_acquires(context: &mut CaseContext) -> Verdict {
+    let limit = require_limit(context.settings().limits.keys, "keys")?;
+    context.settings().require(Feature::Extension)?;
+    let mut peer = context.extended()?;
+    let held = context.request("k", 0);
+    let token = peer.acquire(&held)?.token()?;
+    let holder = Holder::acquire(context, high_watermark(limit) - 1, 120)?;
+    let refused = context.request("new", 60);
+    peer.acquire(&refused)?.is(b'B', &[])?;
+    peer.renew(&held, token, 60)?.is(b'K', &[])?;
+    peer.acquire(&held.resumed())?.finds(token)?;
+    peer.cancel(&held)?.is(b'C', &[2])?;
+    drop(holder);
+    peer.expect_finished(&refused)
+}
+
+fn shared_holds(context: &mut CaseContext) -> Verdict {
+    let limit = require_limit(context.settings().limits.keys, "keys")?;
+    context.settings().require(Feature::Sharing)?;
+    let holds =
+        u16::try_from(high_watermark(limit)).map_err(|_| Stop::not_run("requires a lower key limit"))?;
+    let mut peer = context.sharing()?;
+    // Use base releases, which the holder sends on drop.
+    let mut holder = Holder::acquire(context, 0, 120)?;
+    let key = context.key("k");
+    for slot in 0..holds {
+        let reader = Acquire { limit: Some(u16::MAX), lease: 120, ..context.request("k", 0) };
+        holder.held.push((peer.acquire(&reader)?.token_in(slot)?, key.clone()));
+    }
+    expect_busy(&mut context.peer()?, 0, 2, &context.key("new"))?;
+    expect_eq("the holds", &peer.query(&key)?.holds, &holds)
 }
 
 /// Waiters spread over several held keys and connections, to stay below the per-key and per-connection

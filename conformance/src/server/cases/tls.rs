@@ -23,6 +23,7 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
         "A TLS server sends nothing to a silent client and closes after 10 s.",
         silence,
     )
+    .should()
     .slow(),
 ];
 

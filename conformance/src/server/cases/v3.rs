@@ -31,6 +31,14 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
         "The server closes silently if the handshake does not complete within 10 s.",
         silence,
     )
+    .should()
+    .slow(),
+    Case::new(
+        "v3/late-proof",
+        &["W3-3"],
+        "A correct proof that arrives after 11 s gets `01` or a silent close, but never `00`.",
+        late_proof,
+    )
     .slow(),
     Case::new(
         "v3/grant-and-release",
@@ -143,6 +151,18 @@ fn silence(context: &mut CaseContext) -> Verdict {
     peer.stream.extend_timeout(Duration::from_secs(10));
     peer.expect_silent_close()?;
     context.expect_on_time("a close", start, Duration::from_secs(10), peer.received_at())
+}
+
+fn late_proof(context: &mut CaseContext) -> Verdict {
+    const EXPECTED: &str = "01, or a silent close";
+    let mut peer = Peer::new(context.connect_over(Wire::V3)?);
+    let hello = peer.hello()?;
+    thread::sleep(Duration::from_secs(11));
+    peer.stream.send_redacted(&hello.proof(&context.settings().secret), "the proof")?;
+    match peer.stream.read_exact(1, EXPECTED)?.as_deref() {
+        None | Some([1]) => Ok(()),
+        Some(verdict) => Err(Stop::failed(crate::transcript::hex(verdict), EXPECTED)),
+    }
 }
 
 fn grant_and_release(context: &mut CaseContext) -> Verdict {

@@ -5,6 +5,7 @@ use super::super::context::CaseContext;
 use crate::case::{Case, Failure, Stop, Verdict};
 use crate::vectors::Vector;
 use crate::wire::Reply;
+use crate::wire::extended::{CHECKPOINTS, EXTENSION, JOBS, SHARING};
 
 pub(super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
@@ -18,6 +19,44 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
         &["AU-1", "AU-4", "ER-3", "ER-4"],
         "Each malformed response in vectors/handshake.txt is rejected with the specified reason.",
         responses,
+    ),
+    Case::new(
+        "extension/vectors",
+        &["XF-2", "XF-3"],
+        "Each invalid request in vectors/extension.txt is rejected with the specified reason.",
+        |context| extended_requests(context, include_str!("../../../vectors/extension.txt"), EXTENSION),
+    ),
+    Case::new(
+        "sharing/vectors",
+        &["SH-11", "SH-12"],
+        "Each invalid request in vectors/sharing.txt is rejected with the specified reason.",
+        |context| {
+            extended_requests(context, include_str!("../../../vectors/sharing.txt"), EXTENSION | SHARING)
+        },
+    ),
+    Case::new(
+        "checkpoints/vectors",
+        &["CP-8"],
+        "Each invalid request in vectors/checkpoints.txt is rejected with the specified reason.",
+        |context| {
+            extended_requests(
+                context,
+                include_str!("../../../vectors/checkpoints.txt"),
+                EXTENSION | CHECKPOINTS,
+            )
+        },
+    ),
+    Case::new(
+        "jobs/vectors",
+        &["JB-16"],
+        "Each invalid request in vectors/jobs.txt is rejected with the specified reason.",
+        |context| {
+            extended_requests(
+                context,
+                include_str!("../../../vectors/jobs.txt"),
+                EXTENSION | CHECKPOINTS | JOBS,
+            )
+        },
     ),
 ];
 
@@ -83,6 +122,34 @@ fn responses(context: &mut CaseContext) -> Verdict {
             })();
             with_vector_name(&vector, refused)?;
         }
+    }
+    expect_any_tested(count)
+}
+
+/// Replays the invalid requests of `file` on connections that select `features`. The negotiation cases cover
+/// the vectors that select other features.
+fn extended_requests(context: &mut CaseContext, file: &str, features: u16) -> Verdict {
+    let mut count = 0;
+    for vector in Vector::parse(file) {
+        let refusal =
+            vector.one("frame").strip_prefix("refused ").and_then(|rest| rest.strip_suffix(" id=1"));
+        let fatal = vector.one("end").strip_prefix("fatal ");
+        if vector.one("side") != "client" || !vector.one("selected").is_empty() {
+            continue;
+        }
+        let Some(reason) = refusal.or(fatal) else { continue };
+        count += 1;
+        let mut peer = context.selecting(features)?;
+        peer.frames.stream.send_described(&vector.stream(), "the vector's bytes")?;
+        let rejected = match refusal {
+            // A ping with id 2 follows each refused request.
+            Some(_) => (|| {
+                peer.reply(1)?.is(b'E', reason.as_bytes())?;
+                peer.reply(2)?.is(b'P', &[])
+            })(),
+            None => peer.expect_fatal(reason),
+        };
+        with_vector_name(&vector, rejected)?;
     }
     expect_any_tested(count)
 }

@@ -237,6 +237,7 @@ impl Connection {
     }
 
     fn handshake(&mut self, now: Instant) {
+        let timeout = if self.config.has(Fault::ShortHandshakeTimeout) { 7 } else { 10 };
         let lf = self.input.iter().take(193).position(|&byte| byte == b'\n');
         if let Some(lf) = lf {
             let line: Vec<u8> = self.input.drain(..=lf).collect();
@@ -257,7 +258,7 @@ impl Connection {
             self.reject("line_too_long");
         } else if self.has_eof {
             self.phase = Phase::Closing;
-        } else if now - self.accepted >= Duration::from_secs(10)
+        } else if now - self.accepted >= Duration::from_secs(timeout)
             && !self.config.has(Fault::NoHandshakeTimeout)
         {
             if self.config.has(Fault::HandshakeTimeoutSendsError) {

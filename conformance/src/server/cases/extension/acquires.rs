@@ -36,7 +36,7 @@ pub(in super::super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "extension/wrong-stamp",
         &["XA-4"],
-        "An acquire with a stamp that the server did not issue gets `S` and is not executed.",
+        "An acquire with a stamp that the server did not issue gets `S` and is not executed, even if it has a hold.",
         wrong_stamp,
     ),
     Case::new(
@@ -60,7 +60,7 @@ pub(in super::super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "extension/queued-time",
         &["XA-6"],
-        "A grant reports the time queued, and never more than has elapsed.",
+        "A grant never reports a longer time queued than has elapsed since its own copy was sent.",
         queued_time,
     ),
     Case::new(
@@ -70,17 +70,24 @@ pub(in super::super) const CASES: &[Case<CaseContext>] = &[
         position,
     ),
     Case::new(
-        "extension/silent-waiter",
-        &["XF-5"],
-        "The waiter of a silent connection gets `S` after about 10 s and is not granted. The connection stays open.",
-        silent_waiter,
+        "extension/queued-time-is-close",
+        &["XA-6"],
+        "A grant reports most of the time queued, so that its holder can use the whole lease.",
+        queued_time_is_close,
     )
-    .slow(),
+    .should(),
     Case::new(
-        "extension/key-set",
-        &["XA-8"],
-        "A set takes all its keys or none, and any one of them releases it.",
-        key_set,
+        "extension/position-after-a-close",
+        &["XA-7", "OP-9"],
+        "A waiter that lost its connection rejoins behind earlier waiters, and ahead of later ones of the \
+         base protocol.",
+        position_after_a_close,
+    ),
+    Case::new(
+        "extension/waits-and-leases",
+        &["XF-1", "XA-9", "OP-3", "OP-6"],
+        "Waits and leases end on time, and a wait of 257 s is not cut to 8 bits.",
+        waits_and_leases,
     ),
 ];
 
@@ -135,7 +142,7 @@ fn failure_is_final(context: &mut CaseContext) -> Verdict {
     peer.acquire(&timed_out.resumed())?.is(b'T', &[])?;
     peer.cancel(&cancelled)?.is(b'C', &[0])?;
     peer.release(token, held.key())?;
-    delayed.acquire(&timed_out)?.is(b'F', &[])?;
+    delayed.expect_finished(&timed_out)?;
     delayed.acquire(&cancelled)?.is(b'F', &[])
 }
 
@@ -144,7 +151,8 @@ fn wrong_stamp(context: &mut CaseContext) -> Verdict {
     let request = context.request("k", 0);
     let stamp = peer.call(b'A', &[&request.fields(u32::MAX)])?.stamp()?;
     context.expect_free(request.key(), "the acquire was not executed")?;
-    let token = peer.call(b'A', &[&request.fields(stamp)])?.token()?;
+    let token = peer.acquire(&request)?.token()?;
+    peer.call(b'A', &[&request.resumed().fields(stamp ^ 0x100)])?.stamp()?;
     peer.release(token, request.key())
 }
 
@@ -154,7 +162,7 @@ fn copy_after_release(context: &mut CaseContext) -> Verdict {
     let request = context.request("k", 0);
     let token = peer.acquire(&request.resumed())?.token()?;
     peer.release(token, request.key())?;
-    delayed.acquire(&request)?.is(b'F', &[])
+    delayed.expect_finished(&request)
 }
 
 fn withdraw(context: &mut CaseContext) -> Verdict {
@@ -167,7 +175,12 @@ fn withdraw(context: &mut CaseContext) -> Verdict {
     peer.release(token, held.key())?;
     let token = peer.reply(waiter)?.token()?;
     peer.withdraw(&request, waiter, token)?.is(b'C', &[2])?;
-    context.expect_free(held.key(), "the grant was revoked")
+    context.expect_free(held.key(), "the grant was revoked")?;
+    let next = peer.acquire(&request.resumed().resumed())?.token()?;
+    if next <= token {
+        return Err(Stop::failed(format!("token {next} after {token}"), "a new grant with a greater token"));
+    }
+    peer.release(next, held.key())
 }
 
 fn resumed_grant_is_kept(context: &mut CaseContext) -> Verdict {
@@ -178,21 +191,6 @@ fn resumed_grant_is_kept(context: &mut CaseContext) -> Verdict {
     drop(first);
     context.expect_held(request.key(), "the second connection holds the lock")?;
     second.release(token, request.key())
-}
-
-fn queued_time(context: &mut CaseContext) -> Verdict {
-    const PAUSE: Duration = Duration::from_millis(500);
-    let (mut peer, held, token) = hold(context)?;
-    let sent = Instant::now();
-    let (waiter, _) = peer.acquire(&context.request("k", 60))?.queued()?;
-    thread::sleep(PAUSE);
-    peer.release(token, held.key())?;
-    let (token, queued) = peer.reply(waiter)?.grant()?;
-    let expected = PAUSE / 2..=sent.elapsed().mul_f64(1.001);
-    if !expected.contains(&queued) {
-        return Err(Stop::failed(format!("a queued time of {queued:?}"), format!("{expected:?}")));
-    }
-    peer.release(token, held.key())
 }
 
 fn position(context: &mut CaseContext) -> Verdict {
@@ -217,28 +215,93 @@ fn position(context: &mut CaseContext) -> Verdict {
     peer.release(token, held.key())
 }
 
-fn silent_waiter(context: &mut CaseContext) -> Verdict {
-    let (mut holder, held, token) = hold(context)?;
-    let mut silent = context.extended()?;
-    let request = context.request("k", 60);
-    let (waiter, position) = silent.acquire(&request)?.queued()?;
-    thread::sleep(Duration::from_secs(9));
-    silent.reply(waiter)?.stamp()?;
-    holder.release(token, held.key())?;
-    context.expect_free(held.key(), "the silent waiter has left the queue")?;
-    let token = silent.acquire(&Acquire { position, ..request.resumed() })?.token()?;
-    silent.release(token, held.key())
+const QUEUED: Duration = Duration::from_millis(500);
+
+/// Keeps `request` queued for [`QUEUED`], and checks that its grant does not overstate that time. Returns the
+/// reported time.
+fn grant_after_pause(peer: &mut Peer, request: &Acquire, blocking_token: u64) -> Result<Duration, Stop> {
+    let sent = Instant::now();
+    let (waiter, _) = peer.acquire(request)?.queued()?;
+    thread::sleep(QUEUED);
+    peer.release(blocking_token, request.key())?;
+    let (token, queued) = peer.reply(waiter)?.grant()?;
+    expect_lower_bound(queued, peer.frames.received_at() - sent)?;
+    peer.release(token, request.key()).map(|()| queued)
 }
 
-fn key_set(context: &mut CaseContext) -> Verdict {
+fn expect_lower_bound(queued: Duration, elapsed: Duration) -> Verdict {
+    // Allow for clock drift, and for a server that subtracts two readings of a millisecond clock.
+    match queued <= elapsed.mul_f64(1.001) + Duration::from_millis(1) {
+        true => Ok(()),
+        false => Err(Stop::failed(format!("a queued time of {queued:?}"), format!("at most {elapsed:?}"))),
+    }
+}
+
+fn queued_time(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.extended()?;
+    for history in ["none", "replaced", "withdrawn"] {
+        let sent = Instant::now();
+        let (token, queued) = peer.acquire(&context.request("k", 60))?.grant()?;
+        expect_lower_bound(queued, peer.frames.received_at() - sent)?;
+        let mut request = context.request("k", 60);
+        if history != "none" {
+            let (waiter, position) = peer.acquire(&request)?.queued()?;
+            thread::sleep(QUEUED);
+            if history == "withdrawn" {
+                peer.withdraw(&request, waiter, 0)?.is(b'C', &[1])?;
+            }
+            request = Acquire { position, ..request.resumed() };
+        }
+        grant_after_pause(&mut peer, &request, token)?;
+    }
+    Ok(())
+}
+
+fn queued_time_is_close(context: &mut CaseContext) -> Verdict {
+    let (mut peer, _, token) = hold(context)?;
+    match grant_after_pause(&mut peer, &context.request("k", 60), token)? {
+        queued if queued >= QUEUED / 2 => Ok(()),
+        queued => Err(Stop::failed(format!("a queued time of {queued:?}"), format!("about {QUEUED:?}"))),
+    }
+}
+
+fn position_after_a_close(context: &mut CaseContext) -> Verdict {
     let (mut peer, held, token) = hold(context)?;
-    let keys = vec![context.key("a"), context.key("k")];
-    peer.acquire(&Acquire { keys: keys.clone(), ..context.request("k", 0) })?.is(b'T', &[])?;
-    context.expect_free(&keys[0], "a failed set holds no key")?;
-    let (waiter, _) = peer.acquire(&Acquire { keys: keys.clone(), ..context.request("k", 60) })?.queued()?;
+    let mut lost = context.extended()?;
+    let mut later = context.peer()?;
+    let request = context.request("k", 60);
+    let (earlier, _) = peer.acquire(&context.request("k", 60))?.queued()?;
+    let (_, position) = lost.acquire(&request)?.queued()?;
+    later.acquire(60, 60, 1, held.key())?;
+    later.sentinel(&context.key("queued"))?;
+    lost.frames.stream.half_close()?;
+    lost.frames.expect_silent_close()?;
+    let (resumed, _) = peer.acquire(&Acquire { position, ..request.resumed() })?.queued()?;
     peer.release(token, held.key())?;
-    let token = peer.reply(waiter)?.token()?;
-    keys.iter().try_for_each(|key| context.expect_held(key, "the set holds every key"))?;
-    peer.release(token, &keys[1])?;
-    keys.iter().try_for_each(|key| context.expect_free(key, "the whole set was released"))
+    for waiter in [earlier, resumed] {
+        let token = peer.reply(waiter)?.token()?;
+        peer.release(token, held.key())?;
+    }
+    let token = later.expect_grant(1, held.key())?;
+    later.unlock(token, held.key())
+}
+
+fn waits_and_leases(context: &mut CaseContext) -> Verdict {
+    const LEASE: Duration = Duration::from_secs(3);
+    const WAIT: Duration = Duration::from_secs(2);
+    let (mut short, held, token) = hold(context)?;
+    let mut long = context.extended()?;
+    let expiring = Acquire { lease: 3, ..context.request("expiring", 0) };
+    let granted = Instant::now();
+    long.acquire(&expiring)?.token()?;
+    let next = long.acquire(&context.request("expiring", 257))?;
+    let (next, _) = context.checked_within(granted, LEASE, next.queued())?;
+    let sent = Instant::now();
+    let (waiter, _) = short.acquire(&context.request("k", 2))?.queued()?;
+    short.reply(waiter)?.is(b'T', &[])?;
+    context.expect_on_time("`T`", sent, WAIT, short.frames.received_at())?;
+    let next = long.reply(next)?.token()?;
+    context.expect_on_time("the next grant", granted, LEASE, long.frames.received_at())?;
+    long.release(next, expiring.key())?;
+    short.release(token, held.key())
 }

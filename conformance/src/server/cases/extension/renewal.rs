@@ -4,9 +4,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::acquires::hold;
-use crate::case::{Case, Verdict};
+use crate::case::{Case, Stop, Verdict};
 use crate::server::context::CaseContext;
 use crate::server::extended::{Acquire, Peer};
+use crate::wire::extended::with_length;
 
 pub(in super::super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
@@ -19,7 +20,7 @@ pub(in super::super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "extension/renewal-never-shortens",
         &["XR-1"],
-        "A renewal with a shorter lease leaves the remaining lease intact.",
+        "A renewal or a copy with a shorter lease leaves the remaining lease intact.",
         renewal_never_shortens,
     ),
     Case::new(
@@ -33,6 +34,32 @@ pub(in super::super) const CASES: &[Case<CaseContext>] = &[
         &["XR-1"],
         "A renewal of an expired or released hold gets `N`, even if the key is free.",
         renewal_never_revives,
+    ),
+    Case::new(
+        "extension/every-renewal-counts",
+        &["XR-1"],
+        "After several renewals, a hold expires one lease after the last. The leases do not add up.",
+        every_renewal_counts,
+    )
+    .slow(),
+    Case::new(
+        "extension/longer-renewal",
+        &["XR-1", "XA-2"],
+        "A renewal or a copy extends a hold by its own lease, even if that is longer than the first.",
+        longer_renewal,
+    ),
+    Case::new(
+        "extension/refused-renewal",
+        &["XR-1", "XF-2", "XA-4"],
+        "A renewal that gets `N` or `E`, or a copy that gets `S`, extends nothing.",
+        refused_renewal,
+    ),
+    Case::new(
+        "extension/unnoticed-expiry",
+        &["XR-1", "XA-2", "XA-3", "OP-6"],
+        "A renewal, release, cancel or copy does not find an expired hold, even if nothing else has \
+         touched its key.",
+        unnoticed_expiry,
     ),
 ];
 
@@ -64,6 +91,7 @@ fn resume_renews(context: &mut CaseContext) -> Verdict {
 fn renewal_never_shortens(context: &mut CaseContext) -> Verdict {
     let (mut peer, request, token) = hold(context)?;
     peer.renew(&request, token, 1)?.is(b'K', &[])?;
+    peer.acquire(&Acquire { lease: 1, ..request.resumed() })?.finds(token)?;
     thread::sleep(Duration::from_millis(1500));
     peer.release(token, request.key())
 }
@@ -93,4 +121,71 @@ fn renewal_never_revives(context: &mut CaseContext) -> Verdict {
     peer.renew(&expired, expired_token, 60)?.is(b'N', &[])?;
     peer.renew(&released, released_token, 60)?.is(b'N', &[])?;
     context.expect_free(released.key(), "neither hold was revived")
+}
+
+fn every_renewal_counts(context: &mut CaseContext) -> Verdict {
+    const LEASE: Duration = Duration::from_secs(3);
+    let mut peer = context.extended()?;
+    let request = Acquire { lease: 3, ..context.request("k", 0) };
+    let mut renewed = Instant::now();
+    let token = peer.acquire(&request)?.token()?;
+    let next = peer.acquire(&context.request("k", 60))?;
+    let (waiter, _) = context.checked_within(renewed, LEASE, next.queued())?;
+    for _ in 0..5 {
+        thread::sleep(Duration::from_millis(700));
+        let sent = Instant::now();
+        let renewal = peer.renew(&request, token, 3)?;
+        context.checked_within(renewed, LEASE, renewal.is(b'K', &[]))?;
+        renewed = sent;
+    }
+    let token = peer.reply(waiter)?.token()?;
+    context.expect_on_time("the next grant", renewed, LEASE, peer.frames.received_at())?;
+    peer.release(token, request.key())
+}
+
+fn longer_renewal(context: &mut CaseContext) -> Verdict {
+    const LEASE: Duration = Duration::from_secs(2);
+    let mut peer = context.extended()?;
+    let [renewed, found] = ["renewed", "found"].map(|name| Acquire { lease: 2, ..context.request(name, 0) });
+    let start = Instant::now();
+    let tokens = [peer.acquire(&renewed)?.token()?, peer.acquire(&found)?.token()?];
+    let renewal = peer.renew(&renewed, tokens[0], 250)?;
+    let copy = peer.acquire(&Acquire { lease: 250, ..found.resumed() })?;
+    context.checked_within(start, LEASE, renewal.is(b'K', &[]).and_then(|()| copy.finds(tokens[1])))?;
+    thread::sleep(LEASE + Duration::from_millis(500));
+    peer.release(tokens[0], renewed.key())?;
+    peer.release(tokens[1], found.key())
+}
+
+fn refused_renewal(context: &mut CaseContext) -> Verdict {
+    const LEASE: Duration = Duration::from_secs(2);
+    let mut peer = context.extended()?;
+    let request = Acquire { lease: 2, ..context.request("k", 0) };
+    let next = context.request("k", 60);
+    let start = Instant::now();
+    let token = peer.acquire(&request)?.token()?;
+    let (waiter, _) = context.checked_within(start, LEASE, peer.acquire(&next)?.queued())?;
+    peer.renew(&next, token, 60)?.is(b'N', &[])?;
+    peer.renew(&request, token - 1, 60)?.is(b'N', &[])?;
+    peer.renew(&request, token, 251)?.is(b'E', b"bad_lease")?;
+    peer.call(b'A', &[&Acquire { lease: 60, ..request.resumed() }.fields(u32::MAX)])?.stamp()?;
+    let token = peer.reply(waiter)?.token()?;
+    context.expect_on_time("the next grant", start, LEASE, peer.frames.received_at())?;
+    peer.release(token, request.key())
+}
+
+fn unnoticed_expiry(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.extended()?;
+    let requests = ["a", "b", "c", "d"].map(|name| Acquire { lease: 1, ..context.request(name, 0) });
+    let tokens: Vec<_> =
+        requests.iter().map(|request| peer.acquire(request)?.token()).collect::<Result<_, _>>()?;
+    thread::sleep(Duration::from_millis(1200));
+    peer.renew(&requests[0], tokens[0], 60)?.is(b'N', &[])?;
+    peer.call(b'R', &[&tokens[1].to_be_bytes(), &with_length(requests[1].key())])?.is(b'N', &[])?;
+    peer.cancel(&requests[2])?.is(b'C', &[0])?;
+    let copy = peer.acquire(&requests[3].resumed())?;
+    if copy.is(b'F', &[]).is_err() && copy.token()? <= tokens[3] {
+        return Err(Stop::failed(copy.to_string(), "a new grant with a greater token"));
+    }
+    Ok(())
 }

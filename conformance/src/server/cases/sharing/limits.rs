@@ -1,12 +1,12 @@
-//! Semaphores, read-write locks and blockers (`SH`).
+//! Semaphores and read-write locks (`SH`).
 
 use std::time::{Duration, Instant};
 
+use super::super::extension::frames::expect_invalid_mask;
 use super::steps::{SHARED, enter, expect_holds, limited, queue, release_all};
 use crate::case::{Case, Stop, Verdict, expect_eq};
 use crate::server::context::CaseContext;
 use crate::server::extended::Acquire;
-use crate::wire;
 
 pub(in super::super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
@@ -79,17 +79,24 @@ pub(in super::super) const CASES: &[Case<CaseContext>] = &[
         one_hold_at_a_time,
     ),
     Case::new(
-        "sharing/blocker",
-        &["SH-13"],
-        "A timeout names the key, its counts, and the oldest hold whose limit admits no other.",
-        blocker,
+        "sharing/wide-limits",
+        &["SH-1", "SH-11"],
+        "A limit has 16 bits, and is reported as it was given.",
+        wide_limits,
     ),
     Case::new(
-        "sharing/blocker-of-a-set",
-        &["SH-13"],
-        "The timeout of a key set names the key that is held. A free key that a set waits for is reserved.",
-        blocker_of_a_set,
+        "sharing/acquire-in-every-respect",
+        &["SH-12", "SH-13"],
+        "`G` has stamps, resumes and finishes like `A`, and the two are interchangeable with limit 1.",
+        acquire_in_every_respect,
     ),
+    Case::new(
+        "sharing/first-slot-gets-a",
+        &["SH-12"],
+        "The grant of slot 0 is the reply `A`.",
+        first_slot_gets_a,
+    )
+    .should(),
 ];
 
 fn negotiation(context: &mut CaseContext) -> Verdict {
@@ -102,11 +109,7 @@ fn negotiation(context: &mut CaseContext) -> Verdict {
     let token = enter(context, &mut peer, 2, 0)?;
     context.extended()?.acquire(&context.request("k", 0))?.is(b'T', &[])?;
     release_all(context, &mut peer, &[token])?;
-
-    let mut peer = context.connect()?;
-    let response = wire::response(&context.settings().secret, &peer.challenge()?);
-    peer.send_redacted(format!("{response} AE\n").as_bytes(), "the mask AE")?;
-    peer.expect_error("bad_request")
+    expect_invalid_mask(context, "AE")
 }
 
 fn invalid_limit(context: &mut CaseContext) -> Verdict {
@@ -119,9 +122,13 @@ fn invalid_limit(context: &mut CaseContext) -> Verdict {
 
     let request = limited(context, 2, 0);
     let token = peer.acquire(&request)?.token_in(0)?;
-    for limit in [None, Some(3)] {
+    let waiting = limited(context, 1, 60);
+    let (waiter, _) = peer.acquire(&waiting)?.queued()?;
+    for (request, limit) in [(&request, None), (&request, Some(3)), (&waiting, Some(2))] {
         peer.acquire(&Acquire { limit, ..request.resumed() })?.is(b'E', b"request_mismatch")?;
     }
+    release_all(context, &mut peer, &[token])?;
+    let token = peer.reply(waiter)?.token_in(0)?;
     release_all(context, &mut peer, &[token])
 }
 
@@ -166,7 +173,7 @@ fn no_overtaking(context: &mut CaseContext) -> Verdict {
     let token = enter(context, &mut peer, SHARED, 0)?;
     writer.acquire(60, 60, 1, &key)?;
     writer.sentinel(&context.key("queued"))?;
-    peer.acquire(&limited(context, SHARED, 0))?.blocker()?;
+    peer.acquire(&limited(context, SHARED, 0))?.timeout()?;
     let reader = queue(context, &mut peer, SHARED)?;
     release_all(context, &mut peer, &[token])?;
     let token = writer.expect_grant(1, &key)?;
@@ -203,11 +210,11 @@ fn head_leaves(context: &mut CaseContext) -> Verdict {
         let request = limited(context, 1, if way == "timeout" { 2 } else { 60 });
         let (id, _) = writer.acquire(&request)?.queued()?;
         let reader = queue(context, &mut peer, SHARED);
-        let reader = context.checked_within(start, Duration::from_secs(2), reader)?;
+        let reader = context.checked_within(start, Duration::from_secs(request.wait.into()), reader)?;
         match way {
             "cancel" => writer.cancel(&request)?.is(b'C', &[1])?,
             "withdraw" => writer.withdraw(&request, id, 0)?.is(b'C', &[1])?,
-            "timeout" => _ = writer.reply(id)?.blocker()?,
+            "timeout" => _ = writer.reply(id)?.timeout()?,
             _ => drop(writer),
         }
         let token = peer.reply(reader)?.token_in(1)?;
@@ -275,14 +282,12 @@ fn one_hold_at_a_time(context: &mut CaseContext) -> Verdict {
     let mut peer = context.sharing()?;
     let start = Instant::now();
     let [expiring, renewed] = [(); 2].map(|()| Acquire { lease: 2, ..limited(context, 2, 0) });
-    let mut renew_one = |context: &mut CaseContext| {
-        let [first, second] = [peer.acquire(&expiring)?.token_in(0)?, peer.acquire(&renewed)?.token_in(1)?];
-        peer.renew(&renewed, first, 60)?.is(b'N', &[])?;
-        peer.renew(&renewed, second, 60)?.is(b'K', &[])?;
-        Ok((second, queue(context, &mut peer, 2)?))
-    };
-    let outcome = renew_one(context);
-    let (kept, waiter) = context.checked_within(start, LEASE, outcome)?;
+    let first = peer.acquire(&expiring)?.token_in(0)?;
+    let kept = context.checked_within(start, LEASE, peer.acquire(&renewed)?.token_in(1))?;
+    peer.renew(&renewed, first, 60)?.is(b'N', &[])?;
+    context.checked_within(start, LEASE, peer.renew(&renewed, kept, 60)?.is(b'K', &[]))?;
+    let waiter = queue(context, &mut peer, 2);
+    let waiter = context.checked_within(start, LEASE, waiter)?;
     let next = peer.reply(waiter)?.token_in(0)?;
     context.expect_on_time("the grant of the expired slot", start, LEASE, peer.frames.received_at())?;
     std::thread::sleep(Duration::from_millis(500));
@@ -292,39 +297,39 @@ fn one_hold_at_a_time(context: &mut CaseContext) -> Verdict {
     release_all(context, &mut peer, &[next])
 }
 
-fn blocker(context: &mut CaseContext) -> Verdict {
+fn wide_limits(context: &mut CaseContext) -> Verdict {
     let mut peer = context.sharing()?;
-    let oldest = enter(context, &mut peer, 5, 0)?;
-    let strict =
-        peer.acquire(&Acquire { label: b"strict".to_vec(), ..limited(context, 2, 0) })?.token_in(1)?;
-    let waiter = limited(context, 1, 60);
-    let (id, _) = peer.acquire(&waiter)?.queued()?;
-    let tried = peer.acquire(&limited(context, 5, 0))?.blocker()?;
-    let (expiring, _) = peer.acquire(&limited(context, 5, 1))?.queued()?;
-    let expired = peer.reply(expiring)?.blocker()?;
-    peer.withdraw(&waiter, id, 0)?.is(b'C', &[1])?;
-    for (blocker, waiters) in [(tried, 1), (expired, 1), (peer.reply(id)?.blocker()?, 0)] {
-        let counts = (blocker.key, blocker.holds, blocker.waiters, blocker.flags);
-        expect_eq("the key, holds, waiters and flags", &counts, &(context.key("k"), 2, waiters, 0))?;
-        let holder = blocker.holder.map(|holder| (holder.token, holder.slot, holder.limit, holder.label));
-        expect_eq("the token, slot, limit and label", &holder, &Some((strict, 1, 2, b"strict".to_vec())))?;
-    }
-    release_all(context, &mut peer, &[oldest, strict])
+    let limits = vec![256, 257, 0x8001, 0xff01];
+    let tokens = (0..).zip(&limits).map(|(slot, &limit)| enter(context, &mut peer, limit, slot));
+    let tokens = tokens.collect::<Result<Vec<_>, _>>()?;
+    let state = peer.query(&context.key("k"))?;
+    expect_eq("the limits", &state.holders.iter().map(|holder| holder.limit).collect(), &limits)?;
+    release_all(context, &mut peer, &tokens)
 }
 
-fn blocker_of_a_set(context: &mut CaseContext) -> Verdict {
+fn acquire_in_every_respect(context: &mut CaseContext) -> Verdict {
+    let [mut peer, mut other] = [context.sharing()?, context.sharing()?];
+    let exclusive = limited(context, 1, 0);
+    peer.call(b'G', &[&exclusive.fields(u32::MAX)])?.stamp()?;
+    peer.acquire(&Acquire { lease: 251, ..exclusive.clone() })?.is(b'E', b"bad_lease")?;
+    let token = peer.acquire(&exclusive)?.token_in(0)?;
+    let found = other.acquire(&Acquire { limit: None, ..exclusive.resumed() })?.token_in(0)?;
+    expect_eq("the token that a copy finds", &found, &token)?;
+    let failed = limited(context, 2, 0);
+    peer.acquire(&failed)?.timeout()?;
+    let waiting = limited(context, 2, 60);
+    let (replaced, _) = peer.acquire(&waiting)?.queued()?;
+    let newcomer = queue(context, &mut peer, 2)?;
+    let (resumed, _) = other.acquire(&waiting.resumed())?.queued()?;
+    peer.reply(replaced)?.is(b'U', &[])?;
+    release_all(context, &mut peer, &[token])?;
+    let tokens = [other.reply(resumed)?.token_in(0)?, peer.reply(newcomer)?.token_in(1)?];
+    release_all(context, &mut peer, &tokens)?;
+    peer.expect_finished(&failed)
+}
+
+fn first_slot_gets_a(context: &mut CaseContext) -> Verdict {
     let mut peer = context.sharing()?;
-    let [free, held] = [context.key("a"), context.key("k")];
-    let token = enter(context, &mut peer, 1, 0)?;
-    let keys = vec![free.clone(), held.clone()];
-    let blocker = peer.acquire(&Acquire { keys: keys.clone(), ..context.request("k", 0) })?.blocker()?;
-    let named = (blocker.key, blocker.holder.map(|holder| holder.token));
-    expect_eq("the key and its holder", &named, &(held, Some(token)))?;
-    let set = Acquire { keys, ..context.request("k", 60) };
-    peer.acquire(&set)?.queued()?;
-    let blocker = peer.acquire(&context.request("a", 0))?.blocker()?;
-    let counts = (blocker.key, blocker.holds, blocker.waiters, blocker.flags);
-    expect_eq("the key, holds, waiters and flags", &counts, &(free, 0, 1, 1))?;
-    peer.cancel(&set)?.is(b'C', &[1])?;
+    let token = peer.acquire(&limited(context, 2, 0))?.token()?;
     release_all(context, &mut peer, &[token])
 }
