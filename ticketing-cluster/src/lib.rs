@@ -66,8 +66,8 @@
 //!   ([`Order::Add`]).
 //! - **A peer round trip below a third of the [election timeout](ClusterConfig::election_timeout).**
 //!
-//! Identifiers such as `CL-5` refer to clauses of the cluster specification. Others, such as `FI-6`, refer to
-//! the protocol specification, `conformance/SPEC.md` in the repository.
+//! Identifiers such as `CL-5` refer to clauses of `conformance/CLUSTER.md` in the repository.
+//! `conformance/SPEC.md` has an index of the other prefixes.
 #![forbid(unsafe_code)]
 
 mod config;

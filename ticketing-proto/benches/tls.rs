@@ -1,7 +1,7 @@
 //! In-memory benchmark of a server's TLS overhead: `cargo bench -p ticketing-proto --bench tls`.
 //!
 //! One connection sends batches of acquires and releases. The client's time is excluded. Over sockets, the
-//! goal is 60% of plaintext throughput with 64 requests in flight on one connection (PF-9).
+//! goal is 60% of plaintext throughput with 64 requests in flight on one connection.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Server memory use per TLS connection (PF-5).
+//! Server memory use per TLS connection.
 
 use ticketing_proto::limits::READ_BUFFER_LEN;
 use ticketing_proto::server::Server;

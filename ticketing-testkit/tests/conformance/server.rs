@@ -111,7 +111,7 @@ fn run_tls(flavour: Flavour, limits: limits::Limits, selection: Selection) -> Re
     run_suite(&server, suite.limits(as_stated(&limits)).select(selection))
 }
 
-/// F25, T07, T12, T14, L05, L18, N04, N06, A04, U08
+/// F25, T07, T12, T14, L05, L18, N04, N06, A03, U08
 fn the_server_passes_every_case(adapter: Adapter) {
     passes(adapter, &Selection::default(), &Selection::default());
 }

@@ -88,7 +88,6 @@ fn burst(client: &mut TcpStream) {
     }
 }
 
-/// PF-5
 fn an_idle_connection_uses_at_most_1_kib_beyond_the_runtimes_overhead(adapter: Adapter) {
     if process::passed_in_child() {
         return;
