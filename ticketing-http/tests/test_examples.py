@@ -276,7 +276,7 @@ class Features(unittest.TestCase):
         return {name: Shim(site, each.shim, addresses=addresses, **settings) for name, each in INSTALLED.items()}
 
     def test_the_jar_passes_every_conformance_case(self):
-        suite = ["ticketing-conformance", "client", "--http", "--timeout=50", "--"]
+        suite = ["ticketing-conformance", "client", "--http", "--strict", "--require=jobs", "--timeout=50", "--"]
         subprocess.run([*suite, *INSTALLED["java"].shim], check=True)
 
     def test_a_grant_that_arrives_during_a_pause_of_the_process_is_used(self):

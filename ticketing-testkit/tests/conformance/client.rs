@@ -1,5 +1,6 @@
 //! Runs the conformance suite against each adapter's client, with the shim on a thread of this process.
 
+use ticketing_conformance::Feature;
 use ticketing_conformance::case::Outcome;
 use ticketing_conformance::client::{Shim, Suite};
 use ticketing_conformance::report::{self, CaseReport};
@@ -36,7 +37,8 @@ fn passes(adapter: Adapter, selection: Selection) {
             shim::serve(adapter, commands, answers).expect("every command is supported");
         })
     };
-    let report = Suite::new(launch).at_once(CONCURRENCY).select(selection).run();
+    let suite = Suite::new(launch).strict(true).require([Feature::Extension, Feature::Sharing]);
+    let report = suite.at_once(CONCURRENCY).select(selection).run();
     assert!(report.is_success(), "{}", report::text(&report));
     let has_passed = |case: &CaseReport| match &case.outcome {
         Outcome::Passed => true,

@@ -4,6 +4,7 @@
 use std::io::{self, BufRead as _, BufReader, Read, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::thread;
+use std::time::Duration;
 
 use serde_json::Value;
 use ticketing_conformance::case::{CaseInfo, Outcome};
@@ -257,6 +258,20 @@ fn relay(mut from: impl Read, mut to: &TcpStream, rewrite: Option<(u8, Rewrite)>
     }
 }
 
+/// Waits until the client sends something. Returns `false` if the server closes the connection first.
+fn wait_for_response(client: &TcpStream, server: &TcpStream) -> io::Result<bool> {
+    client.set_read_timeout(Some(Duration::from_millis(100)))?;
+    server.set_nonblocking(true)?;
+    while client.peek(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
+        if matches!(server.peek(&mut [0]), Ok(0)) {
+            return Ok(false);
+        }
+    }
+    client.set_read_timeout(None)?;
+    server.set_nonblocking(false)?;
+    Ok(true)
+}
+
 fn proxy(mut client: &TcpStream, mut server: &TcpStream, mutant: Mutant) -> io::Result<()> {
     let (mut requests, mut replies) = (BufReader::new(client), BufReader::new(server));
     let (mut challenge, mut response) = (String::new(), String::new());
@@ -266,6 +281,9 @@ fn proxy(mut client: &TcpStream, mut server: &TcpStream, mutant: Mutant) -> io::
         offer = challenge.replace("Ext_C", "Ext_D");
     }
     client.write_all(offer.as_bytes())?;
+    if !wait_for_response(client, server)? {
+        return Ok(());
+    }
     requests.read_line(&mut response)?;
     let [received, expected] = [&offer, &challenge]
         .map(|line| wire::response(SECRET, line.trim_start_matches("sha256 ").trim_end().as_bytes()));
@@ -435,7 +453,9 @@ fn legal_choices_fail_only_should_cases() {
         (NO_EXPLANATION, "sharing/", "sharing/timeout-is-explained"),
         (ALWAYS_A_SLOT, "SH-12", "sharing/first-slot-gets-a"),
     ] {
-        let selection = Selection { prefixes: vec![prefix.to_owned()], quick: true, ..Selection::default() };
+        // The proxy cannot relay the base error that an invalid mask gets.
+        let skipped = ["extension/invalid-mask", "sharing/negotiation"].map(str::to_owned).to_vec();
+        let selection = Selection { prefixes: vec![prefix.to_owned()], skipped, quick: true, long: false };
         let report = suite(&server, mutant).select(selection).run();
         assert!(report.is_success(), "{report}");
         assert_eq!(report.failed_ids(), [recommendation], "{report}");
