@@ -24,9 +24,10 @@ pub enum Feature {
 impl Feature {
     const ALL: [Self; 4] = [Self::Extension, Self::Sharing, Self::Checkpoints, Self::Jobs];
 
-    /// Returns the feature that a server case needs, which is the group in its id.
+    /// Returns the feature that a server case needs, which is its group, or its name among the sequences.
     pub(crate) fn of_case(id: &str) -> Option<Self> {
-        id.split_once('/')?.0.parse().ok()
+        let (group, name) = id.split_once('/')?;
+        if group == "sequences" { name.parse().ok() } else { group.parse().ok() }
     }
 
     pub(crate) const fn name(self) -> &'static str {

@@ -130,6 +130,13 @@ impl Transcript {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
+    /// Replaces the recorded lines with those of `other`, in time order.
+    pub(crate) fn replace_with(&self, other: &Self) {
+        let mut lines = other.lines();
+        lines.sort_by_key(|line| line.at);
+        *self.lines.lock().unwrap_or_else(PoisonError::into_inner) = lines.into();
+    }
+
     fn add(&self, at: Instant, who: &str, direction: Direction, bytes: &[u8], meaning: String) {
         let line = Line {
             at: at.saturating_duration_since(self.start),

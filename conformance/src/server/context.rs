@@ -43,6 +43,21 @@ impl CaseContext {
         &self.settings
     }
 
+    /// Returns a context with its own transcript, and with keys that do not depend on the seed.
+    pub(crate) fn fork(&self) -> Self {
+        Self::new(
+            self.connectors.clone(),
+            Arc::clone(&self.settings),
+            Transcript::new(),
+            "",
+            fastrand::u64(..),
+        )
+    }
+
+    pub(crate) const fn transcript(&self) -> &Transcript {
+        &self.transcript
+    }
+
     /// Opens a connection without starting the handshake.
     pub(crate) fn connect(&mut self) -> Result<Peer, Stop> {
         self.connect_over(Wire::Text)

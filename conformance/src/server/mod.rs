@@ -8,6 +8,7 @@ mod control;
 mod extended;
 mod limits;
 mod peer;
+mod sequences;
 #[cfg(feature = "tls")]
 mod tls;
 mod v3;

@@ -4,6 +4,7 @@
 mod expected;
 mod fault;
 mod model;
+mod sequences;
 #[path = "../support/mod.rs"]
 mod support;
 
@@ -124,7 +125,9 @@ const CONCURRENCY: usize = 8;
 #[ignore = "runs the whole suite against every server mutant"]
 fn each_server_mutant_fails_exactly_its_cases() {
     check_staggered(EXPECTED, CONCURRENCY, Duration::from_secs(1), |(fault, expected)| {
-        let mut report = run_suite(Some(*fault), Selection::default());
+        // Which generated cases a mutant fails depends on the seed.
+        let skipped = vec!["sequences/".to_owned()];
+        let mut report = run_suite(Some(*fault), Selection { skipped, ..Selection::default() });
         // Scheduling delays can hide a small timing bug, so rerun the expected failures that passed.
         for _ in 0..3 {
             let failed = report.failed_ids();

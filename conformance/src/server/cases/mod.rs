@@ -58,6 +58,7 @@ pub(super) fn all() -> impl Iterator<Item = Case<CaseContext>> {
         sharing::watching::CASES,
         checkpoints::CASES,
         jobs::CASES,
+        super::sequences::CASES,
     ]
     .into_iter()
     .flatten()

@@ -25,6 +25,15 @@ impl Peer {
         }
     }
 
+    /// Returns the next bytes that arrive within `timeout`, or none.
+    pub(in crate::server) fn read_available(&mut self, timeout: Duration) -> Vec<u8> {
+        if self.decoder.rest().is_empty() && self.closed.is_none() {
+            // The only error is the timeout.
+            _ = self.read(Instant::now() + timeout, "");
+        }
+        self.decoder.take(self.decoder.rest().len()).unwrap_or_default()
+    }
+
     /// Records bytes from [`read_exact`](Self::read_exact) in the transcript.
     pub(in crate::server) fn record_received(&self, bytes: &[u8], description: impl Into<String>) {
         self.transcript.received(self.last_at, &self.name, bytes, description);

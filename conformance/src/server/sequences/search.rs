@@ -1,0 +1,154 @@
+//! Searches for an order of events in which the model produces a trace.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use super::model::{Event, Mismatch, Model, State};
+use super::step::Op;
+use super::trace::Trace;
+
+/// The number of states after which a search gives up.
+const MAX_STATES: usize = 30_000;
+
+/// What a search may assume in the server's favor.
+#[derive(Clone, Copy)]
+pub(super) struct Leniency {
+    /// How late a lease or a wait may end. `None` allows any delay.
+    pub(super) tolerance: Option<Duration>,
+    /// Whether a reply that has not arrived may still be in transit.
+    pub(super) allows_missing: bool,
+}
+
+pub(super) enum Finding {
+    /// The trace is legal, and may have led to this state.
+    Legal(Box<State>),
+    /// No order explains the trace. These alternatives for one reply ended the orders that got furthest.
+    Illegal(Vec<Mismatch>),
+    /// The trace has too many possible orders.
+    Undecided,
+}
+
+/// Searches depth first from `start`, a state that explains a prefix of the trace.
+pub(super) fn search(trace: &Trace, mut start: State, leniency: Leniency) -> Finding {
+    start.executed.resize(trace.calls.len(), false);
+    start.consumed.resize(trace.calls.len(), 0);
+    let model_of = |state| Model { trace, allows_missing: leniency.allows_missing, state };
+    let mut furthest = Furthest::default();
+    let mut seen = HashSet::new();
+    let mut first = model_of(start);
+    first.answer_queries();
+    let mut stack = vec![first];
+    while let Some(model) = stack.pop() {
+        let next = next_reply(&model);
+        let overdue = leniency.tolerance.and_then(|tolerance| {
+            model.state.timers().map(|(_, deadline)| deadline.latest + tolerance).min()
+        });
+        let horizon = next.map_or(trace.now, |(at, _)| at).min(overdue.unwrap_or(Duration::MAX));
+        match next {
+            Some((_, call)) if model.state.executed[call] => furthest.add_stuck(&model, call),
+            None if horizon == trace.now && !model.state.executed.contains(&false) => {
+                match model.expect_no_due_query() {
+                    Ok(()) => return Finding::Legal(Box::new(model.state)),
+                    Err(mismatch) => furthest.add(&model, mismatch),
+                }
+            }
+            _ => {}
+        }
+        // The stack reverses the order. Trying timers last keeps holds alive for as long as possible.
+        for (event, earliest) in events(&model).into_iter().rev() {
+            let now = model.state.now.max(earliest);
+            if now > horizon {
+                continue;
+            }
+            let mut successor = model_of(model.state.clone());
+            successor.state.now = now;
+            match successor.apply(event) {
+                Ok(()) if seen.insert(successor.state.clone()) => stack.push(successor),
+                Ok(()) => {}
+                Err(mismatch) => furthest.add(&successor, mismatch),
+            }
+        }
+        if seen.len() > MAX_STATES {
+            return Finding::Undecided;
+        }
+    }
+    Finding::Illegal(furthest.mismatches)
+}
+
+/// Returns the time and call of the earliest reply that has not been consumed. No event can be later.
+fn next_reply(model: &Model<'_>) -> Option<(Duration, usize)> {
+    (0..model.trace.calls.len()).filter_map(|call| Some((model.peek(call)?.at, call))).min()
+}
+
+/// Returns the events that can happen next, each with its earliest time.
+fn events(model: &Model<'_>) -> Vec<(Event, Duration)> {
+    let calls = &model.trace.calls;
+    let pending: Vec<_> = (0..calls.len()).filter(|&call| !model.state.executed[call]).collect();
+    let mut events = Vec::new();
+    for (index, &call) in pending.iter().enumerate() {
+        if pending[..index].iter().all(|&earlier| may_overtake(model.trace, call, earlier)) {
+            events.push((Event::Execute(call), calls[call].sent));
+            if calls[call].acquire().is_some() && model.reports_lost_grant(call) {
+                events.push((Event::GrantBriefly(call), calls[call].sent));
+            }
+        }
+    }
+    events.extend(model.state.timers().map(|(event, deadline)| (event, deadline.earliest)));
+    events
+}
+
+/// Returns whether a call can take effect before one that was sent earlier (`OP-8`, `XF-4`, `XO-3`).
+fn may_overtake(trace: &Trace, call: usize, earlier: usize) -> bool {
+    let [call, earlier] = [call, earlier].map(|call| &trace.calls[call]);
+    if call.connection != earlier.connection {
+        return true;
+    }
+    match (call.op, earlier.op) {
+        (Op::Ping, _) | (_, Op::Ping) => true,
+        (Op::Acquire(_) | Op::Disconnect, _) => false,
+        (Op::Release { key, .. } | Op::Sentinel { key }, Op::Acquire(acquire)) if !call.is_extended() => {
+            trace.is_cluster && !acquire.keys.contains(key)
+        }
+        (_, Op::Acquire(_)) => trace.is_cluster,
+        _ => false,
+    }
+}
+
+/// The mismatches of the orders that explain the most replies, which are the most likely causes.
+#[derive(Default)]
+struct Furthest {
+    /// The number of replies consumed, and whether the mismatch concerns the earliest of the others.
+    progress: (usize, bool),
+    mismatches: Vec<Mismatch>,
+}
+
+impl Furthest {
+    /// Records that an event rejected a reply.
+    fn add(&mut self, model: &Model<'_>, mismatch: Mismatch) {
+        let is_next = next_reply(model).is_none_or(|(_, call)| call == mismatch.call);
+        self.insert((consumed(model), is_next), mismatch);
+    }
+
+    /// Records that no event has caused the next reply of a call so far.
+    fn add_stuck(&mut self, model: &Model<'_>, call: usize) {
+        let progress = (consumed(model), true);
+        if progress >= self.progress {
+            self.insert(progress, model.unsolicited(call));
+        }
+    }
+
+    fn insert(&mut self, progress: (usize, bool), mismatch: Mismatch) {
+        if progress > self.progress {
+            self.progress = progress;
+            self.mismatches.clear();
+        }
+        let is_alternative = self.mismatches.iter().all(|it| it.call == mismatch.call && *it != mismatch);
+        if progress == self.progress && is_alternative {
+            self.mismatches.push(mismatch);
+        }
+    }
+}
+
+fn consumed(model: &Model<'_>) -> usize {
+    model.state.consumed.iter().copied().map(usize::from).sum()
+}

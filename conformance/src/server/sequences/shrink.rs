@@ -1,0 +1,107 @@
+//! Shortens a failing sequence by replaying parts of it on fresh keys.
+
+use std::mem::discriminant;
+use std::ops::Range;
+use std::thread;
+use std::time::Instant;
+
+use super::session::{Counterexample, Session};
+use super::step::Step;
+use crate::case::Stop;
+use crate::server::context::CaseContext;
+
+/// The number of replays that run concurrently. Those with pauses mostly sleep.
+const CONCURRENCY: usize = 8;
+
+pub(super) struct Shrinker<'a> {
+    pub(super) context: &'a CaseContext,
+    pub(super) deadline: Instant,
+    /// How many more sequences may be replayed.
+    pub(super) replays: usize,
+    /// The shortest failure so far.
+    pub(super) best: Box<Counterexample>,
+}
+
+impl Shrinker<'_> {
+    /// Returns the shortest failure found, which is the original one if no replay fails.
+    pub(super) fn shrink(mut self) -> Box<Counterexample> {
+        // Lateness that does not recur comes from the machine, and must not delay the retry for long.
+        if !self.keep_suspects() && matches!(self.best.stop, Stop::Late(_)) {
+            return self.best;
+        }
+        let mut size = self.best.steps.len().div_ceil(CONCURRENCY);
+        while self.replays > 0 && Instant::now() < self.deadline {
+            let before = self.best.steps.len();
+            self.remove_chunks(size);
+            if size == 1 && self.best.steps.len() == before {
+                break;
+            }
+            size = size.div_ceil(2).min(self.best.steps.len().div_ceil(CONCURRENCY));
+        }
+        self.best
+    }
+
+    /// Tries to remove the pauses, and the steps that do not concern the suspects. Returns whether any replay
+    /// failed.
+    fn keep_suspects(&mut self) -> bool {
+        let Counterexample { steps, suspects, .. } = &*self.best;
+        let is_suspect = |step: &Step| match step {
+            Step::Send { op, .. } => op.names().all(|name| suspects.contains(&name)),
+            Step::Pause(_) => true,
+        };
+        let related: Vec<_> = steps.iter().copied().filter(is_suspect).collect();
+        let named = related.iter().copied().filter(|step| match step {
+            Step::Send { op, .. } => op.names().next().is_some() || Some(step) == steps.last(),
+            Step::Pause(_) => true,
+        });
+        let mut candidates = vec![named.collect(), related, steps.clone()];
+        for index in 0..candidates.len() {
+            let hurried = candidates[index].iter().copied().filter(|step| !matches!(step, Step::Pause(_)));
+            candidates.push(hurried.collect());
+        }
+        self.try_all(candidates).contains(&true)
+    }
+
+    /// Tries to remove each run of `size` steps, from the last to the first.
+    fn remove_chunks(&mut self, size: usize) {
+        let starts: Vec<_> = (0..self.best.steps.len()).step_by(size.max(1)).collect();
+        for starts in starts.rchunks(CONCURRENCY) {
+            let steps = self.best.steps.clone();
+            let mut chunks: Vec<_> = starts.iter().map(|&start| start..start + size).collect();
+            let candidates = chunks.chunks(1).map(|chunk| without(&steps, chunk)).collect();
+            let mut failed = self.try_all(candidates).into_iter();
+            chunks.retain(|_| failed.next() == Some(true));
+            // Chunks that can be removed separately can often be removed together.
+            self.try_all((2..=chunks.len()).map(|count| without(&steps, &chunks[..count])).collect());
+        }
+    }
+
+    /// Replays the candidates, keeps the shortest failure, and returns which ones failed like the original.
+    fn try_all(&mut self, mut candidates: Vec<Vec<Step>>) -> Vec<bool> {
+        candidates.truncate(if Instant::now() < self.deadline { self.replays } else { 0 });
+        self.replays -= candidates.len();
+        let results: Vec<_> = thread::scope(|scope| {
+            let replays: Vec<_> = candidates.iter().map(|steps| scope.spawn(|| self.replay(steps))).collect();
+            replays.into_iter().map(|replay| replay.join().expect("a replay does not panic")).collect()
+        });
+        let failed = results.iter().map(Option::is_some).collect();
+        let shortest = results.into_iter().flatten().min_by_key(|result| result.steps.len());
+        if let Some(shortest) = shortest.filter(|it| it.steps.len() < self.best.steps.len()) {
+            self.best = shortest;
+        }
+        failed
+    }
+
+    fn replay(&self, steps: &[Step]) -> Option<Box<Counterexample>> {
+        let mut steps = steps.iter().copied().skip_while(|step| matches!(step, Step::Pause(_)));
+        let result =
+            Session::new(self.context, self.best.selections, self.deadline).run(|_| steps.next()).err()?;
+        (discriminant(&result.stop) == discriminant(&self.best.stop)).then_some(result)
+    }
+}
+
+fn without(steps: &[Step], chunks: &[Range<usize>]) -> Vec<Step> {
+    let kept =
+        steps.iter().enumerate().filter(|(index, _)| !chunks.iter().any(|chunk| chunk.contains(index)));
+    kept.map(|(_, step)| *step).collect()
+}
