@@ -23,6 +23,8 @@ pub mod client;
 mod detached;
 mod feature;
 pub mod gaps;
+#[doc(hidden)]
+pub mod history;
 mod lag;
 pub mod report;
 mod run;
