@@ -111,6 +111,11 @@ impl Transcript {
         self.add(Instant::now(), who, Direction::Event, &[], meaning.into());
     }
 
+    /// Records an event that happened at `at`.
+    pub(crate) fn event_at(&self, at: Instant, who: &str, meaning: String) {
+        self.add(at, who, Direction::Event, &[], meaning);
+    }
+
     /// Returns the recorded lines.
     #[must_use]
     pub fn lines(&self) -> Vec<Line> {

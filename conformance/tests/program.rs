@@ -4,6 +4,7 @@
 #[expect(dead_code, reason = "shared with the broken_servers tests")]
 mod fault;
 #[path = "broken_servers/model/mod.rs"]
+#[expect(dead_code, reason = "shared with the broken_servers tests")]
 mod model;
 
 use std::io::Write as _;
@@ -214,7 +215,7 @@ fn cluster_is_tested_regardless_of_which_node_leads() {
     let mut arguments: Vec<&str> = addresses.iter().map(String::as_str).collect();
     arguments.extend(["--secret-file", secret.path(), "--only", "cluster/"]);
     let output = program(&[&["server"][..], &arguments].concat());
-    assert!(stdout(&output).contains(": 3 passed, 0 failed, 2 not run (seed "), "{}", stdout(&output));
+    assert!(stdout(&output).contains(": 3 passed, 0 failed, 3 not run (seed "), "{}", stdout(&output));
 }
 
 /// U01, U05
@@ -322,4 +323,57 @@ fn a_known_gaps_file_may_start_with_a_bom() {
     let ((_port, address), gaps) = (closed_port(), File::new("bom", "\u{feff}# none\r\n".as_bytes()));
     let output = program(&["server", &address, "--known-gaps", gaps.path()]);
     assert_eq!(output.status.code(), Some(3), "only the connection fails: {output:?}");
+}
+
+#[test]
+fn hook_without_its_counterpart_is_a_usage_error() {
+    for (given, missing) in [("--start", "--stop"), ("--pause", "--resume"), ("--resume", "--pause")] {
+        let output = program(&["server", "127.0.0.1:1", given, "true"]);
+        assert_eq!(output.status.code(), Some(2));
+        assert!(String::from_utf8_lossy(&output.stderr).contains(missing), "{output:?}");
+    }
+}
+
+#[test]
+fn failing_hook_fails_its_case_with_the_cause() {
+    let server = Running::start(None, Limits::default());
+    let address = server.address.to_string();
+    let secret = File::new("secret-of-hook", SECRET);
+    let stop = "echo no process at $NODE >&2; exit 7";
+    let output = program(&[
+        "server",
+        &address,
+        "--secret-file",
+        secret.path(),
+        "--only",
+        "closing/shut-down",
+        "--stop",
+        stop,
+    ]);
+    assert_eq!(output.status.code(), Some(1));
+    assert!(
+        stdout(&output).contains(&format!("exit status: 7: no process at {address}")),
+        "{}",
+        stdout(&output)
+    );
+}
+
+#[test]
+fn paused_node_is_resumed_when_the_suite_is_killed() {
+    let server = Running::start(None, Limits::default());
+    let address = server.address.to_string();
+    let secret = File::new("secret-of-pause", SECRET);
+    let log = File::new("resumed", b"");
+    let resume = format!("echo $NODE >'{}'", log.path());
+    let hooks = ["--pause", "kill -KILL $PPID", "--resume", &resume];
+    let output = program(
+        &[&["server", &address, "--secret-file", secret.path(), "--only", "faults/pause"][..], &hooks]
+            .concat(),
+    );
+    assert_eq!(output.status.code(), None, "{}", stdout(&output));
+    let is_resumed = (0..600).any(|_| {
+        thread::sleep(Duration::from_millis(50));
+        std::fs::read_to_string(&log.0).unwrap().trim() == address
+    });
+    assert!(is_resumed);
 }

@@ -3,6 +3,7 @@
 mod args;
 mod client;
 mod common;
+mod hook;
 mod server;
 
 use std::io::{self, Write as _};

@@ -3,11 +3,12 @@
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
-use std::process::Command;
+use std::sync::Arc;
 
 use ticketing_conformance::server::{self, Limits, Node, Suite, TlsConnector, Wire};
 
 use crate::common::{Result, RunOptions, read, read_without_bom};
+use crate::hook::{self, Pauser};
 
 /// Arguments of the `server` subcommand.
 #[derive(clap::Args)]
@@ -49,6 +50,20 @@ pub(crate) struct Server {
     /// whose address is in the NODE environment variable.
     #[arg(long, value_name = "COMMAND", help_heading = "Optional cases")]
     stop: Option<String>,
+    /// Shell command that starts a stopped server again
+    ///
+    /// Enables the restart cases. The command must start the node in NODE with its old state, in the
+    /// background. The --stop command must then wait until the process has exited.
+    #[arg(long, value_name = "COMMAND", requires = "stop", help_heading = "Optional cases")]
+    start: Option<String>,
+    /// Shell command that freezes the server, like SIGSTOP
+    ///
+    /// Enables the pause cases. The command must freeze the node in NODE.
+    #[arg(long, value_name = "COMMAND", requires = "resume", help_heading = "Optional cases")]
+    pause: Option<String>,
+    /// Shell command that undoes --pause, like SIGCONT
+    #[arg(long, value_name = "COMMAND", requires = "pause", help_heading = "Optional cases")]
+    resume: Option<String>,
     /// Deprecated: pass the address of every cluster node instead
     #[arg(long, hide = true)]
     cluster: bool,
@@ -93,15 +108,35 @@ impl Server {
         if self.cluster {
             suite = suite.cluster();
         }
-        // For a cluster, the command gets the address of the node to stop. Without it, the command might stop
-        // every node or none.
-        if let Some(command) = self.stop {
-            suite = match self.addresses.len() {
-                0 | 1 => suite.stop(move || run_shell(&command, "")),
-                _ => suite.stop_node(move |address| run_shell(&command, address)),
-            };
+        self.run.finish(&self.with_hooks(suite).run())
+    }
+
+    fn with_hooks(&self, mut suite: Suite) -> Suite {
+        // The suite names only cluster nodes.
+        let standalone = self.addresses.first().cloned().unwrap_or_default();
+        let node =
+            move |address: &str| if address.is_empty() { standalone.clone() } else { address.to_owned() };
+        let shell = |command: String| {
+            let node = node.clone();
+            move |address: &str| hook::run(&command, &node(address))
+        };
+        if let Some(stop) = self.stop.clone().map(shell) {
+            suite =
+                if self.addresses.len() > 1 { suite.stop_node(stop) } else { suite.stop(move || stop("")) };
         }
-        self.run.finish(&suite.run())
+        if let Some(start) = self.start.clone().map(shell) {
+            suite = suite.start(start);
+        }
+        if let Some((pause, resume)) = self.pause.clone().zip(self.resume.clone()) {
+            let pauser = Arc::new(Pauser::new(pause, resume));
+            let resumer = Arc::clone(&pauser);
+            let resumed = node.clone();
+            suite = suite.pause(
+                move |address| pauser.pause(&node(address)),
+                move |address| resumer.resume(&resumed(address)),
+            );
+        }
+        suite
     }
 
     fn node(&self, name: &str) -> Result<Node> {
@@ -139,9 +174,4 @@ fn resolve(name: &str) -> io::Result<SocketAddr> {
     let is_alone = addresses.len() == 1;
     let listening = addresses.iter().find(|address| is_alone || server::tcp(**address).is_ok());
     Ok(*listening.unwrap_or(first))
-}
-
-fn run_shell(command: &str, node: &str) -> io::Result<()> {
-    let status = Command::new("sh").args(["-c", command]).env("NODE", node).status()?;
-    if status.success() { Ok(()) } else { Err(io::Error::other(format!("`{command}`: {status}"))) }
 }

@@ -59,15 +59,27 @@ impl Cluster {
         self.leader.store(node, Ordering::Relaxed);
     }
 
-    /// Records that a node was told to stop. It may still accept connections for a while.
-    pub(super) fn mark_stopped(&self, node: usize) {
-        self.stopped.lock().unwrap_or_else(PoisonError::into_inner).push(node);
+    /// Records whether a node runs. One that was told to stop may still accept connections for a while.
+    pub(super) fn set_running(&self, node: usize, is_running: bool) {
+        let mut stopped = self.stopped.lock().unwrap_or_else(PoisonError::into_inner);
+        stopped.retain(|&other| other != node);
+        if !is_running {
+            stopped.push(node);
+        }
     }
 
-    /// Returns the indices of the nodes that were not told to stop.
+    /// Returns the indices of the nodes that are neither stopped nor paused.
     pub(super) fn running(&self) -> Vec<usize> {
         let stopped = self.stopped.lock().unwrap_or_else(PoisonError::into_inner);
         (0..self.nodes.len()).filter(|node| !stopped.contains(node)).collect()
+    }
+
+    /// Returns the running node that a client tries after `node`, preferring the address of a redirect.
+    pub(super) fn next_after(&self, node: usize, redirect: Option<&[u8]>) -> usize {
+        let running = self.running();
+        let named = running.iter().find(|&&other| Some(self.nodes[other].address.as_bytes()) == redirect);
+        let next = named.or_else(|| running.iter().find(|&&other| other > node));
+        next.or(running.first()).copied().unwrap_or(node)
     }
 
     /// Returns the indices of all nodes except the leader.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use super::Settings;
 use super::cluster::Cluster;
 use super::connector::{Connector, Link};
+use super::hooks::Verb;
 use super::peer::{Peer, Received};
 use super::wires::{Connectors, Wire};
 use super::{extended, v3};
@@ -56,6 +57,16 @@ impl CaseContext {
 
     pub(crate) const fn transcript(&self) -> &Transcript {
         &self.transcript
+    }
+
+    pub(super) fn shared_settings(&self) -> Arc<Settings> {
+        Arc::clone(&self.settings)
+    }
+
+    /// Returns the connector for the base protocol and its extension.
+    pub(super) fn connector(&self) -> Result<Arc<dyn Connector>, Stop> {
+        let connector = self.connectors.get(Wire::Text).map(Arc::clone);
+        connector.ok_or_else(|| Stop::not_run(format!("requires a server address for {}", Wire::Text.name())))
     }
 
     /// Opens a connection without starting the handshake.
@@ -157,22 +168,17 @@ impl CaseContext {
         Ok(peer)
     }
 
-    /// Stops a cluster node.
-    pub(crate) fn stop_node(&self, node: usize) -> Verdict {
-        let stop = self.settings.stop_node.as_ref();
-        let stop = stop.ok_or_else(|| Stop::not_run("requires a command that stops a node (--stop)"))?;
-        let cluster = self.cluster()?;
-        stop(&cluster.nodes[node].address)
-            .map_err(|error| Stop::not_run(format!("cannot stop the node: {error}")))?;
-        cluster.mark_stopped(node);
-        Ok(())
+    /// Connects to a cluster node and selects these features.
+    pub(crate) fn node_selecting(&mut self, node: usize, features: u16) -> Result<extended::Peer, Stop> {
+        let link = self.cluster()?.nodes[node].connect();
+        extended::Peer::select(self.adopt(link)?, &self.settings.secret, features)
     }
 
-    /// Starts a graceful shutdown of the server.
+    /// Starts a graceful shutdown of a standalone server.
     pub(crate) fn stop_server(&self) -> Verdict {
-        match &self.settings.stop {
-            Some(stop) => stop().map_err(|error| Stop::not_run(format!("cannot stop the server: {error}"))),
-            None => Err(Stop::not_run("requires a command that stops the server (--stop)")),
+        match self.settings.cluster {
+            Some(_) => Err(Stop::not_run("requires a standalone server")),
+            None => self.settings.call(Verb::Stop, 0),
         }
     }
 

@@ -6,6 +6,7 @@ mod connector;
 mod context;
 mod control;
 mod extended;
+mod hooks;
 mod limits;
 mod peer;
 mod sequences;
@@ -13,6 +14,7 @@ mod sequences;
 mod tls;
 mod v3;
 mod wires;
+mod workload;
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -30,6 +32,7 @@ use cluster::Cluster;
 pub use cluster::Node;
 pub use connector::{Connector, Link, tcp};
 use context::CaseContext;
+use hooks::Hooks;
 pub use limits::{Limits, LimitsError};
 #[cfg(feature = "tls")]
 pub use tls::TlsConnector;
@@ -40,6 +43,8 @@ pub use wires::Wire;
 const QUICK_CONCURRENCY: usize = 8;
 /// The time limit of an attempt, in addition to the configured timeout.
 const CASE_LIMIT: Duration = Duration::from_secs(45);
+/// The longest time for which a server grants nothing after a crash (`FI-8`).
+const MAX_QUARANTINE: Duration = Duration::from_secs(250);
 
 /// Returns the metadata of all server cases, in report order.
 #[must_use]
@@ -59,13 +64,20 @@ pub(crate) struct Settings {
     /// The features that the server offered during setup.
     pub(crate) features: OnceLock<u16>,
     pub(crate) seed: u64,
-    pub(crate) stop: Option<Stopper>,
-    pub(crate) stop_node: Option<NodeStopper>,
+    pub(crate) hooks: Hooks,
 }
 
 impl Settings {
     pub(crate) fn offers(&self, feature: u16) -> bool {
         self.features.get().is_some_and(|features| features & feature != 0)
+    }
+
+    /// Returns the time limit of an attempt. A case with faults waits for several recoveries.
+    fn case_limit(&self) -> Duration {
+        match self.hooks.start.is_some() || self.hooks.pause.is_some() || self.hooks.stop_node.is_some() {
+            true => CASE_LIMIT + self.timeout * 10 + MAX_QUARANTINE,
+            false => CASE_LIMIT + self.timeout,
+        }
     }
 
     /// Ends the case as not run unless the server offers `feature`.
@@ -100,11 +112,6 @@ impl Settings {
     }
 }
 
-/// A callback that shuts the server down.
-type Stopper = Box<dyn Fn() -> io::Result<()> + Send + Sync>;
-/// A callback that stops the node at an address.
-type NodeStopper = Box<dyn Fn(&str) -> io::Result<()> + Send + Sync>;
-
 /// Configures and runs the server cases.
 pub struct Suite {
     connectors: Connectors,
@@ -132,8 +139,7 @@ impl Suite {
                 is_cluster: false,
                 features: OnceLock::new(),
                 seed: fastrand::u64(..),
-                stop: None,
-                stop_node: None,
+                hooks: Hooks::default(),
             },
             config: RunConfig { subject: "the server".to_owned(), ..RunConfig::default() },
         }
@@ -209,7 +215,7 @@ impl Suite {
     /// wait for the server to exit.
     #[must_use]
     pub fn stop(mut self, stop: impl Fn() -> io::Result<()> + Send + Sync + 'static) -> Self {
-        self.settings.stop = Some(Box::new(stop));
+        self.settings.hooks.stop_server = Some(Box::new(move |_| stop()));
         self
     }
 
@@ -217,7 +223,31 @@ impl Suite {
     /// nodes until quorum is lost.
     #[must_use]
     pub fn stop_node(mut self, stop: impl Fn(&str) -> io::Result<()> + Send + Sync + 'static) -> Self {
-        self.settings.stop_node = Some(Box::new(stop));
+        self.settings.hooks.stop_node = Some(Box::new(stop));
+        self
+    }
+
+    /// Sets the callback that starts a stopped node again with its state, which enables the restart cases. It
+    /// gets the node's address, or an empty string for a standalone server, and may be called concurrently.
+    ///
+    /// Setup fails without [`stop`](Self::stop) or [`stop_node`](Self::stop_node), whose callback then has to
+    /// wait until the server has exited.
+    #[must_use]
+    pub fn start(mut self, start: impl Fn(&str) -> io::Result<()> + Send + Sync + 'static) -> Self {
+        self.settings.hooks.start = Some(Box::new(start));
+        self
+    }
+
+    /// Sets the callbacks that freeze a node and let it continue, like `SIGSTOP` and `SIGCONT`, which enables the
+    /// pause cases. They are called like that of [`start`](Self::start). Every `pause` is followed by a `resume`.
+    #[must_use]
+    pub fn pause(
+        mut self,
+        pause: impl Fn(&str) -> io::Result<()> + Send + Sync + 'static,
+        resume: impl Fn(&str) -> io::Result<()> + Send + Sync + 'static,
+    ) -> Self {
+        self.settings.hooks.pause = Some(Box::new(pause));
+        self.settings.hooks.resume = Some(Box::new(resume));
         self
     }
 
@@ -273,7 +303,7 @@ impl Suite {
         let settings = Arc::new(settings);
         let schedule = Schedule {
             quick_concurrency: QUICK_CONCURRENCY,
-            limit: CASE_LIMIT + settings.timeout,
+            limit: settings.case_limit(),
             tolerance: settings.tolerance,
         };
         let shared = Arc::clone(&settings);
@@ -286,6 +316,7 @@ impl Suite {
             cases.into_iter(),
             schedule,
             || {
+                settings.validate_hooks()?;
                 wires
                     .known()
                     .try_for_each(|wire| control::set_up(context(&Transcript::new(), "set-up", 0), wire))

@@ -399,12 +399,35 @@ pub(crate) const CLUSTERS: &[(Option<Fault>, &[&str])] = &[
     (Some(Fault::NeverAnnouncesLeader), &[NAMED, FAIL_OVER, NO_LEADER]),
     (Some(Fault::AnnouncesOnlyFirstLeader), &[FAIL_OVER, NO_LEADER]),
     (Some(Fault::AnnouncesItself), &[REDIRECT, NAMED, FAIL_OVER, NO_LEADER]),
-    (Some(Fault::FollowersServe), &[REDIRECT, FOR_ALL, NO_LEADER]),
+    (Some(Fault::FollowersServe), &[REDIRECT, FOR_ALL, FAIL_OVER, NO_LEADER]),
     (Some(Fault::FollowersForward), &[REDIRECT, FOR_ALL]),
     (Some(Fault::RedirectsEachRequest), &[FOR_ALL]),
     (Some(Fault::ForgetsHolds), &[FAIL_OVER]),
     (Some(Fault::ResetsTokens), &[FAIL_OVER]),
+    (Some(Fault::ReissuesReleasedTokens), &[FAIL_OVER]),
+    (Some(Fault::ForgetsRelease), &[FAIL_OVER]),
+    (Some(Fault::ShortensLeases), &[FAIL_OVER]),
     (Some(Fault::GrantsOnShutdown), &[FAIL_OVER]),
     (Some(Fault::ServesWithoutMajority), &[NO_LEADER]),
     (Some(Fault::SilentWithoutLeader), &[NO_LEADER]),
+];
+
+/// Mutants that only a workload detects, each with a case that does.
+pub(crate) const RACES: &[(Fault, &str)] = &[
+    (Fault::RepeatsTokens, "workload/tokens"),
+    (Fault::GrantsSimultaneously, "workload/bursts"),
+    (Fault::HoldsAfterBusy, "workload/bursts"),
+    (Fault::HandsOverLate, "workload/hand-overs"),
+    (Fault::GrantsSimultaneously, "workload/mixed"),
+];
+
+/// A mutant, its number of nodes, and the `faults/` case that detects it. The correct model passes the same cases.
+pub(crate) const HOOKS: &[(Fault, usize, &str)] = &[
+    (Fault::ForgetsHolds, 1, "faults/restart"),
+    (Fault::ReissuesReleasedTokens, 1, "faults/restart"),
+    (Fault::ShortensLeases, 1, "faults/restart"),
+    (Fault::ForgetsHolds, 3, "faults/restart"),
+    (Fault::ResetsTokens, 3, "faults/rolling-restart"),
+    (Fault::ServesAfterPause, 3, "faults/pause"),
+    (Fault::ServesWithoutMajority, 3, "faults/paused-followers"),
 ];

@@ -75,6 +75,15 @@ pub(crate) enum Fault {
     ServesLastFirst,
     LetsOthersOvertake,
     KeepsClosedWaiters,
+    // Races and long runs.
+    /// A key seems free to other connections for 1 ms after its grant.
+    GrantsSimultaneously,
+    /// Another connection can take a key for 1 ms between a release and the grant to its waiter.
+    HandsOverLate,
+    /// Every 1024th token repeats the one before.
+    RepeatsTokens,
+    /// Every 100th grant is answered with `B`.
+    HoldsAfterBusy,
     // Closing and back-pressure.
     ClosesWithUnreadInput,
     WaitsForPeerEof,
@@ -101,6 +110,14 @@ pub(crate) enum Fault {
     RedirectsEachRequest,
     ForgetsHolds,
     ResetsTokens,
+    /// The next leader or run continues from the highest token that is still held.
+    ReissuesReleasedTokens,
+    /// The next leader or run has the most recently released hold again.
+    ForgetsRelease,
+    /// The next leader or run ends each lease within 3 s.
+    ShortensLeases,
+    /// A deposed leader serves for a moment when it resumes.
+    ServesAfterPause,
     GrantsOnShutdown,
     ServesWithoutMajority,
     SilentWithoutLeader,

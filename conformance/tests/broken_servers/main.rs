@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use expected::{CLUSTERS, EXPECTED, LONG, PARTIAL, QUICK};
+use expected::{CLUSTERS, EXPECTED, HOOKS, LONG, PARTIAL, QUICK, RACES};
 use fault::{Fault, Unserved};
 use model::{Cluster, Running, SECRET};
 use support::{check_all, check_staggered};
@@ -125,8 +125,8 @@ const CONCURRENCY: usize = 8;
 #[ignore = "runs the whole suite against every server mutant"]
 fn each_server_mutant_fails_exactly_its_cases() {
     check_staggered(EXPECTED, CONCURRENCY, Duration::from_secs(1), |(fault, expected)| {
-        // Which generated cases a mutant fails depends on the seed.
-        let skipped = vec!["sequences/".to_owned()];
+        // Which generated cases a mutant fails depends on the seed and on timing.
+        let skipped = vec!["sequences/".to_owned(), "workload/".to_owned()];
         let mut report = run_suite(Some(*fault), Selection { skipped, ..Selection::default() });
         // Scheduling delays can hide a small timing bug, so rerun the expected failures that passed.
         for _ in 0..3 {
@@ -160,6 +160,11 @@ fn sampled_mutants_are_detected() {
     assert_detected(QUICK);
 }
 
+#[test]
+fn racing_mutants_are_detected() {
+    assert_detected(RACES);
+}
+
 /// Runs one case against each mutant and asserts that the case fails.
 fn assert_detected(mutants: &[(Fault, &str)]) {
     check_all(mutants, |&(fault, case)| {
@@ -190,21 +195,81 @@ fn slow_mutants_are_detected() {
 fn each_cluster_mutant_fails_exactly_its_cases() {
     check_all(CLUSTERS, |(fault, expected)| {
         let cluster = Arc::new(Cluster::start(*fault, 3));
-        let nodes: Vec<_> = cluster
-            .addresses
-            .iter()
-            .map(|name| {
-                let address = name.parse().unwrap();
-                Node::new(name, move || tcp(address))
-            })
-            .collect();
-        let selection = Selection { prefixes: vec!["cluster/".to_owned()], ..Selection::default() };
-        let suite = Suite::of_cluster(nodes).secret(SECRET).select(selection).timeout(Duration::from_secs(5));
+        let skipped = vec!["cluster/extended-redirects".to_owned()];
+        let selection = Selection { prefixes: vec!["cluster/".to_owned()], skipped, ..Selection::default() };
+        let suite = Suite::of_cluster(nodes(&cluster))
+            .secret(SECRET)
+            .select(selection)
+            .timeout(Duration::from_secs(5));
         let report = suite.stop_node(move |address| cluster.stop(address)).run();
         let all_ran = report.cases.iter().all(|case| !matches!(case.outcome, Outcome::NotRun(_)));
         (report.failed_ids() != *expected || !all_ran)
             .then(|| format!("{fault:?} failed {:#?}\n{report}", report.failed_ids()))
     });
+}
+
+fn nodes(cluster: &Cluster) -> Vec<Node> {
+    let node = |name: &String| {
+        let address = name.parse().unwrap();
+        Node::new(name, move || tcp(address))
+    };
+    cluster.addresses.iter().map(node).collect()
+}
+
+/// Returns a suite with all hooks, for the cases with this prefix. One node is a standalone server.
+fn with_hooks(cluster: &Arc<Cluster>, prefix: &str) -> Suite {
+    let hook = |act: fn(&Cluster, &str) -> io::Result<()>| {
+        let cluster = Arc::clone(cluster);
+        move |address: &str| act(&cluster, address)
+    };
+    let stop = hook(Cluster::stop);
+    let suite = match <[Node; 1]>::try_from(nodes(cluster)) {
+        Ok([server]) => Suite::new(server).stop(move || stop("")),
+        Err(nodes) => Suite::of_cluster(nodes).stop_node(stop),
+    };
+    let selection = Selection { prefixes: vec![prefix.to_owned()], ..Selection::default() };
+    let suite = suite.start(hook(Cluster::restart)).pause(hook(Cluster::pause), hook(Cluster::resume));
+    suite.secret(SECRET).select(selection)
+}
+
+#[test]
+#[ignore = "waits for leases to expire after each fault"]
+fn correct_servers_survive_all_faults() {
+    check_all(&[(1, 2), (3, 4)], |&(count, applicable)| {
+        let report = with_hooks(&Arc::new(Cluster::start(None, count)), "faults/").run();
+        let passed = report.cases.iter().filter(|case| case.outcome == Outcome::Passed).count();
+        (passed != applicable || !report.is_success()).then(|| report.to_string())
+    });
+}
+
+#[test]
+#[ignore = "waits for leases to expire after each fault"]
+fn hooks_reveal_their_mutants() {
+    check_all(HOOKS, |&(fault, count, case)| {
+        let report = with_hooks(&Arc::new(Cluster::start(Some(fault), count)), case).run();
+        (!report.failed_ids().contains(&case)).then(|| format!("{fault:?} on {count} nodes\n{report}"))
+    });
+}
+
+#[test]
+fn node_is_resumed_when_its_pause_hook_fails() {
+    let cluster = Arc::new(Cluster::start(None, 3));
+    let [pausing, resuming] = [Arc::clone(&cluster), Arc::clone(&cluster)];
+    let pause = move |address: &str| pausing.pause(address).and(Err(io::Error::other("no permission")));
+    let suite = with_hooks(&cluster, "faults/paused-followers");
+    let report = suite.pause(pause, move |address| resuming.resume(address)).run();
+    let cause =
+        format!("FAILED faults/paused-followers: cannot pause {}: no permission", cluster.addresses[1]);
+    assert!(report.to_string().contains(&cause), "{report}");
+    assert_eq!(cluster.resume(&cluster.addresses[1]).unwrap_err().to_string(), "the node is not paused");
+}
+
+#[test]
+fn start_without_stop_is_a_setup_error() {
+    let server = Running::start(None, Limits::default());
+    let address = server.address;
+    let report = Suite::new(move || tcp(address)).secret(SECRET).start(|_| Ok(())).run();
+    assert!(report.setup_error.is_some_and(|error| error.starts_with("`start` requires `stop`")));
 }
 
 /// Every case that expects a rejection must also check that a valid request is served.

@@ -3,6 +3,7 @@
 
 use std::io::{self, BufRead as _, BufReader, Read, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
@@ -215,6 +216,22 @@ const EXCLUSIVE_SERVERS: &[(&str, Mutant)] = &[
     ("limits/shared-holds", Mutant::Reply(b'G', |frame| frame.fields[12] = 0)),
     ("closing/shut-down", Mutant::Reply(b'E', |frame| frame.id = Some(0))),
 ];
+
+/// Servers that lose confirmed state in a fault: the mutant before it, the mutant after it, and the violation.
+const FORGETFUL_SERVERS: &[(Mutant, Mutant, &str)] = &[
+    // Only the renewals that have to outlast the fault ask for more than 3 s.
+    (Mutant::Request(b'K', |frame| frame.fields[24] = frame.fields[24].min(3)), Mutant::None, "ended early"),
+    (Mutant::None, Mutant::Request(b'A', |frame| frame.fields[4] ^= frame.fields[20]), "after it had failed"),
+    (Mutant::None, Mutant::Reply(b'V', |frame| frame.fields = vec![0; 25]), "checkpoint"),
+    (Mutant::None, Mutant::Reply(b'O', forget_slot), "describes a hold wrongly"),
+];
+
+/// Clears the slot of the first holder that a query lists.
+fn forget_slot(state: &mut Frame) {
+    if state.fields[22] == 0 && state.fields.len() > 32 {
+        state.fields[32] = 0;
+    }
+}
 
 const EXTENSION_CLIENTS: &[(&str, Mutant)] = &[
     ("negotiation", Mutant::Ignores("label")),
@@ -472,4 +489,30 @@ fn each_extension_case_for_clients_detects_its_mutant() {
 #[ignore = "some mutants are detected only by a timeout"]
 fn each_sharing_case_for_clients_detects_its_mutant() {
     check_clients("client/sharing/", SHARING_CLIENTS);
+}
+
+/// Every fault case uses the same audit, so a pause hook that only switches the mutant stands for all faults.
+#[test]
+#[ignore = "waits for leases to expire after each fault"]
+fn the_audit_after_a_fault_detects_lost_state() {
+    let server = start_server(None);
+    let address = server.address();
+    thread::scope(|scope| {
+        for &(before, after, violation) in FORGETFUL_SERVERS {
+            scope.spawn(move || {
+                let mutant = Arc::new(Mutex::new(before));
+                let current = Arc::clone(&mutant);
+                let switch = move |_: &str| {
+                    *mutant.lock().unwrap() = after;
+                    Ok(())
+                };
+                let selection =
+                    Selection { prefixes: vec!["faults/pause".to_owned()], ..Selection::default() };
+                let suite = Suite::new(move || connect(address, *current.lock().unwrap())).secret(SECRET);
+                let report = suite.pause(switch, |_| Ok(())).select(selection).run();
+                let outcome = &report.cases[0].outcome;
+                assert!(matches!(outcome, Outcome::Failed(it) if it.got.contains(violation)), "{report}");
+            });
+        }
+    });
 }

@@ -6,6 +6,7 @@ mod checkpoints;
 mod closing;
 mod cluster;
 mod extension;
+mod faults;
 mod fields;
 mod framing;
 mod handshake;
@@ -21,6 +22,7 @@ mod t2;
 mod tls;
 mod v3;
 mod vectors;
+mod workload;
 
 use super::context::CaseContext;
 use super::peer::{Peer, Received};
@@ -37,9 +39,12 @@ pub(super) fn all() -> impl Iterator<Item = Case<CaseContext>> {
         locks::CASES,
         leases::CASES,
         queue::CASES,
+        // These need the server, which the last of the closing cases stops.
+        faults::CASES,
         closing::CASES,
         back_pressure::CASES,
         limits::CASES,
+        workload::CASES,
         tls::CASES,
         redirects::CASES,
         cluster::CASES,

@@ -32,7 +32,7 @@ const MAX_IDLE_SLEEP: Duration = Duration::from_millis(16);
 pub(crate) struct Running {
     pub(crate) address: SocketAddr,
     is_stopped: Arc<AtomicBool>,
-    thread: Option<JoinHandle<Table>>,
+    thread: Option<JoinHandle<(TcpListener, Model)>>,
 }
 
 impl Running {
@@ -56,13 +56,13 @@ impl Running {
                 };
                 thread::sleep(idle_sleep);
             }
-            model.stop()
+            (listener, model)
         });
         Self { address, is_stopped, thread: Some(thread) }
     }
 
-    /// Stops the server and returns its lock table.
-    fn stop(mut self) -> Table {
+    /// Freezes the server, with its sockets open.
+    fn pause(mut self) -> (TcpListener, Model) {
         self.is_stopped.store(true, Ordering::Relaxed);
         self.thread.take().expect("the thread is joined only once").join().unwrap()
     }

@@ -7,6 +7,9 @@ use ticketing_conformance::server::Limits;
 
 use crate::fault::Fault;
 
+/// The duration of a mutant's race.
+const RACE_WINDOW: Duration = Duration::from_millis(1);
+
 /// A connection id.
 pub(crate) type Id = usize;
 
@@ -23,22 +26,26 @@ pub(crate) struct Acquire {
 }
 
 /// The reply to an acquire.
+#[derive(Clone)]
 pub(crate) enum Answer {
     Acquired(u64),
     TimedOut,
     Busy,
 }
 
+#[derive(Clone)]
 struct Hold {
     token: u64,
     owner: u64,
     connection: Id,
+    since: Instant,
     deadline: Instant,
     /// The hold was released, and a new acquire may take it ahead of the queue.
     can_be_overtaken: bool,
     queue: VecDeque<Waiter>,
 }
 
+#[derive(Clone)]
 struct Waiter {
     acquire: Acquire,
     since: Instant,
@@ -48,7 +55,7 @@ struct Waiter {
 }
 
 /// An admission limit that closes at 90% and reopens below 75%.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Gate {
     is_closed: bool,
 }
@@ -70,6 +77,7 @@ impl Gate {
     }
 }
 
+#[derive(Clone)]
 pub(crate) struct Table {
     fault: Option<Fault>,
     limits: Limits,
@@ -78,6 +86,9 @@ pub(crate) struct Table {
     tokens_of_keys: BTreeMap<Vec<u8>, u64>,
     /// Deadlines of released holds that the mutant failed to cancel.
     stale_deadlines: Vec<(Instant, Vec<u8>)>,
+    grants: u64,
+    /// The most recently released hold, and its key.
+    released: Option<(Vec<u8>, Hold)>,
     waiters: usize,
     keys_gate: Gate,
     waiters_gate: Gate,
@@ -94,6 +105,8 @@ impl Table {
             next_token: 1 << 40,
             tokens_of_keys: BTreeMap::new(),
             stale_deadlines: Vec::new(),
+            grants: 0,
+            released: None,
             waiters: 0,
             keys_gate: Gate::default(),
             waiters_gate: Gate::default(),
@@ -104,12 +117,22 @@ impl Table {
 
     /// Returns the table that the next leader inherits. Waiters do not survive a failover.
     pub(crate) fn after_failover(mut self) -> Self {
+        if self.fault == Some(Fault::ForgetsRelease) {
+            self.holds.extend(self.released.take());
+        }
         self.holds.values_mut().for_each(|hold| hold.queue.clear());
         self.answers.clear();
         self.waiters = 0;
         match self.fault {
             Some(Fault::ForgetsHolds) => self.holds.clear(),
             Some(Fault::ResetsTokens) => self.next_token = 1,
+            Some(Fault::ReissuesReleasedTokens) => {
+                self.next_token = self.holds.values().map(|hold| hold.token).max().unwrap_or(1 << 40);
+            }
+            Some(Fault::ShortensLeases) => {
+                let latest = Instant::now() + Duration::from_secs(3);
+                self.holds.values_mut().for_each(|hold| hold.deadline = hold.deadline.min(latest));
+            }
             _ => {}
         }
         self
@@ -164,9 +187,16 @@ impl Table {
                 return Some(Answer::Busy);
             }
             let token = self.hold(acquire, now);
-            return Some(Answer::Acquired(token));
+            let is_denied = self.fault == Some(Fault::HoldsAfterBusy) && self.grants.is_multiple_of(100);
+            return Some(if is_denied { Answer::Busy } else { Answer::Acquired(token) });
         };
-        if hold.can_be_overtaken {
+        let is_rival = hold.connection != acquire.connection;
+        let seems_free = match self.fault {
+            Some(Fault::GrantsSimultaneously) => is_rival && now - hold.since < RACE_WINDOW,
+            Some(Fault::HandsOverLate) => is_rival && hold.can_be_overtaken,
+            _ => hold.can_be_overtaken,
+        };
+        if seems_free {
             let token = self.hold(acquire, now);
             return Some(Answer::Acquired(token));
         }
@@ -213,6 +243,7 @@ impl Table {
             token,
             owner: acquire.owner,
             connection: acquire.connection,
+            since: lease_from,
             deadline,
             can_be_overtaken: false,
             queue,
@@ -223,6 +254,10 @@ impl Table {
     }
 
     fn token(&mut self, key: &[u8]) -> u64 {
+        self.grants += 1;
+        if self.fault == Some(Fault::RepeatsTokens) && self.grants.is_multiple_of(1024) {
+            return self.next_token;
+        }
         let counter = match self.fault {
             Some(Fault::TokensPerKey) => self.tokens_of_keys.entry(key.to_vec()).or_insert(1 << 40),
             _ => &mut self.next_token,
@@ -253,11 +288,18 @@ impl Table {
         if self.fault == Some(Fault::KeepsStaleDeadlines) {
             self.stale_deadlines.push((hold.deadline, key.to_vec()));
         }
-        if self.fault == Some(Fault::LetsOthersOvertake) && !hold.queue.is_empty() {
-            hold.can_be_overtaken = true;
-            hold.deadline = now + Duration::from_millis(20);
-        } else {
-            self.end_hold(now, key);
+        self.released = Some((key.to_vec(), hold.clone()));
+        let gap = match self.fault {
+            Some(Fault::LetsOthersOvertake) => Some(Duration::from_millis(20)),
+            Some(Fault::HandsOverLate) => Some(RACE_WINDOW),
+            _ => None,
+        };
+        match gap.filter(|_| !hold.queue.is_empty()) {
+            Some(gap) => {
+                hold.can_be_overtaken = true;
+                hold.deadline = now + gap;
+            }
+            None => self.end_hold(now, key),
         }
         true
     }

@@ -1,0 +1,314 @@
+//! The random workload under restarts and pauses. Each case restores the nodes that it interrupts.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use super::jobs::{expect_stored, store_failed_start};
+use crate::case::{Case, Stop, Verdict};
+use crate::server::MAX_QUARANTINE;
+use crate::server::context::CaseContext;
+use crate::server::control::find_leader;
+use crate::server::hooks::{Outage, Verb};
+use crate::server::peer::Received;
+use crate::server::workload::Workload;
+use crate::server::workload::ledger::Ledger;
+use crate::server::workload::random::Clients;
+use crate::server::workload::record::{Answer, Request, Ticket};
+use crate::server::workload::session::Session;
+use crate::wire::Reply;
+use crate::wire::extended::{CHECKPOINTS, JOBS, SHARING};
+
+pub(super) const CASES: &[Case<CaseContext>] = &[
+    Case::new(
+        "faults/pause",
+        &["FI-6", "RD-1", "XA-3", "XR-2", "XR-3", "XP-3", "WA-3", "CP-3", "CL-10", "CL-12"],
+        "A pause of the server loses nothing. A paused leader is replaced, and when it resumes, it decides \
+         nothing from its stale state.",
+        pause,
+    )
+    .last(),
+    Case::new(
+        "faults/paused-followers",
+        &["FI-6", "XA-3", "XR-2", "WA-3", "CP-3", "CL-4", "CL-12"],
+        "A leader that reaches no quorum confirms no grant, release, renewal, cancel, query or checkpoint.",
+        paused_followers,
+    )
+    .last(),
+    Case::new(
+        "faults/rolling-restart",
+        &["FI-6", "XA-2", "XA-4", "XA-8", "XR-2", "XR-3", "SH-4", "WA-5", "CP-4", "CL-2", "CL-7", "CL-8", "CL-18"],
+        "Nothing that the cluster has confirmed is lost when a follower misses it and two leaders restart.",
+        rolling_restart,
+    )
+    .last(),
+    Case::new(
+        "faults/restart",
+        &["FI-6", "FI-8", "XA-1", "XA-4", "XA-8", "XR-2", "SH-4", "WA-5", "CP-3", "CP-4", "JB-13", "CL-18"],
+        "After a restart of the server or of all nodes, tokens keep increasing, no lease ends early, and \
+         checkpoints remain. A server without a state directory only has to issue different tokens; skip this \
+         case if it cannot say so with `no_state_dir`.",
+        restart,
+    )
+    .last(),
+];
+
+/// How long the clients run between two faults.
+pub(super) const INTERVAL: Duration = Duration::from_secs(1);
+/// The lease of the holds that must outlast a pause.
+const LEASE: u8 = 60;
+
+/// Waits until locks are granted again, and finds the leader.
+fn recover(context: &mut CaseContext, workload: &Workload) -> Verdict {
+    workload.await_service(recovery_limit(workload))?;
+    if workload.settings.cluster.is_some() { find_leader(context) } else { Ok(()) }
+}
+
+fn recovery_limit(workload: &Workload) -> Duration {
+    let settings = &workload.settings;
+    let may_be_quarantined = settings.cluster.is_none() && settings.hook(Verb::Start).is_ok();
+    // A node has to start, and the cluster may need several elections.
+    settings.timeout * 3 + if may_be_quarantined { MAX_QUARANTINE } else { Duration::ZERO }
+}
+
+/// Stops nodes, and checks that the hook worked.
+fn stop<'a>(workload: &'a Workload, nodes: &[usize]) -> Result<Outage<'a>, Stop> {
+    let outage = Outage::stop(&workload.settings, nodes)?;
+    match nodes.iter().all(|&node| workload.await_listening(node, false, workload.settings.timeout)) {
+        true => Ok(outage),
+        false => Err(Stop::failed("the server still accepts connections", "the stop hook stops it")),
+    }
+}
+
+/// Starts the nodes of an outage, and checks that the hook worked.
+fn start(workload: &Workload, outage: Outage<'_>, nodes: &[usize]) -> Verdict {
+    outage.end()?;
+    match nodes.iter().all(|&node| workload.await_listening(node, true, workload.settings.timeout * 3)) {
+        true => Ok(()),
+        false => Err(Stop::failed(
+            "the server accepts no connections",
+            "the start hook starts it, after a stop hook that waits for the old process to exit",
+        )),
+    }
+}
+
+/// Returns the followers of a cluster that survives the loss of one node.
+fn followers(context: &CaseContext) -> Result<Vec<usize>, Stop> {
+    let followers: Vec<usize> = context.cluster()?.followers().collect();
+    if followers.len() < 2 {
+        Err(Stop::not_run("requires a cluster of at least three nodes"))
+    } else {
+        Ok(followers)
+    }
+}
+
+/// Returns the offered requests that find a hold without ending it. The base protocol has none.
+fn requests_about(workload: &Workload, ticket: &Ticket, is_extended: bool) -> Vec<Request> {
+    let optional = [
+        (is_extended, ticket.renew(LEASE)),
+        (is_extended, ticket.claim.copy(1)),
+        (is_extended && workload.offers(SHARING), ticket.claim.query()),
+        (is_extended && workload.offers(CHECKPOINTS), ticket.advance(0)),
+    ];
+    optional.into_iter().filter_map(|(is_offered, request)| is_offered.then_some(request)).collect()
+}
+
+fn pause(context: &mut CaseContext) -> Verdict {
+    context.settings().hook(Verb::Pause)?;
+    if context.settings().cluster.is_some() {
+        followers(context)?;
+    }
+    Workload::with_faults(context, |context, workload| {
+        Clients::run(workload, |_| {
+            sleep(INTERVAL);
+            let ledger = Ledger::write(workload)?;
+            if workload.settings.cluster.is_some() {
+                depose_leader(context, workload)?;
+            } else {
+                let outage = Outage::pause(&workload.settings, &[0])?;
+                sleep(INTERVAL * 4);
+                outage.end()?;
+            }
+            recover(context, workload)?;
+            ledger.audit()
+        })
+    })
+}
+
+/// Changes locks behind the back of a paused leader, and has requests about them waiting when it resumes.
+fn depose_leader(context: &mut CaseContext, workload: &Workload) -> Verdict {
+    let old = context.cluster()?.leader();
+    let mut session = workload.extended();
+    let released = session.hold(&["released-meanwhile"], 1, LEASE)?;
+    // The first refusal closes a base connection, so each of its requests has its own.
+    let mut stale = workload.sessions::<8>();
+    for session in &mut stale {
+        session
+            .insist(Ticket { claim: session.claim(&["unheld"], 1, 1), token: released.token }.release())?;
+    }
+
+    let outage = Outage::pause(&workload.settings, &[old])?;
+    find_leader(context).or_else(|_| find_leader(context)).map_err(Stop::perhaps_late)?;
+    let mut session = workload.extended();
+    session.insist(released.release())?;
+    let granted = session.hold(&["granted-meanwhile"], 1, LEASE)?;
+    let cancelled = session.hold(&["cancelled-meanwhile"], 1, LEASE)?;
+    let mut posted = Vec::new();
+    for (index, session) in stale.iter_mut().enumerate() {
+        let about = |ticket| requests_about(workload, ticket, session.is_extended);
+        let requests = match index / 2 {
+            0 => vec![session.claim(&["granted-meanwhile"], 1, 5).acquire(0)],
+            1 => vec![session.claim(&[&format!("free-{index}")], 1, 5).acquire(0)],
+            2 => [about(&released), vec![released.release()]].concat(),
+            _ if session.is_extended => [about(&granted), vec![cancelled.claim.cancel()]].concat(),
+            _ => vec![cancelled.release()],
+        };
+        posted.push(session.post(requests)?);
+    }
+    // The clients also work with the new leader.
+    sleep(INTERVAL);
+    outage.end()?;
+    let mut tickets = vec![granted, cancelled];
+    for (session, ids) in stale.iter_mut().zip(posted) {
+        tickets.extend(session.tickets(&ids)?);
+    }
+    tickets.iter().try_for_each(|ticket| session.insist(ticket.release()).map(drop))
+}
+
+fn paused_followers(context: &mut CaseContext) -> Verdict {
+    context.settings().hook(Verb::Pause)?;
+    let followers = followers(context)?;
+    Workload::with_faults(context, |context, workload| {
+        let mut sessions = workload.sessions::<2>();
+        let mut held = Vec::new();
+        for (session, name) in sessions.iter_mut().zip(["extended", "base"]) {
+            held.push(session.hold(&[name], 1, LEASE)?);
+        }
+        let outage = Outage::pause(&workload.settings, &followers)?;
+        // The signal of a hook may take a moment to arrive.
+        sleep(INTERVAL / 5);
+        let ids = post_without_quorum(workload, &mut sessions, &held)?;
+        for (session, ids) in sessions.iter_mut().zip(ids) {
+            session.timeout = INTERVAL * 2;
+            let records = session.wait_all(&ids)?;
+            let is_refusal = |answer: &Answer| matches!(answer, Answer::Busy | Answer::Rejected(_));
+            if let Some(record) = records.iter().find(|it| it.answer.is_decided() && !is_refusal(&it.answer))
+            {
+                return Err(Stop::failed(record.to_string(), "no such reply while all followers are paused"));
+            }
+        }
+        outage.end()?;
+        recover(context, workload)?;
+        let mut session = workload.extended();
+        held.iter().try_for_each(|ticket| session.insist(ticket.release()).map(drop))
+    })
+}
+
+/// Sends the requests whose replies have to wait for a commit.
+fn post_without_quorum(
+    workload: &Workload,
+    sessions: &mut [Session<'_>],
+    held: &[Ticket],
+) -> Result<Vec<Vec<u64>>, Stop> {
+    let post = |(session, ticket): (&mut Session<'_>, &Ticket)| {
+        let mut requests = requests_about(workload, ticket, session.is_extended);
+        let name = format!("free-{}", workload.next_id());
+        requests.push(session.claim(&[&name], 1, 5).acquire(0));
+        let unknown = Ticket { claim: session.claim(&["unknown"], 1, 5), token: ticket.token };
+        requests.insert(0, unknown.release());
+        if session.is_extended {
+            requests.splice(..0, [unknown.renew(5), unknown.claim.cancel()]);
+        }
+        requests.push(ticket.release());
+        session.post(requests)
+    };
+    sessions.iter_mut().zip(held).map(post).collect()
+}
+
+fn rolling_restart(context: &mut CaseContext) -> Verdict {
+    context.settings().hook(Verb::Start)?;
+    let follower = [followers(context)?[0]];
+    let cluster = context.cluster()?;
+    Workload::with_faults(context, |context, workload| {
+        Clients::run(workload, |_| {
+            sleep(INTERVAL);
+            let behind = stop(workload, &follower)?;
+            let ledger = Ledger::write(workload)?;
+            // The follower returns to an election that it must not win with what it has.
+            let leader = [cluster.leader()];
+            let outage = stop(workload, &leader)?;
+            start(workload, behind, &follower)?;
+            recover(context, workload)?;
+            start(workload, outage, &leader)?;
+            sleep(INTERVAL);
+
+            let leader = [cluster.leader()];
+            let outage = stop(workload, &leader)?;
+            recover(context, workload)?;
+            start(workload, outage, &leader)?;
+            ledger.audit()
+        })
+    })
+}
+
+fn restart(context: &mut CaseContext) -> Verdict {
+    context.settings().hook(Verb::Start)?;
+    Workload::with_faults(context, |context, workload| {
+        if workload.denies_state()? {
+            return restart_without_state(context, workload);
+        }
+        Clients::run(workload, |clients| {
+            sleep(INTERVAL);
+            let results = context.settings().offers(JOBS).then(|| store_failed_start(context)).transpose()?;
+            // The first restart finds the highest tokens released, and the second finds requests in flight.
+            let idle = clients.hold_back();
+            let mut ledger = Ledger::write(workload)?;
+            let mut keeps_finished = restart_all(context, workload)?;
+            drop(idle);
+            sleep(INTERVAL);
+            keeps_finished &= restart_all(context, workload)?;
+            recover(context, workload)?;
+            if !keeps_finished {
+                ledger.forget_finished();
+            }
+            ledger.audit()?;
+            results.map_or(Ok(()), |results| expect_stored(context, &results))
+        })
+    })
+}
+
+/// Restarts the server or all nodes, and returns whether finished request ids have to survive that (`XA-4`).
+fn restart_all(context: &mut CaseContext, workload: &Workload) -> Result<bool, Stop> {
+    if let Some(cluster) = &workload.settings.cluster {
+        let nodes: Vec<usize> = cluster.followers().chain([cluster.leader()]).collect();
+        start(workload, stop(workload, &nodes)?, &nodes)?;
+        return recover(context, workload).map(|()| true);
+    }
+    // Only a server that was serving and shuts down gracefully says so (`TR-8`).
+    let key = context.key("witness");
+    let witness = context.peer().and_then(|mut peer| peer.sentinel(&key).map(|()| peer));
+    let outage = stop(workload, &[0])?;
+    let farewell = witness.and_then(|mut peer| peer.recv("Enot_active, or the connection is closed"));
+    start(workload, outage, &[0])?;
+    Ok(farewell == Ok(Received::Reply(Reply::error("not_active"))))
+}
+
+/// Checks that a server without state does not count from the same token in each run (`FI-8`).
+fn restart_without_state(context: &mut CaseContext, workload: &Workload) -> Verdict {
+    let mut tokens = Vec::new();
+    for run in 0..3 {
+        if run > 0 {
+            restart_all(context, workload)?;
+        }
+        let mut peer = context.peer()?;
+        for number in 0..4 {
+            let key = context.key(&format!("{run}-{number}"));
+            let token = peer.lock(5, 1, &key)?;
+            peer.unlock(token, &key)?;
+            if tokens.contains(&token) {
+                return Err(Stop::failed(format!("token {token} again"), "different tokens after a restart"));
+            }
+            tokens.push(token);
+        }
+    }
+    Ok(())
+}
