@@ -54,6 +54,8 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
 
 /// How long the clients run between two faults.
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
+/// The time that a server gets to exit after it has stopped listening, in case the stop hook did not wait.
+const LINGER: Duration = Duration::from_secs(1);
 /// The lease of the holds that must outlast a pause.
 const LEASE: u8 = 60;
 
@@ -280,7 +282,9 @@ fn restart(context: &mut CaseContext) -> Verdict {
 fn restart_all(context: &mut CaseContext, workload: &Workload) -> Result<bool, Stop> {
     if let Some(cluster) = &workload.settings.cluster {
         let nodes: Vec<usize> = cluster.followers().chain([cluster.leader()]).collect();
-        start(workload, stop(workload, &nodes)?, &nodes)?;
+        let outage = stop(workload, &nodes)?;
+        sleep(LINGER);
+        start(workload, outage, &nodes)?;
         return recover(context, workload).map(|()| true);
     }
     // Only a server that was serving and shuts down gracefully says so (`TR-8`).
@@ -288,6 +292,7 @@ fn restart_all(context: &mut CaseContext, workload: &Workload) -> Result<bool, S
     let witness = context.peer().and_then(|mut peer| peer.sentinel(&key).map(|()| peer));
     let outage = stop(workload, &[0])?;
     let farewell = witness.and_then(|mut peer| peer.recv("Enot_active, or the connection is closed"));
+    sleep(LINGER);
     start(workload, outage, &[0])?;
     Ok(farewell == Ok(Received::Reply(Reply::error("not_active"))))
 }

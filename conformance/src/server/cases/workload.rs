@@ -44,7 +44,7 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
     .alone(),
 ];
 
-/// How long a workload runs at most, once it has done a quarter of its rounds.
+/// How long a workload runs at most, once it has done a quarter of its steps.
 const DURATION: Duration = Duration::from_millis(1500);
 /// How long a workload runs at most against a slower server.
 const MAX_DURATION: Duration = Duration::from_secs(5);
@@ -53,11 +53,15 @@ const NAMES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 const LEASE: u8 = 10;
 const WAIT: u8 = 5;
 
+/// Returns whether a workload that has done `done` of `count` steps continues.
+fn has_time(start: Instant, done: usize, count: usize) -> bool {
+    done < count && start.elapsed() < if done < count / 4 { MAX_DURATION } else { DURATION }
+}
+
 /// Counts up to `count`, or until the workload's time has passed.
 fn rounds(count: usize) -> impl Iterator<Item = usize> {
     let start = Instant::now();
-    (0..count)
-        .take_while(move |&round| start.elapsed() < if round < count / 4 { MAX_DURATION } else { DURATION })
+    (0..).take_while(move |&round| has_time(start, round, count))
 }
 
 /// Sends each session's requests before it waits for any reply, and returns each session's grants.
@@ -193,8 +197,12 @@ fn release_waiters(session: &mut Session<'_>, ids: &[u64]) -> Verdict {
 }
 
 fn mixed(workload: &Workload) -> Verdict {
+    const REQUESTS: usize = 4000;
     Clients::run(workload, |_| {
-        thread::sleep(DURATION);
+        let start = Instant::now();
+        while has_time(start, workload.requests(), REQUESTS) {
+            thread::sleep(Duration::from_millis(20));
+        }
         Ok(())
     })
 }

@@ -36,7 +36,6 @@ pub(crate) struct Workload {
     /// Connects to the server, or to the last known leader.
     connector: Arc<dyn Connector>,
     prefix: Vec<u8>,
-    seed: u64,
     /// The features that extended sessions select.
     features: u16,
     /// Whether connections and nodes are expected to fail.
@@ -69,8 +68,8 @@ impl Workload {
         let known = [EXTENSION, SHARING, CHECKPOINTS];
         let workload = Self {
             connector: context.connector()?,
-            prefix: context.key("w-"),
-            seed: context.owner() << 32 | context.owner(),
+            // A seed cannot repeat a race, and its earlier run has left checkpoints and finished request ids.
+            prefix: context.fork().key(""),
             features: known.into_iter().filter(|&feature| settings.offers(feature)).sum(),
             settings,
             has_faults,
@@ -200,7 +199,7 @@ impl Workload {
         let id = self.next_id();
         Arc::new(Claim {
             id,
-            request_id: self.random(id).u128(1..).to_be_bytes(),
+            request_id: fastrand::u128(1..).to_be_bytes(),
             keys: names.iter().map(|name| [&self.prefix, name.as_bytes()].concat()).collect(),
             limit,
             lease,
@@ -208,9 +207,9 @@ impl Workload {
         })
     }
 
-    /// Returns the generator of one stream of random numbers.
-    pub(crate) fn random(&self, stream: u64) -> fastrand::Rng {
-        fastrand::Rng::with_seed(self.seed ^ stream)
+    /// Returns the number of requests that have ended.
+    pub(crate) fn requests(&self) -> usize {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner).len()
     }
 
     /// Returns a number that is greater than all earlier ones.

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{PoisonError, RwLock, RwLockWriteGuard};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::Workload;
 use super::record::{Action, Answer, Record, Request, Ticket};
@@ -14,10 +14,8 @@ use crate::wire::extended::{CHECKPOINTS, SHARING};
 const CLIENTS: usize = 8;
 /// The limit of a reader.
 const SHARED: u16 = u16::MAX;
-/// The most acquires of one client without faults. With faults, pauses limit the load.
-const MAX_ROUNDS: usize = 250;
-/// How often a client repeats a request that no node has decided.
-const MAX_TRIES: u16 = 30;
+/// How long a client repeats a request that no node has decided.
+const RETRY_PERIOD: Duration = Duration::from_secs(3);
 /// The key that has a checkpoint.
 const JOB: &str = "a";
 
@@ -96,12 +94,12 @@ impl<'a> Client<'a> {
         if let Some(cluster) = workload.settings.cluster.as_ref().filter(|_| workload.has_faults) {
             session.move_to(index % cluster.nodes.len());
         }
-        Self { workload, session, random: workload.random(workload.next_id()) }
+        Self { workload, session, random: fastrand::Rng::new() }
     }
 
     fn run(mut self, clients: &Clients) -> Verdict {
-        let rounds = if self.workload.has_faults { usize::MAX } else { MAX_ROUNDS };
-        for _ in (0..rounds).take_while(|_| !clients.should_stop.load(Ordering::Relaxed)) {
+        while !clients.should_stop.load(Ordering::Relaxed) {
+            // Faults take long, so pauses limit the load and the history.
             if self.workload.has_faults {
                 thread::sleep(Duration::from_millis(self.random.u64(..60)));
             }
@@ -194,10 +192,8 @@ impl<'a> Client<'a> {
         }
         let mut request = request.clone();
         let mut record = self.session.call(request.clone())?;
-        for _ in 1..MAX_TRIES {
-            if record.answer.is_decided() {
-                break;
-            }
+        let deadline = Instant::now() + RETRY_PERIOD;
+        while !record.answer.is_decided() && Instant::now() < deadline {
             if let Action::Acquire { attempt, .. } = &mut request.action {
                 *attempt += 1;
             }
