@@ -50,8 +50,6 @@ const EXEMPTIONS: &[(&str, &str)] = &[
     ("W2-7", "applies to clusters, and the suite takes only one T2 address"),
     ("XN-6", "a shim does not report warnings"),
     ("HT-8", "a shim does not report warnings"),
-    ("XP-1", "forwarding is optional"),
-    ("XP-2", "forwarding is optional"),
     ("XP-4", "the scripted servers do not forward"),
     ("XC-1", "the suite does not fill a cluster node"),
     ("XC-2", "the suite does not fill a cluster node"),

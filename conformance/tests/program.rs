@@ -215,7 +215,7 @@ fn cluster_is_tested_regardless_of_which_node_leads() {
     let mut arguments: Vec<&str> = addresses.iter().map(String::as_str).collect();
     arguments.extend(["--secret-file", secret.path(), "--only", "cluster/"]);
     let output = program(&[&["server"][..], &arguments].concat());
-    assert!(stdout(&output).contains(": 3 passed, 0 failed, 3 not run (seed "), "{}", stdout(&output));
+    assert!(stdout(&output).contains(": 3 passed, 0 failed, 4 not run (seed "), "{}", stdout(&output));
 }
 
 /// U01, U05

@@ -160,18 +160,22 @@ impl CaseContext {
         cluster.ok_or_else(|| Stop::not_run("requires the addresses of all cluster nodes"))
     }
 
+    /// Connects to a cluster node without starting the handshake.
+    pub(crate) fn connect_node(&mut self, node: usize) -> Result<Peer, Stop> {
+        let link = self.cluster()?.nodes[node].connect();
+        self.adopt(link)
+    }
+
     /// Connects to a cluster node and sends the challenge response.
     pub(crate) fn node(&mut self, node: usize) -> Result<Peer, Stop> {
-        let link = self.cluster()?.nodes[node].connect();
-        let mut peer = self.adopt(link)?;
+        let mut peer = self.connect_node(node)?;
         peer.authenticate()?;
         Ok(peer)
     }
 
     /// Connects to a cluster node and selects these features.
     pub(crate) fn node_selecting(&mut self, node: usize, features: u16) -> Result<extended::Peer, Stop> {
-        let link = self.cluster()?.nodes[node].connect();
-        extended::Peer::select(self.adopt(link)?, &self.settings.secret, features)
+        extended::Peer::select(self.connect_node(node)?, &self.settings.secret, features)
     }
 
     /// Starts a graceful shutdown of a standalone server.

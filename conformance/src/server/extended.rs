@@ -192,6 +192,14 @@ impl Peer {
         Err(Stop::failed(format!("{MAX_EARLY} other replies"), expected))
     }
 
+    /// Returns a reply with this id that arrived before the last awaited one.
+    pub(crate) fn earlier_reply(&mut self, id: u64) -> Result<Reply, Stop> {
+        match self.early.iter().any(|frame| frame.id == Some(id)) {
+            true => self.reply(id),
+            false => Err(Stop::failed(format!("no reply with id {id} so far"), "that reply first")),
+        }
+    }
+
     /// Sends a request and returns its first reply.
     pub(crate) fn call(&mut self, op: u8, fields: &[&[u8]]) -> Result<Reply, Stop> {
         let id = self.frames.send_request(op, fields.concat())?;

@@ -4,6 +4,8 @@ use super::v3::Frame;
 
 /// The feature bit of `EXTENSION.md`.
 pub(crate) const EXTENSION: u16 = 1 << 0;
+/// The feature bit of forwarding (`XP-1`).
+pub(crate) const FORWARDING: u16 = 1 << 1;
 /// The feature bit of `SHARING.md`.
 pub(crate) const SHARING: u16 = 1 << 2;
 /// Marks a connection over the limit (`XC-2`).

@@ -195,7 +195,7 @@ fn slow_mutants_are_detected() {
 fn each_cluster_mutant_fails_exactly_its_cases() {
     check_all(CLUSTERS, |(fault, expected)| {
         let cluster = Arc::new(Cluster::start(*fault, 3));
-        let skipped = vec!["cluster/extended-redirects".to_owned()];
+        let skipped = ["cluster/extended-redirects", "cluster/forwarding"].map(str::to_owned).to_vec();
         let selection = Selection { prefixes: vec!["cluster/".to_owned()], skipped, ..Selection::default() };
         let suite = Suite::of_cluster(nodes(&cluster))
             .secret(SECRET)

@@ -7,6 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use ticketing_conformance::Feature;
 use ticketing_conformance::case::Outcome;
 use ticketing_conformance::report::Report;
 use ticketing_conformance::select::Selection;
@@ -47,7 +48,12 @@ impl Servers {
         };
         let pause = act(|server| support::stop(pid(&server.child)));
         let suite = suite.start(start).pause(pause, act(|server| server.signal(Signal::SIGCONT)));
-        suite.tolerance(Duration::from_secs(5)).timeout(Duration::from_secs(30))
+        let features = [Feature::Extension, Feature::Sharing, Feature::Checkpoints, Feature::Jobs];
+        suite
+            .strict(true)
+            .require(features)
+            .tolerance(Duration::from_secs(5))
+            .timeout(Duration::from_secs(30))
     }
 }
 
@@ -88,8 +94,8 @@ fn three_nodes_pass_the_conformance_suite() {
         eprintln!("{report}\nonce more");
         report = run_suite();
     }
-    assert!(report.is_success() && report.failed_ids().is_empty(), "{report}");
-    assert_eq!([passed(&report, "cluster/"), passed(&report, "faults/")], [6, 4], "{report}");
+    assert!(report.is_success(), "{report}");
+    assert_eq!([passed(&report, "cluster/"), passed(&report, "faults/")], [7, 4], "{report}");
 }
 
 /// Runs the suite against a new cluster.

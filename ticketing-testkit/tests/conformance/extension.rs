@@ -12,7 +12,7 @@ use ticketing_conformance::case::{CaseInfo, Outcome};
 use ticketing_conformance::client::{self, Shim};
 use ticketing_conformance::report::Report;
 use ticketing_conformance::select::Selection;
-use ticketing_conformance::server::{Limits, Suite, cases, tcp};
+use ticketing_conformance::server::{Limits, Node, Suite, cases, tcp};
 use ticketing_conformance::wire::{self, v3::Frame};
 use ticketing_host::server::{ServerConfig, fresh_tokens};
 use ticketing_proto::lock::Checkpoints;
@@ -174,6 +174,8 @@ const SHARING_SERVERS: &[(&str, Mutant)] = &[
     ("watch-wakes", Mutant::Request(b'O', ignore_wait)),
     ("watch-sleeps", Mutant::Request(b'O', ignore_wait)),
     ("query-of-other-holds", Mutant::Reply(b'O', |frame| frame.fields[21] = 0)),
+    // The age includes the time in the queue.
+    ("query-after-a-hand-over", Mutant::Reply(b'O', |frame| frame.fields[41] += 4)),
     ("query-does-not-wait", Mutant::Request(b'O', |frame| frame.fields[1] |= 60)),
     ("every-change-wakes", Mutant::Request(b'O', ignore_wait)),
     ("silent-watcher", Mutant::Request(b'O', |frame| frame.fields[1] = frame.fields[1].min(10))),
@@ -459,6 +461,36 @@ fn each_case_that_needs_its_own_server_detects_its_mutant() {
         };
         suite(&server, mutant).limits(limits).stop(stop).select(selection).run()
     });
+}
+
+/// Acts as a follower that forwards a client to `leader`.
+fn follow(mut client: &TcpStream, leader: SocketAddr, checks_secret: bool) -> io::Result<()> {
+    const NONCE: &str = "Tkt-Ext_ADcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8";
+    writeln!(client, "sha256 {NONCE}")?;
+    let mut response = String::new();
+    BufReader::new(client).read_line(&mut response)?;
+    if checks_secret && !response.starts_with(&wire::response(SECRET, NONCE.as_bytes())) {
+        return client.write_all(b"Eauth_failed\n");
+    }
+    proxy(client, &tcp(leader)?, Mutant::None)
+}
+
+#[test]
+fn the_forwarding_case_detects_a_follower_that_ignores_the_secret() {
+    let server = start_server(None);
+    let leader = server.address();
+    for checks_secret in [true, false] {
+        let follower = move || {
+            let listener = TcpListener::bind("127.0.0.1:0")?;
+            let address = listener.local_addr()?;
+            thread::spawn(move || follow(&listener.accept()?.0, leader, checks_secret));
+            tcp(address)
+        };
+        let nodes = [Node::new("leader", move || tcp(leader)), Node::new("follower", follower)];
+        let selection = Selection { prefixes: vec!["cluster/forwarding".to_owned()], ..Selection::default() };
+        let report = Suite::of_cluster(nodes).secret(SECRET).select(selection).run();
+        assert_eq!(report.exit_code(), u8::from(!checks_secret), "{report}");
+    }
 }
 
 #[test]

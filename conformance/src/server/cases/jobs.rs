@@ -238,7 +238,10 @@ fn started(context: &mut CaseContext) -> Verdict {
     run.expect(START, [3, TIME + 7, 0], &record)?;
     let mut run = run.next(context, "last")?;
     run.begin([4, TIME + 8, 0], record)?;
-    run.succeed([4, TIME + 9, DUE])?;
+    let record = run.succeed([4, TIME + 9, DUE])?;
+    run.begin([5, TIME + 10, 0], record)?;
+    let mut run = run.next(context, "recovery")?;
+    run.succeed([6, TIME + 11, 0])?;
     run.release()
 }
 
@@ -257,6 +260,10 @@ fn due_times(context: &mut CaseContext) -> Verdict {
     run.expect(SUCCESS, [0, 0, DUE + 1], &record)?;
     run.succeed([3, TIME, DUE - 1])?;
     run.succeed([4, TIME, 0])?;
+    run.release()?;
+    let request = context.request("first-run", 0);
+    let mut run = Run::acquire(context, request)?;
+    run.expect(SUCCESS, [0, TIME, DUE], &Record { due: DUE, ..Record::default() })?;
     run.release()
 }
 
@@ -278,6 +285,7 @@ fn closed_numbers(context: &mut CaseContext) -> Verdict {
     let mut run = run.next(context, "second")?;
     let record = run.fail([(1 << 32) + 1, TIME + 1, 0], record)?;
     let mut run = run.next(context, "third")?;
+    run.peer.advance(&run.request, run.token, 1, TIME + 2)?.is(b'V', &record.checkpoint())?;
     for result in [SUCCESS, START, FAILURE] {
         run.expect(result, [u32::MAX.into(), TIME + 2, DUE], &record)?;
         run.expect(result, [1 << 32, TIME + 2, DUE], &record)?;

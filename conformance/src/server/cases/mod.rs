@@ -8,6 +8,7 @@ mod cluster;
 mod extension;
 mod faults;
 mod fields;
+mod forwarding;
 mod framing;
 mod handshake;
 mod jobs;
@@ -48,6 +49,7 @@ pub(super) fn all() -> impl Iterator<Item = Case<CaseContext>> {
         tls::CASES,
         redirects::CASES,
         cluster::CASES,
+        forwarding::CASES,
         vectors::CASES,
         slow::CASES,
         v3::CASES,

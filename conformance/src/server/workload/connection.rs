@@ -7,12 +7,9 @@ use std::time::Instant;
 
 use crate::detached;
 use crate::server::connector::{CloseHooks, Link};
-use crate::wire::extended::{EXTENSION, mask, offered};
+use crate::wire::extended::{EXTENSION, FORWARDING, mask, offered};
 use crate::wire::v3::Frame;
 use crate::wire::{self, Decoder, Malformed, Reply};
-
-/// The feature bit of forwarding (`XP-1`).
-const FORWARDING: u16 = 1 << 1;
 
 pub(super) enum Input {
     Base(Reply),

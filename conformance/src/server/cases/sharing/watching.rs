@@ -61,6 +61,12 @@ pub(in super::super) const CASES: &[Case<CaseContext>] = &[
         query_of_other_holds,
     ),
     Case::new(
+        "sharing/query-after-a-hand-over",
+        &["WA-1", "SH-11", "XA-8"],
+        "A waiter that is granted has its own label and renewed flag, and its age counts from the grant.",
+        query_after_a_hand_over,
+    ),
+    Case::new(
         "sharing/query-does-not-wait",
         &["WA-2"],
         "A query without a version, or with wait 0, is answered immediately.",
@@ -81,6 +87,9 @@ pub(in super::super) const CASES: &[Case<CaseContext>] = &[
     )
     .slow(),
 ];
+
+/// The allowed error of a holder's age.
+const CLOCK_RESOLUTION: Duration = Duration::from_millis(200);
 
 fn query(context: &mut CaseContext) -> Verdict {
     const PAUSE: Duration = Duration::from_millis(1200);
@@ -105,10 +114,8 @@ fn query(context: &mut CaseContext) -> Verdict {
     let holders = state.holders.iter().map(|it| (it.token, it.slot, it.limit, it.flags, text(&it.label)));
     let expected = vec![(older, 1, 2, 1, text("é")), (newer, 0, SHARED, 0, text(""))];
     expect_eq("each token, slot, limit, flags and label", &holders.collect(), &expected)?;
-    // Allow for a coarse clock.
     let age = Duration::from_millis(state.holders[0].age_ms);
-    let slack = Duration::from_millis(200);
-    if !(PAUSE - slack..=start.elapsed() + slack).contains(&age) {
+    if !(PAUSE - CLOCK_RESOLUTION..=start.elapsed() + CLOCK_RESOLUTION).contains(&age) {
         return Err(Stop::failed(format!("an age of {age:?}"), "the time since the grant"));
     }
     release_all(context, &mut peer, &[older, newer])?;
@@ -232,7 +239,7 @@ fn stop(context: &mut CaseContext) -> Verdict {
     peer.ping()?;
     other.call(b'X', &[&watch.to_be_bytes()])?.is(b'C', &[0])?;
     peer.call(b'X', &[&watch.to_be_bytes()])?.is(b'C', &[1])?;
-    peer.reply(watch)?.is(b'T', &[])?;
+    peer.earlier_reply(watch)?.is(b'T', &[])?;
     peer.call(b'X', &[&watch.to_be_bytes()])?.is(b'C', &[0])?;
     let token = enter(context, &mut other, 1, 0)?;
     expect_eq("the tokens", &peer.reply(kept)?.state()?.tokens(), &vec![token])?;
@@ -276,6 +283,28 @@ fn query_of_other_holds(context: &mut CaseContext) -> Verdict {
     base.unlock(token, &key)?;
     let token = base.expect_grant(2, &key)?;
     base.unlock(token, &key)
+}
+
+fn query_after_a_hand_over(context: &mut CaseContext) -> Verdict {
+    let mut peer = context.sharing()?;
+    let first = Acquire { label: b"first".to_vec(), ..context.request("k", 0) };
+    let token = peer.acquire(&first)?.token()?;
+    peer.renew(&first, token, 60)?.is(b'K', &[])?;
+    let label = "é\n\0".repeat(32);
+    let (waiter, _) =
+        peer.acquire(&Acquire { label: label.clone().into(), ..limited(context, 2, 60) })?.queued()?;
+    thread::sleep(Duration::from_secs(1));
+    let released = Instant::now();
+    peer.release(token, first.key())?;
+    let token = peer.reply(waiter)?.token_in(0)?;
+    let state = peer.query(first.key())?;
+    let holders = state.holders.iter().map(|it| (it.token, it.limit, it.flags, text(&it.label)));
+    expect_eq("each token, limit, flags and label", &holders.collect(), &vec![(token, 2, 0, text(label))])?;
+    let age = Duration::from_millis(state.holders[0].age_ms);
+    if age > released.elapsed() + CLOCK_RESOLUTION {
+        return Err(Stop::failed(format!("an age of {age:?}"), "the time since the grant"));
+    }
+    peer.release(token, first.key())
 }
 
 fn query_does_not_wait(context: &mut CaseContext) -> Verdict {
