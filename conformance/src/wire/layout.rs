@@ -20,7 +20,7 @@ enum Field {
     /// Text up to the end of the body.
     Rest(&'static str),
     /// A group of fields that occurs any number of times.
-    Repeated(&'static [Field]),
+    Repeated(&'static [Self]),
 }
 
 const ID: Field = Number("id", 8);

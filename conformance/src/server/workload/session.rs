@@ -12,6 +12,7 @@ use super::record::{Action, Answer, Claim, Record, Request, Ticket};
 use super::{Workload, codec};
 use crate::case::{Stop, Verdict};
 use crate::wire::Reply;
+use crate::wire::layout::EXTENDED_REPLIES;
 use crate::wire::v3::Frame;
 
 const NO_REPLY: Answer = Answer::Unknown("no reply");
@@ -199,7 +200,9 @@ impl<'a> Session<'a> {
             let at = connection.received_at;
             match input {
                 Ok(Input::Base(reply)) => self.on_base(&reply, at).ok_or_else(|| invalid(&reply))?,
-                Ok(Input::Extended(frame)) => self.on_extended(&frame, at).ok_or_else(|| invalid(&frame))?,
+                Ok(Input::Extended(frame)) => {
+                    self.on_extended(&frame, at).ok_or_else(|| invalid(&EXTENDED_REPLIES.describe(&frame)))?;
+                }
                 Ok(Input::Malformed(malformed)) => return Err(invalid(&malformed)),
                 Err(RecvTimeoutError::Timeout) => self.close(&NO_REPLY),
                 Err(RecvTimeoutError::Disconnected) => self.close(&CLOSED),
