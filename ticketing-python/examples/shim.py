@@ -130,7 +130,8 @@ class Shim:
         releasing = self.tickets.pop(command["of"]).release()
 
         def tell(done: asyncio.Future[Released]) -> None:
-            outcome = done.result()
+            # A release that the server refuses raises an error.
+            outcome = Released.UNCONFIRMED if done.exception() else done.result()
             # The shim protocol does not distinguish OVER from NOT_HELD.
             result = Released.NOT_HELD if outcome is Released.OVER else outcome
             self.answer(command, result.value, certain=outcome.is_certain)
