@@ -12,12 +12,14 @@ use std::time::{Duration, Instant};
 
 pub(super) use args::AcquireArgs;
 pub(super) use extended::{ACQUIRE, waiting_args};
+pub(super) use holds::MARGIN;
 pub(super) use http::{HTTP_LEASE, HTTP_SECRET, http_args};
+pub(super) use times::ROUNDING;
 
 use super::Settings;
 use super::protocol::{ClientOptions, Command, Keys, ShimResponse};
 use super::servers::{Greeting, Servers};
-use super::shim::{Launch, NOT_IMPLEMENTED, RunningShim};
+use super::shim::{Launch, NOT_IMPLEMENTED, RunningShim, StartPermit};
 use super::socket::Security;
 use super::timeline::{AcquireFrame, Event, Peer, ReleaseFrame, Timeline, WaitError};
 use crate::case::{Stop, Verdict};
@@ -26,17 +28,21 @@ use crate::wire::Reply;
 
 /// The longest protocol timeout that a case waits for (`CC-4`).
 const LONGEST_PROTOCOL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a case waits for its turn to start a shim. It leaves the case most of its time limit.
+const MAX_START_DELAY: Duration = Duration::from_secs(25);
+/// The time limit of a release (`CR-1`), and of an acquire without a wait (`CA-6`).
+const TRANSPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The shared secret of the scripted servers.
 pub(super) const SECRET: &str = "the secret of this installation";
 
 /// The context of a client case.
 pub(super) struct Harness {
     launcher: Arc<dyn Launch>,
-    transcript: Transcript,
+    pub(super) transcript: Transcript,
     timeline: Arc<Timeline>,
     pub(super) servers: Servers,
     shim: Option<RunningShim>,
-    settings: Settings,
+    pub(super) settings: Settings,
     next_id: u64,
     next_token: u64,
 }
@@ -44,9 +50,11 @@ pub(super) struct Harness {
 /// A command that was sent to the shim.
 #[derive(Clone, Debug)]
 pub(super) struct Call {
-    id: u64,
+    pub(super) id: u64,
     /// The time just before the command was written.
     pub(super) at: Instant,
+    /// The earliest time at which the call may time out.
+    deadline: Instant,
     what: String,
 }
 
@@ -59,14 +67,26 @@ pub(super) struct CallResult {
 
 impl CallResult {
     /// Checks that this result of `call` is one of `results`.
-    fn one_of(self, call: &Call, results: &[&str]) -> Result<Self, Stop> {
+    pub(super) fn one_of(self, call: &Call, results: &[&str]) -> Result<Self, Stop> {
         match results.contains(&self.answer.result.as_str()) {
             true => Ok(self),
-            false => Err(Stop::failed(
-                format!("{} returned {}", call.what, self.answer.result),
-                results.join(" or "),
-            )),
+            false => Err(self.unexpected(call, &results.join(" or "))),
         }
+    }
+
+    /// Describes this result of `call`, which is not the `expected` one. It is late if a delay explains it and it
+    /// claims nothing that may be false.
+    fn unexpected(&self, call: &Call, expected: &str) -> Stop {
+        let is_overdue = self.at >= call.deadline;
+        let is_late = match self.answer.result.as_str() {
+            "indeterminate" | "unconfirmed" => is_overdue,
+            "timeout" | "unavailable" => is_overdue && expected != "indeterminate",
+            "insufficient_lease" => expected == "ticket",
+            "lost" => self.answer.reason.as_deref() == Some("expired"),
+            _ => false,
+        };
+        let got = format!("{} returned {}", call.what, self.answer.result);
+        if is_late { Stop::late(got, expected) } else { Stop::failed(got, expected) }
     }
 }
 
@@ -97,6 +117,11 @@ impl Harness {
             // Tokens fill about seven bytes, which leaves room to increment them.
             next_token: settings.seed >> 8,
         }
+    }
+
+    /// Returns a context for another client, with its own servers and transcript.
+    pub(super) fn sibling(&self) -> Self {
+        Self::new(Arc::clone(&self.launcher), &Transcript::new(), self.settings)
     }
 
     /// Starts one node per greeting and creates a client with all their addresses.
@@ -132,12 +157,17 @@ impl Harness {
 
     /// Starts the shim and creates the client.
     pub(super) fn open_as(&mut self, options: ClientOptions) -> Verdict {
+        let _permit = StartPermit::wait(MAX_START_DELAY);
         let shim = self.launcher.launch().map_err(|error| {
             Stop::failed(format!("cannot start the shim: {error}"), "an executable shim command")
         })?;
         self.shim = Some(RunningShim::new(shim, &self.timeline, &self.transcript));
         let call = self.call("open", |id| Command::Open { id, token: options.secret.clone(), options })?;
-        self.expect(&call, "opened").map(drop)
+        // The setup has shown that the shim starts. The lag monitor does not notice a lack of CPU time for that.
+        self.expect(&call, "opened").map(drop).map_err(|stop| match stop {
+            Stop::Late(failure) => Stop::Disturbed(failure),
+            stop => stop,
+        })
     }
 
     /// Opens a client with one node, and waits for the first completed handshake.
@@ -162,11 +192,13 @@ impl Harness {
         (0..nodes).map(|node| self.responded_at(node)).collect()
     }
 
-    fn call(&mut self, what: &str, command: impl FnOnce(u64) -> Command) -> Result<Call, Stop> {
+    /// Sends a command to the shim.
+    pub(super) fn call(&mut self, what: &str, command: impl FnOnce(u64) -> Command) -> Result<Call, Stop> {
         self.next_id += 1;
         let command = command(self.next_id);
         let line = serde_json::to_string(&command).expect("commands are plain data");
-        let call = Call { id: self.next_id, at: Instant::now(), what: what.to_owned() };
+        let at = Instant::now();
+        let call = Call { id: self.next_id, at, deadline: at + TRANSPORT_TIMEOUT, what: what.to_owned() };
         self.transcript.event("shim", format!("command {line}"));
         let shim = self.shim.as_mut().expect("the client was opened");
         match shim.send(&line) {
@@ -190,7 +222,9 @@ impl Harness {
             Keys::One(key) => format!("the acquire of {}", readable(key.as_bytes())),
             Keys::Set(keys) => format!("the acquire of {} keys", keys.len()),
         };
-        self.call(&what, |id| Command::Acquire(args.command(id)))
+        let call = self.call(&what, |id| Command::Acquire(args.command(id)))?;
+        let wait = args.wait.filter(|wait| !wait.is_zero());
+        Ok(Call { deadline: wait.map_or(call.deadline, |wait| call.at + wait), ..call })
     }
 
     pub(super) fn release(&mut self, ticket: &Call) -> Result<Call, Stop> {
@@ -223,9 +257,14 @@ impl Harness {
     ) -> Result<(Instant, T), Stop> {
         let timeout = self.settings.timeout + LONGEST_PROTOCOL_TIMEOUT;
         self.timeline.take(Instant::now() + timeout, pick).map_err(|missing| match missing {
-            WaitError::TimedOut => Stop::failed(format!("timed out after {} s", timeout.as_secs()), what),
+            WaitError::TimedOut => Stop::late(format!("timed out after {} s", timeout.as_secs()), what),
             missing => Self::stop(&missing, what),
         })
+    }
+
+    /// Returns the events from position `start` on, waiting for one until `until`.
+    pub(super) fn events_from(&self, start: usize, until: Instant) -> Result<Vec<(Instant, Event)>, Stop> {
+        self.timeline.read_from(start, until).map_err(|error| Self::stop(&error, "a working client"))
     }
 
     fn stop(missing: &WaitError, what: &str) -> Stop {
@@ -261,7 +300,7 @@ impl Harness {
             self.seen(|event| if let Event::Connected(peer) = event { Some(*peer) } else { None });
         let open = connected.into_iter().find(|(_, peer)| closed.iter().all(|(_, other)| other != peer));
         let (_, peer) =
-            open.ok_or_else(|| Stop::failed("every connection was closed", "an open connection"))?;
+            open.ok_or_else(|| Stop::late("every connection was closed", "an open connection"))?;
         self.servers.greet(peer);
         Ok(())
     }

@@ -9,6 +9,7 @@
 mod cases;
 #[cfg(feature = "tls")]
 mod certificates;
+mod faults;
 mod harness;
 mod http;
 mod http_cases;
@@ -182,9 +183,7 @@ impl Suite {
             cases.into_iter(),
             schedule,
             || set_up(&mut harness(&Transcript::new())).map_err(set_up_error),
-            // Any failure may be caused by load: the client shares this machine, and most cases depend on
-            // timing.
-            move |case, transcript, _| case.run(&mut for_cases(transcript)).map_err(Stop::perhaps_late),
+            move |case, transcript, _| case.run(&mut for_cases(transcript)),
             |feature, _| {
                 let mut harness = harness(&Transcript::new());
                 set_up(&mut harness).and_then(|()| harness.require(feature.name())).map_err(set_up_error)

@@ -72,7 +72,7 @@ impl Shared {
     }
 
     fn send_text(&self, peer: Peer, text: &str, meaning: String) {
-        self.transcript.sent(&name(peer), &[], meaning);
+        self.transcript.sent(&peer.to_string(), &[], meaning);
         if let Some(connection) = self.lock().connections.iter().find(|it| it.peer == peer) {
             connection.stream.clone().send(text.as_bytes());
         }
@@ -121,7 +121,7 @@ impl Servers {
 
     /// Stops answering the pings on a connection (`XF-4`).
     pub(super) fn ignore_pings(&self, peer: Peer) {
-        self.shared.transcript.event(&name(peer), "stops answering pings");
+        self.shared.transcript.event(&peer.to_string(), "stops answering pings");
         if let Some(connection) = self.shared.lock().connections.iter_mut().find(|it| it.peer == peer) {
             connection.answers_pings = false;
         }
@@ -144,19 +144,19 @@ impl Servers {
 
     /// Closes a connection gracefully: shuts down writing and keeps reading (`TR-9`).
     pub(super) fn close(&self, peer: Peer) {
-        self.shared.transcript.event(&name(peer), "closed by the server");
+        self.shared.transcript.event(&peer.to_string(), "closed by the server");
         self.with(peer, Socket::half_close);
     }
 
     /// Half-closes the transport without a TLS `close_notify` (`TR-12`).
     pub(super) fn close_without_notify(&self, peer: Peer) {
-        self.shared.transcript.event(&name(peer), "closed by the server without close_notify");
+        self.shared.transcript.event(&peer.to_string(), "closed by the server without close_notify");
         self.with(peer, Socket::close_without_notify);
     }
 
     /// Resets a connection.
     pub(super) fn reset(&self, peer: Peer) {
-        self.shared.transcript.event(&name(peer), "reset by the server");
+        self.shared.transcript.event(&peer.to_string(), "reset by the server");
         self.with(peer, Socket::reset);
         self.shared.lock().connections.retain(|connection| connection.peer != peer);
     }
@@ -181,10 +181,6 @@ impl Drop for Servers {
     }
 }
 
-fn name(peer: Peer) -> String {
-    format!("node {} #{}", peer.node, peer.number)
-}
-
 fn accept(shared: &Arc<Shared>, node: usize, listener: &TcpListener, security: &Security) {
     for number in 1.. {
         let Ok((stream, _)) = listener.accept() else { return };
@@ -202,7 +198,7 @@ fn accept(shared: &Arc<Shared>, node: usize, listener: &TcpListener, security: &
             state.connections.push(Connection { peer, stream, nonce: Vec::new(), answers_pings: true });
             state.greetings[node].clone()
         };
-        shared.transcript.event(&name(peer), "connected");
+        shared.transcript.event(&peer.to_string(), "connected");
         shared.timeline.add(at, Event::Connected(peer));
         let last_bytes = match greeting {
             Greeting::Challenge => {
@@ -224,7 +220,7 @@ fn accept(shared: &Arc<Shared>, node: usize, listener: &TcpListener, security: &
                 None
             }
             Greeting::Close => {
-                shared.transcript.event(&name(peer), "closed by the server");
+                shared.transcript.event(&peer.to_string(), "closed by the server");
                 reading.end();
                 None
             }
@@ -258,7 +254,7 @@ fn send(shared: &Shared, peer: Peer, bytes: &[u8], meaning: String) {
         let connection = state.connections.iter().find(|it| it.peer == peer);
         connection.map(|connection| connection.stream.clone())
     };
-    shared.transcript.sent(&name(peer), bytes, meaning);
+    shared.transcript.sent(&peer.to_string(), bytes, meaning);
     // The reader thread detects a disconnected client.
     if let Some(stream) = stream {
         stream.send(bytes);
@@ -269,7 +265,7 @@ fn send(shared: &Shared, peer: Peer, bytes: &[u8], meaning: String) {
 const TLS_HANDSHAKE: u8 = 0x16;
 
 fn read(shared: &Shared, peer: Peer, mut stream: Socket, last_bytes: Option<&[u8]>) {
-    let who = name(peer);
+    let who = peer.to_string();
     let mut decoder = Decoder::default();
     let mut has_responded = false;
     let mut is_extended = false;
@@ -330,7 +326,7 @@ fn read(shared: &Shared, peer: Peer, mut stream: Socket, last_bytes: Option<&[u8
 }
 
 fn read_http(shared: &Arc<Shared>, peer: Peer, mut stream: Socket) {
-    let who = name(peer);
+    let who = peer.to_string();
     let mut received = Vec::new();
     let mut buffer = [0; 4096];
     while let Ok(len @ 1..) = stream.read(&mut buffer) {
@@ -366,16 +362,16 @@ fn receive_response(shared: &Shared, peer: Peer, at: Instant, line: Vec<u8>) -> 
     let response = &line[..space.unwrap_or(line.len())];
     let is_correct = !nonce.is_empty() && response == wire::response(&shared.secret, &nonce).as_bytes();
     let meaning = if is_correct { "the correct response" } else { "an incorrect response" };
-    shared.transcript.received(at, &name(peer), &line, meaning);
+    shared.transcript.received(at, &peer.to_string(), &line, meaning);
     if is_correct {
-        shared.transcript.authenticated(&name(peer));
+        shared.transcript.authenticated(&peer.to_string());
     }
     shared.timeline.add(at, Event::Responded { peer, line, is_correct });
     space.is_some()
 }
 
 fn receive_extended(shared: &Shared, peer: Peer, at: Instant, frame: &Frame, bytes: &[u8]) {
-    shared.transcript.received(at, &name(peer), bytes, EXTENDED_REQUESTS.describe(frame));
+    shared.transcript.received(at, &peer.to_string(), bytes, EXTENDED_REQUESTS.describe(frame));
     match extended::Request::decode(frame) {
         // A client may ping at any time (`XF-4`), so cases never see pings.
         Some(ping) if ping.op == b'P' => {
@@ -392,7 +388,7 @@ fn receive_extended(shared: &Shared, peer: Peer, at: Instant, frame: &Frame, byt
 }
 
 fn receive_malformed(shared: &Shared, peer: Peer, at: Instant, bytes: &[u8], error: &wire::Malformed) {
-    shared.transcript.received(at, &name(peer), bytes, error.to_string());
+    shared.transcript.received(at, &peer.to_string(), bytes, error.to_string());
     shared.timeline.add(at, Event::Malformed { peer, what: error.to_string() });
 }
 

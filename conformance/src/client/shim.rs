@@ -3,9 +3,9 @@
 use std::ffi::OsString;
 use std::io::{self, BufRead as _, BufReader, PipeReader, PipeWriter, Read, Write};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::protocol::ShimResponse;
 use super::timeline::{Event, Timeline};
@@ -97,6 +97,32 @@ impl Launch for Program {
     }
 }
 
+/// Limits how many shims start concurrently. Starting is expensive, and would otherwise starve the running cases.
+pub(super) struct StartPermit(());
+
+/// The number of shims that are starting, in the whole process.
+static STARTING: (Mutex<usize>, Condvar) = (Mutex::new(0), Condvar::new());
+
+impl StartPermit {
+    /// Waits until there are fewer starts than CPUs, but for at most `timeout`.
+    pub(super) fn wait(timeout: Duration) -> Self {
+        let limit = thread::available_parallelism().map_or(1, usize::from);
+        let (count, changed) = &STARTING;
+        let count = count.lock().unwrap_or_else(PoisonError::into_inner);
+        let waited = changed.wait_timeout_while(count, timeout, |count| *count >= limit);
+        *waited.unwrap_or_else(PoisonError::into_inner).0 += 1;
+        Self(())
+    }
+}
+
+impl Drop for StartPermit {
+    fn drop(&mut self) {
+        let (count, changed) = &STARTING;
+        *count.lock().unwrap_or_else(PoisonError::into_inner) -= 1;
+        changed.notify_one();
+    }
+}
+
 /// A shim whose responses are added to the timeline. Dropping this value kills the shim's process.
 pub(super) struct RunningShim {
     commands: Option<Box<dyn Write + Send>>,
@@ -167,6 +193,6 @@ fn reap(child: &Mutex<Option<Child>>) -> Option<i32> {
             Err(_) => return None,
         }
         drop(child);
-        thread::sleep(std::time::Duration::from_millis(10));
+        thread::sleep(Duration::from_millis(10));
     }
 }

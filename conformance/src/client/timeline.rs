@@ -14,6 +14,12 @@ pub(super) struct Peer {
     pub(super) number: usize,
 }
 
+impl std::fmt::Display for Peer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "node {} #{}", self.node, self.number)
+    }
+}
+
 /// A request of the extended protocol received from the client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct ExtendedFrame {
@@ -159,6 +165,17 @@ impl Timeline {
             }
             entries = self.changed.wait_timeout(entries, left).unwrap_or_else(PoisonError::into_inner).0;
         }
+    }
+
+    /// Returns the events from position `start` on, waiting for one until `until`. It consumes none.
+    pub(super) fn read_from(&self, start: usize, until: Instant) -> Result<Vec<(Instant, Event)>, WaitError> {
+        let entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let left = until.saturating_duration_since(Instant::now());
+        let waited = self.changed.wait_timeout_while(entries, left, |entries| entries.len() <= start);
+        let entries = waited.unwrap_or_else(PoisonError::into_inner).0;
+        let read =
+            |entry: &Entry| entry.fatal_error().map_or_else(|| Ok((entry.at, entry.event.clone())), Err);
+        entries[start..].iter().map(read).collect()
     }
 
     /// Returns all matching events with their times, including consumed ones.

@@ -2,7 +2,7 @@
 
 use crate::fault::Fault;
 
-/// Each mutant with exactly the cases that it fails.
+/// Each mutant with exactly the cases that it fails, other than those of [`FAULT_TABLE`].
 pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
     (Fault::None, &[]),
     (
@@ -186,7 +186,6 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
             "client/release/dropped-ticket-is-sent-again",
             "client/release/over-another-too",
             "client/release/sent-again",
-            "client/release/time-includes-retries",
         ],
     ),
     (Fault::RestartsReleaseTimeout, &["client/release/time-includes-retries"]),
@@ -207,12 +206,9 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
     (
         Fault::OneConnection,
         &[
-            "client/close/ends-its-connections",
             "client/connections/a-broken-one-interrupts-nothing",
             "client/connections/come-back",
             "client/connections/two-to-one-address",
-            "client/deadline/closes-exactly-that-connection",
-            "client/handshake/response",
             "client/release/over-another-too",
             "client/release/where-it-was-granted",
         ],
@@ -343,6 +339,29 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
     (Fault::IgnoresExpiry, &["client/tls/expired"]),
     (Fault::FallsBackToPlainText, &["client/tls/plain-text"]),
     (Fault::WaitsForCloseNotify, &["client/tls/end-without-close-notify"]),
+];
+
+/// Mutants that a `client/faults/` case detects.
+pub(crate) const FAULT_TABLE: &[(Fault, &str)] = &[
+    (Fault::LeaseFromTheGrant, "client/faults/replies"),
+    (Fault::KeepsLateGrants, "client/faults/replies"),
+    (Fault::KeepsDroppedTickets, "client/faults/replies"),
+    (Fault::SilenceIsReleased, "client/faults/replies"),
+    (Fault::LossIsTimeout, "client/faults/disconnects"),
+    (Fault::SendsAgainAfterALoss, "client/faults/disconnects"),
+];
+
+/// Mutants whose choices are legal, so that they fail only SHOULD cases.
+pub(crate) const LEGAL: &[Fault] = &[
+    Fault::ReleasesOnce,
+    Fault::NoHedgedRelease,
+    Fault::ReleasesAnywhere,
+    Fault::AcquiresFirst,
+    Fault::OneConnection,
+    Fault::RetriesWithoutPause,
+    Fault::NoReconnectBackoff,
+    Fault::FewerReleaseSlots,
+    Fault::LongConnectTimeout,
 ];
 
 /// Mutants that one case detects without waiting for a timeout, for the default test run.

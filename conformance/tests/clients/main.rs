@@ -16,10 +16,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use expected::{FAULTS, IDLE, LONG, QUICK};
+use expected::{FAULT_TABLE, FAULTS, IDLE, LEGAL, LONG, QUICK};
 use fault::Fault;
 use support::{check_all, check_staggered};
-use ticketing_conformance::case::Outcome;
+use ticketing_conformance::case::{Level, Outcome};
 use ticketing_conformance::client::Suite;
 use ticketing_conformance::report;
 use ticketing_conformance::select::Selection;
@@ -40,8 +40,44 @@ static MACHINE: Mutex<()> = Mutex::new(());
 fn each_client_mutant_fails_exactly_its_cases() {
     let _machine = MACHINE.lock().unwrap_or_else(PoisonError::into_inner);
     check_staggered(FAULTS, CONCURRENCY, Duration::from_millis(1500), |&(fault, cases)| {
-        check_mutant(fault, cases, Selection::default())
+        // The fault table overlaps most other cases.
+        let has_table = fault == Fault::None || LEGAL.contains(&fault);
+        let skipped = if has_table { Vec::new() } else { vec!["client/faults/".to_owned()] };
+        check_mutant(fault, cases, Selection { skipped, ..Selection::default() })
     });
+}
+
+#[test]
+fn legal_choices_fail_only_should_cases() {
+    let cases = ticketing_conformance::client::cases();
+    for (fault, failing) in FAULTS.iter().filter(|(fault, _)| LEGAL.contains(fault)) {
+        for case in cases.iter().filter(|case| failing.contains(&case.id)) {
+            assert_eq!(case.level, Level::Should, "{fault:?} fails {}", case.id);
+        }
+    }
+}
+
+#[test]
+#[ignore = "some mutants are detected only by a timeout"]
+fn the_fault_table_detects_its_mutants() {
+    let _machine = MACHINE.lock().unwrap_or_else(PoisonError::into_inner);
+    check_all(FAULT_TABLE, |&(fault, case)| {
+        check_mutant(fault, &[case], Selection { prefixes: vec![case.to_owned()], ..Selection::default() })
+    });
+}
+
+#[test]
+fn a_retry_does_not_erase_an_overstated_validity() {
+    let launched = AtomicUsize::new(0);
+    // The first client is for the setup, and the second for the first attempt.
+    let launch = move || match launched.fetch_add(1, Ordering::Relaxed) {
+        1 => shim::launch(Fault::LeaseFromTheGrant),
+        _ => shim::launch(Fault::None),
+    };
+    let case = "client/durations/valid-from-the-send";
+    let selection = Selection { prefixes: vec![case.to_owned()], ..Selection::default() };
+    let report = Suite::new(launch).select(selection).run();
+    assert_eq!(report.failed_ids(), [case], "{report}");
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use ticketing_conformance::case::{CaseInfo, Outcome};
 use ticketing_conformance::client::{self, Shim};
 use ticketing_conformance::report::Report;
@@ -37,6 +37,10 @@ enum Mutant {
     OffersNoSecret,
     /// Removes a field from the shim's commands.
     Ignores(&'static str),
+    /// Sends every request with this op twice.
+    Repeats(u8),
+    /// Responds to the shim's `drop` commands, but keeps the tickets.
+    KeepsTickets,
 }
 
 // Choices that the specification allows, but does not recommend.
@@ -249,6 +253,28 @@ const EXTENSION_CLIENTS: &[(&str, Mutant)] = &[
     ("not-held", Mutant::Reply(b'N', |frame| frame.op = b'I')),
     ("expiry", Mutant::Ignores("lease_ms")),
     ("max-hold", Mutant::Ignores("max_hold_ms")),
+    ("max-hold-loss", Mutant::Ignores("max_hold_ms")),
+    ("ping-timeout", Mutant::Reply(b'P', |frame| frame.op = b'Z')),
+    ("no-repeat", Mutant::Repeats(b'K')),
+    ("results", Mutant::Reply(b'B', |frame| frame.op = b'T')),
+    ("frames", Mutant::Reply(b'A', |frame| frame.fields[0] &= 0x7f)),
+    ("moved", Mutant::Reply(b'M', |frame| *frame = Frame { op: b'I', id: frame.id, fields: Vec::new() })),
+    ("random-ids", Mutant::Request(b'A', |frame| frame.fields[4..20].fill(1))),
+    ("close", Mutant::Request(b'A', |frame| frame.fields[4] ^= 1)),
+    ("short-wait", Mutant::Request(b'A', |frame| frame.fields[23] = 1)),
+    ("long-wait", Mutant::Request(b'A', |frame| frame.fields[22] = 0)),
+    ("upgraded-server", Mutant::Ignores("auto_renew")),
+    ("renewal-schedule", Mutant::Ignores("lease_ms")),
+    ("drift", Mutant::Reply(b'A', |frame| frame.fields[11] = 250)),
+    ("long-queue", Mutant::Reply(b'A', |frame| frame.fields[9] = 1)),
+    // An unknown outcome is a definite timeout.
+    ("faults/acquire-replies", Mutant::Reply(b'I', |frame| frame.op = b'T')),
+    ("faults/acquire-disconnects", Mutant::Request(b'A', |frame| frame.fields[21] = 0)),
+    // A refused renewal extends the validity.
+    ("faults/renewal-replies", Mutant::Reply(b'B', |frame| frame.op = b'K')),
+    ("faults/renewal-disconnects", Mutant::Reply(b'Z', |frame| frame.op = b'K')),
+    ("faults/release-replies", Mutant::KeepsTickets),
+    ("faults/release-disconnects", Mutant::Reply(b'Z', |frame| frame.op = b'R')),
 ];
 
 const SHARING_CLIENTS: &[(&str, Mutant)] = &[
@@ -261,8 +287,13 @@ const SHARING_CLIENTS: &[(&str, Mutant)] = &[
     ("watch-stops", Mutant::Request(b'X', |frame| frame.fields[0] ^= 1)),
 ];
 
-/// Copies a stream to its end, applying `rewrite` to the frames with its op.
-fn relay(mut from: impl Read, mut to: &TcpStream, rewrite: Option<(u8, Rewrite)>) -> io::Result<()> {
+/// Copies a stream to its end, applying `rewrite` to the frames with its op and writing them `copies` times.
+fn relay(
+    mut from: impl Read,
+    mut to: &TcpStream,
+    rewrite: Option<(u8, Rewrite)>,
+    copies: usize,
+) -> io::Result<()> {
     let Some((op, rewrite)) = rewrite else { return io::copy(&mut from, &mut to).map(drop) };
     loop {
         let mut bytes = vec![0; 3];
@@ -272,6 +303,7 @@ fn relay(mut from: impl Read, mut to: &TcpStream, rewrite: Option<(u8, Rewrite)>
         let (mut frame, _) = Frame::decode(&bytes).unwrap();
         if frame.op == op {
             rewrite(&mut frame);
+            to.write_all(&frame.encode().repeat(copies - 1))?;
         }
         to.write_all(&frame.encode())?;
     }
@@ -308,18 +340,20 @@ fn proxy(mut client: &TcpStream, mut server: &TcpStream, mutant: Mutant) -> io::
         .map(|line| wire::response(SECRET, line.trim_start_matches("sha256 ").trim_end().as_bytes()));
     response = response.replace(&received, &expected);
     let (on_request, on_reply) = match (response.find(' '), mutant) {
-        (None, _) | (_, Mutant::None | Mutant::OffersNoSecret | Mutant::Ignores(_)) => (None, None),
+        (None, _) | (_, Mutant::None | Mutant::OffersNoSecret | Mutant::Ignores(_) | Mutant::KeepsTickets) => (None, None),
         (Some(_), Mutant::Request(op, rewrite)) => (Some((op, rewrite)), None),
         (Some(_), Mutant::Reply(op, rewrite)) => (None, Some((op, rewrite))),
+        (Some(_), Mutant::Repeats(op)) => (Some((op, (|_| ()) as Rewrite)), None),
         (Some(space), Mutant::AnyMask) => {
             response.replace_range(space.., " AB\n");
             (None, None)
         }
     };
     server.write_all(response.as_bytes())?;
+    let copies = if matches!(mutant, Mutant::Repeats(_)) { 2 } else { 1 };
     thread::scope(|scope| {
-        scope.spawn(|| relay(requests, server, on_request).and(server.shutdown(Shutdown::Write)));
-        relay(replies, client, on_reply).and(client.shutdown(Shutdown::Write))
+        scope.spawn(|| relay(requests, server, on_request, copies).and(server.shutdown(Shutdown::Write)));
+        relay(replies, client, on_reply, 1).and(client.shutdown(Shutdown::Write))
     })
 }
 
@@ -333,15 +367,29 @@ fn connect(server: SocketAddr, mutant: Mutant) -> io::Result<TcpStream> {
 /// Starts a shim whose commands and connections pass through `mutant`.
 fn launch(mutant: Mutant) -> io::Result<Shim> {
     let (rewritten, mut writer) = io::pipe()?;
-    Shim::on_thread(move |commands, responses| {
-        thread::spawn(move || shim::serve(Adapter::Tokio, BufReader::new(rewritten), responses));
+    Shim::on_thread(move |commands, mut responses| {
+        let own_responses = responses.try_clone().unwrap();
+        thread::spawn(move || shim::serve(Adapter::Tokio, BufReader::new(rewritten), own_responses));
         for line in commands.lines().map_while(Result::ok) {
             let mut command: serde_json::Map<String, Value> = serde_json::from_str(&line).unwrap();
             if let Mutant::Ignores(field) = mutant {
                 command.remove(field);
             }
-            if let Some(Value::String(address)) = command.get_mut("addresses").map(|list| &mut list[0]) {
-                *address = listen(address.parse().unwrap(), mutant).unwrap().to_string();
+            if matches!(mutant, Mutant::KeepsTickets) && command["do"] == "drop" {
+                let response = json!({"id": command["id"], "result": "dropped"});
+                _ = responses.write_all(format!("{response}\n").as_bytes());
+                continue;
+            }
+            // A redirect names a server and not its proxy, so only a mutant that needs proxies gets them.
+            if let (
+                Mutant::Request(..) | Mutant::Reply(..) | Mutant::Repeats(_),
+                Some(Value::Array(addresses)),
+            ) = (mutant, command.get_mut("addresses"))
+            {
+                for address in addresses {
+                    let server = address.as_str().unwrap().parse().unwrap();
+                    *address = listen(server, mutant).unwrap().to_string().into();
+                }
             }
             _ = writeln!(writer, "{}", Value::from(command));
         }

@@ -14,43 +14,49 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "client/connections/two-to-one-address",
         &["CC-1"],
         "A client with one address keeps two connections to it.",
-        |harness| {
+        |harness: &mut Harness| {
             harness.open(&[Greeting::Challenge])?;
             harness.responded()?;
             harness.responded()?;
             harness.sentinel()
         },
-    ),
+    )
+    .should(),
     Case::new(
         "client/connections/one-to-each-of-several",
         &["CC-1"],
         "A client with several addresses keeps one connection to each.",
         one_to_each_of_several,
-    ),
+    )
+    .should(),
     Case::new(
         "client/connections/a-broken-one-interrupts-nothing",
         &["CC-1", "CC-2"],
         "When one of the two connections breaks, the other one carries the next request.",
         a_broken_one_interrupts_nothing,
-    ),
+    )
+    .should(),
     Case::new(
         "client/connections/in-turn",
         &["CC-2"],
         "If no leader is known, requests are distributed round-robin over the usable connections.",
         in_turn,
-    ),
+    )
+    .should(),
     Case::new(
         "client/connections/come-back",
         &["CC-3"],
         "The client reconnects after losing a connection, with a backoff of at most 3.2 s plus jitter.",
         come_back,
-    ),
+    )
+    .should(),
     Case::new(
         "client/connections/backoff",
         &["CC-3"],
         "Reconnects back off exponentially up to 3.2 s, so a server that closes immediately is not flooded.",
         |harness| backoff(harness, Greeting::Close),
     )
+    .should()
     .slow(),
     Case::new(
         "client/connections/short-sessions-are-failures",
@@ -58,6 +64,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "A session shorter than 1 s counts as a failure and does not reset the backoff.",
         |harness| backoff(harness, Greeting::CloseWith(Vec::new())),
     )
+    .should()
     .slow(),
     Case::new(
         "client/connections/silent-server",
@@ -65,6 +72,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "If a server accepts but sends no challenge, the client times out after 10 s and reconnects.",
         silent_server,
     )
+    .should()
     .slow(),
     Case::new(
         "client/connections/3-s-for-an-address",
@@ -72,6 +80,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "A connection attempt times out after 3 s and is retried.",
         three_seconds_for_an_address,
     )
+    .should()
     .slow(),
     Case::new(
         "client/connections/names",
@@ -113,7 +122,7 @@ fn one_to_each_of_several(harness: &mut Harness) -> Verdict {
             .seen(|event| matches!(event, Event::Connected(peer) if peer.node == node).then_some(()))
             .len();
         if connections != 1 {
-            return Err(Stop::failed(
+            return Err(Stop::late(
                 format!("{connections} connections to node {node}"),
                 "one connection to each",
             ));
@@ -153,7 +162,7 @@ fn in_turn(harness: &mut Harness) -> Verdict {
     }
     match nodes.len() {
         2 => Ok(()),
-        _ => Err(Stop::failed(format!("four requests at nodes {nodes:?}"), "requests at both nodes")),
+        _ => Err(Stop::late(format!("four requests at nodes {nodes:?}"), "requests at both nodes")),
     }
 }
 
@@ -186,10 +195,9 @@ fn backoff(harness: &mut Harness, greeting: Greeting) -> Verdict {
     let first = connections.first();
     let within = connections.last().zip(first).map_or(Duration::ZERO, |(last, first)| last.0 - first.0);
     if !COUNT.contains(&count) {
-        return Err(Stop::failed(
-            format!("{count} connections within {} ms", within.as_millis()),
-            "about 12 within 6 s (exponential backoff from 100 ms, with jitter)",
-        ));
+        let got = format!("{count} connections within {} ms", within.as_millis());
+        let right = "about 12 within 6 s (exponential backoff from 100 ms, with jitter)";
+        return Err(if count < *COUNT.start() { Stop::late(got, right) } else { Stop::failed(got, right) });
     }
     harness.expect_recovery()
 }
@@ -215,11 +223,11 @@ fn three_seconds_for_an_address(harness: &mut Harness) -> Verdict {
     harness.open_as(options_for(vec![silent.address.to_string(), other]))?;
     let attempts = silent.watch(TIME + secs(5))?;
     let Some((port, seen)) = attempts.iter().min_by_key(|(_, seen)| seen.first) else {
-        return Err(Stop::failed("no connection attempt", "a connection attempt"));
+        return Err(Stop::late("no connection attempt", "a connection attempt"));
     };
     let expected = "a connect timeout after 3 s, followed by a retry";
     let Some(gone) = seen.gone else {
-        return Err(Stop::failed(
+        return Err(Stop::late(
             format!("a connection attempt still pending after {:?}", seen.first.elapsed()),
             expected,
         ));
@@ -229,7 +237,7 @@ fn three_seconds_for_an_address(harness: &mut Harness) -> Verdict {
     harness.not_after("the connect timeout", gone, seen.first + TIME)?;
     match attempts.iter().any(|(other, seen)| other != port && seen.first >= gone) {
         true => harness.sentinel(),
-        false => Err(Stop::failed("no retry", expected)),
+        false => Err(Stop::late("no retry", expected)),
     }
 }
 

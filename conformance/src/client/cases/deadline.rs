@@ -49,7 +49,8 @@ pub(super) const CASES: &[Case<Harness>] = &[
         &["CA-5"],
         "A connection drains for at most 2 s; unanswered acquires then return `indeterminate`.",
         closing_is_bounded,
-    ),
+    )
+    .should(),
     Case::new(
         "client/deadline/side-stays-open",
         &["TR-10", "TR-5"],
@@ -113,8 +114,7 @@ fn sent(harness: &mut Harness) -> Verdict {
 }
 
 fn closes_exactly_that_connection(harness: &mut Harness) -> Verdict {
-    harness.open(&[Greeting::Challenge])?;
-    let peers = [harness.responded()?, harness.responded()?];
+    let peers = harness.open_cluster(2)?;
     let call = harness.acquire(&AcquireArgs::new("k").wait(secs(2)).grace(secs(0)))?;
     let overdue = harness.next_acquire_of("k")?.peer;
     let eof_at = harness.wait_for_eof(overdue)?;

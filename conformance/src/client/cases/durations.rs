@@ -176,7 +176,7 @@ fn budget_is_exact(harness: &mut Harness) -> Verdict {
             return Ok(());
         }
     }
-    Err(Stop::failed(format!("insufficient_lease, {TRIES} times"), "a ticket"))
+    Err(Stop::late(format!("insufficient_lease, {TRIES} times"), "a ticket"))
 }
 
 fn too_little_left(harness: &mut Harness) -> Verdict {
@@ -201,7 +201,7 @@ fn valid_from_the_send(harness: &mut Harness) -> Verdict {
     let granted_at = std::time::Instant::now();
     harness.grant(&request);
     let outcome = harness.expect(&call, "ticket")?;
-    let remaining = remaining(&outcome.answer)?;
+    let remaining = outcome.answer.remaining()?;
     // The client sent the request between the challenge and its arrival, and read its clock between the grant
     // and the shim's response.
     let valid = secs(20) - millis(20);
@@ -222,7 +222,7 @@ fn valid_for_less_than_the_lease(harness: &mut Harness) -> Verdict {
         let call = harness.acquire(&AcquireArgs::new("k").wait(secs(30)).lease(secs(250)))?;
         let request = harness.next_acquire_of("k")?;
         harness.grant(&request);
-        let remaining = remaining(&harness.expect(&call, "ticket")?.answer)?;
+        let remaining = harness.expect(&call, "ticket")?.answer.remaining()?;
         if remaining > valid {
             return Err(Stop::failed(
                 format!("{} ms left", remaining.as_millis()),
@@ -231,9 +231,4 @@ fn valid_for_less_than_the_lease(harness: &mut Harness) -> Verdict {
         }
     }
     Ok(())
-}
-
-fn remaining(answer: &super::super::protocol::ShimResponse) -> Result<Duration, Stop> {
-    let missing = || Stop::failed("a ticket without remaining_ms", "the remaining lease in remaining_ms");
-    answer.remaining_ms.map(Duration::from_millis).ok_or_else(missing)
 }

@@ -67,6 +67,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "A release more than 5 s after close returns `unconfirmed`.",
         close_and_release_late,
     )
+    .should()
     .slow(),
     Case::new(
         "client/results/certain",
@@ -100,7 +101,8 @@ fn cancel_unsent(harness: &mut Harness) -> Verdict {
     harness.cancel(&call)?;
     harness.servers.greet(peer);
     harness.sentinel()?;
-    harness.expect_no_acquire("k")
+    // A cancellation may take effect after the shim's response.
+    harness.expect_no_acquire("k").map_err(Stop::perhaps_late)
 }
 
 fn cancelled_grant(harness: &mut Harness) -> Verdict {
@@ -174,8 +176,7 @@ fn close_and_drop(harness: &mut Harness) -> Verdict {
 }
 
 fn close_ends_connections(harness: &mut Harness) -> Verdict {
-    harness.open(&[Greeting::Challenge])?;
-    let peers = [harness.responded()?, harness.responded()?];
+    let peers = harness.open_cluster(2)?;
     harness.sentinel()?;
     let close = harness.close()?;
     for peer in peers {
@@ -188,9 +189,11 @@ fn close_ends_connections(harness: &mut Harness) -> Verdict {
 fn close_and_release_late(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
     let (ticket, token) = harness.hold("k")?;
-    let close = harness.close()?;
-    // Add a margin, because the client received the command slightly after `close.at`.
-    harness.sleep_until(close.at + millis(6_500));
+    harness.close()?;
+    // This result shows that the close has started.
+    let refused = harness.acquire(&AcquireArgs::new("refused").wait(secs(60)))?;
+    harness.expect(&refused, "closed")?;
+    harness.sleep(millis(6_500));
     let release = harness.release(&ticket)?;
     harness.expect(&release, "unconfirmed")?;
     harness.expect_no_release(token)

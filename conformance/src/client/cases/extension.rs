@@ -1,4 +1,4 @@
-//! `XN`, `XF`, `XA`, `XR`: the extended protocol.
+//! `XN`, `XF`, `XA`: negotiation, frames and acquires of the extended protocol.
 
 use std::time::{Duration, Instant};
 
@@ -8,6 +8,7 @@ use super::super::timeline::ExtendedFrame;
 use crate::case::{Case, Stop, Verdict, expect_eq};
 use crate::transcript::{text, texts};
 use crate::wire::extended::EXTENSION;
+use crate::wire::v3::Frame;
 
 pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
@@ -33,9 +34,17 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/extension/frozen-connection",
         &["XF-4"],
-        "If a ping gets no reply, the client resumes its acquire on another connection within 5 s.",
+        "If a ping gets no reply, the client resumes its acquire on another connection.",
         frozen_connection,
     )
+    .slow(),
+    Case::new(
+        "client/extension/ping-timeout",
+        &["XF-4", "XO-1"],
+        "A waiter stays on a connection that answers pings, and leaves it within 5 s once it does not.",
+        ping_timeout,
+    )
+    .should()
     .slow(),
     Case::new(
         "client/extension/stale-stamp",
@@ -64,43 +73,64 @@ pub(super) const CASES: &[Case<Harness>] = &[
     )
     .slow(),
     Case::new(
-        "client/extension/queued-time",
-        &["XA-6"],
-        "A ticket is valid for the queued time plus the lease, from when its copy was sent.",
-        queued_time,
+        "client/extension/results",
+        &["XF-2", "XA-4"],
+        "`T` returns `timeout`, `B` returns `busy`, and an `E` with an unknown reason is a rejection. The \
+         connection stays open.",
+        results,
     ),
     Case::new(
-        "client/extension/renewal",
-        &["XR-4", "XR-5"],
-        "The client renews after a third of the lease, retries after `I`, and counts validity from the send.",
-        renewal,
+        "client/extension/frames",
+        &["XF-1", "RD-3"],
+        "Replies are matched by id, in any order and however they are split. An `L` answers no request.",
+        frames,
+    ),
+    Case::new(
+        "client/extension/moved",
+        &["XF-2", "CC-2"],
+        "After `M`, the next copy goes to the named leader.",
+        moved,
+    ),
+    Case::new(
+        "client/extension/random-ids",
+        &["XA-1"],
+        "Two clients do not use the same request id.",
+        random_ids,
+    ),
+    Case::new(
+        "client/extension/close",
+        &["XA-3", "XA-4", "CC-6"],
+        "Closing the client cancels a queued acquire, which is `indeterminate` without a reply.",
+        close,
     )
     .slow(),
     Case::new(
-        "client/extension/not-held",
-        &["XR-4"],
-        "After `N` for a renewal, the client reports the loss immediately.",
-        not_held,
-    ),
+        "client/extension/short-wait",
+        &["XA-3"],
+        "A short wait lasts for up to 5 s while no server has queued the acquire. Late copies have a wait of 0.",
+        short_wait,
+    )
+    .should(),
     Case::new(
-        "client/extension/expiry",
-        &["XR-4"],
-        "Without a reply to its renewal, the client reports the loss when the validity ends. A late `K` \
-         does not revive the ticket.",
-        expiry,
-    ),
+        "client/extension/long-wait",
+        &["XA-9"],
+        "A wait may be 65,535 s with automatic renewal, and 255 s without.",
+        long_wait,
+    )
+    .should(),
     Case::new(
-        "client/extension/max-hold",
-        &["XR-5"],
-        "A ticket is lost at its maximum hold, however long its lease is.",
-        max_hold,
-    ),
+        "client/extension/upgraded-server",
+        &["XN-3"],
+        "A call that needs the extension first replaces a base connection that is older than 1 s.",
+        upgraded_server,
+    )
+    .should(),
 ];
 
 const POSITION: [u8; 16] = *b"opaque\nposition\0";
 
 /// Opens a client and waits for its first handshake, so that no timed step includes the connection.
-fn open(harness: &mut Harness) -> Verdict {
+pub(super) fn open(harness: &mut Harness) -> Verdict {
     harness.open_requiring("extension", Greeting::Offer(EXTENSION))?;
     harness.expect_selection(EXTENSION)
 }
@@ -137,7 +167,7 @@ fn base_server(harness: &mut Harness) -> Verdict {
 }
 
 /// Starts an acquire and queues it. Returns the call and the first copy.
-fn queued(harness: &mut Harness, args: &AcquireArgs) -> Result<(Call, ExtendedFrame), Stop> {
+pub(super) fn queued(harness: &mut Harness, args: &AcquireArgs) -> Result<(Call, ExtendedFrame), Stop> {
     let call = harness.acquire(args)?;
     let first = harness.next_frame(ACQUIRE)?;
     harness.reply_to(&first, b'Q', &POSITION);
@@ -172,14 +202,23 @@ fn frozen_connection(harness: &mut Harness) -> Verdict {
     open(harness)?;
     let (call, first) = queued(harness, &waiting_args("k"))?;
     harness.servers.ignore_pings(first.peer);
-    let frozen = Instant::now();
     let second = harness.next_frame(ACQUIRE)?;
-    harness.not_after("the next copy", second.at, frozen + secs(5))?;
     second.expect_copy_of(&first)?;
     if second.peer == first.peer {
         return Err(Stop::failed("a copy on the frozen connection", "a copy on another connection"));
     }
     harness.grant_extended(&call, &second, Duration::ZERO).map(drop)
+}
+
+fn ping_timeout(harness: &mut Harness) -> Verdict {
+    open(harness)?;
+    let (_, first) = queued(harness, &waiting_args("k"))?;
+    harness.sleep(secs(6));
+    // The suite may have answered a ping late.
+    harness.expect_no_frame(ACQUIRE).map_err(Stop::perhaps_late)?;
+    harness.servers.ignore_pings(first.peer);
+    let frozen = Instant::now();
+    harness.not_after("the next copy", harness.next_frame(ACQUIRE)?.at, frozen + secs(5))
 }
 
 fn stale_stamp(harness: &mut Harness) -> Verdict {
@@ -262,65 +301,108 @@ fn give_up(harness: &mut Harness) -> Verdict {
     Ok(())
 }
 
-fn queued_time(harness: &mut Harness) -> Verdict {
+fn results(harness: &mut Harness) -> Verdict {
     open(harness)?;
-    let (call, request) = queued(harness, &waiting_args("k"))?;
-    // The request is queued for 1.5 s, and the network delays the grant by another second.
-    harness.sleep_until(request.at + millis(2500));
-    harness.grant_extended(&call, &request, millis(1500))?;
-    let validity = millis(61_500) * 999 / 1000;
-    harness.expect_valid_until(&call, call.at + validity..=request.at + validity)
-}
-
-fn renewal(harness: &mut Harness) -> Verdict {
-    const LEASE: Duration = secs(12);
-    open(harness)?;
-    let (ticket, acquire, token) = harness.hold_extended(&waiting_args("k").lease(LEASE).auto_renew())?;
-    let first = harness.next_frame(b"K")?;
-    harness.not_before("the renewal", first.at + millis(100), ticket.at + LEASE / 3)?;
-    harness.not_after("the renewal", first.at, acquire.at + LEASE / 3)?;
-    harness.reply_to(&first, b'I', &[]);
-    let second = harness.next_frame(b"K")?;
-    for renewal in [&first, &second] {
-        let fields = (renewal.request_id, renewal.token, renewal.lease, &renewal.keys);
-        expect_eq(
-            "the request id, token, lease and key",
-            &fields,
-            &(acquire.request_id, token, 12, &acquire.keys),
-        )?;
+    for (op, reason, result) in
+        [(b'T', "", "timeout"), (b'B', "", "busy"), (b'E', "from_a_later_version", "rejected")]
+    {
+        let call = harness.acquire(&waiting_args(result).wait(Duration::ZERO).grace(secs(10)))?;
+        let request = harness.next_frame(ACQUIRE)?;
+        expect_eq("the wait of a try", &request.wait, &0)?;
+        harness.reply_to(&request, op, reason.as_bytes());
+        let given = harness.result_of(&call)?.answer.result;
+        // A shim may have its own name for a rejection.
+        let is_named = ["ticket", "timeout", "busy", "indeterminate"].contains(&given.as_str());
+        expect_eq("the result", &if is_named { given.as_str() } else { "rejected" }, &result)?;
+        harness.hold_extended(&waiting_args(&format!("after-{result}")))?;
+        harness.expect_open(request.peer)?;
     }
-    harness.expect_valid_until(&ticket, ticket.at + LEASE..=acquire.at + LEASE)?;
-    harness.sleep_until(second.at + millis(700));
-    harness.reply_to(&second, b'K', &[]);
-    harness.await_validity_above(&ticket, LEASE * 2 / 3)?;
-    // A client may count from its first attempt.
-    harness.expect_valid_until(&ticket, ticket.at + LEASE / 3 + LEASE..=second.at + LEASE)
+    Ok(())
 }
 
-fn not_held(harness: &mut Harness) -> Verdict {
+fn frames(harness: &mut Harness) -> Verdict {
     open(harness)?;
-    let (ticket, ..) = harness.hold_extended(&waiting_args("k").lease(secs(6)).auto_renew())?;
-    let renewal = harness.next_frame(b"K")?;
-    let replied = Instant::now();
-    harness.reply_to(&renewal, b'N', &[]);
-    harness.expect_loss(&ticket, "not_held", replied..=replied)
+    let mut pending: Vec<(Call, ExtendedFrame, u64)> = Vec::new();
+    for key in ["a", "b", "c", "d", "e"] {
+        let call = harness.acquire(&waiting_args(key))?;
+        let request = harness.next_frame(ACQUIRE)?;
+        if pending.iter().any(|(_, other, _)| (other.peer, other.id) == (request.peer, request.id)) {
+            return Err(Stop::failed(format!("id {} twice", request.id), "unique ids on a connection"));
+        }
+        pending.push((call, request, harness.token() | 1 << 63));
+    }
+    let leader = Frame { op: b'L', id: None, fields: harness.servers.address(0).into_bytes() };
+    for (index, (_, request, token)) in pending.iter().enumerate().rev() {
+        let grant = Frame::new(b'A', request.id, [&token.to_be_bytes()[..], &[0; 4]].concat());
+        let bytes =
+            [leader.encode(), Frame::new(b'Q', request.id, POSITION).encode(), grant.encode()].concat();
+        for part in bytes.chunks(if index == 0 { 1 } else { bytes.len() }) {
+            harness.servers.send(request.peer, part, "`L`, `Q` and a grant, or a byte of them");
+            std::thread::sleep(millis(2));
+        }
+    }
+    pending.iter().try_for_each(|(call, _, token)| harness.expect_ticket(call, *token).map(drop))
 }
 
-fn expiry(harness: &mut Harness) -> Verdict {
-    const LEASE: Duration = secs(3);
-    open(harness)?;
-    let (ticket, acquire, _) = harness.hold_extended(&waiting_args("k").lease(LEASE).auto_renew())?;
-    let renewal = harness.next_frame(b"K")?;
-    harness.expect_loss(&ticket, "expired", ticket.at + LEASE..=acquire.at + LEASE)?;
-    harness.reply_to(&renewal, b'K', &[]);
-    harness.sleep(millis(300));
-    expect_eq("the validity after a late reply", &harness.remaining(&ticket)?, &Duration::ZERO)
+fn moved(harness: &mut Harness) -> Verdict {
+    const NODES: usize = 4;
+    harness.open(&vec![Greeting::Offer(EXTENSION); NODES])?;
+    harness.require("extension")?;
+    (0..NODES).try_for_each(|node| harness.responded_at(node).map(drop))?;
+    let call = harness.acquire(&waiting_args("k"))?;
+    let first = harness.next_frame(ACQUIRE)?;
+    // A client that merely tries the next node misses this one.
+    let leader = (first.peer.node + 2) % NODES;
+    harness.reply_to(&first, b'M', harness.servers.address(leader).as_bytes());
+    let second = harness.next_frame(ACQUIRE)?;
+    expect_eq("the node of the next copy", &second.peer.node, &leader)?;
+    harness.grant_extended(&call, &second, Duration::ZERO).map(drop)
 }
 
-fn max_hold(harness: &mut Harness) -> Verdict {
-    const MAX_HOLD: Duration = secs(2);
+fn random_ids(harness: &mut Harness) -> Verdict {
+    let first_id = |harness: &mut Harness| {
+        open(harness)?;
+        harness.hold_extended(&waiting_args("k")).map(|(_, request, _)| request.request_id)
+    };
+    match first_id(harness)? == first_id(&mut harness.sibling())? {
+        true => Err(Stop::failed("the same request id from two clients", "a random request id")),
+        false => Ok(()),
+    }
+}
+
+fn close(harness: &mut Harness) -> Verdict {
     open(harness)?;
-    let (ticket, acquire, _) = harness.hold_extended(&waiting_args("k").auto_renew().max_hold(MAX_HOLD))?;
-    let issued = Instant::now();
-    harness.expect_loss(&ticket, "max_hold", acquire.at + MAX_HOLD..=issued + MAX_HOLD)
+    let (call, copy) = queued(harness, &waiting_args("k"))?;
+    harness.close()?;
+    expect_eq("the request id", &harness.next_frame(b"CW")?.request_id, &copy.request_id)?;
+    harness.expect(&call, "indeterminate").map(drop)
+}
+
+fn short_wait(harness: &mut Harness) -> Verdict {
+    open(harness)?;
+    let call = harness.acquire(&waiting_args("k").wait(secs(1)))?;
+    let first = harness.next_frame(ACQUIRE)?;
+    harness.sleep_until(first.at + millis(2200));
+    harness.reply_to(&first, b'I', &[]);
+    let second = harness.next_frame(ACQUIRE)?;
+    expect_eq("the wait of a late copy", &second.wait, &0)?;
+    harness.grant_extended(&call, &second, Duration::ZERO).map(drop)
+}
+
+fn long_wait(harness: &mut Harness) -> Verdict {
+    open(harness)?;
+    let refused = harness.acquire(&waiting_args("a").wait(secs(256)).label("job"))?;
+    harness.expect(&refused, "unsupported_duration")?;
+    let (call, request, _) = harness.hold_extended(&waiting_args("b").wait(secs(65_535)).auto_renew())?;
+    harness.expect_wait(request.wait.into(), &call, secs(65_535), call.at..=request.at)
+}
+
+fn upgraded_server(harness: &mut Harness) -> Verdict {
+    harness.open_requiring("extension", Greeting::Challenge)?;
+    harness.sentinel()?;
+    harness.servers.set_greeting(0, Greeting::Offer(EXTENSION));
+    harness.sleep(secs(2));
+    let call = harness.acquire(&waiting_args("k").auto_renew())?;
+    let request = harness.next_frame(ACQUIRE)?;
+    harness.grant_extended(&call, &request, Duration::ZERO).map(drop)
 }

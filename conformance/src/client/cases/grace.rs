@@ -49,7 +49,8 @@ pub(super) const CASES: &[Case<Harness>] = &[
         &["CA-12"],
         "A `response_grace` above 10 s is rejected locally.",
         out_of_range,
-    ),
+    )
+    .should(),
 ];
 
 fn timeout_is_certain(harness: &mut Harness) -> Verdict {
@@ -65,8 +66,8 @@ fn grant_is_late(harness: &mut Harness, args: &AcquireArgs) -> Verdict {
     harness.open_ready()?;
     let call = harness.acquire(args)?;
     let request = harness.next_acquire_of("k")?;
-    // Add a margin, because the call and its deadline started slightly after `call.at`.
-    harness.sleep_until(call.at + millis(3_500));
+    // The call started before its request arrived.
+    harness.sleep_until(request.at + millis(3_500));
     let token = harness.grant(&request);
     harness.expect(&call, "indeterminate")?;
     let release_frame = harness.next_release(token, "k")?;

@@ -86,13 +86,14 @@ pub(super) const CASES: &[Case<Harness>] = &[
         &["CC-3"],
         "After `Eauth_failed`, the client waits for the maximum backoff of 3.2 s before reconnecting.",
         refused_is_not_retried_fast,
-    ),
+    )
+    .should(),
 ];
 
 const REFUSAL: &[u8] = b"Eauth_failed\n";
 
 fn response(harness: &mut Harness) -> Verdict {
-    harness.open(&[Greeting::Challenge])?;
+    harness.open(&[Greeting::Challenge, Greeting::Challenge])?;
     for _ in 0..2 {
         expect_correct_response(harness)?;
     }
@@ -165,9 +166,9 @@ fn refused_everywhere(harness: &mut Harness) -> Verdict {
 
 fn refused_is_not_retried_fast(harness: &mut Harness) -> Verdict {
     harness.open(&[Greeting::CloseWith(REFUSAL.to_vec())])?;
-    harness.connected()?;
-    harness.sleep(secs(3));
-    let connections = harness.seen(|event| matches!(event, Event::Connected(_)).then_some(())).len();
+    let (first, _) = harness.take("the response to a challenge", answer_of)?;
+    harness.sleep_until(first + secs(3));
+    let connections = harness.seen(answer_of).iter().filter(|(at, _)| *at < first + secs(3)).count();
     match connections {
         ..=2 => harness.expect_recovery(),
         _ => Err(Stop::failed(format!("{connections} connections within 3 s"), "no more than the first two")),

@@ -13,6 +13,7 @@ mod keys;
 mod owners;
 mod redirects;
 mod release;
+mod renewal;
 mod sharing;
 mod slow;
 mod tls;
@@ -38,7 +39,9 @@ pub(super) fn all() -> impl Iterator<Item = Case<Harness>> {
         tls::CASES,
         slow::CASES,
         extension::CASES,
+        renewal::CASES,
         sharing::CASES,
+        super::faults::CASES,
     ];
     groups.into_iter().flatten().copied()
 }

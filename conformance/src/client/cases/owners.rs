@@ -187,8 +187,8 @@ fn each_byte_of_the_release(harness: &mut Harness) -> Verdict {
     Ok(())
 }
 
-/// Answers a release with an `R` that almost matches, then with `N`, and expects `not_held`. The client may
-/// close the connection after the `R` and resend the release.
+/// Answers a release with an `R` that almost matches, then with `N`. The client may close the connection after
+/// the `R`, and may then resend the release.
 fn expect_unmatched_release_reply(harness: &mut Harness, wrong: impl FnOnce(u64) -> Reply) -> Verdict {
     let key = long_key();
     let (ticket, token) = harness.hold(&key)?;
@@ -198,8 +198,8 @@ fn expect_unmatched_release_reply(harness: &mut Harness, wrong: impl FnOnce(u64)
     loop {
         harness.servers.reply(release_frame.peer, &Reply::NotHeld { token, key: key.clone().into_bytes() });
         match harness.result_or_resend(&release, token)? {
-            Ok(outcome) if outcome.answer.result == "not_held" => return Ok(()),
-            Ok(outcome) => return Err(Stop::failed(outcome.answer.result, "not_held")),
+            Ok(outcome) if matches!(&*outcome.answer.result, "not_held" | "unconfirmed") => return Ok(()),
+            Ok(outcome) => return Err(Stop::failed(outcome.answer.result, "not_held or unconfirmed")),
             Err(again) => release_frame = again,
         }
     }

@@ -57,7 +57,8 @@ pub(super) const CASES: &[Case<Harness>] = &[
         &["RD-2", "CR-2"],
         "After a redirect an unanswered release is sent to the leader.",
         release_too,
-    ),
+    )
+    .should(),
     Case::new(
         "client/redirects/unknown-leader",
         &["CC-2"],
@@ -88,7 +89,8 @@ pub(super) const CASES: &[Case<Harness>] = &[
         &["CC-2"],
         "Retries back off from 10 ms to 100 ms, so a redirect loop does not flood the nodes.",
         pauses,
-    ),
+    )
+    .should(),
     Case::new(
         "client/redirects/leader-changed",
         &["RD-3", "CC-2"],
@@ -101,21 +103,24 @@ pub(super) const CASES: &[Case<Harness>] = &[
         &["RD-3", "CC-2"],
         "After an empty `L`, requests are distributed round-robin over the usable connections.",
         |harness| leader_cleared(harness, b""),
-    ),
+    )
+    .should(),
     Case::new(
         "client/redirects/leader-is-not-configured",
         &["RD-3", "CC-2"],
         "After an `L` with an unconfigured address, requests are distributed round-robin over the usable \
          connections.",
         |harness| leader_cleared(harness, b"192.0.2.1:5225"),
-    ),
+    )
+    .should(),
     Case::new(
         "client/redirects/leader-is-not-there",
         &["CC-2"],
         "While connecting to the leader, the client delays an acquire by at most a tenth of its wait, \
          capped at 250 ms (no delay for wait 0), then uses another connection.",
         leader_is_not_there,
-    ),
+    )
+    .should(),
 ];
 
 /// Sends a redirect and closes the connection.
@@ -213,7 +218,8 @@ fn cancelled_acquire_is_not_resent(harness: &mut Harness) -> Verdict {
     redirect(harness, &request, &moved_to(harness, other(request.peer.node)));
     harness.wait_for_eof(request.peer)?;
     harness.sentinel()?;
-    harness.expect_no_acquire("k")
+    // A cancellation may take effect after the shim's response.
+    harness.expect_no_acquire("k").map_err(Stop::perhaps_late)
 }
 
 fn release_too(harness: &mut Harness) -> Verdict {

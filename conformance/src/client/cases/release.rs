@@ -40,20 +40,23 @@ pub(super) const CASES: &[Case<Harness>] = &[
         &["CR-2", "CR-1"],
         "If its connection is lost before the reply, a release is resent on another connection.",
         sent_again,
-    ),
+    )
+    .should(),
     Case::new(
         "client/release/where-it-was-granted",
         &["CR-2"],
         "A release uses the connection that delivered the grant, if that connection is usable.",
         where_it_was_granted,
-    ),
+    )
+    .should(),
     Case::new(
         "client/release/over-another-too",
         &["CR-2"],
         "A release unanswered for 1 s is also sent on another connection. The first `R` completes it, and \
          a later reply is not an error.",
         over_another_too,
-    ),
+    )
+    .should(),
     Case::new(
         "client/release/unconfirmed",
         &["CR-1", "CR-2"],
@@ -82,7 +85,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "client/release/dropped-ticket-is-sent-again",
         &["CR-3"],
         "The release of a dropped ticket is resent if its connection is lost.",
-        |harness| {
+        |harness: &mut Harness| {
             harness.open_ready()?;
             let (ticket, token) = harness.hold("k")?;
             harness.drop_ticket(&ticket)?;
@@ -90,13 +93,15 @@ pub(super) const CASES: &[Case<Harness>] = &[
             harness.servers.close(first.peer);
             harness.next_release(token, "k").map(drop)
         },
-    ),
+    )
+    .should(),
     Case::new(
         "client/release/before-acquires",
         &["CR-4"],
         "Releases are sent before acquires, even before acquires that were queued earlier.",
         before_acquires,
-    ),
+    )
+    .should(),
     Case::new(
         "client/release/not-starved",
         &["CR-4", "CC-5"],
@@ -109,7 +114,8 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "Up to 512 background releases may be pending. Further ones are discarded until a reply frees a \
          slot.",
         background_release_limit,
-    ),
+    )
+    .should(),
 ];
 
 /// The maximum number of pending background releases (`CR-3`).
@@ -199,11 +205,16 @@ fn time_includes_retries(harness: &mut Harness) -> Verdict {
     let (release, first) = released(harness)?;
     harness.sleep_until(release.at + secs(2));
     harness.servers.close(first.peer);
-    let second = harness.next_release(first.token, "k")?;
-    harness.sleep_until(release.at + secs(4));
-    harness.servers.close(second.peer);
-    let outcome = harness.expect(&release, "unconfirmed")?;
-    harness.on_time("unconfirmed", outcome.at, release.at + secs(5))
+    // A client that does not resend may give up now.
+    let outcome = match harness.result_or_resend(&release, first.token)? {
+        Ok(outcome) => outcome.one_of(&release, &["unconfirmed"])?,
+        Err(second) => {
+            harness.sleep_until(release.at + secs(4));
+            harness.servers.close(second.peer);
+            harness.expect(&release, "unconfirmed")?
+        }
+    };
+    harness.not_after("unconfirmed", outcome.at, release.at + secs(5))
 }
 
 fn before_acquires(harness: &mut Harness) -> Verdict {
@@ -223,7 +234,7 @@ fn before_acquires(harness: &mut Harness) -> Verdict {
         Event::Acquire(_) => Some(false),
         _ => None,
     })?;
-    if is_release { Ok(()) } else { Err(Stop::failed("an acquire sent first", "the release sent first")) }
+    if is_release { Ok(()) } else { Err(Stop::late("an acquire sent first", "the release sent first")) }
 }
 
 fn not_starved(harness: &mut Harness) -> Verdict {
@@ -258,5 +269,6 @@ fn background_release_limit(harness: &mut Harness) -> Verdict {
     harness.drop_all(&tickets[MAX_BACKGROUND_RELEASES + 1..])?;
     harness.in_time(start, TIME)?;
     harness.next_release(tickets[MAX_BACKGROUND_RELEASES + 1].1, &tickets[MAX_BACKGROUND_RELEASES + 1].2)?;
+    harness.in_time(start, TIME)?;
     harness.expect_no_release(tickets[MAX_BACKGROUND_RELEASES].1)
 }

@@ -28,11 +28,10 @@ pub(super) const CASES: &[Case<Harness>] = &[
 ];
 
 fn quiet_connections(harness: &mut Harness) -> Verdict {
-    harness.open_ready()?;
-    harness.responded()?;
+    harness.open_cluster(2)?;
     harness.sleep(LONG);
     harness.sentinel()?;
-    let connections = harness.seen(|event| matches!(event, Event::Connected(_)).then_some(())).len();
+    let connections = harness.seen(|event| matches!(event, Event::Responded { .. }).then_some(())).len();
     match connections {
         2 => Ok(()),
         _ => Err(Stop::failed(format!("{connections} connections"), "only the original two connections")),

@@ -9,7 +9,7 @@ use super::super::protocol::{Acquire, HoldOptions, Keys};
 pub(in crate::client) struct AcquireArgs {
     pub(super) keys: Keys,
     budget: Duration,
-    wait: Option<Duration>,
+    pub(super) wait: Option<Duration>,
     lease: Option<Duration>,
     grace: Option<Duration>,
     is_try: bool,

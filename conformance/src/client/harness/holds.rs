@@ -3,19 +3,19 @@
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-use super::super::protocol::{Command, Holder};
+use super::super::protocol::{Command, Holder, ShimResponse};
 use super::super::timeline::Event;
-use super::{Call, CallResult, Harness, millis};
+use super::{Call, Harness, ROUNDING, millis};
 use crate::case::{Stop, Verdict, expect_eq};
 
 /// How much validity a client may give up as a safety margin.
-const MARGIN: Duration = millis(300);
+pub(in crate::client) const MARGIN: Duration = millis(300);
 
-impl CallResult {
+impl ShimResponse {
     /// Returns the reported remaining validity.
     pub(in crate::client) fn remaining(&self) -> Result<Duration, Stop> {
         let missing = || Stop::failed("a response without `remaining_ms`", "the remaining validity");
-        self.answer.remaining_ms.map(millis).ok_or_else(missing)
+        self.remaining_ms.map(millis).ok_or_else(missing)
     }
 }
 
@@ -24,7 +24,7 @@ impl Harness {
     pub(in crate::client) fn remaining(&mut self, ticket: &Call) -> Result<Duration, Stop> {
         let of = ticket.id;
         let call = self.call("the query of the validity", |id| Command::Remaining { id, of })?;
-        self.expect(&call, "remaining")?.remaining()
+        self.expect(&call, "remaining")?.answer.remaining()
     }
 
     /// Checks that a ticket's validity ends within `window`.
@@ -37,7 +37,7 @@ impl Harness {
         let remaining = self.remaining(ticket)?;
         self.not_before("the end of the validity", Instant::now() + remaining + MARGIN, *window.start())?;
         let excess = (asked + remaining).saturating_duration_since(*window.end());
-        match excess <= millis(20) {
+        match excess <= ROUNDING {
             true => Ok(()),
             false => Err(Stop::failed(
                 format!("a validity that is {} ms too long", excess.as_millis()),
@@ -67,7 +67,10 @@ impl Harness {
         window: RangeInclusive<Instant>,
     ) -> Verdict {
         let loss = self.expect(ticket, "lost")?;
-        expect_eq("the reason of the loss", &loss.answer.reason.as_deref(), &Some(reason))?;
+        let given = loss.answer.reason.as_deref();
+        let is_reason = expect_eq("the reason of the loss", &given, &Some(reason));
+        // After a delay, the lease may expire first.
+        if given == Some("expired") { is_reason.map_err(Stop::perhaps_late) } else { is_reason }?;
         self.not_before("the loss", loss.at + MARGIN, *window.start())?;
         self.not_after("the loss", loss.at + self.settings.tolerance / 2, *window.end())?;
         expect_eq("the validity after the loss", &self.remaining(ticket)?, &Duration::ZERO)

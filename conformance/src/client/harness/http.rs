@@ -9,7 +9,7 @@ use super::super::protocol::{ClientOptions, Command, JobOptions};
 use super::super::servers::Greeting;
 use super::super::timeline::{Event, HttpRequest};
 use super::args::AcquireArgs;
-use super::{Call, CallResult, Harness, millis, secs};
+use super::{Call, CallResult, Harness, secs};
 use crate::case::{Stop, Verdict, expect_eq};
 
 /// The bearer token of the scripted servers.
@@ -68,10 +68,11 @@ impl HttpRequest {
         }
     }
 
-    /// Checks that this request went to another node than the `failed` one (`HT-2`).
+    /// Checks that this request went to another node than the `failed` one (`HT-2`). After a delay, the client may
+    /// have tried the others already.
     pub(in crate::client) fn expect_other_node(&self, failed: &Self) -> Verdict {
         match self.peer.node == failed.peer.node {
-            true => Err(Stop::failed("a repeat at the node that failed", "a repeat at the next address")),
+            true => Err(Stop::late("a repeat at the node that failed", "a repeat at the next address")),
             false => Ok(()),
         }
     }
@@ -143,10 +144,8 @@ impl Harness {
 
     /// Waits for the next request on `route`, and fails if `call` reports a result first.
     pub(in crate::client) fn next_http_for(&self, call: &Call, route: Route) -> Result<HttpRequest, Stop> {
-        self.request_or_result(call, Some(route))?.map_err(|early| {
-            let got = format!("{} reported {}", call.what, early.answer.result);
-            Stop::failed(got, format!("a {route:?} request"))
-        })
+        self.request_or_result(call, Some(route))?
+            .map_err(|early| early.unexpected(call, &format!("a {route:?} request")))
     }
 
     /// Waits for the next request, on `route` if given, or for the next result of `call`.
@@ -184,7 +183,7 @@ impl Harness {
                 Err(outcome) => return outcome.one_of(call, &[result]),
             }
         }
-        Err(Stop::failed(format!("{} keeps sending requests", call.what), result))
+        Err(Stop::late(format!("{} keeps sending requests", call.what), result))
     }
 
     /// Returns all requests so far, including consumed ones.
@@ -196,11 +195,11 @@ impl Harness {
         requests.into_iter().map(|(_, request)| request).collect()
     }
 
-    /// Checks that no request on `route` has arrived after `since`.
+    /// Checks that no request on `route` has arrived after `since`. Such a request may be a delayed one.
     pub(in crate::client) fn expect_no_http(&self, route: Route, since: Instant) -> Verdict {
         let is_unexpected = |it: &HttpRequest| it.route == route && it.at > since;
         match self.http_requests().into_iter().find(is_unexpected) {
-            Some(request) => Err(Stop::failed(&request.text, format!("no further {route:?} request"))),
+            Some(request) => Err(Stop::late(&request.text, format!("no further {route:?} request"))),
             None => Ok(()),
         }
     }
@@ -213,17 +212,7 @@ impl Harness {
         wait: Duration,
         earliest: Instant,
     ) -> Verdict {
-        let left_at = |moment: Instant| (call.at + wait).saturating_duration_since(moment);
-        let min = left_at(request.at + millis(20)).as_millis().div_ceil(1000);
-        let max = (left_at(earliest) + self.settings.tolerance / 2).min(wait).as_millis().div_ceil(1000);
-        let sent = request.body.wait.unwrap_or(0);
-        match (min..=max).contains(&sent.into()) {
-            true => Ok(()),
-            false => Err(Stop::failed(
-                format!("a wait of {sent} s"),
-                format!("the remaining wait, rounded up: {min} to {max} s"),
-            )),
-        }
+        self.expect_wait(request.body.wait.unwrap_or(0), call, wait, earliest..=request.at)
     }
 
     pub(in crate::client) fn respond(&self, request: &HttpRequest, response: &Response) {

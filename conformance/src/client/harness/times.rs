@@ -1,5 +1,6 @@
 //! Delays and timing checks.
 
+use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use super::super::timeline::AcquireFrame;
@@ -7,7 +8,7 @@ use super::{Call, Harness};
 use crate::case::{Stop, Verdict};
 
 /// The slack on a lower bound, because both clocks may round to milliseconds.
-const ROUNDING: Duration = Duration::from_millis(20);
+pub(in crate::client) const ROUNDING: Duration = Duration::from_millis(20);
 
 impl Harness {
     /// Sleeps to simulate a slow server.
@@ -64,8 +65,28 @@ impl Harness {
         self.not_after(what, at, due)
     }
 
-    /// Checks that the frame carries the remainder of `wait` at send time, rounded up. The call started at or
-    /// shortly after `call.at`, and the frame was sent between `earliest` and its arrival.
+    /// Checks that a request, sent within `window`, carries the remainder of the call's `wait` in `seconds`.
+    pub(in crate::client) fn expect_wait(
+        &self,
+        seconds: u64,
+        call: &Call,
+        wait: Duration,
+        window: RangeInclusive<Instant>,
+    ) -> Verdict {
+        let rounded = |time: Duration| time.as_millis().div_ceil(1000) as u64;
+        let left_at = |moment: Instant| (call.at + wait).saturating_duration_since(moment + ROUNDING);
+        let min = rounded(left_at(*window.end()));
+        let max = rounded((left_at(*window.start()) + self.settings.tolerance / 2).min(wait));
+        let got = format!("a wait of {seconds} s");
+        let right = format!("the remaining wait, rounded up: {min} to {max} s");
+        if !(min..=rounded(wait)).contains(&seconds) {
+            return Err(Stop::failed(got, right));
+        }
+        // The client may have started the call late.
+        if seconds > max { Err(Stop::late(got, right)) } else { Ok(()) }
+    }
+
+    /// Checks that the frame, sent after `earliest`, carries the remainder of `wait`, and that it is rounded up.
     pub(in crate::client) fn expect_remaining_wait(
         &self,
         request: &AcquireFrame,
@@ -73,17 +94,10 @@ impl Harness {
         wait: Duration,
         earliest: Instant,
     ) -> Verdict {
+        self.expect_wait(request.wait.into(), call, wait, earliest..=request.at)?;
         let left_at = |moment: Instant| (call.at + wait).saturating_duration_since(moment + ROUNDING);
-        let min = left_at(request.at).as_millis().div_ceil(1000);
-        let max = (left_at(earliest) + self.settings.tolerance / 2).min(wait).as_millis().div_ceil(1000);
-        if !(min..=max).contains(&u128::from(request.wait)) {
-            return Err(Stop::failed(
-                format!("wait {} s in the frame", request.wait),
-                format!("the remaining wait, rounded up: {min} to {max} s"),
-            ));
-        }
         // The send window crosses a second boundary, so rounding down would produce an accepted value too.
-        if min < left_at(earliest).as_millis().div_ceil(1000) {
+        if left_at(request.at).as_millis().div_ceil(1000) < left_at(earliest).as_millis().div_ceil(1000) {
             return Err(Stop::disturbed(
                 "the acquire arrived too late to check its wait",
                 "an acquire within half a second",

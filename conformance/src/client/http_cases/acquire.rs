@@ -238,7 +238,7 @@ fn budget_restored(harness: &mut Harness) -> Verdict {
         harness.respond(&request, &request.grant(token, valid_for));
         let renewal = harness.next_http_for(&call, Route::Renew)?;
         harness.respond(&renewal, &renewal.routine_response());
-        let remaining = harness.expect_ticket(&call, token)?.remaining()?;
+        let remaining = harness.expect_ticket(&call, token)?.answer.remaining()?;
         if remaining < secs(50) {
             return Err(Stop::failed(format!("a ticket valid for {remaining:?}"), "the renewed validity"));
         }

@@ -30,6 +30,12 @@ pub(super) const CASES: &[Case<Harness>] = &[
         largest,
     ),
     Case::new(
+        "http/arguments/random-ids",
+        &["HA-2"],
+        "Two clients do not use the same request id.",
+        random_ids,
+    ),
+    Case::new(
         "http/arguments/limits",
         &["HA-2", "HA-9"],
         "Every copy carries the limit or `shared`, and the ticket has the granted slot.",
@@ -104,6 +110,18 @@ fn largest(harness: &mut Harness) -> Verdict {
     match (&body.request_id, &second.body.request_id) {
         (Some(first), Some(second)) if first != second => Ok(()),
         ids => Err(Stop::failed(format!("the request ids {ids:?}"), "a new request id for each acquire")),
+    }
+}
+
+fn random_ids(harness: &mut Harness) -> Verdict {
+    let mut other = harness.sibling();
+    harness.open_http(1)?;
+    other.open_http(1)?;
+    let first_id =
+        |harness: &Harness| harness.http_requests().first().and_then(|it| it.body.request_id.clone());
+    match first_id(harness) == first_id(&other) {
+        true => Err(Stop::failed("the same request id from two clients", "a random request id")),
+        false => Ok(()),
     }
 }
 

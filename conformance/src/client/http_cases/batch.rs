@@ -51,7 +51,8 @@ pub(super) const CASES: &[Case<Harness>] = &[
         &["HB-4"],
         "Renewals and releases neither share a batch with acquires, nor wait for an unanswered request.",
         lanes,
-    ),
+    )
+    .should(),
     Case::new(
         "http/batch/call-order",
         &["HB-5"],

@@ -154,14 +154,16 @@ fn during_the_first_renewal(harness: &mut Harness) -> Verdict {
 
 fn after_the_ticket(harness: &mut Harness) -> Verdict {
     harness.open_http(1)?;
-    let (ticket, acquire, _) = harness.hold_http(&http_args("k"), secs(41))?;
+    let (ticket, acquire, token) = harness.hold_http(&http_args("k"), secs(41))?;
     harness.cancel(&ticket)?;
-    let next = harness.next_http_where("a renewal", |_| true)?;
+    let next = harness.next_http_where("a renewal", |request| request.route != Route::Acquire)?;
     expect_eq("the next request", &next.route, &Route::Renew)?;
     harness.respond(&next, &next.routine_response());
     harness.await_validity_above(&ticket, secs(41))?;
-    harness.expect_no_http(Route::Cancel, acquire.at)?;
-    harness.expect_no_http(Route::Release, acquire.at)
+    match harness.http_requests().into_iter().find(|request| request.ends(&acquire, token)) {
+        Some(request) => Err(Stop::failed(&request.text, "no release and no cancel")),
+        None => Ok(()),
+    }
 }
 
 fn close(harness: &mut Harness) -> Verdict {

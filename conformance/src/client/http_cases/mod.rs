@@ -27,6 +27,7 @@ pub(super) fn all() -> impl Iterator<Item = Case<Harness>> {
         watch::CASES,
         batch::CASES,
         once::CASES,
+        super::faults::HTTP_CASES,
     ];
     groups.into_iter().flatten().copied()
 }

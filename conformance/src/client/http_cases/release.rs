@@ -20,7 +20,15 @@ pub(super) const CASES: &[Case<Harness>] = &[
         &["HR-5", "HT-2"],
         "A release is repeated after `busy` or a lost response. After the latter, `false` means `released`.",
         repeated,
-    ),
+    )
+    .should(),
+    Case::new(
+        "http/release/frozen-node",
+        &["HR-5", "HT-3"],
+        "An unanswered release is repeated at the next address.",
+        frozen_node,
+    )
+    .should(),
     Case::new(
         "http/release/stops-renewal",
         &["HR-5"],
@@ -30,7 +38,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "http/release/unconfirmed",
         &["HR-5", "HT-3"],
-        "If no node responds, a release tries the next address and returns `unconfirmed` within 5 s.",
+        "If no node responds, a release returns `unconfirmed` within 5 s.",
         unconfirmed,
     )
     .slow(),
@@ -73,6 +81,14 @@ fn repeated(harness: &mut Harness) -> Verdict {
     Ok(())
 }
 
+fn frozen_node(harness: &mut Harness) -> Verdict {
+    harness.open_http(2)?;
+    let (ticket, ..) = harness.hold_http(&http_args("k"), HTTP_LEASE)?;
+    let release = harness.release(&ticket)?;
+    let first = harness.next_http_for(&release, Route::Release)?;
+    harness.next_http_for(&release, Route::Release)?.expect_other_node(&first)
+}
+
 fn stops_renewal(harness: &mut Harness) -> Verdict {
     harness.open_http(1)?;
     // A pending renewal may find the hold released, or it may fail and invite a retry.
@@ -99,7 +115,6 @@ fn unconfirmed(harness: &mut Harness) -> Verdict {
     let (ticket, ..) = harness.hold_http(&http_args("k"), HTTP_LEASE)?;
     let release = harness.release(&ticket)?;
     let first = harness.next_http_for(&release, Route::Release)?;
-    harness.next_http_for(&release, Route::Release)?.expect_other_node(&first)?;
     let outcome = harness.expect(&release, "unconfirmed")?;
     harness.not_after("the result", outcome.at, first.at + secs(5))
 }

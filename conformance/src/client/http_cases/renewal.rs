@@ -27,7 +27,8 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "The client renews whenever two thirds of the lease remain, with the key, token, request id and \
          lease.",
         schedule,
-    ),
+    )
+    .should(),
     Case::new(
         "http/renewal/errors",
         &["HR-1", "HR-2"],
@@ -40,7 +41,8 @@ pub(super) const CASES: &[Case<Harness>] = &[
         &["HR-2", "HT-3"],
         "An unanswered renewal is repeated at the next address within 3 s.",
         frozen_node,
-    ),
+    )
+    .should(),
     Case::new(
         "http/renewal/not-held",
         &["HR-3"],
@@ -121,10 +123,8 @@ fn errors(harness: &mut Harness) -> Verdict {
     let errors = ["busy", "storage_failed", "unauthorized"].map(Response::error);
     let mut renewal = harness.next_http_for(&ticket, Route::Renew)?;
     for error in errors.iter().chain(&[Response::page(200), Response::page(409)]) {
-        let failed = Instant::now();
         harness.respond(&renewal, error);
         renewal = harness.next_http_for(&ticket, Route::Renew)?;
-        harness.not_after("the next renewal", renewal.at, failed + secs(1))?;
         harness.expect_valid_until(&ticket, ticket.at + secs(39)..=acquire.at + secs(39))?;
     }
     harness.respond(&renewal, &renewal.routine_response());

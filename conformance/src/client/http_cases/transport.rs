@@ -18,9 +18,16 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "http/transport/lost-reply",
         &["HT-1", "HT-2", "HA-2"],
         "After a lost or truncated response, the client repeats the acquire at the next address with the \
-         same request id, and then keeps using that address.",
+         same request id.",
         lost_reply,
     ),
+    Case::new(
+        "http/transport/keeps-the-address",
+        &["HT-2"],
+        "A later request starts at the address that last responded.",
+        keeps_the_address,
+    )
+    .should(),
     Case::new(
         "http/transport/proxy-pages",
         &["HT-1", "HT-2"],
@@ -50,13 +57,15 @@ pub(super) const CASES: &[Case<Harness>] = &[
         &["HT-2"],
         "While its only address fails, the client pauses for 25 ms to 1 s between attempts.",
         backoff,
-    ),
+    )
+    .should(),
     Case::new(
         "http/transport/frozen-node",
         &["HT-3"],
         "A long poll or a try-lock moves to the next address 2 to 3 s after its response was due.",
         frozen_node,
     )
+    .should()
     .slow(),
     Case::new(
         "http/transport/many-polls",
@@ -92,9 +101,22 @@ fn lost_reply(harness: &mut Harness) -> Verdict {
         copy.expect_copy_of(&first)?;
         copy.expect_other_node(&first)?;
         harness.grant_http(&call, &copy, HTTP_LEASE)?;
+    }
+    Ok(())
+}
+
+fn keeps_the_address(harness: &mut Harness) -> Verdict {
+    harness.open_http(3)?;
+    for _ in 0..3 {
+        let call = harness.acquire(&http_args("k"))?;
+        harness.servers.close(harness.next_http_for(&call, Route::Acquire)?.peer);
+        let copy = harness.next_http_for(&call, Route::Acquire)?;
+        harness.grant_http(&call, &copy, HTTP_LEASE)?;
         let release = harness.release(&call)?;
         let request = harness.next_http_for(&release, Route::Release)?;
-        expect_eq("the node of the next request", &request.peer.node, &copy.peer.node)?;
+        // After a delay, a request may have timed out there.
+        expect_eq("the node of the next request", &request.peer.node, &copy.peer.node)
+            .map_err(Stop::perhaps_late)?;
         harness.respond(&request, &request.routine_response());
         harness.expect(&release, "released")?;
     }
@@ -119,7 +141,10 @@ fn proxy_pages(harness: &mut Harness) -> Verdict {
         harness.respond(&first, failure);
         let copy = harness.next_http_for(&call, Route::Acquire)?;
         copy.expect_copy_of(&first)?;
-        expect_eq("the node of the repeat", &copy.peer.node, &(1 - first.peer.node))?;
+        if copy.peer.node == 2 {
+            return Err(Stop::failed("a request to the address of a redirect", "only configured addresses"));
+        }
+        copy.expect_other_node(&first)?;
         harness.grant_http(&call, &copy, HTTP_LEASE)?;
     }
     Ok(())

@@ -97,6 +97,7 @@ fn cancel(harness: &mut Harness) -> Verdict {
     let responded = Instant::now();
     harness.respond(&poll, &state("v2", &[holder(1, 0, "")], 0));
     harness.sleep(millis(1100));
-    harness.expect_no_result(&watch, "holders")?;
+    // A cancellation may take effect after the shim's response.
+    harness.expect_no_result(&watch, "holders").map_err(Stop::perhaps_late)?;
     harness.expect_no_http(Route::Watch, responded)
 }

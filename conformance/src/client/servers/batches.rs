@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::super::http::{Request, Response, Route};
 use super::super::timeline::{Event, HttpRequest, Part, Peer};
-use super::{Servers, Shared, name};
+use super::{Servers, Shared};
 
 /// How long a batch that has one result waits for the others, which are then `unavailable`. A batch without any
 /// result is never answered, as by a frozen node.
@@ -51,7 +51,7 @@ pub(super) fn receive(shared: &Arc<Shared>, peer: Peer, at: Instant, requests: V
         results.len() - 1
     };
     for (index, request) in requests.into_iter().enumerate() {
-        shared.transcript.received(at, &name(peer), &[], &request.text);
+        shared.transcript.received(at, &peer.to_string(), &[], &request.text);
         let request = HttpRequest { peer, at, request: request.into(), part: Some(Part { batch, index }) };
         let wait = request.body.wait.filter(|&wait| wait > 0 && request.route == Route::Acquire);
         let hidden = wait.filter(|_| {

@@ -50,11 +50,15 @@ impl Operation<'_> {
             && self.duration("max_hold_ms").is_none_or(|max| max >= budget && !max.is_zero())
             && limit.is_none_or(|limit| (min_limit..=65_535).contains(&limit) && !is_shared)
             && (keys.len() == 1 || (limit.unwrap_or(1) == 1 && !is_shared));
+        let request_id = match self.has(Fault::PredictableIds) {
+            true => format!("{:032x}", command["id"].as_u64()?).into(),
+            false => new_id(),
+        };
         is_valid.then(|| {
             json!({
                 "keys": keys, "wait": whole_seconds(wait), "lease": lease, "poll": self.poll,
                 "label": command["label"], "limit": limit, "shared": command["shared"],
-                "request_id": new_id(),
+                "request_id": request_id,
             })
         })
     }

@@ -41,6 +41,8 @@ pub(crate) enum Fault {
     RoundsDown,
     /// Uses a new request id after a failure (`HA-2`).
     NewIdOnRetry,
+    /// Starts every client's request ids at the same value (`HA-2`).
+    PredictableIds,
     /// Sends the limit only in the first copy (`HA-2`).
     ForgetsTheLimit,
     /// Sends the whole wait in every copy (`HA-3`).
@@ -79,6 +81,10 @@ pub(crate) enum Fault {
     ValidFromArrival,
     /// Leaves `waited` out of the validity (`HR-1`).
     IgnoresWaited,
+    /// Extends the validity when a renewal is refused (`HR-1`).
+    RefusalExtends,
+    /// Extends the validity when a renewal fails (`HR-1`).
+    FailureExtends,
     /// Renews at half of the lease (`HR-2`).
     RenewsLate,
     /// Renews with the server's default lease (`HR-2`).
@@ -163,11 +169,11 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
     (Fault::AcceptsAnyGrant, &["http/transport/duplicated-reply"]),
     (Fault::StrictFields, &["http/transport/unknown-fields"]),
     (Fault::FirstAddressOnly, &["http/transport/lost-reply", "http/transport/refused-address"]),
-    (Fault::ForgetsTheAddress, &["http/transport/lost-reply"]),
+    (Fault::ForgetsTheAddress, &["http/transport/keeps-the-address"]),
     (Fault::NoBackoff, &["http/transport/backoff"]),
     (
         Fault::LongTimeouts,
-        &["http/transport/frozen-node", "http/renewal/frozen-node", "http/release/unconfirmed"],
+        &["http/transport/frozen-node", "http/renewal/frozen-node", "http/release/frozen-node"],
     ),
     (Fault::SmallPool, &["http/transport/many-polls"]),
     (Fault::AnonymousCancel, &["http/security/bearer-token"]),
@@ -179,6 +185,7 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
     (Fault::AllowsLimitZero, &["http/arguments/zero"]),
     (Fault::RoundsDown, &["http/arguments/largest"]),
     (Fault::NewIdOnRetry, &["http/transport/lost-reply", "http/transport/proxy-pages"]),
+    (Fault::PredictableIds, &["http/arguments/random-ids"]),
     (Fault::ForgetsTheLimit, &["http/arguments/limits"]),
     (Fault::RestartsTheWait, &["http/acquire/long-poll", "http/acquire/collect-after-the-wait"]),
     (Fault::GivesUpEarly, &["http/acquire/unreachable", "http/acquire/unavailable"]),
@@ -197,7 +204,15 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
         ],
     ),
     (Fault::CancelsOnce, &["http/cancel/while-waiting"]),
-    (Fault::NeverIndeterminate, &["http/acquire/indeterminate", "http/acquire/rejected-in-doubt"]),
+    (
+        Fault::NeverIndeterminate,
+        &[
+            "http/acquire/indeterminate",
+            "http/acquire/rejected-in-doubt",
+            "http/faults/acquire-replies",
+            "http/faults/acquire-disconnects",
+        ],
+    ),
     (Fault::ContinuesAfterCancel, &["http/cancel/between-copies", "http/cancel/during-the-grant"]),
     (Fault::IgnoresCancellation, &["http/cancel/during-the-first-renewal", "http/watch/cancel"]),
     (Fault::CancellationEndsTicket, &["http/cancel/after-the-ticket"]),
@@ -207,14 +222,19 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
     (Fault::ClosesEarly, &["http/cancel/close"]),
     (Fault::ValidFromArrival, &["http/renewal/late-grant", "http/renewal/late-renewal"]),
     (Fault::IgnoresWaited, &["http/renewal/late-grant", "http/renewal/late-renewal"]),
+    (Fault::RefusalExtends, &["http/faults/renewal-replies"]),
+    (Fault::FailureExtends, &["http/faults/renewal-disconnects"]),
     (Fault::RenewsLate, &["http/renewal/schedule"]),
     (Fault::RenewsWithoutLease, &["http/renewal/schedule"]),
     (Fault::BusyIsLoss, &["http/renewal/errors"]),
     (Fault::IgnoresNotHeld, &["http/renewal/not-held"]),
     (Fault::NoLossTimer, &["http/renewal/expiry"]),
     (Fault::IgnoresMaxHold, &["http/renewal/max-hold"]),
-    (Fault::RenewsAfterRelease, &["http/release/stops-renewal"]),
-    (Fault::AlwaysReleased, &["http/release/results", "http/release/unconfirmed"]),
+    (Fault::RenewsAfterRelease, &["http/release/stops-renewal", "http/faults/release-replies"]),
+    (
+        Fault::AlwaysReleased,
+        &["http/release/results", "http/release/unconfirmed", "http/faults/release-disconnects"],
+    ),
     (Fault::LostReleaseIsNotHeld, &["http/release/repeated"]),
     (Fault::RepeatsStates, &["http/watch/changes"]),
     (Fault::BusyEndsWatch, &["http/watch/errors"]),

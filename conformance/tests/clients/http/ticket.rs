@@ -76,6 +76,7 @@ impl Ticket {
     /// Repeats a renewal until it succeeds or is interrupted. Returns false if the hold has ended.
     pub(super) fn renew(&self, is_interrupted: impl Fn() -> bool) -> bool {
         let fault = self.transport.fault;
+        let whole_lease = json!({"waited": 0, "valid_for": self.lease.as_secs()});
         let mut call = self.transport.call("renew", is_interrupted);
         while !call.is_interrupted() {
             match call.send(&self.renewal, Duration::ZERO) {
@@ -86,6 +87,8 @@ impl Ticket {
                 Outcome::Error(code, _) if code == "not_held" && fault != Fault::IgnoresNotHeld => {
                     return false;
                 }
+                Outcome::Error(..) if fault == Fault::RefusalExtends => self.extend(&whole_lease, call.sent),
+                Outcome::Failed if fault == Fault::FailureExtends => self.extend(&whole_lease, call.sent),
                 Outcome::Error(..) if fault == Fault::BusyIsLoss => return false,
                 Outcome::Error(..) => call.pause(),
                 Outcome::Failed | Outcome::Unsent if fault == Fault::NoLossTimer => break,
