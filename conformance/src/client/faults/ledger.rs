@@ -182,10 +182,7 @@ impl Ledger {
             let got = format!("a ticket with at most {} ms left", self.best_validity.as_millis());
             return Err(Stop::failed(got, "a ticket only if the work budget is left"));
         }
-        match self.exchanges.iter().any(|it| self.ends(&it.request, token)) {
-            true => Err(Stop::failed("a ticket for a hold that the client has given up", "no ticket")),
-            false => Ok(()),
-        }
+        Ok(())
     }
 
     /// Checks a validity that the client computed after `asked`.

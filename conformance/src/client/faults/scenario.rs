@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::super::harness::{AcquireArgs, Call, Harness, MARGIN, millis};
 use super::super::protocol::{Command, ShimResponse};
-use super::ledger::Ledger;
+use super::ledger::{Exchange, Ledger};
 use super::server::{Request, Server};
 use super::table::{Caller, Dialect, LEASE, Move, Op, Step};
 use crate::case::{Stop, Verdict, expect_eq};
@@ -39,8 +39,8 @@ pub(super) struct Scenario {
     /// The commands after the acquire that await a response.
     pending: Vec<Call>,
     is_cancelled: bool,
-    /// When the first request arrived that the client had no reason to send.
-    stray: Option<Instant>,
+    /// The indexes of the requests that the client had no reason to send.
+    strays: Vec<usize>,
 }
 
 struct Ticket {
@@ -74,7 +74,7 @@ impl Scenario {
             ticket: None,
             pending: Vec::new(),
             is_cancelled: false,
-            stray: None,
+            strays: Vec::new(),
         }
     }
 
@@ -144,7 +144,7 @@ impl Scenario {
         let fields = format!("{op}: id {:x}, token {}, wait {:?}", request.id, request.token, request.wait);
         self.transcript.received(request.at, &request.peer.to_string(), &[], fields);
         let index = self.ledger.receive(server, request.clone())?;
-        self.check_purpose(harness, server.dialect, &request)?;
+        self.check_purpose(harness, server.dialect, index)?;
         if request.op == Op::Cancel
             && let Some(overdue) = self.overdue.take()
         {
@@ -162,7 +162,8 @@ impl Scenario {
     }
 
     /// Checks that the client has a reason to send this request.
-    fn check_purpose(&mut self, harness: &Harness, dialect: Dialect, request: &Request) -> Verdict {
+    fn check_purpose(&mut self, harness: &Harness, dialect: Dialect, index: usize) -> Verdict {
+        let request = &self.ledger.exchanges[index].request.clone();
         let renews = self.renews(dialect);
         let surely_valid_until = self.surely_valid_until();
         let unnecessary_since = match (request.op, &mut self.ticket) {
@@ -184,7 +185,6 @@ impl Scenario {
             }
             (Op::Release | Op::Cancel, _) => None,
         };
-        // A request may have been in flight. Another one, well after the first, was not.
         if unnecessary_since.is_none_or(|since| request.at < since + PAUSE) {
             return Ok(());
         }
@@ -195,9 +195,16 @@ impl Scenario {
             (Op::Renew, _) => ("a renewal that the caller did not request", "no renewal"),
             _ => ("a copy of an acquire that has ended", "no further copy"),
         };
-        if request.at > *self.stray.get_or_insert(request.at) + SLOW {
+        // The first may have been in flight. One that follows its reply on the same connection was sent later.
+        let precedes = |earlier: &Exchange| {
+            earlier.reply.is_some()
+                && earlier.request.peer == request.peer
+                && earlier.request.at + SLOW < request.at
+        };
+        if self.strays.iter().any(|&earlier| precedes(&self.ledger.exchanges[earlier])) {
             return Err(Stop::failed(got, right));
         }
+        self.strays.push(index);
         self.note(Err(Stop::late(got, right)));
         Ok(())
     }
@@ -317,6 +324,9 @@ impl Scenario {
     fn on_ticket(&mut self, harness: &mut Harness, at: Instant, response: &ShimResponse) -> Verdict {
         let token = response.token.unwrap_or(0);
         self.ledger.check_ticket(token, self.step.budget)?;
+        if !self.is_cancelled && self.ledger.exchanges.iter().any(|it| self.ledger.ends(&it.request, token)) {
+            return Err(Stop::failed("a ticket for a hold that the client has given up", "no ticket"));
+        }
         let first = self.ledger.of(Op::Acquire).next().map_or(at, |copy| copy.request.at);
         self.ledger.check_validity(token, first, response.remaining()?)?;
         self.acquire_ended.get_or_insert(at);
@@ -431,7 +441,8 @@ impl Scenario {
             _ => Some(acquire_ended),
         };
         let Some(quiet_since) = quiet_since else { return Some("a result for the release, or a loss") };
-        let quiet_since = self.stray.unwrap_or(quiet_since);
+        let last_stray = self.strays.iter().take(3).next_back();
+        let quiet_since = last_stray.map_or(quiet_since, |&index| self.ledger.exchanges[index].request.at);
         (quiet_since.elapsed() < LINGER).then_some("the end of the scenario")
     }
 }

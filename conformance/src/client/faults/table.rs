@@ -270,7 +270,7 @@ fn replies(dialect: Dialect, op: Op) -> Vec<Move> {
 
 fn disconnects(dialect: Dialect) -> Vec<Move> {
     let own: &[Move] = match dialect {
-        Dialect::Base => &[Moved, Fatal("not_active"), Fatal("no_leader"), Fatal("bad_request")],
+        Dialect::Base => &[Moved, Fatal("not_active"), Fatal("no_leader"), Fatal("line_too_long")],
         Dialect::Extended => &[Fatal("not_active"), Fatal("bad_request")],
         Dialect::Http => &[],
     };

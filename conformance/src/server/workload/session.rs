@@ -201,7 +201,8 @@ impl<'a> Session<'a> {
             match input {
                 Ok(Input::Base(reply)) => self.on_base(&reply, at).ok_or_else(|| invalid(&reply))?,
                 Ok(Input::Extended(frame)) => {
-                    self.on_extended(&frame, at).ok_or_else(|| invalid(&EXTENDED_REPLIES.describe(&frame)))?;
+                    self.on_extended(&frame, at)
+                        .ok_or_else(|| invalid(&EXTENDED_REPLIES.describe(&frame)))?;
                 }
                 Ok(Input::Malformed(malformed)) => return Err(invalid(&malformed)),
                 Err(RecvTimeoutError::Timeout) => self.close(&NO_REPLY),

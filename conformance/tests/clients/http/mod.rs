@@ -27,7 +27,10 @@ fn check(fault: Fault, failing: &[&str]) -> Option<String> {
 
 #[test]
 fn a_correct_client_passes_every_case() {
-    check_all(&[Fault::None, Fault::Batches], |&fault| check(fault, &[]));
+    // The model has a thread for each call, and the fault cases make hundreds.
+    for fault in [Fault::None, Fault::Batches] {
+        check_all(&[fault], |&fault| check(fault, &[]));
+    }
 }
 
 #[test]

@@ -117,7 +117,7 @@ impl Ticket {
             }
             match self.lease_left() <= threshold {
                 true => is_held = self.renew(is_over),
-                false => thread::sleep(TICK),
+                false => thread::sleep(TICK * 4),
             }
         }
         None

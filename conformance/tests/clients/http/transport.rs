@@ -17,7 +17,7 @@ use crate::fault::Fault as TlsFault;
 use crate::tls;
 
 /// How often a blocked call checks whether it was interrupted.
-pub(super) const TICK: Duration = Duration::from_millis(10);
+pub(super) const TICK: Duration = Duration::from_millis(40);
 /// How long a response may be overdue (`HT-3`).
 const MARGIN: Duration = Duration::from_secs(3);
 
