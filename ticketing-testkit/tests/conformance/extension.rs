@@ -114,6 +114,7 @@ const EXTENSION_SERVERS: &[(&str, Mutant)] = &[
     ("finished-ids-are-kept", Mutant::Request(b'C', |frame| frame.fields[0] ^= 1)),
     ("withdraw-must-match", Mutant::Request(b'W', withdraw_as_cancel)),
     ("silent-holder", Mutant::Request(b'A', |frame| frame.fields[23] = frame.fields[23].min(10))),
+    ("grant-during-silence", Mutant::Request(b'A', |frame| frame.fields[23] = frame.fields[23].min(5))),
     ("stalled-frame", Mutant::Reply(b'E', |frame| frame.fields = b"bad_op".to_vec())),
     ("closed-connection", Mutant::Reply(b'E', |frame| frame.fields = b"bad_op".to_vec())),
     ("key-set", Mutant::Request(b'A', first_key_only)),
@@ -340,7 +341,10 @@ fn proxy(mut client: &TcpStream, mut server: &TcpStream, mutant: Mutant) -> io::
         .map(|line| wire::response(SECRET, line.trim_start_matches("sha256 ").trim_end().as_bytes()));
     response = response.replace(&received, &expected);
     let (on_request, on_reply) = match (response.find(' '), mutant) {
-        (None, _) | (_, Mutant::None | Mutant::OffersNoSecret | Mutant::Ignores(_) | Mutant::KeepsTickets) => (None, None),
+        (None, _)
+        | (_, Mutant::None | Mutant::OffersNoSecret | Mutant::Ignores(_) | Mutant::KeepsTickets) => {
+            (None, None)
+        }
         (Some(_), Mutant::Request(op, rewrite)) => (Some((op, rewrite)), None),
         (Some(_), Mutant::Reply(op, rewrite)) => (None, Some((op, rewrite))),
         (Some(_), Mutant::Repeats(op)) => (Some((op, (|_| ()) as Rewrite)), None),

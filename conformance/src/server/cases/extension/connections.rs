@@ -9,6 +9,9 @@ use crate::server::context::CaseContext;
 use crate::server::extended::Acquire;
 use crate::wire::v3::Frame;
 
+/// The earliest time at which a silent waiter may get `S`, because a server counts the 10 s in four steps.
+const SHORTEST_SILENCE: Duration = Duration::from_millis(7500);
+
 pub(in super::super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "extension/silent-waiter",
@@ -40,11 +43,10 @@ pub(in super::super) const CASES: &[Case<CaseContext>] = &[
          queues but can be resumed. Only frames before the fault are executed.",
         closed_connection,
     ),
+    Case::new("extension/grant-during-silence", &["XF-5"], "A waiter whose connection has been silent for 6 s receives its grant immediately.", grant_during_silence).slow(),
 ];
 
 fn silent_waiter(context: &mut CaseContext) -> Verdict {
-    // The server counts the 10 s in steps of 2.5 s.
-    const EARLIEST: Duration = Duration::from_millis(7500);
     let (mut holder, held, token) = hold(context)?;
     let mut silent = context.extended()?;
     silent.frames.stream.extend_timeout(Duration::from_secs(10));
@@ -52,7 +54,7 @@ fn silent_waiter(context: &mut CaseContext) -> Verdict {
     let (waiter, _) = silent.acquire(&context.request("k", 60))?.queued()?;
     silent.reply(waiter)?.stamp()?;
     let elapsed = silent.frames.received_at() - start;
-    if elapsed < EARLIEST {
+    if elapsed < SHORTEST_SILENCE {
         return Err(Stop::failed(format!("`S` after {:.3} s", elapsed.as_secs_f64()), "`S` after 10 s"));
     }
     holder.release(token, held.key())?;
@@ -127,4 +129,17 @@ fn closed_connection(context: &mut CaseContext) -> Verdict {
         other.release(token, held.key())?;
     }
     context.expect_free(late.key(), "an incomplete frame, or one after an unknown op, is not executed")
+}
+
+fn grant_during_silence(context: &mut CaseContext) -> Verdict {
+    let (mut holder, held, token) = hold(context)?;
+    let mut silent = context.extended()?;
+    let start = Instant::now();
+    let (waiter, _) = silent.acquire(&context.request("k", 60))?.queued()?;
+    thread::sleep(Duration::from_secs(6).saturating_sub(start.elapsed()));
+    let released = Instant::now();
+    holder.release(token, held.key())?;
+    let token = context.checked_within(start, SHORTEST_SILENCE, silent.reply(waiter)?.token())?;
+    context.expect_on_time("the grant", released, Duration::ZERO, silent.frames.received_at())?;
+    silent.release(token, held.key())
 }

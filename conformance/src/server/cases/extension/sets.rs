@@ -63,7 +63,6 @@ fn set_order(context: &mut CaseContext) -> Verdict {
 }
 
 fn set_reserves_keys(context: &mut CaseContext) -> Verdict {
-    const WAIT: Duration = Duration::from_secs(2);
     let (mut peer, held, token) = hold(context)?;
     for way in ["cancel", "withdraw", "timeout", "disconnect"] {
         let mut leaver = context.extended()?;
@@ -73,15 +72,16 @@ fn set_reserves_keys(context: &mut CaseContext) -> Verdict {
         let tried = peer.acquire(&context.request_set(&["a", "b"], 0))?;
         let next = peer.acquire(&context.request("a", 60))?;
         let reserved = tried.is(b'T', &[]).and_then(|()| next.queued());
-        let (next, _) =
-            context.checked_within(start, if way == "timeout" { WAIT } else { Duration::MAX }, reserved)?;
+        let (next, _) = context.checked_within(start, Duration::from_secs(set.wait.into()), reserved)?;
         match way {
             "cancel" => leaver.cancel(&set)?.is(b'C', &[1])?,
             "withdraw" => leaver.withdraw(&set, id, 0)?.is(b'C', &[1])?,
             "timeout" => leaver.reply(id)?.is(b'T', &[])?,
             _ => drop(leaver),
         }
+        let left = Instant::now();
         let token = peer.reply(next)?.token()?;
+        context.not_overdue(left, Duration::ZERO)?;
         peer.release(token, set.key())?;
     }
     peer.release(token, held.key())

@@ -217,7 +217,9 @@ fn head_leaves(context: &mut CaseContext) -> Verdict {
             "timeout" => _ = writer.reply(id)?.timeout()?,
             _ => drop(writer),
         }
+        let left = Instant::now();
         let token = peer.reply(reader)?.token_in(1)?;
+        context.not_overdue(left, Duration::ZERO)?;
         release_all(context, &mut peer, &[token])?;
     }
     release_all(context, &mut peer, &[held])

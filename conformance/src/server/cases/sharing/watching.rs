@@ -324,6 +324,7 @@ fn expect_wake(context: &CaseContext, watchers: &mut [Peer; 2], change: impl FnO
         watches.push((index, watchers[index].watch(&key, before.version, 60)?));
         watchers[index].ping()?;
     }
+    let changed = Instant::now();
     change()?;
     for (index, watch) in watches {
         let state = watchers[index].reply(watch)?.state()?;
@@ -334,7 +335,7 @@ fn expect_wake(context: &CaseContext, watchers: &mut [Peer; 2], change: impl FnO
             ));
         }
     }
-    Ok(())
+    context.not_overdue(changed, Duration::ZERO)
 }
 
 fn every_change_wakes(context: &mut CaseContext) -> Verdict {
