@@ -21,7 +21,10 @@ pub mod case;
 pub mod clauses;
 pub mod client;
 mod detached;
+mod feature;
 pub mod gaps;
+#[doc(hidden)]
+pub mod history;
 mod lag;
 pub mod report;
 mod run;
@@ -33,3 +36,5 @@ mod tls;
 pub mod transcript;
 pub mod vectors;
 pub mod wire;
+
+pub use feature::Feature;

@@ -5,6 +5,10 @@ use std::fmt::{self, Write as _};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::case::Failure;
+
+/// The [`Line::who`] of a line that records a retry.
+const RETRY: &str = "retry";
 /// The maximum number of lines kept. The oldest lines are dropped first.
 const MAX_LINES: usize = 200;
 /// The maximum number of bytes kept per line.
@@ -39,6 +43,25 @@ pub struct Line {
     pub meaning: String,
     /// Whether the line belongs to a successful handshake, which reports may abbreviate.
     pub is_handshake: bool,
+}
+
+impl Line {
+    /// Creates the line that records why an earlier attempt was retried.
+    pub(crate) fn retry(cause: &Failure) -> Self {
+        Self {
+            at: Duration::ZERO,
+            who: RETRY.to_owned(),
+            direction: Direction::Event,
+            bytes: Vec::new(),
+            len: 0,
+            meaning: format!("{}; expected: {}", cause.got, cause.right.join(", or: ")),
+            is_handshake: false,
+        }
+    }
+
+    pub(crate) fn is_retry(&self) -> bool {
+        self.who == RETRY
+    }
 }
 
 impl fmt::Display for Line {
@@ -88,6 +111,11 @@ impl Transcript {
         self.add(Instant::now(), who, Direction::Event, &[], meaning.into());
     }
 
+    /// Records an event that happened at `at`.
+    pub(crate) fn event_at(&self, at: Instant, who: &str, meaning: String) {
+        self.add(at, who, Direction::Event, &[], meaning);
+    }
+
     /// Returns the recorded lines.
     #[must_use]
     pub fn lines(&self) -> Vec<Line> {
@@ -105,6 +133,13 @@ impl Transcript {
     /// Discards the recorded lines without resetting the clock.
     pub(crate) fn clear(&self) {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+
+    /// Replaces the recorded lines with those of `other`, in time order.
+    pub(crate) fn replace_with(&self, other: &Self) {
+        let mut lines = other.lines();
+        lines.sort_by_key(|line| line.at);
+        *self.lines.lock().unwrap_or_else(PoisonError::into_inner) = lines.into();
     }
 
     fn add(&self, at: Instant, who: &str, direction: Direction, bytes: &[u8], meaning: String) {
@@ -152,6 +187,26 @@ pub fn readable(bytes: &[u8]) -> String {
     format!("\"{}\"{more}", shown.escape_ascii())
 }
 
+/// A key or label whose `Debug` output is text instead of a list of numbers.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Text(Vec<u8>);
+
+impl fmt::Debug for Text {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&readable(&self.0))
+    }
+}
+
+/// Wraps a key or label for a comparison whose failure message shows it.
+pub(crate) fn text(bytes: impl AsRef<[u8]>) -> Text {
+    Text(bytes.as_ref().to_vec())
+}
+
+/// Like [`text`], for several keys.
+pub(crate) fn texts(keys: &[impl AsRef<[u8]>]) -> Vec<Text> {
+    keys.iter().map(text).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -177,6 +232,11 @@ mod tests {
         (0..=MAX_LINES).for_each(|n| transcript.event("C1", n.to_string()));
         let lines = transcript.lines();
         assert_eq!((lines.len(), lines[0].meaning.as_str()), (MAX_LINES, "1"));
+    }
+
+    #[test]
+    fn keys_are_shown_as_text() {
+        assert_eq!(format!("{:?}", texts(&[b"k"])), r#"["k"]"#);
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use super::Settings;
 use super::cluster::Cluster;
 use super::connector::{Connector, Link};
+use super::hooks::Verb;
 use super::peer::{Peer, Received};
 use super::wires::{Connectors, Wire};
 use super::{extended, v3};
@@ -41,6 +42,31 @@ impl CaseContext {
 
     pub(crate) fn settings(&self) -> &Settings {
         &self.settings
+    }
+
+    /// Returns a context with its own transcript, and with keys that do not depend on the seed.
+    pub(crate) fn fork(&self) -> Self {
+        Self::new(
+            self.connectors.clone(),
+            Arc::clone(&self.settings),
+            Transcript::new(),
+            "",
+            fastrand::u64(..),
+        )
+    }
+
+    pub(crate) const fn transcript(&self) -> &Transcript {
+        &self.transcript
+    }
+
+    pub(super) fn shared_settings(&self) -> Arc<Settings> {
+        Arc::clone(&self.settings)
+    }
+
+    /// Returns the connector for the base protocol and its extension.
+    pub(super) fn connector(&self) -> Result<Arc<dyn Connector>, Stop> {
+        let connector = self.connectors.get(Wire::Text).map(Arc::clone);
+        connector.ok_or_else(|| Stop::not_run(format!("requires a server address for {}", Wire::Text.name())))
     }
 
     /// Opens a connection without starting the handshake.
@@ -101,6 +127,12 @@ impl CaseContext {
         }
     }
 
+    /// Like [`request`](Self::request), for the keys `names` in this order.
+    pub(crate) fn request_set(&mut self, names: &[&str], wait: u16) -> extended::Acquire {
+        let keys = names.iter().map(|name| self.key(name)).collect();
+        extended::Acquire { keys, ..self.request("", wait) }
+    }
+
     /// Opens a connection and sends the challenge response.
     pub(crate) fn peer(&mut self) -> Result<Peer, Stop> {
         let mut peer = self.connect()?;
@@ -128,30 +160,29 @@ impl CaseContext {
         cluster.ok_or_else(|| Stop::not_run("requires the addresses of all cluster nodes"))
     }
 
+    /// Connects to a cluster node without starting the handshake.
+    pub(crate) fn connect_node(&mut self, node: usize) -> Result<Peer, Stop> {
+        let link = self.cluster()?.nodes[node].connect();
+        self.adopt(link)
+    }
+
     /// Connects to a cluster node and sends the challenge response.
     pub(crate) fn node(&mut self, node: usize) -> Result<Peer, Stop> {
-        let link = self.cluster()?.nodes[node].connect();
-        let mut peer = self.adopt(link)?;
+        let mut peer = self.connect_node(node)?;
         peer.authenticate()?;
         Ok(peer)
     }
 
-    /// Stops a cluster node.
-    pub(crate) fn stop_node(&self, node: usize) -> Verdict {
-        let stop = self.settings.stop_node.as_ref();
-        let stop = stop.ok_or_else(|| Stop::not_run("requires a command that stops a node (--stop)"))?;
-        let cluster = self.cluster()?;
-        stop(&cluster.nodes[node].address)
-            .map_err(|error| Stop::not_run(format!("cannot stop the node: {error}")))?;
-        cluster.mark_stopped(node);
-        Ok(())
+    /// Connects to a cluster node and selects these features.
+    pub(crate) fn node_selecting(&mut self, node: usize, features: u16) -> Result<extended::Peer, Stop> {
+        extended::Peer::select(self.connect_node(node)?, &self.settings.secret, features)
     }
 
-    /// Starts a graceful shutdown of the server.
+    /// Starts a graceful shutdown of a standalone server.
     pub(crate) fn stop_server(&self) -> Verdict {
-        match &self.settings.stop {
-            Some(stop) => stop().map_err(|error| Stop::not_run(format!("cannot stop the server: {error}"))),
-            None => Err(Stop::not_run("requires a command that stops the server (--stop)")),
+        match self.settings.cluster {
+            Some(_) => Err(Stop::not_run("requires a standalone server")),
+            None => self.settings.call(Verb::Stop, 0),
         }
     }
 

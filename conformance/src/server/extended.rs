@@ -1,12 +1,17 @@
 //! A test connection that uses the extended protocol of `EXTENSION.md` and its features.
 
+use std::fmt;
 use std::time::Duration;
 
 use super::{peer, v3};
 use crate::case::{Stop, Verdict, expect_eq};
 use crate::wire;
 use crate::wire::extended::{Blocker, KeyState, mask, offered, with_length};
+use crate::wire::layout::EXTENDED_REPLIES;
 use crate::wire::v3::{Frame, set};
+
+/// Why a case is not run if the server cannot store checkpoints.
+pub(super) const NO_STATE_DIR: &str = "requires a server with a state directory";
 
 /// One copy of an acquire. The fields are not validated.
 #[derive(Clone)]
@@ -34,6 +39,10 @@ impl Acquire {
         &self.keys[0]
     }
 
+    fn op(&self) -> u8 {
+        if self.limit.is_some() { b'G' } else { b'A' }
+    }
+
     /// Encodes the fields that follow the id.
     pub(crate) fn fields(&self, stamp: u32) -> Vec<u8> {
         [
@@ -58,7 +67,11 @@ impl Reply {
     /// Checks the op and the fields.
     pub(crate) fn is(&self, op: u8, fields: &[u8]) -> Verdict {
         let expected = Frame { op, id: self.0.id, fields: fields.to_vec() };
-        if self.0 == expected { Ok(()) } else { Err(Stop::failed(self.0.to_string(), expected.to_string())) }
+        if self.0 == expected {
+            Ok(())
+        } else {
+            Err(Stop::failed(self.to_string(), Self(expected).to_string()))
+        }
     }
 
     /// Returns the token and queued time of an `A`.
@@ -90,13 +103,18 @@ impl Reply {
     /// Returns the fields of a `D`.
     pub(crate) fn blocker(&self) -> Result<Blocker, Stop> {
         let blocker = Blocker::decode(&self.0.fields).filter(|_| self.0.op == b'D');
-        blocker.ok_or_else(|| Stop::failed(self.0.to_string(), "D with the cause of the timeout"))
+        blocker.ok_or_else(|| Stop::failed(self.to_string(), "D with the cause of the timeout"))
+    }
+
+    /// Returns the explanation of a timeout, or `None` for a plain `T` (`SH-13`).
+    pub(crate) fn timeout(&self) -> Result<Option<Blocker>, Stop> {
+        if self.0.op == b'D' { self.blocker().map(Some) } else { self.is(b'T', &[]).map(|()| None) }
     }
 
     /// Returns the fields of an `O`.
     pub(crate) fn state(&self) -> Result<KeyState, Stop> {
         let state = KeyState::decode(&self.0.fields).filter(|_| self.0.op == b'O');
-        state.ok_or_else(|| Stop::failed(self.0.to_string(), "O with the holders"))
+        state.ok_or_else(|| Stop::failed(self.to_string(), "O with the holders"))
     }
 
     /// Checks that the reply is an `A` for an existing hold with `token`, rather than a new grant.
@@ -116,7 +134,13 @@ impl Reply {
 
     fn fields<const N: usize>(&self, op: u8, expected: &str) -> Result<[u8; N], Stop> {
         let fields = self.0.fields[..].try_into().ok().filter(|_| self.0.op == op);
-        fields.ok_or_else(|| Stop::failed(self.0.to_string(), expected))
+        fields.ok_or_else(|| Stop::failed(self.to_string(), expected))
+    }
+}
+
+impl fmt::Display for Reply {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&EXTENDED_REPLIES.describe(&self.0))
     }
 }
 
@@ -131,16 +155,28 @@ pub(crate) struct Peer {
 
 impl Peer {
     /// Reads the challenge and selects `features`, authenticating with `secret`.
-    pub(crate) fn select(mut stream: peer::Peer, secret: &[u8], features: u16) -> Result<Self, Stop> {
+    pub(crate) fn select(stream: peer::Peer, secret: &[u8], features: u16) -> Result<Self, Stop> {
+        Self::select_with(stream, secret, features, &[])
+    }
+
+    /// Like [`select`](Self::select), and sends `frames` in the same write as the response.
+    pub(crate) fn select_with(
+        mut stream: peer::Peer,
+        secret: &[u8],
+        features: u16,
+        frames: &[Frame],
+    ) -> Result<Self, Stop> {
         let nonce = stream.challenge()?;
         if offered(&nonce) & features != features {
             return Err(Stop::failed("a nonce without the offer", "the offer on every connection"));
         }
         let mask = mask(features);
         let response = format!("{} {mask}\n", wire::response(secret, &nonce));
-        stream.send_redacted(response.as_bytes(), &format!("the response and the mask {mask}"))?;
+        let bytes: Vec<u8> = response.bytes().chain(frames.iter().flat_map(Frame::encode)).collect();
+        let more = if frames.is_empty() { "" } else { ", followed by frames" };
+        stream.send_redacted(&bytes, &format!("the response and the mask {mask}{more}"))?;
         stream.authenticated();
-        Ok(Self { frames: v3::Peer::new(stream), stamp: 0, early: Vec::new() })
+        Ok(Self { frames: v3::Peer::extended(stream), stamp: 0, early: Vec::new() })
     }
 
     /// Waits for the next reply with this id.
@@ -156,19 +192,37 @@ impl Peer {
         Err(Stop::failed(format!("{MAX_EARLY} other replies"), expected))
     }
 
+    /// Returns a reply with this id that arrived before the last awaited one.
+    pub(crate) fn earlier_reply(&mut self, id: u64) -> Result<Reply, Stop> {
+        match self.early.iter().any(|frame| frame.id == Some(id)) {
+            true => self.reply(id),
+            false => Err(Stop::failed(format!("no reply with id {id} so far"), "that reply first")),
+        }
+    }
+
     /// Sends a request and returns its first reply.
     pub(crate) fn call(&mut self, op: u8, fields: &[&[u8]]) -> Result<Reply, Stop> {
         let id = self.frames.send_request(op, fields.concat())?;
         self.reply(id)
     }
 
-    /// Sends an acquire, and resends it once if its stamp is stale (`XA-4`).
+    /// Sends an acquire, and resends it a few times if its stamp is stale (`XA-4`).
     pub(crate) fn acquire(&mut self, acquire: &Acquire) -> Result<Reply, Stop> {
-        let op = if acquire.limit.is_some() { b'G' } else { b'A' };
-        let reply = self.call(op, &[&acquire.fields(self.stamp)])?;
-        let Ok(stamp) = reply.stamp() else { return Ok(reply) };
-        self.stamp = stamp;
-        self.call(op, &[&acquire.fields(stamp)])
+        const MAX_RESENDS: usize = 4;
+        let mut reply = self.call(acquire.op(), &[&acquire.fields(self.stamp)])?;
+        for _ in 0..MAX_RESENDS {
+            let Ok(stamp) = reply.stamp() else { break };
+            self.stamp = stamp;
+            reply = self.call(acquire.op(), &[&acquire.fields(stamp)])?;
+        }
+        Ok(reply)
+    }
+
+    /// Checks that a copy gets `F`, or `S` if the server has forgotten the request id (`XA-4`). The connection
+    /// must have received its latest stamp before that id was finished.
+    pub(crate) fn expect_finished(&mut self, acquire: &Acquire) -> Verdict {
+        let reply = self.call(acquire.op(), &[&acquire.fields(self.stamp)])?;
+        reply.stamp().map(drop).or_else(|_| reply.is(b'F', &[]))
     }
 
     /// Releases a hold and checks for `R`.
@@ -231,7 +285,7 @@ impl Peer {
         let reply = self.reply(id)?;
         if reply.is(b'E', b"no_state_dir").is_ok() {
             self.release(token, acquire.key())?;
-            return Err(Stop::not_run("requires a server with a state directory"));
+            return Err(Stop::not_run(NO_STATE_DIR));
         }
         Ok(reply)
     }
@@ -249,7 +303,9 @@ impl Peer {
     /// Checks that the connection is open and that no unexpected reply has arrived.
     pub(crate) fn ping(&mut self) -> Verdict {
         self.call(b'P', &[])?.is(b'P', &[])?;
-        self.early.first().map_or(Ok(()), |frame| Err(Stop::failed(frame.to_string(), "no other reply")))
+        self.early
+            .first()
+            .map_or(Ok(()), |frame| Err(Stop::failed(EXTENDED_REPLIES.describe(frame), "no other reply")))
     }
 
     /// Checks for a connection error, followed by a close (`XF-3`).

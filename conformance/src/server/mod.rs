@@ -6,30 +6,33 @@ mod connector;
 mod context;
 mod control;
 mod extended;
+mod hooks;
 mod limits;
 mod peer;
+mod sequences;
 #[cfg(feature = "tls")]
 mod tls;
 mod v3;
 mod wires;
+mod workload;
 
 use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use crate::aliases::has_prefix;
-use crate::case::{CaseInfo, Stop};
+use crate::case::{CaseInfo, Outcome, Stop, Verdict};
+use crate::feature::Feature;
 use crate::gaps::Gaps;
-use crate::report::Report;
+use crate::report::{CaseReport, Report};
 use crate::run::{RunConfig, Schedule};
 use crate::select::Selection;
 use crate::transcript::Transcript;
-use crate::wire::extended::{CHECKPOINTS, EXTENSION, JOBS, SHARING};
 
 use cluster::Cluster;
 pub use cluster::Node;
 pub use connector::{Connector, Link, tcp};
 use context::CaseContext;
+use hooks::Hooks;
 pub use limits::{Limits, LimitsError};
 #[cfg(feature = "tls")]
 pub use tls::TlsConnector;
@@ -40,6 +43,8 @@ pub use wires::Wire;
 const QUICK_CONCURRENCY: usize = 8;
 /// The time limit of an attempt, in addition to the configured timeout.
 const CASE_LIMIT: Duration = Duration::from_secs(45);
+/// The longest time for which a server grants nothing after a crash (`FI-8`).
+const MAX_QUARANTINE: Duration = Duration::from_secs(250);
 
 /// Returns the metadata of all server cases, in report order.
 #[must_use]
@@ -59,8 +64,7 @@ pub(crate) struct Settings {
     /// The features that the server offered during setup.
     pub(crate) features: OnceLock<u16>,
     pub(crate) seed: u64,
-    pub(crate) stop: Option<Stopper>,
-    pub(crate) stop_node: Option<NodeStopper>,
+    pub(crate) hooks: Hooks,
 }
 
 impl Settings {
@@ -68,23 +72,45 @@ impl Settings {
         self.features.get().is_some_and(|features| features & feature != 0)
     }
 
-    /// Returns the name of the feature that a case needs, if the server does not offer it.
-    fn missing_feature(&self, id: &str) -> Option<&'static str> {
-        let groups = [
-            ("extension/", EXTENSION, "the extension"),
-            ("sharing/", SHARING, "sharing"),
-            ("checkpoints/", CHECKPOINTS, "checkpoints"),
-            ("jobs/", JOBS, "jobs"),
-        ];
-        let (_, feature, name) = groups.into_iter().find(|(prefix, ..)| id.starts_with(prefix))?;
-        (!self.offers(feature)).then_some(name)
+    /// Returns the time limit of an attempt. A case with faults waits for several recoveries.
+    fn case_limit(&self) -> Duration {
+        match self.hooks.start.is_some() || self.hooks.pause.is_some() || self.hooks.stop_node.is_some() {
+            true => CASE_LIMIT + self.timeout * 10 + MAX_QUARANTINE,
+            false => CASE_LIMIT + self.timeout,
+        }
+    }
+
+    /// Ends the case as not run unless the server offers `feature`.
+    pub(crate) fn require(&self, feature: Feature) -> Verdict {
+        match self.offers(feature.bit()) {
+            true => Ok(()),
+            false => Err(Stop::not_run(format!("requires a server that offers `{feature}`"))),
+        }
+    }
+
+    /// Checks the prerequisites that follow from the group in a case's id.
+    fn require_group(&self, id: &str) -> Verdict {
+        if id.starts_with("cluster/") && self.cluster.is_none() {
+            return Err(Stop::not_run("requires the addresses of all cluster nodes"));
+        }
+        Feature::of_case(id).map_or(Ok(()), |feature| self.require(feature))
+    }
+
+    /// Checks that the server offers `feature`, and that its `cases` found it usable.
+    fn check_feature(&self, feature: Feature, cases: &[CaseReport]) -> Result<(), String> {
+        if !self.offers(feature.bit()) {
+            return Err(format!("the server does not offer `{feature}`"));
+        }
+        let stateless = Outcome::NotRun(extended::NO_STATE_DIR.to_owned());
+        match cases
+            .iter()
+            .any(|case| Feature::of_case(case.info.id) == Some(feature) && case.outcome == stateless)
+        {
+            true => Err(format!("the server offers `{feature}`, but has no state directory")),
+            false => Ok(()),
+        }
     }
 }
-
-/// A callback that shuts the server down.
-type Stopper = Box<dyn Fn() -> io::Result<()> + Send + Sync>;
-/// A callback that stops the node at an address.
-type NodeStopper = Box<dyn Fn(&str) -> io::Result<()> + Send + Sync>;
 
 /// Configures and runs the server cases.
 pub struct Suite {
@@ -113,8 +139,7 @@ impl Suite {
                 is_cluster: false,
                 features: OnceLock::new(),
                 seed: fastrand::u64(..),
-                stop: None,
-                stop_node: None,
+                hooks: Hooks::default(),
             },
             config: RunConfig { subject: "the server".to_owned(), ..RunConfig::default() },
         }
@@ -190,7 +215,7 @@ impl Suite {
     /// wait for the server to exit.
     #[must_use]
     pub fn stop(mut self, stop: impl Fn() -> io::Result<()> + Send + Sync + 'static) -> Self {
-        self.settings.stop = Some(Box::new(stop));
+        self.settings.hooks.stop_server = Some(Box::new(move |_| stop()));
         self
     }
 
@@ -198,7 +223,31 @@ impl Suite {
     /// nodes until quorum is lost.
     #[must_use]
     pub fn stop_node(mut self, stop: impl Fn(&str) -> io::Result<()> + Send + Sync + 'static) -> Self {
-        self.settings.stop_node = Some(Box::new(stop));
+        self.settings.hooks.stop_node = Some(Box::new(stop));
+        self
+    }
+
+    /// Sets the callback that starts a stopped node again with its state, which enables the restart cases. It
+    /// gets the node's address, or an empty string for a standalone server, and may be called concurrently.
+    ///
+    /// Setup fails without [`stop`](Self::stop) or [`stop_node`](Self::stop_node), whose callback then has to
+    /// wait until the server has exited.
+    #[must_use]
+    pub fn start(mut self, start: impl Fn(&str) -> io::Result<()> + Send + Sync + 'static) -> Self {
+        self.settings.hooks.start = Some(Box::new(start));
+        self
+    }
+
+    /// Sets the callbacks that freeze a node and let it continue, like `SIGSTOP` and `SIGCONT`, which enables the
+    /// pause cases. They are called like that of [`start`](Self::start). Every `pause` is followed by a `resume`.
+    #[must_use]
+    pub fn pause(
+        mut self,
+        pause: impl Fn(&str) -> io::Result<()> + Send + Sync + 'static,
+        resume: impl Fn(&str) -> io::Result<()> + Send + Sync + 'static,
+    ) -> Self {
+        self.settings.hooks.pause = Some(Box::new(pause));
+        self.settings.hooks.resume = Some(Box::new(resume));
         self
     }
 
@@ -223,26 +272,38 @@ impl Suite {
         self
     }
 
+    /// Sets whether a failed SHOULD case also fails the run.
+    #[must_use]
+    pub const fn strict(mut self, is_strict: bool) -> Self {
+        self.config.is_strict = is_strict;
+        self
+    }
+
+    /// Sets the features without which the run fails.
+    #[must_use]
+    pub fn require(mut self, features: impl IntoIterator<Item = Feature>) -> Self {
+        self.config.required = features.into_iter().collect();
+        self
+    }
+
     /// Runs the selected cases and blocks until they finish. The default selection takes less than a minute
     /// against a conforming server.
     #[must_use]
     pub fn run(self) -> Report {
         let Self { connectors, settings, config } = self;
         let wires = connectors.clone();
-        let prefixes = config.selection.prefixes.clone();
-        let is_requested = |id: &str| prefixes.iter().any(|prefix| has_prefix(id, prefix));
-        // Omit the cluster cases for a standalone server. Some run last, when that server has already
-        // stopped.
+        // Omit the cases for addresses that the suite was not given, unless the selection names them.
         let is_known = |id: &str| {
             wires.get(Wire::of(id)).is_some() && (settings.cluster.is_some() || !id.starts_with("cluster/"))
         };
-        let cases: Vec<_> =
-            cases::all().filter(|case| is_known(case.info().id) || is_requested(case.info().id)).collect();
+        let cases: Vec<_> = cases::all()
+            .filter(|case| is_known(case.info().id) || config.selection.names(&case.info()))
+            .collect();
         let seed = settings.seed;
         let settings = Arc::new(settings);
         let schedule = Schedule {
             quick_concurrency: QUICK_CONCURRENCY,
-            limit: CASE_LIMIT + settings.timeout,
+            limit: settings.case_limit(),
             tolerance: settings.tolerance,
         };
         let shared = Arc::clone(&settings);
@@ -250,11 +311,12 @@ impl Suite {
             CaseContext::new(connectors.clone(), Arc::clone(&shared), transcript.clone(), id, attempt)
         };
         let for_cases = context.clone();
-        let mut report = config.run(
+        config.run(
             seed,
             cases.into_iter(),
             schedule,
             || {
+                settings.validate_hooks()?;
                 wires
                     .known()
                     .try_for_each(|wire| control::set_up(context(&Transcript::new(), "set-up", 0), wire))
@@ -262,17 +324,12 @@ impl Suite {
             move |case, transcript, attempt| {
                 let wire = Wire::of(case.info().id);
                 let mut control = for_cases(transcript, "control", attempt);
-                if let Some(feature) = control.settings().missing_feature(case.info().id) {
-                    return Err(Stop::not_run(format!("requires a server that offers {feature}")));
-                }
+                control.settings().require_group(case.info().id)?;
                 control::expect_served(&mut control, wire)?;
                 transcript.clear();
                 case.run(&mut for_cases(transcript, case.info().id, attempt))
             },
-        );
-        report
-            .cases
-            .retain(|case| settings.missing_feature(case.info.id).is_none() || is_requested(case.info.id));
-        report
+            |feature, cases| settings.check_feature(feature, cases),
+        )
     }
 }

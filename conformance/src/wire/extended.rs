@@ -4,12 +4,18 @@ use super::v3::Frame;
 
 /// The feature bit of `EXTENSION.md`.
 pub(crate) const EXTENSION: u16 = 1 << 0;
+/// The feature bit of forwarding (`XP-1`).
+pub(crate) const FORWARDING: u16 = 1 << 1;
 /// The feature bit of `SHARING.md`.
 pub(crate) const SHARING: u16 = 1 << 2;
 /// Marks a connection over the limit (`XC-2`).
 pub(crate) const RESTRICTED: u16 = 1 << 3;
 /// The feature bit of `CHECKPOINTS.md`.
 pub(crate) const CHECKPOINTS: u16 = 1 << 4;
+/// Describes a server that shares its locks with no other (`XN-5`).
+pub(crate) const STANDALONE: u16 = 1 << 5;
+/// Describes a server without a secret (`XN-5`).
+pub(crate) const NO_SECRET: u16 = 1 << 6;
 /// The feature bit of `JOBS.md`.
 pub(crate) const JOBS: u16 = 1 << 7;
 /// The start of a nonce that contains an offer (`XN-1`).

@@ -3,15 +3,17 @@
 
 use std::io::{self, BufRead as _, BufReader, Read, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
 use std::thread;
+use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use ticketing_conformance::case::{CaseInfo, Outcome};
 use ticketing_conformance::client::{self, Shim};
 use ticketing_conformance::report::Report;
 use ticketing_conformance::select::Selection;
-use ticketing_conformance::server::{Suite, cases, tcp};
-use ticketing_conformance::wire::v3::Frame;
+use ticketing_conformance::server::{Limits, Node, Suite, cases, tcp};
+use ticketing_conformance::wire::{self, v3::Frame};
 use ticketing_host::server::{ServerConfig, fresh_tokens};
 use ticketing_proto::lock::Checkpoints;
 use ticketing_proto::wire::auth::Secret;
@@ -31,9 +33,24 @@ enum Mutant {
     Reply(u8, Rewrite),
     /// Selects the extension whatever the mask is.
     AnyMask,
+    /// Describes the server as having no secret.
+    OffersNoSecret,
     /// Removes a field from the shim's commands.
     Ignores(&'static str),
+    /// Sends every request with this op twice.
+    Repeats(u8),
+    /// Responds to the shim's `drop` commands, but keeps the tickets.
+    KeepsTickets,
 }
+
+// Choices that the specification allows, but does not recommend.
+const NO_QUEUED_TIME: Mutant = Mutant::Reply(b'A', |frame| frame.fields[8..].fill(0));
+const NO_EXPLANATION: Mutant =
+    Mutant::Reply(b'D', |frame| *frame = Frame { op: b'T', id: frame.id, fields: Vec::new() });
+const ALWAYS_A_SLOT: Mutant = Mutant::Reply(b'A', |frame| {
+    frame.op = b'G';
+    frame.fields.extend([0, 0]);
+});
 
 /// Makes each copy of an acquire a new request, by mixing the attempt into the request id.
 fn forget_request_id(acquire: &mut Frame) {
@@ -48,6 +65,20 @@ fn forget_position(acquire: &mut Frame) {
 fn withdraw_as_cancel(withdraw: &mut Frame) {
     withdraw.op = b'C';
     withdraw.fields.truncate(16);
+}
+
+/// Reduces an acquire without a label to its first key.
+fn first_key_only(acquire: &mut Frame) {
+    acquire.fields[26] = 1;
+    forget_position(acquire);
+}
+
+/// Reduces an acquire of two keys without a label to its second key.
+fn second_key_only(acquire: &mut Frame) {
+    if acquire.fields[26] == 2 {
+        acquire.fields[26] = 1;
+        acquire.fields.drain(27..28 + usize::from(acquire.fields[27]));
+    }
 }
 
 const EXTENSION_SERVERS: &[(&str, Mutant)] = &[
@@ -68,13 +99,32 @@ const EXTENSION_SERVERS: &[(&str, Mutant)] = &[
     ("queued-time", Mutant::Reply(b'A', |frame| frame.fields[9] += 1)),
     ("silent-waiter", Mutant::Reply(b'S', |frame| frame.op = b'T')),
     ("position", Mutant::Request(b'A', forget_position)),
-    (
-        "key-set",
-        Mutant::Request(b'A', |frame| {
-            frame.fields[26] = 1;
-            forget_position(frame);
-        }),
-    ),
+    ("position-after-a-close", Mutant::Request(b'A', forget_position)),
+    ("queued-time-is-close", NO_QUEUED_TIME),
+    ("waits-and-leases", Mutant::Request(b'A', |frame| frame.fields[22] = 0)),
+    ("offer", Mutant::OffersNoSecret),
+    ("pipelining", Mutant::Reply(b'P', |frame| frame.id = frame.id.map(|id| id & 0xffff_ffff))),
+    ("vectors", Mutant::Request(b'W', |frame| frame.fields[0] |= 1)),
+    ("whole-request-id", Mutant::Request(b'A', |frame| frame.fields[19] = 0)),
+    ("attempt-order", Mutant::Request(b'A', |frame| frame.fields[20] = 0)),
+    ("other-keys", Mutant::Request(b'A', first_key_only)),
+    ("longer-copy", Mutant::Request(b'A', |frame| frame.fields[24] -= 2 * frame.fields[21])),
+    ("shorter-copy", Mutant::Request(b'A', |frame| frame.fields[23] += 60 * frame.fields[21])),
+    ("finished-holds", Mutant::Request(b'A', |frame| frame.fields[21] = 0)),
+    ("finished-ids-are-kept", Mutant::Request(b'C', |frame| frame.fields[0] ^= 1)),
+    ("withdraw-must-match", Mutant::Request(b'W', withdraw_as_cancel)),
+    ("silent-holder", Mutant::Request(b'A', |frame| frame.fields[23] = frame.fields[23].min(10))),
+    ("grant-during-silence", Mutant::Request(b'A', |frame| frame.fields[23] = frame.fields[23].min(5))),
+    ("stalled-frame", Mutant::Reply(b'E', |frame| frame.fields = b"bad_op".to_vec())),
+    ("closed-connection", Mutant::Reply(b'E', |frame| frame.fields = b"bad_op".to_vec())),
+    ("key-set", Mutant::Request(b'A', first_key_only)),
+    ("set-order", Mutant::Request(b'A', first_key_only)),
+    ("set-reserves-keys", Mutant::Request(b'A', second_key_only)),
+    ("set-has-one-lease", Mutant::Request(b'K', |frame| frame.fields[24] = 1)),
+    ("every-renewal-counts", Mutant::Request(b'K', |frame| frame.fields[24] = 1)),
+    ("longer-renewal", Mutant::Request(b'K', |frame| frame.fields[24] = 2)),
+    ("refused-renewal", Mutant::Request(b'K', |frame| frame.fields[24] = frame.fields[24].min(250))),
+    ("unnoticed-expiry", Mutant::Request(b'A', |frame| frame.fields[24] += 5)),
     ("renewal-extends", Mutant::Request(b'K', |frame| frame.fields[24] = 1)),
     ("resume-renews", Mutant::Request(b'A', |frame| frame.fields[24] -= 2 * frame.fields[21])),
     ("renewal-never-shortens", Mutant::Request(b'A', |frame| frame.fields[24] = 1)),
@@ -109,13 +159,31 @@ const SHARING_SERVERS: &[(&str, Mutant)] = &[
     ("dead-holders", Mutant::Request(b'G', |frame| frame.fields[26] = 60)),
     ("separate-leases", Mutant::Request(b'G', |frame| frame.fields[26] = 1)),
     ("one-hold-at-a-time", Mutant::Request(b'K', |frame| frame.fields[24] = 1)),
-    ("blocker", Mutant::Reply(b'D', |frame| frame.op = b'T')),
+    ("wide-limits", Mutant::Request(b'G', |frame| frame.fields[0] = 0)),
+    ("acquire-in-every-respect", Mutant::Request(b'G', |frame| frame.fields[2..6].fill(0))),
+    ("first-slot-gets-a", ALWAYS_A_SLOT),
+    ("vectors", Mutant::Request(b'G', |frame| frame.fields[1] = frame.fields[1].max(1))),
+    ("timeout-is-explained", NO_EXPLANATION),
+    // The count includes the acquire that timed out.
+    (
+        "blocker",
+        Mutant::Reply(b'D', |frame| {
+            let waiters = usize::from(frame.fields[0]) + 6;
+            frame.fields[waiters] += 1;
+        }),
+    ),
     ("blocker-of-a-set", Mutant::Reply(b'D', |frame| frame.fields[1] = b'x')),
     ("query", Mutant::Reply(b'O', |frame| frame.fields[21] = 0)),
     ("long-list", Mutant::Reply(b'O', |frame| frame.fields[17] = 15)),
     ("needs", Mutant::Reply(b'O', |frame| frame.fields[22] = 0)),
     ("watch-wakes", Mutant::Request(b'O', ignore_wait)),
     ("watch-sleeps", Mutant::Request(b'O', ignore_wait)),
+    ("query-of-other-holds", Mutant::Reply(b'O', |frame| frame.fields[21] = 0)),
+    // The age includes the time in the queue.
+    ("query-after-a-hand-over", Mutant::Reply(b'O', |frame| frame.fields[41] += 4)),
+    ("query-does-not-wait", Mutant::Request(b'O', |frame| frame.fields[1] |= 60)),
+    ("every-change-wakes", Mutant::Request(b'O', ignore_wait)),
+    ("silent-watcher", Mutant::Request(b'O', |frame| frame.fields[1] = frame.fields[1].min(10))),
     ("versions", Mutant::Reply(b'O', |frame| frame.fields[..8].fill(0))),
     ("stop", Mutant::Request(b'X', |frame| frame.fields[0] ^= 1)),
 ];
@@ -128,6 +196,9 @@ const CHECKPOINT_SERVERS: &[(&str, Mutant)] = &[
     ("ordered", Mutant::Reply(b'N', |frame| frame.op = b'I')),
     ("must-match", Mutant::Reply(b'N', |frame| frame.op = b'V')),
     ("not-exclusive", Mutant::Reply(b'E', |frame| frame.op = b'N')),
+    ("vectors", Mutant::Request(b'V', |frame| frame.fields[33] &= 0x1f)),
+    ("one-per-key", Mutant::Reply(b'V', |frame| frame.fields[7] = 9)),
+    ("no-renewal", Mutant::Request(b'A', |frame| frame.fields[24] = frame.fields[24].max(4))),
     ("range", Mutant::Request(b'V', |frame| frame.fields[25] &= 0x1f)),
 ];
 
@@ -137,8 +208,37 @@ const JOB_SERVERS: &[(&str, Mutant)] = &[
     // A start is recorded as a success.
     ("started", Mutant::Request(b'J', |frame| frame.fields[24] &= 2)),
     ("due-times", Mutant::Request(b'J', |frame| frame.fields[41..49].fill(0))),
+    ("vectors", Mutant::Request(b'J', |frame| frame.fields[24] = frame.fields[24].min(2))),
+    ("closed-numbers", Mutant::Request(b'J', |frame| frame.fields[25..29].fill(0))),
+    ("advance-is-a-success", Mutant::Request(b'V', |frame| frame.fields[24..32].fill(0))),
+    // The longest reply is cut short.
+    ("reasons", Mutant::Reply(b'J', |frame| frame.fields.truncate(255))),
+    ("needs-an-exclusive-hold", Mutant::Request(b'A', |frame| frame.fields[24] = frame.fields[24].max(4))),
     ("invalid", Mutant::Request(b'J', |frame| frame.fields[24] = frame.fields[24].min(2))),
 ];
+
+/// The mutants of cases that fill or stop their server.
+const EXCLUSIVE_SERVERS: &[(&str, Mutant)] = &[
+    ("limits/extended-acquires", Mutant::Reply(b'B', |frame| frame.op = b'T')),
+    ("limits/shared-holds", Mutant::Reply(b'G', |frame| frame.fields[12] = 0)),
+    ("closing/shut-down", Mutant::Reply(b'E', |frame| frame.id = Some(0))),
+];
+
+/// Servers that lose confirmed state in a fault: the mutant before it, the mutant after it, and the violation.
+const FORGETFUL_SERVERS: &[(Mutant, Mutant, &str)] = &[
+    // Only the renewals that have to outlast the fault ask for more than 3 s.
+    (Mutant::Request(b'K', |frame| frame.fields[24] = frame.fields[24].min(3)), Mutant::None, "ended early"),
+    (Mutant::None, Mutant::Request(b'A', |frame| frame.fields[4] ^= frame.fields[20]), "after it had failed"),
+    (Mutant::None, Mutant::Reply(b'V', |frame| frame.fields = vec![0; 25]), "checkpoint"),
+    (Mutant::None, Mutant::Reply(b'O', forget_slot), "describes a hold wrongly"),
+];
+
+/// Clears the slot of the first holder that a query lists.
+fn forget_slot(state: &mut Frame) {
+    if state.fields[22] == 0 && state.fields.len() > 32 {
+        state.fields[32] = 0;
+    }
+}
 
 const EXTENSION_CLIENTS: &[(&str, Mutant)] = &[
     ("negotiation", Mutant::Ignores("label")),
@@ -154,6 +254,28 @@ const EXTENSION_CLIENTS: &[(&str, Mutant)] = &[
     ("not-held", Mutant::Reply(b'N', |frame| frame.op = b'I')),
     ("expiry", Mutant::Ignores("lease_ms")),
     ("max-hold", Mutant::Ignores("max_hold_ms")),
+    ("max-hold-loss", Mutant::Ignores("max_hold_ms")),
+    ("ping-timeout", Mutant::Reply(b'P', |frame| frame.op = b'Z')),
+    ("no-repeat", Mutant::Repeats(b'K')),
+    ("results", Mutant::Reply(b'B', |frame| frame.op = b'T')),
+    ("frames", Mutant::Reply(b'A', |frame| frame.fields[0] &= 0x7f)),
+    ("moved", Mutant::Reply(b'M', |frame| *frame = Frame { op: b'I', id: frame.id, fields: Vec::new() })),
+    ("random-ids", Mutant::Request(b'A', |frame| frame.fields[4..20].fill(1))),
+    ("close", Mutant::Request(b'A', |frame| frame.fields[4] ^= 1)),
+    ("short-wait", Mutant::Request(b'A', |frame| frame.fields[23] = 1)),
+    ("long-wait", Mutant::Request(b'A', |frame| frame.fields[22] = 0)),
+    ("upgraded-server", Mutant::Ignores("auto_renew")),
+    ("renewal-schedule", Mutant::Ignores("lease_ms")),
+    ("drift", Mutant::Reply(b'A', |frame| frame.fields[11] = 250)),
+    ("long-queue", Mutant::Reply(b'A', |frame| frame.fields[9] = 1)),
+    // An unknown outcome is a definite timeout.
+    ("faults/acquire-replies", Mutant::Reply(b'I', |frame| frame.op = b'T')),
+    ("faults/acquire-disconnects", Mutant::Request(b'A', |frame| frame.fields[21] = 0)),
+    // A refused renewal extends the validity.
+    ("faults/renewal-replies", Mutant::Reply(b'B', |frame| frame.op = b'K')),
+    ("faults/renewal-disconnects", Mutant::Reply(b'Z', |frame| frame.op = b'K')),
+    ("faults/release-replies", Mutant::KeepsTickets),
+    ("faults/release-disconnects", Mutant::Reply(b'Z', |frame| frame.op = b'R')),
 ];
 
 const SHARING_CLIENTS: &[(&str, Mutant)] = &[
@@ -166,8 +288,13 @@ const SHARING_CLIENTS: &[(&str, Mutant)] = &[
     ("watch-stops", Mutant::Request(b'X', |frame| frame.fields[0] ^= 1)),
 ];
 
-/// Copies a stream to its end, applying `rewrite` to the frames with its op.
-fn relay(mut from: impl Read, mut to: &TcpStream, rewrite: Option<(u8, Rewrite)>) -> io::Result<()> {
+/// Copies a stream to its end, applying `rewrite` to the frames with its op and writing them `copies` times.
+fn relay(
+    mut from: impl Read,
+    mut to: &TcpStream,
+    rewrite: Option<(u8, Rewrite)>,
+    copies: usize,
+) -> io::Result<()> {
     let Some((op, rewrite)) = rewrite else { return io::copy(&mut from, &mut to).map(drop) };
     loop {
         let mut bytes = vec![0; 3];
@@ -177,30 +304,60 @@ fn relay(mut from: impl Read, mut to: &TcpStream, rewrite: Option<(u8, Rewrite)>
         let (mut frame, _) = Frame::decode(&bytes).unwrap();
         if frame.op == op {
             rewrite(&mut frame);
+            to.write_all(&frame.encode().repeat(copies - 1))?;
         }
         to.write_all(&frame.encode())?;
     }
+}
+
+/// Waits until the client sends something. Returns `false` if the server closes the connection first.
+fn wait_for_response(client: &TcpStream, server: &TcpStream) -> io::Result<bool> {
+    client.set_read_timeout(Some(Duration::from_millis(100)))?;
+    server.set_nonblocking(true)?;
+    while client.peek(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
+        if matches!(server.peek(&mut [0]), Ok(0)) {
+            return Ok(false);
+        }
+    }
+    client.set_read_timeout(None)?;
+    server.set_nonblocking(false)?;
+    Ok(true)
 }
 
 fn proxy(mut client: &TcpStream, mut server: &TcpStream, mutant: Mutant) -> io::Result<()> {
     let (mut requests, mut replies) = (BufReader::new(client), BufReader::new(server));
     let (mut challenge, mut response) = (String::new(), String::new());
     replies.read_line(&mut challenge)?;
-    client.write_all(challenge.as_bytes())?;
+    let mut offer = challenge.clone();
+    if let Mutant::OffersNoSecret = mutant {
+        offer = challenge.replace("Ext_C", "Ext_D");
+    }
+    client.write_all(offer.as_bytes())?;
+    if !wait_for_response(client, server)? {
+        return Ok(());
+    }
     requests.read_line(&mut response)?;
+    let [received, expected] = [&offer, &challenge]
+        .map(|line| wire::response(SECRET, line.trim_start_matches("sha256 ").trim_end().as_bytes()));
+    response = response.replace(&received, &expected);
     let (on_request, on_reply) = match (response.find(' '), mutant) {
-        (None, _) | (_, Mutant::None | Mutant::Ignores(_)) => (None, None),
+        (None, _)
+        | (_, Mutant::None | Mutant::OffersNoSecret | Mutant::Ignores(_) | Mutant::KeepsTickets) => {
+            (None, None)
+        }
         (Some(_), Mutant::Request(op, rewrite)) => (Some((op, rewrite)), None),
         (Some(_), Mutant::Reply(op, rewrite)) => (None, Some((op, rewrite))),
+        (Some(_), Mutant::Repeats(op)) => (Some((op, (|_| ()) as Rewrite)), None),
         (Some(space), Mutant::AnyMask) => {
             response.replace_range(space.., " AB\n");
             (None, None)
         }
     };
     server.write_all(response.as_bytes())?;
+    let copies = if matches!(mutant, Mutant::Repeats(_)) { 2 } else { 1 };
     thread::scope(|scope| {
-        scope.spawn(|| relay(requests, server, on_request).and(server.shutdown(Shutdown::Write)));
-        relay(replies, client, on_reply).and(client.shutdown(Shutdown::Write))
+        scope.spawn(|| relay(requests, server, on_request, copies).and(server.shutdown(Shutdown::Write)));
+        relay(replies, client, on_reply, 1).and(client.shutdown(Shutdown::Write))
     })
 }
 
@@ -214,15 +371,29 @@ fn connect(server: SocketAddr, mutant: Mutant) -> io::Result<TcpStream> {
 /// Starts a shim whose commands and connections pass through `mutant`.
 fn launch(mutant: Mutant) -> io::Result<Shim> {
     let (rewritten, mut writer) = io::pipe()?;
-    Shim::on_thread(move |commands, responses| {
-        thread::spawn(move || shim::serve(Adapter::Tokio, BufReader::new(rewritten), responses));
+    Shim::on_thread(move |commands, mut responses| {
+        let own_responses = responses.try_clone().unwrap();
+        thread::spawn(move || shim::serve(Adapter::Tokio, BufReader::new(rewritten), own_responses));
         for line in commands.lines().map_while(Result::ok) {
             let mut command: serde_json::Map<String, Value> = serde_json::from_str(&line).unwrap();
             if let Mutant::Ignores(field) = mutant {
                 command.remove(field);
             }
-            if let Some(Value::String(address)) = command.get_mut("addresses").map(|list| &mut list[0]) {
-                *address = listen(address.parse().unwrap(), mutant).unwrap().to_string();
+            if matches!(mutant, Mutant::KeepsTickets) && command["do"] == "drop" {
+                let response = json!({"id": command["id"], "result": "dropped"});
+                _ = responses.write_all(format!("{response}\n").as_bytes());
+                continue;
+            }
+            // A redirect names a server and not its proxy, so only a mutant that needs proxies gets them.
+            if let (
+                Mutant::Request(..) | Mutant::Reply(..) | Mutant::Repeats(_),
+                Some(Value::Array(addresses)),
+            ) = (mutant, command.get_mut("addresses"))
+            {
+                for address in addresses {
+                    let server = address.as_str().unwrap().parse().unwrap();
+                    *address = listen(server, mutant).unwrap().to_string().into();
+                }
             }
             _ = writeln!(writer, "{}", Value::from(command));
         }
@@ -249,6 +420,16 @@ fn check_group(
     run: impl Fn(Selection, Mutant) -> Report + Sync,
 ) {
     assert_eq!(cases.iter().filter(|case| case.id.starts_with(group)).count(), mutants.len());
+    check_cases(group, cases, mutants, run);
+}
+
+/// Like [`check_group`], for some of the cases.
+fn check_cases(
+    group: &str,
+    cases: &[CaseInfo],
+    mutants: &[(&str, Mutant)],
+    run: impl Fn(Selection, Mutant) -> Report + Sync,
+) {
     let run = &run;
     thread::scope(|scope| {
         for &(case, mutant) in mutants {
@@ -272,15 +453,21 @@ fn check_group(
     });
 }
 
-fn check_servers(group: &str, mutants: &[(&str, Mutant)]) {
-    let config = ServerConfig::new(Secret::new(SECRET), fresh_tokens().unwrap())
+fn start_server(max_keys: Option<u32>) -> Running {
+    let mut config = ServerConfig::new(Secret::new(SECRET), fresh_tokens().unwrap())
         .with_checkpoints(Checkpoints::default(), |_| Ok(()));
-    let server =
-        Running::on(Adapter::Tokio.flavours()[0], &["127.0.0.1:0".parse().unwrap()], config).unwrap();
+    config.limits.keys = max_keys.unwrap_or(config.limits.keys);
+    Running::on(Adapter::Tokio.flavours()[0], &["127.0.0.1:0".parse().unwrap()], config).unwrap()
+}
+
+fn suite(server: &Running, mutant: Mutant) -> Suite {
     let address = server.address();
-    check_group(group, &cases(), mutants, |selection, mutant| {
-        Suite::new(move || connect(address, mutant)).secret(SECRET).select(selection).run()
-    });
+    Suite::new(move || connect(address, mutant)).secret(SECRET)
+}
+
+fn check_servers(group: &str, mutants: &[(&str, Mutant)]) {
+    let server = start_server(None);
+    check_group(group, &cases(), mutants, |selection, mutant| suite(&server, mutant).select(selection).run());
 }
 
 fn check_clients(group: &str, mutants: &[(&str, Mutant)]) {
@@ -315,6 +502,69 @@ fn each_job_case_for_servers_detects_its_mutant() {
 
 #[test]
 #[ignore = "some mutants are detected only by a timeout"]
+fn each_case_that_needs_its_own_server_detects_its_mutant() {
+    check_cases("", &cases(), EXCLUSIVE_SERVERS, |selection, mutant| {
+        let limits = Limits { keys: Some(400), ..Limits::default() };
+        let server = start_server(limits.keys);
+        let handle = server.handle.clone();
+        let stop = move || {
+            handle.shut_down();
+            Ok(())
+        };
+        suite(&server, mutant).limits(limits).stop(stop).select(selection).run()
+    });
+}
+
+/// Acts as a follower that forwards a client to `leader`.
+fn follow(mut client: &TcpStream, leader: SocketAddr, checks_secret: bool) -> io::Result<()> {
+    const NONCE: &str = "Tkt-Ext_ADcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8";
+    writeln!(client, "sha256 {NONCE}")?;
+    let mut response = String::new();
+    BufReader::new(client).read_line(&mut response)?;
+    if checks_secret && !response.starts_with(&wire::response(SECRET, NONCE.as_bytes())) {
+        return client.write_all(b"Eauth_failed\n");
+    }
+    proxy(client, &tcp(leader)?, Mutant::None)
+}
+
+#[test]
+fn the_forwarding_case_detects_a_follower_that_ignores_the_secret() {
+    let server = start_server(None);
+    let leader = server.address();
+    for checks_secret in [true, false] {
+        let follower = move || {
+            let listener = TcpListener::bind("127.0.0.1:0")?;
+            let address = listener.local_addr()?;
+            thread::spawn(move || follow(&listener.accept()?.0, leader, checks_secret));
+            tcp(address)
+        };
+        let nodes = [Node::new("leader", move || tcp(leader)), Node::new("follower", follower)];
+        let selection = Selection { prefixes: vec!["cluster/forwarding".to_owned()], ..Selection::default() };
+        let report = Suite::of_cluster(nodes).secret(SECRET).select(selection).run();
+        assert_eq!(report.exit_code(), u8::from(!checks_secret), "{report}");
+    }
+}
+
+#[test]
+#[ignore = "waits for leases to expire"]
+fn legal_choices_fail_only_should_cases() {
+    let server = start_server(None);
+    for (mutant, prefix, recommendation) in [
+        (NO_QUEUED_TIME, "extension/", "extension/queued-time-is-close"),
+        (NO_EXPLANATION, "sharing/", "sharing/timeout-is-explained"),
+        (ALWAYS_A_SLOT, "SH-12", "sharing/first-slot-gets-a"),
+    ] {
+        // The proxy cannot relay the base error that an invalid mask gets.
+        let skipped = ["extension/invalid-mask", "sharing/negotiation"].map(str::to_owned).to_vec();
+        let selection = Selection { prefixes: vec![prefix.to_owned()], skipped, quick: true, long: false };
+        let report = suite(&server, mutant).select(selection).run();
+        assert!(report.is_success(), "{report}");
+        assert_eq!(report.failed_ids(), [recommendation], "{report}");
+    }
+}
+
+#[test]
+#[ignore = "some mutants are detected only by a timeout"]
 fn each_extension_case_for_clients_detects_its_mutant() {
     check_clients("client/extension/", EXTENSION_CLIENTS);
 }
@@ -323,4 +573,30 @@ fn each_extension_case_for_clients_detects_its_mutant() {
 #[ignore = "some mutants are detected only by a timeout"]
 fn each_sharing_case_for_clients_detects_its_mutant() {
     check_clients("client/sharing/", SHARING_CLIENTS);
+}
+
+/// Every fault case uses the same audit, so a pause hook that only switches the mutant stands for all faults.
+#[test]
+#[ignore = "waits for leases to expire after each fault"]
+fn the_audit_after_a_fault_detects_lost_state() {
+    let server = start_server(None);
+    let address = server.address();
+    thread::scope(|scope| {
+        for &(before, after, violation) in FORGETFUL_SERVERS {
+            scope.spawn(move || {
+                let mutant = Arc::new(Mutex::new(before));
+                let current = Arc::clone(&mutant);
+                let switch = move |_: &str| {
+                    *mutant.lock().unwrap() = after;
+                    Ok(())
+                };
+                let selection =
+                    Selection { prefixes: vec!["faults/pause".to_owned()], ..Selection::default() };
+                let suite = Suite::new(move || connect(address, *current.lock().unwrap())).secret(SECRET);
+                let report = suite.pause(switch, |_| Ok(())).select(selection).run();
+                let outcome = &report.cases[0].outcome;
+                assert!(matches!(outcome, Outcome::Failed(it) if it.got.contains(violation)), "{report}");
+            });
+        }
+    });
 }

@@ -6,7 +6,9 @@ mod checkpoints;
 mod closing;
 mod cluster;
 mod extension;
+mod faults;
 mod fields;
+mod forwarding;
 mod framing;
 mod handshake;
 mod jobs;
@@ -21,6 +23,7 @@ mod t2;
 mod tls;
 mod v3;
 mod vectors;
+mod workload;
 
 use super::context::CaseContext;
 use super::peer::{Peer, Received};
@@ -37,23 +40,32 @@ pub(super) fn all() -> impl Iterator<Item = Case<CaseContext>> {
         locks::CASES,
         leases::CASES,
         queue::CASES,
+        // These need the server, which the last of the closing cases stops.
+        faults::CASES,
         closing::CASES,
         back_pressure::CASES,
         limits::CASES,
+        workload::CASES,
         tls::CASES,
         redirects::CASES,
         cluster::CASES,
+        forwarding::CASES,
         vectors::CASES,
         slow::CASES,
         v3::CASES,
         t2::CASES,
         extension::frames::CASES,
         extension::acquires::CASES,
+        extension::copies::CASES,
+        extension::sets::CASES,
         extension::renewal::CASES,
+        extension::connections::CASES,
         sharing::limits::CASES,
+        sharing::blockers::CASES,
         sharing::watching::CASES,
         checkpoints::CASES,
         jobs::CASES,
+        super::sequences::CASES,
     ]
     .into_iter()
     .flatten()
