@@ -336,9 +336,13 @@ impl Oracle {
         number
     }
 
-    /// Returns whether a committed entry has granted the acquire.
+    /// Returns whether the acquire's key was granted with its lease since it began. The grant itself may have been
+    /// attributed to an older, indeterminate acquire.
     pub(crate) fn was_granted(&self, acquire: usize) -> bool {
-        self.acquires[acquire].token.is_some()
+        let Acquire { key, began, lease, .. } = &self.acquires[acquire];
+        let alike = self.acquires.iter().filter(|other| other.key == *key && other.lease == *lease);
+        let mut deadlines = alike.filter_map(|other| self.deadlines.get(&other.token?));
+        deadlines.any(|&deadline| deadline >= *began + *lease)
     }
 
     /// Records that an acquire ended with a definite failure (`CL-10`).
