@@ -451,7 +451,8 @@ impl Client {
                 // A member that failed during the bootstrap delays the extension until it is back (`XN-4`).
                 let is_last = is_last && !matches!(error, AcquireError::Unsupported);
                 // The backlog of an earlier burst can delay a commit beyond the lease that it grants.
-                let is_last = is_last && !oracle::with(|oracle| oracle.was_granted(acquire));
+                let was_granted = oracle::with(|oracle| oracle.was_granted(acquire));
+                let is_last = is_last && !(was_granted && matches!(error, AcquireError::Busy));
                 if is_last {
                     let number = self.number;
                     oracle::with(|oracle| {
