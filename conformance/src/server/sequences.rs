@@ -10,6 +10,7 @@ mod record;
 mod search;
 mod session;
 mod shrink;
+mod situation;
 mod step;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,7 @@ use crate::wire::extended::{CHECKPOINTS, EXTENSION, JOBS, SHARING};
 use generate::Generator;
 use session::{Counterexample, Session};
 use shrink::Shrinker;
+use situation::Coverage;
 
 /// How long a case generates steps at most.
 const GENERATION_TIME: Duration = Duration::from_secs(18);
@@ -41,10 +43,10 @@ Case::new(
 .slow(),
     Case::new(
         "sequences/extension",
-        &["XF-2", "XA-1", "XA-2", "XA-3", "XA-4", "XA-5", "XA-6", "XA-7", "XA-8", "XR-1"],
+        &["XF-2", "XA-1", "XA-2", "XA-3", "XA-4", "XA-5", "XA-6", "XA-7", "XA-8", "XS-1", "XS-2", "XS-3", "XR-1"],
         "Generated sequences with copies, renewals, cancels, withdrawals and key sets get only replies that the \
          model allows.",
-        |context| Campaign { features: EXTENSION, untimed: 30, timed_workers: 5, timed: 2, replays: 400 }.run(context),
+        |context| Campaign { features: EXTENSION, untimed: 50, timed_workers: 5, timed: 2, replays: 400 }.run(context),
     )
     .slow(),
     Case::new(
@@ -52,7 +54,7 @@ Case::new(
         &["SH-2", "SH-3", "SH-4", "SH-5", "SH-6", "SH-9", "SH-12", "SH-13", "WA-1", "WA-2", "WA-5", "WA-6", "WA-7"],
         "Generated sequences with limits, queries and watches get only replies that the model allows.",
         |context| {
-            Campaign { features: EXTENSION | SHARING, untimed: 30, timed_workers: 4, timed: 2, replays: 400 }.run(context)
+            Campaign { features: EXTENSION | SHARING, untimed: 50, timed_workers: 4, timed: 2, replays: 400 }.run(context)
         },
     )
     .slow(),
@@ -70,7 +72,7 @@ Case::new(
 fn checkpoints(context: &mut CaseContext) -> Verdict {
     let offered = [SHARING, JOBS].into_iter().filter(|&feature| context.settings().offers(feature));
     let features = offered.fold(EXTENSION | CHECKPOINTS, |features, feature| features | feature);
-    Campaign { features, untimed: 4, timed_workers: 1, timed: 1, replays: 20 }.run(context)
+    Campaign { features, untimed: 4, timed_workers: 1, timed: 1, replays: 40 }.run(context)
 }
 
 /// The sequences of one case.
@@ -97,11 +99,14 @@ impl Campaign {
             // A retry runs the same sequences, so it cannot hide a lease that always ends late.
             let mut seeds =
                 fastrand::Rng::with_seed(settings.seed ^ (u64::from(self.features) << 8 | worker as u64));
+            let mut coverage = Coverage::default();
             for _ in 0..if worker == 0 { self.untimed } else { self.timed } {
                 let mut generator =
                     Generator::new(seeds.u64(..), self.features, worker > 0, settings.tolerance);
                 let session = Session::new(context, generator.selections, start + CASE_TIME);
-                match session.run(|session| is_running().then(|| generator.next(session)).flatten()) {
+                match session
+                    .run(|session| is_running().then(|| generator.next(session, &mut coverage)).flatten())
+                {
                     Ok(count) => grants.fetch_add(count, Ordering::Relaxed),
                     Err(counterexample) => {
                         has_stopped.store(true, Ordering::Relaxed);

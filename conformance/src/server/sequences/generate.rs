@@ -5,6 +5,7 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use super::session::Session;
+use super::situation::Coverage;
 use super::step::{Acquire, CONNECTIONS, Keys, Name, Op, Report, RunResult, Selections, Step};
 use super::trace::Call;
 use crate::wire::extended::{CHECKPOINTS, EXTENSION, JOBS, SHARING};
@@ -17,14 +18,19 @@ const MAX_LIVE: usize = 8;
 const MAX_PIPELINED: usize = 5;
 /// How often an operation without a target is drawn again before the sequence ends.
 const MAX_DRAWS: usize = 1000;
+/// The number of operations of one kind among which the rarest situation is chosen.
+const CANDIDATES: usize = 6;
 /// The number of steps of a sequence without pauses.
 const STEPS: usize = 100;
 /// Likewise with checkpoints, which allow only a few sequences.
 const STEPS_WITH_CHECKPOINTS: usize = 300;
 /// The number of steps between the pauses of a timed sequence.
-const BURST: usize = 16;
+const BURST: usize = 20;
 /// The number of pauses of a timed sequence.
 const PAUSES: usize = 5;
+
+/// The limits above 1 that a sequence may use together.
+const LIMITS: [&[u16]; 3] = [&[2, 2, 3], &[2, 3, u16::MAX, u16::MAX], &[3, 4, 5, u16::MAX]];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
@@ -51,7 +57,7 @@ const KINDS: [(Kind, u16, [u32; 2]); 10] = [
     (Kind::Withdraw, EXTENSION, [4, 2]),
     (Kind::Query, SHARING, [8, 6]),
     (Kind::Stop, SHARING, [1, 1]),
-    (Kind::Report, CHECKPOINTS, [40, 20]),
+    (Kind::Report, CHECKPOINTS, [60, 30]),
 ];
 
 /// Generates one sequence. Its mix of operations is random too, so that some sequences build long queues and
@@ -68,6 +74,7 @@ pub(super) struct Generator {
     sets: f32,
     limits: f32,
     pipelining: f32,
+    limit_choices: &'static [u16],
     length: usize,
     steps: usize,
     in_flight: usize,
@@ -87,14 +94,22 @@ impl Generator {
             let factor = pick(&mut random, if is_essential { &[2, 3] } else { &[0, 1, 2, 2, 5] });
             weights[usize::from(is_timed)] * factor * u32::from(features & feature == feature)
         });
+        let limits = if has_checkpoints { 0.1 } else { pick(&mut random, &[0.3, 0.7, 1.0]) };
+        // The holds of a simpler connection would leave few that are shared, or that can report.
+        let third = if has_checkpoints || (limits == 1.0 && features & SHARING != 0) {
+            features
+        } else {
+            pick(&mut random, &[0, EXTENSION, features])
+        };
         Self {
-            selections: [features, features, features & pick(&mut random, &[0, EXTENSION, features])],
+            selections: [features, features, features & third],
             is_timed,
             tolerance,
             keys: if has_checkpoints { 2 } else { random.u8(1..Keys::MAX) + u8::from(is_timed) },
             weights,
             sets: if has_checkpoints { 0.1 } else { pick(&mut random, &[0.0, 0.2, 0.5]) },
-            limits: if has_checkpoints { 0.1 } else { pick(&mut random, &[0.3, 0.7, 0.9]) },
+            limits,
+            limit_choices: pick(&mut random, &LIMITS),
             pipelining: pick(&mut random, &[0.0, 0.3, 0.7]),
             length: match is_timed {
                 true => BURST * (PAUSES + 1),
@@ -110,7 +125,7 @@ impl Generator {
         }
     }
 
-    pub(super) fn next(&mut self, session: &Session) -> Option<Step> {
+    pub(super) fn next(&mut self, session: &Session, coverage: &mut Coverage) -> Option<Step> {
         self.steps += 1;
         if self.steps >= self.length {
             return None;
@@ -121,7 +136,12 @@ impl Generator {
         if let Some(key) = self.probes.pop() {
             return Some(self.probe(key));
         }
-        let (connection, op) = (0..MAX_DRAWS).find_map(|_| self.operation(session))?;
+        let (connection, op) = (0..MAX_DRAWS).find_map(|_| {
+            let (kind, feature) = self.kind();
+            let candidates: Vec<_> =
+                (0..CANDIDATES).filter_map(|_| self.operation(session, kind, feature)).collect();
+            coverage.choose(session, &candidates)
+        })?;
         self.focus = op.names().next().unwrap_or(self.focus);
         let is_pipelined = self.in_flight + 1 < MAX_PIPELINED && self.chance(self.pipelining);
         self.in_flight = if is_pipelined { self.in_flight + 1 } else { 0 };
@@ -145,9 +165,8 @@ impl Generator {
         Step::Send { connection: 0, op, is_pipelined: false }
     }
 
-    /// Chooses an operation and its connection, or returns `None` if the chosen kind has no target.
-    fn operation(&mut self, session: &Session) -> Option<(usize, Op)> {
-        let (kind, feature) = self.kind();
+    /// Chooses an operation and its connection, or returns `None` if it finds no target.
+    fn operation(&mut self, session: &Session, kind: Kind, feature: u16) -> Option<(usize, Op)> {
         let mut connection = self.connection(feature);
         let state = &session.state;
         let holds: Vec<_> = state.holds.iter().map(|hold| hold.call).collect();
@@ -202,9 +221,9 @@ impl Generator {
                 let has_checkpoint =
                     |call: &Call| call.grant().is_some() && call.op.keys().is_some_and(|it| it.contains(0));
                 let held = self.target(session, &holds, has_checkpoint)?;
-                // Most reports need a live hold to be of interest.
+                // Only a live, exclusive hold can change the checkpoint.
                 let is_live = holds.iter().any(|&call| session.trace.calls[call].op.names().eq([held.name]));
-                if !is_live && self.chance(0.9) {
+                if (!is_live || held.limit > 1 || held.keys.is_set()) && self.chance(0.98) {
                     return None;
                 }
                 let name = self.mostly(held.name, session, &live);
@@ -235,7 +254,7 @@ impl Generator {
         own.unwrap_or_else(|| self.connection(feature))
     }
 
-    /// Chooses an acquire: that of the latest step, one of the `preferred` calls, or an older one.
+    /// Chooses an acquire: that of the latest step, one of the `preferred` calls, or an old one.
     fn target(
         &mut self,
         session: &Session,
@@ -243,10 +262,11 @@ impl Generator {
         is_eligible: fn(&Call) -> bool,
     ) -> Option<Acquire> {
         let calls = &session.trace.calls;
-        let candidates = match self.random.u8(..10) {
+        let candidates = match self.random.u8(..12) {
             0..3 => session.copies(self.focus).collect(),
             3..8 => preferred.to_vec(),
             8 => (calls.len().saturating_sub(12)..calls.len()).collect(),
+            9 | 10 => (0..calls.len()).rev().filter(|&call| calls[call].grant().is_some()).take(5).collect(),
             _ => (0..calls.len()).collect(),
         };
         let eligible = candidates.into_iter().map(|call| &calls[call]).filter(|call| is_eligible(call));
@@ -255,7 +275,7 @@ impl Generator {
 
     /// Returns `name`, or sometimes the name of another acquire.
     fn mostly(&mut self, name: Name, session: &Session, preferred: &[usize]) -> Name {
-        let other = self.chance(0.15).then(|| self.target(session, preferred, |_| true));
+        let other = self.chance(0.1).then(|| self.target(session, preferred, |_| true));
         other.flatten().map_or(name, |other| other.name)
     }
 
@@ -266,7 +286,7 @@ impl Generator {
         if features != 0 && self.chance(self.sets) {
             keys.0 |= self.random.u8(1..1 << self.keys);
         } else if features & SHARING != 0 && self.chance(self.limits) {
-            limit = pick(&mut self.random, &[2, 2, 3, 4, u16::MAX, u16::MAX]);
+            limit = pick(&mut self.random, self.limit_choices);
         }
         self.next_name += 1;
         Acquire {

@@ -43,7 +43,7 @@ pub(super) struct Hold {
     slot: u16,
     /// The earliest time of the grant.
     since: Duration,
-    deadline: Deadline,
+    pub(super) deadline: Deadline,
     /// When the first renewal had been confirmed.
     renewed_by: Option<Duration>,
     has_reported: bool,
@@ -89,7 +89,7 @@ pub(super) struct State {
     ranks: BTreeMap<usize, usize>,
     /// The request ids that may be finished, each with the number of stamps that certainly precede its end.
     /// A server may have forgotten the id when a copy has a later stamp (`XA-4`).
-    finished: BTreeMap<Name, usize>,
+    pub(super) finished: BTreeMap<Name, usize>,
     last_token: u64,
     /// The checkpoint of key 0, the only one that sequences advance.
     pub(super) record: Record,

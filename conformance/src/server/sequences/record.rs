@@ -71,6 +71,11 @@ impl Record {
         }
     }
 
+    /// Returns whether a run is started, whether the hold with this token started it, and whether it failed.
+    pub(super) fn status(&self, token: u64) -> [bool; 3] {
+        [self.is_started, self.is_started && self.author.token == token, self.has_failed(token)]
+    }
+
     fn has_failed(&self, token: u64) -> bool {
         self.failure.as_ref().is_some_and(|(author, _)| author.token == token)
     }

@@ -28,6 +28,8 @@ pub(super) struct Counterexample {
     pub(super) steps: Vec<Step>,
     /// The names in the unexplained steps, and those that were holding or waiting before them.
     pub(super) suspects: Vec<Name>,
+    /// Whether the failure is a reply that never arrived.
+    pub(super) has_timed_out: bool,
     pub(super) transcript: Transcript,
 }
 
@@ -37,6 +39,9 @@ pub(super) struct Session {
     start: Instant,
     /// When the session gives up.
     deadline: Instant,
+    /// How long the session waits for a reply.
+    pub(super) timeout: Duration,
+    has_timed_out: bool,
     connections: [Option<Connection>; CONNECTIONS],
     steps: Vec<Step>,
     pub(super) trace: Trace,
@@ -54,6 +59,8 @@ impl Session {
             ..Trace::default()
         };
         Self {
+            timeout: context.settings().timeout,
+            has_timed_out: false,
             context,
             selections,
             start: Instant::now(),
@@ -80,10 +87,11 @@ impl Session {
             selections: self.selections,
             steps: std::mem::take(&mut self.steps),
             suspects: suspects.flat_map(|call| self.trace.calls[call].op.names()).collect(),
+            has_timed_out: self.has_timed_out,
             transcript: self.context.transcript().clone(),
         };
         // The leases are short, so a failed clean-up leaves nothing for long.
-        _ = self.clean_up();
+        _ = self.clean_up(&counterexample.suspects);
         Err(Box::new(counterexample))
     }
 
@@ -108,14 +116,19 @@ impl Session {
         Some(Step::Send { connection: 0, op, is_pipelined: false })
     }
 
-    /// Releases every token of a failed sequence, outside its transcript.
-    fn clean_up(mut self) -> Verdict {
+    /// Cancels the suspects and releases every token of a failed sequence, outside its transcript.
+    fn clean_up(mut self, suspects: &[Name]) -> Verdict {
         self.connections = Default::default();
         self.context = self.context.fork();
         let granted = self.trace.calls.iter().filter_map(|call| call.grant().and(call.acquire().copied()));
         let granted: Vec<_> = granted.collect();
         self.trace.calls.retain(|call| call.grant().is_some());
         self.deadline = Instant::now() + self.context.settings().tolerance;
+        if self.selections[0] != 0 {
+            for &name in suspects {
+                self.send(0, Op::Cancel { name })?;
+            }
+        }
         for acquire in granted {
             self.send(0, Op::Release { grant: acquire.name, key: acquire.keys.first() })?;
         }
@@ -165,7 +178,7 @@ impl Session {
             Some(connection) => connection,
             vacant => {
                 let features = self.selections[slot];
-                // A connection limit is no property of the sequence.
+                // A connection limit says nothing about the sequence, and must not mislead the shrinking.
                 let opened = Connection::open(&mut self.context, features, self.start, &mut self.trace);
                 vacant.insert(opened.map_err(|stop| match stop {
                     Stop::Failed(failure) => Stop::Disturbed(failure),
@@ -282,7 +295,6 @@ impl Session {
 
     /// Waits until every call that gets an immediate reply has one.
     fn await_first_replies(&mut self) -> Verdict {
-        let timeout = self.context.settings().timeout;
         loop {
             self.receive()?;
             let Some(call) = self.trace.calls.iter().find(|call| call.replies.is_empty() && !call.may_wait())
@@ -290,7 +302,9 @@ impl Session {
                 return Ok(());
             };
             match self.slot_of(call) {
-                Some(slot) if self.trace.now < call.sent + timeout => self.receive_on(slot, POLL_INTERVAL)?,
+                Some(slot) if self.trace.now < call.sent + self.timeout => {
+                    self.receive_on(slot, POLL_INTERVAL)?;
+                }
                 _ => return Err(violation(&describe_reply(call, 0), "OP-10", "a reply without waiting")),
             }
         }
@@ -298,25 +312,23 @@ impl Session {
 
     /// Waits until the model explains the trace without any outstanding reply.
     fn check(&mut self) -> Verdict {
-        let settings = self.context.settings();
-        let timeout = settings.timeout;
-        let tolerance = settings.tolerance;
+        let tolerance = self.context.settings().tolerance;
         let strict = Leniency { tolerance: Some(tolerance), allows_missing: false };
         self.await_first_replies()?;
         let start = Instant::now();
-        let mut checked_replies = None;
         loop {
-            // Usually, the known state explains the new replies too, as soon as they have arrived.
             if let Finding::Legal(state) = search(&self.trace, self.state.clone(), strict) {
                 self.state = *state;
                 return Ok(());
             }
-            let replies = self.trace.calls.iter().map(|call| call.replies.len()).sum::<usize>();
+            // Searching the whole trace is expensive, and usually a reply is just in transit.
             let waited = start.elapsed();
-            if waited > POLL_INTERVAL && (checked_replies != Some(replies) || waited > tolerance) {
-                checked_replies = Some(replies);
+            let patient = Leniency { allows_missing: true, ..strict };
+            if waited > tolerance
+                || !matches!(search(&self.trace, self.state.clone(), patient), Finding::Legal(_))
+            {
                 let Some(failure) = self.violation_under(strict)? else { return Ok(()) };
-                self.classify(failure, waited > tolerance, waited > timeout)?;
+                self.classify(failure, waited)?;
             }
             thread::sleep((waited / 4).max(Duration::from_millis(1)));
             self.await_first_replies()?;
@@ -324,12 +336,12 @@ impl Session {
     }
 
     /// Classifies a trace that is not legal as it stands. Returns `Ok` if further replies may make it legal.
-    fn classify(&mut self, failure: Failure, is_overdue: bool, has_timed_out: bool) -> Verdict {
+    fn classify(&mut self, failure: Failure, waited: Duration) -> Verdict {
         let untimed = |allows_missing| Leniency { tolerance: None, allows_missing };
         if let Some(failure) = self.violation_under(untimed(true))? {
             return Err(Stop::Failed(failure));
         }
-        if !is_overdue {
+        if waited <= self.context.settings().tolerance {
             return Ok(());
         }
         match self.violation_under(untimed(false))? {
@@ -337,7 +349,10 @@ impl Session {
                 let got = format!("{}, as if a lease or a wait had ended late", failure.got);
                 Err(Stop::Late(Failure { got, ..failure }))
             }
-            Some(failure) if has_timed_out => Err(Stop::Failed(failure)),
+            Some(failure) if waited > self.timeout => {
+                self.has_timed_out = true;
+                Err(Stop::Failed(failure))
+            }
             Some(_) => Ok(()),
         }
     }

@@ -41,8 +41,8 @@ impl Shrinker<'_> {
         self.best
     }
 
-    /// Tries to remove the pauses, and the steps that do not concern the suspects. Returns whether any replay
-    /// failed.
+    /// Tries to remove the pauses, the early steps, and those that do not concern the suspects. Returns whether
+    /// any replay failed.
     fn keep_suspects(&mut self) -> bool {
         let Counterexample { steps, suspects, .. } = &*self.best;
         let is_suspect = |step: &Step| match step {
@@ -54,11 +54,13 @@ impl Shrinker<'_> {
             Step::Send { op, .. } => op.names().next().is_some() || Some(step) == steps.last(),
             Step::Pause(_) => true,
         });
-        let mut candidates = vec![named.collect(), related, steps.clone()];
-        for index in 0..candidates.len() {
+        let suffix = |len| steps[steps.len().saturating_sub(len)..].to_vec();
+        let mut candidates = vec![named.collect(), related, steps.clone(), suffix(15), suffix(40)];
+        for index in 0..3 {
             let hurried = candidates[index].iter().copied().filter(|step| !matches!(step, Step::Pause(_)));
             candidates.push(hurried.collect());
         }
+        candidates.dedup();
         self.try_all(candidates).contains(&true)
     }
 
@@ -94,8 +96,12 @@ impl Shrinker<'_> {
 
     fn replay(&self, steps: &[Step]) -> Option<Box<Counterexample>> {
         let mut steps = steps.iter().copied().skip_while(|step| matches!(step, Step::Pause(_)));
-        let result =
-            Session::new(self.context, self.best.selections, self.deadline).run(|_| steps.next()).err()?;
+        let mut session = Session::new(self.context, self.best.selections, self.deadline);
+        // The original has waited the whole timeout, which would leave time for few replays.
+        if self.best.has_timed_out {
+            session.timeout = session.timeout.min(self.context.settings().tolerance);
+        }
+        let result = session.run(|_| steps.next()).err()?;
         (discriminant(&result.stop) == discriminant(&self.best.stop)).then_some(result)
     }
 }

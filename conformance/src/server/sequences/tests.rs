@@ -142,7 +142,7 @@ fn old_cancel_leaves_the_next_holder_alone() {
 #[test]
 fn set_is_not_granted_while_one_key_is_held() {
     let set = Op::Acquire(Acquire { keys: Keys(0b11), ..acquire(2, 0, 30) });
-    assert_distinguishes(|answer| Script::holding(30).call(set, answer), plain(b'T'), granted(2), "XA-8");
+    assert_distinguishes(|answer| Script::holding(30).call(set, answer), plain(b'T'), granted(2), "XS-1");
 }
 
 #[test]

@@ -41,7 +41,7 @@ impl Model<'_> {
             self.skip_position(call);
             return self.grant(call, self.call(call).sent);
         }
-        self.enqueue(call, rank)
+        self.enqueue(call, rank, self.blocking_clause(call))
     }
 
     /// Executes an acquire that is granted, and whose reply reports that the hold has already ended.
@@ -117,16 +117,16 @@ impl Model<'_> {
             return Err(self.mismatch(call, "XA-2", "U: the waiter has a higher attempt"));
         }
         self.state.queue.remove(index);
-        self.enqueue(call, waiter.rank)?;
+        self.enqueue(call, waiter.rank, "XA-2")?;
         self.expect(waiter.call, b'U', &[], "XA-2", "U: a later copy has replaced this one")
     }
 
     /// Queues an acquire that cannot be granted yet, unless its wait is 0.
-    fn enqueue(&mut self, call: usize, rank: usize) -> Checked {
+    fn enqueue(&mut self, call: usize, rank: usize, clause: &'static str) -> Checked {
         let wait = self.request(call).wait;
         if wait == 0 {
             self.finish_by_reply(call);
-            return self.expect_timeout(call, rank, self.blocking_clause(call));
+            return self.expect_timeout(call, rank, clause);
         }
         let rank = rank.min(self.state.ranks.len());
         let deadline = Deadline::after(self.call(call).sent, self.trace.executed_by(call), wait);
@@ -162,10 +162,14 @@ impl Model<'_> {
     pub(super) fn blocking_clause(&self, call: usize) -> &'static str {
         let request = self.request(call);
         let holds: Vec<_> = request.keys.iter().flat_map(|key| self.holds_of(key)).collect();
+        let is_set = |call| self.request(call).keys.is_set();
+        let mut heads = request.keys.iter().filter_map(|key| self.waiters_of(key).next());
         if holds.iter().any(|hold| hold.is_renewed()) {
             "XR-1"
-        } else if request.keys.is_set() || holds.iter().any(|hold| self.request(hold.call).keys.is_set()) {
-            "XA-8"
+        } else if holds.iter().any(|hold| is_set(call) || is_set(hold.call)) {
+            "XS-1"
+        } else if holds.is_empty() && heads.any(|head| is_set(call) || is_set(head.call)) {
+            "XS-2"
         } else if request.limit > 1 || holds.iter().any(|hold| self.request(hold.call).limit > 1) {
             "SH-2"
         } else if request.wait == 0 && !holds.is_empty() {
@@ -232,8 +236,8 @@ impl Model<'_> {
         if grant.slot != slot {
             return Err(self.mismatch(call, "SH-4", format!("slot {slot}")));
         }
-        if reply.op == b'G' && (slot == 0 || self.call(call).features & SHARING == 0) {
-            return Err(self.mismatch(call, "SH-12", "A for slot 0"));
+        if reply.op == b'G' && self.call(call).features & SHARING == 0 {
+            return Err(self.mismatch(call, "SH-10", "A: the connection has not selected sharing"));
         }
         if lease_start > reply.at {
             let expected = format!("a queued time of at most {} ms", (reply.at - sent).as_millis());

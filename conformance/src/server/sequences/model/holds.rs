@@ -5,7 +5,7 @@ use super::{Checked, Deadline, Hold, Model, is_valid_lease};
 use crate::transcript::hex;
 
 impl Hold {
-    pub(super) const fn is_renewed(&self) -> bool {
+    pub(in super::super) const fn is_renewed(&self) -> bool {
         self.renewed_by.is_some()
     }
 
@@ -59,7 +59,7 @@ impl Model<'_> {
             return self.expect(call, b'N', &[], "OP-5", "N: the token does not hold the key");
         };
         if self.request(self.state.holds[index].call).keys.is_set() && !self.call(call).is_extended() {
-            return self.expect(call, b'N', &[], "OP-9", "N: the token holds several keys");
+            return self.expect(call, b'N', &[], "XS-3", "N: the token holds several keys");
         }
         self.expect(call, b'R', &[], self.lease_clause(index), "R: the hold is valid")?;
         self.end_hold(index);
