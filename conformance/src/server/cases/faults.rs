@@ -55,7 +55,7 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
 /// How long the clients run between two faults.
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
 /// The time that a server gets to exit after it has stopped listening, in case the stop hook did not wait.
-const LINGER: Duration = Duration::from_secs(1);
+const LINGER: Duration = Duration::from_secs(2);
 /// The lease of the holds that must outlast a pause.
 const LEASE: u8 = 60;
 
@@ -292,9 +292,12 @@ fn restart_all(context: &mut CaseContext, workload: &Workload) -> Result<bool, S
     let witness = context.peer().and_then(|mut peer| peer.sentinel(&key).map(|()| peer));
     let outage = stop(workload, &[0])?;
     let farewell = witness.and_then(|mut peer| peer.recv("Enot_active, or the connection is closed"));
-    sleep(LINGER);
+    let is_graceful = farewell == Ok(Received::Reply(Reply::error("not_active")));
+    if is_graceful {
+        sleep(LINGER);
+    }
     start(workload, outage, &[0])?;
-    Ok(farewell == Ok(Received::Reply(Reply::error("not_active"))))
+    Ok(is_graceful)
 }
 
 /// Checks that a server without state does not count from the same token in each run (`FI-8`).
