@@ -13,6 +13,8 @@ use crate::case::Stop;
 
 /// The interval between reads of `/proc/net/tcp`.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The longest poll that still shows when a connection attempt ended.
+const MAX_READ_TIME: Duration = Duration::from_secs(1);
 /// How long a connection attempt must hang before the backlog counts as full.
 const HANG_THRESHOLD: Duration = Duration::from_millis(300);
 /// An upper bound on the connections that a backlog of 0 admits.
@@ -89,10 +91,16 @@ impl SilentAddress {
         let mut seen: BTreeMap<u16, Attempt> = BTreeMap::new();
         let until = Instant::now() + time;
         while Instant::now() < until {
+            let start = Instant::now();
             let ports = connecting(self.address.port()).map_err(|error| {
                 Stop::not_run(format!("cannot read pending connections from /proc/net/tcp: {error}"))
             })?;
             let now = Instant::now();
+            // The read is slow on a machine with many sockets.
+            if now - start > MAX_READ_TIME {
+                let got = format!("reading /proc/net/tcp took {} ms", (now - start).as_millis());
+                return Err(Stop::disturbed(got, format!("at most {} ms", MAX_READ_TIME.as_millis())));
+            }
             for &port in &ports {
                 seen.entry(port).or_insert(Attempt { first: now, gone: None });
             }

@@ -266,8 +266,8 @@ const EXTENSION_CLIENTS: &[(&str, Mutant)] = &[
     ("long-wait", Mutant::Request(b'A', |frame| frame.fields[22] = 0)),
     ("upgraded-server", Mutant::Ignores("auto_renew")),
     ("renewal-schedule", Mutant::Ignores("lease_ms")),
-    ("drift", Mutant::Reply(b'A', |frame| frame.fields[11] = 250)),
-    ("long-queue", Mutant::Reply(b'A', |frame| frame.fields[9] = 1)),
+    ("drift", Mutant::Request(b'K', |frame| frame.fields[24] -= 1)),
+    ("long-queue", Mutant::Ignores("lease_ms")),
     // An unknown outcome is a definite timeout.
     ("faults/acquire-replies", Mutant::Reply(b'I', |frame| frame.op = b'T')),
     ("faults/acquire-disconnects", Mutant::Request(b'A', |frame| frame.fields[21] = 0)),

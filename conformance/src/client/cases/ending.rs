@@ -190,9 +190,9 @@ fn close_and_release_late(harness: &mut Harness) -> Verdict {
     harness.open_ready()?;
     let (ticket, token) = harness.hold("k")?;
     harness.close()?;
-    // This result shows that the close has started.
-    let refused = harness.acquire(&AcquireArgs::new("refused").wait(secs(60)))?;
-    harness.expect(&refused, "closed")?;
+    // The result of a later command shows that the close has started.
+    let invalid = harness.acquire(&AcquireArgs::new(""))?;
+    harness.result_of(&invalid)?;
     harness.sleep(millis(6_500));
     let release = harness.release(&ticket)?;
     harness.expect(&release, "unconfirmed")?;

@@ -140,7 +140,7 @@ fn drift(harness: &mut Harness) -> Verdict {
     let renewal = harness.next_frame(b"K")?;
     harness.reply_to(&renewal, b'K', &[]);
     harness.await_validity_above(&renewed, LEASE * 3 / 4)?;
-    harness.expect_valid_until(&renewed, renewed.at..=renewal.at + LEASE * 999 / 1000)
+    harness.expect_valid_until(&renewed, renewed.at..=renewal.at + millis(999) * renewal.lease.into())
 }
 
 fn long_queue(harness: &mut Harness) -> Verdict {
