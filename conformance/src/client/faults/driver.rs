@@ -171,7 +171,7 @@ impl Driver {
                 scenario.ledger.record(self.server.dialect, cancel, Move::Success);
             }
         }
-        let verdict = scenario.on_request(&mut self.harness, &mut self.server, request);
+        let verdict = scenario.on_request(&mut self.harness, &mut self.server, &request);
         verdict.inspect_err(|_| self.culprit = Some(index))
     }
 }

@@ -28,6 +28,8 @@ pub(super) struct Ledger {
     finished: HashSet<u128>,
     /// For each token, the latest end of its validity that the replies allow.
     valid_until: HashMap<u64, Instant>,
+    /// When the first grant was sent.
+    pub(super) granted: Option<Instant>,
     /// The longest validity that a reply left when it was sent.
     best_validity: Duration,
 }
@@ -154,6 +156,7 @@ impl Ledger {
         // An HTTP server has already subtracted the drift allowance.
         let lease = if dialect == Dialect::Http { request.lease } else { request.lease * 999 / 1000 };
         let until = request.at + lease;
+        self.granted.get_or_insert_with(Instant::now);
         let latest = self.valid_until.entry(self.tokens[&request.id]).or_insert(until);
         *latest = until.max(*latest);
         self.best_validity = self.best_validity.max(until.saturating_duration_since(Instant::now()));
@@ -254,8 +257,8 @@ impl Ledger {
             let token = self.tokens.get(&id).copied();
             let is_granted = copy.reply == Some(Move::Success);
             // The base protocol has no cancel, so a client can only release a grant that it has received.
-            let is_unreachable = server.dialect == Dialect::Base
-                && (!is_granted || kept.is_none() && server.closed.contains(&copy.request.peer));
+            let is_unreachable =
+                server.dialect == Dialect::Base && (!is_granted || server.reset.contains(&copy.request.peer));
             let is_given_up = self.exchanges.iter().map(|it| &it.request).any(|request| {
                 let cancels = request.op == Op::Cancel && request.id == id && !request.is_withdrawal();
                 let releases = token.is_some_and(|token| self.ends(request, token));

@@ -138,7 +138,7 @@ impl Scenario {
         &mut self,
         harness: &mut Harness,
         server: &mut Server,
-        request: Request,
+        request: &Request,
     ) -> Verdict {
         let op = if request.is_withdrawal() { "Withdraw".to_owned() } else { format!("{:?}", request.op) };
         let fields = format!("{op}: id {:x}, token {}, wait {:?}", request.id, request.token, request.wait);
@@ -327,8 +327,7 @@ impl Scenario {
         if !self.is_cancelled && self.ledger.exchanges.iter().any(|it| self.ledger.ends(&it.request, token)) {
             return Err(Stop::failed("a ticket for a hold that the client has given up", "no ticket"));
         }
-        let first = self.ledger.of(Op::Acquire).next().map_or(at, |copy| copy.request.at);
-        self.ledger.check_validity(token, first, response.remaining()?)?;
+        self.ledger.check_validity(token, self.ledger.granted.unwrap_or(at), response.remaining()?)?;
         self.acquire_ended.get_or_insert(at);
         // The grant has overtaken the cancellation, so the shim may or may not have kept the ticket.
         let is_kept = !self.is_cancelled;

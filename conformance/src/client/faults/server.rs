@@ -129,12 +129,21 @@ pub(super) struct Server {
     pub(super) closed: HashSet<Peer>,
     /// The closed connections whose unanswered requests were certainly not executed (`RD-1`).
     pub(super) redirected: HashSet<Peer>,
+    /// The closed connections whose last replies may not have arrived.
+    pub(super) reset: HashSet<Peer>,
     stamps: HashMap<Peer, u32>,
 }
 
 impl Server {
     pub(super) fn new(dialect: Dialect, nodes: usize) -> Self {
-        Self { dialect, nodes, closed: HashSet::new(), redirected: HashSet::new(), stamps: HashMap::new() }
+        Self {
+            dialect,
+            nodes,
+            closed: HashSet::new(),
+            redirected: HashSet::new(),
+            reset: HashSet::new(),
+            stamps: HashMap::new(),
+        }
     }
 
     /// Returns the latest stamp of a connection (`XA-4`).
@@ -159,12 +168,12 @@ impl Server {
             (_, Move::Silence | Move::Close | Move::Reset) => {}
             (Source::Http(_), Move::Garbage) => send(b"Z\r\n\r\n".to_vec()),
             (Source::Http(http), Move::Truncated) => {
-                send(response(http, request, next, token).encode().into())
+                send(response(http, request, next, token).encode().into());
             }
             (Source::Http(http), _) => harness.respond(http, &response(http, request, next, token)),
             (Source::Base, _) => send(base_reply(request, next, token, leader)),
             (Source::Extended(frame), _) => {
-                send(extended_reply(frame, next, token, leader, self.stamp(peer)))
+                send(extended_reply(frame, next, token, leader, self.stamp(peer)));
             }
         }
         let is_redirect = self.dialect == Dialect::Base
@@ -181,6 +190,7 @@ impl Server {
             self.closed.insert(peer);
         } else if next == Move::Reset {
             harness.servers.reset(peer);
+            self.reset.insert(peer);
             self.closed.insert(peer);
         }
     }
