@@ -48,8 +48,9 @@ pub(super) const CASES: &[Case<Harness>] = &[
     .slow(),
     Case::new(
         "client/extension/stale-stamp",
-        &["XA-4"],
-        "After `S`, also for a queued copy, the client resends the acquire with that connection's new stamp.",
+        &["XA-4", "XF-5"],
+        "After `S`, the client resends the acquire with that connection's new stamp, and with the position of a \
+         queued copy.",
         stale_stamp,
     ),
     Case::new(
@@ -240,6 +241,9 @@ fn stale_stamp(harness: &mut Harness) -> Verdict {
             &(next.stamp, next.request_id),
             &(latest, copy.request_id),
         )?;
+        if stamp > 8 {
+            expect_eq("the position", &next.position, &Some(POSITION))?;
+        }
         copy = next;
     }
     harness.grant_extended(&call, &copy, Duration::ZERO).map(drop)

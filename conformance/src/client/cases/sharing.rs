@@ -39,7 +39,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/sharing/watch-failures",
         &["WA-7"],
-        "After `I` or a lost connection, a watch repeats its query with the same version.",
+        "After `I`, a redirect or a lost connection, a watch repeats its query with the same version.",
         watch_failures,
     ),
     Case::new(
@@ -170,6 +170,8 @@ fn watch_changes(harness: &mut Harness) -> Verdict {
 fn watch_failures(harness: &mut Harness) -> Verdict {
     let watch = start(harness)?;
     harness.reply_to(&next_query(harness, 9)?, b'I', &[]);
+    harness.reply_to(&next_query(harness, 9)?, b'M', harness.servers.address(0).as_bytes());
+    harness.reply_to(&next_query(harness, 9)?, b'E', b"no_leader");
     harness.servers.close(next_query(harness, 9)?.peer);
     report(harness, &watch, &next_query(harness, 9)?, &state(1, &[holder(7, 0, "leader")], 0))
 }
