@@ -134,7 +134,8 @@ impl Campaign {
     /// Shrinks a failure, and makes its transcript that of the case.
     fn report(&self, context: &CaseContext, mut best: Box<Counterexample>, deadline: Instant) -> Stop {
         let steps = best.steps.len();
-        if matches!(best.stop, Stop::Failed(_) | Stop::Late(_)) {
+        // Lateness is retried instead, so that no replay can observe a violation that is then discarded.
+        if matches!(best.stop, Stop::Failed(_)) {
             best = Shrinker { context, deadline, replays: self.replays, best }.shrink();
         }
         context.transcript().replace_with(&best.transcript);

@@ -1,6 +1,5 @@
 //! Shortens a failing sequence by replaying parts of it on fresh keys.
 
-use std::mem::discriminant;
 use std::ops::Range;
 use std::thread;
 use std::time::Instant;
@@ -25,10 +24,7 @@ pub(super) struct Shrinker<'a> {
 impl Shrinker<'_> {
     /// Returns the shortest failure found, which is the original one if no replay fails.
     pub(super) fn shrink(mut self) -> Box<Counterexample> {
-        // Lateness that does not recur comes from the machine, and must not delay the retry for long.
-        if !self.keep_suspects() && matches!(self.best.stop, Stop::Late(_)) {
-            return self.best;
-        }
+        self.keep_suspects();
         let mut size = self.best.steps.len().div_ceil(CONCURRENCY);
         while self.replays > 0 && Instant::now() < self.deadline {
             let before = self.best.steps.len();
@@ -41,9 +37,8 @@ impl Shrinker<'_> {
         self.best
     }
 
-    /// Tries to remove the pauses, the early steps, and those that do not concern the suspects. Returns whether
-    /// any replay failed.
-    fn keep_suspects(&mut self) -> bool {
+    /// Tries to remove the pauses, the early steps, and those that do not concern the suspects.
+    fn keep_suspects(&mut self) {
         let Counterexample { steps, suspects, .. } = &*self.best;
         let is_suspect = |step: &Step| match step {
             Step::Send { op, .. } => op.names().all(|name| suspects.contains(&name)),
@@ -61,7 +56,7 @@ impl Shrinker<'_> {
             candidates.push(hurried.collect());
         }
         candidates.dedup();
-        self.try_all(candidates).contains(&true)
+        self.try_all(candidates);
     }
 
     /// Tries to remove each run of `size` steps, from the last to the first.
@@ -78,7 +73,7 @@ impl Shrinker<'_> {
         }
     }
 
-    /// Replays the candidates, keeps the shortest failure, and returns which ones failed like the original.
+    /// Replays the candidates, keeps the shortest failure, and returns which ones failed.
     fn try_all(&mut self, mut candidates: Vec<Vec<Step>>) -> Vec<bool> {
         candidates.truncate(if Instant::now() < self.deadline { self.replays } else { 0 });
         self.replays -= candidates.len();
@@ -102,7 +97,7 @@ impl Shrinker<'_> {
             session.timeout = session.timeout.min(self.context.settings().tolerance);
         }
         let result = session.run(|_| steps.next()).err()?;
-        (discriminant(&result.stop) == discriminant(&self.best.stop)).then_some(result)
+        matches!(result.stop, Stop::Failed(_)).then_some(result)
     }
 }
 
