@@ -86,9 +86,12 @@ fn a_killed_server_with_a_state_directory_passes_the_fault_cases() {
 #[ignore = "slow: runs the whole conformance suite against a cluster"]
 fn three_nodes_pass_the_conformance_suite() {
     let mut report = run_suite();
-    // A long pause on a busy machine makes a case inconclusive, so retry.
+    // A long pause on a busy machine makes a case inconclusive, so retry, unless that would erase a failure.
     for _ in 0..2 {
-        if !report.cases.iter().any(|case| matches!(case.outcome, Outcome::Inconclusive(_))) {
+        let is_inconclusive =
+            report.cases.iter().any(|case| matches!(case.outcome, Outcome::Inconclusive(_)));
+        let has_failed = report.cases.iter().any(|case| matches!(case.outcome, Outcome::Failed(_)));
+        if has_failed || !is_inconclusive {
             break;
         }
         eprintln!("{report}\nonce more");
