@@ -146,15 +146,17 @@ fn run_job(job: Job, schedule: Schedule, monitor: &LagMonitor) -> CaseReport {
         let limit =
             schedule.limit + if job.info.pace == Pace::Long { LONG_CASE_EXTRA } else { Duration::ZERO };
         let (verdict, transcript) = run_once(&job, attempt, limit);
-        if matches!(verdict, Err(Stop::Late(_))) && monitor.lateness_since(start) < schedule.tolerance / 4 {
-            unexplained += 1;
-        }
+        let is_unexplained =
+            matches!(verdict, Err(Stop::Late(_))) && monitor.lateness_since(start) < schedule.tolerance / 4;
+        unexplained += u64::from(is_unexplained);
+        let is_too_late = is_unexplained && (transcript.is_final() || unexplained > MAX_UNEXPLAINED_DELAYS);
+        let may_retry = attempt < MAX_RETRIES && !transcript.is_final();
         let outcome = match verdict {
             Ok(()) => Outcome::Passed,
             Err(Stop::Failed(failure)) => Outcome::Failed(failure),
             Err(Stop::NotRun(reason)) => Outcome::NotRun(reason),
-            Err(Stop::Late(failure)) if unexplained > MAX_UNEXPLAINED_DELAYS => Outcome::Failed(failure),
-            Err(Stop::Late(failure) | Stop::Disturbed(failure)) if attempt < MAX_RETRIES => {
+            Err(Stop::Late(failure)) if is_too_late => Outcome::Failed(failure),
+            Err(Stop::Late(failure) | Stop::Disturbed(failure)) if may_retry => {
                 retries.push(Line::retry(&failure));
                 attempt += 1;
                 continue;
@@ -268,6 +270,21 @@ mod tests {
         let reports = run(vec![job("a/disturbed", disturbed)], SCHEDULE);
         assert!(matches!(reports[0].outcome, Outcome::Inconclusive(_)));
         assert_eq!(attempt.load(Ordering::Relaxed), 1 + MAX_RETRIES);
+    }
+
+    #[test]
+    fn final_attempt_fails_only_if_its_lateness_is_unexplained() {
+        let outcome = |stop: Stop, tolerance| {
+            let stops_once = move |transcript: &Transcript, attempt| {
+                transcript.mark_final();
+                if attempt == 0 { Err(stop.clone()) } else { Ok(()) }
+            };
+            run(vec![job("a/final", stops_once)], Schedule { tolerance, ..SCHEDULE }).remove(0).outcome
+        };
+        let [overloaded, idle] = [Duration::ZERO, Duration::from_secs(100_000)];
+        assert!(matches!(outcome(Stop::disturbed("3 s", "1 s"), idle), Outcome::Inconclusive(_)));
+        assert!(matches!(outcome(Stop::late("9 s", "5 s"), overloaded), Outcome::Inconclusive(_)));
+        assert!(matches!(outcome(Stop::late("9 s", "5 s"), idle), Outcome::Failed(_)));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::fmt::{self, Write as _};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -87,13 +88,14 @@ impl fmt::Display for Line {
 pub struct Transcript {
     start: Instant,
     lines: Arc<Mutex<VecDeque<Line>>>,
+    is_final: Arc<AtomicBool>,
 }
 
 impl Transcript {
     /// Creates an empty transcript with timestamps relative to now.
     #[must_use]
     pub fn new() -> Self {
-        Self { start: Instant::now(), lines: Arc::default() }
+        Self { start: Instant::now(), lines: Arc::default(), is_final: Arc::default() }
     }
 
     /// Records bytes that the suite sent.
@@ -128,6 +130,15 @@ impl Transcript {
         for line in lines.iter_mut().filter(|line| line.who == who) {
             line.is_handshake = true;
         }
+    }
+
+    /// Records that the attempt has done something irreversible, so that the case cannot be retried.
+    pub(crate) fn mark_final(&self) {
+        self.is_final.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_final(&self) -> bool {
+        self.is_final.load(Ordering::Relaxed)
     }
 
     /// Discards the recorded lines without resetting the clock.

@@ -182,8 +182,14 @@ impl CaseContext {
     pub(crate) fn stop_server(&self) -> Verdict {
         match self.settings.cluster {
             Some(_) => Err(Stop::not_run("requires a standalone server")),
-            None => self.settings.call(Verb::Stop, 0),
+            None => self.stop_node(0),
         }
+    }
+
+    /// Stops a node for the rest of the run. The case is then not retried, because that would stop another one.
+    pub(crate) fn stop_node(&self, node: usize) -> Verdict {
+        self.transcript.mark_final();
+        self.settings.call(Verb::Stop, node)
     }
 
     fn adopt(&mut self, link: std::io::Result<Link>) -> Result<Peer, Stop> {

@@ -80,7 +80,7 @@ pub(super) fn find_leader(context: &mut CaseContext) -> Verdict {
             }
         }
         if Instant::now() >= deadline {
-            return Err(Stop::failed("no cluster node is serving requests", "a leader that serves requests"));
+            return Err(Stop::late("no cluster node is serving requests", "a leader that serves requests"));
         }
         thread::sleep(PAUSE);
     }

@@ -230,31 +230,26 @@ impl Queue {
 fn fail_over(context: &mut CaseContext) -> Verdict {
     context.settings().hook(Verb::Stop)?;
     let cluster = context.cluster()?;
-    let running = cluster.running();
-    let verdict = Workload::with_faults(context, |context, workload| {
+    Workload::with_faults(context, |context, workload| {
         Clients::run(workload, |clients| {
             thread::sleep(INTERVAL);
             let mut ledger = None;
-            observe_fail_over(context, || {
+            observe_fail_over(context, |context| {
                 // The highest tokens must be released, or the holds would tell the next leader where to continue.
                 let _idle = clients.hold_back();
                 ledger = Some(Ledger::write(workload)?);
-                workload.settings.call(Verb::Stop, cluster.leader())
+                context.stop_node(cluster.leader())
             })?;
             ledger.map_or(Ok(()), Ledger::audit)
         })
-    });
-    match verdict {
-        // Another attempt would stop another node.
-        Err(Stop::Late(failure) | Stop::Disturbed(failure)) if cluster.running() != running => {
-            Err(Stop::Failed(failure))
-        }
-        verdict => verdict,
-    }
+    })
 }
 
 /// Checks what connections observe while `stop_leader` causes a failover.
-fn observe_fail_over(context: &mut CaseContext, stop_leader: impl FnOnce() -> Verdict) -> Verdict {
+fn observe_fail_over(
+    context: &mut CaseContext,
+    stop_leader: impl FnOnce(&CaseContext) -> Verdict,
+) -> Verdict {
     let cluster = context.cluster()?;
     let held = context.key("held");
     let [mut holder, mut waiter] = [context.peer()?, context.peer()?];
@@ -276,7 +271,7 @@ fn observe_fail_over(context: &mut CaseContext, stop_leader: impl FnOnce() -> Ve
     let checkpoint = context.settings().offers(CHECKPOINTS).then(|| record(context)).transpose()?;
     let results = context.settings().offers(JOBS).then(|| store_failed_start(context)).transpose()?;
     let queue = context.settings().offers(EXTENSION).then(|| Queue::form(context)).transpose()?;
-    stop_leader()?;
+    stop_leader(context)?;
 
     match waiter.recv("M, Enot_active, Eno_leader, or the connection is closed")? {
         Received::Reply(Reply::Moved { .. }) | Received::Eof | Received::Reset => {}
@@ -334,7 +329,7 @@ fn no_leader(context: &mut CaseContext) -> Verdict {
         let leader = cluster.leader();
         running.retain(|&node| node != leader);
         idle = running.iter().map(|&node| idle_connection(context, node)).collect::<Result<_, _>>()?;
-        context.settings().call(Verb::Stop, leader)?;
+        context.stop_node(leader)?;
         if running.len() > cluster.nodes.len() / 2 {
             find_leader(context)?;
         }

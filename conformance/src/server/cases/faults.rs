@@ -149,7 +149,7 @@ fn depose_leader(context: &mut CaseContext, workload: &Workload) -> Verdict {
     }
 
     let outage = Outage::pause(&workload.settings, &[old])?;
-    find_leader(context).or_else(|_| find_leader(context)).map_err(Stop::perhaps_late)?;
+    find_leader(context).or_else(|_| find_leader(context))?;
     let mut session = workload.extended();
     session.insist(released.release())?;
     let granted = session.hold(&["granted-meanwhile"], 1, LEASE)?;
