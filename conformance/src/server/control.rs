@@ -55,6 +55,9 @@ pub(super) fn expect_served(context: &mut CaseContext, wire: Wire) -> Verdict {
     };
     match received {
         Ok(received) if is_executed_reply(&received) => Ok(()),
+        Ok(other) if context.settings().is_cluster && suggests_leader_change(&other) => {
+            Err(Stop::disturbed(format!("{other}, {CONNECTION}"), "a stable leader"))
+        }
         Ok(other) => Err(Stop::failed(format!("{other}, {CONNECTION}"), "N, not held")),
         Err(Stop::Failed(Failure { got, right })) => {
             Err(Stop::Failed(Failure { got: format!("{got}, {CONNECTION}"), right }))
@@ -96,4 +99,13 @@ fn probe(context: &CaseContext, peer: &mut Peer) -> Result<Received, Stop> {
 /// Returns whether the server executed the request. Checking that the reply is correct is left to the cases.
 fn is_executed_reply(received: &Received) -> bool {
     matches!(received, Received::Reply(reply) if !matches!(reply, Reply::Error { .. } | Reply::Moved { .. }))
+}
+
+/// Returns whether a node that has just lost its leadership may respond like this (`RD-1`).
+fn suggests_leader_change(received: &Received) -> bool {
+    match received {
+        Received::Eof | Received::Reset | Received::Reply(Reply::Moved { .. }) => true,
+        Received::Reply(Reply::Error { reason }) => reason == b"no_leader" || reason == b"not_active",
+        Received::Reply(_) => false,
+    }
 }

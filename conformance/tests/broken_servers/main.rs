@@ -11,6 +11,7 @@ mod support;
 use std::io::{self, Read};
 use std::net::TcpStream;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -262,6 +263,25 @@ fn node_is_resumed_when_its_pause_hook_fails() {
         format!("FAILED faults/paused-followers: cannot pause {}: no permission", cluster.addresses[1]);
     assert!(report.to_string().contains(&cause), "{report}");
     assert_eq!(cluster.resume(&cluster.addresses[1]).unwrap_err().to_string(), "the node is not paused");
+}
+
+#[test]
+fn closed_control_connection_is_retried_in_a_cluster() {
+    /// Setup and each control check first find the leader, and then connect to it.
+    const FIRST_CONTROL_CONNECTION: usize = 3;
+    const CHALLENGE_LEN: u64 = 51;
+    let server = Running::start(None, Limits::default());
+    let address = server.address;
+    let connections = AtomicUsize::new(0);
+    let connect = move || {
+        let stream = tcp(address)?;
+        let is_cut = connections.fetch_add(1, Ordering::Relaxed) == FIRST_CONTROL_CONNECTION;
+        Ok(Link::new(stream.try_clone()?.take(if is_cut { CHALLENGE_LEN } else { u64::MAX }), stream))
+    };
+    let selection = Selection { prefixes: vec!["fields/not-utf-8".to_owned()], ..Selection::default() };
+    let report = Suite::of_cluster([Node::new("node", connect)]).secret(SECRET).select(selection).run();
+    assert!(report.is_success(), "{report}");
+    assert!(report.cases[0].retries().any(|retry| retry.contains("control connection")), "{report}");
 }
 
 #[test]
