@@ -77,8 +77,10 @@ impl Session {
         mut self,
         next: impl FnMut(&Self) -> Option<Step>,
     ) -> Result<usize, Box<Counterexample>> {
-        let Err(stop) = self.run_steps(next) else {
-            return Ok(self.trace.calls.iter().filter_map(Call::grant).count());
+        let stop = match self.run_steps(next) {
+            Ok(()) => return Ok(self.trace.calls.iter().filter_map(Call::grant).count()),
+            Err(stop @ Stop::Disturbed(_)) => self.earlier_violation().map_or(stop, Stop::Failed),
+            Err(stop) => stop,
         };
         let unexplained = self.state.executed.len()..self.trace.calls.len();
         let suspects = self.state.live_calls().chain(unexplained);
@@ -104,6 +106,18 @@ impl Session {
             self.step(step)?;
         }
         Ok(())
+    }
+
+    /// Checks the replies that arrived before a disturbance, so that the retry does not erase a violation.
+    fn earlier_violation(&mut self) -> Option<Failure> {
+        for slot in 0..CONNECTIONS {
+            if let Err(Stop::Failed(failure)) = self.receive_on(slot, Duration::ZERO) {
+                return Some(failure);
+            }
+        }
+        self.trace.now = self.start.elapsed();
+        self.trace.assume_disconnects();
+        self.violation_under(Leniency { tolerance: None, allows_missing: true }).ok().flatten()
     }
 
     /// Returns a step that ends a hold, until there are no holds and waiters.
@@ -286,11 +300,13 @@ impl Session {
     }
 
     fn receive_on(&mut self, slot: usize, timeout: Duration) -> Verdict {
-        if let Some(connection) = &mut self.connections[slot] {
-            connection.receive(timeout, &mut self.trace)?;
+        let Some(connection) = &mut self.connections[slot] else { return Ok(()) };
+        let verdict = connection.receive(timeout, &mut self.trace);
+        // The model does not describe the replies that follow an interruption.
+        if verdict.is_err() || connection.peer.is_closed() {
+            self.connections[slot] = None;
         }
-        self.connections[slot].take_if(|connection| connection.peer.is_closed());
-        Ok(())
+        verdict
     }
 
     /// Waits until every call that gets an immediate reply has one.

@@ -212,3 +212,18 @@ fn lease_may_end_late_only_within_the_tolerance() {
     assert_eq!(script(3100).violated(STRICT), Some("OP-5"));
     assert_eq!(script(3100).violated(Leniency { tolerance: None, ..STRICT }), None);
 }
+
+#[test]
+fn disturbance_excuses_a_lost_waiter_but_no_second_holder() {
+    let script = |is_released| {
+        let waiting = Script::holding(30).send(1, Op::Acquire(acquire(2, 30, 30))).reply(1, queued());
+        let script = if is_released { waiting.call(release(1), plain(b'R')) } else { waiting };
+        let mut script = script.call(Op::Acquire(acquire(3, 0, 30)), granted(3));
+        script.0.connections = 1;
+        script.0.assume_disconnects();
+        script
+    };
+    let lenient = Leniency { tolerance: None, allows_missing: true };
+    assert_eq!(script(true).violated(lenient), None);
+    assert_eq!(script(false).violated(lenient), Some("OP-2"));
+}

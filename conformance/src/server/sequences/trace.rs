@@ -122,6 +122,16 @@ impl Trace {
         &self.keys[usize::from(key)]
     }
 
+    /// Ends each connection with an unanswered disconnect, because a disturbed server may have dropped its waiters.
+    pub(super) fn assume_disconnects(&mut self) {
+        for connection in 1..=self.connections {
+            let last = self.calls.iter().rfind(|call| call.connection == connection);
+            if let Some(last) = last.filter(|call| call.op != Op::Disconnect) {
+                self.calls.push(Call { op: Op::Disconnect, earlier: None, replies: Vec::new(), ..*last });
+            }
+        }
+    }
+
     /// Returns the states that queries reported for a key, with their calls, in the order sent.
     pub(super) fn key_states(&self, key: u8) -> impl DoubleEndedIterator<Item = (usize, KeyState)> {
         self.calls.iter().enumerate().filter_map(move |(index, call)| match call.op {
