@@ -1,6 +1,7 @@
 //! The conformance suite for servers.
 
 mod cases;
+mod clean_up;
 mod cluster;
 mod connector;
 mod context;

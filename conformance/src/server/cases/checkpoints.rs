@@ -4,11 +4,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::case::{Case, Stop, Verdict};
+use crate::server::clean_up::MAX_NUMBER;
 use crate::server::context::CaseContext;
 use crate::server::extended::{Acquire, Peer};
 use crate::wire::extended::{CHECKPOINTS, EXTENSION, SHARING};
 
-const MAX_NUMBER: u64 = (1 << 53) - 1;
 const TIME: u64 = 1_772_446_500;
 
 pub(super) const CASES: &[Case<CaseContext>] = &[

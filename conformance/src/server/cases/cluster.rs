@@ -13,7 +13,7 @@ use super::super::workload::ledger::Ledger;
 use super::super::workload::random::Clients;
 use super::checkpoints::Job;
 use super::faults::INTERVAL;
-use super::jobs::{expect_stored, store_failed_start};
+use super::jobs::{expect_stored, store_failed_start, with_results};
 use crate::case::{Case, Stop, Verdict, expect_eq};
 use crate::feature::Feature;
 use crate::transcript::readable;
@@ -56,7 +56,7 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
          Nothing confirmed is lost: holds and renewals last their leases, ended holds and finished requests \
          stay ended, and tokens keep increasing. Waiters resume in order. Slots, labels, versions, checkpoints \
          and job results are unchanged, and a watch continues at the new leader.",
-        fail_over,
+        |context| with_results(context, fail_over),
     )
     .last(),
     Case::new(

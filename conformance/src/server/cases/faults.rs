@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use super::jobs::{expect_stored, store_failed_start};
+use super::jobs::{expect_stored, store_failed_start, with_results};
 use crate::case::{Case, Stop, Verdict};
 use crate::server::MAX_QUARANTINE;
 use crate::server::context::CaseContext;
@@ -47,7 +47,7 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
         "After a restart of the server or of all nodes, tokens keep increasing, no lease ends early, and \
          checkpoints remain. A server without a state directory only has to issue different tokens; skip this \
          case if it cannot say so with `no_state_dir`.",
-        restart,
+        |context| with_results(context, restart),
     )
     .last(),
 ];

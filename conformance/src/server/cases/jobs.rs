@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::extension::frames::expect_invalid_mask;
 use crate::case::{Case, Stop, Verdict};
+use crate::server::clean_up::{MAX_NUMBER, clear_job};
 use crate::server::context::CaseContext;
 use crate::server::extended::{Acquire, Peer, Reply};
 use crate::wire::extended::{CHECKPOINTS, EXTENSION, JOBS, with_length};
@@ -12,7 +13,6 @@ use crate::wire::extended::{CHECKPOINTS, EXTENSION, JOBS, with_length};
 const SUCCESS: u8 = 0;
 const START: u8 = 1;
 const FAILURE: u8 = 2;
-const MAX_NUMBER: u64 = (1 << 53) - 1;
 const TIME: u64 = 1_772_446_500;
 const DUE: u64 = TIME + 86_400;
 const REASON: &[u8] = b"exit code 3";
@@ -29,51 +29,51 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
         &["JB-6", "JB-15", "JB-16"],
         "A failure leaves the number due and counts once for each hold. A success clears the failures, and a late \
          failure of that number changes nothing.",
-        failures,
+        |context| with_results(context, failures),
     ),
     Case::new(
         "jobs/started",
         &["JB-7", "JB-15"],
         "A start keeps the last success. Another hold cannot finish it, but its own hold can, with either result. \
          The next start turns an interrupted run into a failure.",
-        started,
+        |context| with_results(context, started),
     ),
     Case::new(
         "jobs/due-times",
         &["JB-9", "JB-15"],
         "A failure or a read sets the due time only if there is none, a success replaces it, and an advance clears it.",
-        due_times,
+        |context| with_results(context, due_times),
     ),
     Case::new(
         "jobs/invalid",
         &["JB-15", "JB-16"],
         "An invalid result, reason or due time is refused, the wrong token gets `N`, and neither changes anything.",
-        invalid,
+        |context| with_results(context, invalid),
     ),
     Case::new(
         "jobs/closed-numbers",
         &["JB-15"],
         "A report of a lower number, or of the number 0, changes nothing, whatever its result.",
-        closed_numbers,
+        |context| with_results(context, closed_numbers),
     ),
     Case::new(
         "jobs/advance-is-a-success",
         &["JB-7", "JB-15"],
         "An advance clears the failures and finishes its own started run, and reads the number that a \
          report has stored.",
-        advance_is_a_success,
+        |context| with_results(context, advance_is_a_success),
     ),
     Case::new(
         "jobs/reasons",
         &["JB-6", "JB-16"],
         "A reason has 0 to 128 bytes of any UTF-8, and each failure replaces the last.",
-        reasons,
+        |context| with_results(context, reasons),
     ),
     Case::new(
         "jobs/needs-an-exclusive-hold",
         &["JB-15", "CP-2"],
         "A report needs the request id of a live hold with a single key, and does not extend that hold.",
-        needs_an_exclusive_hold,
+        |context| with_results(context, needs_an_exclusive_hold),
     ),
 ];
 
@@ -187,6 +187,18 @@ impl Run {
     }
 }
 
+/// Runs a case that reports on the key `results`, and then clears that job.
+pub(super) fn with_results(
+    context: &mut CaseContext,
+    case: impl FnOnce(&mut CaseContext) -> Verdict,
+) -> Verdict {
+    let verdict = case(context);
+    if !matches!(verdict, Err(Stop::NotRun(_))) {
+        clear_job(context, &context.key("results"));
+    }
+    verdict
+}
+
 /// Leaves a record in which every field is set.
 pub(super) fn store_failed_start(context: &mut CaseContext) -> Result<Record, Stop> {
     let mut run = Run::start(context, "before")?;
@@ -264,7 +276,9 @@ fn due_times(context: &mut CaseContext) -> Verdict {
     let request = context.request("first-run", 0);
     let mut run = Run::acquire(context, request)?;
     run.expect(SUCCESS, [0, TIME, DUE], &Record { due: DUE, ..Record::default() })?;
-    run.release()
+    run.release()?;
+    clear_job(context, run.request.key());
+    Ok(())
 }
 
 fn invalid(context: &mut CaseContext) -> Verdict {

@@ -10,6 +10,7 @@ use super::step::{CONNECTIONS, Keys, Name, Op, Selections, Step};
 use super::trace::{Call, Trace};
 use super::violation;
 use crate::case::{Failure, Stop, Verdict};
+use crate::server::clean_up::clear_job;
 use crate::server::context::CaseContext;
 use crate::transcript::Transcript;
 
@@ -72,12 +73,27 @@ impl Session {
         }
     }
 
-    /// Runs the steps that `next` returns, and then releases every hold. Returns the number of grants.
+    /// Runs the steps that `next` returns, and then releases every hold and clears the job. Returns the number of
+    /// grants.
     pub(super) fn run(
         mut self,
         next: impl FnMut(&Self) -> Option<Step>,
     ) -> Result<usize, Box<Counterexample>> {
-        let stop = match self.run_steps(next) {
+        let verdict = self.run_steps(next);
+        let job = self.trace.calls.iter().find_map(|call| match call.op {
+            Op::Report { key, report, .. } if report.result.is_some() => Some(key),
+            _ => None,
+        });
+        let result = self.conclude(verdict);
+        if let Some(key) = job {
+            clear_job(&self.context, self.trace.key(key));
+        }
+        result
+    }
+
+    /// Returns the number of grants, or describes the failure and cleans up after it.
+    fn conclude(&mut self, verdict: Verdict) -> Result<usize, Box<Counterexample>> {
+        let stop = match verdict {
             Ok(()) => return Ok(self.trace.calls.iter().filter_map(Call::grant).count()),
             Err(stop @ Stop::Disturbed(_)) => self.earlier_violation().map_or(stop, Stop::Failed),
             Err(stop) => stop,
@@ -131,7 +147,7 @@ impl Session {
     }
 
     /// Cancels the suspects and releases every token of a failed sequence, outside its transcript.
-    fn clean_up(mut self, suspects: &[Name]) -> Verdict {
+    fn clean_up(&mut self, suspects: &[Name]) -> Verdict {
         self.connections = Default::default();
         self.context = self.context.fork();
         let granted = self.trace.calls.iter().filter_map(|call| call.grant().and(call.acquire().copied()));
