@@ -46,8 +46,20 @@ pub(crate) struct Schedule {
     pub(crate) quick_concurrency: usize,
     /// The time after which an attempt is abandoned.
     pub(crate) limit: Duration,
+    /// The extra time allowed for a case that runs last.
+    pub(crate) last_case_extra: Duration,
     /// The allowed lateness of a timed event.
     pub(crate) tolerance: Duration,
+}
+
+impl Schedule {
+    fn limit_of(&self, pace: Pace) -> Duration {
+        match pace {
+            Pace::Long => self.limit + LONG_CASE_EXTRA,
+            Pace::Last => self.limit + self.last_case_extra,
+            Pace::Quick | Pace::Slow | Pace::Alone => self.limit,
+        }
+    }
 }
 
 /// The options that server and client runs share.
@@ -143,9 +155,7 @@ fn run_job(job: Job, schedule: Schedule, monitor: &LagMonitor) -> CaseReport {
     let mut retries = Vec::new();
     loop {
         let start = Instant::now();
-        let limit =
-            schedule.limit + if job.info.pace == Pace::Long { LONG_CASE_EXTRA } else { Duration::ZERO };
-        let (verdict, transcript) = run_once(&job, attempt, limit);
+        let (verdict, transcript) = run_once(&job, attempt, schedule.limit_of(job.info.pace));
         let is_unexplained =
             matches!(verdict, Err(Stop::Late(_))) && monitor.lateness_since(start) < schedule.tolerance / 4;
         unexplained += u64::from(is_unexplained);
@@ -206,8 +216,12 @@ mod tests {
     use super::*;
     use crate::case::Case;
 
-    const SCHEDULE: Schedule =
-        Schedule { quick_concurrency: 2, limit: Duration::from_secs(60), tolerance: Duration::from_secs(1) };
+    const SCHEDULE: Schedule = Schedule {
+        quick_concurrency: 2,
+        limit: Duration::from_secs(60),
+        last_case_extra: Duration::from_secs(60),
+        tolerance: Duration::from_secs(1),
+    };
 
     fn job(id: &'static str, body: impl Fn(&Transcript, u64) -> Verdict + Send + Sync + 'static) -> Job {
         Job { info: Case::<()>::new(id, &["FR-1"], "", |()| Ok(())).info(), body: Box::new(body) }
@@ -244,6 +258,22 @@ mod tests {
         })];
         let reports = run(jobs, Schedule { limit: Duration::from_millis(50), ..SCHEDULE });
         assert!(matches!(&reports[0].outcome, Outcome::Failed(f) if f.got.contains("timed out")));
+    }
+
+    #[test]
+    fn only_the_last_cases_get_their_extra_time() {
+        let sleeper = |pace| {
+            let mut job = job("a/sleeps", |_, _| {
+                thread::sleep(Duration::from_secs(2));
+                Ok(())
+            });
+            job.info.pace = pace;
+            job
+        };
+        let schedule = Schedule { limit: Duration::from_millis(10), ..SCHEDULE };
+        let reports = run(vec![sleeper(Pace::Quick), sleeper(Pace::Last)], schedule);
+        assert!(matches!(reports[0].outcome, Outcome::Failed(_)));
+        assert_eq!(reports[1].outcome, Outcome::Passed);
     }
 
     /// U06

@@ -170,6 +170,7 @@ impl Suite {
         let schedule = Schedule {
             quick_concurrency: at_once,
             limit: CASE_LIMIT + settings.timeout,
+            last_case_extra: Duration::ZERO,
             tolerance: settings.tolerance,
         };
         let harness =

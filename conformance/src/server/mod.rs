@@ -73,14 +73,6 @@ impl Settings {
         self.features.get().is_some_and(|features| features & feature != 0)
     }
 
-    /// Returns the time limit of an attempt. A case with faults waits for several recoveries.
-    fn case_limit(&self) -> Duration {
-        match self.hooks.start.is_some() || self.hooks.pause.is_some() || self.hooks.stop_node.is_some() {
-            true => CASE_LIMIT + self.timeout * 10 + MAX_QUARANTINE,
-            false => CASE_LIMIT + self.timeout,
-        }
-    }
-
     /// Ends the case as not run unless the server offers `feature`.
     pub(crate) fn require(&self, feature: Feature) -> Verdict {
         match self.offers(feature.bit()) {
@@ -304,7 +296,9 @@ impl Suite {
         let settings = Arc::new(settings);
         let schedule = Schedule {
             quick_concurrency: QUICK_CONCURRENCY,
-            limit: settings.case_limit(),
+            limit: CASE_LIMIT + settings.timeout,
+            // A case with faults waits for several recoveries.
+            last_case_extra: settings.timeout * 9 + MAX_QUARANTINE,
             tolerance: settings.tolerance,
         };
         let shared = Arc::clone(&settings);
