@@ -62,7 +62,8 @@ pub(crate) struct RunOptions {
     tolerance: f64,
     /// Random seed, to reproduce an earlier run
     ///
-    /// The same seed gives the same keys and owners, so wait until the earlier run's leases have expired.
+    /// Except in generated sequences and workloads, the same seed gives the same keys and owners, so wait until
+    /// the earlier run's leases have expired.
     #[arg(long, help_heading = "Execution")]
     seed: Option<u64>,
     /// Write a JSON report (`-` for stdout)

@@ -50,8 +50,8 @@ impl Record {
                 let interrupted = started.with_failure(self.author.clone(), b"interrupted".to_vec());
                 match self.is_started {
                     false => vec![started],
-                    // The specification does not say whether a hold interrupts its own run, or whether an
-                    // interruption counts for a hold that has already failed.
+                    // A server may also let a hold interrupt its own run, or count no interruption for a hold
+                    // that has already failed.
                     true if has_started || self.has_failed(self.author.token) => vec![interrupted, started],
                     true => vec![interrupted],
                 }
@@ -62,8 +62,8 @@ impl Record {
                     if is_repeat { with_due } else { with_due.with_failure(author, report.reason()) };
                 let mut records =
                     vec![Self { is_started: self.is_started && !has_started, ..failed.clone() }];
-                // The specification does not say whether the failure of a higher number clears the start, or
-                // whether a hold's second failure has any effect.
+                // A server may also let the failure of a higher number clear the start, or let a hold's second
+                // failure clear the start and store the due time.
                 records.extend((number > self.number).then_some(failed));
                 records.extend(is_repeat.then(|| self.clone()));
                 records
