@@ -5,6 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::case::{Case, Stop, Verdict};
+use crate::lag::LagMonitor;
 use crate::server::context::CaseContext;
 use crate::server::workload::Workload;
 use crate::server::workload::random::Clients;
@@ -48,20 +49,33 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
 const DURATION: Duration = Duration::from_millis(1500);
 /// How long a workload runs at most against a slower server.
 const MAX_DURATION: Duration = Duration::from_secs(5);
+/// How long a workload runs at most on an overloaded machine, where a few steps would prove little.
+const OVERLOADED_DURATION: Duration = Duration::from_secs(20);
+/// The scheduling delay from which the machine counts as overloaded.
+const OVERLOAD: Duration = Duration::from_millis(100);
 
 const NAMES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 const LEASE: u8 = 10;
 const WAIT: u8 = 5;
 
-/// Returns whether a workload that has done `done` of `count` steps continues.
-fn has_time(start: Instant, done: usize, count: usize) -> bool {
-    done < count && start.elapsed() < if done < count / 4 { MAX_DURATION } else { DURATION }
+/// Starts the clock of a workload with `count` steps. The result says whether to continue after some of them.
+fn budget(count: usize) -> impl Fn(usize) -> bool {
+    let start = Instant::now();
+    let monitor = LagMonitor::start();
+    move |done| {
+        let limit = match done < count / 4 {
+            true if monitor.lateness_since(start) >= OVERLOAD => OVERLOADED_DURATION,
+            true => MAX_DURATION,
+            false => DURATION,
+        };
+        done < count && start.elapsed() < limit
+    }
 }
 
 /// Counts up to `count`, or until the workload's time has passed.
 fn rounds(count: usize) -> impl Iterator<Item = usize> {
-    let start = Instant::now();
-    (0..).take_while(move |&round| has_time(start, round, count))
+    let has_time = budget(count);
+    (0..).take_while(move |&round| has_time(round))
 }
 
 /// Sends each session's requests before it waits for any reply, and returns each session's grants.
@@ -199,8 +213,8 @@ fn release_waiters(session: &mut Session<'_>, ids: &[u64]) -> Verdict {
 fn mixed(workload: &Workload) -> Verdict {
     const REQUESTS: usize = 4000;
     Clients::run(workload, |_| {
-        let start = Instant::now();
-        while has_time(start, workload.requests(), REQUESTS) {
+        let has_time = budget(REQUESTS);
+        while has_time(workload.requests()) {
             thread::sleep(Duration::from_millis(20));
         }
         Ok(())
