@@ -46,8 +46,20 @@ pub(crate) struct Schedule {
     pub(crate) quick_concurrency: usize,
     /// The time after which an attempt is abandoned.
     pub(crate) limit: Duration,
+    /// The extra time allowed for a case that runs last.
+    pub(crate) last_case_extra: Duration,
     /// The allowed lateness of a timed event.
     pub(crate) tolerance: Duration,
+}
+
+impl Schedule {
+    fn limit_of(&self, pace: Pace) -> Duration {
+        match pace {
+            Pace::Long => self.limit + LONG_CASE_EXTRA,
+            Pace::Last => self.limit + self.last_case_extra,
+            Pace::Quick | Pace::Slow | Pace::Alone => self.limit,
+        }
+    }
 }
 
 /// The options that server and client runs share.
@@ -143,18 +155,18 @@ fn run_job(job: Job, schedule: Schedule, monitor: &LagMonitor) -> CaseReport {
     let mut retries = Vec::new();
     loop {
         let start = Instant::now();
-        let limit =
-            schedule.limit + if job.info.pace == Pace::Long { LONG_CASE_EXTRA } else { Duration::ZERO };
-        let (verdict, transcript) = run_once(&job, attempt, limit);
-        if matches!(verdict, Err(Stop::Late(_))) && monitor.lateness_since(start) < schedule.tolerance / 4 {
-            unexplained += 1;
-        }
+        let (verdict, transcript) = run_once(&job, attempt, schedule.limit_of(job.info.pace));
+        let is_unexplained =
+            matches!(verdict, Err(Stop::Late(_))) && monitor.lateness_since(start) < schedule.tolerance / 4;
+        unexplained += u64::from(is_unexplained);
+        let is_too_late = is_unexplained && (transcript.is_final() || unexplained > MAX_UNEXPLAINED_DELAYS);
+        let may_retry = attempt < MAX_RETRIES && !transcript.is_final();
         let outcome = match verdict {
             Ok(()) => Outcome::Passed,
             Err(Stop::Failed(failure)) => Outcome::Failed(failure),
             Err(Stop::NotRun(reason)) => Outcome::NotRun(reason),
-            Err(Stop::Late(failure)) if unexplained > MAX_UNEXPLAINED_DELAYS => Outcome::Failed(failure),
-            Err(Stop::Late(failure) | Stop::Disturbed(failure)) if attempt < MAX_RETRIES => {
+            Err(Stop::Late(failure)) if is_too_late => Outcome::Failed(failure),
+            Err(Stop::Late(failure) | Stop::Disturbed(failure)) if may_retry => {
                 retries.push(Line::retry(&failure));
                 attempt += 1;
                 continue;
@@ -204,8 +216,12 @@ mod tests {
     use super::*;
     use crate::case::Case;
 
-    const SCHEDULE: Schedule =
-        Schedule { quick_concurrency: 2, limit: Duration::from_secs(60), tolerance: Duration::from_secs(1) };
+    const SCHEDULE: Schedule = Schedule {
+        quick_concurrency: 2,
+        limit: Duration::from_secs(60),
+        last_case_extra: Duration::from_secs(60),
+        tolerance: Duration::from_secs(1),
+    };
 
     fn job(id: &'static str, body: impl Fn(&Transcript, u64) -> Verdict + Send + Sync + 'static) -> Job {
         Job { info: Case::<()>::new(id, &["FR-1"], "", |()| Ok(())).info(), body: Box::new(body) }
@@ -244,6 +260,22 @@ mod tests {
         assert!(matches!(&reports[0].outcome, Outcome::Failed(f) if f.got.contains("timed out")));
     }
 
+    #[test]
+    fn only_the_last_cases_get_their_extra_time() {
+        let sleeper = |pace| {
+            let mut job = job("a/sleeps", |_, _| {
+                thread::sleep(Duration::from_secs(2));
+                Ok(())
+            });
+            job.info.pace = pace;
+            job
+        };
+        let schedule = Schedule { limit: Duration::from_millis(10), ..SCHEDULE };
+        let reports = run(vec![sleeper(Pace::Quick), sleeper(Pace::Last)], schedule);
+        assert!(matches!(reports[0].outcome, Outcome::Failed(_)));
+        assert_eq!(reports[1].outcome, Outcome::Passed);
+    }
+
     /// U06
     #[test]
     fn late_reply_on_overloaded_machine_is_inconclusive() {
@@ -268,6 +300,21 @@ mod tests {
         let reports = run(vec![job("a/disturbed", disturbed)], SCHEDULE);
         assert!(matches!(reports[0].outcome, Outcome::Inconclusive(_)));
         assert_eq!(attempt.load(Ordering::Relaxed), 1 + MAX_RETRIES);
+    }
+
+    #[test]
+    fn final_attempt_fails_only_if_its_lateness_is_unexplained() {
+        let outcome = |stop: Stop, tolerance| {
+            let stops_once = move |transcript: &Transcript, attempt| {
+                transcript.mark_final();
+                if attempt == 0 { Err(stop.clone()) } else { Ok(()) }
+            };
+            run(vec![job("a/final", stops_once)], Schedule { tolerance, ..SCHEDULE }).remove(0).outcome
+        };
+        let [overloaded, idle] = [Duration::ZERO, Duration::from_secs(100_000)];
+        assert!(matches!(outcome(Stop::disturbed("3 s", "1 s"), idle), Outcome::Inconclusive(_)));
+        assert!(matches!(outcome(Stop::late("9 s", "5 s"), overloaded), Outcome::Inconclusive(_)));
+        assert!(matches!(outcome(Stop::late("9 s", "5 s"), idle), Outcome::Failed(_)));
     }
 
     #[test]

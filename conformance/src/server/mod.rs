@@ -1,6 +1,7 @@
 //! The conformance suite for servers.
 
 mod cases;
+mod clean_up;
 mod cluster;
 mod connector;
 mod context;
@@ -70,14 +71,6 @@ pub(crate) struct Settings {
 impl Settings {
     pub(crate) fn offers(&self, feature: u16) -> bool {
         self.features.get().is_some_and(|features| features & feature != 0)
-    }
-
-    /// Returns the time limit of an attempt. A case with faults waits for several recoveries.
-    fn case_limit(&self) -> Duration {
-        match self.hooks.start.is_some() || self.hooks.pause.is_some() || self.hooks.stop_node.is_some() {
-            true => CASE_LIMIT + self.timeout * 10 + MAX_QUARANTINE,
-            false => CASE_LIMIT + self.timeout,
-        }
     }
 
     /// Ends the case as not run unless the server offers `feature`.
@@ -251,7 +244,8 @@ impl Suite {
         self
     }
 
-    /// Sets the seed for keys and owners. Reuse a seed only after the earlier run's leases have expired.
+    /// Sets the seed for keys, owners and generated sequences. Sequences and workloads always use fresh keys. Reuse
+    /// a seed only after the earlier run's leases have expired.
     #[must_use]
     pub const fn seed(mut self, seed: u64) -> Self {
         self.settings.seed = seed;
@@ -303,7 +297,9 @@ impl Suite {
         let settings = Arc::new(settings);
         let schedule = Schedule {
             quick_concurrency: QUICK_CONCURRENCY,
-            limit: settings.case_limit(),
+            limit: CASE_LIMIT + settings.timeout,
+            // A case with faults waits for several recoveries.
+            last_case_extra: settings.timeout * 9 + MAX_QUARANTINE,
             tolerance: settings.tolerance,
         };
         let shared = Arc::clone(&settings);
