@@ -178,12 +178,17 @@ impl CaseContext {
         extended::Peer::select(self.connect_node(node)?, &self.settings.secret, features)
     }
 
-    /// Starts a graceful shutdown of a standalone server.
+    /// Starts a graceful shutdown of the server. In a cluster, only [`Suite::stop`](super::Suite::stop) does that.
     pub(crate) fn stop_server(&self) -> Verdict {
-        match self.settings.cluster {
-            Some(_) => Err(Stop::not_run("requires a standalone server")),
-            None => self.stop_node(0),
+        if self.settings.cluster.is_none() {
+            return self.stop_node(0);
         }
+        let Some(stop) = &self.settings.hooks.stop_server else {
+            return Err(Stop::not_run("requires a standalone server"));
+        };
+        self.transcript.mark_final();
+        stop("")
+            .map_err(|error| Stop::failed(format!("cannot stop the server: {error}"), "the hook succeeds"))
     }
 
     /// Stops a node for the rest of the run. The case is then not retried, because that would stop another one.
