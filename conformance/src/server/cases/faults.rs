@@ -13,7 +13,7 @@ use crate::server::peer::Received;
 use crate::server::workload::Workload;
 use crate::server::workload::ledger::Ledger;
 use crate::server::workload::random::Clients;
-use crate::server::workload::record::{Answer, Request, Ticket};
+use crate::server::workload::record::{Answer, Record, Request, Ticket};
 use crate::server::workload::session::Session;
 use crate::wire::Reply;
 use crate::wire::extended::{CHECKPOINTS, JOBS, SHARING};
@@ -103,15 +103,20 @@ fn followers(context: &CaseContext) -> Result<Vec<usize>, Stop> {
     }
 }
 
+/// Returns the offered requests that only read the state of a hold. The base protocol has none.
+fn reads_of(workload: &Workload, ticket: &Ticket, is_extended: bool) -> Vec<Request> {
+    let optional = [(SHARING, ticket.claim.query()), (CHECKPOINTS, ticket.advance(0))];
+    let offered = optional.into_iter().filter(|&(feature, _)| is_extended && workload.offers(feature));
+    offered.map(|(_, request)| request).collect()
+}
+
 /// Returns the offered requests that find a hold without ending it. The base protocol has none.
 fn requests_about(workload: &Workload, ticket: &Ticket, is_extended: bool) -> Vec<Request> {
-    let optional = [
-        (is_extended, ticket.renew(LEASE)),
-        (is_extended, ticket.claim.copy(1)),
-        (is_extended && workload.offers(SHARING), ticket.claim.query()),
-        (is_extended && workload.offers(CHECKPOINTS), ticket.advance(0)),
-    ];
-    optional.into_iter().filter_map(|(is_offered, request)| is_offered.then_some(request)).collect()
+    let mut requests = reads_of(workload, ticket, is_extended);
+    if is_extended {
+        requests.extend([ticket.claim.copy(1), ticket.renew(LEASE)]);
+    }
+    requests
 }
 
 fn pause(context: &mut CaseContext) -> Verdict {
@@ -120,6 +125,13 @@ fn pause(context: &mut CaseContext) -> Verdict {
         followers(context)?;
     }
     Workload::with_faults(context, |context, workload| {
+        if workload.settings.cluster.is_some() {
+            // The first write, even an expiry, may make a deposed leader step down, so the clients start later.
+            if workload.offers(SHARING) {
+                query_deposed_leader(context, workload)?;
+            }
+            provoke_stale_refusals(context, workload)?;
+        }
         Clients::run(workload, |_| {
             sleep(INTERVAL);
             let ledger = Ledger::write(workload)?;
@@ -136,9 +148,68 @@ fn pause(context: &mut CaseContext) -> Verdict {
     })
 }
 
+/// Pauses the leader until another node has replaced it.
+fn replace_leader<'a>(context: &mut CaseContext, workload: &'a Workload) -> Result<Outage<'a>, Stop> {
+    let outage = Outage::pause(&workload.settings, &[context.cluster()?.leader()])?;
+    find_leader(context).or_else(|_| find_leader(context))?;
+    Ok(outage)
+}
+
+/// Resumes a replaced leader with `requests` waiting, and gives it time to catch up. Returns their outcomes.
+fn resume_with(
+    outage: Outage<'_>,
+    stale: &mut Session<'_>,
+    requests: Vec<Request>,
+) -> Result<Vec<Record>, Stop> {
+    let ids = stale.post(requests)?;
+    outage.end()?;
+    let records = stale.wait_all(&ids)?;
+    sleep(INTERVAL);
+    Ok(records)
+}
+
+/// Like [`depose_leader`], with only queries waiting.
+fn query_deposed_leader(context: &mut CaseContext, workload: &Workload) -> Verdict {
+    let mut stale = workload.extended();
+    let released = stale.hold(&["queried-released"], 1, LEASE)?;
+
+    let outage = replace_leader(context, workload)?;
+    let mut session = workload.extended();
+    session.insist(released.release())?;
+    let granted = session.hold(&["queried-granted"], 1, LEASE)?;
+    resume_with(outage, &mut stale, vec![released.claim.query(), granted.claim.query()])?;
+    session.insist(granted.release())?;
+    recover(context, workload)
+}
+
+/// Like [`depose_leader`], with only requests waiting that the stale state would refuse.
+fn provoke_stale_refusals(context: &mut CaseContext, workload: &Workload) -> Verdict {
+    let mut stale = workload.extended();
+    let freed = stale.hold(&["refused-freed"], 1, LEASE)?;
+
+    let outage = replace_leader(context, workload)?;
+    let mut session = workload.extended();
+    session.insist(freed.release())?;
+    let renewed = session.hold(&["refused-renewed"], 1, LEASE)?;
+    // A pending release would excuse any reply about its hold, so it has its own.
+    let released = session.hold(&["refused-released"], 1, LEASE)?;
+    let mut requests = vec![released.release()];
+    requests.extend(stale.is_extended.then(|| renewed.renew(LEASE)));
+    requests.extend(workload.offers(CHECKPOINTS).then(|| renewed.advance(0)));
+    requests.push(stale.claim(&["refused-freed"], 1, 5).acquire(0));
+    let records = resume_with(outage, &mut stale, requests)?;
+    // The history check judges timeouts only in a run without faults.
+    if let Some(record) = records.iter().find(|record| record.answer == Answer::TimedOut) {
+        return Err(Stop::failed(record.to_string(), "no timeout on a key that the new leader has freed"));
+    }
+    for ticket in records.iter().filter_map(Record::ticket).chain([renewed, released]) {
+        session.insist(ticket.release())?;
+    }
+    recover(context, workload)
+}
+
 /// Changes locks behind the back of a paused leader, and has requests about them waiting when it resumes.
 fn depose_leader(context: &mut CaseContext, workload: &Workload) -> Verdict {
-    let old = context.cluster()?.leader();
     let mut session = workload.extended();
     let released = session.hold(&["released-meanwhile"], 1, LEASE)?;
     // The first refusal closes a base connection, so each of its requests has its own.
@@ -148,8 +219,7 @@ fn depose_leader(context: &mut CaseContext, workload: &Workload) -> Verdict {
             .insist(Ticket { claim: session.claim(&["unheld"], 1, 1), token: released.token }.release())?;
     }
 
-    let outage = Outage::pause(&workload.settings, &[old])?;
-    find_leader(context).or_else(|_| find_leader(context))?;
+    let outage = replace_leader(context, workload)?;
     let mut session = workload.extended();
     session.insist(released.release())?;
     let granted = session.hold(&["granted-meanwhile"], 1, LEASE)?;
@@ -205,25 +275,38 @@ fn paused_followers(context: &mut CaseContext) -> Verdict {
     })
 }
 
-/// Sends the requests whose replies have to wait for a commit.
+/// Sends the requests whose replies have to wait for a commit. Those that change nothing arrive first, one
+/// at a time, because a pending write may hold back every later reply.
 fn post_without_quorum(
     workload: &Workload,
     sessions: &mut [Session<'_>],
     held: &[Ticket],
 ) -> Result<Vec<Vec<u64>>, Stop> {
-    let post = |(session, ticket): (&mut Session<'_>, &Ticket)| {
-        let mut requests = requests_about(workload, ticket, session.is_extended);
-        let name = format!("free-{}", workload.next_id());
-        requests.push(session.claim(&[&name], 1, 5).acquire(0));
+    let mut posted = Vec::new();
+    for (session, ticket) in sessions.iter_mut().zip(held) {
         let unknown = Ticket { claim: session.claim(&["unknown"], 1, 5), token: ticket.token };
-        requests.insert(0, unknown.release());
+        let mut reads = reads_of(workload, ticket, session.is_extended);
+        reads.push(unknown.release());
         if session.is_extended {
-            requests.splice(..0, [unknown.renew(5), unknown.claim.cancel()]);
+            reads.extend([unknown.renew(5), ticket.claim.copy(1)]);
         }
-        requests.push(ticket.release());
-        session.post(requests)
-    };
-    sessions.iter_mut().zip(held).map(post).collect()
+        let mut ids = Vec::new();
+        for read in reads {
+            ids.extend(session.post([read])?);
+            sleep(INTERVAL / 20);
+        }
+        posted.push(ids);
+    }
+    for ((session, ticket), ids) in sessions.iter_mut().zip(held).zip(&mut posted) {
+        let mut writes = Vec::new();
+        if session.is_extended {
+            writes.extend([session.claim(&["unknown"], 1, 5).cancel(), ticket.renew(LEASE)]);
+        }
+        let name = format!("free-{}", workload.next_id());
+        writes.extend([session.claim(&[&name], 1, 5).acquire(0), ticket.release()]);
+        ids.extend(session.post(writes)?);
+    }
+    Ok(posted)
 }
 
 fn rolling_restart(context: &mut CaseContext) -> Verdict {
