@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 pub(super) use args::AcquireArgs;
-pub(super) use extended::{ACQUIRE, waiting_args};
+pub(super) use extended::{ACQUIRE, expect_position, waiting_args};
 pub(super) use holds::MARGIN;
 pub(super) use http::{HTTP_LEASE, HTTP_SECRET, http_args};
 pub(super) use times::ROUNDING;

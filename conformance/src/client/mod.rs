@@ -42,6 +42,8 @@ const QUICK_CONCURRENCY: usize = 24;
 const HTTP_CONCURRENCY: usize = 12;
 /// The time limit of an attempt, in addition to the configured timeout.
 const CASE_LIMIT: Duration = Duration::from_secs(60);
+/// How often the check of a required feature is repeated if it is late.
+const PROBE_RETRIES: usize = 2;
 
 /// Returns the metadata of all cases for TCP clients, in report order.
 #[must_use]
@@ -186,8 +188,11 @@ impl Suite {
             || set_up(&mut harness(&Transcript::new())).map_err(set_up_error),
             move |case, transcript, _| case.run(&mut for_cases(transcript)),
             |feature, _| {
-                let mut harness = harness(&Transcript::new());
-                set_up(&mut harness).and_then(|()| harness.require(feature.name())).map_err(set_up_error)
+                let probe = || {
+                    let mut harness = harness(&Transcript::new());
+                    set_up(&mut harness).and_then(|()| harness.require(feature.name()))
+                };
+                retry_if_late(probe).map_err(set_up_error)
             },
         )
     }
@@ -209,6 +214,17 @@ fn set_up(harness: &mut Harness) -> Verdict {
 
 fn set_up_http(harness: &mut Harness) -> Verdict {
     harness.open_http(1)
+}
+
+/// Repeats a probe that was late or disturbed.
+fn retry_if_late(probe: impl Fn() -> Verdict) -> Verdict {
+    for _ in 0..PROBE_RETRIES {
+        match probe() {
+            Err(Stop::Late(_) | Stop::Disturbed(_)) => {}
+            verdict => return verdict,
+        }
+    }
+    probe()
 }
 
 fn set_up_error(stop: Stop) -> String {

@@ -165,6 +165,10 @@ impl RunningShim {
         Self { commands: Some(commands), child }
     }
 
+    pub(super) fn is_process(&self) -> bool {
+        self.child.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+    }
+
     /// Writes one command line.
     pub(super) fn send(&mut self, line: &str) -> io::Result<()> {
         let commands = self.commands.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;

@@ -426,6 +426,7 @@ impl Client {
         let from = match self.fault {
             Fault::LeaseFromTheGrant => now,
             Fault::LeaseFromTheCall => acquire.called_at,
+            Fault::KeepsAMargin => acquire.sent_at - Duration::from_millis(500),
             _ => acquire.sent_at,
         };
         let drift = if self.is(Fault::TrustsClocks) { Duration::ZERO } else { lease / 1000 };

@@ -26,8 +26,16 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
     ),
     (Fault::RoundsTheBudget, &["client/durations/budget-is-exact"]),
     (Fault::IgnoresTheBudget, &["client/durations/too-little-left"]),
-    (Fault::LeaseFromTheGrant, &["client/durations/too-little-left", "client/durations/valid-from-the-send"]),
-    (Fault::LeaseFromTheCall, &["client/durations/valid-from-the-send"]),
+    (
+        Fault::LeaseFromTheGrant,
+        &[
+            "client/durations/too-little-left",
+            "client/durations/valid-from-the-send",
+            "client/durations/whole-validity",
+        ],
+    ),
+    (Fault::LeaseFromTheCall, &["client/durations/whole-validity"]),
+    (Fault::KeepsAMargin, &["client/durations/whole-validity"]),
     (Fault::TrustsClocks, &["client/durations/valid-for-less-than-the-lease"]),
     (Fault::SendsCr, &["client/keys/cr"]),
     (
@@ -353,6 +361,8 @@ pub(crate) const FAULT_TABLE: &[(Fault, &str)] = &[
 
 /// Mutants whose choices are legal, so that they fail only SHOULD cases.
 pub(crate) const LEGAL: &[Fault] = &[
+    Fault::LeaseFromTheCall,
+    Fault::KeepsAMargin,
     Fault::ReleasesOnce,
     Fault::NoHedgedRelease,
     Fault::ReleasesAnywhere,

@@ -17,6 +17,8 @@ pub(crate) enum Fault {
     LeaseFromTheGrant,
     /// Validity is counted from the call (`CD-3`).
     LeaseFromTheCall,
+    /// Gives up half a second of validity (`CD-3`).
+    KeepsAMargin,
     /// Makes no allowance for clock drift (`CD-3`).
     TrustsClocks,
     /// Keys with CR are sent (`CK-1`).
@@ -141,6 +143,10 @@ pub(crate) enum Fault {
     ClosesQuietConnections,
     /// Caps waits at 60 s (`CA-1`).
     WaitsForAMinute,
+    /// The shim never responds to `require`.
+    IgnoresRequire,
+    /// The shim responds `supported` to every `require`.
+    ClaimsEveryFeature,
     /// Never connects.
     NeverConnects,
     /// Never sends a request.

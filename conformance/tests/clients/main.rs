@@ -6,6 +6,7 @@ mod expected;
 mod fault;
 mod http;
 mod incoming;
+mod require;
 mod shim;
 #[path = "../support/mod.rs"]
 mod support;

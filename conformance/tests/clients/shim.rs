@@ -109,6 +109,10 @@ impl ShimState {
                 }
                 answer(&self.answers, id, &"cancelled".into());
             }
+            Some("require") if self.fault == Fault::IgnoresRequire => {}
+            Some("require") if self.fault == Fault::ClaimsEveryFeature => {
+                answer(&self.answers, id, &"supported".into());
+            }
             // The model has only the base protocol, so the shim exits.
             Some("require") => self.client = None,
             Some("close") => client.close(done),

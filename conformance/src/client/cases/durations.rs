@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::super::harness::{AcquireArgs, Harness, millis, secs};
 use super::super::servers::Greeting;
-use crate::case::{Case, Stop, Verdict};
+use crate::case::{Case, Level, Stop, Verdict};
 
 pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
@@ -81,14 +81,15 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/durations/valid-from-the-send",
         &["CD-3"],
-        "A ticket's validity is measured from just before the request's first byte was written, not from \
-         the call or the grant.",
-        valid_from_the_send,
+        "A ticket's validity is measured from no later than the write of the request, not from the grant.",
+        |harness| valid_from_the_send(harness, Level::Must),
     ),
+    Case::new("client/durations/whole-validity", &["CD-3"], "A ticket's validity is measured from just before the request's first byte was written, not from the call.", |harness| valid_from_the_send(harness, Level::Should))
+    .should(),
     Case::new(
         "client/durations/valid-for-less-than-the-lease",
         &["CD-3"],
-        "A ticket's validity is reduced by 0.1% of the lease to allow for clock drift.",
+        "A ticket's validity is reduced by at least 0.1% of the lease to allow for clock drift.",
         valid_for_less_than_the_lease,
     ),
     Case::new("client/durations/default-lease", &["CD-4"], "The default lease is 30 s.", default_lease),
@@ -189,7 +190,7 @@ fn too_little_left(harness: &mut Harness) -> Verdict {
     harness.next_release(token, "k").map(drop)
 }
 
-fn valid_from_the_send(harness: &mut Harness) -> Verdict {
+fn valid_from_the_send(harness: &mut Harness, level: Level) -> Verdict {
     harness.open(&[Greeting::Silence])?;
     let peer = harness.connected()?;
     let call = harness.acquire(&AcquireArgs::new("k").wait(secs(30)).lease(secs(20)))?;
@@ -205,7 +206,9 @@ fn valid_from_the_send(harness: &mut Harness) -> Verdict {
     // The client sent the request between the challenge and its arrival, and read its clock between the grant
     // and the shim's response.
     let valid = secs(20) - millis(20);
-    harness.not_before("the ticket's expiry", outcome.at + remaining, greeted_at + valid)?;
+    if level == Level::Should {
+        harness.not_before("the ticket's expiry", outcome.at + remaining, greeted_at + valid)?;
+    }
     harness.not_before(
         "the lease's expiry relative to the ticket's reported validity",
         request.at + valid,

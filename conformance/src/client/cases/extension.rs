@@ -2,10 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use super::super::harness::{ACQUIRE, AcquireArgs, Call, Harness, millis, secs, waiting_args};
+use super::super::harness::{
+    ACQUIRE, AcquireArgs, Call, Harness, expect_position, millis, secs, waiting_args,
+};
 use super::super::servers::Greeting;
 use super::super::timeline::ExtendedFrame;
-use crate::case::{Case, Stop, Verdict, expect_eq};
+use crate::case::{Case, Level, Stop, Verdict, expect_eq};
 use crate::transcript::{text, texts};
 use crate::wire::extended::EXTENSION;
 use crate::wire::v3::Frame;
@@ -28,9 +30,11 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "client/extension/resume",
         &["XA-2", "XA-3", "XA-7"],
         "After a lost connection or `I`, the client sends a later copy with the same request id, the \
-         position and the remaining wait.",
-        resume,
+         remaining wait and no wrong position.",
+        |harness| resume(harness, Level::Must),
     ),
+    Case::new("client/extension/position", &["XA-7"], "After a lost connection or `I`, a later copy presents the position.", |harness| resume(harness, Level::Should))
+    .should(),
     Case::new(
         "client/extension/frozen-connection",
         &["XF-4"],
@@ -49,10 +53,11 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/extension/stale-stamp",
         &["XA-4", "XF-5"],
-        "After `S`, the client resends the acquire with that connection's new stamp, and with the position of a \
-         queued copy.",
-        stale_stamp,
+        "After `S`, the client resends the acquire with that connection's new stamp.",
+        |harness| stale_stamp(harness, Level::Must),
     ),
+    Case::new("client/extension/position-after-a-stale-stamp", &["XA-7"], "After `S` for a queued copy, the next copy presents the position.", |harness| stale_stamp(harness, Level::Should))
+    .should(),
     Case::new(
         "client/extension/finished",
         &["XA-2"],
@@ -182,7 +187,7 @@ fn disconnect(harness: &Harness, copy: &ExtendedFrame) -> Result<ExtendedFrame, 
     next.expect_copy_of(copy).map(|()| next)
 }
 
-fn resume(harness: &mut Harness) -> Verdict {
+fn resume(harness: &mut Harness, level: Level) -> Verdict {
     open(harness)?;
     let (call, first) = queued(harness, &waiting_args("k").label("job"))?;
     harness.sleep_until(first.at + millis(2100));
@@ -191,7 +196,7 @@ fn resume(harness: &mut Harness) -> Verdict {
     let third = harness.next_frame(ACQUIRE)?;
     third.expect_copy_of(&second)?;
     for copy in [&second, &third] {
-        expect_eq("the position", &copy.position, &Some(POSITION))?;
+        expect_position(level, copy.position, POSITION)?;
         if !(1..=28).contains(&copy.wait) {
             return Err(Stop::failed(format!("a wait of {} s", copy.wait), "the remaining wait"));
         }
@@ -222,7 +227,7 @@ fn ping_timeout(harness: &mut Harness) -> Verdict {
     harness.not_after("the next copy", harness.next_frame(ACQUIRE)?.at, frozen + secs(5))
 }
 
-fn stale_stamp(harness: &mut Harness) -> Verdict {
+fn stale_stamp(harness: &mut Harness, level: Level) -> Verdict {
     open(harness)?;
     let call = harness.acquire(&waiting_args("k"))?;
     let mut copy = harness.next_frame(ACQUIRE)?;
@@ -242,7 +247,7 @@ fn stale_stamp(harness: &mut Harness) -> Verdict {
             &(latest, copy.request_id),
         )?;
         if stamp > 8 {
-            expect_eq("the position", &next.position, &Some(POSITION))?;
+            expect_position(level, next.position, POSITION)?;
         }
         copy = next;
     }

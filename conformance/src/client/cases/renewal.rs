@@ -6,21 +6,36 @@ use std::time::{Duration, Instant};
 use super::super::harness::{Harness, MARGIN, millis, secs, waiting_args};
 use super::super::timeline::Event;
 use super::extension::{open, queued};
-use crate::case::{Case, Stop, Verdict, expect_eq};
+use crate::case::{Case, Level, Stop, Verdict, expect_eq};
 
 pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/extension/queued-time",
         &["XA-6"],
-        "A ticket is valid for the queued time plus the lease, from when its copy was sent.",
-        queued_time,
+        "A ticket is valid for at most the queued time plus the lease, from when its copy was sent.",
+        |harness| queued_time(harness, Level::Must),
     ),
+    Case::new(
+        "client/extension/whole-queued-time",
+        &["XA-6"],
+        "A ticket's validity includes the whole queued time and lease.",
+        |harness| queued_time(harness, Level::Should),
+    )
+    .should(),
     Case::new(
         "client/extension/renewal",
         &["XR-4", "XR-5"],
         "A renewal names the hold, is retried after `I`, and counts from when it was sent.",
-        renewal,
+        |harness| renewal(harness, Level::Must),
     )
+    .slow(),
+    Case::new(
+        "client/extension/whole-renewal",
+        &["XR-4"],
+        "A renewed ticket's validity includes the whole lease.",
+        |harness| renewal(harness, Level::Should),
+    )
+    .should()
     .slow(),
     Case::new(
         "client/extension/renewal-schedule",
@@ -33,7 +48,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/extension/drift",
         &["XA-6", "XR-4"],
-        "The validity of a grant and of a renewal is 0.1% less than the lease.",
+        "The validity of a grant and of a renewal is at least 0.1% less than the lease.",
         drift,
     )
     .slow(),
@@ -79,17 +94,17 @@ pub(super) const CASES: &[Case<Harness>] = &[
     .should(),
 ];
 
-fn queued_time(harness: &mut Harness) -> Verdict {
+fn queued_time(harness: &mut Harness, level: Level) -> Verdict {
     open(harness)?;
     let (call, request) = queued(harness, &waiting_args("k"))?;
     // The request is queued for 1.5 s, and the network delays the grant by another second.
     harness.sleep_until(request.at + millis(2500));
     harness.grant_extended(&call, &request, millis(1500))?;
     let validity = millis(61_500) * 999 / 1000;
-    harness.expect_valid_until(&call, call.at + validity..=request.at + validity)
+    harness.expect_validity(level, &call, call.at + validity..=request.at + validity)
 }
 
-fn renewal(harness: &mut Harness) -> Verdict {
+fn renewal(harness: &mut Harness, level: Level) -> Verdict {
     const LEASE: Duration = secs(12);
     open(harness)?;
     let (ticket, acquire, token) = harness.hold_extended(&waiting_args("k").lease(LEASE).auto_renew())?;
@@ -104,14 +119,14 @@ fn renewal(harness: &mut Harness) -> Verdict {
             &(acquire.request_id, token, 12, &acquire.keys),
         )?;
     }
-    harness.expect_valid_until(&ticket, ticket.at + LEASE..=acquire.at + LEASE)?;
+    harness.expect_validity(level, &ticket, ticket.at + LEASE..=acquire.at + LEASE)?;
     harness.sleep_until(second.at + millis(700));
     let before = harness.remaining(&ticket)?;
     harness.reply_to(&second, b'K', &[]);
     harness.await_validity_above(&ticket, before)?;
-    harness.expect_valid_until(&ticket, ticket.at + LEASE..=second.at + LEASE)?;
+    harness.expect_validity(level, &ticket, ticket.at + LEASE..=second.at + LEASE)?;
     // A client may count from its first attempt, which it sent shortly before that arrived.
-    harness.expect_valid_until(&ticket, first.at + LEASE..=second.at + LEASE).map_err(Stop::perhaps_late)
+    harness.expect_validity(level, &ticket, first.at + LEASE..=second.at + LEASE).map_err(Stop::perhaps_late)
 }
 
 fn renewal_schedule(harness: &mut Harness) -> Verdict {
@@ -135,12 +150,12 @@ fn drift(harness: &mut Harness) -> Verdict {
     open(harness)?;
     let (renewed, ..) = harness.hold_extended(&waiting_args("a").lease(LEASE).auto_renew())?;
     let (ticket, acquire, _) = harness.hold_extended(&waiting_args("b").lease(secs(250)))?;
-    harness.expect_valid_until(&ticket, ticket.at..=acquire.at + millis(249_750))?;
+    harness.expect_valid_at_most(&ticket, acquire.at + millis(249_750))?;
     harness.sleep(LEASE / 4);
     let renewal = harness.next_frame(b"K")?;
     harness.reply_to(&renewal, b'K', &[]);
     harness.await_validity_above(&renewed, LEASE * 3 / 4)?;
-    harness.expect_valid_until(&renewed, renewed.at..=renewal.at + millis(999) * renewal.lease.into())
+    harness.expect_valid_at_most(&renewed, renewal.at + millis(999) * renewal.lease.into())
 }
 
 fn long_queue(harness: &mut Harness) -> Verdict {
@@ -201,8 +216,9 @@ fn expiry(harness: &mut Harness) -> Verdict {
     const LEASE: Duration = secs(3);
     open(harness)?;
     let (ticket, acquire, _) = harness.hold_extended(&waiting_args("k").lease(LEASE).auto_renew())?;
+    let reported = harness.reported_expiry(&ticket)?;
     let renewal = harness.next_frame(b"K")?;
-    harness.expect_loss(&ticket, "expired", ticket.at + LEASE..=acquire.at + LEASE)?;
+    harness.expect_loss(&ticket, "expired", reported..=acquire.at + LEASE)?;
     harness.reply_to(&renewal, b'K', &[]);
     harness.sleep(millis(300));
     expect_eq("the validity after a late reply", &harness.remaining(&ticket)?, &Duration::ZERO)

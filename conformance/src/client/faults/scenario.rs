@@ -46,6 +46,8 @@ pub(super) struct Scenario {
 struct Ticket {
     token: u64,
     issued: Instant,
+    /// A lower bound on the end of the validity that the client reported with the ticket.
+    reported_expiry: Instant,
     /// Whether the caller still has the ticket.
     is_kept: bool,
     /// When the client reported the loss.
@@ -213,9 +215,9 @@ impl Scenario {
         self.step.auto_renew || matches!(dialect, Dialect::Http)
     }
 
-    /// Returns a time before which no ticket expires.
+    /// Returns a time before which the ticket does not expire, by the client's own report.
     fn surely_valid_until(&self) -> Instant {
-        self.acquire.as_ref().map_or_else(Instant::now, |call| call.at + LEASE - MARGIN)
+        self.ticket.as_ref().map_or_else(Instant::now, |ticket| ticket.reported_expiry - MARGIN)
     }
 
     /// Makes the step's next move for a request.
@@ -327,13 +329,16 @@ impl Scenario {
         if !self.is_cancelled && self.ledger.exchanges.iter().any(|it| self.ledger.ends(&it.request, token)) {
             return Err(Stop::failed("a ticket for a hold that the client has given up", "no ticket"));
         }
-        self.ledger.check_validity(token, self.ledger.granted.unwrap_or(at), response.remaining()?)?;
+        let granted = self.ledger.granted.unwrap_or(at);
+        let remaining = response.remaining()?;
+        self.ledger.check_validity(token, granted, remaining)?;
         self.acquire_ended.get_or_insert(at);
         // The grant has overtaken the cancellation, so the shim may or may not have kept the ticket.
         let is_kept = !self.is_cancelled;
         self.ticket = Some(Ticket {
             token,
             issued: at,
+            reported_expiry: granted + remaining,
             is_kept,
             lost: None,
             ended: None,

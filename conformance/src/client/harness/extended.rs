@@ -1,5 +1,6 @@
 //! The steps of the cases for the extended protocol.
 
+use std::fmt::Debug;
 use std::time::Duration;
 
 use super::super::protocol::Command;
@@ -7,7 +8,7 @@ use super::super::servers::Greeting;
 use super::super::timeline::{Event, ExtendedFrame};
 use super::args::AcquireArgs;
 use super::{Call, Harness, secs};
-use crate::case::{Stop, Verdict, expect_eq};
+use crate::case::{Level, Stop, Verdict, expect_eq};
 use crate::transcript::{text, texts};
 use crate::wire::extended::mask;
 use crate::wire::layout::EXTENDED_REPLIES;
@@ -19,6 +20,18 @@ pub(in crate::client) const ACQUIRE: &[u8] = b"AG";
 /// Returns an acquire of `key` with a wait of 30 s and a lease of 60 s.
 pub(in crate::client) fn waiting_args(key: &str) -> AcquireArgs {
     AcquireArgs::new(key).wait(secs(30)).lease(secs(60))
+}
+
+/// Checks that a copy presents the `latest` position. At level MUST, it may also present none (`XA-7`).
+pub(in crate::client) fn expect_position<T: PartialEq + Debug>(
+    level: Level,
+    got: Option<T>,
+    latest: T,
+) -> Verdict {
+    match (level, got) {
+        (Level::Must, None) => Ok(()),
+        (_, got) => expect_eq("the position", &got, &Some(latest)),
+    }
 }
 
 impl ExtendedFrame {
@@ -43,12 +56,20 @@ impl Harness {
         self.require(feature)
     }
 
-    /// Skips the case unless the shim supports `feature`.
+    /// Skips the case if the shim refuses `feature`. A timeout or a crash is not a refusal.
     pub(in crate::client) fn require(&mut self, feature: &'static str) -> Verdict {
         let call = self.call("the feature check", |id| Command::Require { id, feature });
-        // A shim on a thread has no exit code, so any refusal counts.
-        let supported = call.and_then(|call| self.expect(&call, "supported"));
-        supported.map(drop).map_err(|_| Stop::not_run(format!("the shim does not support `{feature}`")))
+        match call.and_then(|call| self.result_of(&call)) {
+            Ok(result) if result.answer.result == "supported" => Ok(()),
+            Err(stop) if !matches!(stop, Stop::NotRun(_)) && !self.has_exited_without_process() => Err(stop),
+            _ => Err(Stop::not_run(format!("the shim does not support `{feature}`"))),
+        }
+    }
+
+    /// Returns whether a shim that cannot have an exit code, such as a thread, has exited.
+    fn has_exited_without_process(&self) -> bool {
+        let exits = self.seen(|event| matches!(event, Event::Exited(_)).then_some(()));
+        !exits.is_empty() && self.shim.as_ref().is_some_and(|shim| !shim.is_process())
     }
 
     /// Checks that the client selects exactly `features` in its next handshake (`XN-2`).

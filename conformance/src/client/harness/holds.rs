@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use super::super::protocol::{Command, Holder, ShimResponse};
 use super::super::timeline::Event;
 use super::{Call, Harness, ROUNDING, millis};
-use crate::case::{Stop, Verdict, expect_eq};
+use crate::case::{Level, Stop, Verdict, expect_eq};
 
-/// How much validity a client may give up as a safety margin.
+/// How much earlier than expected a validity may end.
 pub(in crate::client) const MARGIN: Duration = millis(300);
 
 impl ShimResponse {
@@ -44,6 +44,32 @@ impl Harness {
                 "a validity counted from the send time",
             )),
         }
+    }
+
+    /// Like [`expect_valid_until`](Self::expect_valid_until), but an earlier end fails only at level SHOULD,
+    /// because it is safe.
+    pub(in crate::client) fn expect_validity(
+        &mut self,
+        level: Level,
+        ticket: &Call,
+        window: RangeInclusive<Instant>,
+    ) -> Verdict {
+        match level {
+            Level::Must => self.expect_valid_at_most(ticket, *window.end()),
+            Level::Should => self.expect_valid_until(ticket, window),
+        }
+    }
+
+    /// Checks that a ticket's validity ends by `end`.
+    pub(in crate::client) fn expect_valid_at_most(&mut self, ticket: &Call, end: Instant) -> Verdict {
+        self.expect_valid_until(ticket, ticket.at..=end)
+    }
+
+    /// Returns a time before which, by the client's own report, a ticket does not expire.
+    pub(in crate::client) fn reported_expiry(&mut self, ticket: &Call) -> Result<Instant, Stop> {
+        let asked = Instant::now();
+        let remaining = self.remaining(ticket)?;
+        Ok(if remaining.is_zero() { ticket.at } else { asked + remaining })
     }
 
     /// Waits until the client has processed a renewal that leaves it more than `threshold`.

@@ -4,21 +4,25 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::super::harness::{HTTP_LEASE, Harness, http_args, millis, secs};
+use super::super::harness::{HTTP_LEASE, Harness, expect_position, http_args, millis, secs};
 use super::super::http::{Response, Route};
 use super::super::protocol::ClientOptions;
 use super::super::silent::RefusingAddress;
 use super::super::timeline::HttpRequest;
-use crate::case::{Case, Stop, Verdict, expect_eq};
+use crate::case::{Case, Level, Stop, Verdict, expect_eq};
 
 pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "http/acquire/long-poll",
         &["HA-3", "HA-4"],
-        "After `still_waiting`, the next copy follows immediately, with the time left and the latest \
+        "After `still_waiting`, the next copy follows immediately, with the time left and no wrong \
          position.",
-        long_poll,
+        |harness| long_poll(harness, Level::Must),
     ),
+    Case::new("http/acquire/position", &["HA-4"], "Every copy carries the latest position.", |harness| {
+        long_poll(harness, Level::Should)
+    })
+    .should(),
     Case::new(
         "http/acquire/collect-after-the-wait",
         &["HA-3", "HA-4"],
@@ -87,7 +91,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
     ),
 ];
 
-fn long_poll(harness: &mut Harness) -> Verdict {
+fn long_poll(harness: &mut Harness, level: Level) -> Verdict {
     let options = harness.http_nodes(2)?;
     harness.open_http_as(ClientOptions { poll_ms: Some(1000), ..options })?;
     let call = harness.acquire(&http_args("k").label("job"))?;
@@ -102,12 +106,12 @@ fn long_poll(harness: &mut Harness) -> Verdict {
         request = harness.next_http_for(&call, Route::Acquire)?;
         harness.not_after("the next copy", request.at, responded)?;
         request.expect_copy_of(&first)?;
-        expect_eq("the position", &request.body.position.as_deref(), &Some(latest))?;
+        expect_position(level, request.body.position.as_deref(), latest)?;
         harness.expect_http_wait(&request, &call, secs(30), responded)?;
     }
     harness.servers.close(request.peer);
     let request = harness.next_http_for(&call, Route::Acquire)?;
-    expect_eq("the position after a failure", &request.body.position.as_deref(), &Some("second"))?;
+    expect_position(level, request.body.position.as_deref(), "second")?;
     harness.grant_http(&call, &request, HTTP_LEASE).map(drop)
 }
 

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 
-use super::super::harness::{Call, HTTP_LEASE, Harness, http_args, millis};
+use super::super::harness::{Call, HTTP_LEASE, Harness, expect_position, http_args, millis};
 use super::super::http::{Response, Route};
 use super::super::timeline::HttpRequest;
-use crate::case::{Case, Stop, Verdict, expect_eq};
+use crate::case::{Case, Level, Stop, Verdict, expect_eq};
 
 pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
@@ -134,8 +134,8 @@ fn own_results(harness: &mut Harness) -> Verdict {
         let copy = next_copy(harness, first.body.keys()[0])?;
         copy.expect_copy_of(first)?;
         if code == "still_waiting" {
-            let got = (copy.part, copy.body.position.as_deref());
-            expect_eq("the batch and position of the long poll", &got, &(None, Some("position")))?;
+            expect_eq("the batch of the long poll", &copy.part, &None)?;
+            expect_position(Level::Must, copy.body.position.as_deref(), "position")?;
         }
         harness.respond(&copy, &copy.grant(token, HTTP_LEASE));
     }

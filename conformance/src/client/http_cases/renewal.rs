@@ -6,21 +6,35 @@ use serde_json::json;
 
 use super::super::harness::{HTTP_LEASE, Harness, http_args, millis, secs};
 use super::super::http::{Response, Route};
-use crate::case::{Case, Stop, Verdict, expect_eq};
+use crate::case::{Case, Level, Stop, Verdict, expect_eq};
 
 pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "http/renewal/late-grant",
         &["HR-1"],
-        "A delayed grant is valid for `waited` plus `valid_for` from when its copy was sent.",
-        late_grant,
+        "A delayed grant is valid for at most `waited` plus `valid_for` from when its copy was sent.",
+        |harness| late_grant(harness, Level::Must),
     ),
+    Case::new(
+        "http/renewal/whole-grant",
+        &["HR-1"],
+        "The validity of a grant includes all of `waited` and `valid_for`.",
+        |harness| late_grant(harness, Level::Should),
+    )
+    .should(),
     Case::new(
         "http/renewal/late-renewal",
         &["HR-1"],
-        "A delayed renewal is valid for `waited` plus `valid_for` from when it was sent.",
-        late_renewal,
+        "A delayed renewal is valid for at most `waited` plus `valid_for` from when it was sent.",
+        |harness| late_renewal(harness, Level::Must),
     ),
+    Case::new(
+        "http/renewal/whole-renewal",
+        &["HR-1"],
+        "The validity of a renewal includes all of `waited` and `valid_for`.",
+        |harness| late_renewal(harness, Level::Should),
+    )
+    .should(),
     Case::new(
         "http/renewal/schedule",
         &["HR-2"],
@@ -64,7 +78,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
     ),
 ];
 
-fn late_grant(harness: &mut Harness) -> Verdict {
+fn late_grant(harness: &mut Harness, level: Level) -> Verdict {
     harness.open_http(1)?;
     let call = harness.acquire(&http_args("k"))?;
     let first = harness.next_http_for(&call, Route::Acquire)?;
@@ -79,17 +93,17 @@ fn late_grant(harness: &mut Harness) -> Verdict {
     let grant = json!({"token": token, "request_id": id, "waited": 1.0, "valid_for": 55.5});
     harness.respond(&copy, &Response::ok(&grant));
     harness.expect_ticket(&call, token)?;
-    harness.expect_valid_until(&call, repeated + millis(56_500)..=copy.at + millis(56_500))
+    harness.expect_validity(level, &call, repeated + millis(56_500)..=copy.at + millis(56_500))
 }
 
-fn late_renewal(harness: &mut Harness) -> Verdict {
+fn late_renewal(harness: &mut Harness, level: Level) -> Verdict {
     harness.open_http(1)?;
     let (ticket, acquire, _) = harness.hold_http(&http_args("k"), secs(39))?;
     let renewal = harness.next_http_for(&ticket, Route::Renew)?;
     harness.sleep_until(renewal.at + millis(1200));
     harness.respond(&renewal, &Response::ok(&json!({"waited": 0.8, "valid_for": 55.2})));
     harness.await_validity_above(&ticket, secs(39))?;
-    harness.expect_valid_until(&ticket, acquire.at + secs(56)..=renewal.at + secs(56))
+    harness.expect_validity(level, &ticket, acquire.at + secs(56)..=renewal.at + secs(56))
 }
 
 fn schedule(harness: &mut Harness) -> Verdict {
@@ -120,12 +134,13 @@ fn schedule(harness: &mut Harness) -> Verdict {
 fn errors(harness: &mut Harness) -> Verdict {
     harness.open_http(2)?;
     let (ticket, acquire, _) = harness.hold_http(&http_args("k"), secs(39))?;
+    let reported = harness.reported_expiry(&ticket)?;
     let errors = ["busy", "storage_failed", "unauthorized"].map(Response::error);
     let mut renewal = harness.next_http_for(&ticket, Route::Renew)?;
     for error in errors.iter().chain(&[Response::page(200), Response::page(409)]) {
         harness.respond(&renewal, error);
         renewal = harness.next_http_for(&ticket, Route::Renew)?;
-        harness.expect_valid_until(&ticket, ticket.at + secs(39)..=acquire.at + secs(39))?;
+        harness.expect_valid_until(&ticket, reported..=acquire.at + secs(39))?;
     }
     harness.respond(&renewal, &renewal.routine_response());
     harness.await_validity_above(&ticket, secs(39))
@@ -158,8 +173,9 @@ fn expiry(harness: &mut Harness) -> Verdict {
     const VALID_FOR: Duration = millis(1500);
     harness.open_http(1)?;
     let (ticket, acquire, _) = harness.hold_http(&http_args("k"), VALID_FOR)?;
+    let reported = harness.reported_expiry(&ticket)?;
     let renewal = harness.next_http_for(&ticket, Route::Renew)?;
-    harness.expect_loss(&ticket, "expired", ticket.at + VALID_FOR..=acquire.at + VALID_FOR)?;
+    harness.expect_loss(&ticket, "expired", reported..=acquire.at + VALID_FOR)?;
     let responded = Instant::now();
     harness.respond(&renewal, &Response::renewed(secs(39)));
     harness.sleep(millis(1100));

@@ -107,7 +107,11 @@ impl Operation<'_> {
                     "still_waiting" => {
                         is_in_doubt = true;
                         if !response["position"].is_null() || self.has(Fault::ForgetsThePosition) {
-                            body["position"] = response["position"].clone();
+                            body["position"] = match self.transport.fault {
+                                Fault::OmitsThePosition => Value::Null,
+                                Fault::InventsThePosition => "invented".into(),
+                                _ => response["position"].clone(),
+                            };
                         }
                     }
                     "request_finished" if self.has(Fault::ReusesFinishedId) => {}

@@ -53,6 +53,10 @@ pub(crate) enum Fault {
     DoesNotCollect,
     /// Drops the position when a response has none (`HA-4`).
     ForgetsThePosition,
+    /// Never presents a position (`HA-4`).
+    OmitsThePosition,
+    /// Presents a position that it has not received (`HA-4`).
+    InventsThePosition,
     /// Requires a cancel after a final error (`HA-5`).
     DoubtsFinalErrors,
     /// Keeps the request id after `request_finished` (`HA-5`).
@@ -81,6 +85,8 @@ pub(crate) enum Fault {
     ValidFromArrival,
     /// Leaves `waited` out of the validity (`HR-1`).
     IgnoresWaited,
+    /// Gives up half a second of validity (`HR-1`).
+    KeepsAMargin,
     /// Extends the validity when a renewal is refused (`HR-1`).
     RefusalExtends,
     /// Extends the validity when a renewal fails (`HR-1`).
@@ -190,7 +196,8 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
     (Fault::RestartsTheWait, &["http/acquire/long-poll", "http/acquire/collect-after-the-wait"]),
     (Fault::GivesUpEarly, &["http/acquire/unreachable", "http/acquire/unavailable"]),
     (Fault::DoesNotCollect, &["http/acquire/collect-after-the-wait"]),
-    (Fault::ForgetsThePosition, &["http/acquire/long-poll"]),
+    (Fault::ForgetsThePosition, &["http/acquire/position"]),
+    (Fault::InventsThePosition, &["http/acquire/long-poll"]),
     (Fault::DoubtsFinalErrors, &["http/acquire/final-errors"]),
     (Fault::ReusesFinishedId, &["http/acquire/request-finished"]),
     (
@@ -221,7 +228,7 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
     (Fault::BusyIsTimeout, &["http/acquire/results"]),
     (Fault::ClosesEarly, &["http/cancel/close"]),
     (Fault::ValidFromArrival, &["http/renewal/late-grant", "http/renewal/late-renewal"]),
-    (Fault::IgnoresWaited, &["http/renewal/late-grant", "http/renewal/late-renewal"]),
+    (Fault::IgnoresWaited, &["http/renewal/whole-grant", "http/renewal/whole-renewal"]),
     (Fault::RefusalExtends, &["http/faults/renewal-replies"]),
     (Fault::FailureExtends, &["http/faults/renewal-disconnects"]),
     (Fault::RenewsLate, &["http/renewal/schedule"]),

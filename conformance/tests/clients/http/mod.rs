@@ -13,6 +13,7 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use fault::{FAULTS, Fault};
+use ticketing_conformance::case::Level;
 use ticketing_conformance::client::{self, Suite};
 use ticketing_conformance::select::Selection;
 
@@ -31,6 +32,19 @@ fn a_correct_client_passes_every_case() {
     for fault in [Fault::None, Fault::Batches] {
         check_all(&[fault], |&fault| check(fault, &[]));
     }
+}
+
+#[test]
+#[ignore = "runs the MUST cases against each legal choice"]
+fn legal_choices_pass_every_must_case() {
+    let _machine = MACHINE.lock().unwrap_or_else(PoisonError::into_inner);
+    let must = client::http_cases().into_iter().filter(|case| case.level == Level::Must);
+    let selection =
+        Selection { prefixes: must.map(|case| case.id.to_owned()).collect(), ..Selection::default() };
+    check_all(&[Fault::OmitsThePosition, Fault::IgnoresWaited, Fault::KeepsAMargin], |&fault| {
+        let suite = || Suite::http(move || shim::launch(fault));
+        check_suite(&format!("{fault:?}"), suite, &[], selection.clone())
+    });
 }
 
 #[test]

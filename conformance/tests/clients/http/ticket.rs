@@ -56,6 +56,7 @@ impl Ticket {
         let start = match self.transport.fault {
             Fault::ValidFromArrival => Instant::now(),
             Fault::IgnoresWaited => sent,
+            Fault::KeepsAMargin => sent + seconds("waited") - Duration::from_millis(500),
             _ => sent + seconds("waited"),
         };
         if let Some(until) = &mut *self.valid_until.lock().expect("no panic") {
