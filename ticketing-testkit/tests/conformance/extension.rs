@@ -118,6 +118,7 @@ const EXTENSION_SERVERS: &[(&str, Mutant)] = &[
     ("stalled-frame", Mutant::Reply(b'E', |frame| frame.fields = b"bad_op".to_vec())),
     ("closed-connection", Mutant::Reply(b'E', |frame| frame.fields = b"bad_op".to_vec())),
     ("key-set", Mutant::Request(b'A', first_key_only)),
+    ("set-covers-every-key", Mutant::Request(b'A', first_key_only)),
     ("set-order", Mutant::Request(b'A', first_key_only)),
     ("set-reserves-keys", Mutant::Request(b'A', second_key_only)),
     ("set-has-one-lease", Mutant::Request(b'K', |frame| frame.fields[24] = 1)),
@@ -125,6 +126,7 @@ const EXTENSION_SERVERS: &[(&str, Mutant)] = &[
     ("longer-renewal", Mutant::Request(b'K', |frame| frame.fields[24] = 2)),
     ("refused-renewal", Mutant::Request(b'K', |frame| frame.fields[24] = frame.fields[24].min(250))),
     ("unnoticed-expiry", Mutant::Request(b'A', |frame| frame.fields[24] += 5)),
+    ("renewal-at-expiry", Mutant::Reply(b'N', |frame| frame.op = b'K')),
     ("renewal-extends", Mutant::Request(b'K', |frame| frame.fields[24] = 1)),
     ("resume-renews", Mutant::Request(b'A', |frame| frame.fields[24] -= 2 * frame.fields[21])),
     ("renewal-never-shortens", Mutant::Request(b'A', |frame| frame.fields[24] = 1)),
@@ -575,7 +577,7 @@ fn each_sharing_case_for_clients_detects_its_mutant() {
     check_clients("client/sharing/", SHARING_CLIENTS);
 }
 
-/// Every fault case uses the same audit, so a pause hook that only switches the mutant stands for all faults.
+/// Every fault case uses the same audit, so a pause that refuses connections and switches the mutant stands for all faults.
 #[test]
 #[ignore = "waits for leases to expire after each fault"]
 fn the_audit_after_a_fault_detects_lost_state() {
@@ -584,16 +586,22 @@ fn the_audit_after_a_fault_detects_lost_state() {
     thread::scope(|scope| {
         for &(before, after, violation) in FORGETFUL_SERVERS {
             scope.spawn(move || {
-                let mutant = Arc::new(Mutex::new(before));
-                let current = Arc::clone(&mutant);
-                let switch = move |_: &str| {
-                    *mutant.lock().unwrap() = after;
-                    Ok(())
+                let current = Arc::new(Mutex::new(Some(before)));
+                let switch_to = |mutant| {
+                    let current = Arc::clone(&current);
+                    move |_: &str| {
+                        *current.lock().unwrap() = mutant;
+                        Ok(())
+                    }
                 };
+                let [pause, resume] = [None, Some(after)].map(switch_to);
                 let selection =
                     Selection { prefixes: vec!["faults/pause".to_owned()], ..Selection::default() };
-                let suite = Suite::new(move || connect(address, *current.lock().unwrap())).secret(SECRET);
-                let report = suite.pause(switch, |_| Ok(())).select(selection).run();
+                let suite = Suite::new(move || {
+                    let mutant = *current.lock().unwrap();
+                    connect(address, mutant.ok_or(io::ErrorKind::ConnectionRefused)?)
+                });
+                let report = suite.secret(SECRET).pause(pause, resume).select(selection).run();
                 let outcome = &report.cases[0].outcome;
                 assert!(matches!(outcome, Outcome::Failed(it) if it.got.contains(violation)), "{report}");
             });

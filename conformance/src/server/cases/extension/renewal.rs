@@ -1,7 +1,7 @@
 //! Lease renewal (`XR`).
 
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{iter, thread};
 
 use super::acquires::hold;
 use crate::case::{Case, Stop, Verdict};
@@ -38,7 +38,7 @@ pub(in super::super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "extension/every-renewal-counts",
         &["XR-1"],
-        "After several renewals, a hold expires one lease after the last. The leases do not add up.",
+        "After up to 300 renewals, a hold expires one lease after the last. The leases do not add up.",
         every_renewal_counts,
     )
     .slow(),
@@ -60,6 +60,13 @@ pub(in super::super) const CASES: &[Case<CaseContext>] = &[
         "A renewal, release, cancel or copy does not find an expired hold, even if nothing else has \
          touched its key.",
         unnoticed_expiry,
+    ),
+    Case::new(
+        "extension/renewal-at-expiry",
+        &["XR-1"],
+        "A renewal that arrives as the lease ends either gets `K` and keeps the hold, or gets `N` and leaves the \
+         key to the waiter.",
+        renewal_at_expiry,
     ),
 ];
 
@@ -131,8 +138,11 @@ fn every_renewal_counts(context: &mut CaseContext) -> Verdict {
     let token = peer.acquire(&request)?.token()?;
     let next = peer.acquire(&context.request("k", 60))?;
     let (waiter, _) = context.checked_within(renewed, LEASE, next.queued())?;
-    for _ in 0..5 {
-        thread::sleep(Duration::from_millis(700));
+    // A slow server gets fewer of the rapid renewals.
+    let start = Instant::now();
+    let rapid = iter::repeat_n(Duration::ZERO, 295).take_while(|_| start.elapsed() < Duration::from_secs(5));
+    for pause in rapid.chain([Duration::from_millis(700); 5]) {
+        thread::sleep(pause);
         let sent = Instant::now();
         let renewal = peer.renew(&request, token, 3)?;
         context.checked_within(renewed, LEASE, renewal.is(b'K', &[]))?;
@@ -186,6 +196,55 @@ fn unnoticed_expiry(context: &mut CaseContext) -> Verdict {
     let copy = peer.acquire(&requests[3].resumed())?;
     if copy.is(b'F', &[]).is_err() && copy.token()? <= tokens[3] {
         return Err(Stop::failed(copy.to_string(), "a new grant with a greater token"));
+    }
+    Ok(())
+}
+
+fn renewal_at_expiry(context: &mut CaseContext) -> Verdict {
+    const LEASE: Duration = Duration::from_secs(2);
+    /// When each renewal is sent, in microseconds after the arrival of its grant.
+    const DELAYS: [u64; 12] = [
+        2_020_000, 1_984_000, 1_992_000, 1_996_000, 1_997_000, 1_998_000, 1_998_500, 1_999_000, 1_999_500,
+        2_000_000, 2_001_000, 2_004_000,
+    ];
+    let [mut holder, mut waiter] = [context.extended()?, context.extended()?];
+    let start = Instant::now();
+    let mut holds = Vec::new();
+    for (index, delay) in DELAYS.repeat(3).into_iter().enumerate() {
+        let name = index.to_string();
+        let request = Acquire { lease: 2, ..context.request(&name, 0) };
+        let sent = Instant::now();
+        let token = holder.acquire(&request)?.token()?;
+        let due = holder.frames.received_at() + Duration::from_micros(delay);
+        let next = waiter.acquire(&context.request(&name, 60))?;
+        let (next, _) = context.checked_within(sent, LEASE, next.queued())?;
+        holds.push((request, token, due, next));
+        // A slow server gets fewer holds, so that the first renewal is still on time.
+        if start.elapsed() > LEASE * 3 / 4 {
+            break;
+        }
+        thread::sleep(Duration::from_millis(40).saturating_sub(sent.elapsed()));
+    }
+
+    let mut renewals = Vec::new();
+    for (request, token, due, _) in &holds {
+        thread::sleep(due.saturating_duration_since(Instant::now()));
+        renewals.push(holder.renew(request, *token, 60)?);
+    }
+    // Collect the grants so far.
+    waiter.call(b'P', &[])?.is(b'P', &[])?;
+    for ((request, token, _, next), renewal) in holds.into_iter().zip(renewals) {
+        if renewal.is(b'N', &[]).is_err() {
+            renewal.is(b'K', &[])?;
+            if let Ok(reply) = waiter.earlier_reply(next) {
+                reply.token()?;
+                let got = format!("both \"{renewal}\" for the holder and \"{reply}\" for its waiter");
+                return Err(Stop::failed(got, "only one of them"));
+            }
+            holder.release(token, request.key())?;
+        }
+        let token = waiter.reply(next)?.token()?;
+        waiter.release(token, request.key())?;
     }
     Ok(())
 }

@@ -17,6 +17,12 @@ pub(in super::super) const CASES: &[Case<CaseContext>] = &[
         key_set,
     ),
     Case::new(
+        "extension/set-covers-every-key",
+        &["XS-1", "XS-2", "XS-3"],
+        "Each of the 16 keys of the largest set blocks it, is reserved and held by it, and releases it.",
+        set_covers_every_key,
+    ),
+    Case::new(
         "extension/set-order",
         &["XF-1", "XS-1"],
         "The keys of a set are ordered as unsigned bytes, and a prefix comes first.",
@@ -49,6 +55,34 @@ fn key_set(context: &mut CaseContext) -> Verdict {
     set.keys.iter().try_for_each(|key| context.expect_held(key, "the set holds every key"))?;
     peer.release(token, &set.keys[1])?;
     set.keys.iter().try_for_each(|key| context.expect_free(key, "the whole set was released"))
+}
+
+fn set_covers_every_key(context: &mut CaseContext) -> Verdict {
+    const NAMES: [&str; 16] =
+        ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l", "m", "n", "o", "p"];
+    let mut peer = context.extended()?;
+    for (index, name) in NAMES.into_iter().enumerate() {
+        let held = context.request(name, 0);
+        let held_token = peer.acquire(&held)?.token()?;
+        peer.acquire(&context.request_set(&NAMES, 0))?.is(b'T', &[])?;
+
+        // The release of another key makes the server examine the waiting set again.
+        let other_name = NAMES[(index + 1) % NAMES.len()];
+        let other = context.request(other_name, 0);
+        let other_token = peer.acquire(&other)?.token()?;
+        let (set, _) = peer.acquire(&context.request_set(&NAMES, 60))?.queued()?;
+        peer.release(other_token, other.key())?;
+        peer.acquire(&context.request(other_name, 0))?.is(b'T', &[])?;
+        peer.ping()?;
+        peer.release(held_token, held.key())?;
+        let set_token = peer.reply(set)?.token()?;
+
+        let (next, _) = peer.acquire(&context.request(other_name, 60))?.queued()?;
+        peer.release(set_token, held.key())?;
+        let next_token = peer.reply(next)?.token()?;
+        peer.release(next_token, other.key())?;
+    }
+    Ok(())
 }
 
 fn set_order(context: &mut CaseContext) -> Verdict {
