@@ -1,12 +1,18 @@
 //! The callbacks that stop, start, pause and resume the server or its nodes.
 
-use std::io;
-use std::sync::{Mutex, PoisonError};
+use std::io::{self, Read as _};
+use std::sync::mpsc::{self, Receiver};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use super::Settings;
+use super::{Connector, Settings};
 use crate::case::{Stop, Verdict};
+use crate::detached;
+
+/// How long a new connection must stay silent for its node to count as paused. It is short, because a case
+/// has to act before the other nodes notice the pause.
+const SILENCE: Duration = Duration::from_millis(100);
 
 /// A callback that acts on the node at an address. The address is empty for a standalone server.
 pub(super) type Hook = Box<dyn Fn(&str) -> io::Result<()> + Send + Sync>;
@@ -18,6 +24,8 @@ pub(crate) struct Hooks {
     pub(super) start: Option<Hook>,
     pub(super) pause: Option<Hook>,
     pub(super) resume: Option<Hook>,
+    /// Connects to a standalone server, to check that it is paused.
+    pub(super) server: Option<Arc<dyn Connector>>,
     /// Each call's time and description.
     calls: Mutex<Vec<(Instant, String)>>,
 }
@@ -94,6 +102,39 @@ impl Settings {
         }
         Ok(())
     }
+
+    /// Connects to a node in the background. The channel gets a message if the node sends anything.
+    fn probe(&self, node: usize) -> Receiver<()> {
+        let connector: Arc<dyn Connector> = match &self.cluster {
+            Some(cluster) => Arc::new(cluster.nodes[node].clone()),
+            None => self.hooks.server.clone().expect("the fault cases require an address"),
+        };
+        let (sender, answer) = mpsc::channel();
+        detached::spawn(move || {
+            if connector.connect().and_then(|mut link| link.reader.read_exact(&mut [0])).is_ok() {
+                _ = sender.send(());
+            }
+        });
+        answer
+    }
+
+    /// Waits until a new connection to each node stays silent for `silence`, and returns those probes.
+    fn await_paused(&self, nodes: &[usize], silence: Duration) -> Result<Vec<Receiver<()>>, Stop> {
+        // The signal of a hook may take a moment to arrive.
+        let deadline = Instant::now() + self.tolerance;
+        loop {
+            let start = Instant::now();
+            let probes: Vec<_> = nodes.iter().map(|&node| self.probe(node)).collect();
+            thread::sleep(silence);
+            let Some(index) = probes.iter().position(|probe| probe.try_recv().is_ok()) else {
+                return Ok(probes);
+            };
+            if start > deadline {
+                let name = self.cluster.as_ref().map_or("the server", |it| &it.nodes[nodes[index]].address);
+                return Err(Stop::failed(format!("{name} still answers"), "the pause hook pauses it"));
+            }
+        }
+    }
 }
 
 /// Nodes that are stopped or paused. Dropping it brings them back.
@@ -101,11 +142,13 @@ pub(crate) struct Outage<'a> {
     settings: &'a Settings,
     undo: Verb,
     nodes: Vec<usize>,
+    /// The connections that the paused nodes have not answered.
+    probes: Vec<Receiver<()>>,
 }
 
 impl<'a> Outage<'a> {
     pub(crate) fn stop(settings: &'a Settings, nodes: &[usize]) -> Result<Self, Stop> {
-        let mut outage = Self { settings, undo: Verb::Start, nodes: Vec::new() };
+        let mut outage = Self { settings, undo: Verb::Start, nodes: Vec::new(), probes: Vec::new() };
         for &node in nodes {
             settings.call(Verb::Stop, node)?;
             outage.nodes.push(node);
@@ -113,18 +156,24 @@ impl<'a> Outage<'a> {
         Ok(outage)
     }
 
+    /// Pauses nodes, and checks that the hook worked.
     pub(crate) fn pause(settings: &'a Settings, nodes: &[usize]) -> Result<Self, Stop> {
-        let mut outage = Self { settings, undo: Verb::Resume, nodes: Vec::new() };
+        let mut outage = Self { settings, undo: Verb::Resume, nodes: Vec::new(), probes: Vec::new() };
         for &node in nodes {
             // A hook that fails may have paused the node anyway.
             outage.nodes.push(node);
             settings.call(Verb::Pause, node)?;
         }
+        outage.probes = settings.await_paused(nodes, SILENCE)?;
         Ok(outage)
     }
 
     /// Starts or resumes the nodes.
     pub(crate) fn end(mut self) -> Verdict {
+        // A node may have been merely slow.
+        if self.probes.iter().any(|probe| probe.try_recv().is_ok()) {
+            self.settings.await_paused(&self.nodes, SILENCE * 10)?;
+        }
         self.restore()
     }
 

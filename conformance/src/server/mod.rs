@@ -284,7 +284,8 @@ impl Suite {
     /// against a conforming server.
     #[must_use]
     pub fn run(self) -> Report {
-        let Self { connectors, settings, config } = self;
+        let Self { connectors, mut settings, config } = self;
+        settings.hooks.server = connectors.get(Wire::Text).cloned();
         let wires = connectors.clone();
         // Omit the cases for addresses that the suite was not given, unless the selection names them.
         let is_known = |id: &str| {

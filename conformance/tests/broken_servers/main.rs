@@ -266,6 +266,15 @@ fn node_is_resumed_when_its_pause_hook_fails() {
 }
 
 #[test]
+fn pause_hook_without_effect_is_named() {
+    for count in [1, 3] {
+        let suite = with_hooks(&Arc::new(Cluster::start(None, count)), "faults/pause");
+        let report = suite.pause(|_| Ok(()), |_| Ok(())).run();
+        assert!(report.to_string().contains("still answers; expected: the pause hook pauses it"), "{report}");
+    }
+}
+
+#[test]
 fn closed_control_connection_is_retried_in_a_cluster() {
     /// Setup and each control check first find the leader, and then connect to it.
     const FIRST_CONTROL_CONNECTION: usize = 3;
