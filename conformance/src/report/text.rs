@@ -8,6 +8,8 @@ use crate::transcript::Line;
 
 /// The number of lines shown from the end of a transcript.
 const MAX_LINES: usize = 24;
+/// The limit for a generated sequence, whose reader has no other source for its first steps.
+const MAX_SEQUENCE_LINES: usize = 200;
 
 /// Renders a human-readable report of the cases that did not pass or were retried.
 ///
@@ -90,7 +92,8 @@ fn write_failure(out: &mut String, group: &Group<'_>, is_handshake_shown: &mut b
         writeln!(out, "    Same failure in: {}", others.join(", "))?;
     }
     let steps = steps(&case.transcript);
-    let omitted = steps.len().saturating_sub(MAX_LINES);
+    let limit = if case.info.id.starts_with("sequences/") { MAX_SEQUENCE_LINES } else { MAX_LINES };
+    let omitted = steps.len().saturating_sub(limit);
     if omitted > 0 {
         writeln!(out, "              ... {omitted} earlier lines omitted (see --json)")?;
     }

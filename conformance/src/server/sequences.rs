@@ -134,13 +134,16 @@ impl Campaign {
     /// Shrinks a failure, and makes its transcript that of the case.
     fn report(&self, context: &CaseContext, mut best: Box<Counterexample>, deadline: Instant) -> Stop {
         let steps = best.steps.len();
+        let mut remark = None;
         // Lateness is retried instead, so that no replay can observe a violation that is then discarded.
         if matches!(best.stop, Stop::Failed(_)) {
-            best = Shrinker { context, deadline, replays: self.replays, best }.shrink();
+            let shrinker = Shrinker { context, deadline, replays: self.replays, best, has_recurred: false };
+            (best, remark) = shrinker.shrink();
         }
         context.transcript().replace_with(&best.transcript);
         let seed = context.settings().seed;
-        let summary = format!("{} of {steps} generated steps, seed {seed}", best.steps.len());
+        let remark = remark.map(|remark| format!("; {remark}")).unwrap_or_default();
+        let summary = format!("{} of {steps} generated steps, seed {seed}{remark}", best.steps.len());
         if let Stop::Failed(failure) | Stop::Late(failure) = &mut best.stop {
             failure.got = format!("{} (after {summary})", failure.got);
         }

@@ -75,6 +75,22 @@ pub(super) fn search(trace: &Trace, mut start: State, leniency: Leniency) -> Fin
     Finding::Illegal(furthest.mismatches)
 }
 
+/// Finds the first reply that makes a trace illegal, and returns the alternatives to it. A search of the whole
+/// trace may blame an earlier reply, because an event also consumes replies that arrive much later.
+pub(super) fn first_illegal_reply(trace: &Trace) -> Option<Vec<Mismatch>> {
+    let mismatches_until = |at| {
+        let leniency = Leniency { tolerance: None, allows_missing: true };
+        match search(&trace.until(at), State::default(), leniency) {
+            Finding::Illegal(mismatches) => Some(mismatches),
+            Finding::Legal(_) | Finding::Undecided => None,
+        }
+    };
+    let mut times: Vec<_> = trace.calls.iter().flat_map(|call| &call.replies).map(|reply| reply.at).collect();
+    times.sort();
+    let first = times.partition_point(|&at| mismatches_until(at).is_none());
+    mismatches_until(*times.get(first)?)
+}
+
 /// Returns the time and call of the earliest reply that has not been consumed. No event can be later.
 fn next_reply(model: &Model<'_>) -> Option<(Duration, usize)> {
     (0..model.trace.calls.len()).filter_map(|call| Some((model.peek(call)?.at, call))).min()
@@ -114,30 +130,48 @@ fn may_overtake(trace: &Trace, call: usize, earlier: usize) -> bool {
     }
 }
 
+/// How far an order got before it failed on a reply. The fields are in order of importance.
+#[derive(Clone, Copy, Default, PartialEq, PartialOrd)]
+struct Progress {
+    /// Whether the trace ends with that reply.
+    is_last: bool,
+    consumed: usize,
+    /// Whether that reply is the earliest that has not been consumed.
+    is_next: bool,
+}
+
+impl Progress {
+    fn new(model: &Model<'_>, call: usize) -> Self {
+        Self {
+            is_last: model.peek(call).is_some_and(|reply| reply.at == model.trace.now),
+            consumed: model.state.consumed.iter().copied().map(usize::from).sum(),
+            is_next: next_reply(model).is_none_or(|(_, next)| next == call),
+        }
+    }
+}
+
 /// The mismatches of the orders that explain the most replies, which are the most likely causes.
 #[derive(Default)]
 struct Furthest {
-    /// The number of replies consumed, and whether the mismatch concerns the earliest of the others.
-    progress: (usize, bool),
+    progress: Progress,
     mismatches: Vec<Mismatch>,
 }
 
 impl Furthest {
     /// Records that an event rejected a reply.
     fn add(&mut self, model: &Model<'_>, mismatch: Mismatch) {
-        let is_next = next_reply(model).is_none_or(|(_, call)| call == mismatch.call);
-        self.insert((consumed(model), is_next), mismatch);
+        self.insert(Progress::new(model, mismatch.call), mismatch);
     }
 
     /// Records that no event has caused the next reply of a call so far.
     fn add_stuck(&mut self, model: &Model<'_>, call: usize) {
-        let progress = (consumed(model), true);
+        let progress = Progress::new(model, call);
         if progress >= self.progress {
             self.insert(progress, model.unsolicited(call));
         }
     }
 
-    fn insert(&mut self, progress: (usize, bool), mismatch: Mismatch) {
+    fn insert(&mut self, progress: Progress, mismatch: Mismatch) {
         if progress > self.progress {
             self.progress = progress;
             self.mismatches.clear();
@@ -147,8 +181,4 @@ impl Furthest {
             self.mismatches.push(mismatch);
         }
     }
-}
-
-fn consumed(model: &Model<'_>) -> usize {
-    model.state.consumed.iter().copied().map(usize::from).sum()
 }

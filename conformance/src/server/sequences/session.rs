@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::connection::Connection;
 use super::model::{Mismatch, State};
-use super::search::{Finding, Leniency, search};
+use super::search::{Finding, Leniency, first_illegal_reply, search};
 use super::step::{CONNECTIONS, Keys, Name, Op, Selections, Step};
 use super::trace::{Call, Trace};
 use super::violation;
@@ -371,7 +371,8 @@ impl Session {
     fn classify(&mut self, failure: Failure, waited: Duration) -> Verdict {
         let untimed = |allows_missing| Leniency { tolerance: None, allows_missing };
         if let Some(failure) = self.violation_under(untimed(true))? {
-            return Err(Stop::Failed(failure));
+            let first = first_illegal_reply(&self.trace);
+            return Err(Stop::Failed(first.map_or(failure, |mismatches| self.failure(&mismatches))));
         }
         if waited <= self.context.settings().tolerance {
             return Ok(());

@@ -19,11 +19,15 @@ pub(super) struct Shrinker<'a> {
     pub(super) replays: usize,
     /// The shortest failure so far.
     pub(super) best: Box<Counterexample>,
+    /// Whether any replay has failed.
+    pub(super) has_recurred: bool,
 }
 
 impl Shrinker<'_> {
-    /// Returns the shortest failure found, which is the original one if no replay fails.
-    pub(super) fn shrink(mut self) -> Box<Counterexample> {
+    /// Returns the shortest failure found, which is the original one if no replay fails, and a remark
+    /// if it may not be minimal.
+    pub(super) fn shrink(mut self) -> (Box<Counterexample>, Option<&'static str>) {
+        let replays = self.replays;
         self.keep_suspects();
         let mut size = self.best.steps.len().div_ceil(CONCURRENCY);
         while self.replays > 0 && Instant::now() < self.deadline {
@@ -34,7 +38,14 @@ impl Shrinker<'_> {
             }
             size = size.div_ceil(2).min(self.best.steps.len().div_ceil(CONCURRENCY));
         }
-        self.best
+        let remark = if !self.has_recurred && self.replays < replays {
+            Some("no replay reproduced the failure")
+        } else if Instant::now() >= self.deadline {
+            Some("shrinking stopped at its time limit")
+        } else {
+            (self.replays == 0).then_some("shrinking stopped at its limit of replays")
+        };
+        (self.best, remark)
     }
 
     /// Tries to remove the pauses, the early steps, and those that do not concern the suspects.
@@ -82,6 +93,7 @@ impl Shrinker<'_> {
             replays.into_iter().map(|replay| replay.join().expect("a replay does not panic")).collect()
         });
         let failed = results.iter().map(Option::is_some).collect();
+        self.has_recurred |= results.iter().any(Option::is_some);
         let shortest = results.into_iter().flatten().min_by_key(|result| result.steps.len());
         if let Some(shortest) = shortest.filter(|it| it.steps.len() < self.best.steps.len()) {
             self.best = shortest;

@@ -99,7 +99,7 @@ impl Call {
     }
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Trace {
     /// The keys by number, in ascending order.
     pub(super) keys: Vec<Vec<u8>>,
@@ -120,6 +120,16 @@ pub(super) struct Trace {
 impl Trace {
     pub(super) fn key(&self, key: u8) -> &[u8] {
         &self.keys[usize::from(key)]
+    }
+
+    /// Returns the trace as it was at an earlier time.
+    pub(super) fn until(&self, now: Duration) -> Self {
+        let mut trace = Self { now, ..self.clone() };
+        trace.calls.retain(|call| call.sent <= now);
+        for call in &mut trace.calls {
+            call.replies.retain(|reply| reply.at <= now);
+        }
+        trace
     }
 
     /// Ends each connection with an unanswered disconnect, because a disturbed server may have dropped its waiters.
