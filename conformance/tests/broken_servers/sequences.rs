@@ -30,7 +30,7 @@ fn run_over(connector: impl Connector + 'static) -> Report {
 /// Returns whether the case failed, and its failure names the seed and this clause.
 fn violates(report: &Report, clause: &str) -> bool {
     let Outcome::Failed(failure) = &report.cases[0].outcome else { return false };
-    failure.got.ends_with("seed 1)") && failure.right.iter().any(|right| right.contains(clause))
+    failure.got.contains(", seed 1") && failure.right.iter().any(|right| right.contains(clause))
 }
 
 #[test]

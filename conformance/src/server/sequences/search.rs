@@ -33,7 +33,9 @@ pub(super) fn search(trace: &Trace, mut start: State, leniency: Leniency) -> Fin
     start.executed.resize(trace.calls.len(), false);
     start.consumed.resize(trace.calls.len(), 0);
     let model_of = |state| Model { trace, allows_missing: leniency.allows_missing, state };
-    let mut furthest = Furthest::default();
+    // A session uses this leniency only after it has ruled out a wrong reply.
+    let suspects_missing = leniency.tolerance.is_none() && !leniency.allows_missing;
+    let mut furthest = Furthest { suspects_missing, ..Furthest::default() };
     let mut seen = HashSet::new();
     let mut first = model_of(start);
     first.answer_queries();
@@ -133,39 +135,39 @@ fn may_overtake(trace: &Trace, call: usize, earlier: usize) -> bool {
 /// How far an order got before it failed on a reply. The fields are in order of importance.
 #[derive(Clone, Copy, Default, PartialEq, PartialOrd)]
 struct Progress {
-    /// Whether the trace ends with that reply.
-    is_last: bool,
+    /// Whether that reply is the last of the trace, or is missing from a trace that only lacks replies.
+    is_suspect: bool,
     consumed: usize,
     /// Whether that reply is the earliest that has not been consumed.
     is_next: bool,
 }
 
-impl Progress {
-    fn new(model: &Model<'_>, call: usize) -> Self {
-        Self {
-            is_last: model.peek(call).is_some_and(|reply| reply.at == model.trace.now),
-            consumed: model.state.consumed.iter().copied().map(usize::from).sum(),
-            is_next: next_reply(model).is_none_or(|(_, next)| next == call),
-        }
-    }
-}
-
 /// The mismatches of the orders that explain the most replies, which are the most likely causes.
 #[derive(Default)]
 struct Furthest {
+    /// Whether a missing reply is the most likely cause.
+    suspects_missing: bool,
     progress: Progress,
     mismatches: Vec<Mismatch>,
 }
 
 impl Furthest {
+    fn progress_at(&self, model: &Model<'_>, call: usize) -> Progress {
+        Progress {
+            is_suspect: model.peek(call).map_or(self.suspects_missing, |reply| reply.at == model.trace.now),
+            consumed: model.state.consumed.iter().copied().map(usize::from).sum(),
+            is_next: next_reply(model).is_none_or(|(_, next)| next == call),
+        }
+    }
+
     /// Records that an event rejected a reply.
     fn add(&mut self, model: &Model<'_>, mismatch: Mismatch) {
-        self.insert(Progress::new(model, mismatch.call), mismatch);
+        self.insert(self.progress_at(model, mismatch.call), mismatch);
     }
 
     /// Records that no event has caused the next reply of a call so far.
     fn add_stuck(&mut self, model: &Model<'_>, call: usize) {
-        let progress = Progress::new(model, call);
+        let progress = self.progress_at(model, call);
         if progress >= self.progress {
             self.insert(progress, model.unsolicited(call));
         }
