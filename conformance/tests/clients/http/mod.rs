@@ -29,6 +29,7 @@ fn check(fault: Fault, failing: &[&str]) -> Option<String> {
 #[test]
 fn a_correct_client_passes_every_case() {
     // The model has a thread for each call, and the fault cases make hundreds.
+    let _machine = MACHINE.lock().unwrap_or_else(PoisonError::into_inner);
     for fault in [Fault::None, Fault::Batches] {
         check_all(&[fault], |&fault| check(fault, &[]));
     }
@@ -41,10 +42,10 @@ fn legal_choices_pass_every_must_case() {
     let must = client::http_cases().into_iter().filter(|case| case.level == Level::Must);
     let selection =
         Selection { prefixes: must.map(|case| case.id.to_owned()).collect(), ..Selection::default() };
-    check_all(&[Fault::OmitsThePosition, Fault::IgnoresWaited, Fault::KeepsAMargin], |&fault| {
+    for fault in [Fault::OmitsThePosition, Fault::IgnoresWaited, Fault::KeepsAMargin] {
         let suite = || Suite::http(move || shim::launch(fault));
-        check_suite(&format!("{fault:?}"), suite, &[], selection.clone())
-    });
+        check_all(&[fault], |fault| check_suite(&format!("{fault:?}"), suite, &[], selection.clone()));
+    }
 }
 
 #[test]
