@@ -256,8 +256,6 @@ fn paused_followers(context: &mut CaseContext) -> Verdict {
             held.push(session.hold(&[name], 1, LEASE)?);
         }
         let outage = Outage::pause(&workload.settings, &followers)?;
-        // The signal of a hook may take a moment to arrive.
-        sleep(INTERVAL / 5);
         let ids = post_without_quorum(workload, &mut sessions, &held)?;
         for (session, ids) in sessions.iter_mut().zip(ids) {
             session.timeout = INTERVAL * 2;
