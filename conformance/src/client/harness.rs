@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 pub(super) use args::AcquireArgs;
 pub(super) use extended::{ACQUIRE, expect_position, waiting_args};
-pub(super) use holds::MARGIN;
+pub(super) use holds::{MARGIN, RECOVERY};
 pub(super) use http::{HTTP_LEASE, HTTP_SECRET, http_args};
 pub(super) use times::ROUNDING;
 
@@ -255,7 +255,17 @@ impl Harness {
         what: &str,
         pick: impl FnMut(&Event) -> Option<T>,
     ) -> Result<(Instant, T), Stop> {
-        let timeout = self.settings.timeout + LONGEST_PROTOCOL_TIMEOUT;
+        self.take_within(LONGEST_PROTOCOL_TIMEOUT, what, pick)
+    }
+
+    /// Like [`take`](Self::take), for an event that a client may delay for `time`.
+    fn take_within<T>(
+        &self,
+        time: Duration,
+        what: &str,
+        pick: impl FnMut(&Event) -> Option<T>,
+    ) -> Result<(Instant, T), Stop> {
+        let timeout = self.settings.timeout + time;
         self.timeline.take(Instant::now() + timeout, pick).map_err(|missing| match missing {
             WaitError::TimedOut => Stop::late(format!("timed out after {} s", timeout.as_secs()), what),
             missing => Self::stop(&missing, what),

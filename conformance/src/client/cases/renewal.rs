@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-use super::super::harness::{Harness, MARGIN, millis, secs, waiting_args};
+use super::super::harness::{Harness, MARGIN, RECOVERY, millis, secs, waiting_args};
 use super::super::timeline::Event;
 use super::extension::{open, queued};
 use crate::case::{Case, Level, Stop, Verdict, expect_eq};
@@ -108,9 +108,14 @@ fn renewal(harness: &mut Harness, level: Level) -> Verdict {
     const LEASE: Duration = secs(12);
     open(harness)?;
     let (ticket, acquire, token) = harness.hold_extended(&waiting_args("k").lease(LEASE).auto_renew())?;
-    let first = harness.next_frame(b"K")?;
-    harness.reply_to(&first, b'I', &[]);
-    let second = harness.next_frame(b"K")?;
+    let expiry = harness.reported_expiry(&ticket)?;
+    let first = harness.next_renewal(LEASE)?;
+    let second = if first.at + RECOVERY <= expiry {
+        harness.reply_to(&first, b'I', &[]);
+        harness.next_frame(b"K")?
+    } else {
+        first.clone()
+    };
     for renewal in [&first, &second] {
         let fields = (renewal.request_id, renewal.token, renewal.lease, &renewal.keys);
         expect_eq(
@@ -120,7 +125,7 @@ fn renewal(harness: &mut Harness, level: Level) -> Verdict {
         )?;
     }
     harness.expect_validity(level, &ticket, ticket.at + LEASE..=acquire.at + LEASE)?;
-    harness.sleep_until(second.at + millis(700));
+    harness.sleep_until(second.at + millis(700).min(expiry.saturating_duration_since(second.at) / 2));
     let before = harness.remaining(&ticket)?;
     harness.reply_to(&second, b'K', &[]);
     harness.await_validity_above(&ticket, before)?;
@@ -151,8 +156,9 @@ fn drift(harness: &mut Harness) -> Verdict {
     let (renewed, ..) = harness.hold_extended(&waiting_args("a").lease(LEASE).auto_renew())?;
     let (ticket, acquire, _) = harness.hold_extended(&waiting_args("b").lease(secs(250)))?;
     harness.expect_valid_at_most(&ticket, acquire.at + millis(249_750))?;
-    harness.sleep(LEASE / 4);
-    let renewal = harness.next_frame(b"K")?;
+    let renewal = harness.next_renewal(LEASE)?;
+    // A client that renews early must have used enough of its validity for the extension to show.
+    harness.sleep_until(renewed.at + LEASE / 4);
     harness.reply_to(&renewal, b'K', &[]);
     harness.await_validity_above(&renewed, LEASE * 3 / 4)?;
     harness.expect_valid_at_most(&renewed, renewal.at + millis(999) * renewal.lease.into())

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::super::harness::{AcquireArgs, Call, Harness, MARGIN, millis};
+use super::super::harness::{AcquireArgs, Call, Harness, MARGIN, RECOVERY, millis};
 use super::super::protocol::{Command, ShimResponse};
 use super::ledger::{Exchange, Ledger};
 use super::server::{Request, Server};
@@ -46,8 +46,10 @@ pub(super) struct Scenario {
 struct Ticket {
     token: u64,
     issued: Instant,
-    /// A lower bound on the end of the validity that the client reported with the ticket.
+    /// A lower bound on the end of the validity that the client has reported.
     reported_expiry: Instant,
+    /// When the first renewal arrived that has not extended the reported validity.
+    renewing_since: Option<Instant>,
     /// Whether the caller still has the ticket.
     is_kept: bool,
     /// When the client reported the loss.
@@ -57,6 +59,16 @@ struct Ticket {
     /// When the server first replied that the lock is not held.
     refuted: Option<Instant>,
     next_query: Instant,
+}
+
+impl Ticket {
+    /// Records a validity that the client computed after `asked`.
+    fn record_validity(&mut self, asked: Instant, remaining: Duration) {
+        if !remaining.is_zero() && asked + remaining > self.reported_expiry + PAUSE {
+            self.reported_expiry = asked + remaining;
+            self.renewing_since = None;
+        }
+    }
 }
 
 impl Scenario {
@@ -147,6 +159,9 @@ impl Scenario {
         self.transcript.received(request.at, &request.peer.to_string(), &[], fields);
         let index = self.ledger.receive(server, request.clone())?;
         self.check_purpose(harness, server.dialect, index)?;
+        if let Some(ticket) = self.ticket.as_mut().filter(|_| request.op == Op::Renew) {
+            ticket.renewing_since.get_or_insert(request.at);
+        }
         if request.op == Op::Cancel
             && let Some(overdue) = self.overdue.take()
         {
@@ -307,6 +322,7 @@ impl Scenario {
                 if ticket.lost.is_some_and(|lost| lost < call.at) {
                     expect_eq("the validity after the loss", &remaining, &Duration::ZERO)?;
                 }
+                ticket.record_validity(call.at, remaining);
                 self.ledger.check_validity(ticket.token, call.at, remaining)
             }
             ("cancelled", Some(_), _) => {
@@ -339,6 +355,7 @@ impl Scenario {
             token,
             issued: at,
             reported_expiry: granted + remaining,
+            renewing_since: None,
             is_kept,
             lost: None,
             ended: None,
@@ -393,7 +410,14 @@ impl Scenario {
         if at < surely_valid_until {
             return Err(Stop::failed("a loss while the ticket is valid", "retries until the validity ends"));
         }
-        if self.recovers(Op::Renew) && self.fault != Move::Silence {
+        let delay = match self.fault {
+            Move::Slow => SLOW,
+            Move::Deposed => PAUSE,
+            _ => Duration::ZERO,
+        };
+        let is_excused =
+            ticket.renewing_since.is_some_and(|since| ticket.reported_expiry < since + delay + RECOVERY);
+        if self.recovers(Op::Renew) && self.fault != Move::Silence && !is_excused {
             self.note(Err(Stop::late("the ticket expired", "a retry, which renews it")));
         }
         Ok(())

@@ -97,6 +97,15 @@ impl Harness {
         frame.map(|(_, frame)| frame)
     }
 
+    /// Waits for the next renewal, which may come at any time in the `lease` (`XR-5`).
+    pub(in crate::client) fn next_renewal(&self, lease: Duration) -> Result<ExtendedFrame, Stop> {
+        let frame = self.take_within(lease, "a renewal", |event| match event {
+            Event::Extended(frame) if frame.op == b'K' => Some(frame.clone()),
+            _ => None,
+        });
+        frame.map(|(_, frame)| frame)
+    }
+
     /// Checks that no unconsumed request has one of these ops.
     pub(in crate::client) fn expect_no_frame(&self, ops: &[u8]) -> Verdict {
         let unexpected = self.timeline.untaken(|event| match event {

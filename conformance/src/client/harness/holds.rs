@@ -10,6 +10,9 @@ use crate::case::{Level, Stop, Verdict, expect_eq};
 
 /// How much earlier than expected a validity may end.
 pub(in crate::client) const MARGIN: Duration = millis(300);
+/// The validity that a fault must leave for a case to require a successful retry of the renewal. A client that
+/// renews after a third of the lease always has more (`XR-5`, `HR-2`).
+pub(in crate::client) const RECOVERY: Duration = millis(1500);
 
 impl ShimResponse {
     /// Returns the reported remaining validity.

@@ -9,7 +9,7 @@ use super::super::protocol::{ClientOptions, Command, JobOptions};
 use super::super::servers::Greeting;
 use super::super::timeline::{Event, HttpRequest};
 use super::args::AcquireArgs;
-use super::{Call, CallResult, Harness, secs};
+use super::{Call, CallResult, Harness, LONGEST_PROTOCOL_TIMEOUT, secs};
 use crate::case::{Stop, Verdict, expect_eq};
 
 /// The bearer token of the scripted servers.
@@ -158,7 +158,9 @@ impl Harness {
             Some(route) => format!("a {route:?} request"),
             None => format!("a result for {}", call.what),
         };
-        let (at, next) = self.take(&what, |event| match event {
+        // The cases grant two thirds of the lease, and a client may renew at any time in that validity (`HR-2`).
+        let time = if route == Some(Route::Renew) { HTTP_LEASE * 2 / 3 } else { LONGEST_PROTOCOL_TIMEOUT };
+        let (at, next) = self.take_within(time, &what, |event| match event {
             Event::Http(request) if route.is_none_or(|route| route == request.route) => {
                 Some(Ok(request.clone()))
             }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::super::harness::{HTTP_LEASE, Harness, http_args, millis, secs};
+use super::super::harness::{HTTP_LEASE, Harness, RECOVERY, http_args, millis, secs};
 use super::super::http::{Response, Route};
 use crate::case::{Case, Level, Stop, Verdict, expect_eq};
 
@@ -99,9 +99,13 @@ fn late_grant(harness: &mut Harness, level: Level) -> Verdict {
 fn late_renewal(harness: &mut Harness, level: Level) -> Verdict {
     harness.open_http(1)?;
     let (ticket, acquire, _) = harness.hold_http(&http_args("k"), secs(39))?;
+    let expiry = harness.reported_expiry(&ticket)?;
     let renewal = harness.next_http_for(&ticket, Route::Renew)?;
-    harness.sleep_until(renewal.at + millis(1200));
-    harness.respond(&renewal, &Response::ok(&json!({"waited": 0.8, "valid_for": 55.2})));
+    let delay = millis(1200).min(expiry.saturating_duration_since(renewal.at) / 2);
+    harness.sleep_until(renewal.at + delay);
+    let waited = delay * 2 / 3;
+    let response = json!({"waited": waited.as_secs_f64(), "valid_for": (secs(56) - waited).as_secs_f64()});
+    harness.respond(&renewal, &Response::ok(&response));
     harness.await_validity_above(&ticket, secs(39))?;
     harness.expect_validity(level, &ticket, acquire.at + secs(56)..=renewal.at + secs(56))
 }
@@ -138,6 +142,9 @@ fn errors(harness: &mut Harness) -> Verdict {
     let errors = ["busy", "storage_failed", "unauthorized"].map(Response::error);
     let mut renewal = harness.next_http_for(&ticket, Route::Renew)?;
     for error in errors.iter().chain(&[Response::page(200), Response::page(409)]) {
+        if reported < renewal.at + RECOVERY {
+            break;
+        }
         harness.respond(&renewal, error);
         renewal = harness.next_http_for(&ticket, Route::Renew)?;
         harness.expect_valid_until(&ticket, reported..=acquire.at + secs(39))?;

@@ -93,6 +93,8 @@ pub(crate) enum Fault {
     FailureExtends,
     /// Renews at half of the lease (`HR-2`).
     RenewsLate,
+    /// Renews after 85% of the lease (`HR-2`).
+    RenewsNearTheEnd,
     /// Renews with the server's default lease (`HR-2`).
     RenewsWithoutLease,
     /// Reports loss for any definite error of a renewal (`HR-2`).
@@ -232,6 +234,7 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
     (Fault::RefusalExtends, &["http/faults/renewal-replies"]),
     (Fault::FailureExtends, &["http/faults/renewal-disconnects"]),
     (Fault::RenewsLate, &["http/renewal/schedule"]),
+    (Fault::RenewsNearTheEnd, &["http/renewal/schedule"]),
     (Fault::RenewsWithoutLease, &["http/renewal/schedule"]),
     (Fault::BusyIsLoss, &["http/renewal/errors"]),
     (Fault::IgnoresNotHeld, &["http/renewal/not-held"]),

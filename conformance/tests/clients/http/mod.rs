@@ -42,7 +42,8 @@ fn legal_choices_pass_every_must_case() {
     let must = client::http_cases().into_iter().filter(|case| case.level == Level::Must);
     let selection =
         Selection { prefixes: must.map(|case| case.id.to_owned()).collect(), ..Selection::default() };
-    for fault in [Fault::OmitsThePosition, Fault::IgnoresWaited, Fault::KeepsAMargin] {
+    for fault in [Fault::OmitsThePosition, Fault::IgnoresWaited, Fault::KeepsAMargin, Fault::RenewsNearTheEnd]
+    {
         let suite = || Suite::http(move || shim::launch(fault));
         check_all(&[fault], |fault| check_suite(&format!("{fault:?}"), suite, &[], selection.clone()));
     }

@@ -102,7 +102,11 @@ impl Ticket {
     /// Renews the ticket until it is released or lost. Returns the reason of a loss.
     pub(super) fn keep(&self) -> Option<&'static str> {
         let fault = self.transport.fault;
-        let threshold = if fault == Fault::RenewsLate { self.lease / 2 } else { self.lease * 2 / 3 };
+        let threshold = match fault {
+            Fault::RenewsLate => self.lease / 2,
+            Fault::RenewsNearTheEnd => self.lease * 15 / 100,
+            _ => self.lease * 2 / 3,
+        };
         let is_released = || self.is_released.load(SeqCst) && fault != Fault::RenewsAfterRelease;
         let is_over = || is_released() || (self.remaining().is_zero() && fault != Fault::NoLossTimer);
         let mut is_held = true;
