@@ -17,8 +17,8 @@ use crate::wire::extended::EXTENSION;
 const TICK: Duration = millis(25);
 /// The time over which the scenarios start, so that few requests share the fate of a connection.
 const RAMP: Duration = secs(4);
-/// How long the longest scenario takes with a conforming client.
-const LONGEST: Duration = secs(15);
+/// How long the longest scenario takes with a client that renews at the end of each lease.
+const LONGEST: Duration = secs(28);
 
 /// Runs every fault of one kind at every step.
 pub(super) fn run(harness: &mut Harness, dialect: Dialect, steps: &[Step], kind: Kind) -> Verdict {

@@ -193,6 +193,9 @@ pub(super) const ACQUIRE: &[Step] = &[
 ];
 
 pub(super) const RENEWAL: &[Step] = &[
+    // The longest step starts first.
+    Step::new("the third renewal", &[(Renew, Success), (Renew, Success), (Renew, Fault), (Renew, Outage)])
+        .auto_renew(),
     Step::new("the first renewal", &[(Renew, Fault), (Renew, Success)]).auto_renew(),
     Step::new("the first renewal, before an outage", &[(Renew, Fault), (Renew, Outage)]).auto_renew(),
     Step::new("the second renewal", &[(Renew, Success), (Renew, Fault), (Renew, Outage)]).auto_renew(),

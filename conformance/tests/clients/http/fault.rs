@@ -101,6 +101,8 @@ pub(crate) enum Fault {
     BusyIsLoss,
     /// Retries after `not_held` (`HR-3`).
     IgnoresNotHeld,
+    /// Retries after `not_held` once two renewals have succeeded (`HR-3`).
+    IgnoresLaterNotHeld,
     /// Checks for expiry only between renewals (`HR-3`).
     NoLossTimer,
     /// Ignores the maximum hold (`HR-4`).
@@ -238,6 +240,7 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
     (Fault::RenewsWithoutLease, &["http/renewal/schedule"]),
     (Fault::BusyIsLoss, &["http/renewal/errors"]),
     (Fault::IgnoresNotHeld, &["http/renewal/not-held"]),
+    (Fault::IgnoresLaterNotHeld, &["http/faults/renewal-replies"]),
     (Fault::NoLossTimer, &["http/renewal/expiry"]),
     (Fault::IgnoresMaxHold, &["http/renewal/max-hold"]),
     (Fault::RenewsAfterRelease, &["http/release/stops-renewal", "http/faults/release-replies"]),

@@ -1,6 +1,6 @@
 //! Validity, renewal and release in the model HTTP client.
 
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -25,6 +25,8 @@ pub(super) struct Ticket {
     valid_until: Mutex<Option<Instant>>,
     pub(super) max_hold_end: Option<Instant>,
     pub(super) is_released: AtomicBool,
+    /// The number of successful renewals.
+    renewals: AtomicUsize,
 }
 
 impl Ticket {
@@ -46,6 +48,7 @@ impl Ticket {
             valid_until: Mutex::new(Some(sent)),
             max_hold_end: None,
             is_released: AtomicBool::new(false),
+            renewals: AtomicUsize::new(0),
         };
         ticket.extend(grant, sent);
         ticket
@@ -78,14 +81,19 @@ impl Ticket {
     pub(super) fn renew(&self, is_interrupted: impl Fn() -> bool) -> bool {
         let fault = self.transport.fault;
         let whole_lease = json!({"waited": 0, "valid_for": self.lease.as_secs()});
+        let ignores_not_held = match fault {
+            Fault::IgnoresLaterNotHeld => self.renewals.load(SeqCst) >= 2,
+            _ => fault == Fault::IgnoresNotHeld,
+        };
         let mut call = self.transport.call("renew", is_interrupted);
         while !call.is_interrupted() {
             match call.send(&self.renewal, Duration::ZERO) {
                 Outcome::Success(response) => {
                     self.extend(&response, call.sent);
+                    self.renewals.fetch_add(1, SeqCst);
                     break;
                 }
-                Outcome::Error(code, _) if code == "not_held" && fault != Fault::IgnoresNotHeld => {
+                Outcome::Error(code, _) if code == "not_held" && !ignores_not_held => {
                     return false;
                 }
                 Outcome::Error(..) if fault == Fault::RefusalExtends => self.extend(&whole_lease, call.sent),
