@@ -56,6 +56,8 @@ pub(super) struct Call {
     /// The earliest time at which the call may time out.
     deadline: Instant,
     what: String,
+    /// The command as it was written.
+    pub(super) line: String,
 }
 
 /// The result of a call and its arrival time.
@@ -198,10 +200,11 @@ impl Harness {
         let command = command(self.next_id);
         let line = serde_json::to_string(&command).expect("commands are plain data");
         let at = Instant::now();
-        let call = Call { id: self.next_id, at, deadline: at + TRANSPORT_TIMEOUT, what: what.to_owned() };
-        self.transcript.event("shim", format!("command {line}"));
+        let call =
+            Call { id: self.next_id, at, deadline: at + TRANSPORT_TIMEOUT, what: what.to_owned(), line };
+        self.transcript.event("shim", format!("command {}", call.line));
         let shim = self.shim.as_mut().expect("the client was opened");
-        match shim.send(&line) {
+        match shim.send(&call.line) {
             Ok(()) => Ok(call),
             Err(error) => {
                 // The shim has probably exited, and its exit code is more informative than the write error.

@@ -129,6 +129,9 @@ pub(super) struct HoldOptions {
 /// A response from the shim.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
 pub(super) struct ShimResponse {
+    /// The response as it was read.
+    #[serde(skip)]
+    pub(super) line: String,
     /// The id of the command.
     pub(super) id: u64,
     /// The name of the result, in `snake_case`.

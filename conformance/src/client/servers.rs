@@ -381,7 +381,8 @@ fn receive_extended(shared: &Shared, peer: Peer, at: Instant, frame: &Frame, byt
             }
         }
         Some(request) => {
-            shared.timeline.add(at, Event::Extended(ExtendedFrame { peer, at, request: request.into() }));
+            let frame = ExtendedFrame { peer, at, request: request.into(), frame: frame.clone().into() };
+            shared.timeline.add(at, Event::Extended(frame));
         }
         None => shared.timeline.add(at, Event::Malformed { peer, what: EXTENDED_REQUESTS.describe(frame) }),
     }

@@ -150,7 +150,7 @@ impl RunningShim {
                 match serde_json::from_str::<ShimResponse>(&line) {
                     Ok(answer) => {
                         transcript.event("shim", format!("response {line}"));
-                        timeline.add(at, Event::Completed(answer));
+                        timeline.add(at, Event::Completed(ShimResponse { line, ..answer }));
                     }
                     Err(error) => {
                         transcript.event("shim", format!("invalid response ({error}): {line}"));

@@ -6,6 +6,7 @@ use std::time::Instant;
 use super::http::Request;
 use super::protocol::ShimResponse;
 use crate::wire::extended;
+use crate::wire::v3::Frame;
 
 /// A client connection, identified by its node and its accept order at that node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -26,6 +27,7 @@ pub(super) struct ExtendedFrame {
     pub(super) peer: Peer,
     pub(super) at: Instant,
     pub(super) request: Box<extended::Request>,
+    pub(super) frame: Box<Frame>,
 }
 
 impl std::ops::Deref for ExtendedFrame {

@@ -11,6 +11,7 @@ use super::scenario::Scenario;
 use super::server::{Request, Server};
 use super::table::{Dialect, Kind, Move, Op, Step};
 use crate::case::{Stop, Verdict};
+use crate::transcript::Transcript;
 use crate::wire::extended::EXTENSION;
 
 /// The interval between two checks for due moves.
@@ -158,7 +159,7 @@ impl Driver {
         };
         let Some(index) = index else {
             if request.op == Op::Cancel {
-                self.server.perform(&self.harness, &request, Move::Success, 0);
+                self.server.perform(&self.harness, &Transcript::new(), &request, Move::Success, 0);
                 self.orphans.push(request);
             }
             return Ok(());

@@ -274,7 +274,10 @@ impl Ledger {
         let left = (started + wait + delay).saturating_duration_since(copy.at).min(wait);
         match copy.wait <= secs(left.as_millis().div_ceil(1000) as u64) {
             true => Ok(()),
-            false => Err(Stop::late(format!("a copy with a wait of {:?}", copy.wait), "the remaining wait")),
+            false => Err(Stop::late(
+                format!("a copy with a wait of {} s", copy.wait.as_secs()),
+                "the remaining wait",
+            )),
         }
     }
 }

@@ -94,16 +94,16 @@ impl Scenario {
 
     /// Returns the step and the fault.
     pub(super) fn name(&self) -> String {
-        format!("{:?} at {}", self.fault, self.step.name)
+        format!("{} at {}", self.fault, self.step.name)
     }
 
     pub(super) fn start(&mut self, harness: &mut Harness, dialect: Dialect) -> Verdict {
         let Step { wait, budget, auto_renew, .. } = self.step;
         let args = AcquireArgs::new(&self.key).wait(wait).lease(LEASE).budget(budget);
         let args = if auto_renew && dialect == Dialect::Extended { args.auto_renew() } else { args };
-        let terms = format!("wait {wait:?}, lease {LEASE:?}, work budget {budget:?}");
-        self.transcript.event("shim", format!("command acquire: {terms}"));
-        self.acquire = Some(harness.acquire(&args)?);
+        let call = harness.acquire(&args)?;
+        self.transcript.event_at(call.at, "shim", format!("command {}", call.line));
+        self.acquire = Some(call);
         Ok(())
     }
 
@@ -114,17 +114,18 @@ impl Scenario {
 
     fn note(&mut self, verdict: Verdict) {
         if let (None, Err(late)) = (&self.lateness, verdict) {
-            self.transcript.event("suite", "the event above is late");
+            self.transcript.event("suite", "the failure is observed here");
             self.lateness = Some(late);
         }
     }
 
     fn command(&mut self, harness: &mut Harness, name: &str, command: fn(u64, u64) -> Command) -> Verdict {
         let of = self.acquire.as_ref().map_or(0, |call| call.id);
+        let call = harness.call(name, |id| command(id, of))?;
         if name != "remaining" {
-            self.transcript.event("shim", format!("command {name}"));
+            self.transcript.event_at(call.at, "shim", format!("command {}", call.line));
         }
-        self.pending.push(harness.call(name, |id| command(id, of))?);
+        self.pending.push(call);
         Ok(())
     }
 
@@ -154,9 +155,7 @@ impl Scenario {
         server: &mut Server,
         request: &Request,
     ) -> Verdict {
-        let op = if request.is_withdrawal() { "Withdraw".to_owned() } else { format!("{:?}", request.op) };
-        let fields = format!("{op}: id {:x}, token {}, wait {:?}", request.id, request.token, request.wait);
-        self.transcript.received(request.at, &request.peer.to_string(), &[], fields);
+        request.record(&self.transcript);
         let index = self.ledger.receive(server, request.clone())?;
         self.check_purpose(harness, server.dialect, index)?;
         if let Some(ticket) = self.ticket.as_mut().filter(|_| request.op == Op::Renew) {
@@ -297,9 +296,8 @@ impl Scenario {
         if let Some(ticket) = self.ticket.as_mut().filter(|_| next == Move::NotHeld) {
             ticket.refuted.get_or_insert(Instant::now());
         }
-        self.transcript.sent(&request.peer.to_string(), &[], format!("{next:?}, for the {:?}", request.op));
         self.ledger.record(server.dialect, index, next);
-        server.perform(harness, &request, next, token);
+        server.perform(harness, &self.transcript, &request, next, token);
     }
 
     pub(super) fn on_response(
@@ -312,18 +310,20 @@ impl Scenario {
         let result = response.result.as_str();
         let position = self.pending.iter().position(|call| call.id == response.id);
         let call = position.map(|position| self.pending.swap_remove(position));
+        let record = || self.transcript.event_at(at, "shim", format!("response {}", response.line));
         if result != "remaining" {
-            self.transcript.event("shim", format!("response {result}"));
+            record();
         }
         let may_have_expired = server.dialect == Dialect::Http && at >= self.surely_valid_until();
         match (result, call, &mut self.ticket) {
             ("remaining", Some(call), Some(ticket)) => {
                 let remaining = response.remaining()?;
                 if ticket.lost.is_some_and(|lost| lost < call.at) {
-                    expect_eq("the validity after the loss", &remaining, &Duration::ZERO)?;
+                    expect_eq("the validity after the loss", &remaining, &Duration::ZERO)
+                        .inspect_err(|_| record())?;
                 }
                 ticket.record_validity(call.at, remaining);
-                self.ledger.check_validity(ticket.token, call.at, remaining)
+                self.ledger.check_validity(ticket.token, call.at, remaining).inspect_err(|_| record())
             }
             ("cancelled", Some(_), _) => {
                 self.acquire_ended.get_or_insert(at);

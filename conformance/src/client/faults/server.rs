@@ -9,8 +9,10 @@ use super::super::harness::{Harness, secs};
 use super::super::http::{Response, Route};
 use super::super::timeline::{AcquireFrame, Event, ExtendedFrame, HttpRequest, Peer, ReleaseFrame};
 use super::table::{Dialect, LEASE, Move, Op};
+use crate::transcript::Transcript;
+use crate::wire::layout::{EXTENDED_REPLIES, EXTENDED_REQUESTS};
 use crate::wire::v3::Frame;
-use crate::wire::{Message as _, Reply};
+use crate::wire::{self, Message as _, Reply};
 
 /// A request of any protocol.
 #[derive(Clone, Debug)]
@@ -30,7 +32,7 @@ pub(super) struct Request {
 
 #[derive(Clone, Debug)]
 enum Source {
-    Base,
+    Base(wire::Request),
     Extended(ExtendedFrame),
     Http(HttpRequest),
 }
@@ -38,7 +40,7 @@ enum Source {
 impl Request {
     /// Returns the request that an event contains.
     pub(super) fn from_event(at: Instant, event: Event) -> Option<Self> {
-        let new = |op, peer, key: &[u8]| Self {
+        let new = |op, peer, key: &[u8], source| Self {
             op,
             peer,
             at,
@@ -47,17 +49,23 @@ impl Request {
             token: 0,
             wait: Duration::ZERO,
             lease: Duration::ZERO,
-            source: Source::Base,
+            source,
         };
         match event {
             Event::Acquire(AcquireFrame { peer, wait, lease, owner, key, .. }) => Some(Self {
                 id: owner.into(),
                 wait: secs(wait.into()),
                 lease: secs(lease.into()),
-                ..new(Op::Acquire, peer, &key)
+                ..new(
+                    Op::Acquire,
+                    peer,
+                    &key.clone(),
+                    Source::Base(wire::Request::Acquire { wait, lease, owner, key }),
+                )
             }),
             Event::Release(ReleaseFrame { peer, token, key, .. }) => {
-                Some(Self { token, ..new(Op::Release, peer, &key) })
+                let source = Source::Base(wire::Request::Release { token, key: key.clone() });
+                Some(Self { token, ..new(Op::Release, peer, &key, source) })
             }
             Event::Extended(frame) => {
                 let op = match frame.op {
@@ -67,14 +75,13 @@ impl Request {
                     b'C' | b'W' => Op::Cancel,
                     _ => return None,
                 };
-                let request = new(op, frame.peer, frame.keys.first().map_or(&[], Vec::as_slice));
+                let key = frame.keys.first().map_or(&[][..], Vec::as_slice);
                 Some(Self {
                     id: u128::from_be_bytes(frame.request_id),
                     token: frame.token,
                     wait: secs(frame.wait.into()),
                     lease: secs(frame.lease.into()),
-                    source: Source::Extended(frame),
-                    ..request
+                    ..new(op, frame.peer, key, Source::Extended(frame.clone()))
                 })
             }
             Event::Http(http) => {
@@ -86,26 +93,34 @@ impl Request {
                     Route::Watch | Route::Advance => return None,
                 };
                 let body = &http.body;
-                let request = new(op, http.peer, body.keys().concat().as_bytes());
                 let id = body.request_id.as_ref().and_then(|id| u128::from_str_radix(id, 16).ok());
                 Some(Self {
                     id: id.unwrap_or(0),
                     token: body.token.unwrap_or(0),
                     wait: secs(body.wait.unwrap_or(0)),
                     lease: body.lease.map_or(LEASE, secs),
-                    source: Source::Http(http),
-                    ..request
+                    ..new(op, http.peer, body.keys().concat().as_bytes(), Source::Http(http.clone()))
                 })
             }
             _ => None,
         }
     }
 
+    /// Adds this request to a transcript.
+    pub(super) fn record(&self, transcript: &Transcript) {
+        let (bytes, meaning) = match &self.source {
+            Source::Base(request) => (request.encode(), request.to_string()),
+            Source::Extended(request) => (request.frame.encode(), EXTENDED_REQUESTS.describe(&request.frame)),
+            Source::Http(http) => (Vec::new(), http.text.clone()),
+        };
+        transcript.received(self.at, &self.peer.to_string(), &bytes, meaning);
+    }
+
     /// Returns the frame of a request of the extended protocol.
     pub(super) const fn frame(&self) -> Option<&ExtendedFrame> {
         match &self.source {
             Source::Extended(frame) => Some(frame),
-            Source::Base | Source::Http(_) => None,
+            Source::Base(_) | Source::Http(_) => None,
         }
     }
 
@@ -156,24 +171,44 @@ impl Server {
         *self.stamps.entry(peer).or_default() += 1;
     }
 
-    /// Performs a move that needs no delay. A grant has this `token`.
-    pub(super) fn perform(&mut self, harness: &Harness, request: &Request, next: Move, token: u64) {
+    /// Performs a move that needs no delay, and adds it to `transcript`. A grant has this `token`.
+    pub(super) fn perform(
+        &mut self,
+        harness: &Harness,
+        transcript: &Transcript,
+        request: &Request,
+        next: Move,
+        token: u64,
+    ) {
         let peer = request.peer;
         let leader = harness.servers.address((peer.node + 1) % self.nodes);
-        let send = |mut bytes: Vec<u8>| {
+        let who = peer.to_string();
+        let send = |mut bytes: Vec<u8>, meaning: String| {
             bytes.truncate(bytes.len() - usize::from(next == Move::Truncated));
-            harness.servers.send(peer, &bytes, format!("{next:?}"));
+            let meaning = if next == Move::Truncated { next.to_string() } else { meaning };
+            transcript.sent(&who, &bytes, &meaning);
+            harness.servers.send(peer, &bytes, meaning);
         };
         match (&request.source, next) {
-            (_, Move::Silence | Move::Close | Move::Reset) => {}
-            (Source::Http(_), Move::Garbage) => send(b"Z\r\n\r\n".to_vec()),
+            (_, Move::Silence) => transcript.event(&who, next.to_string()),
+            (_, Move::Close | Move::Reset) => {}
+            (Source::Base(_), Move::Garbage) => send(b"Z\n".to_vec(), next.to_string()),
+            (Source::Http(_), Move::Garbage) => send(b"Z\r\n\r\n".to_vec(), next.to_string()),
             (Source::Http(http), Move::Truncated) => {
-                send(response(http, request, next, token).encode().into());
+                send(response(http, request, next, token).encode().into(), next.to_string());
             }
-            (Source::Http(http), _) => harness.respond(http, &response(http, request, next, token)),
-            (Source::Base, _) => send(base_reply(request, next, token, leader)),
+            (Source::Http(http), _) => {
+                let response = response(http, request, next, token);
+                transcript.sent(&who, &[], format!("{} {}", response.status, response.body));
+                harness.respond(http, &response);
+            }
+            (Source::Base(_), _) => {
+                let reply = base_reply(request, next, token, leader);
+                send(reply.encode(), reply.to_string());
+            }
             (Source::Extended(frame), _) => {
-                send(extended_reply(frame, next, token, leader, self.stamp(peer)));
+                let reply = extended_reply(frame, next, token, leader, self.stamp(peer));
+                send(reply.encode(), EXTENDED_REPLIES.describe(&reply));
             }
         }
         let is_redirect = self.dialect == Dialect::Base
@@ -186,9 +221,11 @@ impl Server {
             Move::Close | Move::SuccessThenClose | Move::Truncated | Move::Fatal(_) | Move::Garbage
         );
         if closes || is_redirect {
+            transcript.event(&who, "closed by the server");
             harness.servers.close(peer);
             self.closed.insert(peer);
         } else if next == Move::Reset {
+            transcript.event(&who, "reset by the server");
             harness.servers.reset(peer);
             self.reset.insert(peer);
             self.closed.insert(peer);
@@ -196,25 +233,23 @@ impl Server {
     }
 }
 
-fn base_reply(request: &Request, next: Move, token: u64, leader: String) -> Vec<u8> {
+fn base_reply(request: &Request, next: Move, token: u64, leader: String) -> Reply {
     let key = request.key.clone().into_bytes();
     let owner = request.id as u64;
-    let reply = match next {
+    match next {
         Move::TimedOut => Reply::TimedOut { owner, key },
         Move::Busy => Reply::Busy { owner, key },
         Move::NotHeld => Reply::NotHeld { token: request.token, key },
         Move::Moved => Reply::Moved { leader: leader.into_bytes() },
         Move::Fatal(reason) => Reply::error(reason),
-        Move::Garbage => return b"Z\n".to_vec(),
         _ if request.op == Op::Acquire => Reply::Acquired { token, owner, key },
         _ => Reply::Released { token: request.token, key },
-    };
-    reply.encode()
+    }
 }
 
-fn extended_reply(request: &ExtendedFrame, next: Move, token: u64, leader: String, stamp: u32) -> Vec<u8> {
+fn extended_reply(request: &ExtendedFrame, next: Move, token: u64, leader: String, stamp: u32) -> Frame {
     let reply = |op, fields: &[u8]| Frame::new(op, request.id, fields);
-    let frame = match next {
+    match next {
         Move::Deposed => Frame { op: b'L', id: None, fields: leader.into_bytes() },
         Move::Queue => reply(b'Q', &request.request_id),
         Move::Unknown => reply(b'I', &[]),
@@ -233,8 +268,7 @@ fn extended_reply(request: &ExtendedFrame, next: Move, token: u64, leader: Strin
             b'C' | b'W' => reply(b'C', &[1]),
             op => reply(op, &[]),
         },
-    };
-    frame.encode()
+    }
 }
 
 fn response(http: &HttpRequest, request: &Request, next: Move, token: u64) -> Response {

@@ -1,5 +1,6 @@
 //! The steps of a call, and the faults that can happen at each.
 
+use std::fmt;
 use std::time::Duration;
 
 use super::super::harness::secs;
@@ -67,6 +68,35 @@ pub(super) enum Move {
     Fatal(&'static str),
     /// Sends a malformed reply, and closes.
     Garbage,
+}
+
+impl fmt::Display for Move {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Fault => "a fault",
+            Success => "a success",
+            Slow => "a delayed success",
+            Deposed => "a change of leader",
+            Queue => "a place in the queue",
+            Unknown | Outage => "an unknown outcome",
+            Silence => "no reply",
+            TimedOut => "a timeout",
+            Busy => "the reply \"busy\"",
+            Finished => "the reply \"finished\"",
+            Superseded => "the reply \"superseded\"",
+            Stale => "a stale stamp",
+            NotHeld => "the reply \"not held\"",
+            Moved => "a redirect",
+            Error(reason) => return write!(f, "the error `{reason}`"),
+            Page(status) => return write!(f, "a proxy's page with status {status}"),
+            Close => "a closed connection",
+            Reset => "a reset connection",
+            SuccessThenClose => "a success and a closed connection",
+            Truncated => "a truncated reply",
+            Fatal(reason) => return write!(f, "the connection error `{reason}`"),
+            Garbage => "a malformed reply",
+        })
+    }
 }
 
 /// What the client's caller does.
