@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 pub(super) use args::AcquireArgs;
 pub(super) use extended::{ACQUIRE, expect_position, waiting_args};
 pub(super) use holds::{MARGIN, RECOVERY};
-pub(super) use http::{HTTP_LEASE, HTTP_SECRET, http_args};
+pub(super) use http::{HTTP_LEASE, HTTP_SECRET, SHORT_VALIDITY, http_args};
 pub(super) use times::ROUNDING;
 
 use super::Settings;

@@ -17,6 +17,8 @@ pub(in crate::client) const HTTP_SECRET: &str = "conformance-secret";
 /// The lease of [`http_args`]. A grant that is valid for less than 40 s is due for renewal, so a case can
 /// trigger renewals without risking expiry on a slow machine.
 pub(in crate::client) const HTTP_LEASE: Duration = secs(60);
+/// The validity of a grant in a case that awaits several renewals, each of which may come at its end (`HR-2`).
+pub(in crate::client) const SHORT_VALIDITY: Duration = secs(15);
 
 /// Returns an acquire of `key` that waits for 30 s.
 pub(in crate::client) fn http_args(key: &str) -> AcquireArgs {
@@ -158,7 +160,7 @@ impl Harness {
             Some(route) => format!("a {route:?} request"),
             None => format!("a result for {}", call.what),
         };
-        // The cases grant two thirds of the lease, and a client may renew at any time in that validity (`HR-2`).
+        // The cases grant up to two thirds of the lease, and a client may renew at any time in that validity (`HR-2`).
         let time = if route == Some(Route::Renew) { HTTP_LEASE * 2 / 3 } else { LONGEST_PROTOCOL_TIMEOUT };
         let (at, next) = self.take_within(time, &what, |event| match event {
             Event::Http(request) if route.is_none_or(|route| route == request.route) => {

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use serde_json::json;
 
-use super::super::harness::{HTTP_LEASE, Harness, http_args, millis, secs};
+use super::super::harness::{HTTP_LEASE, Harness, SHORT_VALIDITY, http_args, millis, secs};
 use super::super::http::{Response, Route};
 use crate::case::{Case, Verdict, expect_eq};
 
@@ -93,7 +93,7 @@ fn stops_renewal(harness: &mut Harness) -> Verdict {
     harness.open_http(1)?;
     // A pending renewal may find the hold released, or it may fail and invite a retry.
     for code in ["not_held", "busy"] {
-        let (ticket, ..) = harness.hold_http(&http_args(code), secs(40))?;
+        let (ticket, ..) = harness.hold_http(&http_args(code), SHORT_VALIDITY)?;
         let renewal = harness.next_http_for(&ticket, Route::Renew)?;
         let release = harness.release(&ticket)?;
         let request = harness.next_http_for(&release, Route::Release)?;

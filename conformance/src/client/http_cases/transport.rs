@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::super::harness::{HTTP_LEASE, Harness, http_args, millis, secs};
+use super::super::harness::{HTTP_LEASE, Harness, SHORT_VALIDITY, http_args, millis, secs};
 use super::super::http::{Response, Route};
 use super::super::protocol::ClientOptions;
 use super::super::servers::Greeting;
@@ -228,7 +228,7 @@ fn many_polls(harness: &mut Harness) -> Verdict {
     const POLLS: usize = 70;
     let options = harness.http_nodes(1)?;
     harness.open_http_as(ClientOptions { poll_ms: Some(20_000), ..options })?;
-    let (ticket, ..) = harness.hold_http(&http_args("held"), secs(42))?;
+    let (ticket, ..) = harness.hold_http(&http_args("held"), SHORT_VALIDITY)?;
     for number in 0..POLLS {
         harness.acquire(&http_args(&format!("k{number}")).wait(secs(120)))?;
     }
@@ -239,9 +239,10 @@ fn many_polls(harness: &mut Harness) -> Verdict {
         pending.insert(request.body.keys().concat());
     }
     // The first renewal may have been sent before the polls, so its response makes another one due.
-    for valid_for in [secs(39), HTTP_LEASE] {
+    // Even a client that renews late sends both before the polls time out.
+    for valid_until in [ticket.at + secs(18), ticket.at + HTTP_LEASE] {
         let renewal = harness.next_http_for(&ticket, Route::Renew)?;
-        harness.respond(&renewal, &Response::renewed(valid_for));
+        harness.respond(&renewal, &Response::renewed(valid_until.saturating_duration_since(renewal.at)));
     }
     let release = harness.release(&ticket)?;
     harness.serve(&release, "released", HttpRequest::routine_response)?;
@@ -256,7 +257,7 @@ fn exact_tokens(harness: &mut Harness) -> Verdict {
     for token in [(1 << 53) + 1, (1 << 63) + 1, u64::MAX] {
         let call = harness.acquire(&http_args("k"))?;
         let request = harness.next_http_for(&call, Route::Acquire)?;
-        harness.respond(&request, &request.grant(token, secs(40)));
+        harness.respond(&request, &request.grant(token, SHORT_VALIDITY));
         harness.expect_ticket(&call, token)?;
         let renewal = harness.next_http_for(&call, Route::Renew)?;
         expect_eq("the token of the renewal", &renewal.body.token, &Some(token))?;
