@@ -221,7 +221,9 @@ impl Scenario {
             return Err(Stop::failed(got, right));
         }
         self.strays.push(index);
-        self.note(Err(Stop::late(got, right)));
+        if unnecessary_since.is_some_and(|since| request.at > since + harness.settings.tolerance / 2) {
+            self.note(Err(Stop::late(got, right)));
+        }
         Ok(())
     }
 
