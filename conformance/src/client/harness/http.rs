@@ -137,7 +137,17 @@ impl Harness {
         what: &str,
         is_wanted: impl Fn(&HttpRequest) -> bool,
     ) -> Result<HttpRequest, Stop> {
-        let request = self.take(what, |event| match event {
+        self.next_http_within(LONGEST_PROTOCOL_TIMEOUT, what, is_wanted)
+    }
+
+    /// Like [`next_http_where`](Self::next_http_where), for a request that a client may delay for `time`.
+    pub(in crate::client) fn next_http_within(
+        &self,
+        time: Duration,
+        what: &str,
+        is_wanted: impl Fn(&HttpRequest) -> bool,
+    ) -> Result<HttpRequest, Stop> {
+        let request = self.take_within(time, what, |event| match event {
             Event::Http(request) if is_wanted(request) => Some(request.clone()),
             _ => None,
         });

@@ -156,7 +156,7 @@ fn after_the_ticket(harness: &mut Harness) -> Verdict {
     harness.open_http(1)?;
     let (ticket, acquire, token) = harness.hold_http(&http_args("k"), secs(41))?;
     harness.cancel(&ticket)?;
-    let next = harness.next_http_where("a renewal", |request| request.route != Route::Acquire)?;
+    let next = harness.next_http_within(secs(41), "a renewal", |request| request.route != Route::Acquire)?;
     expect_eq("the next request", &next.route, &Route::Renew)?;
     harness.respond(&next, &next.routine_response());
     harness.await_validity_above(&ticket, secs(41))?;
