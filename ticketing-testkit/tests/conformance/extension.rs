@@ -57,9 +57,10 @@ fn forget_request_id(acquire: &mut Frame) {
     acquire.fields[4] ^= acquire.fields[21];
 }
 
-/// Removes the position from an acquire with one key and no label.
+/// Removes the position from an acquire with one key.
 fn forget_position(acquire: &mut Frame) {
-    acquire.fields.truncate(28 + usize::from(acquire.fields[27]));
+    let key = 27 + usize::from(acquire.fields[25]);
+    acquire.fields.truncate(key + 1 + usize::from(acquire.fields[key]));
 }
 
 fn withdraw_as_cancel(withdraw: &mut Frame) {
@@ -252,6 +253,10 @@ const EXTENSION_CLIENTS: &[(&str, Mutant)] = &[
     ("cancel", Mutant::Request(b'C', |frame| frame.fields[0] ^= 1)),
     ("give-up", Mutant::Reply(b'C', |frame| *frame = Frame { op: b'I', id: frame.id, fields: Vec::new() })),
     ("queued-time", Mutant::Reply(b'A', |frame| frame.fields[8..].copy_from_slice(&2400_u32.to_be_bytes()))),
+    ("position", Mutant::Request(b'A', forget_position)),
+    ("position-after-a-stale-stamp", Mutant::Request(b'A', forget_position)),
+    ("whole-queued-time", NO_QUEUED_TIME),
+    ("whole-renewal", Mutant::Reply(b'K', |frame| frame.op = b'I')),
     ("renewal", Mutant::Reply(b'I', |frame| frame.op = b'K')),
     ("not-held", Mutant::Reply(b'N', |frame| frame.op = b'I')),
     ("expiry", Mutant::Ignores("lease_ms")),
