@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use socket2::{Domain, Socket, Type};
 
-use crate::case::Stop;
+use crate::case::{Stop, Verdict};
 
 /// The interval between reads of `/proc/net/tcp`.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -86,8 +86,13 @@ impl SilentAddress {
     }
 
     /// Records connection attempts by local port for up to `time`. Returns early once an attempt has ended
-    /// and a later one has started.
-    pub(super) fn watch(&self, time: Duration) -> Result<BTreeMap<u16, Attempt>, Stop> {
+    /// and a later one has started. Then passes the attempts to `check`.
+    pub(super) fn watch(
+        &self,
+        time: Duration,
+        check: impl FnOnce(&BTreeMap<u16, Attempt>) -> Verdict,
+    ) -> Verdict {
+        let mut slowest_read = Duration::ZERO;
         let mut seen: BTreeMap<u16, Attempt> = BTreeMap::new();
         let until = Instant::now() + time;
         while Instant::now() < until {
@@ -96,11 +101,7 @@ impl SilentAddress {
                 Stop::not_run(format!("cannot read pending connections from /proc/net/tcp: {error}"))
             })?;
             let now = Instant::now();
-            // The read is slow on a machine with many sockets.
-            if now - start > MAX_READ_TIME {
-                let got = format!("reading /proc/net/tcp took {} ms", (now - start).as_millis());
-                return Err(Stop::disturbed(got, format!("at most {} ms", MAX_READ_TIME.as_millis())));
-            }
+            slowest_read = slowest_read.max(now - start);
             for &port in &ports {
                 seen.entry(port).or_insert(Attempt { first: now, gone: None });
             }
@@ -115,7 +116,14 @@ impl SilentAddress {
             }
             thread::sleep(POLL_INTERVAL);
         }
-        Ok(seen)
+        match check(&seen) {
+            // The read is slow on a machine with many sockets.
+            Err(Stop::Late(_)) if slowest_read > MAX_READ_TIME => {
+                let got = format!("reading /proc/net/tcp took {} ms", slowest_read.as_millis());
+                Err(Stop::disturbed(got, format!("at most {} ms", MAX_READ_TIME.as_millis())))
+            }
+            verdict => verdict,
+        }
     }
 }
 

@@ -221,24 +221,26 @@ fn three_seconds_for_an_address(harness: &mut Harness) -> Verdict {
     let other = harness.add_node(Greeting::Challenge)?;
     let opened_at = Instant::now();
     harness.open_as(options_for(vec![silent.address.to_string(), other]))?;
-    let attempts = silent.watch(TIME + secs(5))?;
-    let Some((port, seen)) = attempts.iter().min_by_key(|(_, seen)| seen.first) else {
-        return Err(Stop::late("no connection attempt", "a connection attempt"));
-    };
-    let expected = "a connect timeout after 3 s, followed by a retry";
-    let Some(gone) = seen.gone else {
-        return Err(Stop::late(
-            format!("a connection attempt still pending after {:?}", seen.first.elapsed()),
-            expected,
-        ));
-    };
-    // The attempt started between the creation of the client and its first sighting.
-    harness.not_before("the connect timeout", gone, opened_at + TIME)?;
-    harness.not_after("the connect timeout", gone, seen.first + TIME)?;
-    match attempts.iter().any(|(other, seen)| other != port && seen.first >= gone) {
-        true => harness.sentinel(),
-        false => Err(Stop::late("no retry", expected)),
-    }
+    silent.watch(TIME + secs(5), |attempts| {
+        let Some((port, seen)) = attempts.iter().min_by_key(|(_, seen)| seen.first) else {
+            return Err(Stop::late("no connection attempt", "a connection attempt"));
+        };
+        let expected = "a connect timeout after 3 s, followed by a retry";
+        let Some(gone) = seen.gone else {
+            return Err(Stop::late(
+                format!("a connection attempt still pending after {:?}", seen.first.elapsed()),
+                expected,
+            ));
+        };
+        // The attempt started between the creation of the client and its first sighting.
+        harness.not_before("the connect timeout", gone, opened_at + TIME)?;
+        harness.not_after("the connect timeout", gone, seen.first + TIME)?;
+        match attempts.iter().any(|(other, seen)| other != port && seen.first >= gone) {
+            true => Ok(()),
+            false => Err(Stop::late("no retry", expected)),
+        }
+    })?;
+    harness.sentinel()
 }
 
 fn names(harness: &mut Harness) -> Verdict {
