@@ -12,6 +12,7 @@ mod call;
 mod compat;
 mod connect;
 mod driver;
+mod environment;
 mod expiry;
 mod failures;
 mod handle;
@@ -56,6 +57,7 @@ pub mod internal {
     use std::sync::Arc;
 
     pub use super::addresses::{Addresses, split_addresses};
+    pub use super::environment::config_from_env;
     pub use super::once::{Job, Verdict, enter_job, leave_job, report_stop, scheduler_zone, unless_panicked};
     pub use super::outgoing::{Connections, Outgoing, READS_PER_TURN, WRITES_PER_TURN};
     pub use super::reload::SecretLoader;

@@ -258,6 +258,19 @@ impl ClientBuilder {
         }
     }
 
+    /// Creates a builder from the environment variables of the `ticketing` CLI. Reads the files that they name.
+    ///
+    /// `TICKETING_SERVERS` is required. The [async builder](host::ClientBuilder::from_env) lists the variables of the
+    /// secret and of TLS.
+    ///
+    /// # Errors
+    /// Fails if a variable is missing or invalid, or its file is unusable. The message names the variable, and never
+    /// shows the secret.
+    pub fn from_env() -> io::Result<Self> {
+        let (config, secret_loader) = internal::config_from_env()?;
+        Ok(Self { config, secret_loader, ..Self::new() })
+    }
+
     /// Adds a server address as `host:port`, or several separated by commas.
     ///
     /// The client opens two connections to a single address. It treats several addresses as nodes of one

@@ -24,6 +24,7 @@ use super::addresses::split_addresses;
 use super::call::Call;
 use super::connect::{Resolver, TcpConnector, blocking_resolver};
 use super::driver::Driver;
+use super::environment::config_from_env;
 use super::key_watch::KeyWatch;
 use super::reload::SecretLoader;
 use super::shared::{Handle, Shared};
@@ -277,6 +278,28 @@ impl<R: Runtime> ClientBuilder<R> {
             base_protocol: false,
             runtime: PhantomData,
         }
+    }
+
+    /// Creates a builder from the environment variables of the `ticketing` CLI. Reads the files that they name.
+    ///
+    /// | Variable | Meaning |
+    /// | --- | --- |
+    /// | `TICKETING_SERVERS` | Required: `host:port` addresses, separated by commas or whitespace |
+    /// | `TICKETING_SECRET` | The [secret](Self::secret) |
+    /// | `TICKETING_SECRET_FILE` | Alternatively, a [file](Self::secret_file) that contains the secret |
+    /// | `TICKETING_TLS` | `true` for TLS with the system's CAs. `false` overrides the next two. |
+    /// | `TICKETING_TLS_CA` | A PEM file of the only CAs to trust. Implies TLS. |
+    /// | `TICKETING_TLS_NAME` | The name to verify in the server's certificate. Implies TLS. |
+    ///
+    /// Unlike the CLI, this has no default server and does not read `client.toml`.
+    ///
+    /// # Errors
+    /// Fails if no server is set, a variable is empty or invalid, both variables of the secret are set, a file is
+    /// unusable, or TLS is requested without the `tls` feature. The message names the variable, and never shows
+    /// the secret.
+    pub fn from_env() -> io::Result<Self> {
+        let (BrokerConfig { addresses, secret, tls, .. }, secret_loader) = config_from_env()?;
+        Ok(Self { addresses, secret, secret_loader, tls, ..Self::new() })
     }
 
     /// Adds a server address as `host:port`, or several separated by commas.

@@ -28,14 +28,16 @@ impl SecretLoader {
     /// # Errors
     /// Fails like [`read_secret`], with the path in the message.
     pub fn of_file(path: &Path) -> io::Result<(Secret, Self)> {
-        let name = |path: &Path, error: io::Error| {
-            io::Error::new(error.kind(), format!("cannot read the secret file {}: {error}", path.display()))
-        };
-        let secret = read_secret(path).map_err(|error| name(path, error))?;
+        let secret = read_secret(path).map_err(|error| with_path(path, &error))?;
+        Ok((secret, Self::rereading(path)?))
+    }
+
+    /// Returns a loader for a file that has been read before.
+    pub(super) fn rereading(path: &Path) -> io::Result<Self> {
         // The working directory may change. Symbolic links stay unresolved, because a rotation may replace
         // them.
         let path = path::absolute(path)?;
-        Ok((secret, Self::new(move || reread_secret(&path).map_err(|error| name(&path, error)))))
+        Ok(Self::new(move || reread_secret(&path).map_err(|error| with_path(&path, &error))))
     }
 
     /// Loads the secret on a thread of its own, so that a slow disk cannot delay renewals. Calls `finish`
@@ -51,6 +53,10 @@ impl SecretLoader {
             fail(Err(error));
         }
     }
+}
+
+fn with_path(path: &Path, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("cannot read the secret file {}: {error}", path.display()))
 }
 
 impl fmt::Debug for SecretLoader {

@@ -1,0 +1,228 @@
+//! Reads a client's configuration from the environment variables of the `ticketing` CLI.
+
+use std::env;
+use std::ffi::OsString;
+use std::fmt::Display;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+use ticketing_proto::client::BrokerConfig;
+use ticketing_proto::tls::ClientTls;
+use ticketing_proto::wire::auth::Secret;
+
+use super::reload::SecretLoader;
+use crate::input::{check_address, read_secret};
+
+const SERVERS: &str = "TICKETING_SERVERS";
+/// The variables of the secret and its file. The second pair has the former names.
+const SECRETS: [(&str, &str); 2] =
+    [("TICKETING_SECRET", "TICKETING_SECRET_FILE"), ("TICKETING_TOKEN", "TICKETING_TOKEN_FILE")];
+const TLS: &str = "TICKETING_TLS";
+const TLS_CA: &str = "TICKETING_TLS_CA";
+const TLS_NAME: &str = "TICKETING_TLS_NAME";
+
+/// Returns the configuration in the process environment, and a loader if the secret is in a file.
+///
+/// # Errors
+/// See [`ClientBuilder::from_env`](super::ClientBuilder::from_env).
+pub fn config_from_env() -> io::Result<(BrokerConfig, Option<SecretLoader>)> {
+    Environment(|name: &str| env::var_os(name)).config()
+}
+
+/// A function that looks up a variable.
+struct Environment<F>(F);
+
+impl<F: Fn(&str) -> Option<OsString>> Environment<F> {
+    fn config(&self) -> io::Result<(BrokerConfig, Option<SecretLoader>)> {
+        let addresses = self.addresses()?;
+        let (secret, loader) = self.secret()?;
+        let config = BrokerConfig { secret, tls: self.tls()?, ..BrokerConfig::new(addresses, 0) };
+        config.check().map_err(|error| invalid(SERVERS, error))?;
+        Ok((config, loader))
+    }
+
+    /// Refuses an empty value, so that a failed substitution cannot turn off authentication or TLS.
+    fn value(&self, name: &str) -> io::Result<Option<OsString>> {
+        match self.0(name) {
+            Some(value) if value.is_empty() => Err(invalid(name, "the value is empty; set one or unset it")),
+            value => Ok(value),
+        }
+    }
+
+    fn text(&self, name: &str) -> io::Result<Option<String>> {
+        let text = self.value(name)?.map(OsString::into_string).transpose();
+        text.map_err(|_| invalid(name, "the value is not UTF-8"))
+    }
+
+    fn addresses(&self) -> io::Result<Vec<Box<str>>> {
+        let Some(list) = self.text(SERVERS)? else {
+            return Err(invalid(
+                SERVERS,
+                "not set; set it to the servers' addresses, such as 127.0.0.1:5225",
+            ));
+        };
+        let addresses = list.split(',').flat_map(str::split_whitespace);
+        let checked = addresses.map(|address| match check_address(address) {
+            Ok(()) => Ok(address.into()),
+            Err(cause) => Err(invalid(SERVERS, format_args!("invalid address {address:?}: {cause}"))),
+        });
+        checked.collect()
+    }
+
+    fn secret(&self) -> io::Result<(Secret, Option<SecretLoader>)> {
+        for (name, file_name) in SECRETS {
+            match (self.value(name)?, self.value(file_name)?) {
+                (None, None) => {}
+                (Some(_), Some(_)) => {
+                    return Err(invalid(name, format_args!("{file_name} is set too; unset one of them")));
+                }
+                (Some(secret), None) => return Ok((Secret::new(secret.into_encoded_bytes()), None)),
+                (None, Some(path)) => {
+                    // The message omits the path, which may be the secret itself in the wrong variable.
+                    let secret = read_secret(Path::new(&path)).map_err(|error| {
+                        io::Error::new(error.kind(), format!("{file_name}: cannot read the file: {error}"))
+                    })?;
+                    return Ok((secret, Some(SecretLoader::rereading(Path::new(&path))?)));
+                }
+            }
+        }
+        Ok((Secret::default(), None))
+    }
+
+    fn tls(&self) -> io::Result<Option<ClientTls>> {
+        let is_implied = || self.0(TLS_CA).is_some() || self.0(TLS_NAME).is_some();
+        let is_enabled = match self.text(TLS)?.map(|text| text.to_ascii_lowercase()).as_deref() {
+            None => is_implied(),
+            Some("true" | "1" | "yes" | "on") => true,
+            Some("false" | "0" | "no" | "off") => false,
+            Some(other) => return Err(invalid(TLS, format_args!("{other:?} is neither true nor false"))),
+        };
+        is_enabled.then(|| self.trust()).transpose()
+    }
+
+    #[cfg(feature = "tls")]
+    fn trust(&self) -> io::Result<ClientTls> {
+        use crate::tls::{client_with_authorities, client_with_system_authorities};
+
+        let tls = match self.value(TLS_CA)? {
+            Some(file) => {
+                client_with_authorities(Path::new(&file)).map_err(|error| invalid(TLS_CA, error))?
+            }
+            None => client_with_system_authorities().map_err(|error| invalid(TLS, error))?,
+        };
+        match self.text(TLS_NAME)? {
+            Some(name) => tls.server_name(&name).map_err(|error| invalid(TLS_NAME, error)),
+            None => Ok(tls),
+        }
+    }
+
+    #[cfg(not(feature = "tls"))]
+    fn trust(&self) -> io::Result<ClientTls> {
+        let name = [TLS_CA, TLS_NAME].into_iter().find(|name| self.0(name).is_some()).unwrap_or(TLS);
+        Err(invalid(name, "this program was built without TLS; enable the client's `tls` feature"))
+    }
+}
+
+fn invalid(variable: &str, cause: impl Display) -> io::Error {
+    io::Error::new(ErrorKind::InvalidInput, format!("{variable}: {cause}"))
+}
+
+#[cfg(all(test, not(loom)))]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    /// Reads the variables in `set`. One server is the default.
+    fn read(set: &[(&str, &str)]) -> io::Result<(BrokerConfig, Option<SecretLoader>)> {
+        let all = || set.iter().chain(&[(SERVERS, "127.0.0.1:1")]);
+        Environment(|name: &str| all().find(|(known, _)| *known == name).map(|(_, value)| value.into()))
+            .config()
+    }
+
+    fn config(set: &[(&str, &str)]) -> BrokerConfig {
+        read(set).expect("valid variables").0
+    }
+
+    fn error(set: &[(&str, &str)]) -> String {
+        read(set).expect_err("an invalid variable").to_string()
+    }
+
+    #[test]
+    fn servers_are_separated_by_commas_or_whitespace() {
+        let config = config(&[(SERVERS, "a:1, b:2\n[::1]:3,")]);
+        assert_eq!(config.addresses, ["a:1", "b:2", "[::1]:3"].map(Box::from));
+        assert!(config.secret.is_empty() && config.tls.is_none());
+    }
+
+    #[test]
+    fn there_is_no_default_server() {
+        let error = Environment(|_: &str| None).config().expect_err("no server is set");
+        assert!(error.to_string().starts_with("TICKETING_SERVERS: not set"), "{error}");
+    }
+
+    #[test]
+    fn errors_name_the_variable_and_the_cause() {
+        for (name, value, cause) in [
+            (SERVERS, "", "empty"),
+            (SERVERS, " , ", "no address"),
+            (SERVERS, "a", "add the port"),
+            (SERVERS, "http://a:1", "not a URL"),
+            (SERVERS, "a:1,a:1", "twice"),
+            ("TICKETING_SECRET", "", "empty"),
+            ("TICKETING_SECRET_FILE", "", "empty"),
+            (TLS, "", "empty"),
+            (TLS, "maybe", "neither true nor false"),
+        ] {
+            let error = error(&[(name, value)]);
+            assert!(error.starts_with(&format!("{name}: ")) && error.contains(cause), "{error}");
+        }
+    }
+
+    #[test]
+    fn former_names_of_the_secret_are_a_fallback() {
+        assert!(config(&[("TICKETING_TOKEN", "old")]).secret == Secret::new(*b"old"));
+        let both = [("TICKETING_SECRET", "new"), ("TICKETING_TOKEN_FILE", "/nonexistent")];
+        assert!(config(&both).secret == Secret::new(*b"new"));
+    }
+
+    #[test]
+    fn secret_file_is_read_and_can_be_reloaded() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("secret");
+        fs::write(&path, "from the file\n").expect("a file");
+        let (config, loader) =
+            read(&[("TICKETING_SECRET_FILE", path.to_str().expect("UTF-8"))]).expect("valid");
+        assert!(config.secret == Secret::new(*b"from the file") && loader.is_some());
+    }
+
+    #[test]
+    fn errors_never_show_the_secret() {
+        let misplaced = [("TICKETING_SECRET_FILE", "hunter2")];
+        let twice = [("TICKETING_SECRET", "hunter2"), ("TICKETING_SECRET_FILE", "hunter2")];
+        for error in [error(&misplaced), error(&twice)] {
+            assert!(error.contains("TICKETING_SECRET_FILE") && !error.contains("hunter2"), "{error}");
+        }
+    }
+
+    /// With or without the `tls` feature, the client must not fall back to plaintext.
+    #[test]
+    fn ca_implies_tls_unless_tls_is_off() {
+        assert!(error(&[(TLS_CA, "/nonexistent")]).starts_with("TICKETING_TLS_CA: "));
+        assert!(error(&[(TLS_CA, "")]).starts_with("TICKETING_TLS_CA: "));
+        assert!(config(&[(TLS, "OFF"), (TLS_CA, "/nonexistent")]).tls.is_none());
+    }
+
+    #[cfg(feature = "tls")]
+    #[test]
+    fn tls_name_replaces_the_host() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("ca.pem");
+        let authority = rcgen::generate_simple_self_signed(["ca".to_owned()]).expect("a certificate");
+        fs::write(&path, authority.cert.pem()).expect("a file");
+        let ca = (TLS_CA, path.to_str().expect("UTF-8"));
+        let tls = config(&[ca, (TLS_NAME, "locks.example")]).tls.expect("TLS is implied");
+        assert_eq!(tls.name_at("a:1").expect("a name").to_str(), "locks.example");
+        assert!(error(&[ca, (TLS_NAME, "not a name")]).starts_with("TICKETING_TLS_NAME: "));
+    }
+}
