@@ -15,7 +15,7 @@
 //!     std::thread::spawn(|| async_io::block_on(server.serve()));
 //!
 //!     let client = ClientBuilder::new().address(address).secret(secret).build()?;
-//!     let options = LockOptions::new(Duration::ZERO).wait(Duration::from_secs(20));
+//!     let options = LockOptions::renewing().wait(Duration::from_secs(20));
 //!     client.with_lock(&["nightly-report"], &options, async |ticket| {
 //!         // Do the work here. The protected resource should reject tokens lower than ticket.token().
 //!         std::io::Result::Ok(())

@@ -22,7 +22,7 @@
 //! use ticketing_mio::{ClientBuilder, LockOptions};
 //!
 //! let client = ClientBuilder::new().address("127.0.0.1:5225").build()?;
-//! let options = LockOptions::new(Duration::ZERO).wait(Duration::from_secs(20));
+//! let options = LockOptions::renewing().wait(Duration::from_secs(20));
 //! client.with_lock(&["nightly-report"], &options, |ticket, stop| {
 //!     // Work until `stop.is_set()`. The protected resource should reject tokens lower than ticket.token().
 //!     std::io::Result::Ok(())

@@ -62,7 +62,7 @@ fn plans(calls: usize) -> impl Iterator<Item = Plan> {
         let cancel_after = Duration::from_micros(fastrand::u64(..=10_u64.pow(fastrand::u32(..6))));
         Plan {
             keys: [format!("k{}", fastrand::u8(..KEYS))],
-            options: LockOptions::new(Duration::ZERO).wait(wait).lease(LEASE),
+            options: LockOptions::renewing().wait(wait).lease(LEASE),
             duration: if is_long { LEASE * 5 / 4 } else { Duration::from_micros(fastrand::u64(..2000)) },
             result: if fastrand::u8(..10) == 0 { Err("failed") } else { Ok(()) },
             cancel_after: (fastrand::u8(..7) == 0).then_some(cancel_after),

@@ -1,7 +1,7 @@
 //! Acquires a lock, does some work and releases the lock.
 //!
 //! ```console
-//! $ TICKETING_SECRET=... cargo run -p ticketing-tokio --example client -- 127.0.0.1:5225 nightly-report
+//! $ TICKETING_SERVERS=127.0.0.1:5225 cargo run -p ticketing-tokio --example client -- nightly-report
 //! ```
 
 use std::env;
@@ -9,18 +9,15 @@ use std::error::Error;
 use std::io::{self, Write as _};
 use std::time::Duration;
 
-use ticketing_tokio::{AcquireError, ClientBuilder, LockError, LockOptions, Secret};
+use ticketing_tokio::{AcquireError, ClientBuilder, LockError, LockOptions};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt().with_writer(io::stderr).init();
-    let mut arguments = env::args().skip(1);
-    let address = arguments.next().unwrap_or_else(|| "127.0.0.1:5225".into());
-    let key = arguments.next().unwrap_or_else(|| "nightly-report".into());
-    let secret = Secret::new(env::var("TICKETING_SECRET").unwrap_or_default().into_bytes());
+    let key = env::args().nth(1).unwrap_or_else(|| "nightly-report".into());
 
-    let client = ClientBuilder::new().address(address).secret(secret).build()?;
-    let options = LockOptions::new(Duration::ZERO).wait(Duration::from_secs(20));
+    let client = ClientBuilder::from_env()?.build()?;
+    let options = LockOptions::renewing().wait(Duration::from_secs(20));
     // If the lock is lost, the work is cancelled at its next `await`.
     let work = client
         .with_lock(&[&key], &options, async |ticket| {

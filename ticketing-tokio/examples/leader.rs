@@ -53,7 +53,7 @@ async fn campaign(
     lease: Duration,
     lead: impl AsyncFn(Token),
 ) -> Result<(), AcquireError> {
-    let options = LockOptions::new(Duration::ZERO).wait(Duration::from_secs(60)).lease(lease).label(name);
+    let options = LockOptions::renewing().wait(Duration::from_secs(60)).lease(lease).label(name);
     loop {
         let term = client.with_lock(&[KEY], &options, async |ticket| {
             lead(ticket.token()).await;

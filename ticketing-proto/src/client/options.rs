@@ -25,10 +25,9 @@ const MAX_DEFAULT_GRACE: Duration = Duration::from_secs(5);
 /// use core::time::Duration;
 /// use ticketing_proto::client::LockOptions;
 ///
-/// let options = LockOptions::new(Duration::from_secs(5))
+/// let options = LockOptions::renewing()
 ///     .wait(Duration::from_secs(600))
 ///     .label("schema migration")
-///     .auto_renew()
 ///     .max_hold(Duration::from_secs(3600));
 /// ```
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -61,7 +60,17 @@ impl From<AcquireOptions> for LockOptions {
 }
 
 impl LockOptions {
-    /// Creates options with the defaults of [`AcquireOptions::new`].
+    /// Creates options for a lock that renews itself, with no wait and a 30 s lease. Requires the extension.
+    ///
+    /// Use this for `with_lock` and jobs. A plain acquire with these options returns a ticket that
+    /// [renews](Self::auto_renew) until it is released or lost. Such work needs no minimum budget, because it does
+    /// not have to fit in one lease.
+    pub fn renewing() -> Self {
+        Self::new(Duration::ZERO).auto_renew()
+    }
+
+    /// Creates options with the defaults of [`AcquireOptions::new`]: at least `min_work_budget` of the lease remains
+    /// when the caller receives the ticket. See also [`renewing`](Self::renewing).
     pub const fn new(min_work_budget: Duration) -> Self {
         Self {
             base: AcquireOptions::new(min_work_budget),

@@ -109,7 +109,7 @@ async fn main() -> Result<()> {
 }
 
 async fn acquire_all(clients: &[Client], holds: usize, lease: Duration) -> Result<Vec<Ticket>> {
-    let options = LockOptions::new(Duration::ZERO).wait(Duration::from_secs(60)).lease(lease).auto_renew();
+    let options = LockOptions::renewing().wait(Duration::from_secs(60)).lease(lease);
     let mut tickets = Vec::with_capacity(holds);
     while tickets.len() < holds {
         let batch: Vec<_> = (tickets.len()..holds)
