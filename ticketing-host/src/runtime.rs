@@ -100,7 +100,7 @@ pub trait Stream: fmt::Debug + Send + Unpin + 'static {
     fn socket(&self) -> SockRef<'_>;
 }
 
-/// A resettable one-shot timer.
+/// A resettable one-shot timer. It must not fire early: its callers would set it again in a busy loop.
 pub trait Timer: fmt::Debug + Send + Unpin + 'static {
     /// Creates a timer that fires at `at`.
     fn at(at: Instant) -> Self;

@@ -4,8 +4,10 @@ use std::future::Future as _;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::task::{Context, Poll, ready};
-use std::time::Instant;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::task::{Context, Poll, Waker, ready};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use socket2::SockRef;
 use ticketing_host::client::{Client, LinkedRuntime};
@@ -108,20 +110,58 @@ impl runtime::Stream for Stream {
     }
 }
 
-/// A tokio timer.
+/// A tokio timer that keeps real time, even if the runtime's clock is paused.
 #[derive(Debug)]
-pub struct Timer(Pin<Box<Sleep>>);
+pub struct Timer {
+    sleep: Pin<Box<Sleep>>,
+    /// Set if `sleep` completed early, because a paused clock jumps ahead whenever the runtime is idle.
+    rest: Option<Box<ThreadSleep>>,
+}
 
 impl runtime::Timer for Timer {
     fn at(at: Instant) -> Self {
-        Self(Box::pin(tokio::time::sleep_until(at.into())))
+        Self { sleep: Box::pin(tokio::time::sleep_until(at.into())), rest: None }
     }
 
     fn reset(&mut self, at: Instant) {
-        self.0.as_mut().reset(at.into());
+        self.sleep.as_mut().reset(at.into());
+        self.rest = None;
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.0.as_mut().poll(cx)
+        ready!(self.sleep.as_mut().poll(cx));
+        let left = self.sleep.deadline().into_std().saturating_duration_since(Instant::now());
+        if left.is_zero() {
+            return Poll::Ready(());
+        }
+        if !self.rest.as_ref().is_some_and(|rest| rest.waker.will_wake(cx.waker())) {
+            self.rest = ThreadSleep::start(left, cx.waker()).ok().map(Box::new);
+        }
+        if self.rest.is_none() {
+            // No thread can start, so poll again.
+            Tokio::give_way(cx);
+        }
+        Poll::Pending
+    }
+}
+
+/// A thread that wakes a task after a delay. Dropping this ends the thread.
+#[derive(Debug)]
+struct ThreadSleep {
+    waker: Waker,
+    _stop: mpsc::Sender<()>,
+}
+
+impl ThreadSleep {
+    /// Does not use `spawn_blocking`, which would keep the application's own timers from advancing.
+    fn start(delay: Duration, waker: &Waker) -> io::Result<Self> {
+        let (stop, stopped) = mpsc::channel();
+        let task = waker.clone();
+        thread::Builder::new().name("ticketing-timer".into()).spawn(move || {
+            if stopped.recv_timeout(delay) == Err(RecvTimeoutError::Timeout) {
+                task.wake();
+            }
+        })?;
+        Ok(Self { waker: waker.clone(), _stop: stop })
     }
 }
