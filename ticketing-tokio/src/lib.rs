@@ -1,27 +1,208 @@
 //! Ticketing lock server and client for tokio.
 //!
-//! ```
+//! # Run work under a lock
+//!
+//! ```no_run
 //! use std::time::Duration;
-//! use ticketing_tokio::{ClientBuilder, LockOptions, Secret, Server, ServerConfig, fresh_tokens};
+//! use ticketing_tokio::{ClientBuilder, LockOptions};
+//! # async fn write_report(_: ticketing_tokio::Token) -> std::io::Result<()> { Ok(()) }
 //!
-//! # #[tokio::main(flavor = "current_thread")]
-//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let secret = Secret::new(*b"correct horse battery staple");
-//! let server = Server::bind("127.0.0.1:0", ServerConfig::new(secret.clone(), fresh_tokens()?)).await?;
-//! let address = server.local_addrs()[0].to_string();
-//! tokio::spawn(server.serve());
+//! #[tokio::main]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     // For example, TICKETING_SERVERS=lock1:5225,lock2:5225,lock3:5225 and TICKETING_SECRET_FILE=client.secret.
+//!     let client = ClientBuilder::from_env()?.build()?;
+//!     let options = LockOptions::renewing().wait(Duration::from_secs(20));
+//!     let result = client.with_lock(&["report"], &options, async |ticket| write_report(ticket.token()).await).await;
+//!     client.close().await;
+//!     Ok(result?)
+//! }
+//! ```
 //!
-//! let client = ClientBuilder::new().address(address).secret(secret).build()?;
-//! let options = LockOptions::new(Duration::ZERO).wait(Duration::from_secs(20));
-//! client.with_lock(&["nightly-report"], &options, async |ticket| {
-//!     // Do the work here. The protected resource should reject tokens lower than ticket.token().
-//!     std::io::Result::Ok(())
+//! [`Client::with_lock`] waits for the lock, renews it while the work runs, and releases it afterwards. Create one
+//! client per process and clone it. Await [`Client::close`] before the process exits, so that pending releases are
+//! sent.
+//!
+//! [`from_env`](ticketing_host::client::ClientBuilder::from_env) lists the variables. To configure the client in
+//! code, call `ClientBuilder::new`, `address` and `secret_file`. The `tls` feature adds TLS; see the `tls` module.
+//! Warnings go to `tracing`.
+//!
+//! # Leases
+//!
+//! The server grants a lock for a *lease*: 30 s by default, and at most 250 s. If the holder dies, the lock is free
+//! when the lease expires. Work must therefore either renew the lease or fit in it.
+//!
+//! | Work | Call | Options |
+//! | --- | --- | --- |
+//! | Of any length, in one scope | [`Client::with_lock`] | [`LockOptions::renewing`] |
+//! | Of any length, with a [`Ticket`] that you keep | [`Client::acquire_with`] | [`LockOptions::renewing`] |
+//! | Shorter than the lease | [`Client::acquire`] | [`AcquireOptions::new`], with the time that the work needs |
+//!
+//! A renewing ticket is renewed after each third of its lease. Choose a [lease](LockOptions::lease) of twice the
+//! longest outage that the work should survive. Renewal runs on the runtime that built the client, so do not block
+//! that runtime. It ends when the client is closed.
+//!
+//! Without renewal, you state a *budget*, and the client never returns a ticket that has less time left:
+//!
+//! ```no_run
+//! # use std::time::Duration;
+//! # use ticketing_tokio::{AcquireError, AcquireOptions, Client};
+//! # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+//! let options = AcquireOptions::new(Duration::from_secs(5)).wait(Duration::from_secs(10));
+//! match client.acquire("account-42", options).await {
+//!     Ok(ticket) => {
+//!         // Work for up to 5 s. Keep the ticket in a variable, because dropping it releases the lock.
+//!         ticket.release().await?;
+//!     }
+//!     Err(AcquireError::Timeout { unreached: None }) => println!("another client holds the lock"),
+//!     // This includes a timeout during which no server was available.
+//!     Err(error) => return Err(error.into()),
+//! }
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Loss
+//!
+//! A lock is lost if no renewal is confirmed before its lease expires, an operator breaks it, or it reaches its
+//! [maximum hold](LockOptions::max_hold). Loss is final. A separate thread times it, so a blocked I/O task does not
+//! delay the news.
+//!
+//! `with_lock` then drops the work's future, which stops the work at its next `await`. During an outage it does so a
+//! [grace](LockOptions::grace) before the lease expires, so that the work has stopped when the next holder starts.
+//!
+//! ```no_run
+//! # use ticketing_tokio::{Client, LockError, LockOptions};
+//! # async fn compact() -> std::io::Result<()> { Ok(()) }
+//! # async fn example(client: Client) {
+//! match client.with_lock(&["compaction"], &LockOptions::renewing(), async |_| compact().await).await {
+//!     Ok(()) => println!("done, and the lock was held throughout"),
+//!     Err(LockError::Acquire(error)) => println!("not started: {error}"),
+//!     Err(LockError::Work(error)) => println!("failed while the lock was held: {error}"),
+//!     Err(error) => println!("may be incomplete: {error}"),
+//! }
+//! # }
+//! ```
+//!
+//! Dropping a future does not stop the tasks that it has spawned. Give each a [`Ticket::watch`]. If you keep a ticket
+//! yourself, race the work against [`Ticket::lost`]:
+//!
+//! ```no_run
+//! # use ticketing_tokio::{Client, LockOptions};
+//! # async fn serve_as_leader() {}
+//! # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+//! let ticket = client.acquire_with(&["leader"], &LockOptions::renewing()).await?;
+//! tokio::select! {
+//!     () = serve_as_leader() => {}
+//!     loss = ticket.lost() => println!("no longer the leader: {loss}"),
+//! }
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! [`Ticket::renewal_error`] has the cause if the server refused the renewals.
+//!
+//! # Fencing
+//!
+//! No client can stop a process that is paused, or a write that is already on its way. Such a write can arrive after
+//! the lock has passed on. Each grant therefore has a higher [fencing token](Ticket::token) than all earlier ones.
+//! Send it with each write, and let the resource reject a token below the highest that it has seen:
+//!
+//! ```no_run
+//! # use ticketing_tokio::{Client, LockOptions};
+//! # async fn execute(_: &str, _: u64) -> std::io::Result<u64> { Ok(1) }
+//! # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+//! client.with_lock(&["invoice-7"], &LockOptions::renewing(), async |ticket| {
+//!     let update = "UPDATE invoices SET state = 'sent', fence = $1 WHERE id = 7 AND fence <= $1";
+//!     match execute(update, ticket.token().value()).await? {
+//!         0 => Err(std::io::Error::other("a later holder has written the invoice")),
+//!         _ => Ok(()),
+//!     }
 //! }).await?;
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! The `tls` feature adds TLS to the client and the server; see the `tls` module.
+//! Tokens rise across restarts only if the server has a state directory or is a cluster.
+//!
+//! # Jobs
+//!
+//! A lock keeps two hosts from running a job at the same time, but not one after the other. [`Client::once`] also
+//! records a number when the work succeeds, and skips the work if that number or a higher one is recorded.
+//! [`Client::once_per`] takes the number from the clock:
+//!
+//! ```no_run
+//! # use std::time::Duration;
+//! # use ticketing_tokio::{Client, OnceOptions, OnceOutcome};
+//! # async fn send_digest(_: u64) -> std::io::Result<()> { Ok(()) }
+//! # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+//! let hour = Duration::from_secs(3600);
+//! let options = OnceOptions::default();
+//! match client.once_per("digest", hour, &options, async |_, period| send_digest(period).await).await? {
+//!     OnceOutcome::Ran { .. } => println!("sent"),
+//!     OnceOutcome::AlreadyDone { .. } => println!("already sent in this hour"),
+//!     _ => println!("another host is sending it, and may still fail"),
+//! }
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! The next caller repeats a run that failed or was not recorded, so make the work idempotent, or choose
+//! [`at_most_once`](OnceOptions::at_most_once). Jobs need a server with a state directory, or a cluster.
+//!
+//! # Other tasks
+//!
+//! | Task | API |
+//! | --- | --- |
+//! | Semaphore, read lock | [`LockOptions::limit`] and [`Ticket::slot`], [`LockOptions::shared`] |
+//! | Name the holder in a timeout | [`LockOptions::explain_timeout`] |
+//! | See and watch a key's holders | [`Client::holders`], [`Client::watch`], [`KeyWatch::report_stale`] |
+//! | Run a server | [`Server`], [`ServerConfig`] |
+//!
+//! # Testing
+//!
+//! Test against a real server in the test's own process. It needs only this crate, and no disk. Each test gets its
+//! own locks and jobs.
+//!
+//! ```
+//! use std::error::Error;
+//! use std::io;
+//! use std::time::Duration;
+//! use ticketing_tokio::{Client, ClientBuilder, OnceOptions, OnceOutcome, Secret, Server, ServerConfig, fresh_tokens};
+//!
+//! /// Starts a server that keeps its locks and jobs in memory, and stops with the runtime.
+//! async fn test_client() -> Result<Client, Box<dyn Error>> {
+//!     let config = ServerConfig::new(Secret::default(), fresh_tokens()?);
+//!     let config = config.with_checkpoints(Default::default(), |_| Ok(()));
+//!     let server = Server::bind("127.0.0.1:0", config).await?;
+//!     let address = server.local_addrs()[0].to_string();
+//!     tokio::spawn(server.serve());
+//!     Ok(ClientBuilder::new().address(address).build()?)
+//! }
+//!
+//! /// The code under test. Returns whether this call ran the migration.
+//! async fn migrate(client: &Client) -> Result<bool, Box<dyn Error>> {
+//!     let outcome = client.once("migrate", 42, &OnceOptions::default(), async |_| {
+//!         tokio::time::sleep(Duration::from_secs(3600)).await;
+//!         io::Result::Ok(())
+//!     }).await?;
+//!     Ok(matches!(outcome, OnceOutcome::Ran { .. }))
+//! }
+//!
+//! // In a test, use `#[tokio::test]`. The optional `start_paused` needs tokio's `test-util` feature.
+//! #[tokio::main(flavor = "current_thread", start_paused = true)]
+//! async fn main() -> Result<(), Box<dyn Error>> {
+//!     let client = test_client().await?;
+//!     assert!(migrate(&client).await?);
+//!     assert!(!migrate(&client).await?);
+//!     Ok(())
+//! }
+//! ```
+//!
+//! To test a loss, pass the ticket's key and token to [`Client::release`] while the work runs.
+//!
+//! Pausing tokio's clock skips your own sleeps. Leases, waits and the periods of jobs stay in real time. A paused
+//! clock also jumps ahead while a task waits for the server, so a `tokio::time::timeout` around a call to the client
+//! can expire immediately.
 #![forbid(unsafe_code)]
 
 pub mod runtime;
