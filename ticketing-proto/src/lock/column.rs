@@ -1,31 +1,31 @@
 //! Optional data for the entries of a slab.
 
-use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::slab::{CHUNK, locate};
 
 /// One value per slab index, stored beside the slab so that it costs nothing until it is used.
 ///
-/// Chunks are allocated on the first write. Unwritten entries read as the default value.
+/// Chunks are allocated on the first write, and the first one grows like the slab's. Unwritten entries read
+/// as the default value.
 #[derive(Default, Debug)]
 pub(super) struct Column<T> {
-    chunks: Vec<Option<Box<[T; CHUNK]>>>,
+    chunks: Vec<Vec<T>>,
 }
 
 impl<T: Copy + Default> Column<T> {
     #[inline]
     pub(super) fn get(&self, index: u32) -> T {
         let (chunk, entry) = locate(index);
-        self.chunks.get(chunk).and_then(Option::as_ref).map_or_else(T::default, |chunk| chunk[entry])
+        self.chunks.get(chunk).and_then(|chunk| chunk.get(entry)).copied().unwrap_or_default()
     }
 
     #[inline]
     pub(super) fn set(&mut self, index: u32, value: T) {
         let (chunk, entry) = locate(index);
-        match self.chunks.get_mut(chunk) {
-            Some(Some(chunk)) => chunk[entry] = value,
-            _ => self.allocate(chunk)[entry] = value,
+        match self.chunks.get_mut(chunk).and_then(|chunk| chunk.get_mut(entry)) {
+            Some(stored) => *stored = value,
+            None => *self.allocate(chunk, entry) = value,
         }
     }
 
@@ -38,8 +38,10 @@ impl<T: Copy + Default> Column<T> {
     }
 
     #[cold]
-    fn allocate(&mut self, chunk: usize) -> &mut [T; CHUNK] {
-        self.chunks.resize(self.chunks.len().max(chunk + 1), None);
-        self.chunks[chunk].insert(Box::new([T::default(); CHUNK]))
+    fn allocate(&mut self, chunk: usize, entry: usize) -> &mut T {
+        self.chunks.resize_with(self.chunks.len().max(chunk + 1), Vec::new);
+        let len = if chunk == 0 { (entry + 1).next_power_of_two() } else { CHUNK };
+        self.chunks[chunk].resize(len, T::default());
+        &mut self.chunks[chunk][entry]
     }
 }

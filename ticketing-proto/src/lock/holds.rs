@@ -45,7 +45,7 @@ pub struct Holds<X = ()> {
     key_hasher: SipHasher13,
     pub(super) entries: Slab<KeyEntry<X>>,
     by_key: Index,
-    hints: HashHints,
+    pub(super) hints: HashHints,
     details: Slab<Details>,
     key_sets: Slab<Box<[KeyId]>>,
     labels: Slab<Label>,
@@ -119,7 +119,7 @@ impl<X: Default> Holds<X> {
             key_hasher: SipHasher13::new_with_keys(hash_seed[0], hash_seed[1]),
             entries: Slab::new(),
             by_key: Index::new(),
-            hints: HashHints::new(),
+            hints: HashHints::new(u32::MAX),
             details: Slab::new(),
             key_sets: Slab::new(),
             labels: Slab::new(),
@@ -185,7 +185,7 @@ impl<X: Default> Holds<X> {
     /// Finds the entry of `key`. That is fastest if `token` was recently issued for this key alone.
     #[inline(always)]
     pub(super) fn find(&self, key: KeyRef<'_>, token: Option<u64>) -> Option<Found> {
-        let hinted = token.and_then(|token| self.find_hashed(self.hints.get(token), key));
+        let hinted = token.and_then(|token| self.find_hashed(self.hints.get(token)?, key));
         hinted.or_else(|| self.find_without_hint(key))
     }
 

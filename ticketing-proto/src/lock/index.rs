@@ -21,6 +21,7 @@ const SMALL: usize = 28;
 /// read the values.
 #[derive(Clone, Debug)]
 pub(super) struct Index {
+    /// Empty until the first insertion, because most tables never use some of their indexes.
     shards: Vec<HashTable<Entry>>,
 }
 
@@ -39,14 +40,14 @@ pub(super) struct Found {
 }
 
 impl Index {
-    pub(super) fn new() -> Self {
-        Self { shards: (0..SHARDS).map(|_| HashTable::new()).collect() }
+    pub(super) const fn new() -> Self {
+        Self { shards: Vec::new() }
     }
 
     /// Returns the entry with `hash` whose index `is_match` accepts.
     #[inline]
     pub(super) fn find(&self, hash: u32, is_match: impl Fn(u32) -> bool) -> Option<Found> {
-        let shard = &self.shards[shard_of(hash)];
+        let shard = self.shards.get(shard_of(hash))?;
         let bucket =
             shard.find_bucket_index(spread(hash), |entry| entry.hash == hash && is_match(entry.index))?;
         let index = shard.get_bucket(bucket)?.index;
@@ -56,8 +57,18 @@ impl Index {
     /// Adds an index that is not present.
     #[inline]
     pub(super) fn insert(&mut self, hash: u32, index: u32) {
-        let shard = &mut self.shards[shard_of(hash)];
+        let shard = match self.shards.get_mut(shard_of(hash)) {
+            Some(shard) => shard,
+            None => self.allocate(hash),
+        };
         shard.insert_unique(spread(hash), Entry { hash, index }, |entry| spread(entry.hash));
+    }
+
+    /// Creates the shards, and returns that of `hash`.
+    #[cold]
+    fn allocate(&mut self, hash: u32) -> &mut HashTable<Entry> {
+        self.shards.resize_with(SHARDS, HashTable::new);
+        &mut self.shards[shard_of(hash)]
     }
 
     /// Removes an entry.
@@ -76,7 +87,8 @@ impl Index {
     /// Removes `index` if it is stored under `hash`.
     #[inline]
     pub(super) fn remove_index(&mut self, hash: u32, index: u32) {
-        if let Ok(entry) = self.shards[shard_of(hash)].find_entry(spread(hash), |entry| entry.index == index)
+        if let Some(shard) = self.shards.get_mut(shard_of(hash))
+            && let Ok(entry) = shard.find_entry(spread(hash), |entry| entry.index == index)
         {
             entry.remove();
         }
@@ -84,7 +96,7 @@ impl Index {
 
     /// Frees excess memory in one shard, and returns whether there was any.
     pub(super) fn shrink(&mut self, shard: usize) -> bool {
-        let shard = &mut self.shards[shard];
+        let Some(shard) = self.shards.get_mut(shard) else { return false };
         let is_sparse = shard.capacity() > SMALL && shard.len() * 4 < shard.capacity();
         if is_sparse {
             shard.shrink_to(shard.len() * 2, |entry| spread(entry.hash));
@@ -113,23 +125,41 @@ const fn spread(hash: u32) -> u64 {
 ///
 /// A hint can be wrong, so a lookup that fails with it must be repeated with the real hash.
 #[derive(Debug)]
-pub(super) struct HashHints(Box<[u32; Self::LEN]>);
+pub(super) struct HashHints {
+    /// Allocated on first use.
+    hashes: Option<Box<[u32; Self::LEN]>>,
+    is_enabled: bool,
+}
 
 impl HashHints {
     const LEN: usize = 4096;
 
-    pub(super) fn new() -> Self {
-        Self(vec![0; Self::LEN].try_into().expect("the length matches"))
+    /// Fewer keys than this take less memory than the hints would.
+    const MIN_KEYS: u32 = 256;
+
+    /// Creates the hints for a table of up to `keys` keys.
+    pub(super) const fn new(keys: u32) -> Self {
+        Self { hashes: None, is_enabled: keys >= Self::MIN_KEYS }
     }
 
     #[inline]
-    pub(super) fn get(&self, token: u64) -> u32 {
-        self.0[token as usize % Self::LEN]
+    pub(super) fn get(&self, token: u64) -> Option<u32> {
+        Some(self.hashes.as_ref()?[token as usize % Self::LEN])
     }
 
     #[inline]
     pub(super) fn set(&mut self, token: u64, hash: u32) {
-        self.0[token as usize % Self::LEN] = hash;
+        match &mut self.hashes {
+            Some(hashes) => hashes[token as usize % Self::LEN] = hash,
+            None => self.allocate(hash),
+        }
+    }
+
+    #[cold]
+    fn allocate(&mut self, hash: u32) {
+        if self.is_enabled {
+            self.hashes = vec![hash; Self::LEN].try_into().ok();
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Storage with stable indices. Growing moves no values, and empty chunks are freed.
+//! Storage with stable indices. Growing moves at most one chunk of values, and empty chunks are freed.
 
 use alloc::vec::Vec;
 
@@ -10,7 +10,7 @@ pub(super) const CHUNK: usize = 1024;
 /// The number of bits in a word of the `room` bitmap.
 const WORD: usize = 64;
 
-/// Values by index, in chunks of 1024.
+/// Values by index, in chunks of 1024. The first chunk grows as it fills, which keeps a small slab small.
 ///
 /// One empty chunk is kept to avoid repeated allocation. New values go to the lowest chunk with room, so that
 /// the upper ones drain. Operations take constant time, apart from the bitmap search for that chunk.
@@ -64,7 +64,7 @@ impl<T> Slab<T> {
         if chunk.used == 0 {
             if self.spare == Some(at) {
                 self.spare = None;
-            } else {
+            } else if at > 0 {
                 chunk.entries.reserve_exact(CHUNK);
             }
         }

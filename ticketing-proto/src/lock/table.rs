@@ -28,6 +28,7 @@ use super::column::Column;
 use super::encoding::Format;
 use super::finished::{Finished, Horizon};
 use super::history::{Ending, Notable};
+use super::index::HashHints;
 use super::journal::Journal;
 use super::leases::{Inheritance, Leases};
 use super::locks::{Left, Locks, unavailable};
@@ -179,8 +180,10 @@ impl<J: Journal> Table<J> {
     #[must_use]
     pub fn with_journal(now: Instant, config: TableConfig, journal: J) -> Self {
         let TableConfig { limits, tokens, hash_seed } = config;
+        let mut leases = Leases::new(now, tokens.next, hash_seed, journal);
+        leases.holds.hints = HashHints::new(limits.keys);
         Self {
-            leases: Leases::new(now, tokens.next, hash_seed, journal),
+            leases,
             last_token: tokens.last.value(),
             waiting: Waiting::new(tokens.next.value(), hash_seed),
             unblocked: VecDeque::new(),

@@ -61,7 +61,8 @@ impl Tombstones {
             self.pop();
         }
         if self.chunks.back().is_none_or(|chunk| chunk.len() == CHUNK) {
-            self.chunks.push_back(Vec::with_capacity(CHUNK));
+            // The first chunk grows as it fills.
+            self.chunks.push_back(Vec::with_capacity(if self.len == 0 { 0 } else { CHUNK }));
         }
         self.chunks.back_mut().expect("there is a chunk with room").push(request);
         self.index.insert(self.hasher.hash(request), self.first.wrapping_add(self.len as u32));

@@ -5,6 +5,9 @@
 mod certificates;
 #[path = "../support/counting.rs"]
 mod counting;
+#[path = "../support/extended.rs"]
+#[expect(dead_code, reason = "shared with other test binaries")]
+mod extended;
 mod lock;
 #[path = "../tls/rig.rs"]
 #[expect(dead_code, reason = "shared with other test binaries")]

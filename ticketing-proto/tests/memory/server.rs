@@ -4,14 +4,17 @@ use std::time::Duration;
 
 use ticketing_proto::id::{ConnectionId, Owner, Token};
 use ticketing_proto::key::KeyRef;
-use ticketing_proto::limits::{Lease, READ_BUFFER_LEN, Wait};
+use ticketing_proto::label::Label;
+use ticketing_proto::limits::{Lease, Limits, READ_BUFFER_LEN, Wait};
 use ticketing_proto::lock::TokenRange;
 use ticketing_proto::server::{Server, ServerConfig, ServerEvent};
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::auth::Secret;
+use ticketing_proto::wire::extended::{Features, encode_selection};
 use ticketing_proto::wire::{Acquire, Release, Request};
 
 use super::counting::{allocations, assert_as_recorded, live_bytes};
+use super::extended;
 
 const NOW: Instant = Instant::from_origin(Duration::from_secs(1));
 
@@ -20,8 +23,23 @@ fn token(value: u64) -> Token {
 }
 
 fn server() -> Server {
+    server_with(Limits::default())
+}
+
+fn server_with(limits: Limits) -> Server {
     let tokens = TokenRange { next: token(1), last: token(u64::MAX) };
-    Server::new(NOW, ServerConfig::new(Secret::default(), tokens, [1, 2])).expect("limits above 0")
+    let config = ServerConfig { limits, ..ServerConfig::new(Secret::default(), tokens, [1, 2]) };
+    Server::new(NOW, config).expect("limits above 0")
+}
+
+fn connect_extended(server: &mut Server) -> ConnectionId {
+    server.change(NOW, |hub| hub.offer_extension(true));
+    let id = server.accept(NOW, [7; 32]).expect("room");
+    let mut response = vec![b'x'; 43];
+    encode_selection(Features::SHARING, &mut response);
+    response.push(b'\n');
+    server.handle_data(NOW, id, &response);
+    id
 }
 
 fn connect(server: &mut Server) -> ConnectionId {
@@ -111,6 +129,36 @@ fn memory_per_key_and_waiter_matches_the_baseline() {
     assert_eq!((usage.keys.used, usage.waiters.used), (COUNT as u64, COUNT as u64));
     assert_as_recorded("a held key", held, 82.6);
     assert_as_recorded("a waiter", waiter, 56.4);
+}
+
+#[test]
+fn one_lock_and_one_waiter_take_under_32_kb_with_small_limits() {
+    let name = "k".repeat(128);
+    let mut base = Vec::new();
+    let key = KeyRef::new(name.as_bytes()).expect("a key");
+    let owner = Owner::new(1).expect("an owner");
+    Request::Acquire(Acquire { wait: Wait::from_secs(60), lease: Lease::DEFAULT, owner, key }).encode(&mut base);
+    let labeled = |id| extended::acquire_with(id, id, &name, |copy| copy.label = Label::truncated(&name));
+    let protocols = [
+        ("base", connect as fn(&mut Server) -> ConnectionId, [base.clone(), base]),
+        ("extended", connect_extended, [labeled(1), labeled(2)]),
+    ];
+    let mut out = Vec::with_capacity(1 << 16);
+    for (protocol, connect, requests) in &protocols {
+        let before = live_bytes();
+        // The box counts the server's own size too.
+        let mut server = Box::new(server_with(Limits { keys: 16, ..Limits::default() }));
+        for request in requests {
+            let id = connect(&mut server);
+            server.handle_data(NOW, id, request);
+            drain(&mut server, &mut out);
+        }
+        let usage = server.hub().usage();
+        assert_eq!((usage.keys.used, usage.waiters.used), (1, 1));
+        let bytes = live_bytes() - before;
+        println!("a server with one lock and one waiter, {protocol} protocol: {bytes} bytes");
+        assert!(bytes < 32_000, "{bytes} bytes");
+    }
 }
 
 #[test]
