@@ -26,6 +26,7 @@ pub(crate) fn serve(args: &ServeArgs, variables: Vec<String>) -> Result<u8, Fail
     let mut config = configure(args)?;
     let known = KnownVariables::of_server(HTTP_OPTIONS.iter().map(ServerOption::variable).chain(variables));
     config.settings.loaded.warnings.extend(known.warnings(env::vars_os()));
+    config.fit_to_memory();
     config.reserve_descriptors()?;
     let settings = &config.settings;
     if settings.is_check {

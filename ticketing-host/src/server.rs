@@ -14,6 +14,7 @@ mod admin;
 mod background;
 mod checkpoints;
 mod compat;
+mod footprint;
 mod forward;
 mod handle;
 #[doc(hidden)]
@@ -50,6 +51,8 @@ pub use admin::{KeyView, Labeled, Overseen, Overview, Page, Selection, inspect_l
 #[doc(hidden)]
 pub use checkpoints::CheckpointWriter;
 pub use compat::*;
+#[doc(hidden)]
+pub use footprint::Footprint;
 pub use handle::ServerHandle;
 #[doc(hidden)]
 pub use in_use::InUse;
@@ -100,6 +103,9 @@ pub struct ServerConfig {
     pub max_watchers: u32,
     /// The limit on keys that have a checkpoint (`CP-5`).
     pub max_checkpoints: u32,
+    /// The limits that the binaries lower on a host with little memory.
+    #[doc(hidden)]
+    pub footprint: Footprint,
     /// Set by [`with_checkpoints`](Self::with_checkpoints), and taken by the adapter.
     #[doc(hidden)]
     pub checkpoints: Option<(Checkpoints, CheckpointWriter)>,
@@ -132,6 +138,7 @@ impl ServerConfig {
             limits: Limits::default(),
             max_watchers: DEFAULT_MAX_WATCHERS,
             max_checkpoints: DEFAULT_MAX_CHECKPOINTS,
+            footprint: Footprint::default(),
             checkpoints: None,
             tls: None,
             listen: Vec::new(),

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::batch::Batch;
-use crate::limits::BATCHED_OPERATIONS;
+use crate::limits::{BATCHED_OPERATIONS, BATCHED_PER_CONNECTION, MIN_BATCHED_OPERATIONS};
 use crate::problem::Problem;
 use crate::request::{Kind, Request};
 
@@ -18,6 +18,7 @@ pub(crate) struct Capacity {
     watches: Slots,
     /// The operations of all kinds in large batches.
     batched: AtomicUsize,
+    max_batched: usize,
 }
 
 /// The operations in the large batches of one client. Batches with a renewal are counted apart from the others.
@@ -44,7 +45,14 @@ impl Capacity {
             waiting: Slots::new("waiting requests", waiting),
             watches: Slots::new("waiting watches", waiting - waiting.div_ceil(4)),
             batched: AtomicUsize::new(0),
+            max_batched: BATCHED_OPERATIONS,
         }
+    }
+
+    /// Lowers the limit on batched operations in proportion to `connections`.
+    pub(crate) fn fit_batches(&mut self, connections: u32) {
+        let fitting = (connections as usize).saturating_mul(BATCHED_PER_CONNECTION);
+        self.max_batched = fitting.clamp(MIN_BATCHED_OPERATIONS, BATCHED_OPERATIONS);
     }
 
     /// Admits a large batch whole, because a refused operation of an admitted batch would still occupy memory.
@@ -59,7 +67,7 @@ impl Capacity {
         let own = if has_renewal { &share.renewing } else { &share.other };
         let permit = BatchPermit { counters: [own, &self.batched], len: batch.len() };
         let [own, total] = permit.counters.map(|counter| counter.fetch_add(permit.len, Ordering::Relaxed));
-        if own + total + permit.len > BATCHED_OPERATIONS {
+        if own + total + permit.len > self.max_batched {
             return Err(Problem::too_many_operations());
         }
         Ok(permit)
@@ -155,6 +163,11 @@ mod tests {
         assert_eq!(admitted.each_ref().map(|permits| permits.len() * 128), [32_768, 16_384, 8192]);
         drop(admitted);
         assert_eq!(fill(&cancels, &flooder).len(), 256);
+        let mut small = Capacity::new(100);
+        small.fit_batches(100);
+        let admitted: Vec<_> =
+            repeat_with(|| small.admit_batch(&cancels, &flooder)).map_while(Result::ok).collect();
+        assert_eq!(admitted.len(), 13);
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use ticketing_host::server::Footprint;
 use ticketing_host::{clock, socket};
 use ticketing_program::admin::MetricsPage;
 use tokio::net::TcpListener;
@@ -43,8 +44,26 @@ impl Gateway {
         access: Access,
         backend: impl Backend,
     ) -> io::Result<Self> {
-        let listener = TcpListener::from_std(socket::listen(address)?)?;
-        let state = Arc::new(State::new(Arc::new(backend), access, max_connections.get()));
+        Self::start_with(address, max_connections, Footprint::default(), access, backend)
+    }
+
+    /// Like [`start`](Self::start), for a host that may have little memory.
+    #[doc(hidden)]
+    pub fn start_with(
+        address: SocketAddr,
+        max_connections: NonZeroU32,
+        footprint: Footprint,
+        access: Access,
+        backend: impl Backend,
+    ) -> io::Result<Self> {
+        let listener = socket::listen(address)?;
+        footprint.limit_input(&listener)?;
+        let listener = TcpListener::from_std(listener)?;
+        let mut state = State::new(Arc::new(backend), access, max_connections.get());
+        if footprint.has_small_buffers {
+            state.capacity.fit_batches(max_connections.get());
+        }
+        let state = Arc::new(state);
         let gateway = Self { address: listener.local_addr()?, state: Arc::clone(&state) };
         tokio::spawn(async move {
             tokio::select! {

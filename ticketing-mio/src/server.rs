@@ -59,21 +59,24 @@ impl Server {
         let secret = config.secret.clone();
         let credentials = config.credentials.take();
         let invalid = |what: &dyn fmt::Display| io::Error::new(io::ErrorKind::InvalidInput, what.to_string());
-        let ServerConfig { max_watchers, max_checkpoints, .. } = config;
+        let ServerConfig { max_watchers, max_checkpoints, footprint, .. } = config;
         let (stored, checkpoints) = config.checkpoints.take().unzip();
         let Parts { core: config, listen, wires, is_overseen, mut recorder } = config.into_parts()?;
         let connections = config.limits.connections;
         let clock = Clock(Instant::now());
         let mut core = Core::new(clock.now(), config).map_err(|zero| invalid(&zero))?;
-        let Listening { sockets, addresses, others } = Listening::open(addresses, &listen)?;
+        let Listening { sockets, addresses, others } =
+            Listening::open(addresses, &listen)?.with_footprint(footprint)?;
         let listeners = sockets.into_iter().map(|(wire, socket)| (wire, TcpListener::from_std(socket)));
         let now = clock.now();
         core.change(now, |hub| {
             hub.set_wires(wires);
+            hub.use_small_buffers(footprint.has_small_buffers);
             hub.with(now, |locks| {
                 locks.keep_history();
                 locks.limit_watchers(max_watchers);
                 locks.limit_checkpoints(max_checkpoints);
+                locks.limit_finished(footprint.max_finished);
                 if let Some(stored) = stored {
                     locks.keep_checkpoints(stored);
                 }
@@ -82,7 +85,8 @@ impl Server {
             hub.set_credentials(secret, credentials);
             recorder.as_mut().map_or(Ok(()), |recorder| recorder.recall(now, hub, &Log::new()))
         })?;
-        let shared = Shared::new(clock, core, History::standalone(SystemTime::now(), is_overseen));
+        let history = History::standalone(SystemTime::now(), is_overseen).with_capacity(footprint.max_events);
+        let shared = Shared::new(clock, core, history);
         if is_overseen {
             shared.track_holders();
         }

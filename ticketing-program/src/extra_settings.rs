@@ -1,6 +1,6 @@
 //! The home of new server options.
 
-use ticketing_host::server::ServerConfig;
+use ticketing_host::server::{Footprint, ServerConfig};
 use ticketing_proto::lock::{DEFAULT_MAX_CHECKPOINTS, DEFAULT_MAX_WATCHERS};
 
 /// The settings that have no field in [`Settings`](crate::Settings). A new option gets a field here, and an
@@ -14,6 +14,9 @@ pub(crate) struct ExtraSettings {
     pub(crate) is_base_protocol: bool,
     pub(crate) max_watchers: u32,
     pub(crate) max_checkpoints: u32,
+    pub(crate) footprint: Footprint,
+    /// The names of the options that were set explicitly.
+    pub(crate) given: Vec<&'static str>,
 }
 
 impl Default for ExtraSettings {
@@ -22,6 +25,8 @@ impl Default for ExtraSettings {
             is_base_protocol: false,
             max_watchers: DEFAULT_MAX_WATCHERS,
             max_checkpoints: DEFAULT_MAX_CHECKPOINTS,
+            footprint: Footprint::default(),
+            given: Vec::new(),
         }
     }
 }
@@ -31,5 +36,6 @@ impl ExtraSettings {
         config.is_base_only = self.is_base_protocol;
         config.max_watchers = self.max_watchers;
         config.max_checkpoints = self.max_checkpoints;
+        config.footprint = self.footprint;
     }
 }

@@ -41,6 +41,8 @@ pub const MAX_UNSENT: usize = 16 * 1024;
 /// The pending output, in bytes, at which a server pauses reading. Reading resumes below half of this
 /// (`AD-5`).
 pub const MAX_OWED: usize = 64 * 1024;
+/// Replaces [`MAX_OWED`] with [small buffers](crate::server::Hub::use_small_buffers).
+pub(crate) const SMALL_MAX_OWED: usize = 8 * 1024;
 
 /// How long an acquire may queue at the server: whole seconds, 0 to 255 (`FI-1`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -11,6 +11,13 @@ use ticketing_program::{CredentialWatch, Failure, HttpSettings, Settings};
 use crate::http;
 use crate::node::{Membership, NodeSetup};
 
+/// The memory that `ticketing` and its runtimes need beyond that of the minimal binary.
+const PROGRAM_MEMORY: u64 = 12 << 20;
+/// The memory for a node's recent Raft log and its peers' buffers.
+const RAFT_MEMORY: u64 = 48 << 20;
+/// A leader has its table and the committed state. A snapshot takes a further copy and its encoding.
+const NODE_COPIES: u64 = 4;
+
 /// A validated configuration.
 pub struct Config {
     /// The options that all servers have.
@@ -46,6 +53,16 @@ impl Config {
         let watch = CredentialWatch::new(&settings.credentials, peer_files);
         let node = membership.map(|membership| NodeSetup::read(membership, &mut settings)).transpose()?;
         Ok(Self { settings, http, node, watch, worker_threads: None, file: None, read_again: None })
+    }
+
+    /// Lowers the default limits to fit the process's memory. Call this before
+    /// [`reserve_descriptors`](Self::reserve_descriptors).
+    pub fn fit_to_memory(&mut self) {
+        let http = self.http.listen.is_some().then_some(&mut self.http);
+        match self.node {
+            Some(_) => self.settings.fit_to_memory(PROGRAM_MEMORY + RAFT_MEMORY, NODE_COPIES, http),
+            None => self.settings.fit_to_memory(PROGRAM_MEMORY, 1, http),
+        }
     }
 
     /// Raises the process's open file limit, and lowers the connection limits if they still do not fit.

@@ -69,7 +69,7 @@ pub(crate) fn start(
     let Some(address) = http.listen else { return Ok(None) };
     let max_connections = NonZeroU32::new(http.max_connections).unwrap_or(NonZeroU32::MIN);
     let initial = access(&settings.loaded, settings.credentials.access());
-    let gateway = Gateway::start(address, max_connections, initial, backend)
+    let gateway = Gateway::start_with(address, max_connections, settings.footprint(), initial, backend)
         .map_err(|error| Failure::new(SYSTEM, format_args!("--listen-http: {error}")))?;
     info!(address = %gateway.local_addr(), tls = settings.loaded.tls.is_some(), "HTTP API started");
     let reloaded = gateway.clone();

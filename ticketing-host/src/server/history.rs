@@ -17,6 +17,7 @@ use ticketing_proto::key::Key;
 pub use ticketing_proto::lock::history::{Ending, Notable};
 
 use self::buffer::Buffer;
+pub(super) use self::buffer::CAPACITY;
 pub use self::buffer::{Event, KEPT_LOST};
 use self::coverage::Coverage;
 use self::lines::Lines;
@@ -91,6 +92,15 @@ impl History {
     pub fn of_node() -> Self {
         let state = State { buffer: Some(Buffer::default()), ..State::default() };
         Self { state: Mutex::new(state), ..Self::default() }
+    }
+
+    /// Sets the number of events to keep. Call it before recording any.
+    #[must_use]
+    pub fn with_capacity(self, events: u32) -> Self {
+        if let Some(buffer) = &mut self.state().buffer {
+            buffer.capacity = Some(events as usize);
+        }
+        self
     }
 
     /// Logs and stores events that were reported just now.

@@ -5,6 +5,7 @@ use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 
 use ticketing_proto::server::Wire;
 
+use super::Footprint;
 use crate::socket;
 
 /// A server's listening sockets, for adapters.
@@ -44,5 +45,12 @@ impl Listening {
             }
         }
         Ok(Self { sockets, addresses, others })
+    }
+
+    /// Applies `footprint` to the sockets.
+    #[doc(hidden)]
+    pub fn with_footprint(self, footprint: Footprint) -> io::Result<Self> {
+        self.sockets.iter().try_for_each(|(_, socket)| footprint.limit_input(socket))?;
+        Ok(self)
     }
 }

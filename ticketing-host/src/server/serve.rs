@@ -17,7 +17,7 @@ use super::history::History;
 use super::leader::LeadHandle;
 use super::local::{self, LocalListener};
 use super::shared::{Clock, Shared};
-use super::{Listening, Parts, ServerConfig, accept, background};
+use super::{Footprint, Listening, Parts, ServerConfig, accept, background};
 use crate::runtime::{Runtime, Task};
 
 /// A lock server with bound listeners. `L` is [`Table`] for a standalone server or [`Leader`] for a cluster
@@ -52,16 +52,19 @@ impl<R: Runtime> Server<R> {
         let checkpoints = config.checkpoints.take();
         let max_checkpoints = config.max_checkpoints;
         let max_watchers = config.max_watchers;
+        let footprint = config.footprint;
         let parts = config.into_parts()?;
         let mut recorder = parts.recorder.clone();
         let low_water = if recorder.is_some() { ServerConfig::LOW_TOKENS } else { 0 };
         let history = History::standalone(SystemTime::now(), parts.is_overseen);
-        let mut server = Self::listen(addresses, low_water, credentials, parts, history, Hub::new)?;
+        let mut server =
+            Self::listen(addresses, low_water, credentials, parts, footprint, history, Hub::new)?;
         server.shared.call(|hub| {
             hub.offer_extension(!is_base_only);
             hub.with(server.shared.clock.now(), |locks| {
                 locks.limit_watchers(max_watchers);
                 locks.limit_checkpoints(max_checkpoints);
+                locks.limit_finished(footprint.max_finished);
             });
         });
         if let Some(recorder) = &mut recorder {
@@ -96,17 +99,19 @@ impl<R: Runtime> Server<R, Leader> {
         mut config: ServerConfig,
         address: &str,
     ) -> io::Result<(Self, LeadHandle)> {
-        let ServerConfig { is_base_only, max_watchers, max_checkpoints, .. } = config;
+        let ServerConfig { is_base_only, max_watchers, max_checkpoints, footprint, .. } = config;
         let server = Self::listen(
             addresses,
             0,
             config.credentials.take(),
             config.into_parts()?,
+            footprint,
             History::of_node(),
             |now, config| {
                 let mut locks = Leader::new(now, config.table());
                 locks.limit_watchers(max_watchers);
                 locks.limit_checkpoints(max_checkpoints);
+                locks.limit_finished(footprint.max_finished);
                 locks.pace_acquires(Leader::MIN_WINDOW);
                 let mut hub = Hub::with_locks(now, config, locks)?;
                 hub.enable_reserve();
@@ -126,6 +131,7 @@ impl<R: Runtime, L: Locks + Oversight + Send + 'static> Server<R, L> {
         low_water: u64,
         credentials: Option<Credentials>,
         Parts { core, listen, wires, is_overseen, .. }: Parts,
+        footprint: Footprint,
         history: History,
         hub: impl FnOnce(Instant, CoreConfig) -> Result<Hub<L>, ZeroLimit>,
     ) -> io::Result<Self> {
@@ -134,13 +140,15 @@ impl<R: Runtime, L: Locks + Oversight + Send + 'static> Server<R, L> {
         let mut hub =
             hub(clock.now(), core).map_err(|zero| io::Error::new(io::ErrorKind::InvalidInput, zero))?;
         hub.set_wires(wires);
+        hub.use_small_buffers(footprint.has_small_buffers);
         hub.set_credentials(secret, credentials);
-        let Listening { sockets, addresses, others } = Listening::open(addresses, &listen)?;
+        let Listening { sockets, addresses, others } =
+            Listening::open(addresses, &listen)?.with_footprint(footprint)?;
         let listeners = sockets.into_iter().map(|(wire, socket)| Ok((wire, R::listen(socket)?)));
         let listeners = listeners.collect::<io::Result<_>>()?;
         hub.with(clock.now(), Locks::keep_history);
         let mut shared = Shared::new(clock, hub, low_water);
-        shared.history = Arc::new(history);
+        shared.history = Arc::new(history.with_capacity(footprint.max_events));
         if is_overseen {
             shared.track_holders();
         }

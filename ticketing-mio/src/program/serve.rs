@@ -32,6 +32,7 @@ pub(crate) fn execute(command: Command) -> Result<u8, Failure> {
         Command::Version => output(format_args!("ticketing-mio {}\n", env!("CARGO_PKG_VERSION")))?,
         Command::Serve(mut settings) => {
             settings.loaded.warnings.extend(KnownVariables::of_server([]).warnings(env::vars_os()));
+            settings.fit_to_memory(0, 1, None);
             settings.reserve_descriptors(0)?;
             if settings.is_check {
                 settings.check_and_report("ticketing-mio", Settings::check_files)?;

@@ -158,6 +158,7 @@ fn merge(
         for value in strongest.into_iter().flat_map(|source| source.of(option)) {
             let wrong = |error| Failure::usage(format_args!("{}: {error}", value.name));
             option.set(draft, &value.text).map_err(wrong)?;
+            draft.extra.given.push(option.name);
         }
     }
     if draft.needs_tls && draft.tls_cert.is_none() {

@@ -118,6 +118,11 @@ impl Leader {
         self.table.limit_watchers(limit);
     }
 
+    /// See [`Table::limit_finished`].
+    pub fn limit_finished(&mut self, limit: u32) {
+        self.table.limit_finished(limit);
+    }
+
     /// See [`Table::limit_checkpoints`].
     pub const fn limit_checkpoints(&mut self, limit: u32) {
         self.table.limit_checkpoints(limit);

@@ -39,6 +39,8 @@ pub(super) struct Leases<J> {
     /// Keys that must not be granted yet (`XA-7`).
     reserved: BTreeSet<KeyId>,
     retention: Retention,
+    /// The limit on finished ids that this node adds to. Those that it inherits are all kept.
+    pub(super) max_finished: usize,
     pub(super) journal: J,
 }
 
@@ -88,6 +90,7 @@ impl<J: Journal> Leases<J> {
             inherited: Vec::new(),
             reserved: BTreeSet::new(),
             retention: Retention::default(),
+            max_finished: MAX_REPLICATED_FINISHED,
             journal,
         }
     }
@@ -264,14 +267,15 @@ impl<J: Journal> Leases<J> {
         if self.holds.tombstones.contains(request) {
             return true;
         }
-        let Some(evict) = self.retention.admit(self.now, self.holds.finished_len()) else { return false };
+        let len = self.holds.finished_len();
+        let Some(evict) = self.retention.admit(self.now, len, self.max_finished) else { return false };
         self.journal.append(|entry| Change::Finish { request, evict }.write(entry));
         self.holds.tombstones.push(request, evict)
     }
 
     /// Returns how many more request ids can be recorded as finished now.
     pub(super) fn room_to_finish(&mut self) -> usize {
-        MAX_REPLICATED_FINISHED.saturating_sub(self.retention.kept(self.now, self.holds.finished_len()))
+        self.max_finished.saturating_sub(self.retention.kept(self.now, self.holds.finished_len()))
     }
 
     /// Keeps the keys of `hold` in use, but not available, after it ends.

@@ -119,11 +119,11 @@ impl Retention {
     }
 
     /// Accounts for an id that joins `len` others, and returns how many of those to evict. Returns `None` if
-    /// the set is full of ids that must be kept.
-    pub(super) fn admit(&mut self, now: Instant, len: usize) -> Option<u8> {
+    /// the set has `limit` ids that must be kept.
+    pub(super) fn admit(&mut self, now: Instant, len: usize, limit: usize) -> Option<u8> {
         self.age(now);
         let evict = u8::try_from(self.old.min((len + 1).saturating_sub(MAX_FINISHED))).unwrap_or(u8::MAX);
-        if evict == 0 && len >= MAX_REPLICATED_FINISHED {
+        if evict == 0 && len >= limit {
             return None;
         }
         self.old -= usize::from(evict);

@@ -143,6 +143,10 @@ impl Connection {
         }
     }
 
+    pub(super) const fn set_small_buffers(&mut self, is_small: bool) {
+        self.delivery.is_small = is_small;
+    }
+
     /// Enables TLS on a connection without a hub (`TR-2`). Call it before any other method. The TLS handshake
     /// counts towards the 10 s authentication timeout (`TR-7`).
     #[must_use]
@@ -450,8 +454,9 @@ impl Connection {
             self.close_unanswered(now);
         } else if self.is_open() || is_answering && !answer.is_query() {
             let scope = if let Phase::Open(open) = &self.phase { Some(&open.credential) } else { None };
+            let refusal = answer.refusal(&self.delivery);
             let frame = self.delivery.begin_deferred(answer, asked, grant);
-            self.protocol.answer(answer, scope, frame.bytes);
+            self.protocol.answer(refusal.as_ref().unwrap_or(answer), scope, frame.bytes);
             frame.end();
         } else if answer.is_counted() {
             self.delivery.drop_answer(asked, grant);

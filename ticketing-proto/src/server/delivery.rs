@@ -9,6 +9,7 @@ use super::exchange::{Answered, Codec, Refusal, Refused, Request, revocable};
 use super::extended::Session;
 use super::outbox::{FrameWriter, Kind, Outbox, Withdrawn};
 use super::peers::Deferred;
+use crate::limits::{MAX_OWED, SMALL_MAX_OWED};
 use crate::lock::{Asked, Grant};
 
 /// A connection's outbox, with counts of unanswered requests and undelivered replies.
@@ -27,6 +28,8 @@ pub(super) struct Delivery {
     finished: u32,
     /// The number of frames fully transmitted since the last `take_sent`.
     sent: u32,
+    /// See [`Hub::use_small_buffers`](super::Hub::use_small_buffers).
+    pub(super) is_small: bool,
 }
 
 impl Delivery {
@@ -161,6 +164,17 @@ impl Delivery {
 
     pub(super) const fn pending_bytes(&self) -> usize {
         self.outbox.pending_bytes()
+    }
+
+    /// Returns the pending output at which reading pauses (`AD-5`).
+    pub(super) const fn max_owed(&self) -> usize {
+        if self.is_small { SMALL_MAX_OWED } else { MAX_OWED }
+    }
+
+    /// Returns whether queries must be answered as busy (`WA-7`). Pausing does not keep a buffer small, because a
+    /// reply can be a hundred times as long as its query, and can come long after it.
+    pub(super) const fn refuses_queries(&self) -> bool {
+        self.is_small && self.pending_bytes() >= 4 * SMALL_MAX_OWED
     }
 
     pub(super) const fn in_flight(&self) -> u32 {

@@ -70,6 +70,7 @@ pub struct Hub<L = Table> {
     address: Option<Box<str>>,
     /// Whether no other server can share the locks. That is unknown for a custom backend.
     is_standalone: bool,
+    has_small_buffers: bool,
     /// When the quarantine ends and the node becomes active.
     quarantined_until: Option<Instant>,
     shut_down_at: Option<Instant>,
@@ -119,6 +120,7 @@ impl<L: Locks> Hub<L> {
             role_version: 0,
             address: None,
             is_standalone: false,
+            has_small_buffers: false,
             quarantined_until: None,
             shut_down_at: None,
             statistics: Statistics::default(),
@@ -210,6 +212,7 @@ impl<L: Locks> Hub<L> {
         let handshake = Handshake::new(wire, self.keyring.clone(), nonce, place, offer);
         let mut connection = Connection::accepted(now, id, wire, handshake, self.policy_version);
         connection.set_restricted(is_restricted);
+        connection.set_small_buffers(self.has_small_buffers && origin != Origin::Gateway);
         Ok(match &self.tls {
             Some(tls) if origin == Origin::Socket => connection.with_tls(tls),
             _ => connection,
@@ -222,6 +225,14 @@ impl<L: Locks> Hub<L> {
     /// [`reserved_connections`](Limits::reserved_connections) more sockets.
     pub const fn enable_reserve(&mut self) {
         self.admission.has_reserve = true;
+    }
+
+    /// Makes new connections buffer less, for a host with little memory (`AD-5`).
+    ///
+    /// Reading then pauses at 8 KiB of pending output, and queries are answered as busy from 32 KiB. A
+    /// [gateway](Self::accept_local) is exempt.
+    pub const fn use_small_buffers(&mut self, is_small: bool) {
+        self.has_small_buffers = is_small;
     }
 
     /// Sets or disables TLS for new connections. Existing connections are unaffected.

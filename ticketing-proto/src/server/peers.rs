@@ -4,6 +4,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::ops::Bound;
 
+use super::delivery::Delivery;
 use super::{exchange, extended};
 use crate::id::ConnectionId;
 use crate::lock::{Answer, Asked, Completion, Detail, Grant, Locks, OperationKind, Status};
@@ -34,6 +35,17 @@ impl Deferred {
     #[inline]
     pub(super) const fn is_query(&self) -> bool {
         matches!(self, Self::Extended(_, Some(Detail::Holders(_))))
+    }
+
+    /// Returns the busy reply that replaces this one, if it answers a query that `delivery` has no room for.
+    #[inline]
+    pub(super) const fn refusal(&self, delivery: &Delivery) -> Option<Self> {
+        match self {
+            Self::Extended(completion, Some(Detail::Holders(_))) if delivery.refuses_queries() => {
+                Some(Self::Extended(Completion { status: Status::Busy, ..*completion }, None))
+            }
+            _ => None,
+        }
     }
 
     /// Returns whether this ends a request that delivery counts. Waiting queries have their own limit, and a

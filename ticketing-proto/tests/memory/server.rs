@@ -8,6 +8,7 @@ use ticketing_proto::label::Label;
 use ticketing_proto::limits::{Lease, Limits, READ_BUFFER_LEN, Wait};
 use ticketing_proto::lock::TokenRange;
 use ticketing_proto::server::{Server, ServerConfig, ServerEvent};
+use ticketing_proto::sharing::Version;
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_proto::wire::extended::{Features, encode_selection};
@@ -137,7 +138,8 @@ fn one_lock_and_one_waiter_take_under_32_kb_with_small_limits() {
     let mut base = Vec::new();
     let key = KeyRef::new(name.as_bytes()).expect("a key");
     let owner = Owner::new(1).expect("an owner");
-    Request::Acquire(Acquire { wait: Wait::from_secs(60), lease: Lease::DEFAULT, owner, key }).encode(&mut base);
+    Request::Acquire(Acquire { wait: Wait::from_secs(60), lease: Lease::DEFAULT, owner, key })
+        .encode(&mut base);
     let labeled = |id| extended::acquire_with(id, id, &name, |copy| copy.label = Label::truncated(&name));
     let protocols = [
         ("base", connect as fn(&mut Server) -> ConnectionId, [base.clone(), base]),
@@ -180,6 +182,42 @@ fn a_peer_that_does_not_read_uses_bounded_memory() {
     drain(&mut server, &mut Vec::new());
     drop(bytes);
     assert!(live_bytes() <= before, "nothing is left");
+}
+
+#[test]
+fn small_buffers_bound_a_peer_that_reads_no_long_replies() {
+    let mut server = server();
+    server.change(NOW, |hub| hub.use_small_buffers(true));
+    let holder = connect_extended(&mut server);
+    let share = |id| extended::acquire_limited(id, id, "k", 1000, |_| {});
+    for id in 1..=200 {
+        server.handle_data(NOW, holder, &share(id));
+        drain(&mut server, &mut Vec::new());
+    }
+    let version = Version::of(token(200), 200);
+    // One read of each: queries, and watches that are woken together by this peer or by another.
+    for (version, is_own_change) in [(None, false), (Some(version), false), (Some(version), true)] {
+        let peer = connect_extended(&mut server);
+        drain(&mut server, &mut Vec::new());
+        let requests: Vec<_> = (1..=100).flat_map(|id| extended::query(id, "k", version, 60)).collect();
+        server.handle_data(NOW, peer, &requests);
+        let changer = if is_own_change { peer } else { holder };
+        let before = server.hub().tokens_left();
+        server.handle_data(NOW, changer, &share(before));
+        server.handle_data(NOW, changer, &extended::release(201, u64::MAX - before + 1, "k"));
+        server.handle_timeout(NOW);
+        assert!(!server.wants_read(peer));
+        assert!(server.owed(peer) < 40_000, "{} bytes", server.owed(peer));
+        let mut out = Vec::new();
+        let mut replies = Vec::new();
+        while server.poll_transmit(peer, &mut out) {
+            server.handle_transmitted(NOW, peer, out.len());
+            replies.append(&mut out);
+        }
+        let replies = extended::replies(&replies);
+        let count = |kind| replies.iter().filter(|reply| reply.starts_with(kind)).count();
+        assert_eq!((count("holders"), count("busy")), (15, 85));
+    }
 }
 
 #[test]

@@ -9,8 +9,8 @@ use ticketing_proto::key::Key;
 use ticketing_proto::lock::history::{Ending, Notable};
 use ticketing_proto::sharing::Holder;
 
-/// The maximum number of events.
-pub(super) const CAPACITY: usize = 10_000;
+/// The default limit on events.
+pub(in crate::server) const CAPACITY: usize = 10_000;
 /// In a full buffer, a key with more events than this is the first to lose one.
 pub(super) const SHARE: usize = 100;
 /// The number of expiries, and separately of breaks, that no other kind of event displaces.
@@ -37,6 +37,8 @@ impl Event {
 
 #[derive(Default)]
 pub(super) struct Buffer {
+    /// Replaces [`CAPACITY`].
+    pub(super) capacity: Option<usize>,
     events: BTreeMap<u64, Arc<Event>>,
     by_key: BTreeMap<Key, Bucket>,
     /// The size and the key of each bucket above [`SHARE`].
@@ -79,7 +81,7 @@ impl Buffer {
             Ending::Broken => push_lost(&mut self.broken, &event),
             _ => {}
         }
-        if self.events.len() > CAPACITY {
+        if self.events.len() > self.capacity.unwrap_or(CAPACITY) {
             self.evict();
         }
         event

@@ -15,11 +15,13 @@ pub struct HttpSettings {
     pub max_connections: u32,
     /// Whether a non-loopback address is allowed without TLS.
     pub allow_plaintext: bool,
+    /// Whether `max_connections` was set explicitly.
+    pub(crate) is_limit_given: bool,
 }
 
 impl Default for HttpSettings {
     fn default() -> Self {
-        Self { listen: None, max_connections: 10_000, allow_plaintext: false }
+        Self { listen: None, max_connections: 10_000, allow_plaintext: false, is_limit_given: false }
     }
 }
 
@@ -45,9 +47,11 @@ pub const HTTP_OPTIONS: &[ServerOption] = &[
         earlier_name: None,
         group: "HTTP lock API",
         summary: "Limit on HTTP connections",
-        help: "Limit on connections to the HTTP lock API. Each waiting acquire uses one",
+        help: "Limit on connections to the HTTP lock API. Each waiting acquire uses one. The default is \
+               lower with less than 900 MB of memory",
         kind: ValueKind::Number(|draft, text| {
             draft.http.max_connections = limit(text)?.get();
+            draft.http.is_limit_given = true;
             Ok(())
         }),
         default: Some("10000"),

@@ -5,13 +5,11 @@ use core::time::Duration;
 
 use super::Table;
 use crate::id::RequestId;
-use crate::lock::{Caller, Journal, MAX_REPLICATED_FINISHED, Resumable, Status};
+use crate::lock::{Caller, Journal, MAX_FINISHED, MAX_REPLICATED_FINISHED, Resumable, Status};
 use crate::time::Instant;
 
-/// The number of ids that must be kept before any credential is throttled.
-const THRESHOLD: usize = MAX_REPLICATED_FINISHED / 2;
-/// The room that only [`MIN_ALLOWANCE`] can use.
-const RESERVE: usize = MAX_REPLICATED_FINISHED / 8;
+/// Only [`MIN_ALLOWANCE`] can use this fraction of the limit.
+const RESERVE_DIVISOR: usize = 8;
 /// The time for which an allowance is granted.
 const PERIOD: Duration = Duration::from_secs(1);
 /// The allowance is this fraction of the room above the reserve, so that room shrinks ever more slowly.
@@ -26,10 +24,18 @@ pub(super) struct Shares {
 }
 
 impl<J: Journal> Table<J> {
+    /// Sets the limit on durably finished request ids, which is clamped between [`MAX_FINISHED`] and the default
+    /// of [`MAX_REPLICATED_FINISHED`].
+    ///
+    /// A lower limit throttles credentials sooner (`XO-4`). It never shortens the retention of an id (`XA-4`).
+    pub fn limit_finished(&mut self, limit: u32) {
+        self.leases.max_finished = (limit as usize).clamp(MAX_FINISHED, MAX_REPLICATED_FINISHED);
+    }
+
     /// Returns whether there are enough finished ids that a credential may have to be throttled.
     #[inline]
     pub(super) fn is_metering(&self) -> bool {
-        self.leases.holds.finished_len() >= THRESHOLD
+        self.leases.holds.finished_len() >= self.leases.max_finished / 2
     }
 
     /// Returns whether `request` would add no id, or has a waiter or hold that must be able to end.
@@ -43,9 +49,10 @@ impl<J: Journal> Table<J> {
         if self.shares.period_ends_at.is_none_or(|end| end <= now) {
             self.shares = Shares { used: BTreeMap::new(), period_ends_at: Some(now + PERIOD) };
         }
-        let allowance = (room.saturating_sub(RESERVE) / DIVISOR).max(MIN_ALLOWANCE);
+        let limit = self.leases.max_finished;
+        let allowance = (room.saturating_sub(limit / RESERVE_DIVISOR) / DIVISOR).max(MIN_ALLOWANCE);
         let used = self.shares.used.get(&caller.account).copied().unwrap_or(0);
-        room > MAX_REPLICATED_FINISHED - THRESHOLD || room > 0 && used < allowance
+        room > limit / 2 || room > 0 && used < allowance
     }
 
     fn charge(&mut self, caller: Caller<'_>) {

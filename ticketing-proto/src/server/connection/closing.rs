@@ -8,7 +8,7 @@ use super::super::exchange::{Notice, WireRole};
 use super::super::role::Role;
 use super::Connection;
 use super::phase::{FinalFrame, Open, Phase};
-use crate::limits::{FLUSH_TIMEOUT, LINGER_TIMEOUT, MAX_OWED};
+use crate::limits::{FLUSH_TIMEOUT, LINGER_TIMEOUT};
 use crate::time::Instant;
 use crate::tls::TlsError;
 use crate::wire::Reason;
@@ -194,9 +194,10 @@ impl Connection {
             }
             _ => MAX_PENDING_RELEASES,
         };
-        if owed >= MAX_OWED || releases >= max_releases {
+        let max_owed = self.delivery.max_owed();
+        if owed >= max_owed || releases >= max_releases {
             self.is_paused = true;
-        } else if owed < MAX_OWED / 2 && releases < max_releases / 2 {
+        } else if owed < max_owed / 2 && releases < max_releases / 2 {
             self.is_paused = false;
         }
         self.watch_waiters(now);

@@ -6,7 +6,7 @@
 use alloc::vec::Vec;
 
 use super::Connection;
-use crate::limits::{MAX_OWED, READ_BUFFER_LEN};
+use crate::limits::{READ_BUFFER_LEN, SMALL_MAX_OWED};
 use crate::server::close::CloseReason;
 use crate::time::Instant;
 use crate::wire::{Reason, Reply};
@@ -20,7 +20,7 @@ pub(super) struct Forwarding {
 }
 
 const _: () =
-    assert!(READ_BUFFER_LEN < MAX_OWED, "one read from the leader must not pause the client's input");
+    assert!(READ_BUFFER_LEN < SMALL_MAX_OWED, "one read from the leader must not pause the client's input");
 
 impl Connection {
     const fn forwarding(&self) -> Option<&Forwarding> {

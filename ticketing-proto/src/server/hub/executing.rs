@@ -150,6 +150,10 @@ impl<L: Locks> Serving<'_, L> {
             Request::Withdraw { request, acquire, token, .. } => {
                 Some(Operation::Withdraw { request, acquire, token: token.map_or(0, Token::value) })
             }
+            Request::Query { .. } if batch.delivery.refuses_queries() => {
+                self.reject(Reply::Busy { id }, batch.delivery);
+                None
+            }
             Request::Query { wait, key, version, .. } => {
                 let limit = if batch.is_local { u32::MAX } else { self.limits.acquires_per_connection };
                 let wait = Duration::from_secs(wait.into());
@@ -293,6 +297,8 @@ impl<L: Locks> Serving<'_, L> {
                 {
                     self.statistics.count_status(*kind, status);
                     let (asked, grant) = deferred.accounting();
+                    let is_refused = deferred.is_query() && delivery.refuses_queries();
+                    let status = if is_refused { &Status::Busy } else { status };
                     let frame = delivery.begin_deferred(&deferred, asked, grant);
                     extended::encode(*id, status, detail.as_ref(), scope, frame.bytes);
                     frame.end();

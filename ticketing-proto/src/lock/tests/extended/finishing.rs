@@ -167,6 +167,24 @@ fn results_are_unknown_while_the_set_is_full_of_young_ids() {
 }
 
 #[test]
+fn a_lower_limit_throttles_sooner_and_forgets_nothing() {
+    let mut node = standalone(config());
+    node.locks.limit_finished(0);
+    let is_cancelled = |status| status == Some(Status::Cancelled(Cancelled::Nothing));
+    let admitted = (1..=100_000).filter(|&number| is_cancelled(node.cancel(number))).count();
+    // Half of the lowest limit, and the allowance of one second.
+    assert!((32_768..34_000).contains(&admitted), "{admitted}");
+    let others =
+        (200_000..300_000).filter(|&number| is_cancelled(cancel_as(&mut node, number, number))).count();
+    assert_eq!(admitted + others, 65_536);
+    node.pass(FINISHED_RETENTION);
+    assert_eq!(node.cancel(400_000), Some(Status::Throttled));
+    assert_eq!(node.acquire(try_once(1)), Some(Status::Finished));
+    node.pass(secs(2));
+    assert!(is_cancelled(node.cancel(400_001)));
+}
+
+#[test]
 fn a_graceful_restart_keeps_finished_ids() {
     let mut node = standalone(config());
     node.cancel(1);
