@@ -6,7 +6,7 @@ use crate::case::CaseInfo;
 use crate::{client, server};
 
 /// The specification and its optional parts.
-const DOCUMENTS: [&str; 8] = [
+const DOCUMENTS: [&str; 9] = [
     include_str!("../SPEC.md"),
     include_str!("../CLUSTER.md"),
     include_str!("../WIRES.md"),
@@ -14,6 +14,7 @@ const DOCUMENTS: [&str; 8] = [
     include_str!("../SHARING.md"),
     include_str!("../CHECKPOINTS.md"),
     include_str!("../JOBS.md"),
+    include_str!("../SCOPES.md"),
     include_str!("../HTTP.md"),
 ];
 /// The lines that enclose each document's coverage table.
@@ -74,6 +75,16 @@ const EXEMPTIONS: &[(&str, &str)] = &[
     ("JB-10", ADMINISTRATION),
     ("JB-11", ADMINISTRATION),
     ("JB-12", ADMINISTRATION),
+    ("SC-1", ONCE),
+    ("SC-2", ONCE),
+    ("SC-3", ONCE),
+    ("SC-4", ONCE),
+    ("SC-5", ONCE),
+    ("SC-6", ONCE),
+    ("SC-7", ONCE),
+    ("SC-8", ONCE),
+    ("SC-9", ONCE),
+    ("SC-10", ONCE),
 ];
 
 /// Returns all clause ids of SPEC.md and its companion documents, in document order.

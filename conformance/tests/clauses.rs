@@ -19,6 +19,7 @@ fn coverage_tables_are_up_to_date() {
         ("SHARING.md", include_str!("../SHARING.md")),
         ("CHECKPOINTS.md", include_str!("../CHECKPOINTS.md")),
         ("JOBS.md", include_str!("../JOBS.md")),
+        ("SCOPES.md", include_str!("../SCOPES.md")),
     ];
     for (name, text) in documents {
         let updated = clauses::updated(text).expect("the document has table markers");

@@ -18,7 +18,7 @@ use crate::time::Instant;
 use crate::wire::{self, extended};
 
 /// The timeout of an acquire with a wait of zero (`CA-6`).
-const IMMEDIATE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const IMMEDIATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a queued copy may need for the grant of a key that was only reserved: the resume period of a new
 /// leader (`XA-7`), and a commit.
 const RESERVATION_TIME: Duration = Duration::from_millis(1500);

@@ -291,6 +291,10 @@ impl Broker {
         self.state.close(now);
     }
 
+    pub(super) fn is_closing(&self) -> bool {
+        self.state.is_closed()
+    }
+
     /// Returns the next event, if any.
     #[must_use]
     pub fn poll_event(&mut self) -> Option<Event> {

@@ -88,6 +88,11 @@
 //! An [advance](Broker::advance_checkpoint) needs the checkpoints feature under the same rule (`CP-7`). It is retried
 //! too, because a repeat is harmless (`CP-2`). A [report](Broker::report) is an advance that needs the jobs feature.
 //!
+//! # Scoped calls and jobs
+//!
+//! A ticket alone does not stop work in time. A [`Scope`] adds the rules of `with_lock` and `once` to a broker: it
+//! starts the work, signals it before the lock can pass on, records a job's result, and releases only afterwards.
+//!
 //! # Design
 //!
 //! There is no per-connection API, because the guarantees span connections: late grants are released
@@ -116,6 +121,7 @@ mod probe;
 mod query;
 mod releases;
 mod request_ids;
+mod scope;
 mod send_outcome;
 mod sender;
 mod state;
@@ -134,6 +140,7 @@ pub use error::{
 pub use event::{AcquireId, CallId, Event, ReleaseId, Stats};
 pub use options::LockOptions;
 pub use releases::MAX_COMPENSATIONS;
+pub use scope::{JobOptions, Scope, ScopeAction, ScopeInput, ScopeOutcome};
 pub use terms::Grant;
 
 pub use crate::wire::extended::Cancelled;
