@@ -25,6 +25,7 @@ mod once;
 mod outgoing;
 mod reload;
 mod scope;
+mod scoped;
 mod shared;
 mod ticket;
 mod transport;
@@ -58,10 +59,15 @@ pub mod internal {
 
     pub use super::addresses::{Addresses, split_addresses};
     pub use super::environment::config_from_env;
-    pub use super::once::{Job, Verdict, enter_job, leave_job, report_stop, scheduler_zone, unless_panicked};
+    #[expect(deprecated, reason = "kept for compatibility")]
+    pub use super::once::compat::{
+        Verdict, enter_job, enter_scope, leave_job, leave_scope, report_stop, unless_panicked,
+    };
+    pub use super::once::{Job, once_blocking, scheduler_zone};
     pub use super::outgoing::{Connections, Outgoing, READS_PER_TURN, WRITES_PER_TURN};
     pub use super::reload::SecretLoader;
-    pub use super::scope::{end_work, enter_scope, leave_scope, watch_signal};
+    pub use super::scope::with_lock_blocking;
+    pub use super::scoped::{end_work, watch_signal};
     pub use super::shared::Shared;
     pub use super::transport::{Connecting, Connector, Transport};
     pub use super::{start, start_extended};

@@ -1,36 +1,25 @@
 //! Runs a job one time across all hosts. See `conformance/CHECKPOINTS.md` and `conformance/JOBS.md`.
 
+pub(super) mod compat;
 mod error;
 mod job;
 mod period;
 mod zone;
 
-use std::any::type_name;
-use std::future::poll_fn;
-use std::ops::ControlFlow::{self, Break, Continue};
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::pin::pin;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-use std::task::Poll;
+use std::process;
 use std::time::{Duration, SystemTime};
-use std::{mem, process, thread};
 
-use ticketing_proto::checkpoint::{Checkpoint, Report, RunResult};
-use ticketing_proto::client::{AcquireError, CallError, LockOptions, Loss};
-use ticketing_proto::label::Label;
+use ticketing_proto::checkpoint::Checkpoint;
+use ticketing_proto::client::{LockOptions, Scope, ScopeOutcome};
 use ticketing_proto::sharing::Blocker;
-use tracing::{info, warn};
+use tracing::info;
 
 pub use self::error::{InvalidJob, OnceError};
-pub use self::job::{Job, Verdict};
+pub use self::job::Job;
 pub use self::zone::scheduler_zone;
-use super::scope::{LockError, enter_scope, leave_scope, unless_lost, watch_signal};
+use super::scoped::{self, Ended};
 use super::{Client, Ticket};
-
-/// The reason that is recorded for work that was told to stop.
-const STOPPED: &str = "stopped";
+use crate::clock;
 
 /// The options of `once` and `once_per`. The default does not wait for the lock.
 ///
@@ -67,8 +56,8 @@ impl OnceOptions {
     /// Makes the job overdue unless it succeeds again within `delay` of this run's record (`JB-9`). Operators then see
     /// it in `ticketing checkpoints list`, and get an alert.
     ///
-    /// The delay is a whole number of seconds. A server that cannot store it causes [`CallError::Unsupported`] before
-    /// the work starts.
+    /// The delay is a whole number of seconds. A server that cannot store it causes
+    /// [`Unsupported`](ticketing_proto::client::CallError::Unsupported) before the work starts.
     pub fn expect_next(self, delay: Duration) -> Self {
         Self { expect_next: Some(delay), ..self }
     }
@@ -180,199 +169,63 @@ impl Client {
         options: &OnceOptions,
         work: impl AsyncFnOnce(&Ticket) -> Result<T, E>,
     ) -> Result<OnceOutcome<T>, OnceError<E>> {
-        let (ticket, claim) = match enter_job(self, key, job, options).await? {
-            Continue(entered) => entered,
-            Break(outcome) => return Ok(outcome),
-        };
-        let unfinished = Unfinished { ticket: &ticket, job };
-        let outcome = catching_panic(unless_lost(&ticket, work)).await;
-        mem::forget(unfinished);
-        let outcome = unless_panicked(&ticket, job, outcome).await;
-        leave_job(ticket, job, claim, outcome).await
+        let ended = scoped::run(self, &[key], scope(key, job, options)?, Some(job), work).await;
+        ended.into_job_result(key, job)
     }
 }
 
-/// Reports work that is cancelled because its call is dropped, as by a timeout.
-struct Unfinished<'a> {
-    ticket: &'a Ticket,
-    job: &'a Job,
-}
-
-impl Drop for Unfinished<'_> {
-    fn drop(&mut self) {
-        let Self { ticket, job } = self;
-        warn!(key = ticket.key(), number = job.number(), "the job failed, because its call was dropped");
-        if let Ok(report) = ticket.reporter() {
-            // The report continues in the background, ahead of the release.
-            drop(report(stopped(job)));
-        }
-    }
-}
-
-/// Returns a future that reports blocking work as soon as it is told to stop, because it may outlast the hold (`JB-6`).
-/// The future completes at the latest when the ticket ends.
-///
-/// The caller clears `is_working` when the work returns, before it checks whether the work was told to stop.
-pub fn report_stop(
-    ticket: &Ticket,
-    job: &Job,
-    is_working: Arc<AtomicBool>,
-) -> impl Future<Output = ()> + Send + use<> {
-    let signal = watch_signal(ticket);
-    let reporter = ticket.reporter();
-    let key = ticket.key().to_owned();
-    let token = ticket.token();
-    let job = job.clone();
-    async move {
-        let Some(loss) = signal.await else { return };
-        if !is_working.load(SeqCst) {
-            return;
-        }
-        let Ok(report) = reporter else { return };
-        match report(stopped(&job)).await {
-            Ok(_) => job.stopped_token.store(token.value(), Relaxed),
-            Err(error) if is_working.load(SeqCst) => {
-                let number = job.number();
-                warn!(key, number, %loss, %error, "cannot record the failure of work that has not stopped");
-            }
-            // The report that follows the work logs the cause.
-            Err(_) => {}
-        }
-    }
-}
-
-fn stopped(job: &Job) -> Report {
-    job.report(RunResult::Failure(Label::truncated(STOPPED)))
-}
-
-async fn catching_panic<R>(work: impl Future<Output = R>) -> thread::Result<R> {
-    let mut work = pin!(work);
-    poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(cx))) {
-        Ok(poll) => poll.map(Ok),
-        Err(panic) => Poll::Ready(Err(panic)),
-    })
-    .await
-}
-
-/// Returns the outcome of work, or records its panic as a failure and continues to unwind.
-pub async fn unless_panicked<R>(ticket: &Ticket, job: &Job, outcome: thread::Result<R>) -> R {
-    match outcome {
-        Ok(outcome) => outcome,
-        Err(panic) => {
-            record_result(ticket, job, Err("panic")).await;
-            resume_unwind(panic)
-        }
-    }
-}
-
-/// Acquires the lock and checks the checkpoint. If the work is due, continues with the ticket and, for a job that runs
-/// at most once, its record.
+/// Like [`Client::once`], for work that blocks the polling thread. The work must only borrow its ticket.
 ///
 /// # Errors
-/// Fails if the work must not start, and is neither done nor running.
-pub async fn enter_job<T, E>(
+/// Fails like `once`.
+pub async fn once_blocking<T, E>(
     client: &Client,
     key: &str,
     job: &Job,
     options: &OnceOptions,
-) -> Result<ControlFlow<OnceOutcome<T>, (Ticket, Option<Checkpoint>)>, OnceError<E>> {
+    work: impl FnOnce(Ticket) -> Result<T, E>,
+) -> Result<OnceOutcome<T>, OnceError<E>> {
+    let ended = scoped::run_blocking(client, &[key], scope(key, job, options)?, Some(job), work).await;
+    ended.into_job_result(key, job)
+}
+
+fn scope(key: &str, job: &Job, options: &OnceOptions) -> Result<Scope, InvalidJob> {
     if !options.lock.is_exclusive() {
-        return Err(InvalidJob::NotExclusive.into());
+        return Err(InvalidJob::NotExclusive);
     }
-    let number = job.number();
-    let mut lock = options.lock.clone().explain_timeout();
+    let mut lock = options.lock.clone();
     if !lock.has_label() {
         let host = hostname::get().unwrap_or_default();
         lock = lock.label_if_supported(format!("{}:{}", host.display(), process::id()));
     }
-    let ticket = match enter_scope(client, &[key], &lock).await {
-        Ok(ticket) => ticket,
-        Err(LockError::Acquire(error)) if error.is_timeout() && error.unreached().is_none() => {
-            return Ok(Break(OnceOutcome::RunningElsewhere { number, blocker: error.blocker().cloned() }));
+    Ok(Scope::job(clock::now(), key, &lock, job.options()))
+}
+
+impl<T, E> Ended<T, E> {
+    fn into_job_result(self, key: &str, job: &Job) -> Result<OnceOutcome<T>, OnceError<E>> {
+        if let Some(error) = job.error(key, &self.outcome) {
+            return Err(error);
         }
-        Err(LockError::Acquire(AcquireError::Unsupported)) => {
-            return Err(OnceError::Checkpoint(CallError::Unsupported));
-        }
-        Err(error) => return Err(OnceError::Lock(error)),
-    };
-    let result = match job.check(&ticket).await {
-        Ok(Verdict::Due) => return Ok(Continue((ticket, None))),
-        Ok(Verdict::Claimed(checkpoint)) => return Ok(Continue((ticket, Some(checkpoint)))),
-        Ok(Verdict::Done(checkpoint)) => {
-            if checkpoint.number > number {
-                info!(
-                    key,
-                    number,
-                    recorded = checkpoint.number,
-                    "job skipped, because a higher number is done"
-                );
+        let number = job.number();
+        match (self.outcome, self.result) {
+            (ScopeOutcome::Ran(checkpoint), Some(Ok(value))) => {
+                Ok(OnceOutcome::Ran { number, value, checkpoint })
             }
-            Ok(Break(OnceOutcome::AlreadyDone { number, checkpoint }))
-        }
-        Err(error) => Err(error),
-    };
-    release(ticket).await;
-    result
-}
-
-/// Records the result of the work, and releases the lock. `outcome` is `None` if a loss cancelled the work.
-///
-/// # Errors
-/// Fails if the work failed, or is not known to be recorded.
-pub async fn leave_job<T, E>(
-    ticket: Ticket,
-    job: &Job,
-    claim: Option<Checkpoint>,
-    outcome: Option<Result<T, E>>,
-) -> Result<OnceOutcome<T>, OnceError<E>> {
-    let was_stopped = ticket.loss().is_some();
-    let (value, record) = match (outcome, claim) {
-        (Some(Ok(value)), None) if was_stopped => {
-            record_result(&ticket, job, Err(STOPPED)).await;
-            (value, Err(CallError::NotHeld))
-        }
-        (Some(Ok(value)), None) => (value, job.record(&ticket).await),
-        (Some(Ok(value)), Some(checkpoint)) if !was_stopped => {
-            let finished = record_result(&ticket, job, Ok(())).await;
-            (value, Ok(finished.unwrap_or(checkpoint)))
-        }
-        (outcome, _) => return Err(OnceError::Lock(leave_failed(ticket, job, outcome).await)),
-    };
-    release(ticket).await;
-    let checkpoint = record.map_err(|cause| job.unrecorded(cause))?;
-    Ok(OnceOutcome::Ran { number: job.number(), value, checkpoint })
-}
-
-/// Records work that failed or was stopped, releases the lock, and returns the error.
-async fn leave_failed<T, E>(ticket: Ticket, job: &Job, outcome: Option<Result<T, E>>) -> LockError<E> {
-    let was_valid = ticket.loss().is_none();
-    let reason = if was_valid { type_name::<E>() } else { STOPPED };
-    record_result(&ticket, job, Err(reason)).await;
-    match leave_scope(ticket, outcome).await.err().expect("the work failed or the lock is lost") {
-        // The work had ended in time, and only its record outlasted the ticket (`JB-8`).
-        LockError::Lost { loss, work_error: Some(error), .. } if was_valid && loss != Loss::NotHeld => {
-            LockError::Work(error)
-        }
-        error => error,
-    }
-}
-
-/// Records a result that does not affect the call's own, and returns the checkpoint if that was confirmed (`JB-8`).
-async fn record_result(ticket: &Ticket, job: &Job, result: Result<(), &str>) -> Option<Checkpoint> {
-    if job.stopped_token.load(Relaxed) == ticket.token().value() {
-        return None;
-    }
-    match job.record_result(ticket, result).await {
-        Ok(checkpoint) => return Some(checkpoint),
-        Err(CallError::Unsupported) => {}
-        Err(error) => {
-            warn!(key = ticket.key(), number = job.number(), %error, "cannot record the job's result");
+            (ScopeOutcome::AlreadyDone(checkpoint), _) => {
+                if checkpoint.number > number {
+                    info!(
+                        key,
+                        number,
+                        recorded = checkpoint.number,
+                        "job skipped, because a higher number is done"
+                    );
+                }
+                Ok(OnceOutcome::AlreadyDone { number, checkpoint })
+            }
+            (ScopeOutcome::RunningElsewhere(blocker), _) => {
+                Ok(OnceOutcome::RunningElsewhere { number, blocker })
+            }
+            (outcome, result) => Err(OnceError::Lock(Self { outcome, result, ..self }.into_lock_error())),
         }
     }
-    None
-}
-
-/// Releases a ticket whose fate no longer affects the result.
-async fn release(ticket: Ticket) {
-    _ = leave_scope(ticket, Some(Ok::<(), ()>(()))).await;
 }

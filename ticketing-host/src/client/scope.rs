@@ -1,19 +1,12 @@
 //! Runs work for as long as a lock is held.
 
-use std::future::poll_fn;
-use std::pin::{Pin, pin};
-use std::task::Poll;
-use std::time::Duration;
 use std::{error, fmt};
 
-use ticketing_proto::client::{AcquireError, CallError, LockOptions, Loss, Released};
+use ticketing_proto::client::{AcquireError, CallError, LockOptions, Loss, Scope, ScopeOutcome};
 
-use super::leases::Notice;
-use super::{Client, LossWatch, Ticket};
+use super::scoped::{self, Ended};
+use super::{Client, Ticket};
 use crate::clock;
-
-/// The timeout of an acquire without a wait (`CA-6`).
-const TRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The reason that `with_lock` failed. `E` is the error type of the work.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -39,20 +32,21 @@ impl<E: fmt::Display> fmt::Display for LockError<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Acquire(error) => write!(f, "cannot acquire the lock: {error}"),
-            Self::Work(error) => error.fmt(f),
+            Self::Work(error) => write!(f, "{error:#}"),
             Self::Lost { loss, renewal_error, work_error } => {
                 match loss {
                     Loss::Expired => f.write_str("the lock was lost: no renewal was confirmed in time")?,
                     _ => write!(f, "the lock was lost: {loss}")?,
                 }
                 renewal_error.iter().try_for_each(|error| write!(f, " ({error})"))?;
-                work_error.iter().try_for_each(|error| write!(f, "; the work failed: {error}"))
+                work_error.iter().try_for_each(|error| write!(f, "; the work failed: {error:#}"))
             }
         }
     }
 }
 
-// `E` need not be an `Error`, because `Box<dyn Error>` is not one. The message therefore includes the causes.
+// `E` need not be an `Error`, because `Box<dyn Error>` is not one, so there is no `source`. The message includes the
+// causes instead: the alternate format is how anyhow and eyre show theirs.
 impl<E: fmt::Debug + fmt::Display> error::Error for LockError<E> {}
 
 impl Client {
@@ -74,93 +68,39 @@ impl Client {
         options: &LockOptions,
         work: impl AsyncFnOnce(&Ticket) -> Result<T, E>,
     ) -> Result<T, LockError<E>> {
-        let ticket = enter_scope(self, keys, options).await?;
-        let outcome = unless_lost(&ticket, work).await;
-        leave_scope(ticket, outcome).await
+        scoped::run(self, keys, Scope::new(clock::now(), keys, options), None, work).await.into_lock_result()
     }
 }
 
-/// Runs `work` until it returns or is signalled.
-pub(super) async fn unless_lost<R>(ticket: &Ticket, work: impl AsyncFnOnce(&Ticket) -> R) -> Option<R> {
-    // The block defers the call, which can itself start the work, until the signal has been checked.
-    let outcome = until_signal(watch_signal(ticket), async { work(ticket).await }).await;
-    if outcome.is_none() {
-        end_work(ticket);
-    }
-    outcome
-}
-
-async fn until_signal<R>(mut signal: LossWatch, work: impl Future<Output = R>) -> Option<R> {
-    let mut work = pin!(work);
-    poll_fn(|cx| match Pin::new(&mut signal).poll(cx) {
-        Poll::Ready(_) => Poll::Ready(None),
-        Poll::Pending => work.as_mut().poll(cx).map(Some),
-    })
-    .await
-}
-
-/// Returns a future that completes when the work of a scoped call must stop.
-pub fn watch_signal(ticket: &Ticket) -> LossWatch {
-    ticket.watch_for(Notice::Signal)
-}
-
-/// Ends the ticket of work that has stopped, if the work was signalled. The signal is final.
-pub fn end_work(ticket: &Ticket) {
-    if let Some(reason) = ticket.signal() {
-        ticket.lose(reason);
-    }
-}
-
-/// Acquires a renewing ticket that is lost as soon as the client starts to close.
+/// Like [`Client::with_lock`], for work that blocks the polling thread. The work must only borrow its ticket.
 ///
 /// # Errors
-/// Fails if the lock is not acquired.
-pub async fn enter_scope<E>(
+/// Fails like `with_lock`.
+pub async fn with_lock_blocking<T, E>(
     client: &Client,
     keys: &[impl AsRef<str>],
     options: &LockOptions,
-) -> Result<Ticket, LockError<E>> {
-    let wait = options.acquire_options().wait;
-    let start = clock::now();
-    let acquire = |wait| client.acquire_with(keys, &options.clone().scoped().exact_wait(wait));
-    // A try runs to its reply, so starting with one keeps a short wait from doing worse than no wait.
-    let is_short = wait < TRY_TIMEOUT;
-    let mut outcome = acquire(if is_short { Duration::ZERO } else { wait }).await;
-    let left = (start + wait).saturating_since(clock::now());
-    if is_short && !left.is_zero() && outcome.as_ref().is_err_and(AcquireError::is_timeout) {
-        // The try's timeout has finished a request id that the caller chose.
-        let is_unchanged = |error: &AcquireError| error.is_timeout() || *error == AcquireError::Finished;
-        outcome =
-            acquire(left).await.or_else(|error| if is_unchanged(&error) { outcome } else { Err(error) });
-    }
-    outcome.map_err(LockError::Acquire)
+    work: impl FnOnce(Ticket) -> Result<T, E>,
+) -> Result<T, LockError<E>> {
+    let scope = Scope::new(clock::now(), keys, options);
+    scoped::run_blocking(client, keys, scope, None, work).await.into_lock_result()
 }
 
-/// Releases the ticket of work that has returned `outcome`, or that a loss has cancelled.
-///
-/// # Errors
-/// Fails if the lock was lost or the work failed.
-pub async fn leave_scope<T, E>(ticket: Ticket, outcome: Option<Result<T, E>>) -> Result<T, LockError<E>> {
-    let renewal_error = ticket.renewal_error();
-    let loss = match ticket.loss() {
-        // The ticket is released in the background, because no server may be reachable.
-        Some(loss) => Some(loss),
-        None => release(ticket).await,
-    };
-    match (loss, outcome) {
-        (None, Some(result)) => result.map_err(LockError::Work),
-        (loss, outcome) => Err(LockError::Lost {
-            loss: loss.unwrap_or(Loss::NotHeld),
-            renewal_error,
-            work_error: outcome.and_then(Result::err),
-        }),
+impl<T, E> Ended<T, E> {
+    pub(super) fn into_lock_result(self) -> Result<T, LockError<E>> {
+        match self {
+            Self { outcome: ScopeOutcome::Succeeded, result: Some(Ok(value)), .. } => Ok(value),
+            ended => Err(ended.into_lock_error()),
+        }
     }
-}
 
-/// Releases a valid ticket, and returns the loss if the server reports one within that validity. A later report
-/// shows only that the lease expired while the release was delayed.
-async fn release(ticket: Ticket) -> Option<Loss> {
-    let valid_until = ticket.expires_at();
-    let is_gone = ticket.release().await == Ok(Released::NotHeld);
-    (is_gone && clock::now() < valid_until).then_some(Loss::NotHeld)
+    pub(super) fn into_lock_error(self) -> LockError<E> {
+        let Self { outcome, result, renewal_error } = self;
+        match (outcome, result.and_then(Result::err)) {
+            (ScopeOutcome::NotAcquired(error), _) => LockError::Acquire(error),
+            (ScopeOutcome::Failed, Some(error)) => LockError::Work(error),
+            (ScopeOutcome::Lost(loss), work_error) => LockError::Lost { loss, renewal_error, work_error },
+            (_, work_error) => LockError::Lost { loss: Loss::NotHeld, renewal_error, work_error },
+        }
+    }
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use ticketing_proto::checkpoint::{Checkpoint, Report};
 use ticketing_proto::client::{
-    AcquireError, AcquireId, Broker, CallError, Grant, Loss, ReleaseError, ReleaseId, Released,
+    AcquireError, AcquireId, Broker, CallError, Grant, Loss, ReleaseError, ReleaseId, Released, ScopeInput,
 };
 use ticketing_proto::id::{RequestId, Token};
 use ticketing_proto::key::Key;
@@ -152,6 +152,27 @@ impl Ticket {
     /// Returns why the work of a scoped call must stop, once it must.
     pub(super) fn signal(&self) -> Option<Loss> {
         self.with_lease(|lease, now| lease.reason(now, Notice::Signal))
+    }
+
+    /// Returns the time, and the validity that a scoped call has then.
+    pub(super) fn validity(&self) -> (Instant, ScopeInput) {
+        self.with_lease(|lease, now| {
+            let until = lease.expires_at;
+            let loss = lease.loss(until).expect("a lease ends at its expiry");
+            (now, ScopeInput::Validity { signal_at: lease.deadline(Notice::Signal), until, loss })
+        })
+    }
+
+    /// Returns a second handle that does not release the lock when dropped. It must not outlive this ticket.
+    pub(super) fn alias(&self) -> Self {
+        Self {
+            handle: Arc::clone(&self.handle),
+            grant: self.grant.clone(),
+            set: self.set.clone(),
+            is_released: true,
+            lacks_jobs: AtomicBool::new(false),
+            ..*self
+        }
     }
 
     /// Marks the ticket as lost.

@@ -1,17 +1,12 @@
 //! Runs a blocking job one time across all hosts.
 
-use std::ops::ControlFlow::{Break, Continue};
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::thread;
 use std::time::Duration;
 
-use ticketing_host::client::internal::{Job, enter_job, leave_job, report_stop, unless_panicked};
+use ticketing_host::client::internal::{Job, once_blocking};
 use ticketing_host::client::{OnceError, OnceOptions, OnceOutcome};
 
 use super::block::block_on;
-use super::scope::{Stop, unless_lost};
+use super::scope::{Stop, lend};
 use super::{Client, Ticket};
 
 impl Client {
@@ -59,23 +54,6 @@ impl Client {
         options: &OnceOptions,
         work: impl FnOnce(&Ticket, &Stop) -> Result<T, E>,
     ) -> Result<OnceOutcome<T>, OnceError<E>> {
-        let (ticket, claim) = match block_on(enter_job(&self.0, key, job, options))? {
-            Continue((ticket, claim)) => (Ticket(ticket), claim),
-            Break(outcome) => return Ok(outcome),
-        };
-        let is_working = Arc::new(AtomicBool::new(true));
-        let report = report_stop(&ticket.0, job, Arc::clone(&is_working));
-        // Without a thread, the report follows the work.
-        _ = thread::Builder::new().name("ticketing-job".into()).spawn(move || block_on(report));
-        let work = |ticket: &Ticket, stop: &Stop| {
-            let result = work(ticket, stop);
-            is_working.store(false, SeqCst);
-            result
-        };
-        let outcome = catch_unwind(AssertUnwindSafe(|| unless_lost(&ticket, work)));
-        // The work may have panicked, or not have started.
-        is_working.store(false, SeqCst);
-        let outcome = block_on(unless_panicked(&ticket.0, job, outcome));
-        block_on(leave_job(ticket.0, job, claim, outcome))
+        block_on(once_blocking(&self.0, key, job, options, |ticket| lend(ticket, work)))
     }
 }

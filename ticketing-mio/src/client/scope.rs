@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use ticketing_host::client::internal::{end_work, enter_scope, leave_scope, watch_signal};
-use ticketing_host::client::{LockError, LossWatch};
+use ticketing_host::client::internal::{watch_signal, with_lock_blocking};
+use ticketing_host::client::{self as host, LockError, LossWatch};
 use ticketing_proto::client::LockOptions;
 
 use super::block::{block_for, block_on};
@@ -25,18 +25,14 @@ impl Client {
         options: &LockOptions,
         work: impl FnOnce(&Ticket, &Stop) -> Result<T, E>,
     ) -> Result<T, LockError<E>> {
-        let ticket = Ticket(block_on(enter_scope(&self.0, keys, options))?);
-        let outcome = unless_lost(&ticket, work);
-        block_on(leave_scope(ticket.0, outcome))
+        block_on(with_lock_blocking(&self.0, keys, options, |ticket| lend(ticket, work)))
     }
 }
 
-/// Runs `work`, unless it is already signalled.
-pub(super) fn unless_lost<R>(ticket: &Ticket, work: impl FnOnce(&Ticket, &Stop) -> R) -> Option<R> {
-    let stop = Stop(watch_signal(&ticket.0));
-    let outcome = (!stop.is_set()).then(|| work(ticket, &stop));
-    end_work(&ticket.0);
-    outcome
+/// Calls `work` with the ticket and its signal.
+pub(super) fn lend<R>(ticket: host::Ticket, work: impl FnOnce(&Ticket, &Stop) -> R) -> R {
+    let stop = Stop(watch_signal(&ticket));
+    work(&Ticket(ticket), &stop)
 }
 
 /// Tells the work of [`Client::with_lock`] to stop, because the lock is lost, only the

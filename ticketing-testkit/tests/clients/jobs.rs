@@ -30,13 +30,13 @@ on_each_adapter! {
 const DAY: Duration = Duration::from_secs(86_400);
 
 /// A server whose disk fails while it is `None`.
-struct Service {
+pub(crate) struct Service {
     server: Running,
     disk: Arc<Mutex<Option<Checkpoints>>>,
 }
 
 impl Service {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let disk = Arc::new(Mutex::new(Some(Checkpoints::default())));
         let written = Arc::clone(&disk);
         let config = config().with_checkpoints(Checkpoints::default(), move |records| {
@@ -46,16 +46,16 @@ impl Service {
         Self { server: Running::with(Adapter::Mio, config), disk }
     }
 
-    fn address(&self) -> String {
+    pub(crate) fn address(&self) -> String {
         self.server.address().to_string()
     }
 
-    fn stored(&self) -> Checkpoint {
+    pub(crate) fn stored(&self) -> Checkpoint {
         self.disk.lock().unwrap().as_ref().unwrap().get(KeyRef::new(b"k").unwrap()).unwrap()
     }
 
     /// Returns the count and the reason of the stored failure.
-    fn failure(&self) -> Option<(u32, String)> {
+    pub(crate) fn failure(&self) -> Option<(u32, String)> {
         self.stored().failure.map(|failure| (failure.count.get(), failure.reason.as_str().to_owned()))
     }
 }

@@ -1,19 +1,19 @@
-//! Decides whether a job is due, and records its result, under a lock that the caller holds (`ON-1` to `ON-6`,
-//! `JB-5` to `JB-9`).
+//! The number of a job's run, and its relation to the wall clock (`ON-5`, `ON-6`, `JB-9`).
 
-use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use jiff::Timestamp;
-use ticketing_proto::checkpoint::{Checkpoint, MAX_NUMBER, Report, RunResult};
-use ticketing_proto::client::CallError;
-use ticketing_proto::label::Label;
+use ticketing_proto::checkpoint::MAX_NUMBER;
+use ticketing_proto::client::{
+    CallError, JobOptions, ReleaseError, Scope, ScopeAction, ScopeInput, ScopeOutcome,
+};
 
 use super::OnceOptions;
 use super::error::{InvalidJob, OnceError};
 use super::period::{MAX_LENGTH, MAX_SKEW, Period};
 use crate::client::Ticket;
+use crate::client::scoped::{self, Numbered};
+use crate::clock;
 
 /// One numbered run of a job.
 #[derive(Clone, Debug)]
@@ -22,8 +22,6 @@ pub struct Job {
     is_at_most_once: bool,
     numbering: Numbering,
     due: Due,
-    /// The token of a hold whose failure was recorded while its work was still running, or 0.
-    pub(super) stopped_token: Arc<AtomicU64>,
 }
 
 /// How a job's numbers relate to the clock.
@@ -44,17 +42,6 @@ enum Due {
     At(SystemTime),
 }
 
-/// The result of [`Job::check`].
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Verdict {
-    /// The work must not run.
-    Done(Checkpoint),
-    /// The work must run, and then be [recorded](Job::record).
-    Due,
-    /// The work must run, and is already recorded.
-    Claimed(Checkpoint),
-}
-
 impl Job {
     /// Creates the run with this number.
     ///
@@ -71,13 +58,7 @@ impl Job {
             }
             Some(delay) => Due::After(delay),
         };
-        Ok(Self {
-            number,
-            is_at_most_once: options.is_at_most_once,
-            numbering: Numbering::Unrelated,
-            due,
-            stopped_token: Arc::default(),
-        })
+        Ok(Self { number, is_at_most_once: options.is_at_most_once, numbering: Numbering::Unrelated, due })
     }
 
     /// Creates the run of the current period, or of the scheduled time's.
@@ -100,7 +81,7 @@ impl Job {
     }
 
     fn timed(number: u64, numbering: Numbering, options: &OnceOptions) -> Result<Self, InvalidJob> {
-        if numbering.is_ahead(number) {
+        if numbering.highest().is_some_and(|highest| number > highest) {
             return Err(InvalidJob::ScheduledTime);
         }
         Ok(Self { numbering, ..Self::numbered(number, options)? })
@@ -120,102 +101,56 @@ impl Job {
         self.number
     }
 
-    /// Reads the checkpoint. A job that runs at most once is also recorded as started, if it is due.
+    /// Returns the options of this run's [`Scope`].
+    #[must_use]
+    pub const fn options(&self) -> JobOptions {
+        let mut options = JobOptions::new(self.number);
+        options.is_at_most_once = self.is_at_most_once;
+        options.requires_due_time = self.needs_due_time();
+        options
+    }
+
+    /// Makes the requests of this run's `scope` on `ticket`, and returns its next other action. The caller releases the
+    /// ticket after `Finish`.
     ///
-    /// # Errors
-    /// Fails if the work must not start, although it may not be done.
-    pub async fn check<E>(&self, ticket: &Ticket) -> Result<Verdict, OnceError<E>> {
-        let checkpoint = self.read(ticket).await?;
-        if checkpoint.number >= self.number {
-            return Ok(Verdict::Done(checkpoint));
-        } else if !self.is_at_most_once {
-            return Ok(Verdict::Due);
-        }
-        let is_own = |it: &Checkpoint| it.number == self.number && it.token == Some(ticket.token());
-        match self.raise(ticket, RunResult::Start).await {
-            Ok(checkpoint) if is_own(&checkpoint) && ticket.signal().is_none() => {
-                Ok(Verdict::Claimed(checkpoint))
+    /// Dropping the future abandons its request, which `scope` then still awaits.
+    pub async fn drive(&self, scope: &mut Scope, ticket: &Ticket) -> Option<ScopeAction> {
+        loop {
+            match scoped::next_action(scope, Some(self), ticket).await? {
+                ScopeAction::Release | ScopeAction::Discard => {
+                    scope.handle_input(clock::now(), ScopeInput::Released(Err(ReleaseError::Unconfirmed)));
+                }
+                action => return Some(action),
             }
-            Ok(_) | Err(CallError::Unconfirmed) => Err(self.not_run()),
-            Err(error) => Err(OnceError::Checkpoint(error)),
         }
     }
 
-    /// Reads the checkpoint, and stores the due time if it has none.
-    ///
-    /// # Errors
-    /// Fails if the server cannot run this job, or the checkpoint is in the future.
-    pub async fn read<E>(&self, ticket: &Ticket) -> Result<Checkpoint, OnceError<E>> {
-        let read = Report::new(RunResult::Success, 0, 0, self.report(RunResult::Success).due);
-        let checkpoint = self.send(ticket, read).await.map_err(OnceError::Checkpoint)?;
-        if self.numbering.is_ahead(checkpoint.number) {
-            return Err(OnceError::ClockAhead { key: ticket.key().to_owned(), checkpoint });
-        }
-        Ok(checkpoint)
-    }
-
-    /// Records the run as done.
-    ///
-    /// # Errors
-    /// Fails with `NotHeld` after a loss even if the server still has the hold, because the work may have returned
-    /// only for being told to stop.
-    pub async fn record(&self, ticket: &Ticket) -> Result<Checkpoint, CallError> {
-        self.raise(ticket, RunResult::Success).await
-    }
-
-    /// Records the success of a [claimed](Verdict::Claimed) run, or the reason for any run's failure, within 5 s
-    /// (`JB-8`). The reason is cut to 128 bytes.
-    ///
-    /// # Errors
-    /// Fails with `Unsupported` if the server does not store results.
-    pub async fn record_result(
-        &self,
-        ticket: &Ticket,
-        result: Result<(), &str>,
-    ) -> Result<Checkpoint, CallError> {
-        let result = match result {
-            Ok(()) => RunResult::Success,
-            Err(reason) => RunResult::Failure(Label::truncated(reason)),
-        };
-        ticket.report_briefly(self.report(result)).await
-    }
-
-    /// Returns the error for a [`check`](Self::check) that may have recorded work which will not start.
+    /// Returns the error for an `outcome` of this run that concerns its checkpoint.
     #[must_use]
-    pub const fn not_run<E>(&self) -> OnceError<E> {
-        OnceError::NotRun { number: self.number }
+    pub fn error<E>(&self, key: &str, outcome: &ScopeOutcome) -> Option<OnceError<E>> {
+        let number = self.number;
+        Some(match outcome {
+            ScopeOutcome::Unrecorded(cause) => {
+                OnceError::Unrecorded { number, cause: cause.unwrap_or(CallError::NotHeld) }
+            }
+            ScopeOutcome::NotRun => OnceError::NotRun { number },
+            ScopeOutcome::ClockAhead(checkpoint) => {
+                OnceError::ClockAhead { key: key.to_owned(), checkpoint: checkpoint.clone() }
+            }
+            ScopeOutcome::CheckFailed(error) => OnceError::Checkpoint(*error),
+            _ => return None,
+        })
     }
 
-    /// Returns the error for a failed [`record`](Self::record).
-    #[must_use]
-    pub const fn unrecorded<E>(&self, cause: CallError) -> OnceError<E> {
-        OnceError::Unrecorded { number: self.number, cause }
-    }
-
-    async fn raise(&self, ticket: &Ticket, result: RunResult) -> Result<Checkpoint, CallError> {
-        if ticket.loss().is_some() {
-            return Err(CallError::NotHeld);
-        }
-        self.send(ticket, self.report(result)).await
-    }
-
-    /// Sends a report, or only its number and time if that is all that the server supports and the job needs.
-    async fn send(&self, ticket: &Ticket, report: Report) -> Result<Checkpoint, CallError> {
-        let Report { number, time, .. } = report;
-        match ticket.report(report).await {
-            Err(CallError::Unsupported) if !self.needs_due_time() => ticket.advance(number, time).await,
-            result => result,
-        }
-    }
-
-    pub(super) fn report(&self, result: RunResult) -> Report {
+    /// Returns the time and the due time of a report that is made now.
+    pub(super) fn times(&self) -> (u64, u64) {
         let now = unix_seconds(SystemTime::now());
         let due = match self.due {
             Due::Never => 0,
             Due::After(delay) => now + delay.as_secs(),
             Due::At(time) => unix_seconds(time),
         };
-        Report::new(result, self.number, now, due.min(MAX_NUMBER))
+        (now, due.min(MAX_NUMBER))
     }
 
     const fn needs_due_time(&self) -> bool {
@@ -223,15 +158,27 @@ impl Job {
     }
 }
 
+impl Numbered for Job {
+    fn number(&self) -> u64 {
+        self.number
+    }
+
+    fn tell_time(&self, scope: &mut Scope) {
+        let (time, due) = self.times();
+        scope.handle_wall_clock(time, due, self.numbering.highest());
+    }
+}
+
 impl Numbering {
-    /// Returns whether `number` is too far ahead of the clock for every host to be right (`ON-6`, `JB-5`).
-    fn is_ahead(&self, number: u64) -> bool {
+    /// Returns the highest number that a host with a correct clock can have recorded (`ON-6`, `JB-5`).
+    fn highest(&self) -> Option<u64> {
         let now = Timestamp::now();
-        match self {
-            Self::Unrelated => false,
-            Self::Periods(period) => period.is_ahead(number, now),
-            Self::UnixTime => i128::from(number) > i128::from(now.as_second() + MAX_SKEW),
-        }
+        let highest = match self {
+            Self::Unrelated => return None,
+            Self::Periods(period) => period.highest(now),
+            Self::UnixTime => now.as_second() + MAX_SKEW,
+        };
+        Some(highest.try_into().unwrap_or(0))
     }
 }
 

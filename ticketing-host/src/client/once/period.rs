@@ -46,9 +46,9 @@ impl Period {
         u64::try_from(seconds - (seconds - origin).rem_euclid(self.seconds)).ok().filter(|&number| number > 0)
     }
 
-    /// Returns whether `number` is too far ahead of `now` for both clocks to be right.
-    pub(super) fn is_ahead(&self, number: u64, now: Timestamp) -> bool {
-        i128::from(number) > i128::from(self.wall_clock(now) + self.seconds + MAX_SKEW)
+    /// Returns the highest number that is close enough to `now` for both clocks to be right.
+    pub(super) fn highest(&self, now: Timestamp) -> i64 {
+        self.wall_clock(now) + self.seconds + MAX_SKEW
     }
 
     fn wall_clock(&self, time: Timestamp) -> i64 {
@@ -72,7 +72,7 @@ mod tests {
             let period = Period::new(Duration::from_secs(length), Some(fields[2])).unwrap();
             let now = Timestamp::from_millisecond(millis as i64).unwrap();
             assert_eq!(period.number(now), Some(number), "{line}");
-            assert_eq!([highest, highest + 1].map(|it| period.is_ahead(it, now)), [false, true], "{line}");
+            assert_eq!(period.highest(now), highest as i64, "{line}");
         }
     }
 }
