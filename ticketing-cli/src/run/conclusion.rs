@@ -8,6 +8,7 @@ use ticketing_tokio::now;
 
 use super::guard::Guard;
 use super::hold::{HoldEnd, MinimumHold};
+use super::once::JobRun;
 use super::work::{self, Leftovers};
 use super::{End, Run};
 use crate::exit;
@@ -24,6 +25,7 @@ impl Run<'_> {
     pub(super) async fn conclude(
         &self,
         held: Held,
+        job: Option<JobRun<'_>>,
         end: &work::End,
         guard: &Guard,
         signals: &mut Signals,
@@ -34,7 +36,7 @@ impl Run<'_> {
         if !end.lease_over && end.seen_at >= held.valid_until() && !held.is_lost() {
             self.detail("the command exited on its own, but this was noticed after the lease expired");
         }
-        let is_recorded = self.record_job(&held, end, signals, fields).await;
+        let is_recorded = self.record_job(&held, job, end, signals, fields).await;
         let mut stop_message = end.lease_over.then(|| self.stop_message(&held, end));
         if end.others == Leftovers::Dying {
             self.warn("some of the command's processes had not exited when the lease expired");

@@ -63,9 +63,9 @@ mod target;
 mod terminal;
 mod work;
 
-use std::cell::Cell;
 use std::ffi::OsString;
 use std::io::{self, PipeWriter};
+use std::ops::ControlFlow::{Break, Continue};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use nix::sys::signal::Signal;
@@ -78,7 +78,7 @@ use self::args::RunArgs;
 use self::guard::Guard;
 use self::hold::MinimumHold;
 use self::lease::{Deadlines, StopSchedule};
-use self::once::PlannedJob;
+use self::once::{JobRun, PlannedJob};
 use self::processes::ProcessTable;
 use self::reaper::Reaper;
 use self::release::ReleaseRequest;
@@ -106,9 +106,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<u8, Failure> {
     let job = args.once.job(&request)?;
     let (destination, origin) = Destination::resolve(&args.client, |warning| verbosity.detail(warning))?;
     verbosity.detail(format_args!("{}", destination.describe(&origin)));
-    let is_failure_recorded = Cell::new(false);
-    let run =
-        Run { args, request, job, is_failure_recorded, command, plan, verbosity, destination: &destination };
+    let run = Run { args, request, job, command, plan, verbosity, destination: &destination };
     let mut fields = ReportFields {
         wants_blocker: report.is_some(),
         has_min_hold: !plan.hold_at_least.is_zero(),
@@ -168,8 +166,6 @@ struct Run<'a> {
     args: &'a RunArgs,
     request: Request,
     job: Option<PlannedJob>,
-    /// The job's failure was reported while its command was still being stopped.
-    is_failure_recorded: Cell<bool>,
     command: Vec<OsString>,
     plan: Plan,
     verbosity: Verbosity,
@@ -203,8 +199,10 @@ impl Run<'_> {
             }
         };
         let end = match self.check_job(&held, &processes.guard, &mut granted_until, signals, fields).await {
-            None => self.work_and_conclude(held, granted_until, &mut processes, signals, fields).await,
-            Some(end) => {
+            Continue(job) => {
+                self.work_and_conclude(held, job, granted_until, &mut processes, signals, fields).await
+            }
+            Break(end) => {
                 self.release_quietly(held, signals).await;
                 end
             }
@@ -217,6 +215,7 @@ impl Run<'_> {
     async fn work_and_conclude(
         &self,
         held: Held,
+        mut job: Option<JobRun<'_>>,
         valid_until: Instant,
         processes: &mut Processes<'_>,
         signals: &mut Signals,
@@ -228,12 +227,14 @@ impl Run<'_> {
         let result = tokio::select! {
             result = self.work(&held, valid_until, processes, signals, &lease_stop) => result,
             never = hold.maintain() => match never {},
-            never = self.record_slow_stop(&held, &lease_stop) => match never {},
+            never = self.record_slow_stop(&held, job.as_mut(), &lease_stop) => match never {},
         };
         match result {
-            Ok(end) => self.conclude(held, &end, &processes.guard, signals, fields).await,
+            Ok(end) => self.conclude(held, job, &end, &processes.guard, signals, fields).await,
             Err(failure) => {
-                self.record_failure(&held, "internal error").await;
+                if let Some(job) = &mut job {
+                    self.record_failure(&held, job, "internal error").await;
+                }
                 let outcome = self.release(held, signals).await;
                 fields.lost = self.report_release(outcome, false);
                 self.verbosity.warn(format_args!("{}", failure.message));

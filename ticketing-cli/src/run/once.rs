@@ -1,18 +1,23 @@
-//! Runs the command as a job: checks the key's checkpoint before the command, and records the result after it.
+//! Runs the command as a job. The core's [`Scope`] decides what to check before the command and what to record after it.
+//!
+//! `run` acquires and releases the lock itself, and its guard times the signals, as for any other command.
 
 mod args;
 mod record;
 mod zone;
 
 use std::convert::Infallible;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::Duration;
 
 use jiff::Timestamp;
 use ticketing_program::Escaped;
-use ticketing_tokio::{CallError, Checkpoint, Instant, Job, OnceError, Verdict, now};
+use ticketing_proto::client::{Scope, ScopeAction, ScopeInput, ScopeOutcome};
+use ticketing_tokio::{CallError, Checkpoint, Instant, Loss, OnceError, now};
 use tokio::time::sleep;
 
 pub(super) use self::args::{OnceArgs, PlannedJob};
+pub(super) use self::record::JobRun;
 use super::executable::check_executable;
 use super::guard::Guard;
 use super::{End, Run, end_after_signal};
@@ -25,13 +30,7 @@ use crate::lock::signals::Signals;
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Run<'_> {
-    /// Returns the job, with the due time that a report would store now.
-    fn job_now(&self, held: &Held) -> Option<Job> {
-        let duration = now().saturating_since(held.since);
-        Some(self.job.as_ref()?.reported_at(Timestamp::now(), duration, self.plan))
-    }
-
-    /// Checks whether the job is due. Returns how `run` exits if the command must not start.
+    /// Checks whether the job, if there is one, is due. Breaks with how `run` exits if the command must not start.
     ///
     /// `until` is the end of the lease as the guard knows it.
     pub(super) async fn check_job(
@@ -41,61 +40,85 @@ impl Run<'_> {
         until: &mut Instant,
         signals: &mut Signals,
         fields: &mut ReportFields,
-    ) -> Option<End> {
-        let job = self.job_now(held)?;
-        let number = job.number();
-        let is_at_most_once = self.args.once.at_most_once;
+    ) -> ControlFlow<End, Option<JobRun<'_>>> {
+        let Some(planned) = &self.job else { return Continue(None) };
+        let mut options = planned.job.options();
+        let number = options.number;
         // A command that cannot start must not use up the number.
-        if is_at_most_once
-            && let Err(failure) = check_executable(&self.command[0])
-            && !job.read::<Infallible>(held.ticket()).await.is_ok_and(|stored| stored.number >= number)
-        {
-            exit::say(format_args!("{}", failure.message));
-            fields.result = Some(JobResult::Failed);
-            self.record_result(held, Err(&format!("exit code {}", failure.code))).await;
-            return Some(End::Code(failure.code));
-        }
-        // The guard stops a command whose lease is about to expire, even one that has not started.
-        let too_late =
-            || if is_at_most_once { job.not_run() } else { OnceError::Checkpoint(CallError::Unconfirmed) };
-        let verdict = tokio::select! {
+        let unstartable = options.is_at_most_once.then(|| check_executable(&self.command[0]).err()).flatten();
+        options.is_at_most_once &= unstartable.is_none();
+        let scope = Scope::job(now(), self.request.key(), &self.request.options, options);
+        let mut job = JobRun { planned, scope };
+        job.scope.handle_input(now(), ScopeInput::Acquired(Ok(held.token())));
+        let mut received = None;
+        let action = tokio::select! {
             biased;
             signal = signals.next_terminating() => {
                 self.detail(&format!("received {signal} before the command started"));
-                if !is_at_most_once {
-                    return Some(end_after_signal(signal));
-                }
-                Err(job.not_run())
+                received = Some(signal);
+                None
             }
-            () = self.follow_renewals(held, guard, until) => Err(too_late()),
-            verdict = job.check::<Infallible>(held.ticket()) => verdict,
+            // The guard stops a command whose lease is about to expire, even one that has not started.
+            () = self.follow_renewals(held, guard, until) => None,
+            action = self.drive(held, &mut job) => action,
         };
-        let error = match verdict {
-            Ok(Verdict::Done(checkpoint)) => {
-                let message = format!("number {number} is already done: {}", describe(&checkpoint));
-                // Only an ordinary exact repeat is silent (`JB-5`).
-                if checkpoint.number > number {
-                    self.warn(&message);
-                } else if let Some(doubt) = self.doubt_about(&checkpoint) {
-                    self.warn(&format!("{message}, {doubt}"));
-                } else {
-                    self.detail(&message);
-                }
+        let outcome = match (action, unstartable) {
+            (Some(ScopeAction::Finish(ScopeOutcome::AlreadyDone(checkpoint))), _) => {
+                self.report_done(number, &checkpoint);
                 fields.result = Some(JobResult::AlreadyDone);
                 fields.checkpoint = Some(checkpoint);
-                return Some(End::Code(0));
+                return Break(End::Code(0));
             }
-            Ok(verdict) => {
+            (Some(action), Some(failure)) => {
+                exit::say(format_args!("{}", failure.message));
+                fields.result = Some(JobResult::Failed);
+                if let ScopeAction::Finish(ScopeOutcome::CheckFailed(error)) = action {
+                    self.warn_of_result(&job, "failure", error);
+                }
+                job.scope.handle_work_end(now(), Err(&format!("exit code {}", failure.code)));
+                self.finish(held, &mut job, "failure").await;
+                return Break(End::Code(failure.code));
+            }
+            (Some(ScopeAction::Start { checkpoint, .. }), None) => {
                 self.detail(&format!("number {number} is due"));
                 fields.result = Some(JobResult::Failed);
-                fields.checkpoint =
-                    if let Verdict::Claimed(checkpoint) = verdict { Some(checkpoint) } else { None };
-                return None;
+                fields.checkpoint = checkpoint.filter(|_| options.is_at_most_once);
+                // Only the guard knows whether the command exits in time, however late `run` learns of that.
+                let never = Instant::from_origin(Duration::MAX);
+                let validity = ScopeInput::Validity { signal_at: never, until: never, loss: Loss::Expired };
+                job.scope.handle_input(now(), validity);
+                return Continue(Some(job));
             }
-            Err(error) => error,
+            (Some(ScopeAction::Finish(outcome)), None) => Some(outcome),
+            _ => {
+                job.scope.stop(now(), "stopped");
+                self.finish(held, &mut job, "failure").await
+            }
         };
+        let error = match (outcome, received) {
+            (Some(ScopeOutcome::Cancelled), Some(signal)) => return Break(end_after_signal(signal)),
+            (Some(ScopeOutcome::Cancelled), None) => Some(OnceError::Checkpoint(CallError::Unconfirmed)),
+            (outcome, _) => outcome.and_then(|outcome| planned.job.error(self.request.key(), &outcome)),
+        };
+        Break(self.refuse(error.unwrap_or(OnceError::Checkpoint(CallError::NotHeld)), fields))
+    }
+
+    /// Prints that the number is done. Only an ordinary exact repeat is silent (`JB-5`).
+    fn report_done(&self, number: u64, checkpoint: &Checkpoint) {
+        let message = format!("number {number} is already done: {}", describe(checkpoint));
+        if checkpoint.number > number {
+            self.warn(&message);
+        } else if let Some(doubt) = self.doubt_about(checkpoint) {
+            self.warn(&format!("{message}, {doubt}"));
+        } else {
+            self.detail(&message);
+        }
+    }
+
+    /// Prints why the command does not start, and returns how `run` exits.
+    fn refuse(&self, error: OnceError<Infallible>, fields: &mut ReportFields) -> End {
         self.warn(&error.to_string());
-        Some(End::Code(match error {
+        End::Code(match error {
             OnceError::NotRun { .. } => {
                 fields.result = Some(JobResult::NotRun);
                 exit::NOT_RUN
@@ -112,7 +135,7 @@ impl Run<'_> {
             OnceError::Checkpoint(CallError::Unconfirmed) => exit::NO_SERVER,
             OnceError::Checkpoint(CallError::NotHeld) => exit::LEASE_OVER,
             _ => exit::INTERNAL,
-        }))
+        })
     }
 
     /// Returns why the caller may not expect this exact repeat to be skipped.

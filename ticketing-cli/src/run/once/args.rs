@@ -194,7 +194,7 @@ impl OnceArgs {
 /// A numbered run.
 #[derive(Debug)]
 pub(crate) struct PlannedJob {
-    job: Job,
+    pub(super) job: Job,
     /// When the run was triggered, if it has a schedule.
     trigger: Option<SystemTime>,
     /// The schedule that gives the due time, unless `--expect-next` does.

@@ -1,16 +1,20 @@
-//! Records the success or failure of a job's command (`ON-4`, `JB-6` to `JB-8`).
+//! Tells a job's scope how the command ended, and prints what it recorded (`SC-7`, `SC-8`).
 
 use std::convert::Infallible;
 use std::future::pending;
 use std::os::unix::process::ExitStatusExt as _;
+use std::process::ExitStatus;
 use std::time::Duration;
 
+use jiff::Timestamp;
 use nix::sys::signal::Signal;
-use ticketing_tokio::{CallError, Checkpoint, now};
+use ticketing_proto::client::{Scope, ScopeAction, ScopeInput, ScopeOutcome};
+use ticketing_tokio::{CallError, now};
 use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
+use super::args::PlannedJob;
 use crate::clock::sleep_interval;
 use crate::lock::client::Held;
 use crate::lock::report::{JobResult, ReportFields};
@@ -21,103 +25,92 @@ use crate::run::{Run, work};
 const RECORD_IN_ANY_CASE: Duration = Duration::from_secs(5);
 const MAX_HOLD_REASON: &str = "stopped by --max-hold";
 
+/// A job whose lock is held.
+pub(in crate::run) struct JobRun<'a> {
+    pub(super) planned: &'a PlannedJob,
+    pub(super) scope: Scope,
+}
+
 impl Run<'_> {
     /// Records how a job's command ended, and stores the result in `fields`. Returns whether the server confirmed the
     /// number after the command.
     pub(in crate::run) async fn record_job(
         &self,
         held: &Held,
+        job: Option<JobRun<'_>>,
         end: &work::End,
         signals: &mut Signals,
         fields: &mut ReportFields,
     ) -> bool {
-        let Some(job) = self.job_now(held) else { return false };
-        let number = job.number();
-        let is_at_most_once = self.args.once.at_most_once;
+        let Some(mut job) = job else { return false };
+        let number = job.planned.number();
         // A service manager signals the command too, which can exit before `run` has read its own signal.
         yield_now().await;
         signals.note_pending().await;
-        if let Some(reason) = self.failure_reason(held, end, end.was_interrupted || signals.has_exit_request)
-        {
-            if end.status.success() && !end.lease_over && !is_at_most_once {
-                fields.result = Some(JobResult::Unrecorded);
+        let failure =
+            if end.lease_over { Some(self.lease_reason(held).to_owned()) } else { failure(end.status) };
+        if let Some(reason) = failure {
+            self.record_failure(held, &mut job, &reason).await;
+            return false;
+        }
+        let was_asked_to_stop = end.was_interrupted || signals.has_exit_request;
+        if was_asked_to_stop {
+            if !self.args.once.at_most_once {
                 self.warn(&format!("number {number} stays due, because the command was asked to stop"));
             }
-            self.record_failure(held, &reason).await;
-            return false;
+            self.stop(&mut job, "stopped by a signal");
         }
-        if is_at_most_once {
-            fields.result = Some(JobResult::Ran);
-            if let Some(checkpoint) = self.record_result(held, Ok(())).await {
-                fields.checkpoint = Some(checkpoint);
-            }
-            return false;
-        }
+        job.scope.handle_work_end(now(), Ok(()));
+        let is_record = !was_asked_to_stop && !self.args.once.at_most_once;
         let interrupt = async {
             sleep(RECORD_IN_ANY_CASE).await;
             signals.next_terminating().await
         };
-        let record = tokio::select! {
-            record = job.record(held.ticket()) => record,
-            _ = interrupt => Err(CallError::Unconfirmed),
+        let result = if was_asked_to_stop { "failure" } else { "success" };
+        let outcome = tokio::select! {
+            outcome = self.finish(held, &mut job, result) => outcome,
+            _ = interrupt, if is_record => {
+                job.scope.handle_input(now(), ScopeInput::Checkpoint(Err(CallError::Unconfirmed)));
+                self.finish(held, &mut job, result).await
+            }
         };
-        match record {
-            Ok(checkpoint) => {
-                self.detail(&format!("recorded number {number}"));
+        match outcome {
+            Some(ScopeOutcome::Ran(checkpoint)) => {
+                if is_record {
+                    self.detail(&format!("recorded number {number}"));
+                }
                 fields.result = Some(JobResult::Ran);
                 fields.checkpoint = Some(checkpoint);
-                true
+                return is_record;
             }
-            Err(cause) => {
-                self.warn(&job.unrecorded::<Infallible>(cause).to_string());
+            Some(ScopeOutcome::Unrecorded(None)) => fields.result = Some(JobResult::Unrecorded),
+            Some(outcome @ ScopeOutcome::Unrecorded(_)) => {
+                let error = job.planned.job.error::<Infallible>(self.request.key(), &outcome);
+                error.inspect(|error| self.warn(&error.to_string()));
                 fields.result = Some(JobResult::Unrecorded);
-                false
             }
+            _ => {}
         }
+        false
     }
 
-    /// Returns why the command's work is not known to be complete.
-    fn failure_reason(&self, held: &Held, end: &work::End, was_asked_to_stop: bool) -> Option<String> {
-        if end.lease_over {
-            let reason = if held.is_lost() {
-                "stopped as the lock was lost"
-            } else if held.is_at_max_hold(self.plan) {
-                MAX_HOLD_REASON
-            } else {
-                "stopped as the lease ended"
-            };
-            return Some(reason.to_owned());
-        }
-        if let Some(number) = end.status.signal() {
-            let name = Signal::try_from(number).map(|name| format!(" ({name})"));
-            return Some(format!("signal {number}{}", name.unwrap_or_default()));
-        }
-        match end.status.code() {
-            Some(code @ 1..) => Some(format!("exit code {code}")),
-            _ => was_asked_to_stop.then(|| "stopped by a signal".to_owned()),
-        }
+    /// Records the failure of a job whose command has ended.
+    pub(in crate::run) async fn record_failure(&self, held: &Held, job: &mut JobRun<'_>, reason: &str) {
+        // This reason replaces that of a slow stop.
+        self.stop(job, reason);
+        job.scope.handle_work_end(now(), Err(reason));
+        self.finish(held, job, "failure").await;
     }
 
-    /// Records the failure of a job that was due.
-    pub(in crate::run) async fn record_failure(&self, held: &Held, reason: &str) {
-        let Some(job) = &self.job else { return };
-        if self.args.once.at_most_once {
-            let number = job.number();
-            self.warn(&format!(
-                "number {number} failed ({reason}), but --at-most-once has used it, so it will not run again"
-            ));
-        }
-        if !self.is_failure_recorded.get() {
-            self.record_result(held, Err(reason)).await;
-        }
-    }
-
-    /// Records the failure of a command that `--max-hold` is stopping, if it is still running after half of the grace
-    /// period. SIGKILL comes too late for that, as the hold ends.
-    pub(in crate::run) async fn record_slow_stop(&self, held: &Held, lease_stop: &Notify) -> Infallible {
-        if self.job.is_none() || self.plan.max_hold.is_none() {
-            return pending().await;
-        }
+    /// Stops a job that is still running after half of the grace period of `--max-hold`, so that its failure is
+    /// recorded. SIGKILL comes too late for that, as the hold ends.
+    pub(in crate::run) async fn record_slow_stop(
+        &self,
+        held: &Held,
+        job: Option<&mut JobRun<'_>>,
+        lease_stop: &Notify,
+    ) -> Infallible {
+        let Some(job) = job.filter(|_| self.plan.max_hold.is_some()) else { return pending().await };
         // The time alone does not show a failure, because the command may have exited by itself.
         lease_stop.notified().await;
         loop {
@@ -127,26 +120,75 @@ impl Run<'_> {
                 continue;
             }
             if held.is_at_max_hold(self.plan) {
-                self.record_result(held, Err(MAX_HOLD_REASON)).await;
-                self.is_failure_recorded.set(true);
+                job.scope.stop(now(), MAX_HOLD_REASON);
+                self.finish(held, job, "failure").await;
             }
             return pending().await;
         }
     }
 
-    /// Reports a result for operators, without changing how `run` exits. Returns the checkpoint if that is confirmed.
-    pub(super) async fn record_result(&self, held: &Held, result: Result<(), &str>) -> Option<Checkpoint> {
-        let job = self.job_now(held)?;
-        let cause = match job.record_result(held.ticket(), result).await {
-            Ok(checkpoint) => return Some(checkpoint),
-            Err(CallError::Unsupported) => return None,
-            Err(CallError::NotHeld) => "the lock is no longer held".to_owned(),
-            // The error's own text advises a retry, which an operator would apply to the job.
-            Err(CallError::Unconfirmed) => "the server did not confirm it in time".to_owned(),
-            Err(error) => error.to_string(),
-        };
-        let outcome = if result.is_ok() { "success" } else { "failure" };
-        self.warn(&format!("the {outcome} of number {} may not be recorded: {cause}", job.number()));
-        None
+    /// Makes the scope's requests with the due time that a report would store now, and returns its next other action.
+    pub(super) async fn drive(&self, held: &Held, job: &mut JobRun<'_>) -> Option<ScopeAction> {
+        let duration = now().saturating_since(held.since);
+        let reported = job.planned.reported_at(Timestamp::now(), duration, self.plan);
+        reported.drive(&mut job.scope, held.ticket()).await
     }
+
+    /// Drives the scope as far as it goes, and returns its outcome if it has one. `result` names what it reports.
+    pub(super) async fn finish(
+        &self,
+        held: &Held,
+        job: &mut JobRun<'_>,
+        result: &str,
+    ) -> Option<ScopeOutcome> {
+        loop {
+            match self.drive(held, job).await? {
+                ScopeAction::Finish(outcome) => return Some(outcome),
+                ScopeAction::Warn(error) => self.warn_of_result(job, result, error),
+                _ => {}
+            }
+        }
+    }
+
+    pub(super) fn warn_of_result(&self, job: &JobRun<'_>, result: &str, error: CallError) {
+        let cause = match error {
+            CallError::Unsupported => return,
+            CallError::NotHeld => "the lock is no longer held".to_owned(),
+            // The error's own text advises a retry, which an operator would apply to the job.
+            CallError::Unconfirmed => "the server did not confirm it in time".to_owned(),
+            error => error.to_string(),
+        };
+        self.warn(&format!("the {result} of number {} may not be recorded: {cause}", job.planned.number()));
+    }
+
+    /// Marks the command's work as incomplete.
+    fn stop(&self, job: &mut JobRun<'_>, reason: &str) {
+        if self.args.once.at_most_once {
+            let number = job.planned.number();
+            self.warn(&format!(
+                "number {number} failed ({reason}), but --at-most-once has used it, so it will not run again"
+            ));
+        }
+        job.scope.stop(now(), reason);
+    }
+
+    /// Returns why the guard stopped the command.
+    fn lease_reason(&self, held: &Held) -> &'static str {
+        if held.is_lost() {
+            "stopped as the lock was lost"
+        } else if held.is_at_max_hold(self.plan) {
+            MAX_HOLD_REASON
+        } else {
+            "stopped as the lease ended"
+        }
+    }
+}
+
+/// Returns the reason for a failure that the command's status shows.
+fn failure(status: ExitStatus) -> Option<String> {
+    if let Some(number) = status.signal() {
+        let name = Signal::try_from(number).map(|name| format!(" ({name})"));
+        return Some(format!("signal {number}{}", name.unwrap_or_default()));
+    }
+    status.code().filter(|&code| code > 0).map(|code| format!("exit code {code}"))
 }
