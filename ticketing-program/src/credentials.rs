@@ -9,8 +9,7 @@ pub(crate) mod secret;
 mod watch;
 
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ticketing_host::input::bearer_token;
 use ticketing_proto::server::{self, Keyring};
@@ -45,8 +44,8 @@ pub struct Credentials {
     at_startup: Access,
     /// With `--reload-on-change`, a digest of the files from just before they were loaded at startup.
     loaded_digest: Option<u64>,
-    /// The expiry of the certificate in use, in Unix seconds, or 0. Clones share it.
-    certificate_end: Arc<AtomicU64>,
+    /// The expiry of the certificate in use, in Unix seconds. Clones share it.
+    certificate_end: Arc<Mutex<Option<u64>>>,
 }
 
 /// The credentials with limited rights that were loaded together with a [`Loaded`].
@@ -154,8 +153,12 @@ impl Credentials {
         self.loaded_digest = reload_on_change.then(|| digest(&self.files()));
         let (loaded, access) = self.read_all()?;
         self.at_startup = access;
-        self.certificate_end.store(loaded.certificate_end.unwrap_or(0), Ordering::Relaxed);
+        *self.certificate_end() = loaded.certificate_end;
         Ok(loaded)
+    }
+
+    fn certificate_end(&self) -> MutexGuard<'_, Option<u64>> {
+        self.certificate_end.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the files that a reload reads.
@@ -272,7 +275,7 @@ impl Credentials {
         let has_tls = loaded.tls.is_some();
         let has_secret = !loaded.secret.is_empty();
         let named = access.named().map_or(0, |named| named.as_slice().len());
-        self.certificate_end.store(loaded.certificate_end.unwrap_or(0), Ordering::Relaxed);
+        *self.certificate_end() = loaded.certificate_end;
         reload(loaded, access);
         info!(tls = has_tls, secret = has_secret, named, "credentials reloaded");
         Ok(())

@@ -1,7 +1,7 @@
 //! Callers that a gateway rejects on the server's behalf.
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 use ticketing_proto::server::{Credential, HandshakeFailure, Statistics};
 
@@ -28,28 +28,33 @@ pub enum RejectedBy {
     Leader,
 }
 
-/// Counts the rejections that the hub never sees.
+/// Counts the rejections that the hub never sees. Some 32-bit targets have no 64-bit atomics.
 #[derive(Default)]
-pub(super) struct Rejections {
-    handshakes: [AtomicU64; HandshakeFailure::ALL.len()],
-    forbidden: AtomicU64,
+pub(super) struct Rejections(Mutex<Counts>);
+
+#[derive(Default)]
+struct Counts {
+    handshakes: [u64; HandshakeFailure::ALL.len()],
+    forbidden: u64,
 }
 
 impl Rejections {
     pub(super) fn count(&self, rejection: Rejection<'_>) {
+        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let counter = match rejection {
-            Rejection::WrongSecret => &self.handshakes[HandshakeFailure::WrongSecret as usize],
-            Rejection::Tls(_) => &self.handshakes[HandshakeFailure::Tls as usize],
-            Rejection::UnexpectedTls => &self.handshakes[HandshakeFailure::UnexpectedTls as usize],
-            Rejection::Forbidden(_) => &self.forbidden,
+            Rejection::WrongSecret => &mut counts.handshakes[HandshakeFailure::WrongSecret as usize],
+            Rejection::Tls(_) => &mut counts.handshakes[HandshakeFailure::Tls as usize],
+            Rejection::UnexpectedTls => &mut counts.handshakes[HandshakeFailure::UnexpectedTls as usize],
+            Rejection::Forbidden(_) => &mut counts.forbidden,
         };
-        counter.fetch_add(1, Ordering::Relaxed);
+        *counter += 1;
     }
 
     pub(super) fn add_to(&self, statistics: &mut Statistics) {
-        for (total, count) in statistics.handshake_failures.iter_mut().zip(&self.handshakes) {
-            *total += count.load(Ordering::Relaxed);
+        let counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        for (total, count) in statistics.handshake_failures.iter_mut().zip(counts.handshakes) {
+            *total += count;
         }
-        statistics.forbidden += self.forbidden.load(Ordering::Relaxed);
+        statistics.forbidden += counts.forbidden;
     }
 }

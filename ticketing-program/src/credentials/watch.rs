@@ -6,7 +6,6 @@
 use std::fmt;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::PathBuf;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
 
 use ticketing_host::calendar::Second;
@@ -59,7 +58,7 @@ impl CredentialWatch {
                 reload()
             });
         }
-        let end = self.credentials.certificate_end.load(Ordering::Relaxed);
+        let end = self.credentials.certificate_end().unwrap_or(0);
         if end != 0 && end != self.logged && end < UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() {
             error!("the certificate expired on {}Z, so clients reject it; renew it and reload", Second(end));
             self.logged = end;
