@@ -54,6 +54,7 @@ pub(crate) mod first_token;
 mod format;
 pub(crate) mod health;
 mod store;
+pub(crate) mod volatile;
 
 use std::fmt;
 use std::fs::{self, DirBuilder, File};

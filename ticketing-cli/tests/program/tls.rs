@@ -222,7 +222,8 @@ fn world_readable_files_cause_a_warning() {
         let mut command = ticketing("serve");
         // Avoids a warning on hosts with a low open file limit.
         command.arg("--max-connections=100");
-        command.args(["--state-dir", &tls.evidence.path("state").to_string_lossy()]);
+        // `/tmp` may be a tmpfs, which also gets a warning.
+        command.args(["--state-dir", concat!(env!("CARGO_TARGET_TMPDIR"), "/never-created")]);
         let output = output(command.args(["--check-config", "--secret-file", &secret]).args(tls.arguments()));
         assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
         stderr(&output)

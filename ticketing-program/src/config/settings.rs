@@ -220,7 +220,8 @@ impl Settings {
 
     fn warnings(&self) -> impl Iterator<Item = &str> {
         let no_state = "no state directory is set, so a restart forgets held locks and can grant them again; set --state-dir";
-        self.loaded.warnings.iter().map(String::as_str).chain(self.state_dir.is_none().then_some(no_state))
+        let state = self.state_dir.as_deref().map_or(Some(no_state), state::volatile::warning);
+        self.loaded.warnings.iter().map(String::as_str).chain(state)
     }
 
     /// Installs the global logger on stderr and logs any configuration warnings.
