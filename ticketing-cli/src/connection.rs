@@ -7,10 +7,10 @@ use std::io::Write as _;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::path::Path;
 use std::sync::mpsc;
-use std::thread;
 use std::time::Duration;
 
 use ticketing_program::input::reread_secret;
+use ticketing_program::spawn_thread;
 use ticketing_proto::limits::READ_BUFFER_LEN;
 use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::{self, LineDecoder, Secret};
@@ -185,7 +185,8 @@ pub(crate) fn current_secret(initial: &Secret, file: Option<&Path>) -> Secret {
 pub(crate) fn resolve(address: &str, timeout: Duration) -> Result<Vec<SocketAddr>, Failed> {
     let name = address.to_owned();
     let (find, found) = mpsc::channel();
-    thread::spawn(move || find.send(name.to_socket_addrs().map(Vec::from_iter)));
+    let look_up = move || drop(find.send(name.to_socket_addrs().map(Vec::from_iter)));
+    spawn_thread("lookup", look_up).map_err(|error| Failed(Step::Connect, error.to_string()))?;
     let found =
         found.recv_timeout(timeout).map_err(|_| Failed(Step::Connect, "DNS lookup timed out".to_owned()))?;
     found.map_err(|error| Failed(Step::Connect, error.to_string()))
@@ -214,6 +215,7 @@ pub(crate) fn first_responsive<T>(
 #[cfg(test)]
 mod tests {
     use std::net::TcpListener;
+    use std::thread;
 
     use ticketing_testkit::peer::{Peer, TEST_TIMEOUT};
     use ticketing_testkit::port::Port;

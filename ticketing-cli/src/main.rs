@@ -91,7 +91,7 @@ fn main() -> ExitCode {
         }
     }
     let result = match &cli.command {
-        Command::Serve(args) => serve::serve(args, variables),
+        Command::Serve(args) => Ok(serve::serve(args, variables)),
         Command::Reload(args) => reload::reload(args),
         Command::Run(args) => run::run(args),
         Command::Ping(args) => ping::ping(args),

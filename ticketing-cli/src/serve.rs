@@ -7,8 +7,8 @@ use std::{env, mem};
 
 use nix::sys::signal::Signal;
 use ticketing_program::{
-    HTTP_OPTIONS, KnownVariables, LogHandle, Manager, ServerOption, inherit_owner, print_line, ready_line,
-    resolve, resolve_http,
+    HTTP_OPTIONS, KnownVariables, LogHandle, Manager, ServerOption, inherit_owner, print_failure,
+    print_ready, ready_line, resolve, resolve_http,
 };
 use ticketing_server::internal::{self, Config};
 use tokio::runtime::Builder;
@@ -22,7 +22,11 @@ use crate::reload::ReloadListener;
 
 /// Serves until shutdown and returns the exit code. `variables` lists the environment variables that clap
 /// reads.
-pub(crate) fn serve(args: &ServeArgs, variables: Vec<String>) -> Result<u8, Failure> {
+pub(crate) fn serve(args: &ServeArgs, variables: Vec<String>) -> u8 {
+    try_serve(args, variables).unwrap_or_else(|failure| print_failure("ticketing", &failure))
+}
+
+fn try_serve(args: &ServeArgs, variables: Vec<String>) -> Result<u8, Failure> {
     let mut config = configure(args)?;
     let known = KnownVariables::of_server(HTTP_OPTIONS.iter().map(ServerOption::variable).chain(variables));
     config.settings.loaded.warnings.extend(known.warnings(env::vars_os()));
@@ -82,12 +86,12 @@ async fn serve_until_shutdown(mut config: Config, args: &ServeArgs, log: &LogHan
     // Never drop the server: that would wait for it to stop, and a second signal must exit immediately.
     mem::forget(Arc::clone(&server));
     let http = server.http_addr().map(|address| format!(", {address} (http)")).unwrap_or_default();
-    print_line(format_args!("{}{http}", ready_line("ticketing", server.addrs(), server.other_addrs())));
+    let ready = ready_line("ticketing", server.addrs(), server.other_addrs()) + &http;
 
     let manager = Manager::find();
     tokio::spawn(reload::on_request(Arc::clone(&server), hangup, socket, manager));
     let sampled = Arc::clone(&server);
-    let notified = manager.ready(move || internal::sample(&sampled));
+    let notified = manager.ready(move || internal::sample(&sampled)).and_then(|()| print_ready(ready));
     let mut next_signal = async || {
         tokio::select! {
             _ = term.recv() => Signal::SIGTERM,

@@ -10,6 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use ticketing_program::Escaped;
+use ticketing_program::start_thread;
 use ticketing_proto::key::{Key, MAX_KEY_LEN};
 use ticketing_proto::limits::{Lease, MAX_LEASE};
 use ticketing_proto::tls::ClientTls;
@@ -146,9 +147,7 @@ impl Check {
         for index in 0..self.addresses.len() {
             let check = Arc::clone(self);
             let sender = sender.clone();
-            thread::Builder::new()
-                .spawn(move || check.ask_name(index, &sender))
-                .map_err(|error| Failure::internal(format_args!("cannot start a thread: {error}")))?;
+            start_thread("services", move || check.ask_name(index, &sender))?;
         }
         drop(sender);
         let mut answers = Vec::new();

@@ -54,5 +54,7 @@ pub mod runtime;
 pub mod server;
 pub mod socket;
 mod sync;
+#[doc(hidden)]
+pub mod thread;
 #[cfg(feature = "tls")]
 pub mod tls;

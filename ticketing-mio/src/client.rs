@@ -15,12 +15,12 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
 
 use mio::{Events, Poll, Registry, Token, Waker};
 use ticketing_host::client::internal::SecretLoader;
 use ticketing_host::client::{self as host, ClientClosed, internal};
+use ticketing_host::thread;
 use ticketing_proto::client::{
     AcquireError, AcquireOptions, BrokerConfig, CallError, Cancelled, ConfigError, Failure, LockOptions,
     Stats,
@@ -370,7 +370,7 @@ impl ClientBuilder {
         let mut poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), Token(0))?);
         let (client, mut driver) = self.embed(poll.registry(), 1..usize::MAX, waker)?;
-        thread::Builder::new().name("ticketing-client".into()).spawn(move || {
+        thread::spawn("ticketing-client", move || {
             let mut events = Events::with_capacity(MAX_EVENTS);
             loop {
                 driver.turn();

@@ -1,6 +1,9 @@
 //! End-to-end tests of the `ticketing-mio` binary.
 #![cfg(unix)]
 
+#[path = "program/host.rs"]
+mod host;
+
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -303,7 +306,8 @@ fn help_version_and_check_config_succeed_without_warnings() {
     };
     assert!(good(&["--help"]).contains("--state-dir DIR  [env: TICKETING_STATE_DIR]"));
     assert_eq!(good(&["--version"]), format!("ticketing-mio {}\n", env!("CARGO_PKG_VERSION")));
-    let dir = tempfile::tempdir().expect("a directory");
+    // `/tmp` may be a tmpfs, which gets a warning.
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     assert_eq!(
         good(&[
             "--check-config",

@@ -64,7 +64,8 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use ticketing_host::server::{Overseen, Overview};
 use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::Secret;
-use tokio::sync::watch;
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::{oneshot, watch};
 use tracing::{error, info};
 
 use crate::credentials::health::{FileHealth, FileReport};
@@ -168,14 +169,12 @@ impl Admin {
         listener.set_nonblocking(true).map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
         let state = Arc::new(State::new(server, node, Credentials::new(loaded, access)));
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .max_blocking_threads(2)
-            .build()
-            .map_err(failed)?;
+        // A thread that fails to start must not own the runtime, because dropping one in async code panics.
+        let (send_runtime, runtime) = oneshot::channel::<Runtime>();
         let serving = Arc::clone(&state);
         let (is_stopping, mut stopping) = watch::channel(false);
         let serve = move || {
+            let Ok(runtime) = runtime.blocking_recv() else { return };
             runtime.spawn(live::run(Arc::clone(&serving)));
             runtime.block_on(async {
                 let stopped = async {
@@ -193,6 +192,9 @@ impl Admin {
             runtime.shutdown_background();
         };
         start_thread("admin", serve)?;
+        let runtime = Builder::new_current_thread().enable_all().max_blocking_threads(2).build();
+        // The thread is waiting for it.
+        drop(send_runtime.send(runtime.map_err(failed)?));
         // With port 0, scripts find the port by matching `serving operators address=`.
         info!(%address, "admin API serving operators");
         Ok(Self { state, address, is_stopping })

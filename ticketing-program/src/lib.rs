@@ -33,6 +33,7 @@ mod failure;
 mod log;
 mod manager;
 mod state;
+mod streams;
 mod thread;
 
 #[expect(deprecated, reason = "part of the released API")]
@@ -59,12 +60,17 @@ pub use manager::{Look, Manager};
 pub use state::checkpoints::{create_checkpoints, read_checkpoints};
 #[doc(hidden)]
 pub use state::health::StorageHealth;
+pub use streams::{print_failure, print_ready};
+#[cfg(feature = "admin")]
+pub use thread::run_blocking;
 pub use thread::start_thread;
 pub use ticketing_host::input;
 #[doc(hidden)]
 pub use ticketing_host::owner::inherit_owner;
 #[doc(hidden)]
 pub use ticketing_host::socket::configure as configure_socket;
+#[doc(hidden)]
+pub use ticketing_host::thread::{spawn as spawn_thread, start_error as thread_start_error};
 
 /// The number of connections that the admin API serves concurrently.
 const ADMIN_CONNECTIONS: usize = 64;

@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use ticketing_http::Gateway;
 use ticketing_program::admin::{Admin, Clustered, LockService, MetricsPage};
-use ticketing_program::{Access, CredentialWatch, Credentials, Failure, FileHealth, Loaded, Settings};
+use ticketing_program::{
+    Access, CredentialWatch, Credentials, Failure, FileHealth, Loaded, Settings, run_blocking,
+};
 use ticketing_tokio::ServerHandle;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
+use tracing::error;
 
 use crate::profile::NextAccepted;
 
@@ -148,16 +150,23 @@ impl Reloader {
         errors.reduce(|first, second| format!("{first}; {second}")).map_or(Ok(()), Err)
     }
 
-    async fn poll(self: Arc<Self>, mut watch: CredentialWatch) {
+    async fn poll(self: Arc<Self>, watch: CredentialWatch) {
+        let watch = Arc::new(Mutex::new(watch));
+        let mut is_failing = false;
         loop {
             sleep(CredentialWatch::INTERVAL).await;
             let reloader = Arc::clone(&self);
-            let polled = spawn_blocking(move || {
-                watch.poll(|| reloader.reload().is_ok());
-                watch
+            let watch = Arc::clone(&watch);
+            let polled = run_blocking("credentials", move || {
+                watch.lock().unwrap_or_else(PoisonError::into_inner).poll(|| reloader.reload().is_ok());
             });
-            let Ok(polled) = polled.await else { return };
-            watch = polled;
+            let polled = polled.await;
+            if let Err(error) = &polled
+                && !is_failing
+            {
+                error!(%error, "failed to check the credential files for changes");
+            }
+            is_failing = polled.is_err();
         }
     }
 }

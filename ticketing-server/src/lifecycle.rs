@@ -8,7 +8,7 @@ use std::sync::{Arc, mpsc};
 use std::task::Poll;
 use std::time::Duration;
 
-use ticketing_program::{Failure, FileHealth, SYSTEM};
+use ticketing_program::{Failure, FileHealth, SYSTEM, thread_start_error};
 use ticketing_tokio::{Server, Wire};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{oneshot, watch};
@@ -78,7 +78,7 @@ pub(crate) fn run(mut config: Config, files: Arc<FileHealth>, link: Link) -> Res
     if let Some(count) = config.worker_threads {
         builder.worker_threads(count.get());
     }
-    let runtime = build_runtime(&mut builder)?;
+    let runtime = build_runtime("worker", &mut builder)?;
     let mut hooks = Hooks::new(Arc::clone(&link.restart.accepted), files);
     hooks.watch = config.watch.take();
     let (served, raft) = match &config.node {
@@ -87,7 +87,7 @@ pub(crate) fn run(mut config: Config, files: Arc<FileHealth>, link: Link) -> Res
             // A node gets its own single-threaded runtime. Replicating an entry takes many small sequential
             // steps, which then need no cross-CPU wakeups, and a burst of client handshakes cannot delay the
             // leader's heartbeats.
-            let raft = build_runtime(Builder::new_multi_thread().worker_threads(1))?;
+            let raft = build_runtime("raft", Builder::new_multi_thread().worker_threads(1))?;
             (runtime.block_on(run_node(&config, setup, &mut hooks, &link, raft.handle())), Some(raft))
         }
     };
@@ -99,9 +99,13 @@ pub(crate) fn run(mut config: Config, files: Arc<FileHealth>, link: Link) -> Res
     served
 }
 
-fn build_runtime(runtime: &mut Builder) -> Result<Runtime, Failure> {
-    let runtime = runtime.enable_all().build();
-    runtime.map_err(|error| Failure::internal(format_args!("failed to start the async runtime: {error}")))
+/// Starts a runtime whose threads are called `name`.
+fn build_runtime(name: &str, runtime: &mut Builder) -> Result<Runtime, Failure> {
+    let runtime = runtime.thread_name(name).enable_all().build();
+    runtime.map_err(|error| {
+        let error = thread_start_error(name, &error);
+        Failure::internal(format_args!("failed to start the async runtime: {error}"))
+    })
 }
 
 async fn run_standalone(config: &Config, hooks: &mut Hooks, link: &Link) -> Result<(), Failure> {

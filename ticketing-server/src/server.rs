@@ -3,11 +3,11 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::mpsc;
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use ticketing_cluster::NodeHandle;
-use ticketing_program::{Failure, Look};
+use ticketing_program::{Failure, Look, spawn_thread};
 use ticketing_tokio::{NotReady, Wire};
 use tokio::sync::{oneshot, watch};
 use tokio::time::sleep;
@@ -191,9 +191,7 @@ pub fn start<T>(
         let result = lifecycle::run(config, files, Link { bound, serving, phases, restart });
         report.send_replace(Some(result.map_err(Error::from)));
     };
-    let thread = thread::Builder::new().name("server".to_owned()).spawn(run).map_err(|error| {
-        Error::new(ErrorKind::Internal, format_args!("failed to spawn thread `server`: {error}"))
-    })?;
+    let thread = spawn_thread("server", run).map_err(|error| Error::new(ErrorKind::Internal, error))?;
     let thread = ServerThread { phase, outcome, thread: Some(thread) };
     let Ok(bound) = is_bound.recv() else { return Err(thread.failure()) };
     let prepared = prepare()?;

@@ -6,13 +6,13 @@ use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::task::{Context, Poll, Waker, ready};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use socket2::SockRef;
 use ticketing_host::client::{Client, LinkedRuntime};
 use ticketing_host::runtime::{self, Runtime};
 use ticketing_host::socket::Writer;
+use ticketing_host::thread;
 use tokio::io::{AsyncRead as _, Interest, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Sleep;
@@ -157,7 +157,7 @@ impl ThreadSleep {
     fn start(delay: Duration, waker: &Waker) -> io::Result<Self> {
         let (stop, stopped) = mpsc::channel();
         let task = waker.clone();
-        thread::Builder::new().name("ticketing-timer".into()).spawn(move || {
+        thread::spawn("ticketing-timer", move || {
             if stopped.recv_timeout(delay) == Err(RecvTimeoutError::Timeout) {
                 task.wake();
             }

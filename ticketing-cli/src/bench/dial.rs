@@ -6,9 +6,9 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
 use std::time::Duration;
 
+use ticketing_program::spawn_thread;
 use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::Secret;
 
@@ -55,7 +55,7 @@ impl Dialer {
             let requests = Arc::clone(&requests);
             let deliver = deliver.clone();
             let waker = Arc::clone(&waker);
-            thread::Builder::new().name("dialer".to_owned()).spawn(move || {
+            spawn_thread("dialer", move || {
                 run_worker(&servers, &requests, &deliver, &waker);
             })?;
         }

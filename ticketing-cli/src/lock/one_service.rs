@@ -9,7 +9,6 @@ use std::time::Duration;
 use ticketing_proto::wire::extended::Features;
 use ticketing_tokio::now;
 use tokio::sync::Notify;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::client::{Client, Held, NotAcquired, POLL_INTERVAL};
@@ -75,7 +74,7 @@ async fn check(client: &Client, request: &Request, progress: &Progress<'_>) -> R
     let tls = client.tls.clone();
     let base_protocol = client.base_protocol;
     let key = random_key_after(request.key())?;
-    let running = spawn_blocking(move || {
+    let running = ticketing_program::run_blocking("services", move || {
         let secret = current_secret(&destination.secret, destination.secret_path.as_deref());
         let check = Check {
             addresses: destination.addresses,

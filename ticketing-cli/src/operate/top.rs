@@ -4,7 +4,6 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use crossterm::cursor::{Hide, MoveTo, Show};
@@ -17,6 +16,7 @@ use crossterm::terminal::{
 use crossterm::{execute, queue};
 use signal_hook::consts::{SIGHUP, SIGTERM};
 use ticketing_program::admin::{Labeled, LabeledLocks, Lock, ReservedKey, Totals};
+use ticketing_program::start_thread;
 
 use super::args::{Order, TopArgs};
 use super::endpoint::AdminClient;
@@ -33,6 +33,7 @@ const INPUT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The sort order and the number of locks to fetch.
 type Query = (Order, u16);
+type Answer = Result<Sample, Failure>;
 
 /// The server's state at one instant.
 struct Sample {
@@ -55,7 +56,7 @@ pub(crate) fn top(args: &TopArgs) -> Result<u8, Failure> {
     // Fetch before switching screens, so that an initial error is printed normally.
     let mut sample = fetch(&endpoint, (order, limit()?))?;
     let mut before: Option<(Instant, Totals)> = None;
-    let (queries, answers) = spawn_poller(endpoint);
+    let (queries, answers) = spawn_poller(endpoint)?;
     let mut due = Instant::now() + PERIOD;
     let mut is_answered = true;
     let mut error = None;
@@ -124,17 +125,17 @@ pub(crate) fn top(args: &TopArgs) -> Result<u8, Failure> {
 }
 
 /// Runs queries on a background thread, so that the user can quit while the server hangs.
-fn spawn_poller(endpoint: AdminClient) -> (Sender<Query>, Receiver<Result<Sample, Failure>>) {
+fn spawn_poller(endpoint: AdminClient) -> Result<(Sender<Query>, Receiver<Answer>), Failure> {
     let (queries, asked) = channel();
     let (answer, answers) = channel();
-    thread::spawn(move || {
+    start_thread("poller", move || {
         for query in asked {
             if answer.send(fetch(&endpoint, query)).is_err() {
                 return;
             }
         }
-    });
-    (queries, answers)
+    })?;
+    Ok((queries, answers))
 }
 
 fn fetch(endpoint: &AdminClient, (order, limit): Query) -> Result<Sample, Failure> {

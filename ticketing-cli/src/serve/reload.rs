@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use ticketing_program::Manager;
+use ticketing_program::{Manager, run_blocking};
 use ticketing_server::Server;
 use tokio::signal::unix::Signal;
 use tokio::sync::Mutex;
-use tokio::task::spawn_blocking;
 use tracing::error;
 
 use crate::reload::ReloadListener;
@@ -23,14 +22,14 @@ pub(super) async fn on_request(
     let reload = async || {
         let _turn = turn.lock().await;
         let server = Arc::clone(&server);
-        let reloaded = spawn_blocking(move || {
+        let reloaded = run_blocking("reload", move || {
             let mut result = Ok(());
             manager.reloading(|| result = server.reload());
             result.map_err(|error| error.to_string())
         });
-        reloaded.await.unwrap_or_else(|panic| {
-            error!(error = %panic, "reload failed; keeping the current credentials");
-            Err(panic.to_string())
+        reloaded.await.unwrap_or_else(|error| {
+            error!(%error, "reload failed; keeping the current credentials");
+            Err(error.to_string())
         })
     };
     let signals = async {

@@ -10,7 +10,7 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::{iter, ptr, thread};
+use std::{iter, ptr};
 
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
@@ -82,7 +82,7 @@ impl SignalQueue {
         fcntl(&reader, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
         let can_block = |name: &signal::Signal| !matches!(*name, signal::SIGKILL | signal::SIGSTOP);
         let signals: SigSet = signal::Signal::iterator().filter(can_block).collect();
-        thread::Builder::new().spawn(move || {
+        ticketing_program::spawn_thread("signals", move || {
             while signals.wait().is_ok_and(|name| writer.write_all(&[name as u8]).is_ok()) {}
         })?;
         Ok(Self(reader))

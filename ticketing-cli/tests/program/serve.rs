@@ -2,6 +2,7 @@
 
 mod check_config;
 mod descriptors;
+mod host;
 mod released_options;
 
 use std::fs;

@@ -100,8 +100,7 @@ impl Expiry {
 
     fn start_timer(self: &Arc<Self>) -> io::Result<()> {
         let expiry = Arc::clone(self);
-        let spawned =
-            thread::Builder::new().name("ticketing-expiry".into()).spawn(move || expiry.run_timer());
+        let spawned = crate::thread::spawn("ticketing-expiry", move || expiry.run_timer());
         if spawned.is_err() {
             self.lock().timer = Timer::Stopped;
         }

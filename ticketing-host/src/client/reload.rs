@@ -3,7 +3,7 @@
 use std::panic::{AssertUnwindSafe, RefUnwindSafe, UnwindSafe, catch_unwind};
 use std::path::{self, Path};
 use std::sync::Arc;
-use std::{fmt, io, thread};
+use std::{fmt, io};
 
 use ticketing_proto::wire::auth::Secret;
 
@@ -45,7 +45,7 @@ impl SecretLoader {
     pub(super) fn start(&self, finish: impl FnOnce(io::Result<Secret>) + Clone + Send + 'static) {
         let Self(load) = self.clone();
         let fail = finish.clone();
-        let thread = thread::Builder::new().name("ticketing-secret".into()).spawn(move || {
+        let thread = crate::thread::spawn("ticketing-secret", move || {
             let loaded = catch_unwind(AssertUnwindSafe(|| load()));
             finish(loaded.unwrap_or_else(|_| Err(io::Error::other("the loader panicked"))));
         });

@@ -6,9 +6,9 @@ use std::io;
 use std::mem;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread;
 
 use super::Signal;
+use crate::thread::spawn;
 
 /// A bounded pool of named threads. A thread exits as soon as the queue is empty.
 #[derive(Clone)]
@@ -72,7 +72,7 @@ impl Threads {
         queue.running += 1;
         drop(queue);
         let inner = Arc::clone(&self.0);
-        let thread = thread::Builder::new().name(self.0.name.into()).spawn(move || inner.work(work));
+        let thread = spawn(self.0.name, move || inner.work(work));
         if thread.is_err() {
             let mut queue = self.0.lock();
             queue.running -= 1;
@@ -137,7 +137,7 @@ mod tests {
             if let Poll::Ready(value) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
                 return value;
             }
-            thread::yield_now();
+            std::thread::yield_now();
         }
     }
 

@@ -5,10 +5,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::thread;
 
 use mio::Waker;
 use ticketing_host::names::{self, MAX_LOOKUPS};
+use ticketing_host::thread;
 use ticketing_proto::id::ConnectionId;
 
 /// A function that resolves `host:port`.
@@ -77,17 +77,20 @@ impl Lookups {
             && let Some((id, address)) = self.waiting.remove(at)
         {
             self.running.push((id, address.clone()));
-            let guard =
-                LookupGuard { id, found: None, sender: self.sender.clone(), waker: Arc::clone(&self.waker) };
+            let sender = self.sender.clone();
+            let waker = Arc::clone(&self.waker);
+            let guard = move |found| LookupGuard { id, found, sender, waker };
+            let failed = guard.clone();
             let resolver = self.resolver.clone();
-            let builder = thread::Builder::new().name("ticketing-lookup".into());
-            // If spawning fails, the closure is dropped, which reports the lookup as failed.
-            drop(builder.spawn(move || guard.look_up(resolver.as_deref(), &address)));
+            let look_up = move || guard(None).look_up(resolver.as_deref(), &address);
+            if let Err(error) = thread::spawn("ticketing-lookup", look_up) {
+                drop(failed(Some(Err(error))));
+            }
         }
     }
 }
 
-/// Sends the lookup result on drop, so that a panic or a failed spawn is also reported.
+/// Sends the lookup result on drop, so that a panic is also reported.
 struct LookupGuard {
     id: ConnectionId,
     found: Option<io::Result<Vec<SocketAddr>>>,
@@ -103,10 +106,8 @@ impl LookupGuard {
 
 impl Drop for LookupGuard {
     fn drop(&mut self) {
-        let found = self
-            .found
-            .take()
-            .unwrap_or_else(|| Err(io::Error::other("the DNS lookup thread panicked or failed to start")));
+        let found =
+            self.found.take().unwrap_or_else(|| Err(io::Error::other("the DNS lookup thread panicked")));
         // These calls fail only if the client is gone.
         let _ = self.sender.send((self.id, found));
         let _ = self.waker.wake();
@@ -126,7 +127,7 @@ mod tests {
         let resolver = |address: &str| {
             if address == "hanging:1" {
                 loop {
-                    thread::park();
+                    std::thread::park();
                 }
             }
             Ok(Vec::new())
@@ -140,7 +141,7 @@ mod tests {
             if let Some((id, _)) = lookups.poll() {
                 break id;
             }
-            thread::yield_now();
+            std::thread::yield_now();
         };
         assert_eq!(found, other);
     }

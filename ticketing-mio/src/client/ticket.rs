@@ -1,11 +1,12 @@
 //! Tickets and pending requests.
 
+use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, SystemTime};
-use std::{io, thread};
 
 use ticketing_host::client as host;
+use ticketing_host::thread;
 use ticketing_proto::client::{AcquireError, CallError, Loss, ReleaseError, Released};
 use ticketing_proto::id::{RequestId, Token};
 use ticketing_proto::time::Instant;
@@ -123,7 +124,7 @@ impl Ticket {
     /// Returns the OS error if the thread cannot be created.
     pub fn on_loss(&self, callback: impl FnOnce(Loss) + Send + 'static) -> io::Result<()> {
         let watch = self.0.watch();
-        thread::Builder::new().name("ticketing-loss".into()).spawn(|| block_on(watch).map(callback)).map(drop)
+        thread::spawn("ticketing-loss", || _ = block_on(watch).map(callback)).map(drop)
     }
 
     /// Renews the original lease and returns the new expiry. The token stays the same (`XR-1`).

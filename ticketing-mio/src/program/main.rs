@@ -10,14 +10,9 @@ use std::process::ExitCode;
 
 #[cfg(unix)]
 fn main() -> ExitCode {
-    use std::io::{self, Write as _};
-
     let command = options::parse(std::env::args_os().skip(1), |name| std::env::var_os(name));
-    ExitCode::from(command.and_then(serve::execute).unwrap_or_else(|failure| {
-        // A closed stderr must not change the exit code.
-        drop(io::stderr().write_all(format!("ticketing-mio: {}\n", failure.message).as_bytes()));
-        failure.code
-    }))
+    let code = command.and_then(serve::execute);
+    ExitCode::from(code.unwrap_or_else(|failure| ticketing_program::print_failure("ticketing-mio", &failure)))
 }
 
 #[cfg(not(unix))]

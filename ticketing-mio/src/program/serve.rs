@@ -10,7 +10,7 @@ use ticketing_mio::{Server, ServerConfig, ServerHandle};
 use ticketing_program::admin::Admin;
 use ticketing_program::{
     Access, CredentialWatch, Credentials, Failure, FileHealth, KnownVariables, Life, Loaded, LogHandle, Look,
-    Manager, SYSTEM, Settings, by_signal, output, print_line, ready_line, start_thread,
+    Manager, SYSTEM, Settings, by_signal, output, print_ready, ready_line, start_thread,
 };
 use tracing::info;
 
@@ -37,15 +37,17 @@ pub(crate) fn execute(command: Command) -> Result<u8, Failure> {
             if settings.is_check {
                 settings.check_and_report("ticketing-mio", Settings::check_files)?;
             } else {
-                serve(&settings)?;
+                let log = settings.start_log()?;
+                let served = serve(&settings, &log);
+                log.flush();
+                served?;
             }
         }
     }
     Ok(0)
 }
 
-fn serve(settings: &Settings) -> Result<(), Failure> {
-    let log = settings.start_log()?;
+fn serve(settings: &Settings, log: &LogHandle) -> Result<(), Failure> {
     // Handling SIGXFSZ makes a write beyond the file size limit fail with an error instead of killing the
     // process.
     let signals = Signals::new([SIGTERM, SIGINT, SIGHUP, SIGUSR1, SIGUSR2, SIGXFSZ]);
@@ -53,7 +55,7 @@ fn serve(settings: &Settings) -> Result<(), Failure> {
         .map_err(|error| Failure::internal(format_args!("failed to install signal handlers: {error}")))?;
     let (config, life) = settings.server_config()?;
     let manager = Manager::find();
-    let (server, start_threads) = match start(settings, &log, signals, manager, config, &life) {
+    let (server, start_threads) = match start(settings, log, signals, manager, config, &life) {
         Ok(started) => started,
         Err(failure) => {
             life.not_begun();
@@ -62,21 +64,22 @@ fn serve(settings: &Settings) -> Result<(), Failure> {
     };
     let handle = server.handle();
     let ready = ready_line("ticketing-mio", server.local_addrs(), server.other_addrs());
-    let mut announced = Ok(());
+    let mut announced = None;
     let served = server.run_with(|| {
-        // Handling a signal notifies the service manager, so signals stay queued until the announcement.
-        announced = announce(&ready, manager, handle.clone())
-            .and_then(|()| start_threads())
-            .inspect_err(|_| handle.shut_down());
+        // Handling a signal notifies the service manager, so signals stay queued until it has been told `READY=1`.
+        let started = notify_ready(manager, handle.clone()).and_then(|()| start_threads());
+        announced = Some(started.and_then(|()| print_ready(ready)).inspect_err(|_| handle.shut_down()));
     });
+    let Some(announced) = announced else {
+        life.not_begun();
+        return served.map_err(Failure::internal);
+    };
     let ended = served.map_err(Failure::internal).and_then(|()| life.finish(|| handle.left()));
-    log.flush();
     announced.and(ended)
 }
 
-/// Prints the ready line, and starts to notify the service manager.
-fn announce(ready: &str, manager: Manager, handle: ServerHandle) -> Result<(), Failure> {
-    print_line(format_args!("{ready}"));
+/// Starts to notify the service manager.
+fn notify_ready(manager: Manager, handle: ServerHandle) -> Result<(), Failure> {
     manager.ready(move || {
         Some(Look { readiness: handle.readiness(), usage: handle.usage(), connections: handle.connections() })
     })

@@ -1,10 +1,11 @@
 //! Saves checkpoints on a background thread.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
-use std::{io, thread};
 
 use ticketing_host::server::CheckpointWriter;
+use ticketing_host::thread;
 use ticketing_proto::lock::{Locks as _, Table};
 use ticketing_proto::server::Server as Core;
 use ticketing_proto::time::Instant;
@@ -17,7 +18,7 @@ pub(super) struct CheckpointThread(Sender<Vec<u8>>);
 impl CheckpointThread {
     pub(super) fn start(writer: CheckpointWriter, shared: Arc<Shared>) -> io::Result<Self> {
         let (sender, batches) = channel::<Vec<u8>>();
-        thread::Builder::new().name("ticketing-checkpoints".into()).spawn(move || {
+        thread::spawn("ticketing-checkpoints", move || {
             for changes in batches {
                 shared.handle_checkpoints_saved(writer.save(&changes));
             }

@@ -3,11 +3,11 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
-use std::thread;
 use std::time::Duration;
 
 use mio::Waker;
 use ticketing_host::server::{Entry, Log, Recorded, Recorder};
+use ticketing_host::thread;
 use ticketing_proto::server::Server as Core;
 use ticketing_proto::time::Instant;
 
@@ -28,7 +28,7 @@ impl StateWriter {
     pub(super) fn start(recorder: Recorder, waker: Arc<Waker>) -> io::Result<Self> {
         let (requests, pending) = sync_channel(1);
         let (sender, results) = sync_channel(1);
-        thread::Builder::new().name("ticketing-record".into()).spawn(move || {
+        thread::spawn("ticketing-record", move || {
             while let Ok(entry) = pending.recv()
                 && sender.send(recorder.put(entry)).is_ok()
             {

@@ -7,7 +7,6 @@ use std::net::SocketAddr;
 
 use hyper::StatusCode;
 use serde::de::DeserializeOwned;
-use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use super::checkpoints::{Capacity, Entry, Import, Imported};
@@ -15,6 +14,7 @@ use super::error::{ApiError, Result, bad_request, internal};
 use super::forward::LockTable;
 use super::locks::{LockRequest, UNKNOWN_REQUEST, to_json};
 use super::schema::truncated;
+use crate::thread::run_blocking;
 
 /// The maximum size of a page as JSON, in bytes. Its log entry is smaller.
 const PAGE_LEN: usize = 64 << 10;
@@ -41,7 +41,7 @@ impl Importer {
             let pages = paginate(checkpoints.iter().map(Entry::new));
             Ok(Self { table, operator, by: what.by, reason: what.reason, pages })
         };
-        spawn_blocking(parse).await.map_err(|error| internal(&error))?
+        run_blocking("import", parse).await.map_err(|error| internal(&error))?
     }
 
     /// Checks the whole import, and then applies it.

@@ -11,7 +11,6 @@ use ticketing_proto::id::Token;
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::server::NotReady;
 use tokio::sync::{Semaphore, watch};
-use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use super::checkpoints::{self, Forget, Import, Search};
@@ -212,7 +211,7 @@ impl LockService {
     ) -> Result<T> {
         let permit = Arc::clone(&self.scans).acquire_owned().await;
         let server = Arc::clone(&self.server);
-        let scanned = spawn_blocking(move || {
+        let scanned = crate::thread::run_blocking("scan", move || {
             let _permit = permit;
             scan(&*server)
         });

@@ -149,8 +149,10 @@ impl FileHealth {
     #[cfg(feature = "admin")]
     pub async fn current(self: &std::sync::Arc<Self>) -> FileReport {
         let health = std::sync::Arc::clone(self);
-        let check = tokio::task::spawn_blocking(move || health.check());
-        drop(tokio::time::timeout(PATIENCE, check).await);
+        let check = crate::thread::run_blocking("files", move || health.check());
+        if let Ok(Err(error)) = tokio::time::timeout(PATIENCE, check).await {
+            tracing::debug!(%error, "failed to check the files");
+        }
         self.latest()
     }
 

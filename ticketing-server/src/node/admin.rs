@@ -8,9 +8,10 @@ use ticketing_program::admin::{
     Asked, Cluster, Clustered, Diagnosed, Diagnostics, LockService, Member, MemberReply, NodeStatus,
     NodeView, NotDone, Order,
 };
+use ticketing_program::run_blocking;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
-use tokio::task::{JoinError, spawn_blocking};
+use tokio::task::JoinError;
 
 use super::health::{self, Health};
 use crate::advice::{QueriedNode, findings};
@@ -35,8 +36,8 @@ pub(super) fn accept_requests(node: &NodeHandle, service: LockService, health: A
                 Ok(service.answer(&request).await)
             }
         });
-        // The tasks fail only when the server stops.
-        async { answer.await.and_then(|answer| answer).unwrap_or_default() }
+        // The tasks fail only when the server stops or cannot start a thread.
+        async { answer.await.ok().and_then(Result::ok).unwrap_or_default() }
     });
 }
 
@@ -135,7 +136,8 @@ impl Clustered for AdminView {
                 }
                 diagnostics
             };
-            let diagnostics = spawn_blocking(diagnose).await.map_err(shutting_down)?;
+            let diagnostics = run_blocking("health", diagnose).await;
+            let diagnostics = diagnostics.map_err(|error| NotDone::Unknown(error.to_string()))?;
             let mut diagnosed = Diagnosed::new(surveyed(survey, v3_fingerprint), diagnostics);
             let queried = node.status().map(|status| QueriedNode {
                 id: status.id,

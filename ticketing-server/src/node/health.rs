@@ -3,6 +3,7 @@
 //! The work grows with the credentials and their prefixes, so it runs on blocking threads of the lock server's runtime.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -11,9 +12,9 @@ use serde::{Deserialize, Serialize};
 use ticketing_cluster::NodeHandle;
 use ticketing_http::Gateway;
 use ticketing_program::admin::{Diagnostics, MemberReply, MetricsPage};
+use ticketing_program::run_blocking;
 use ticketing_program::{FileHealth, FileReport};
 use ticketing_tokio::LeadHandle;
-use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
@@ -101,9 +102,9 @@ impl Health {
     }
 
     /// Answers [`REQUEST`].
-    pub(super) async fn answer(self: Arc<Self>) -> Result<Vec<u8>, JoinError> {
+    pub(super) async fn answer(self: Arc<Self>) -> io::Result<Vec<u8>> {
         let files = self.files.current().await;
-        spawn_blocking(move || {
+        run_blocking("health", move || {
             serde_json::to_vec(&self.report(files)).expect("plain structs serialize to JSON")
         })
         .await
@@ -172,9 +173,7 @@ impl Health {
             let replies = self.gather().await;
             interval = replies.interval();
             let health = Arc::clone(&self);
-            if let Err(error) = spawn_blocking(move || drop(health.compare(replies))).await
-                && error.is_panic()
-            {
+            if let Err(error) = run_blocking("health", move || drop(health.compare(replies))).await {
                 warn!(%error, "failed to compare the members' credentials");
             }
         }

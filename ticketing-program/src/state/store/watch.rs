@@ -3,9 +3,10 @@
 use std::io;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
+use ticketing_host::thread;
 use tracing::error;
 
 use super::Store;
@@ -24,8 +25,7 @@ impl WatchedStore {
         let store = Arc::new(Mutex::new(store));
         let watched = Arc::clone(&store);
         let (stop, stopped) = mpsc::channel();
-        let thread = thread::Builder::new().name("ticketing-store".into());
-        let thread = thread.spawn(move || watch(&watched, &stopped))?;
+        let thread = thread::spawn("ticketing-store", move || watch(&watched, &stopped))?;
         Ok(Self { store, stop, thread: Some(thread) })
     }
 
