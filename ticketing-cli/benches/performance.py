@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
-"""Runs the benchmarks, and updates docs/internals/performance.md and the figures in docs/comparison.md.
+"""Runs the benchmarks, and updates docs/internals/performance.md and the figures on the other pages.
 
 Builds the programs that it is not given. The comparisons need Go, a JDK, Node with tsc, the Python packages redis
 and hiredis, and these Debian packages: etcd-server, golang-etcd-server-dev, golang-github-gomodule-redigo-dev,
-libgoogle-gson-java, node-redis, postgresql and redis-server. A section that fails keeps its earlier results.
+libgoogle-gson-java, node-redis, postgresql and redis-server. The section `minimal` needs the tools in
+docs/minimal-hosts.md. A section that fails keeps its earlier results.
 """
 
 from __future__ import annotations

@@ -66,9 +66,9 @@ def timed_json(*command: object) -> tuple[Any, float]:
 
 
 @functools.cache
-def built(*selection: str) -> dict[str, Path]:
-    """Runs `cargo build` and returns the path of each program."""
-    lines = output("cargo", "build", "--locked", "--message-format=json", *selection).splitlines()
+def built(*selection: str, command: str = "build") -> dict[str, Path]:
+    """Runs a Cargo command that builds, and returns the path of each program."""
+    lines = output("cargo", command, "--locked", "--message-format=json", *selection).splitlines()
     return {
         item["target"]["name"]: Path(item["executable"]) for item in map(json.loads, lines) if item.get("executable")
     }

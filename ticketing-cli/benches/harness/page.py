@@ -17,6 +17,7 @@ from .rounds import Report, Results, table
 PAGE = ROOT / "docs/internals/performance.md"
 RESULTS = PAGE.with_suffix(".json")
 COMPARISON = ROOT / "docs/comparison.md"
+OTHER_PAGES = {"minimal": ROOT / "docs/minimal-hosts.md"}
 
 
 class Section(TypedDict):
@@ -56,8 +57,9 @@ def save(sections: dict[str, Section], names: Iterable[str]) -> None:
     usual = max(stated, key=stated.count)
     fill(PAGE, "conditions", usual)
     for name, section in sections.items():
-        exception = "" if section["conditions"] == usual else f"\n\n{section['conditions']}"
-        fill(PAGE, name, section["report"] + exception)
+        path = OTHER_PAGES.get(name, PAGE)
+        exception = "" if path == PAGE and section["conditions"] == usual else f"\n\n{section['conditions']}"
+        fill(path, name, section["report"] + exception)
     rows = (row for section in sections.values() for row in section["comparisons"])
     figures = table(["Ticketing", "Compared with", "Ratio of lock and unlock rates"], rows, labels=2)
     legend = "Above 1, Ticketing is faster. Each ratio is the median and range of interleaved rounds on one machine."

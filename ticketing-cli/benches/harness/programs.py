@@ -8,6 +8,8 @@ from pathlib import Path
 from .lab import Lab, built, output
 from .rounds import Report
 
+STATIC = ["--config=ticketing-mio/static.toml", "--profile=minimal", "--target=x86_64-unknown-linux-musl"]
+
 
 def resident(program: Path) -> str:
     return output(sys.executable, "ticketing-cli/benches/memory.py", program)
@@ -18,5 +20,5 @@ def memory(lab: Lab) -> Report:
 
 
 def minimal(lab: Lab) -> Report:
-    program = lab.minimal or built("--profile=minimal", "--package=ticketing-mio")["ticketing-mio"]
-    return Report({}, f"```text\nthe binary      {program.stat().st_size / 1e3:.0f} KB\n{resident(program)}```")
+    program = lab.minimal or built(*STATIC, "--package=ticketing-mio", command="zigbuild")["ticketing-mio"]
+    return Report({}, f"```text\n{resident(program)}```")
