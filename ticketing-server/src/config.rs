@@ -15,8 +15,8 @@ use crate::node::{Membership, NodeSetup};
 const PROGRAM_MEMORY: u64 = 12 << 20;
 /// The memory for a node's recent Raft log and its peers' buffers.
 const RAFT_MEMORY: u64 = 48 << 20;
-/// A leader has its table and the committed state. A snapshot takes a further copy and its encoding.
-const NODE_COPIES: u64 = 4;
+/// A leader has its table and the committed state. A large snapshot takes a further copy.
+const NODE_COPIES: u64 = 3;
 
 /// A validated configuration.
 pub struct Config {

@@ -26,7 +26,7 @@ fn flood_in_turn(server: &Server, holder: &mut Holder) -> (Vec<Peer>, Vec<Peer>)
         let admitted = flood(&mut peer);
         holder.renew();
         println!("{name}: {admitted} admitted, peak {} KiB", server.peak_kib());
-        assert!(admitted > 500, "the limit is needlessly low");
+        assert!(admitted >= 100, "the limit is needlessly low");
         peers.push(peer);
     }
     let slow = slow_readers(&server.address);

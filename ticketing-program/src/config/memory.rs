@@ -30,13 +30,13 @@ struct Share {
 }
 
 /// A client that does not read, with full buffers in the server and in the kernel.
-const CONNECTIONS: Share = Share { percent: 48, bytes: 128 << 10 };
+const CONNECTIONS: Share = Share { percent: 48, bytes: 136 << 10 };
 /// The only hold of a shared key, with the longest key and label.
 const KEYS: Share = Share { percent: 24, bytes: 1400 };
 /// An unsent reply with the longest key.
 const ACQUIRES: Share = Share { percent: 4, bytes: 350 };
 /// A waiter for 16 keys, with the longest label.
-const WAITERS: Share = Share { percent: 7, bytes: 1400 };
+const WAITERS: Share = Share { percent: 7, bytes: 1600 };
 /// The only watcher of the longest key.
 const WATCHERS: Share = Share { percent: 4, bytes: 900 };
 /// A checkpoint with the longest key and labels, which has yet to be synced.

@@ -27,9 +27,9 @@ pub(super) fn bounds() -> impl Iterator<Item = Memory> {
         // The kernel and other programs need some.
         bound("the host's memory", physical(), 3),
         // These also count untouched pages, such as most of each thread's stack.
-        bound("the data size limit (ulimit -d)", getrlimit(Resource::Data).current, 2),
+        bound("the data size limit (ulimit -d)", getrlimit(Resource::Data).current, 3),
         #[cfg(not(target_os = "openbsd"))]
-        bound("the address space limit (ulimit -v)", getrlimit(Resource::As).current, 2),
+        bound("the address space limit (ulimit -v)", getrlimit(Resource::As).current, 3),
     ]
     .into_iter()
     .flatten()
