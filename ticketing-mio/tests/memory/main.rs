@@ -18,8 +18,8 @@ use peer::{Holder, Peer};
 
 const MEMORY: u64 = 32 << 20;
 
-/// Runs each flood until the server refuses it, and keeps what it was granted.
-fn flood_in_turn(server: &Server, holder: &mut Holder) -> (Vec<Peer>, Vec<Peer>) {
+/// Runs each flood until the server refuses it, and returns the open connections.
+fn flood_in_turn(server: &Server, holder: &mut Holder) -> Vec<Peer> {
     let mut peers = Vec::new();
     for (name, flood) in FLOODS {
         let mut peer = server.connect();
@@ -32,7 +32,8 @@ fn flood_in_turn(server: &Server, holder: &mut Holder) -> (Vec<Peer>, Vec<Peer>)
     let slow = slow_readers(&server.address);
     holder.renew();
     println!("slow readers: {} admitted, peak {} KiB", slow.len(), server.peak_kib());
-    (peers, slow)
+    peers.extend(slow);
+    peers
 }
 
 fn flood_together(server: &Server, holder: &mut Holder) {
