@@ -147,10 +147,12 @@ impl<R: Runtime, L: Locks> Peer<R, L> {
         }
         shared.call(|hub| hub.update(clock.now(), connection));
         while connection.poll_transmit(batch) {
-            let written = if let Poll::Ready(len) = stream.poll_write(cx, batch)? { len } else { 0 };
+            let written =
+                if let Poll::Ready(written) = stream.poll_write(cx, batch) { written } else { Ok(0) };
             batch.clear();
-            connection.handle_transmitted(clock.now(), written);
-            if written == 0 {
+            // Report a failed write too, so that its grants are revoked (OP-7).
+            connection.handle_transmitted(clock.now(), *written.as_ref().unwrap_or(&0));
+            if written? == 0 {
                 break;
             }
         }

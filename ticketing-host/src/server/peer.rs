@@ -275,12 +275,13 @@ impl<R: Runtime> Peer<R> {
                     return self.stream.flush();
                 }
                 let is_followed = self.connection.owed() > batch.len();
-                let taken = match write(&mut self.stream, batch, is_followed) {
-                    Poll::Ready(taken) => taken?,
-                    Poll::Pending => 0,
+                let written = match write(&mut self.stream, batch, is_followed) {
+                    Poll::Ready(written) => written,
+                    Poll::Pending => Ok(0),
                 };
-                self.connection.handle_transmitted(shared.clock.now(), taken);
-                if taken == 0 {
+                // Report a failed write too, so that its grants are revoked (OP-7).
+                self.connection.handle_transmitted(shared.clock.now(), *written.as_ref().unwrap_or(&0));
+                if written? == 0 {
                     return Ok(());
                 }
             }

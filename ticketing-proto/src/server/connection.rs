@@ -339,13 +339,13 @@ impl Connection {
     }
 
     /// Reports a transport failure on a connection without a hub. Otherwise use
-    /// [`Hub::disconnect`](super::Hub::disconnect). Output not reported as transmitted counts as undelivered
-    /// (`OP-7`).
+    /// [`Hub::disconnect`](super::Hub::disconnect). A write that was not reported counts as delivered, and all
+    /// other pending output as undelivered (`OP-7`).
     pub fn handle_disconnected(&mut self, now: Instant) {
         self.advance_clock(now);
+        // Both lengths are clamped to the outstanding write, so this does nothing without one.
+        self.delivery.handle_transmitted(self.channel.handle_transmitted(usize::MAX));
         self.end(CloseReason::Disconnected);
-        self.channel.abandon_output();
-        self.delivery.withdraw_all();
     }
 
     /// Returns when to call [`Hub::handle_connection_timeout`](super::Hub::handle_connection_timeout), or
@@ -393,8 +393,8 @@ impl Connection {
     /// Appends up to [`MAX_BATCH`](crate::limits::MAX_BATCH) frames to `out` (`FR-11`), and returns whether
     /// it appended anything.
     ///
-    /// The same bytes are returned until [`handle_transmitted`](Self::handle_transmitted) is called, and only
-    /// [`Hub::disconnect`](super::Hub::disconnect) can withdraw them meanwhile. Report every write, even of
+    /// The same bytes are returned until [`handle_transmitted`](Self::handle_transmitted) is called. If the
+    /// connection is dropped first, they count as delivered (`OP-7`). So report every write, and a failed one as
     /// zero bytes. After a partial write, discard the rest and poll again.
     #[must_use]
     pub fn poll_transmit(&mut self, out: &mut Vec<u8>) -> bool {

@@ -124,12 +124,6 @@ impl Delivery {
         self.account_for(withdrawn);
     }
 
-    /// Withdraws all frames that were not fully transmitted when the transport closed (`OP-7`).
-    pub(super) fn withdraw_all(&mut self) {
-        let withdrawn = self.outbox.withdraw_all();
-        self.account_for(withdrawn);
-    }
-
     fn account_for(&mut self, withdrawn: Withdrawn) {
         self.undelivered.extend(withdrawn.grants);
         self.finish(withdrawn.acquires);

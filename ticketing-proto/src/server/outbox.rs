@@ -208,13 +208,6 @@ impl Outbox {
         self.remove(committed, |_, _| true)
     }
 
-    /// Withdraws every frame that is not fully transmitted, including offered ones. Call it after the
-    /// transport has closed.
-    pub(super) fn withdraw_all(&mut self) -> Withdrawn {
-        self.offered = 0;
-        self.withdraw_unfinished()
-    }
-
     /// Removes the matching frames that start at or after `from`.
     fn remove(&mut self, from: usize, mut matches: impl FnMut(Kind, bool) -> bool) -> Withdrawn {
         let Self { bytes, frames, first, start, .. } = self;
@@ -392,14 +385,15 @@ mod tests {
     }
 
     #[test]
-    fn offered_frames_are_withdrawn_only_on_disconnect() {
+    fn offered_frames_are_withdrawn_only_after_their_write_is_reported() {
         let mut outbox = Outbox::default();
         push(&mut outbox, &acquired(1, "a"), false);
         assert!(!offered(&mut outbox).is_empty());
         push(&mut outbox, &acquired(2, "b"), false);
         assert_eq!(outbox.withdraw_unfinished().grants.len(), 1);
         assert_eq!(outbox.pending_bytes(), encoded(&[acquired(1, "a")]).len());
-        let withdrawn = outbox.withdraw_all();
+        outbox.handle_transmitted(0);
+        let withdrawn = outbox.withdraw_unfinished();
         assert_eq!(withdrawn.grants, [grant(1)]);
         assert_eq!(outbox.pending_bytes(), 0);
     }

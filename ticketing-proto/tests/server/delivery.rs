@@ -1,7 +1,7 @@
 //! Reply delivery, and revocation of grants whose client is gone.
 
 use ticketing_proto::limits::Limits;
-use ticketing_proto::server::CloseReason;
+use ticketing_proto::server::{CloseReason, Wire};
 use ticketing_proto::wire::Reason;
 
 use crate::rig::*;
@@ -113,6 +113,37 @@ fn op_7_l09_reset_revokes_grant_unless_fully_transmitted() {
             rig.advance(millis(1));
             assert_eq!(rig.take(next), acquired(3, 3, "k"));
         }
+        rig.expect_no_leaks();
+    }
+}
+
+/// The client may have received the first grant, but not the second, which no poll has returned.
+#[test]
+fn op_7_unreported_write_keeps_its_grants_in_every_protocol() {
+    type Encode = fn(u64, &str) -> Vec<u8>;
+    let protocols: [(Option<Wire>, Encode); 4] = [
+        (Some(Wire::Text), |id, key| acquire(0, 60, id, key)),
+        (Some(Wire::T2), |id, key| crate::t2::acquire(1, 60, id, key)),
+        (Some(Wire::V3), |id, key| crate::v3::acquire(id, 0, key)),
+        (None, |id, key| crate::messages::acquire(id, id, key)),
+    ];
+    for (wire, encode) in protocols {
+        let mut rig = Rig::new().extended();
+        let other = rig.login();
+        let peer = match wire {
+            Some(wire) => rig.login_over(wire),
+            None => rig.login_extended(),
+        };
+        rig.server.handle_data(rig.now, peer, &encode(1, "written"));
+        assert!(rig.server.poll_transmit(peer, &mut Vec::new()));
+        rig.server.handle_data(rig.now, peer, &encode(2, "buffered"));
+        rig.reset(peer);
+        rig.send(other, &[acquire(0, 5, 1, "written"), acquire(0, 5, 2, "buffered")].concat());
+        assert_eq!(
+            rig.take(other),
+            [timed_out(1, "written"), acquired(3, 2, "buffered")].concat(),
+            "{wire:?}"
+        );
         rig.expect_no_leaks();
     }
 }

@@ -207,7 +207,7 @@ fn outstanding_write_is_not_withdrawn_on_eof() {
 }
 
 #[test]
-fn unreported_write_is_undelivered_on_disconnect() {
+fn unreported_write_may_be_delivered_on_disconnect() {
     let (mut tasks, holder, mut waiter, mut next) = stored_grant();
     assert_eq!(tasks.hub.poll_wake(), Some(waiter.id()));
     tasks.hub.update(tasks.now, &mut waiter);
@@ -219,9 +219,10 @@ fn unreported_write_is_undelivered_on_disconnect() {
     assert!(waiter.is_closed());
     tasks.hub.update(tasks.now, &mut waiter);
     assert_eq!(tasks.hub.poll_wake(), None);
-    // The grant is revoked only on disconnect.
     tasks.hub.disconnect(tasks.now, waiter);
-    assert_eq!(tasks.woken(&mut next), acquired(3, 3, "k"));
+    assert_eq!(tasks.hub.poll_wake(), None, "the client may hold the key");
+    tasks.receive(&mut next, &release(2, "k"));
+    assert_eq!(transmit(&mut next, tasks.now), [released(2, "k"), acquired(3, 3, "k")].concat());
     tasks.expect_no_leaks([holder, next]);
 }
 

@@ -6,7 +6,7 @@ use ticketing_proto::wire::Reason;
 
 use crate::rig::{Rig, acquired, busy, config, error, not_held, release, released, secs, timed_out};
 
-fn acquire(wait: u16, lease: u16, owner: u64, key: &str) -> Vec<u8> {
+pub(crate) fn acquire(wait: u16, lease: u16, owner: u64, key: &str) -> Vec<u8> {
     let header = [&wait.to_be_bytes()[..], &lease.to_be_bytes(), &owner.to_be_bytes()].concat();
     [b"A", &header[..], key.as_bytes(), b"\n"].concat()
 }

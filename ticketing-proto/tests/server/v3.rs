@@ -16,7 +16,7 @@ fn frame(op: u8, parts: &[&[u8]]) -> Vec<u8> {
     [&[op][..], &(body.len() as u16).to_be_bytes(), &body].concat()
 }
 
-fn acquire(id: u64, wait: u8, key: &str) -> Vec<u8> {
+pub(crate) fn acquire(id: u64, wait: u8, key: &str) -> Vec<u8> {
     frame(b'A', &[&id.to_be_bytes(), &[wait, 30], key.as_bytes()])
 }
 

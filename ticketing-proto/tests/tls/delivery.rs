@@ -42,6 +42,22 @@ fn partly_transmitted_grant_is_revoked_on_disconnect() {
     }
 }
 
+/// OP-7: the whole record may have reached the client.
+#[test]
+fn unreported_write_keeps_its_grant_on_disconnect() {
+    let world = World::new();
+    for taken_before in [0, 5] {
+        let (mut server, id, mut peer, _) = with_grant(&world);
+        server.handle_transmitted(START, id, taken_before);
+        assert!(!polled(&mut server, id).is_empty());
+        server.handle_data(START, id, &peer.seal(&acquire(2, 0, "never-polled")));
+        assert_eq!(keys_held(&server), 2);
+        server.handle_disconnected(START, id);
+        assert_eq!(keys_held(&server), 1);
+        assert_eq!(server.hub().usage().acquires.used, 0);
+    }
+}
+
 /// Here the server closes the connection, because output stalls for 10 s (AD-6).
 #[test]
 fn partly_transmitted_grant_is_revoked_on_write_stall() {
