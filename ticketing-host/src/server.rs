@@ -5,8 +5,8 @@
 //! block other connections. Tasks yield after a few reads, and I/O buffers are thread-local, so idle
 //! connections hold none.
 //!
-//! One further task expires leases and waits. Another persists state through a [`Record`] and reserves
-//! fencing tokens before they run out. A third saves checkpoints, so that neither write waits for the other.
+//! One further task expires leases and waits. A thread persists state through a [`Record`] when the hub asks for
+//! it. Another saves checkpoints, so that neither write waits for the other.
 
 mod accept;
 mod addresses;
@@ -32,6 +32,7 @@ mod rejections;
 mod serve;
 mod shared;
 mod stream;
+mod writers;
 
 use std::fmt;
 use std::io;
@@ -59,7 +60,7 @@ pub use in_use::InUse;
 pub use leader::LeadHandle;
 pub use listening::Listening;
 pub use log::{Limiter, Log};
-pub use record::{Entry, Record, Recorded, Recorder};
+pub use record::{Record, Recorder};
 pub use rejections::{RejectedBy, Rejection};
 pub use serve::Server;
 pub use stream::LocalStream;
@@ -172,7 +173,7 @@ impl ServerConfig {
     #[must_use]
     pub fn with_reserve(mut self, reserve: impl FnMut() -> io::Result<Token> + Send + 'static) -> Self {
         let record = Arc::new(Mutex::new(record::TokenStore(reserve)));
-        self.recorder = Some(Recorder { record, earlier: None, is_quarantined: false, holds: None });
+        self.recorder = Some(Recorder::new(Some(record), None, None));
         self
     }
 
@@ -188,12 +189,9 @@ impl ServerConfig {
     ) -> Self {
         let (earlier, holds) = match earlier.into() {
             Earlier::Unknown(longest) => (longest, None),
-            Earlier::Known { longest, mut holds } => {
-                holds.skip_to(self.tokens.next);
-                (longest, Some(Arc::new(holds)))
-            }
+            Earlier::Known { longest, holds } => (longest, Some(holds)),
         };
-        self.recorder = Some(Recorder { record, earlier: Some(earlier), is_quarantined: true, holds });
+        self.recorder = Some(Recorder::new(Some(record), Some(earlier), holds));
         self
     }
 
@@ -201,7 +199,9 @@ impl ServerConfig {
     /// after [`with_record`](Self::with_record).
     #[must_use]
     pub fn without_quarantine(mut self) -> Self {
-        self.recorder = self.recorder.map(|recorder| Recorder { is_quarantined: false, ..recorder });
+        if let Some(recorder) = &mut self.recorder {
+            recorder.is_quarantined = false;
+        }
         self
     }
 
@@ -219,6 +219,16 @@ impl ServerConfig {
     ) -> Self {
         self.checkpoints = Some((stored, CheckpointWriter::new(Box::new(save))));
         self
+    }
+
+    /// Takes the server's storage, including that of its checkpoints. An adapter [recalls](Recorder::recall) and
+    /// then [starts](Recorder::start) it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn take_recorder(&mut self) -> Option<Recorder> {
+        let recorder = self.recorder.take();
+        let Some((stored, writer)) = self.checkpoints.take() else { return recorder };
+        Some(recorder.unwrap_or_else(|| Recorder::new(None, None, None)).with_checkpoints(stored, writer))
     }
 
     /// Splits the configuration for use by an adapter and generates a random seed for key hashing.

@@ -1,10 +1,8 @@
 //! The mio server, which adds sockets and a clock to the core's [`Server`](ticketing_proto::server::Server).
 
-mod checkpoints;
 mod embedded;
 mod handle;
 mod peers;
-mod record;
 
 use std::fmt;
 use std::io;
@@ -16,7 +14,7 @@ use std::time::{Instant, SystemTime};
 use mio::net::TcpListener;
 use mio::{Events, Poll, Registry, Token, Waker};
 use ticketing_host::server::history::History;
-use ticketing_host::server::{CheckpointWriter, Listening, Log, Parts, Recorder};
+use ticketing_host::server::{Listening, Log, Parts, Recorder};
 use ticketing_proto::lock::Locks as _;
 use ticketing_proto::server::{Server as Core, Wire};
 
@@ -40,7 +38,6 @@ pub struct Server {
     clock: Clock,
     connections: u32,
     recorder: Option<Recorder>,
-    checkpoints: Option<CheckpointWriter>,
     shared: Arc<Shared>,
 }
 
@@ -60,8 +57,8 @@ impl Server {
         let credentials = config.credentials.take();
         let invalid = |what: &dyn fmt::Display| io::Error::new(io::ErrorKind::InvalidInput, what.to_string());
         let ServerConfig { max_watchers, max_checkpoints, footprint, .. } = config;
-        let (stored, checkpoints) = config.checkpoints.take().unzip();
-        let Parts { core: config, listen, wires, is_overseen, mut recorder } = config.into_parts()?;
+        let mut recorder = config.take_recorder();
+        let Parts { core: config, listen, wires, is_overseen, .. } = config.into_parts()?;
         let connections = config.limits.connections;
         let clock = Clock(Instant::now());
         let mut core = Core::new(clock.now(), config).map_err(|zero| invalid(&zero))?;
@@ -77,9 +74,6 @@ impl Server {
                 locks.limit_watchers(max_watchers);
                 locks.limit_checkpoints(max_checkpoints);
                 locks.limit_finished(footprint.max_finished);
-                if let Some(stored) = stored {
-                    locks.keep_checkpoints(stored);
-                }
             });
             hub.offer_extension(!is_base_only);
             hub.set_credentials(secret, credentials);
@@ -91,16 +85,7 @@ impl Server {
             shared.track_holders();
         }
         let shared = Arc::new(shared);
-        Ok(Self {
-            listeners: listeners.collect(),
-            addresses,
-            others,
-            clock,
-            connections,
-            recorder,
-            checkpoints,
-            shared,
-        })
+        Ok(Self { listeners: listeners.collect(), addresses, others, clock, connections, recorder, shared })
     }
 
     /// Returns the bound addresses of the text protocol, in configuration order.

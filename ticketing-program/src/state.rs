@@ -81,6 +81,9 @@ use crate::failure::{Failure, SYSTEM};
 /// The number of tokens in one reservation.
 pub(crate) const BLOCK: u64 = 1 << 20;
 
+/// How much of a large file is read or written at a time, so that saving and loading need little memory.
+const CHUNK_LEN: usize = 16 * 1024;
+
 const STATE: &str = "tokens";
 /// The temporary file for atomic replacement.
 const TEMPORARY: &str = "tokens.new";
@@ -116,6 +119,8 @@ pub(crate) struct StateDir {
     state: Option<State>,
     /// The maximum lease, in seconds, that is known to be durable.
     leases: u64,
+    /// The temporary file while the holds are being saved, or the first error in writing it.
+    new_holds: Option<io::Result<File>>,
     /// Set at shutdown. All later writes fail.
     is_closed: bool,
     disk: Box<dyn Disk>,
@@ -150,6 +155,7 @@ impl StateDir {
             has_stable_ids: true,
             state,
             leases,
+            new_holds: None,
             is_closed: false,
             disk,
             health: Arc::default(),
@@ -190,17 +196,14 @@ impl StateDir {
     pub(crate) fn holds(&self) -> Option<Holds> {
         let tokens = self.state.filter(|_| !self.has_unknown_holds)?.tokens;
         let path = self.path.join(HOLDS);
-        let ignore = |error: &dyn fmt::Display| {
-            warn!(path = %path.display(), %error, "cannot restore the saved holds");
-        };
-        let mut written = Vec::new();
-        match open(&path).and_then(|mut file| file.read_to_end(&mut written)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
-            read => read.inspect_err(|error| ignore(error)).ok()?,
-        };
-        let holds = written.strip_prefix(&tokens.to_be_bytes())?;
-        let seed = [getrandom::u64().ok()?, getrandom::u64().ok()?];
-        Holds::read(holds, seed).inspect_err(|error| ignore(error)).ok()
+        match read_holds(&path, tokens) {
+            Ok(holds) => holds,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            Err(error) => {
+                warn!(path = %path.display(), %error, "cannot restore the saved holds");
+                None
+            }
+        }
     }
 
     /// Durably reserves the block of tokens that starts at `next`, and returns its last token.
@@ -210,11 +213,35 @@ impl StateDir {
         Ok(tokens)
     }
 
-    /// Saves the remaining holds and leases at a clean shutdown. All later writes fail.
+    /// Writes the next chunk of the holds at a clean shutdown. [`end`](Self::end) must be the next other call, and
+    /// reports any failure.
+    pub(crate) fn append_holds(&mut self, chunk: &[u8]) {
+        self.new_holds = Some(self.write_holds(chunk));
+    }
+
+    fn write_holds(&mut self, chunk: &[u8]) -> io::Result<File> {
+        let path = self.path.join(TEMPORARY);
+        let mut file = match self.new_holds.take() {
+            Some(file) => file?,
+            None => {
+                let mut file = disk::create_empty(&path, 0o600)?;
+                self.disk.append(
+                    &mut file,
+                    &path,
+                    &self.state.map_or(0, |state| state.tokens).to_be_bytes(),
+                )?;
+                file
+            }
+        };
+        self.disk.append(&mut file, &path, chunk)?;
+        Ok(file)
+    }
+
+    /// Saves the leases and the rest of the holds at a clean shutdown. All later writes fail.
     pub(crate) fn end(&mut self, left: &Left) -> io::Result<()> {
-        let kept = left.holds.as_ref().map_or(Ok(()), |holds| {
-            let tokens = self.state.map_or(0, |state| state.tokens);
-            self.write(0o600, |_| [&tokens.to_be_bytes()[..], holds].concat())?;
+        let kept = left.holds.as_ref().map_or(Ok(()), |rest| {
+            let file = self.write_holds(rest)?;
+            self.disk.complete(&file, &self.path.join(TEMPORARY))?;
             self.rename_into_place(HOLDS)
         });
         let ended = self.record_leases(left.longest);
@@ -249,9 +276,13 @@ impl StateDir {
             return Err(io::Error::other("the server has shut down"));
         }
         let records_id = self.has_stable_ids && state.file.is_none();
-        self.write(0o666, |new| {
-            State { file: records_id.then_some(new).or(state.file), ..state }.encode().into_bytes()
-        })?;
+        let temporary = self.path.join(TEMPORARY);
+        let mut file = disk::create_empty(&temporary, 0o666)?;
+        let new = FileId::of(&file).map_err(|error| disk::with_path("write", &temporary, &error))?;
+        let text = State { file: records_id.then_some(new).or(state.file), ..state }.encode();
+        self.disk.append(&mut file, &temporary, text.as_bytes())?;
+        self.disk.complete(&file, &temporary)?;
+        drop(file);
         // Until the rename is durable, a crash may leave either version.
         self.leases = self.leases.min(state.leases);
         self.rename_into_place(STATE)?;
@@ -281,15 +312,29 @@ impl StateDir {
         }
     }
 
-    /// Writes and syncs the temporary file.
-    fn write(&mut self, mode: u32, contents: impl FnOnce(FileId) -> Vec<u8>) -> io::Result<()> {
-        self.disk.create(&self.path.join(TEMPORARY), mode, contents).map(drop)
-    }
-
     /// Renames the temporary file to `name` and syncs the directory.
     fn rename_into_place(&mut self, name: &str) -> io::Result<()> {
         self.disk.replace(&self.dir, &self.path, TEMPORARY, name)
     }
+}
+
+/// Reads the holds file in chunks. Returns `None` unless it was saved under the reservation `tokens`.
+fn read_holds(path: &Path, tokens: u64) -> io::Result<Option<Holds>> {
+    let mut file = open(path)?;
+    let mut saved = Vec::new();
+    (&mut file).take(8).read_to_end(&mut saved)?;
+    if saved != tokens.to_be_bytes() {
+        return Ok(None);
+    }
+    let mut read = Ok(0);
+    let mut fill = |buffer: &mut Vec<u8>| {
+        if read.is_ok() {
+            read = (&mut file).take(CHUNK_LEN as u64).read_to_end(buffer);
+        }
+    };
+    let holds = Holds::read_chunks(&mut fill, [getrandom::u64()?, getrandom::u64()?]);
+    read?;
+    holds.map(Some).map_err(io::Error::other)
 }
 
 /// Reads the state file, and makes sure that what was read survives a power failure.

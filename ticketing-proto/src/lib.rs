@@ -28,8 +28,8 @@
 //! - **Report every write**, even of zero bytes, before polling for more output or dropping the connection.
 //!   The count determines whether a request may have been sent and whether a grant was delivered.
 //! - With completion-based I/O (io_uring, DMA), input and timeouts may be handled while a write is
-//!   outstanding. Before dropping the connection, cancel the write and report its result. Use a
-//!   [`server::Hub`] for this, because a [`server::Server`] drops connections itself.
+//!   outstanding. Before dropping the connection, cancel the write and report its result, or it counts as
+//!   delivered. Use a [`server::Hub`] for this, because a [`server::Server`] drops connections itself.
 //! - Input may be split or merged at any boundary. End of stream is a separate call and never completes a
 //!   frame.
 //! - Each call does bounded work (see [`lock::Table`] for two exceptions), and no network input causes a
@@ -47,6 +47,7 @@
 //!   server, keep its send buffer small: on Linux, set `TCP_NOTSENT_LOWAT` to
 //!   a quarter of [`MAX_UNSENT`](limits::MAX_UNSENT). Bytes that it accepts count as delivered (`OP-7`)
 //!   and escape back-pressure (`AD-5`, `AD-6`).
+//! - **Storage,** if a server must be safe across restarts. See [`server::Hub::restore`].
 //! - **Fair scheduling.** Read at most [`READ_BUFFER_LEN`](limits::READ_BUFFER_LEN) bytes at a time, and
 //!   yield to other connections after a few reads.
 //!

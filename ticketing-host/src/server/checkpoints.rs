@@ -2,13 +2,9 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
-use std::{fmt, io, thread};
+use std::{fmt, io};
 
 use tracing::{error, info};
-
-/// The delay before the write that follows a failure.
-const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 type Save = dyn FnMut(&[u8]) -> io::Result<()> + Send;
 
@@ -26,15 +22,15 @@ impl CheckpointWriter {
         Self(Arc::new(Mutex::new(State { save, is_failing: false })))
     }
 
-    /// Saves one batch of changes and returns whether it is durable. Blocks, and paces the retries of a failure.
-    #[must_use]
-    pub fn save(&self, changes: &[u8]) -> bool {
+    /// Saves one batch of changes and returns whether it is durable. Blocks, and logs a failure.
+    pub(super) fn write(&self, changes: &[u8]) -> bool {
         // A panic poisons the mutex, so the callback is never called again.
         let save = || self.0.lock().is_ok_and(|mut state| state.save(changes));
-        if !self.0.lock().is_ok_and(|state| !state.is_failing) {
-            thread::sleep(RETRY_DELAY);
-        }
         catch_unwind(AssertUnwindSafe(save)).unwrap_or(false)
+    }
+
+    pub(super) fn is_failing(&self) -> bool {
+        !self.0.lock().is_ok_and(|state| !state.is_failing)
     }
 }
 

@@ -110,6 +110,13 @@ impl ServerHandle {
         self.server.left()
     }
 
+    /// Like [`left`](Self::left), but passes the start of the holds to `spill` in chunks and returns only the rest.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn spill_left(&self, spill: &mut dyn FnMut(&[u8])) -> Option<Left> {
+        self.server.spill_left(spill)
+    }
+
     /// Checks whether the server would grant a free lock now.
     ///
     /// # Errors
@@ -143,12 +150,18 @@ trait Control: Overseen {
     fn statistics(&self) -> Statistics;
     fn readiness(&self) -> Result<(), NotReady>;
     fn left(&self) -> Option<Left>;
+    fn spill_left(&self, spill: &mut dyn FnMut(&[u8])) -> Option<Left>;
 }
 
 impl<L: Locks + Oversight + Send> Control for Shared<L> {
     fn left(&self) -> Option<Left> {
         let now = self.clock.now();
         (!self.is_serving()).then(|| self.read(|hub| hub.locks().left(now)))
+    }
+
+    fn spill_left(&self, spill: &mut dyn FnMut(&[u8])) -> Option<Left> {
+        let now = self.clock.now();
+        (!self.is_serving()).then(|| self.read(|hub| hub.locks().spill_left(now, spill)))
     }
 
     fn shut_down(&self) {

@@ -30,7 +30,7 @@ fn shared() -> Arc<Shared> {
     let tokens = TokenRange { next: token(FIRST), last: token(u64::MAX) };
     let config = ServerConfig::new(Secret::default(), tokens).into_parts().expect("randomness").core;
     let clock = Clock::new();
-    Arc::new(Shared::new(clock, Hub::new(clock.now(), config).expect("limits above 0"), 0))
+    Arc::new(Shared::new(clock, Hub::new(clock.now(), config).expect("limits above 0")))
 }
 
 fn bytes(request: Request<'_>) -> Vec<u8> {

@@ -16,8 +16,8 @@ use super::handle::ServerHandle;
 use super::history::History;
 use super::leader::LeadHandle;
 use super::local::{self, LocalListener};
-use super::shared::{Clock, Shared};
-use super::{Footprint, Listening, Parts, ServerConfig, accept, background};
+use super::shared::{Clock, Shared, StartWrites};
+use super::{Footprint, Listening, Parts, Recorder, ServerConfig, accept, background};
 use crate::runtime::{Runtime, Task};
 
 /// A lock server with bound listeners. `L` is [`Table`] for a standalone server or [`Leader`] for a cluster
@@ -30,11 +30,12 @@ pub struct Server<R: Runtime, L: Locks = Table> {
     addresses: Vec<SocketAddr>,
     others: Vec<(Wire, SocketAddr)>,
     shared: Arc<Shared<L>>,
-    /// Each spawns a task that persists state. Called when serving starts.
-    spawn_writers: Vec<SpawnTask<L>>,
+    /// Called when serving starts.
+    spawn_writers: Option<SpawnWriters<L>>,
 }
 
-type SpawnTask<L> = Box<dyn FnOnce(Arc<Shared<L>>) -> Task + Send>;
+/// Starts the threads that persist a server's state.
+type SpawnWriters<L> = Box<dyn FnOnce(Arc<Shared<L>>) -> io::Result<StartWrites<L>> + Send>;
 
 impl<R: Runtime> Server<R> {
     /// Binds `addresses` and [`ServerConfig::listen`]. Connections wait in the backlog until the server runs.
@@ -49,16 +50,13 @@ impl<R: Runtime> Server<R> {
     pub async fn bind(addresses: impl ToSocketAddrs, mut config: ServerConfig) -> io::Result<Self> {
         let credentials = config.credentials.take();
         let is_base_only = config.is_base_only;
-        let checkpoints = config.checkpoints.take();
+        let recorder = config.take_recorder();
         let max_checkpoints = config.max_checkpoints;
         let max_watchers = config.max_watchers;
         let footprint = config.footprint;
         let parts = config.into_parts()?;
-        let mut recorder = parts.recorder.clone();
-        let low_water = if recorder.is_some() { ServerConfig::LOW_TOKENS } else { 0 };
         let history = History::standalone(SystemTime::now(), parts.is_overseen);
-        let mut server =
-            Self::listen(addresses, low_water, credentials, parts, footprint, history, Hub::new)?;
+        let mut server = Self::listen(addresses, credentials, parts, footprint, history, Hub::new)?;
         server.shared.call(|hub| {
             hub.offer_extension(!is_base_only);
             hub.with(server.shared.clock.now(), |locks| {
@@ -67,22 +65,22 @@ impl<R: Runtime> Server<R> {
                 locks.limit_finished(footprint.max_finished);
             });
         });
-        if let Some(recorder) = &mut recorder {
+        if let Some(mut recorder) = recorder {
             let Shared { clock, log, .. } = &*server.shared;
             server.shared.call(|hub| recorder.recall(clock.now(), hub, log))?;
-        }
-        server.spawn_writers.extend(recorder.map(|recorder| -> SpawnTask<Table> {
-            Box::new(|shared| Task::spawn::<R>(background::run_recorder::<R>(shared, recorder)))
-        }));
-        if let Some((stored, writer)) = checkpoints {
-            server
-                .shared
-                .call(|hub| hub.with(server.shared.clock.now(), |locks| locks.keep_checkpoints(stored)));
-            let spawn = |shared| Task::spawn::<R>(background::run_checkpoint_writer::<R>(shared, writer));
-            server.spawn_writers.push(Box::new(spawn));
+            server.spawn_writers = Some(Box::new(|shared| spawn_writers(recorder, shared)));
         }
         Ok(server)
     }
+}
+
+fn spawn_writers(recorder: Recorder, shared: Arc<Shared>) -> io::Result<StartWrites<Table>> {
+    recorder.start(move |report| {
+        // The holds of a stopped server must not change, because they may be saved already.
+        if shared.is_serving() && !shared.is_poisoned() {
+            shared.call(|hub| report(shared.clock.now(), hub));
+        }
+    })
 }
 
 impl<R: Runtime> Server<R, Leader> {
@@ -102,7 +100,6 @@ impl<R: Runtime> Server<R, Leader> {
         let ServerConfig { is_base_only, max_watchers, max_checkpoints, footprint, .. } = config;
         let server = Self::listen(
             addresses,
-            0,
             config.credentials.take(),
             config.into_parts()?,
             footprint,
@@ -128,7 +125,6 @@ impl<R: Runtime> Server<R, Leader> {
 impl<R: Runtime, L: Locks + Oversight + Send + 'static> Server<R, L> {
     fn listen(
         addresses: impl ToSocketAddrs,
-        low_water: u64,
         credentials: Option<Credentials>,
         Parts { core, listen, wires, is_overseen, .. }: Parts,
         footprint: Footprint,
@@ -147,13 +143,13 @@ impl<R: Runtime, L: Locks + Oversight + Send + 'static> Server<R, L> {
         let listeners = sockets.into_iter().map(|(wire, socket)| Ok((wire, R::listen(socket)?)));
         let listeners = listeners.collect::<io::Result<_>>()?;
         hub.with(clock.now(), Locks::keep_history);
-        let mut shared = Shared::new(clock, hub, low_water);
+        let mut shared = Shared::new(clock, hub);
         shared.history = Arc::new(history.with_capacity(footprint.max_events));
         if is_overseen {
             shared.track_holders();
         }
         let local = LocalListener::default();
-        Ok(Self { listeners, local, addresses, others, shared: Arc::new(shared), spawn_writers: Vec::new() })
+        Ok(Self { listeners, local, addresses, others, shared: Arc::new(shared), spawn_writers: None })
     }
 
     /// Returns the bound addresses of the text protocol, in configuration order.
@@ -179,14 +175,17 @@ impl<R: Runtime, L: Locks + Oversight + Send + 'static> Server<R, L> {
     /// Dropping the future closes all connections immediately.
     ///
     /// # Errors
-    /// Fails, and closes all connections, if the server panics internally.
+    /// Fails if a thread for the storage cannot be started. Also fails, and closes all connections, if the server
+    /// panics internally.
     pub async fn serve(self) -> io::Result<()> {
         let Self { listeners, local, addresses, others, shared, spawn_writers } = self;
         let _abort = AbortOnDrop(Arc::clone(&shared));
         shared.is_serving.store(true, Ordering::Release);
         let _timer = Task::spawn::<R>(background::run_timer::<R>(Arc::clone(&shared)));
         let _summaries = Task::spawn::<R>(background::run_summaries::<R>(Arc::clone(&shared.history)));
-        let _writers: Vec<Task> = spawn_writers.into_iter().map(|spawn| spawn(Arc::clone(&shared))).collect();
+        if let Some(spawn_writers) = spawn_writers {
+            shared.enable_writes(spawn_writers(Arc::clone(&shared))?);
+        }
         let accept =
             |(wire, listener)| Task::spawn::<R>(accept::accept::<R, L>(wire, listener, Arc::clone(&shared)));
         let local = Task::spawn::<R>(local::accept::<R, L>(local, Arc::clone(&shared)));
@@ -230,6 +229,7 @@ impl<L: Locks> Drop for AbortOnDrop<L> {
     fn drop(&mut self) {
         self.0.is_serving.store(false, Ordering::Release);
         self.0.abort();
+        self.0.disable_writes();
         self.0.history.flush();
     }
 }

@@ -60,12 +60,8 @@ pub(super) struct Shared<L = Table> {
     is_aborted: AtomicBool,
     /// Notified when the hub gets an earlier deadline.
     pub(super) deadline_moved: Signal,
-    /// Notified when fewer tokens remain than the low watermark.
-    pub(super) tokens_low: Signal,
-    /// Notified when the lock backend has an entry to persist or replicate.
+    /// Notified when a leader has an entry to replicate.
     pub(super) entry_ready: Signal,
-    /// Notified when a standalone server has checkpoints to save.
-    pub(super) checkpoints_changed: Signal,
     /// Wakes `serve` when a shutdown starts, the last connection closes, or the hub panics.
     pub(super) changed: Signal,
 }
@@ -76,28 +72,28 @@ struct Core<L> {
     /// The time until which the timer task sleeps. It may be earlier than the hub's next deadline, because
     /// removing a deadline does not wake the task.
     armed: Option<Instant>,
-    low_water: u64,
+    /// Present while a standalone server with storage is serving.
+    start_writes: Option<StartWrites<L>>,
 }
 
+/// Passes the hub's writes to the threads that perform them.
+pub(super) type StartWrites<L> = Box<dyn Fn(&mut Hub<L>) + Send>;
+
 impl<L: Locks> Shared<L> {
-    /// Creates the shared state. [`tokens_low`](Self::tokens_low) is notified when fewer than `low_water`
-    /// tokens remain.
-    pub(super) fn new(clock: Clock, hub: Hub<L>, low_water: u64) -> Self {
+    pub(super) fn new(clock: Clock, hub: Hub<L>) -> Self {
         Self {
             clock,
             log: Log::new(),
             history: Arc::default(),
             rejections: Rejections::default(),
             in_use: InUse::default(),
-            core: Mutex::new(Core { hub, wakers: BTreeMap::new(), armed: None, low_water }),
+            core: Mutex::new(Core { hub, wakers: BTreeMap::new(), armed: None, start_writes: None }),
             addresses: Addresses::default(),
             forwarder: OnceLock::new(),
             is_serving: AtomicBool::new(false),
             is_aborted: AtomicBool::new(false),
             deadline_moved: Signal::default(),
-            tokens_low: Signal::default(),
             entry_ready: Signal::default(),
-            checkpoints_changed: Signal::default(),
             changed: Signal::default(),
         }
     }
@@ -126,6 +122,18 @@ impl<L: Locks> Shared<L> {
         }
         let now = self.clock.now();
         self.read(|hub| hub.readiness(now))
+    }
+
+    /// Starts the hub's writes, now and after every later call.
+    pub(super) fn enable_writes(&self, start_writes: StartWrites<L>) {
+        self.with_core(|core| core.start_writes = Some(start_writes));
+    }
+
+    /// Starts no further writes, and frees the storage.
+    pub(super) fn disable_writes(&self) {
+        let start_writes = self.core.lock().unwrap_or_else(PoisonError::into_inner).start_writes.take();
+        // Closing the storage may block, so the hub must be unlocked first.
+        drop(start_writes);
     }
 
     /// Registers the waker to wake when the hub has an update for connection `id`.
@@ -225,13 +233,12 @@ impl<L: Locks> Shared<L> {
         let mut core = self.lock();
         core.hub.watch(is_watched);
         let result = call(&mut core);
+        core.start_writes();
         let wakers = core.poll_wakers();
         let is_earlier = core.arm();
-        let is_low = core.hub.tokens_left() < core.low_water;
         // A leader may need an entry to confirm an event.
         let notable = core.hub.take_history();
         let has_entry = core.hub.locks().has_entry();
-        let has_unsaved = core.hub.locks().has_unsaved_checkpoints();
         let notices = if is_watched { core.hub.take_labeled_notices() } else { Vec::new() };
         drop(core);
         self.log.labeled_locks(notices);
@@ -239,14 +246,8 @@ impl<L: Locks> Shared<L> {
         if is_earlier {
             self.deadline_moved.notify();
         }
-        if is_low {
-            self.tokens_low.notify();
-        }
         if has_entry {
             self.entry_ready.notify();
-        }
-        if has_unsaved {
-            self.checkpoints_changed.notify();
         }
         self.history.record(notable);
         result
@@ -269,6 +270,12 @@ impl Drop for NotifyOnPanic<'_> {
 }
 
 impl<L: Locks> Core<L> {
+    fn start_writes(&mut self) {
+        if let Some(start_writes) = &self.start_writes {
+            start_writes(&mut self.hub);
+        }
+    }
+
     /// Returns the wakers of the connections that need an update. A task without a registered waker fetches
     /// its updates on its first poll.
     fn poll_wakers(&mut self) -> Vec<Waker> {
@@ -313,7 +320,7 @@ mod tests {
         let config = ServerConfig::new(Secret::default(), fresh_tokens().unwrap());
         let clock = Clock::new();
         let hub = Hub::new(clock.now(), config.into_parts().unwrap().core).unwrap();
-        let shared = Shared::new(clock, hub, 0);
+        let shared = Shared::new(clock, hub);
         let is_notified = || shared.changed.poll(&Context::from_waker(Waker::noop())).is_ready();
 
         shared.call(|hub| hub.handle_timeout(clock.now()));

@@ -74,7 +74,8 @@ fn serve(settings: &Settings, log: &LogHandle) -> Result<(), Failure> {
         life.not_begun();
         return served.map_err(Failure::internal);
     };
-    let ended = served.map_err(Failure::internal).and_then(|()| life.finish(|| handle.left()));
+    let ended =
+        served.map_err(Failure::internal).and_then(|()| life.finish_with(|spill| handle.spill_left(spill)));
     announced.and(ended)
 }
 

@@ -5,6 +5,7 @@ use std::fmt;
 use std::io::{self, Read as _};
 use std::net::{Shutdown, SocketAddr};
 use std::ops::Range;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,19 +17,19 @@ use ticketing_host::server::{Log, fresh_nonce};
 use ticketing_host::socket::{self, ACCEPT_PAUSE, ACCEPTS_PER_TURN, READS_OF_OVERDUE};
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::limits::READ_BUFFER_LEN;
-use ticketing_proto::lock::Locks as _;
 use ticketing_proto::server::{CloseReason, Hub, Server as Core, ServerEvent, Wire};
 use ticketing_proto::time::Instant;
 
-use super::checkpoints::CheckpointThread;
 use super::handle::{ServerHandle, Shared};
 use super::peers::{Peer, Peers};
-use super::record::StateWriter;
 use super::{Clock, Server};
 use crate::poll::SHORT_IO_CLEARS_READINESS;
 
 /// The maximum number of reads from one connection per turn.
 const READS_PER_TURN: usize = 4;
+
+/// Passes the hub's writes to the threads that perform them. It only sends on channels, so it is unwind safe.
+type StartWrites = AssertUnwindSafe<Box<dyn Fn(&mut Hub) + Send>>;
 
 /// A server that your event loop drives. Created by [`Server::embed`].
 ///
@@ -62,8 +63,7 @@ pub struct EmbeddedServer {
     clock: Clock,
     log: Log,
     shared: Arc<Shared>,
-    state_writer: Option<StateWriter>,
-    checkpoints: Option<CheckpointThread>,
+    start_writes: Option<StartWrites>,
     registry: Registry,
     tokens: Range<usize>,
     /// The listeners use the first mio tokens of the range, and connections use the rest.
@@ -96,14 +96,15 @@ impl EmbeddedServer {
         tokens: Range<usize>,
         waker: Arc<Waker>,
     ) -> io::Result<Self> {
-        let Server { listeners, addresses, others, clock, recorder, checkpoints, shared, .. } = server;
+        let Server { listeners, addresses, others, clock, recorder, shared, .. } = server;
         let log = Log::new();
         log.serving(&addresses, &others);
         // This cannot fail, because a server is embedded only once.
-        let _ = shared.waker.set(Arc::clone(&waker));
-        let state_writer = recorder.map(|recorder| StateWriter::start(recorder, waker)).transpose()?;
-        let checkpoints =
-            checkpoints.map(|it| CheckpointThread::start(it, Arc::clone(&shared))).transpose()?;
+        let _ = shared.waker.set(waker);
+        let reporter = Arc::clone(&shared);
+        let start_writes =
+            recorder.map(|recorder| recorder.start(move |report| reporter.report_write(report)));
+        let start_writes = start_writes.transpose()?.map(AssertUnwindSafe);
         let mut listeners: Vec<_> =
             listeners.into_iter().map(|(wire, socket)| Listener { wire, socket, is_ready: true }).collect();
         for (listener, token) in listeners.iter_mut().zip(tokens.clone()) {
@@ -115,8 +116,7 @@ impl EmbeddedServer {
             clock,
             log,
             shared,
-            state_writer,
-            checkpoints,
+            start_writes,
             registry,
             first_slot: tokens.start + listeners.len(),
             tokens,
@@ -173,15 +173,13 @@ impl EmbeddedServer {
         if core.poll_timeout().is_some_and(|at| at <= now) {
             core.handle_timeout(now);
         }
-        if let Some(state_writer) = &mut self.state_writer {
-            state_writer.turn(now, core, &self.log);
-        }
-        if let Some(checkpoints) = &self.checkpoints {
-            checkpoints.turn(now, core);
-        }
         // Write last, so that all replies to one read go out in one write.
         self.handle_core_events(core);
         self.send_all(core);
+        // Sending can execute requests too, so nothing that needs storage may follow this.
+        if let Some(AssertUnwindSafe(start_writes)) = &self.start_writes {
+            core.change(now, start_writes);
+        }
         if is_watched {
             self.log.labeled_locks(core.change(now, Hub::take_labeled_notices));
         }
@@ -204,13 +202,7 @@ impl EmbeddedServer {
         let accept = can_accept.then_some(self.accept_pause.unwrap_or(now));
         let read = (!self.read_queue.is_empty()).then_some(now);
         let core = self.shared.lock();
-        let state_writer =
-            self.state_writer.as_ref().and_then(|state_writer| state_writer.next_timeout(now, &core));
-        let save = core.hub().locks().has_unsaved_checkpoints().then_some(now);
-        let next = [core.poll_timeout(), accept, read, state_writer, save, self.summary_due]
-            .into_iter()
-            .flatten()
-            .min();
+        let next = [core.poll_timeout(), accept, read, self.summary_due].into_iter().flatten().min();
         next.map(|at| at.saturating_since(now))
     }
 

@@ -97,6 +97,15 @@ impl ServerHandle {
         (!is_serving).then(|| self.shared.with_core(|core| core.hub().locks().left(self.shared.clock.now())))
     }
 
+    /// Like [`left`](Self::left), but passes the start of the holds to `spill` in chunks and returns only the rest.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn spill_left(&self, spill: &mut dyn FnMut(&[u8])) -> Option<Left> {
+        let is_serving = self.shared.is_serving.load(Ordering::Acquire);
+        let now = self.shared.clock.now();
+        (!is_serving).then(|| self.shared.with_core(|core| core.hub().locks().spill_left(now, spill)))
+    }
+
     /// Checks whether the server would grant a free lock now.
     ///
     /// # Errors
@@ -178,9 +187,12 @@ impl Shared {
         self.core.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reports the result of saving a batch of checkpoints, and wakes the loop.
-    pub(super) fn handle_checkpoints_saved(&self, is_durable: bool) {
-        self.change(|hub| hub.with(self.clock.now(), |locks| locks.handle_checkpoints_saved(is_durable)));
+    /// Reports the result of a write, and wakes the loop.
+    pub(super) fn report_write(&self, report: impl FnOnce(Instant, &mut Hub)) {
+        // The holds of a stopped server must not change, because they may be saved already.
+        if self.is_serving.load(Ordering::Acquire) {
+            self.change(|hub| report(self.clock.now(), hub));
+        }
     }
 
     /// Applies a handle's change to the hub and wakes the loop.

@@ -449,11 +449,22 @@ impl Life {
     /// Fails with [`SYSTEM`] if the state directory cannot be written. Also fails if `left` returns `None`
     /// because the server is still running. The next start is safe in both cases, but may have to wait.
     pub fn finish(self, left: impl FnOnce() -> Option<Left>) -> Result<(), Failure> {
+        self.finish_with(|_| left())
+    }
+
+    /// Like [`finish`](Self::finish), but `left` may pass the start of the holds to its argument in chunks.
+    #[doc(hidden)]
+    pub fn finish_with(
+        self,
+        left: impl FnOnce(&mut dyn FnMut(&[u8])) -> Option<Left>,
+    ) -> Result<(), Failure> {
         const FAILED: &str = "failed to persist the state at shutdown";
         let Some(dir) = self.0 else { return Ok(()) };
+        let mut dir = dir.lock().unwrap_or_else(PoisonError::into_inner);
+        let left = left(&mut |chunk| dir.append_holds(chunk));
         let left =
-            left().ok_or_else(|| Failure::internal(format_args!("{FAILED}: the server is still running")))?;
-        dir.lock().unwrap_or_else(PoisonError::into_inner).end(&left).map_err(|error| {
+            left.ok_or_else(|| Failure::internal(format_args!("{FAILED}: the server is still running")))?;
+        dir.end(&left).map_err(|error| {
             Failure::new(
                 SYSTEM,
                 format_args!("{FAILED}: {error}; the next start may wait for earlier leases to expire"),

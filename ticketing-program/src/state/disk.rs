@@ -7,8 +7,6 @@ use std::path::Path;
 
 use ticketing_host::owner::inherit_owner;
 
-use super::format::FileId;
-
 /// The I/O steps that change a file. Tests implement this trait to inject a fault at each step.
 pub(super) trait Disk: Send {
     fn write(&mut self, file: &mut File, bytes: &[u8]) -> io::Result<usize> {
@@ -40,26 +38,14 @@ impl dyn Disk {
         self.sync(file)
     }
 
-    /// Writes and syncs a temporary file.
-    pub(super) fn create(
-        &mut self,
-        path: &Path,
-        mode: u32,
-        contents: impl FnOnce(FileId) -> Vec<u8>,
-    ) -> io::Result<File> {
-        let create = || {
-            // A file left by a crash would keep its permissions, and a link would lead to another file.
-            if path.symlink_metadata().is_ok() {
-                fs::remove_file(path)?;
-            }
-            let mut file = File::options().read(true).write(true).create_new(true).mode(mode).open(path)?;
-            inherit_owner(path);
-            let bytes = contents(FileId::of(&file)?);
-            // A partial file would take the rest of a full disk.
-            self.write_synced(&mut file, &bytes).inspect_err(|_| drop(fs::remove_file(path)))?;
-            Ok(file)
-        };
-        create().map_err(|error| with_path("write", path, &error))
+    /// Appends to the temporary file at `path`.
+    pub(super) fn append(&mut self, file: &mut File, path: &Path, bytes: &[u8]) -> io::Result<()> {
+        DiskWriter { disk: self, file }.write_all(bytes).map_err(|error| discard(path, &error))
+    }
+
+    /// Syncs the temporary file at `path`.
+    pub(super) fn complete(&mut self, file: &File, path: &Path) -> io::Result<()> {
+        self.sync(file).map_err(|error| discard(path, &error))
     }
 
     /// Renames the file `from` in the directory `dir` at `path`, and syncs the directory.
@@ -68,6 +54,26 @@ impl dyn Disk {
         self.rename(&path.join(from), &to).map_err(|error| with_path("replace", &to, &error))?;
         self.sync(dir).map_err(|error| with_path("sync", path, &error))
     }
+}
+
+/// Creates a temporary file.
+pub(super) fn create_empty(path: &Path, mode: u32) -> io::Result<File> {
+    let create = || {
+        // A file left by a crash would keep its permissions, and a link would lead to another file.
+        if path.symlink_metadata().is_ok() {
+            fs::remove_file(path)?;
+        }
+        File::options().read(true).write(true).create_new(true).mode(mode).open(path)
+    };
+    let file = create().map_err(|error| with_path("write", path, &error))?;
+    inherit_owner(path);
+    Ok(file)
+}
+
+/// Removes a temporary file after a failed write, because it would take the rest of a full disk.
+fn discard(path: &Path, error: &io::Error) -> io::Error {
+    drop(fs::remove_file(path));
+    with_path("write", path, error)
 }
 
 pub(super) fn with_path(action: &str, path: &Path, error: &io::Error) -> io::Error {

@@ -19,18 +19,19 @@
 mod watch;
 
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, Read as _, Seek as _, SeekFrom};
+use std::io::{self, BufRead as _, BufReader, Read, Seek as _, SeekFrom};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use sha2::{Digest as _, Sha256};
 use ticketing_host::owner::open_with;
-use ticketing_proto::lock::Checkpoints;
+use ticketing_proto::lock::{Change, Checkpoints};
 use tracing::warn;
 
 pub(super) use self::watch::WatchedStore;
-use super::disk::{Disk, with_path};
+use super::CHUNK_LEN;
+use super::disk::{Disk, create_empty, with_path};
 use super::format::FileId;
 
 pub(super) const STORE: &str = "checkpoints";
@@ -52,6 +53,12 @@ struct Confirmed {
 }
 
 impl Confirmed {
+    /// Describes a store that has one record for each checkpoint.
+    fn of(checkpoints: &Checkpoints) -> Self {
+        let empty = Self { has_job_fields: checkpoints.has_job_fields(), ..Self::default() };
+        chunks(checkpoints).fold(empty, |confirmed, records| confirmed.and(&records))
+    }
+
     fn and(mut self, records: &[u8]) -> Self {
         self.len += records.len() as u64;
         self.digest.update(records);
@@ -104,10 +111,8 @@ pub(super) struct Contents {
 impl Contents {
     /// Reads a store. An error of kind `InvalidData` describes its damage.
     pub(super) fn read(mut file: &File) -> io::Result<Self> {
-        let mut bytes = Vec::new();
-        let actual = FileId::of(file)?;
-        file.rewind().and_then(|()| file.read_to_end(&mut bytes))?;
-        Self::parse(&bytes, actual).map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))
+        file.rewind()?;
+        Self::parse(file, FileId::of(file)?)
     }
 
     /// Returns whether a store matches its checksum. The records are never in memory.
@@ -126,18 +131,60 @@ impl Contents {
         Ok(confirmed.header(id) == header)
     }
 
-    fn parse(bytes: &[u8], actual: FileId) -> Result<Self, &'static str> {
-        let (header, rest) = bytes.split_first_chunk().ok_or("it is truncated")?;
-        let Header { len, id, has_job_fields } = Header::parse(header)?;
-        let records = usize::try_from(len).ok().and_then(|len| rest.get(..len));
-        let records = records.ok_or("it is truncated")?;
-        let confirmed = Confirmed { has_job_fields, ..Confirmed::default() }.and(records);
+    /// Decodes a store in chunks.
+    fn parse(mut input: impl Read, actual: FileId) -> io::Result<Self> {
+        let damage = |why: &str| io::Error::new(io::ErrorKind::InvalidData, why);
+        let mut header = [0; HEADER_LEN];
+        input.read_exact(&mut header).map_err(|error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => damage("it is truncated"),
+            _ => error,
+        })?;
+        let Header { len, id, has_job_fields } = Header::parse(&header).map_err(damage)?;
+        let mut input = input.take(len);
+        let mut confirmed = Confirmed { has_job_fields, ..Confirmed::default() };
         let mut checkpoints = Checkpoints::default();
-        if confirmed.header(id) != header || checkpoints.apply(records).is_err() {
-            return Err("it is corrupt");
+        let mut records = Vec::new();
+        while let read @ 1.. = (&mut input).take(CHUNK_LEN as u64).read_to_end(&mut records)? {
+            confirmed = confirmed.and(&records[records.len() - read..]);
+            let whole = whole_records(&records);
+            // No record is as long as a chunk.
+            if checkpoints.apply(&records[..whole]).is_err() || records.len() - whole >= CHUNK_LEN {
+                return Err(damage("it is corrupt"));
+            }
+            records.drain(..whole);
+        }
+        if confirmed.len < len {
+            return Err(damage("it is truncated"));
+        }
+        if confirmed.header(id) != header || !records.is_empty() {
+            return Err(damage("it is corrupt"));
         }
         Ok(Self { checkpoints, is_copy: !id.is_same_file(actual), confirmed })
     }
+}
+
+/// Returns the length of the valid records at the start of `bytes`.
+fn whole_records(bytes: &[u8]) -> usize {
+    let mut rest = bytes;
+    let mut len = 0;
+    while Change::read(&mut rest).is_ok() {
+        len = bytes.len() - rest.len();
+    }
+    len
+}
+
+/// Encodes one record for each checkpoint, in chunks.
+fn chunks(checkpoints: &Checkpoints) -> impl Iterator<Item = Vec<u8>> {
+    let mut rest = checkpoints.iter();
+    std::iter::from_fn(move || {
+        let mut records = Vec::new();
+        while records.len() < CHUNK_LEN
+            && let Some((key, checkpoint)) = rest.next()
+        {
+            Change::Checkpoint { key, checkpoint }.write(&mut records);
+        }
+        (!records.is_empty()).then_some(records)
+    })
 }
 
 /// The writer of a store. The caller holds the directory's lock.
@@ -179,9 +226,7 @@ impl Store {
         };
         self.log = Some(resume().map_err(|error| with_path("write", &path, &error))?);
         self.checkpoints.clone_from(&contents.checkpoints);
-        let mut live = Vec::new();
-        self.checkpoints.write(&mut live);
-        self.limit = limit_after(&live);
+        self.limit = limit_after(chunks(&self.checkpoints).map(|records| records.len() as u64).sum());
         Ok(())
     }
 
@@ -226,17 +271,21 @@ impl Store {
 
     /// Writes a new file with one record per key.
     fn replace(&mut self) -> io::Result<()> {
-        let mut live = Vec::new();
-        self.checkpoints.write(&mut live);
-        let has_job_fields = self.checkpoints.has_job_fields();
-        let confirmed = Confirmed { has_job_fields, ..Confirmed::default() }.and(&live);
+        let confirmed = Confirmed::of(&self.checkpoints);
+        let limit = limit_after(confirmed.len);
         let dir = File::open(&self.dir).map_err(|error| with_path("open", &self.dir, &error))?;
-        let contents = |id| [&confirmed.header(id)[..], &live].concat();
-        let file = self.disk.create(&self.dir.join(TEMPORARY), 0o600, contents)?;
+        let temporary = self.dir.join(TEMPORARY);
+        let mut file = create_empty(&temporary, 0o600)?;
+        let id = FileId::of(&file).map_err(|error| with_path("write", &temporary, &error))?;
+        self.disk.append(&mut file, &temporary, &confirmed.header(id))?;
+        for records in chunks(&self.checkpoints) {
+            self.disk.append(&mut file, &temporary, &records)?;
+        }
+        self.disk.complete(&file, &temporary)?;
         let log = Log::new(file, confirmed).map_err(|error| with_path("write", &self.dir, &error))?;
         self.disk.replace(&dir, &self.dir, TEMPORARY, STORE)?;
         self.log = Some(log);
-        self.limit = limit_after(&live);
+        self.limit = limit;
         self.is_changed = false;
         Ok(())
     }
@@ -288,8 +337,8 @@ impl Log {
     }
 }
 
-fn limit_after(live: &[u8]) -> u64 {
-    2 * live.len() as u64 + MIN_GROWTH
+fn limit_after(live_len: u64) -> u64 {
+    2 * live_len + MIN_GROWTH
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use core::ops::Bound;
 
 use super::Change;
 use super::encoding::{Format, Input, Malformed, write_bytes};
+use super::stream::{Reader, Writer};
 use crate::checkpoint::{Checkpoint, MAX_NUMBER};
 use crate::id::Token;
 use crate::key::KeyRef;
@@ -123,25 +124,30 @@ impl Checkpoints {
     }
 
     /// Appends the checkpoints' part of a snapshot.
-    pub(super) fn write_section(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&(self.len() as u64).to_be_bytes());
+    pub(super) fn write_section(&self, writer: &mut Writer<'_, '_>) {
+        writer.item().extend_from_slice(&(self.len() as u64).to_be_bytes());
         // Only a snapshot with job fields has a format for each entry.
         let start = usize::from(!self.has_job_fields());
-        self.entries.iter().for_each(|entry| out.extend_from_slice(&entry.0[start..]));
+        self.entries.iter().for_each(|entry| writer.item().extend_from_slice(&entry.0[start..]));
     }
 
-    pub(super) fn read_section(input: &mut Input<'_>, format: Format) -> Result<Self, Malformed> {
+    pub(super) fn read_section(reader: &mut Reader<'_>, format: Format) -> Result<Self, Malformed> {
         let mut checkpoints = Self::default();
-        let mut previous = None;
-        for _ in 0..input.number()? {
-            let format = if format == Format::Jobs { input.format()? } else { format };
-            let (key, checkpoint) = read_checkpoint(input, format)?;
-            if previous.replace(key) >= Some(key) {
-                return Err(Malformed::Checkpoint);
-            }
-            checkpoints.set(key, Some(&checkpoint));
+        for _ in 0..reader.number()? {
+            reader.item(|input| checkpoints.read_entry(input, format))?;
         }
         Ok(checkpoints)
+    }
+
+    /// Adds the next checkpoint of a snapshot, whose key must follow all others.
+    fn read_entry(&mut self, input: &mut Input<'_>, format: Format) -> Result<(), Malformed> {
+        let format = if format == Format::Jobs { input.format()? } else { format };
+        let (key, checkpoint) = read_checkpoint(input, format)?;
+        if self.entries.last().is_some_and(|last| last.key() >= key.as_bytes()) {
+            return Err(Malformed::Checkpoint);
+        }
+        self.set(key, Some(&checkpoint));
+        Ok(())
     }
 }
 

@@ -136,7 +136,40 @@ impl<X: Default> Holds<X> {
 
     /// Advances the counter so that no token below `next` is issued.
     pub fn skip_to(&mut self, next: Token) {
-        self.last_token = self.last_token.max(next.value() - 1);
+        self.skip_past(next.value() - 1);
+    }
+
+    pub(super) fn skip_past(&mut self, last: u64) {
+        self.last_token = self.last_token.max(last);
+    }
+
+    /// Moves the holds into a state with other per-key data, one chunk of entries at a time.
+    pub(super) fn with_local<Y: Default>(self) -> Holds<Y> {
+        Holds {
+            key_hasher: self.key_hasher,
+            entries: self.entries.map(|KeyEntry { key, hold, .. }| KeyEntry {
+                key,
+                hold,
+                local: Y::default(),
+            }),
+            by_key: self.by_key,
+            hints: self.hints,
+            details: self.details,
+            key_sets: self.key_sets,
+            labels: self.labels,
+            groups: self.groups,
+            by_request: self.by_request,
+            request_hasher: self.request_hasher,
+            tombstones: self.tombstones,
+            checkpoints: self.checkpoints,
+            held_len: self.held_len,
+            extended_len: self.extended_len,
+            last_token: self.last_token,
+        }
+    }
+
+    pub(super) fn hash_seed(&self) -> [u64; 2] {
+        self.key_hasher.keys().into()
     }
 
     /// Returns the number of held keys, counting a key once for each of its holds.
@@ -357,14 +390,27 @@ impl<X: Default> Holds<X> {
         self.extension(self.record(id)).is_some_and(|it| it.request == request)
     }
 
+    /// Returns the hold whose id is the entry `index`, if there is one.
+    pub(super) fn hold_at(&self, index: u32) -> Option<Record> {
+        self.holder(KeyId(index)).filter(|hold| hold.id.0 == index)
+    }
+
+    /// Returns all holds in the order of their entries.
+    pub(super) fn unordered(&self) -> impl Iterator<Item = Record> {
+        self.entries.iter().filter_map(|(index, _)| self.hold_at(index))
+    }
+
     /// Returns all holds in token order.
     pub(super) fn in_order(&self) -> impl Iterator<Item = Record> {
-        let holds = self.entries.iter().filter_map(|(index, _)| {
-            self.holder(KeyId(index)).filter(|hold| hold.id.0 == index).map(|hold| (hold.token, index))
-        });
-        let mut holds: Vec<_> = holds.collect();
-        holds.sort_unstable();
-        holds.into_iter().map(|(_, id)| self.record(HoldId(id)))
+        /// Packed, because this is all the memory that saving a hold needs.
+        #[derive(Clone, Copy)]
+        #[repr(Rust, packed(4))]
+        struct Sorted(Token, HoldId);
+
+        let mut holds = Vec::with_capacity(self.len());
+        holds.extend(self.unordered().map(|hold| Sorted(hold.token, hold.id)));
+        holds.sort_unstable_by_key(|&Sorted(token, _)| token);
+        holds.into_iter().map(|Sorted(_, id)| self.record(id))
     }
 
     /// Returns the keys of a hold in ascending order.

@@ -14,6 +14,7 @@ use super::journal::Journal;
 use super::list::{Links, List, Queue};
 use super::record::{Extension, HoldId, KeyId, Owner, Record, Terms};
 use super::slab::Slab;
+use super::stream::{Spill, Writer};
 use super::tombstones::{MAX_REPLICATED_FINISHED, Retention};
 use super::{Change, Checkpoints, Command, Grant};
 use crate::id::{RequestId, Token};
@@ -34,7 +35,8 @@ pub(super) struct Leases<J> {
     /// up.
     idle: List,
     idle_len: usize,
-    /// The token of each entry at the last restart, in ascending order.
+    /// The token of each entry when the leadership began, in ascending order. A restarted server has no earlier
+    /// grants to find, and keeps only the last token.
     inherited: Vec<Token>,
     /// Keys that must not be granted yet (`XA-7`).
     reserved: BTreeSet<KeyId>,
@@ -124,13 +126,10 @@ impl<J: Journal> Leases<J> {
 
     /// Encodes the live holds, each with its remaining lease rounded up to whole seconds. Omits the
     /// checkpoints, which have their own store.
-    pub(super) fn snapshot(&self, now: Instant) -> Vec<u8> {
+    pub(super) fn snapshot(&self, now: Instant, spill: Option<Spill<'_>>) -> Vec<u8> {
         let mut bytes = Vec::new();
-        self.holds.write_with(
-            &Checkpoints::default(),
-            |hold| self.deadline(hold).saturating_since(now),
-            &mut bytes,
-        );
+        let left = |hold| self.deadline(hold).saturating_since(now);
+        self.holds.write_with(&Checkpoints::default(), left, Writer::new(&mut bytes, spill));
         bytes
     }
 

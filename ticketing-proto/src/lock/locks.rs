@@ -242,6 +242,15 @@ pub trait Locks: Debug {
         Left { longest: Duration::ZERO, holds: None }
     }
 
+    /// Like [`left`](Self::left), but passes the start of the holds to `spill` in chunks and returns only the
+    /// rest, so that they are never in memory as a whole.
+    #[doc(hidden)]
+    #[must_use]
+    fn spill_left(&self, now: Instant, spill: &mut dyn FnMut(&[u8])) -> Left {
+        let _ = spill;
+        self.left(now)
+    }
+
     /// Returns the number of fencing tokens that can still be issued (`FI-6`).
     #[must_use]
     fn tokens_left(&self) -> u64;

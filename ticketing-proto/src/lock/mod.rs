@@ -92,7 +92,7 @@
 //!
 //! [`Checkpoints`] are part of [`Holds`], in a map of their own that acquires never read. A checkpoint is sent
 //! only when every earlier change is durable (`CP-3`). A [`Leader`] waits for the next commit, and a standalone
-//! [`Table`] until its host has [saved](Table::keep_checkpoints) the changes.
+//! [`Table`] until its host has [stored](crate::server::Hub::poll_store) the changes.
 
 mod admission;
 mod answer;
@@ -124,6 +124,7 @@ mod request;
 mod results;
 mod slab;
 mod snapshot;
+mod stream;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -94,6 +94,20 @@ impl<T> Slab<T> {
         value
     }
 
+    /// Converts every value and keeps its index. At most one chunk exists twice at a time.
+    pub(super) fn map<U>(self, convert: impl Fn(T) -> U) -> Slab<U> {
+        let convert_chunk = |Chunk { entries, vacant, used }: Chunk<T>| {
+            let mut converted = Vec::with_capacity(entries.capacity());
+            converted.extend(entries.into_iter().map(|entry| match entry {
+                Entry::Vacant { next } => Entry::Vacant { next },
+                Entry::Used(value) => Entry::Used(convert(value)),
+            }));
+            Chunk { entries: converted, vacant, used }
+        };
+        let Self { chunks, room, first_room, spare, len } = self;
+        Slab { chunks: chunks.into_iter().map(convert_chunk).collect(), room, first_room, spare, len }
+    }
+
     pub(super) fn get(&self, index: u32) -> Option<&T> {
         let (at, entry) = locate(index);
         match self.chunks.get(at)?.entries.get(entry)? {

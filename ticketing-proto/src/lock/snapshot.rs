@@ -23,18 +23,15 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use sha2::{Digest, Sha256};
-
 use super::Checkpoints;
 use super::encoding::{Format, Input, Malformed, Millis, rounded_up, write_keys, write_label};
 use super::holds::Holds;
-use super::record::{Extension, HoldId, KeyId, Owner, Record, Terms};
+use super::record::{Extension, KeyId, Owner, Record, Terms};
+use super::stream::{CHUNK_LEN, Reader, Writer};
 use crate::id::Token;
-use crate::key::KeyRef;
+use crate::key::{KeyRef, MAX_KEYS};
 use crate::limits::LeaseSecs;
 use crate::sharing::Limit;
-
-const CHECKSUM_LEN: usize = 32;
 
 impl<X: Default> Holds<X> {
     /// Appends the [encoding](Holds::write), with these `checkpoints` and each lease set to the time `left`,
@@ -43,21 +40,24 @@ impl<X: Default> Holds<X> {
         &self,
         checkpoints: &Checkpoints,
         left: impl Fn(Record) -> Duration,
-        out: &mut Vec<u8>,
+        mut writer: Writer<'_, '_>,
     ) {
-        let start = out.len();
-        let live = self.in_order().filter_map(|hold| Some((hold, rounded_up(left(hold))?)));
-        let live: Vec<_> = live.map(|(hold, lease)| (hold.id, lease)).collect();
-        let is_extended = |&(id, _): &(HoldId, _)| self.extension(self.record(id)).is_some();
-        let is_shared = |&(id, _): &(HoldId, _)| self.shared_key(self.record(id)).is_some();
-        let has_shared = !self.groups.is_empty() && live.iter().any(is_shared);
-        let format =
-            self.format(self.has_extended() && live.iter().any(is_extended), has_shared, checkpoints);
+        let mut count = 0_u64;
+        let mut has_extended = false;
+        let mut has_shared = false;
+        for hold in self.unordered().filter(|&hold| !left(hold).is_zero()) {
+            count += 1;
+            has_extended |= self.extension(hold).is_some();
+            has_shared |= self.shared_key(hold).is_some();
+        }
+        let format = self.format(has_extended, has_shared, checkpoints);
+        let out = writer.item();
         out.push(format as u8);
         out.extend_from_slice(&self.last_given().to_be_bytes());
-        out.extend_from_slice(&(live.len() as u64).to_be_bytes());
-        for (id, lease) in live {
-            let hold = self.record(id);
+        out.extend_from_slice(&count.to_be_bytes());
+        for hold in self.in_order() {
+            let Some(lease) = rounded_up(left(hold)) else { continue };
+            let out = writer.item();
             out.extend_from_slice(&hold.token.value().to_be_bytes());
             out.extend_from_slice(&lease.secs().to_be_bytes());
             write_keys(self.keys(&hold).iter().map(|&key| self.key(key).as_bytes()), out);
@@ -66,14 +66,13 @@ impl<X: Default> Holds<X> {
             }
         }
         if format >= Format::FinishedIds {
-            out.extend_from_slice(&(self.finished_len() as u64).to_be_bytes());
-            self.tombstones.iter().for_each(|request| out.extend_from_slice(&request.expose()));
+            writer.item().extend_from_slice(&(self.finished_len() as u64).to_be_bytes());
+            self.tombstones.iter().for_each(|request| writer.item().extend_from_slice(&request.expose()));
         }
         if format >= Format::Checkpoints {
-            checkpoints.write_section(out);
+            checkpoints.write_section(&mut writer);
         }
-        let checksum = Sha256::digest(&out[start..]);
-        out.extend_from_slice(&checksum);
+        writer.finish();
     }
 
     /// Returns the lowest format that can express this state.
@@ -106,7 +105,7 @@ impl<X: Default> Holds<X> {
 impl Holds {
     /// Appends the canonical encoding of all holds and the token counter. Equal states produce equal bytes.
     pub fn write(&self, out: &mut Vec<u8>) {
-        self.write_with(&self.checkpoints, |hold| hold.lease.duration(), out);
+        self.write_with(&self.checkpoints, |hold| hold.lease.duration(), Writer::new(out, None));
     }
 
     /// Decodes holds from the whole of `bytes`. See [`new`](Self::new) for `hash_seed`.
@@ -114,55 +113,80 @@ impl Holds {
     /// # Errors
     /// Returns [`Malformed`] for the first error found.
     pub fn read(bytes: &[u8], hash_seed: [u64; 2]) -> Result<Self, Malformed> {
+        let mut chunks = bytes.chunks(CHUNK_LEN);
+        Self::read_chunks(
+            &mut |buffer| buffer.extend_from_slice(chunks.next().unwrap_or_default()),
+            hash_seed,
+        )
+    }
+
+    /// Like [`read`](Self::read), for an encoding that is not in memory. `fill` appends its next bytes to a
+    /// buffer, or nothing at the end.
+    #[doc(hidden)]
+    pub fn read_chunks(fill: &mut dyn FnMut(&mut Vec<u8>), hash_seed: [u64; 2]) -> Result<Self, Malformed> {
+        let mut reader = Reader::new(fill);
         // Another version may have another checksum.
-        Input(bytes).format()?;
-        let content = bytes.len().checked_sub(CHECKSUM_LEN).ok_or(Malformed::Truncated)?;
-        let (content, checksum) = bytes.split_at(content);
-        if Sha256::digest(content)[..] != *checksum {
-            return Err(Malformed::Checksum);
+        let format = reader.format()?;
+        let holds = Self::read_items(&mut reader, format, hash_seed);
+        // Damage is the real cause of any other error.
+        let trailing = reader.finish()?;
+        let holds = holds?;
+        if trailing > 0 {
+            return Err(Malformed::Trailing { len: trailing });
         }
-        let mut input = Input(content);
-        let format = input.format()?;
-        let last_token = input.number()?;
-        let count = input.number()?;
-        let mut holds = Self::counting_from(last_token, hash_seed);
-        let mut previous = 0;
-        let mut ids = Vec::new();
-        for _ in 0..count {
-            let token = input.token_after(previous, last_token)?;
-            let lease = input.lease()?;
-            let keys = input.keys()?;
-            let terms = match format {
-                Format::Base => Terms::new(lease, Owner::Anonymous),
-                _ => holds.read_terms(&mut input, format, token, lease)?,
-            };
-            ids.clear();
-            for &key in keys.as_slice() {
-                ids.push(holds.add_key_for(key, token, terms.limit)?);
-            }
-            if let Some(slot) = terms.slot {
-                let is_free = holds.groups.is_free(ids[0], slot);
-                if ids.len() > 1 || slot >= terms.limit.get() || !is_free {
-                    return Err(Malformed::Share);
-                }
-            }
-            previous = holds.insert(&ids, token, terms).token.value();
-        }
-        if format >= Format::FinishedIds {
-            for _ in 0..input.number()? {
-                if !holds.tombstones.push(input.request()?, 0) {
-                    return Err(Malformed::RequestId);
-                }
-            }
-        }
-        if format >= Format::Checkpoints {
-            holds.checkpoints = Checkpoints::read_section(&mut input, format)?;
-        }
-        input.end()?;
         if format != holds.format(holds.has_extended(), !holds.groups.is_empty(), &holds.checkpoints) {
             return Err(Malformed::HoldKind);
         }
         Ok(holds)
+    }
+
+    fn read_items(reader: &mut Reader<'_>, format: Format, hash_seed: [u64; 2]) -> Result<Self, Malformed> {
+        let mut holds = Self::counting_from(reader.number()?, hash_seed);
+        let mut previous = 0;
+        for _ in 0..reader.number()? {
+            previous = reader.item(|input| holds.read_hold(input, format, previous))?.value();
+        }
+        if format >= Format::FinishedIds {
+            for _ in 0..reader.number()? {
+                reader.item(|input| holds.read_finished(input))?;
+            }
+        }
+        if format >= Format::Checkpoints {
+            holds.checkpoints = Checkpoints::read_section(reader, format)?;
+        }
+        Ok(holds)
+    }
+
+    /// Adds the next hold and returns its token, which must be above `previous`.
+    fn read_hold(
+        &mut self,
+        input: &mut Input<'_>,
+        format: Format,
+        previous: u64,
+    ) -> Result<Token, Malformed> {
+        let token = input.token_after(previous, self.last_given())?;
+        let lease = input.lease()?;
+        let keys = input.keys()?;
+        let terms = match format {
+            Format::Base => Terms::new(lease, Owner::Anonymous),
+            _ => self.read_terms(input, format, token, lease)?,
+        };
+        let mut ids = [KeyId::NONE; MAX_KEYS];
+        let ids = &mut ids[..keys.as_slice().len()];
+        for (&key, id) in keys.as_slice().iter().zip(&mut *ids) {
+            *id = self.add_key_for(key, token, terms.limit)?;
+        }
+        if let Some(slot) = terms.slot {
+            let is_free = self.groups.is_free(ids[0], slot);
+            if ids.len() > 1 || slot >= terms.limit.get() || !is_free {
+                return Err(Malformed::Share);
+            }
+        }
+        Ok(self.insert(ids, token, terms).token)
+    }
+
+    fn read_finished(&mut self, input: &mut Input<'_>) -> Result<(), Malformed> {
+        if self.tombstones.push(input.request()?, 0) { Ok(()) } else { Err(Malformed::RequestId) }
     }
 
     /// Adds a key of the decoded hold `token`, and fails if its other holds do not admit that one.
@@ -212,6 +236,8 @@ impl Holds {
 
 #[cfg(test)]
 mod tests {
+    use sha2::{Digest, Sha256};
+
     use super::*;
     use crate::lock::{Command, Effect, InvalidKeys, Keys};
     use alloc::string::ToString;

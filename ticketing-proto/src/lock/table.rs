@@ -14,6 +14,7 @@ mod queue;
 mod release;
 mod renew;
 mod reservation;
+mod restore;
 mod retry;
 mod sweep;
 mod throttle;
@@ -83,7 +84,7 @@ pub struct Usage {
 /// The lock table of one node: holds, waiters, deadlines and admission limits.
 ///
 /// Use it through [`Locks`]. A request completes immediately unless it queues or its lease must first be
-/// [persisted](Self::keep_record).
+/// [persisted](crate::server::Hub::restore).
 ///
 /// Each request first processes its key's expired deadlines (`OP-6`), so a late timer never changes the
 /// result. Work per call is bounded, with two exceptions. A disconnect removes all of the connection's
@@ -517,8 +518,11 @@ impl<J: Journal> Locks for Table<J> {
     }
 
     fn left(&self, now: Instant) -> Left {
-        let are_known = self.bound.earlier_until <= now;
-        Left { longest: self.longest_remaining(now), holds: are_known.then(|| self.leases.snapshot(now)) }
+        self.remaining(now, None)
+    }
+
+    fn spill_left(&self, now: Instant, spill: &mut dyn FnMut(&[u8])) -> Left {
+        self.remaining(now, Some(spill))
     }
 
     fn tokens_left(&self) -> u64 {

@@ -1,3 +1,4 @@
+mod durability;
 mod executing;
 mod policy;
 mod queries;
@@ -16,6 +17,7 @@ use super::extended::Session;
 use super::peers::{Deferred, Peers};
 use super::role::Role;
 use super::stats::Statistics;
+use super::storage::Storage;
 use super::wires::{Wire, Wires};
 use crate::id::{ConnectionId, Token};
 use crate::label::Label;
@@ -43,12 +45,13 @@ use serving::{Extension, Serving};
 /// - After each step, check [`Connection::poll_transmit`], [`Connection::poll_shutdown_write`],
 ///   [`Connection::poll_fast_keepalive`] and [`Connection::wants_read`].
 ///
-/// However the connection closes, report any outstanding write and then call
-/// [`disconnect`](Self::disconnect), which revokes undelivered grants (`OP-7`). After
+/// However the connection closes, call [`disconnect`](Self::disconnect), which revokes undelivered grants
+/// (`OP-7`). Report an outstanding write first, or its grants count as delivered. After
 /// [`WriteStalled`](super::CloseReason::WriteStalled), reset the transport to discard its buffered output.
 ///
 /// After every call on the hub, wake the connections from [`poll_wake`](Self::poll_wake) and check
-/// [`poll_timeout`](Self::poll_timeout).
+/// [`poll_timeout`](Self::poll_timeout). A [durable](Self::restore) server also checks
+/// [`poll_store`](Self::poll_store).
 #[derive(Debug)]
 pub struct Hub<L = Table> {
     now: Instant,
@@ -74,12 +77,15 @@ pub struct Hub<L = Table> {
     /// When the quarantine ends and the node becomes active.
     quarantined_until: Option<Instant>,
     shut_down_at: Option<Instant>,
+    /// Present once a standalone server is restored.
+    storage: Option<Box<Storage>>,
     /// Excludes the counters that the lock backend keeps.
     statistics: Statistics,
 }
 
 impl Hub {
-    /// Creates the hub of a standalone server.
+    /// Creates the hub of a standalone server. It forgets everything at a restart unless you
+    /// [`restore`](Self::restore) it.
     ///
     /// # Errors
     /// Returns [`ZeroLimit`] if a limit is 0.
@@ -123,6 +129,7 @@ impl<L: Locks> Hub<L> {
             has_small_buffers: false,
             quarantined_until: None,
             shut_down_at: None,
+            storage: None,
             statistics: Statistics::default(),
         })
     }
@@ -375,7 +382,8 @@ impl<L: Locks> Hub<L> {
         self.process_reports(now, connection);
     }
 
-    /// Removes a closed, reset or dropped connection. Only its fully transmitted grants stay held (`OP-7`).
+    /// Removes a closed, reset or dropped connection, and revokes the grants that it certainly has not delivered
+    /// (`OP-7`). A grant stays held if it was fully transmitted, or is in a write that was not reported.
     pub fn disconnect(&mut self, now: Instant, mut connection: Connection) {
         let now = self.advance_clock(now);
         connection.handle_disconnected(now);
@@ -400,18 +408,31 @@ impl<L: Locks> Hub<L> {
     /// Connections have separate timeouts.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
-        self.locks.poll_timeout().into_iter().chain(self.quarantined_until).min()
+        let retry = self.storage.as_ref().and_then(|storage| storage.poll_timeout());
+        self.locks.poll_timeout().into_iter().chain(self.quarantine_end()).chain(retry).min()
     }
 
     /// Expires a bounded batch of leases and waits, and ends a finished quarantine. If work remains,
     /// [`poll_timeout`](Self::poll_timeout) is due immediately.
     pub fn handle_timeout(&mut self, now: Instant) {
         let now = self.advance_clock(now);
-        if self.quarantined_until.is_some_and(|until| until <= now) {
-            self.set_role(now, Role::Active);
+        self.end_quarantine_if_due(now);
+        if let Some(storage) = &mut self.storage {
+            storage.handle_timeout(now);
         }
         self.locks.handle_timeout(now);
         self.route_deferred(now);
+    }
+
+    /// Returns when the quarantine ends. It lasts at least until a restored server's first write is durable.
+    fn quarantine_end(&self) -> Option<Instant> {
+        self.quarantined_until.filter(|_| !self.storage.as_ref().is_some_and(|storage| storage.is_starting()))
+    }
+
+    fn end_quarantine_if_due(&mut self, now: Instant) {
+        if self.quarantine_end().is_some_and(|until| until <= now) {
+            self.set_role(now, Role::Active);
+        }
     }
 
     /// Starts a graceful shutdown (`TR-8`): rejects new connections, removes all waiters and wakes every

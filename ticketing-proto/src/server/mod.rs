@@ -27,13 +27,20 @@
 //! | Output state | Since | Can be withdrawn |
 //! | --- | --- | --- |
 //! | Buffered | Encoding | Yes |
-//! | Offered | [`Connection::poll_transmit`] | Only on disconnect |
+//! | Offered | [`Connection::poll_transmit`] | No, until the write is reported |
 //! | Transmitted | [`Connection::handle_transmitted`] | No |
 //!
 //! A grant is delivered once its last byte is transmitted, and the hold then outlives the connection.
-//! Undelivered grants are revoked when the connection closes (`OP-7`). At the client's end of stream, grants
-//! to waiters that are still only buffered are revoked, and everything else is flushed (`TR-10`). An adapter
-//! must not keep the rest of a partial write, because the server may withdraw those bytes.
+//! Undelivered grants are revoked when the connection closes (`OP-7`). A write that is never reported may have
+//! reached the client, so its grants stay held. At the client's end of stream, grants to waiters that are still
+//! only buffered are revoked, and everything else is flushed (`TR-10`). An adapter must not keep the rest of a
+//! partial write, because the server may withdraw those bytes.
+//!
+//! # Durability
+//!
+//! A standalone server is safe across restarts if it starts with [`Hub::restore`], performs the writes from
+//! [`Hub::poll_store`] and reports them to [`Hub::handle_stored`]. With a [`Server`], make these calls through
+//! [`Server::change`].
 //!
 //! # Back-pressure
 //!
@@ -69,6 +76,7 @@ mod peers;
 mod role;
 mod silence;
 mod stats;
+mod storage;
 mod t2;
 mod text;
 mod v3;
@@ -95,6 +103,7 @@ pub use credentials::{Credential, Credentials, InvalidCredential, Keyring};
 pub use hub::Hub;
 pub use role::Role;
 pub use stats::{HandshakeFailure, Statistics, WireStatistics};
+pub use storage::{Store, StoreResult, Stored};
 pub use wires::{NodeNames, Nodes, Wire, Wires};
 
 /// The maximum number of `Overdue` events from one [`Server::handle_timeout`] call.
@@ -156,7 +165,7 @@ pub enum ServerEvent {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum ServerTimeoutReason {
-    /// A lease, a wait, the sweep, or the end of a quarantine.
+    /// A lease, a wait, the sweep, the end of a quarantine, or the retry of a failed [`Store`].
     Locks,
     /// A connection's timeout.
     Connection {
@@ -172,8 +181,8 @@ pub enum ServerTimeoutReason {
 /// After each input, drain [`poll_event`](Self::poll_event), check [`poll_timeout`](Self::poll_timeout), and
 /// wait. Only one ordering rule affects correctness: write only the bytes of a connection's latest
 /// [`poll_transmit`](Self::poll_transmit), and call [`handle_transmitted`](Self::handle_transmitted) before
-/// any other method. Any call may close the connection, and unreported bytes then count as unsent. For
-/// completion-based I/O, use a [`Hub`] directly.
+/// polling again. Any call may close the connection. The grants in an unreported write then stay held, because
+/// the client may have received them. For completion-based I/O, a [`Hub`] lets you report the write after the close.
 ///
 /// Unknown connection IDs are ignored. A `now` that goes backwards is clamped.
 #[derive(Debug)]
@@ -275,7 +284,8 @@ impl<L: Locks> Server<L> {
         self.with(now, id, |hub, connection| hub.receive_eof(now, connection));
     }
 
-    /// Reports a reset, read error or write error (`OP-7`).
+    /// Reports a reset, read error or write error (`OP-7`). First report a failed write as zero bytes, or its
+    /// grants count as delivered.
     pub fn handle_disconnected(&mut self, now: Instant, id: ConnectionId) {
         self.with(now, id, |_, connection| connection.handle_disconnected(now));
     }

@@ -20,7 +20,7 @@ use crate::rig::{Id, Rig, START, config, secs, token};
 const NEVER: &str = "number=0 token=0 time=0 label=";
 
 impl<L: Locks> Rig<L> {
-    fn login_checkpoints(&mut self) -> Id {
+    pub(crate) fn login_checkpoints(&mut self) -> Id {
         let id = self.connect();
         let selection = [self.response(id).trim_ascii_end(), b" CV\n"].concat();
         self.send(id, &selection);
@@ -257,6 +257,7 @@ fn a_listing_continues_after_a_key_within_its_prefix() {
 
 /// A release without checkpoints must be able to read the holds after a rollback.
 #[test]
+#[expect(deprecated, reason = "the released call must keep the checkpoints too")]
 fn the_holds_of_a_standalone_server_are_saved_and_restored_without_its_checkpoints() {
     let stored = checkpoints(&[("k", 4)]);
     let (mut rig, _) = start(&stored);

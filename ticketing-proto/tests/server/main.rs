@@ -7,6 +7,7 @@ mod compat;
 mod credentials;
 mod deferred;
 mod delivery;
+mod durable;
 mod errors;
 mod extended;
 mod extended_leader;

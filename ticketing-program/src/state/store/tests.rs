@@ -18,7 +18,7 @@ fn records(key: &str, number: u64) -> Vec<u8> {
     records
 }
 
-fn parse(bytes: &[u8]) -> Result<Contents, &'static str> {
+fn parse(bytes: &[u8]) -> io::Result<Contents> {
     Contents::parse(bytes, FileId { inode: 0, born: None })
 }
 
@@ -173,6 +173,21 @@ fn damage_or_truncation_of_confirmed_records_is_detected() {
         assert!(parse(&changed).is_err(), "byte {at}");
     }
     assert_eq!(number(&bytes, "job"), 3);
+}
+
+#[test]
+fn records_that_cross_chunks_are_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut store = Store::new(dir.path(), Box::new(System));
+    let batch: Vec<_> = (0..3000).map(|job| records(&format!("job-{job}"), job + 1)).collect();
+    store.save(&batch.concat()).unwrap();
+    let mut bytes = fs::read(dir.path().join(STORE)).unwrap();
+    assert!(bytes.len() > 4 * CHUNK_LEN);
+    assert_eq!(parse(&bytes).unwrap().checkpoints, store.checkpoints);
+    let error = |bytes: &[u8]| parse(bytes).err().unwrap().to_string();
+    assert_eq!(error(&bytes[..3 * CHUNK_LEN]), "it is truncated");
+    bytes[HEADER_LEN] ^= 0xff;
+    assert_eq!(error(&bytes), "it is corrupt");
 }
 
 #[test]

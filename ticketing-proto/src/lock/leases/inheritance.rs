@@ -80,6 +80,38 @@ impl Inheritance {
         new
     }
 
+    /// Takes over the holds of a standalone server's previous run, and counts their leases from `now`.
+    ///
+    /// Unlike [`new`](Self::new), it moves the holds, so a restart needs no more memory than the previous run.
+    pub(in crate::lock) fn restored(now: Instant, holds: Holds) -> Self {
+        let mut deadlines = Deadlines::new(holds.hash_seed()[0]);
+        let mut holds: Holds<Local> = holds.with_local();
+        let mut newest = None;
+        let mut chunk = Some(0);
+        while let Some(first) = chunk {
+            let indices = holds.entries.iter_chunk(first).map(|(index, _)| index);
+            let in_chunk: Vec<_> = indices.filter_map(|index| holds.hold_at(index)).collect();
+            for hold in in_chunk {
+                if holds.extension(hold).is_some() {
+                    // Attempts are not stored, so assume that other copies of the request exist.
+                    holds.extension_mut(hold).is_resumed = true;
+                }
+                set_deadline(
+                    &mut deadlines,
+                    &mut holds.entries,
+                    hold.id,
+                    hold.lease,
+                    now + hold.lease.duration(),
+                );
+                newest = newest.max(Some(hold.token));
+            }
+            chunk = holds.entries.next_chunk(first);
+        }
+        let shared = holds.groups.keys().collect();
+        let epoch = holds.last_given().saturating_add(1);
+        Self { holds, deadlines, tokens: newest.into_iter().collect(), shared, epoch }
+    }
+
     /// Sets the epoch of the queue positions that the leader issues (`XA-7`). It must exceed the epochs of
     /// all earlier leaders.
     ///

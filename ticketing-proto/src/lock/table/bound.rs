@@ -78,6 +78,10 @@ impl LeaseBound {
         self.withheld.push_back((lease, reply));
     }
 
+    pub(super) fn persisted(&self) -> Duration {
+        Duration::from_secs(self.persisted.into())
+    }
+
     pub(super) fn withheld_len(&self) -> usize {
         self.withheld.len()
     }

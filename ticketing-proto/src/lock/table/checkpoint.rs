@@ -36,7 +36,8 @@ impl<J: Journal> Table<J> {
     }
 
     /// Enables checkpoints, starting from the `stored` ones. Call it before serving requests. Without it,
-    /// advances fail with [`Status::NoStateDir`].
+    /// advances fail with [`Status::NoStateDir`]. For a table in a hub, use
+    /// [`Hub::restore`](crate::server::Hub::restore) instead.
     ///
     /// While [`has_unsaved_checkpoints`](crate::lock::Locks::has_unsaved_checkpoints) is true, the host must
     /// save the result of [`take_checkpoint_changes`](Self::take_checkpoint_changes).

@@ -3,31 +3,30 @@
 
 use core::time::Duration;
 
-use super::bound::LeaseBound;
-use super::sweep::Sweep;
 use super::{BUDGET, Table};
-use crate::limits::{EXPIRY_SWEEP, LeaseSecs};
+use crate::limits::LeaseSecs;
 use crate::lock::results::{Pending, Reply};
-use crate::lock::{Answer, Completion, Inheritance, Journal, Locks as _, Outcome, Status};
+use crate::lock::stream::Spill;
+use crate::lock::{Answer, Completion, Inheritance, Journal, Left, Locks as _, Outcome, Status};
 use crate::time::Instant;
 
 impl<J: Journal> Table<J> {
-    /// Enables persistence of the maximum lease duration, which determines the quarantine after a crash
-    /// (`FI-8`).
+    /// Withholds grants whose lease exceeds the persisted maximum, until
+    /// [`handle_recorded`](Self::handle_recorded) covers them (`FI-8`). `earlier` is the value persisted before
+    /// this start.
     ///
-    /// `earlier` is the value persisted before this start. Grants with a longer lease are withheld until
-    /// [`handle_recorded`](Self::handle_recorded) covers them.
+    /// **This does not start the quarantine.** Unless the holds are [restored](Self::go_on_with), the caller must
+    /// also [quarantine](crate::server::Hub::quarantine) the server for `earlier`, or a key can get a second holder.
+    #[deprecated(note = "use `Hub::restore`, which also starts the quarantine")]
     pub fn keep_record(&mut self, now: Instant, earlier: Duration) {
-        let now = self.leases.advance_clock(now);
-        self.bound = LeaseBound::new(now, earlier);
-        self.sweep = Sweep::At(now + EXPIRY_SWEEP);
+        self.bound_leases(now, earlier);
     }
 
     /// Restores the complete set of holds saved before a restart (`FI-8`), and swaps the previous state into
     /// `with`. Call it after [`keep_record`](Self::keep_record) and before serving requests.
+    #[deprecated(note = "use `Hub::restore`")]
     pub fn go_on_with(&mut self, now: Instant, with: &mut Inheritance) {
-        self.keeping_checkpoints(|table| table.restart(now, with));
-        self.bound.earlier_until = Instant::ORIGIN;
+        self.inherit(now, with);
     }
 
     /// Returns the maximum lease duration to persist next, in whole seconds, if it needs to change.
@@ -76,6 +75,15 @@ impl<J: Journal> Table<J> {
     /// adds some.
     pub const fn handle_not_reserved(&mut self) {
         self.bound.is_unreserved = true;
+    }
+
+    /// Returns the state to persist if the server stops at `now`.
+    pub(super) fn remaining(&self, now: Instant, spill: Option<Spill<'_>>) -> Left {
+        let are_known = self.bound.earlier_until <= now;
+        Left {
+            longest: self.longest_remaining(now),
+            holds: are_known.then(|| self.leases.snapshot(now, spill)),
+        }
     }
 
     /// Returns the time until the last hold expires, including unknown holds from before a restart.

@@ -1,7 +1,7 @@
 //! The persisted lease bound, and holds across a restart.
 
 use super::*;
-use crate::lock::{Inheritance, Left, Oversight as _};
+use crate::lock::{Left, Oversight as _};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -12,7 +12,7 @@ fn secs(secs: u64) -> Duration {
 /// Returns a table whose persisted bound is `earlier` seconds.
 fn with_bound(earlier: u64) -> Fixture {
     let mut fixture = Fixture::new();
-    fixture.table.keep_record(fixture.now, secs(earlier));
+    fixture.table.bound_leases(fixture.now, secs(earlier));
     fixture
 }
 
@@ -129,7 +129,7 @@ fn restarted(Left { longest, holds }: Left) -> Fixture {
         holds
     };
     *next.table.journal_mut() = Replica(read());
-    next.table.go_on_with(next.now, &mut Inheritance::new(next.now, &read(), |_| Duration::ZERO, [7, 8]));
+    next.table.restore_holds(next.now, read());
     next
 }
 

@@ -65,7 +65,7 @@ impl<L: Locks> Hub<L> {
         let Usage { acquires, keys, .. } = self.usage();
         Err(match &self.role {
             _ if self.is_shutting_down() => NotReady::ShuttingDown,
-            Role::NotActive => match self.quarantined_until {
+            Role::NotActive => match self.quarantine_end() {
                 Some(until) => NotReady::quarantined(until.saturating_since(now.max(self.now))),
                 None => NotReady::NotActive,
             },

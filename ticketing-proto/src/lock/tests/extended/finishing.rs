@@ -190,6 +190,6 @@ fn a_graceful_restart_keeps_finished_ids() {
     node.cancel(1);
     let holds = Holds::read(&node.locks.left(node.now).holds.unwrap(), [3, 4]).unwrap();
     let mut node = standalone(config());
-    node.locks.go_on_with(node.now, &mut Inheritance::new(node.now, &holds, |_| Duration::ZERO, [5, 6]));
+    node.locks.restore_holds(node.now, holds);
     assert_eq!(node.acquire(shared(1, &["k"])), Some(Status::Finished));
 }

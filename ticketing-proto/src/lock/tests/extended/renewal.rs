@@ -102,7 +102,7 @@ fn running_out_of_tokens_after_a_failed_reservation_is_a_storage_failure() {
 /// Returns a server whose persisted bound is 10 s, and on which request 1 holds `k`.
 fn persistent() -> Node<Table> {
     let mut node = standalone(config());
-    node.locks.keep_record(node.now, Duration::ZERO);
+    node.locks.bound_leases(node.now, Duration::ZERO);
     assert_eq!(node.acquire(Resumable { label: Some(Label::truncated("deploy")), ..copy(1, &["k"]) }), None);
     node.locks.handle_recorded(node.now, secs(10));
     granted(node.statuses().pop());
@@ -167,8 +167,8 @@ fn a_graceful_restart_keeps_the_request_id_label_hold_time_and_queue_order() {
     holds.skip_to(token(1000));
 
     let mut node = standalone(config());
-    node.locks.keep_record(node.now, left.longest);
-    node.locks.go_on_with(node.now, &mut Inheritance::new(node.now, &holds, |_| Duration::ZERO, [5, 6]));
+    node.locks.bound_leases(node.now, left.longest);
+    node.locks.restore_holds(node.now, holds);
     let hold = node.hold("k").unwrap();
     assert_eq!((hold.held_for, hold.lease_left), (millis(32_500), secs(7)));
     assert_eq!(node.locks.hold_label(&hold), Some(Label::truncated("deploy")));
