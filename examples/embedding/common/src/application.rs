@@ -1,13 +1,13 @@
 //! A sample application that runs JSON commands against a client and prints one response per line. It uses the shim
 //! protocol in `conformance/README.md`. You can also type the commands interactively.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use ticketing_proto::client::{
-    AcquireError, AcquireId, AcquireOptions, Broker, BrokerConfig, Event, Grant, ReleaseError, ReleaseId,
-    Released,
+    AcquireError, AcquireId, AcquireOptions, Broker, BrokerConfig, Event, Grant, LockOptions, Loss,
+    ReleaseError, ReleaseId, Released,
 };
 use ticketing_proto::id::Owner;
 use ticketing_proto::key::InvalidKey;
@@ -24,9 +24,17 @@ pub struct NotImplemented;
 pub struct Application {
     acquiring: HashMap<u64, AcquireId>,
     releasing: HashMap<ReleaseId, u64>,
-    held: HashMap<u64, Grant>,
+    held: HashMap<u64, Held>,
+    /// The acquires that renew automatically, and therefore report a loss.
+    renewing: HashSet<u64>,
     closing: Vec<u64>,
     is_closed: bool,
+}
+
+#[derive(Debug)]
+struct Held {
+    acquire: AcquireId,
+    grant: Grant,
 }
 
 impl Application {
@@ -72,6 +80,14 @@ impl Application {
                 broker.discard(now, grant.key, grant.token);
                 answer(id, json!({"result": "dropped"}));
             }
+            Some("require") if command["feature"] == "extension" => {
+                answer(id, json!({"result": "supported"}))
+            }
+            Some("remaining") => {
+                let held = of.and_then(|of| self.held.get(&of)).ok_or(NotImplemented)?;
+                let remaining = held.grant.valid_until.saturating_since(now);
+                answer(id, json!({"result": "remaining", "remaining_ms": remaining.as_millis() as u64}));
+            }
             Some("cancel") => {
                 if let Some(acquire) = of.and_then(|of| self.acquiring.remove(&of)) {
                     broker.cancel(now, acquire);
@@ -88,7 +104,7 @@ impl Application {
         Ok(())
     }
 
-    /// Handles a broker event: a request has completed, or the client has closed.
+    /// Handles a broker event: a request has completed, a ticket has changed, or the client has closed.
     pub fn handle_event(&mut self, now: Instant, event: Event, broker: &mut Broker) {
         match event {
             Event::AcquireEnded(acquire) => {
@@ -110,7 +126,7 @@ impl Application {
                                 "remaining_ms": remaining.as_millis() as u64, "certain": true,
                             }),
                         );
-                        self.held.insert(id, grant);
+                        self.held.insert(id, Held { acquire, grant });
                     }
                 }
             }
@@ -119,6 +135,18 @@ impl Application {
                     && let Some(id) = self.releasing.remove(&release)
                 {
                     answer(id, of_release(outcome));
+                }
+            }
+            Event::Renewed { ticket, valid_until, .. } => {
+                if let Some((_, grant)) = self.find(ticket) {
+                    grant.valid_until = valid_until;
+                }
+            }
+            Event::Lost { ticket, reason, .. } => {
+                let Some((id, grant)) = self.find(ticket) else { return };
+                grant.valid_until = now;
+                if self.renewing.remove(&id) {
+                    answer(id, of_loss(reason));
                 }
             }
             Event::Closed => {
@@ -141,12 +169,23 @@ impl Application {
         options.wait = span("wait_ms").unwrap_or(options.wait);
         options.lease = span("lease_ms").unwrap_or(options.lease);
         options.response_grace = span("response_grace_ms").or(options.response_grace);
-        let key = command["key"].as_str().ok_or(NotImplemented)?;
-        let begun = match command["try"].as_bool() {
-            Some(true) => broker.acquire_unless_full(now, key, options),
-            _ => broker.acquire(now, key, options),
-        };
-        match begun {
+        let mut options = LockOptions::from(options);
+        if let Some(label) = command["label"].as_str() {
+            options = options.label(label);
+        }
+        if let Some(max_hold) = span("max_hold_ms") {
+            options = options.max_hold(max_hold);
+        }
+        if command["auto_renew"] == true {
+            options = options.auto_renew();
+            self.renewing.insert(id);
+        }
+        if command["try"] == true {
+            options = options.unless_full();
+        }
+        let keys = command["keys"].as_array().map_or(std::slice::from_ref(&command["key"]), Vec::as_slice);
+        let keys: Vec<_> = keys.iter().filter_map(Value::as_str).collect();
+        match broker.acquire_with(now, &keys, &options) {
             Ok(acquire) => _ = self.acquiring.insert(id, acquire),
             Err(error) => answer(id, of_error(&error)),
         }
@@ -154,7 +193,14 @@ impl Application {
     }
 
     fn take(&mut self, id: Option<u64>) -> Result<Grant, NotImplemented> {
-        id.and_then(|id| self.held.remove(&id)).ok_or(NotImplemented)
+        let id = id.ok_or(NotImplemented)?;
+        self.renewing.remove(&id);
+        self.held.remove(&id).map(|held| held.grant).ok_or(NotImplemented)
+    }
+
+    /// Returns the command ID and the grant of a ticket.
+    fn find(&mut self, ticket: AcquireId) -> Option<(u64, &mut Grant)> {
+        self.held.iter_mut().find(|(_, held)| held.acquire == ticket).map(|(&id, held)| (id, &mut held.grant))
     }
 
     fn answer_closes(&mut self) {
@@ -183,6 +229,16 @@ fn of_release(outcome: Result<Released, ReleaseError>) -> Value {
         Ok(Released::NotHeld | Released::Over) => json!({"result": "not_held", "certain": true}),
         Err(error) => json!({"result": "unconfirmed", "certain": error.is_certain()}),
     }
+}
+
+fn of_loss(loss: Loss) -> Value {
+    let reason = match loss {
+        Loss::Expired => "expired",
+        Loss::NotHeld => "not_held",
+        Loss::MaxHold => "max_hold",
+        _ => "other",
+    };
+    json!({"result": "lost", "reason": reason})
 }
 
 fn of_error(error: &AcquireError) -> Value {
@@ -219,6 +275,7 @@ fn of_error(error: &AcquireError) -> Value {
         AcquireError::Rejected(_) => json!({"result": "rejected"}),
         AcquireError::Protocol(_) => json!({"result": "protocol"}),
         AcquireError::Indeterminate => json!({"result": "indeterminate"}),
+        AcquireError::Unsupported => json!({"result": "unsupported"}),
         other => json!({"result": other.to_string()}),
     };
     answer["certain"] = error.is_certain().into();

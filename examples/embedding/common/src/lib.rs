@@ -57,8 +57,8 @@ pub fn reset_at_close<'a>(stream: impl Into<SockRef<'a>>) {
     let _ = stream.into().set_linger(Some(Duration::ZERO));
 }
 
-/// Returns the configuration for a server with no persisted state. The first fencing token is derived from the time
-/// and a random value (FI-8).
+/// Returns a server's configuration. The first fencing token is derived from the time and a random value (FI-8). A
+/// durable server raises it above the tokens of its earlier runs.
 #[must_use]
 pub fn server_config(secret: Secret, limits: Limits) -> ServerConfig {
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

@@ -153,7 +153,7 @@ async fn run() -> Result<(), NotImplemented> {
     let mut lines = console();
     let Some(first) = lines.next().await else { return Ok(()) };
     let config = Application::open(&first, u64::from_ne_bytes(random()))?;
-    let broker = Broker::new(now(), config).map_err(|_| NotImplemented)?;
+    let broker = Broker::with_extension(now(), config, random()).map_err(|_| NotImplemented)?;
     let client = Rc::new(Client {
         broker: RefCell::new(broker),
         application: RefCell::default(),

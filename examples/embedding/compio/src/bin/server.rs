@@ -179,7 +179,9 @@ impl Node {
 
 fn main() -> Result<(), Box<dyn Error>> {
     let (address, secret) = server_arguments()?;
-    let hub = RefCell::new(Hub::new(now(), server_config(secret, Limits::default()))?);
+    let mut hub = Hub::new(now(), server_config(secret, Limits::default()))?;
+    hub.offer_extension(true);
+    let hub = RefCell::new(hub);
     let node = Node { hub, peers: RefCell::default(), timer: Signal::default(), gone: Signal::default() };
     runtime()?.block_on(async {
         let node = Rc::new(node);

@@ -113,7 +113,7 @@ async fn run() -> Result<(), NotImplemented> {
     let mut inputs = network.wait(None).await;
     let Some(Input::Console(Some(first))) = inputs.pop_front() else { return Ok(()) };
     let config = Application::open(&first, u64::from_ne_bytes(random()))?;
-    let broker = Broker::new(now(), config).map_err(|_| NotImplemented)?;
+    let broker = Broker::with_extension(now(), config, random()).map_err(|_| NotImplemented)?;
     let application = Application::default();
     let streams = BTreeMap::new();
     let batch = Vec::new();

@@ -154,7 +154,8 @@ async fn serve() -> Result<(), Box<dyn Error>> {
     let mut listener = TcpListener::bind(address.parse()?)?;
     println!("ready on {}", listener.local_addr()?);
     network.watch(LISTENER, &mut listener)?;
-    let server = Server::new(now(), server_config(secret, LIMITS))?;
+    let mut server = Server::new(now(), server_config(secret, LIMITS))?;
+    server.change(now(), |hub| hub.offer_extension(true));
     let streams = BTreeMap::new();
     let batch = Vec::new();
     let mut node = Node { server, network, listener: Some(listener), streams, batch };
