@@ -94,14 +94,19 @@ impl<T> Slab<T> {
         value
     }
 
-    /// Converts every value and keeps its index. At most one chunk exists twice at a time.
+    /// Converts every value and keeps its index.
+    ///
+    /// `collect` reuses each chunk's allocation if `U` has the layout of `T`. A new one would not do, because glibc
+    /// cannot fit an aligned chunk into the space that the previous one has freed.
     pub(super) fn map<U>(self, convert: impl Fn(T) -> U) -> Slab<U> {
+        let convert_entry = |entry| match entry {
+            Entry::Vacant { next } => Entry::Vacant { next },
+            Entry::Used(value) => Entry::Used(convert(value)),
+        };
         let convert_chunk = |Chunk { entries, vacant, used }: Chunk<T>| {
-            let mut converted = Vec::with_capacity(entries.capacity());
-            converted.extend(entries.into_iter().map(|entry| match entry {
-                Entry::Vacant { next } => Entry::Vacant { next },
-                Entry::Used(value) => Entry::Used(convert(value)),
-            }));
+            let spare = entries.capacity() - entries.len();
+            let mut converted: Vec<_> = entries.into_iter().map(&convert_entry).collect();
+            converted.reserve_exact(spare);
             Chunk { entries: converted, vacant, used }
         };
         let Self { chunks, room, first_room, spare, len } = self;
