@@ -51,6 +51,8 @@ impl Application {
         let addresses = command["addresses"].as_array().ok_or(NotImplemented)?;
         let mut config = BrokerConfig::new(addresses.iter().filter_map(Value::as_str), jitter_seed);
         config.secret = Secret::new(command["secret"].as_str().unwrap_or_default().as_bytes());
+        // Without a grace period, an ordinary timeout is indeterminate (CA-12).
+        config.response_grace = Duration::from_secs(1);
         if let Some(most) = command["max_in_flight"].as_u64() {
             config.max_in_flight = most.try_into().map_err(|_| NotImplemented)?;
         }
