@@ -13,8 +13,6 @@ import unittest
 import warnings
 import weakref
 from contextlib import suppress
-from types import SimpleNamespace
-from unittest import mock
 
 import anyio
 from support import PATIENCE, until
@@ -238,18 +236,6 @@ class Cancellation(CallTest):
                 await anyio.to_thread.run_sync(int)  # unshielded for only one iteration of the loop
 
         self.check(self.in_cancel_scope, work)
-
-    def test_anyio_scope_cancels_once_if_its_private_state_has_changed(self) -> None:
-        async def work(ticket):
-            self.scope.cancel()
-            await self.work(ticket)
-
-        async def scenario(call):
-            changed = {"anyio._backends._asyncio": SimpleNamespace(_task_states=object())}
-            with anyio.CancelScope() as self.scope, mock.patch.dict(sys.modules, changed):
-                await call()
-
-        self.check(scenario, work)
 
     def test_anyio_scope_of_the_rollback_can_be_cancelled_by_another_task(self) -> None:
         async def work(_):

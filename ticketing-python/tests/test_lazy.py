@@ -4,11 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import multiprocessing
 import sqlite3
+import subprocess
+import sys
 import threading
 import time
-from concurrent.futures import Future, ThreadPoolExecutor
+import unittest
+from concurrent.futures import Future, ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import closing
+from functools import partial
 from unittest import mock
 
 from support import PATIENCE, until
@@ -93,6 +98,52 @@ class LazyTest(OnceTest):
         self.assertEqual(self.steps, [7])
         self.steps.clear()
 
+    def check_map_with_unknown_calls(self, start_map) -> None:
+        """Both clients release after the whole result of `start_map`, and not after a failure in the middle of it."""
+
+        async def run_async(work):
+            async with AsyncClient(self.address, secret_file=self.secret) as locks:
+                return await locks.once("k", next(self.numbers), lambda _: asyncio.sleep(0, work()), **LONG)
+
+        def fail_after_the_start() -> None:
+            has_started.wait(PATIENCE)
+            fail()
+
+        def keep_running() -> None:
+            has_started.set()
+            may_end.wait(PATIENCE)
+
+        has_started = threading.Event()
+        may_end = threading.Event()
+        self.addCleanup(may_end.set)
+        for run in (
+            lambda work: self.jobs.once("k", next(self.numbers), lambda *_: work(), **LONG),
+            lambda work: asyncio.run(run_async(work)),
+        ):
+            self.assertEqual(list(run(lambda: start_map(self.locked_step, "abc")).value), [7, 7, 7])
+            self.assertFalse(self.other.holders("k"))
+            has_started.clear()
+            with self.assertLogs("ticketing_client") as logs:
+                with self.assertRaises(ZeroDivisionError):
+                    run(lambda: start_map(lambda step: step(), [fail_after_the_start, keep_running]))
+                self.assert_held(self.other, "k")
+                until(lambda logs=logs: "to expire" in str(logs.output))
+            self.assertIn("Executor.map", str(logs.output))
+            self.assert_held(self.other, "k")
+            self.other.release("k", self.other.holders("k").holders[0].token)
+
+
+@unittest.skipIf(sys.version_info < (3, 14), "needs the `buffersize` of `Executor.map`")
+class BufferedMap(LazyTest):
+    def test_failure_does_not_release_while_a_call_is_running(self) -> None:
+        self.check_map_with_unknown_calls(partial(self.threads.map, buffersize=2))
+
+    def test_lock_expires_after_a_failure_and_the_job_stays_due(self) -> None:
+        with self.assertLogs("ticketing_client"):
+            with self.assertRaises(ZeroDivisionError):
+                self.jobs.once("k", 1, lambda *_: self.threads.map(fail, "a", buffersize=1), wait=PATIENCE, lease=3)
+            self.assertIs(self.next_status(), RAN)
+
 
 class ScopedCalls(LazyTest):
     def setUp(self) -> None:
@@ -156,6 +207,15 @@ class Blocking(LazyTest):
             self.assertRaises(ZeroDivisionError, self.job, make)
             self.assert_one_step()
         self.assertIs(self.next_status(), RAN)
+
+    def test_failure_waits_for_the_other_calls_of_a_process_pool(self) -> None:
+        done = self.files / "done"
+        commands = [["false"], ["sh", "-c", 'sleep 0.5; touch "$0"', done]]
+        with ProcessPoolExecutor(2, multiprocessing.get_context("spawn")) as processes:
+            with self.assertRaises(subprocess.CalledProcessError):
+                self.job(lambda: processes.map(subprocess.check_call, commands))
+            self.assertTrue(done.exists())
+        self.assertFalse(self.other.holders("k"))
 
     def test_failed_future_fails_the_call(self) -> None:
         failed = Future()

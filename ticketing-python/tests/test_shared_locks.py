@@ -6,10 +6,11 @@ import asyncio
 import contextlib
 import contextvars
 import copy
+import itertools
 import pickle
 from concurrent.futures import ThreadPoolExecutor
 
-from support import TERMS, ServerTest
+from support import TERMS, ServerTest, until
 from test_processes import PATCH
 
 from ticketing_client import AsyncClient, LockLost, Released, Timeout
@@ -57,6 +58,17 @@ def pushed_after_entry(lock):
     return ticket, stack.close
 
 
+def pushed_as_a_context_manager(lock):
+    ticket = lock.__enter__()
+    stack = contextlib.ExitStack()
+    stack.push(lock)
+    return ticket, stack.close
+
+
+def in_wrapped_exit_stack(lock):
+    return in_exit_stack(Wrapper(lock))
+
+
 class SharedLocks(ServerTest):
     def setUp(self) -> None:
         super().setUp()
@@ -86,12 +98,76 @@ class SharedLocks(ServerTest):
                     self.assertFalse(second.remaining())
 
     def test_successor_may_leave_first_on_the_overrunning_blocks_thread(self) -> None:
-        for enter in (in_generator, in_wrapped_generator, in_exit_stack):
+        for enter in (in_generator, in_exit_stack):
             first, leave_first = enter(self.lock)
             self.shared.release("k", first.token)
             self.threads[0].submit(enter, self.lock).result()[1]()
             self.assertTrue(self.is_free(self.other, "k"))
             self.assertRaises(LockLost, leave_first)
+
+    def test_successor_that_leaves_first_by_a_direct_call_keeps_its_hold_until_the_other_has_left(self) -> None:
+        first, leave_first = in_wrapped_generator(self.lock)
+        self.shared.release("k", first.token)
+        with self.assertLogs("ticketing_client"):
+            self.threads[0].submit(in_wrapped_generator, self.lock).result()[1]()
+        self.assert_held(self.other, "k")
+        self.assertRaises(LockLost, leave_first)
+        self.assertTrue(self.is_free(self.other, "k"))
+
+    def test_blocks_of_a_semaphore_release_their_own_holds_in_any_order(self) -> None:
+        lock = self.shared.lock("k", limit=4, **TERMS)
+        direct, leave_direct = contextvars.Context().run(pushed_as_a_context_manager, lock)
+        for enter in (in_generator, in_exit_stack):
+            for order in itertools.permutations(range(3)):
+                contexts = [contextvars.Context() for _ in order]
+                blocks = [context.run(enter, lock) for context in contexts]
+                for count, index in enumerate(order, 1):
+                    contexts[index - 1].run(blocks[index][1])  # in the context of another block
+                    ended = {index for index, (ticket, _) in enumerate(blocks) if not ticket.remaining()}
+                    self.assertEqual(ended, set(order[:count]))
+        self.assertTrue(direct.remaining())
+        leave_direct()
+        self.assertFalse(self.other.holders("k"))
+
+    def test_exit_stack_that_closes_inside_another_does_not_release_its_hold(self) -> None:
+        lock = self.shared.lock("k", limit=2, **TERMS)
+        passed, close = self.threads[0].submit(in_exit_stack, lock).result()
+        with contextlib.ExitStack() as stack:
+            own = stack.enter_context(lock)
+            close()
+            self.assertEqual([holder.token for holder in self.other.holders("k").holders], [own.token])
+            self.assertFalse(passed.remaining())
+
+    def test_async_exit_stack_that_closes_inside_another_does_not_release_its_hold(self) -> None:
+        async def main() -> None:
+            async with AsyncClient(self.address, secret_file=self.secret) as client:
+                lock = client.lock("k", limit=2, **TERMS)
+                passed = contextlib.AsyncExitStack()
+                await asyncio.create_task(passed.enter_async_context(lock))
+                async with contextlib.AsyncExitStack() as stack:
+                    own = await stack.enter_async_context(lock)
+                    await passed.aclose()
+                    self.assertEqual([holder.token for holder in self.other.holders("k").holders], [own.token])
+
+        asyncio.run(main())
+
+    def test_direct_calls_release_no_hold_until_all_of_their_blocks_have_left(self) -> None:
+        def with_saved_methods(lock):
+            if not methods:
+                methods.extend([lock.__enter__, lock.__exit__])
+            return methods[0](), lambda: methods[1](None, None, None)
+
+        methods = []
+        for enter in (in_wrapped_exit_stack, pushed_after_entry, pushed_as_a_context_manager, with_saved_methods):
+            lock = self.shared.lock("k", limit=3, **TERMS)
+            with self.subTest(enter.__name__), self.assertLogs("ticketing_client") as logs:
+                contexts = [contextvars.Context() for _ in range(3)]
+                blocks = [context.run(enter, lock) for context in contexts]
+                for index in (2, 1, 0):
+                    self.assertEqual(self.other.holders("k").holder_count, 3)
+                    contexts[index - 1].run(blocks[index][1])  # in the context of another block
+                until(lambda: not self.other.holders("k"))
+                self.assertEqual(["directly" in line for line in logs.output], [True])
 
     def test_decorated_call_keeps_its_ticket_while_a_generator_holds_the_lock(self) -> None:
         successor = []

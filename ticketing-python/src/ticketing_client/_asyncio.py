@@ -6,7 +6,6 @@ import asyncio
 import functools
 import inspect
 import math
-import sys
 import weakref
 from collections.abc import Awaitable, Coroutine, Generator, Iterator
 from contextlib import suppress
@@ -20,6 +19,7 @@ from ._client import Client, Ticket
 from ._direct import Direct
 from ._driver import Driver, Question
 from ._holds import Hold
+from ._internals import calling_frame
 from ._lazy import finish_async, outlast, warn_if_unfinished
 from ._lock import BaseLock, ExitMethod
 from ._once import NO_WORK, BaseOnce, Job, OnceOptions, OnceResult, PeriodOptions, Run
@@ -549,9 +549,10 @@ class AsyncLock(BaseLock[AsyncTicket]):
         self._client = client
 
     async def __aenter__(self) -> AsyncTicket:
-        lookup = self._begin(sys._getframe(1))
+        lookup = self._begin()
+        frame = calling_frame()
         ticket = await self._client._acquire(lambda: self._terms, _current_owner())
-        return self._add(await ticket.__aenter__(), lookup)
+        return self._add(await ticket.__aenter__(), lookup, frame)
 
     if TYPE_CHECKING:
 

@@ -414,7 +414,7 @@ class BaseTicket(Handle):
 
         After a signal, the outcome changes nothing and no server may be reachable, but the process may exit next.
         """
-        if self.loss in (Loss.NOT_HELD, Loss.CLOSED):
+        if self.loss in (Loss.NOT_HELD, Loss.CLOSED) or self._hold.doubts:
             return 0.0
         return BRIEF_RELEASE if self.loss or self._hold.is_signalled else math.inf
 

@@ -218,12 +218,17 @@ class Broker:
             self.releases.begin(now, key, token, hold, tell)
 
     def discard(self, now: float, hold: Hold, is_dropped: bool = False) -> None:
-        """Releases a hold in the background (CR-3)."""
+        """Releases a hold in the background (CR-3), or lets it expire if its work may still be running."""
         hold.is_released = True
         self.holds.remove(hold)
         hold.notify()
         if self.is_closed:
             self.releases.expired += 1
+        elif hold.doubts:
+            self.warnings.append(
+                f"leaving {hold.key.decode()!r} (token {hold.token}) to expire, because its work may still be "
+                f"running: {'; '.join(sorted(hold.doubts))}"
+            )
         else:
             self.releases.compensate(now, hold.key, hold.token, hold.origin, is_dropped, bool(hold.request_id))
 

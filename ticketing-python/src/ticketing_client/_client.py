@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import functools
 import math
-import sys
 import threading
 import weakref
 from collections.abc import Iterator
@@ -14,6 +13,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast, overload
 
 from ._base import BaseClient, BaseTicket, acquiring, advancing, check_budget, claim, querying, refreshing, unwrap
+from ._internals import calling_frame, has_thread_ended
 from ._lazy import check_eager, finish, refuse_lazy, warn_if_unfinished
 from ._lock import BaseLock, ExitMethod
 from ._once import NO_WORK, BaseOnce, Job, OnceOptions, OnceResult, PeriodOptions, Run
@@ -41,7 +41,7 @@ def _current_owner() -> object:
 
 
 def _has_finished(owner: Any) -> bool:
-    return owner not in sys._current_frames() if isinstance(owner, int) else getattr(owner(), "dead", True)
+    return has_thread_ended(owner) if isinstance(owner, int) else getattr(owner(), "dead", True)
 
 
 class Client(BaseClient):
@@ -475,8 +475,8 @@ class Lock(BaseLock[Ticket]):
         self._client = client
 
     def __enter__(self) -> Ticket:
-        lookup = self._begin(sys._getframe(1))
-        return self._add(self._client._acquire(self._terms).__enter__(), lookup)
+        lookup = self._begin()
+        return self._add(self._client._acquire(self._terms).__enter__(), lookup, calling_frame())
 
     if TYPE_CHECKING:
 

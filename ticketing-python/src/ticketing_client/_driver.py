@@ -16,6 +16,7 @@ from typing import Callable, TypeVar
 from ._broker import CLOSE_TIMEOUT, Broker
 from ._callbacks import finish_callbacks
 from ._channel import State
+from ._internals import at_worker_exit
 from ._requests import Link, Tell
 from ._runtime import (
     LONGEST_SLEEP,
@@ -402,15 +403,12 @@ _worker: int | None = None
 
 
 def _end_with_worker() -> None:
-    """Registers the exit handler with `multiprocessing`, whose workers do not run `atexit` handlers."""
+    """Registers the exit handler once in each `multiprocessing` worker."""
     global _worker
-    processes = sys.modules.get("multiprocessing.process")
-    if processes and processes.parent_process() and _worker != os.getpid():
-        from multiprocessing.util import Finalize
-
+    parent_process = getattr(sys.modules.get("multiprocessing"), "parent_process", None)
+    if parent_process and parent_process() and _worker != os.getpid():
         _worker = os.getpid()
-        # A negative priority runs after the worker has joined its own children.
-        Finalize(None, _end_all_of_worker, exitpriority=-1)
+        at_worker_exit(_end_all_of_worker)
 
 
 def _end_all_of_worker() -> None:

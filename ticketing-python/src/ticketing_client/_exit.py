@@ -6,8 +6,8 @@ import os
 import sys
 import threading
 import weakref
-from contextlib import suppress
 
+from ._internals import interrupt_threads
 from ._runtime import log, pause_until, start_thread
 
 DELIVERY_TIMEOUT = 2.0
@@ -45,16 +45,12 @@ def exit_program(error: SystemExit, holder: object) -> None:
         previous_hook(unraisable)
 
     sys.unraisablehook = hook
-    # A signal would need a handler, which only the main thread can install.
-    with suppress(ImportError, AttributeError):  # not CPython, or built without ctypes
-        from ctypes import c_ulong, py_object, pythonapi
-
-        pythonapi.Py_AddPendingCall(pythonapi.PyObject_IsTrue, py_object(pending))
-        for thread in set(threading.enumerate()) - {threading.main_thread(), threading.current_thread()}:
-            if thread.ident and thread.ident == holder and thread not in _interrupted:
-                _interrupted.add(thread)
-                pythonapi.PyThreadState_SetAsyncExc(c_ulong(thread.ident), py_object(SystemExit))
-        pause_until(lambda: pending.is_delivered, DELIVERY_TIMEOUT)
+    others = set(threading.enumerate()) - {threading.main_thread(), threading.current_thread(), *_interrupted}
+    holders = [thread for thread in others if thread.ident == holder]
+    _interrupted.update(holders)
+    if not interrupt_threads(pending, [thread.ident for thread in holders if thread.ident]):
+        _exit_now(error, "this Python cannot raise SystemExit in another thread")
+    pause_until(lambda: pending.is_delivered, DELIVERY_TIMEOUT)
     if not pending.is_delivered:
         _exit_now(error, "the main thread is blocked or has returned")
     limit_thread_wait(error, threading.main_thread())

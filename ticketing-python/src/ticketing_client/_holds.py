@@ -27,6 +27,7 @@ class Hold:
 
     siblings: set[Hold] | None = None  # for a limit above 1, this client's holds of the key
     is_abandoned: Callable[[], bool] | None = None  # whether the `with` block or scoped call can no longer end
+    doubts: frozenset[str] = frozenset()  # why scoped work may outlive its call, which then lets the lease expire
     uses_reports = False  # a connection with the jobs feature has carried one of its advances
     has_result = False  # `Reports` has taken the result of its job
 

@@ -1,34 +1,17 @@
-"""Identifies the job that is running, and warns when a failed job leaves a lock renewing."""
+"""Warns when a failed job leaves a lock renewing."""
 
 from __future__ import annotations
 
 import asyncio
-import sys
 import weakref
-from types import FrameType
 from typing import Any
 
 from ._holds import Hold
+from ._internals import current_job
 from ._runtime import log, now
 
 # The renewing holds that each task, greenlet or future has acquired. One callback per job serves all of them.
 _holds: weakref.WeakKeyDictionary[Any, weakref.WeakKeyDictionary[Hold, object]] = weakref.WeakKeyDictionary()
-
-
-def current_job() -> weakref.ref[Any] | None:
-    """Returns the future of the `ThreadPoolExecutor` job that is running, which has no public accessor."""
-    item = getattr(sys.modules.get("concurrent.futures.thread"), "_WorkItem", None)
-    code = getattr(getattr(item, "run", None), "__code__", None)
-    frame: FrameType | None = sys._getframe(1) if code else None
-    while frame:
-        if frame.f_code is code:
-            variables = frame.f_locals
-            future = getattr(variables.get("self"), "future", None)
-            if isinstance(variables, dict):  # before Python 3.13, a snapshot that would keep the job's error alive
-                variables.clear()
-            return weakref.ref(future) if future else None
-        frame = frame.f_back
-    return None
 
 
 def watch_owner(hold: Hold) -> None:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import inspect
 import itertools
-from collections.abc import Coroutine, Iterable
+from collections.abc import Coroutine
 from concurrent.futures import CancelledError, Future, wait
 from contextlib import suppress
 from typing import Any, TypeVar, cast
 
 from ._base import BaseTicket
-from ._runtime import LONGEST_SLEEP, log
+from ._internals import executor_futures, is_executor_iterator
+from ._runtime import LONGEST_SLEEP, log, running_loop
 from ._scope import Scope
 from ._terms import wrong_type
 
@@ -20,6 +21,7 @@ T = TypeVar("T")
 MAX_ITEMS = 1_000_000  # of a lazy iterator, which may be endless
 
 _LAZY = "a generator or coroutine would run after the lock is released; use `with` inside it, or AsyncClient"
+_UNKNOWN_CALLS = "the job cannot wait for the remaining calls of the `Executor.map` that it returned"
 _FUTURES = (Future, asyncio.Future)
 _PLAIN = {str, bytes, int, float, dict, type(None)}  # skipped quickly, because a result may have millions
 _warned: set[type] = set()
@@ -83,19 +85,19 @@ def finish(value: T, scope: Scope) -> T:
 async def finish_async(started: Any, scope: Scope) -> Any:
     """Awaits what a call of a job's async work has returned, and then treats its result as `finish` does."""
     if isinstance(started, Future):
-        await _await_parts(started)
+        await _await_parts(started, scope)
         return started.result()
     value = await started
     if inspect.isawaitable(value) and not isinstance(value, (Coroutine, asyncio.Future)):
         value = await value  # the caller gets the result, because another `await` could repeat the work
-    await _await_parts(value)
+    await _await_parts(value, scope)
     if not _is_lazy_iterator(value):
         return value
     items: list[object] = []
     try:
         _evaluate(value, items, scope)
     finally:
-        await _await_parts(items)
+        await _await_parts(items, scope)
     return (item for item in items)
 
 
@@ -108,25 +110,28 @@ async def outlast(future: asyncio.Future[T]) -> T:
 
 
 def _is_lazy_iterator(value: object) -> bool:
-    is_builtin = isinstance(value, (map, filter, zip, enumerate))
-    return is_builtin or inspect.isgenerator(value) or type(value).__module__ == "itertools"
+    is_builtin = isinstance(value, (map, filter, zip, enumerate)) or type(value).__module__ == "itertools"
+    return is_builtin or inspect.isgenerator(value) or is_executor_iterator(value)
 
 
 def _evaluate(iterator: Any, items: list[object], scope: Scope) -> None:
     """Runs an iterator under the lock. It cannot be refused, because it may only present loaded data."""
+    ticket = cast(BaseTicket, scope.ticket)
     if isinstance(iterator, itertools.groupby):  # each group is valid only until the next one
         iterator = ((key, iter(list(group))) for key, group in iterator)
     for item in iterator:
         items.append(item)
-        cast(BaseTicket, scope.ticket)._check_signal()
+        ticket._check_signal()
         if len(items) > MAX_ITEMS:
             raise TypeError(f"the returned iterator is lazy and has over {MAX_ITEMS} items; return a list instead")
+    ticket._hold.doubts -= {_UNKNOWN_CALLS}  # an executor's iterator ends only after all of its calls
 
 
 class _Parts:
     """The futures and other awaitables in a job's result. It keeps the first error until all of them have ended."""
 
-    def __init__(self, value: object) -> None:
+    def __init__(self, value: object, scope: Scope) -> None:
+        self._hold = cast(BaseTicket, scope.ticket)._hold
         self._seen: dict[int, object] = {}
         self._found: list[Any] = []
         self.error: BaseException | None = None
@@ -163,8 +168,11 @@ class _Parts:
             self._seen[id(value)] = value
             if isinstance(value, (list, tuple, set, frozenset)):
                 values.extend(value)
-            elif inspect.isgenerator(value):
-                values.extend(_executor_state(value))
+            elif is_executor_iterator(value):
+                futures = executor_futures(value)
+                if futures is None:
+                    self._hold.doubts |= {_UNKNOWN_CALLS}
+                values.extend(futures or ())
             elif isinstance(value, Coroutine):
                 value.close()
                 self.fail(TypeError("the returned coroutine would run without the lock; await it, with AsyncClient"))
@@ -174,15 +182,8 @@ class _Parts:
                 self._found.append(value)
 
 
-def _executor_state(generator: Any) -> Iterable[object]:
-    """Returns the variables of an `Executor.map` result. They hold its futures, which it abandons after a failure."""
-    frame = generator.gi_frame
-    is_map = frame and frame.f_globals.get("__package__") == "concurrent.futures"
-    return list(frame.f_locals.values()) if is_map else ()
-
-
 def _wait_for_parts(value: object, scope: Scope) -> None:
-    parts = _Parts(value)
+    parts = _Parts(value, scope)
     while found := parts.take():
         ends = {}
         for part in found:
@@ -213,7 +214,7 @@ def _end_of(part: object) -> Future[Any]:
     loop = part.get_loop()
     if part.done():
         end.set_result(part)
-    elif loop.is_running() and loop is not asyncio._get_running_loop():
+    elif loop.is_running() and loop is not running_loop():
         loop.call_soon_threadsafe(part.add_done_callback, end.set_result)  # a waiting task could be cancelled early
     else:
         with suppress(RuntimeError):  # the loop is closed
@@ -222,8 +223,8 @@ def _end_of(part: object) -> Future[Any]:
     return end
 
 
-async def _await_parts(value: object) -> None:
-    parts = _Parts(value)
+async def _await_parts(value: object, scope: Scope) -> None:
+    parts = _Parts(value, scope)
     while found := parts.take():
         futures = [part if isinstance(part, _FUTURES) else asyncio.ensure_future(part) for part in found]
         try:

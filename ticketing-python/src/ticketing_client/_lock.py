@@ -1,8 +1,10 @@
 """The part of a reusable lock that the blocking and asyncio clients share: matching each exit to its entry.
 
-A thread or task does not identify a `with` block. Generators interleave blocks on one thread, and frameworks enter
-and leave them on different threads. `with`, `async with` and the exit stacks all look up the exit method before they
-call the entry method, from the same frame, so each lookup returns its own function, which the entry then binds.
+A thread, task or context does not identify a `with` block. Generators interleave blocks on one thread, and frameworks
+enter and leave them on different threads. `with`, `async with` and the exit stacks all look up the exit method just
+before they call the entry method, so each lookup returns its own function, which the thread's next entry binds.
+
+A direct call, as in `lock.__enter__()`, has no such lookup. Its block is unpaired, and an exit could mean any of those.
 """
 
 from __future__ import annotations
@@ -10,85 +12,85 @@ from __future__ import annotations
 import asyncio
 import inspect
 import sys
-import traceback
+import threading
 import weakref
 from contextvars import ContextVar
 from functools import partial
-from types import CodeType, FrameType
-from typing import Any, Callable, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Callable, Generic, TypeVar
 
 from ._base import BaseTicket, Handle
-from ._jobs import current_job
+from ._internals import FrameId, current_job, stack, task_frames
+from ._runtime import log, running_loop
 from ._terms import Terms
 
 K = TypeVar("K", bound=BaseTicket)
 
 _GENERATOR = inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
-_SUSPENDABLE = _GENERATOR | inspect.CO_COROUTINE
+_METHODS = {"__enter__", "__exit__", "__aenter__", "__aexit__"}
 
 # The blocks entered in the current context. Thread pools such as AnyIO's give each job its own context.
 _entered: ContextVar[tuple[weakref.ref[Block[Any]], ...]] = ContextVar("ticketing_blocks", default=())
-# The latest lookup of an exit method by each frame.
-_lookups: weakref.WeakValueDictionary[int, Lookup] = weakref.WeakValueDictionary()
 
 
-def _generators(kinds: int = _SUSPENDABLE) -> list[tuple[int, CodeType]]:
-    """Identifies the caller's generators and coroutines, innermost first, without keeping them alive."""
-    loop = asyncio._get_running_loop()
-    task = asyncio.current_task(loop) if loop else None
-    outermost = getattr(task.get_coro(), "cr_frame", None) if task else None
-    found = []
-    frame: FrameType | None = sys._getframe(1)
-    while frame:
-        if frame.f_code.co_flags & kinds:
-            found.append((id(frame), frame.f_code))
-        frame = None if frame is outermost else frame.f_back  # all tasks share the frames that run the event loop
-    return found
+def _frames(flags: int) -> list[FrameId]:
+    loop = running_loop()
+    return task_frames(flags, asyncio.current_task(loop) if loop else None)
 
 
 def _is_cooperative() -> bool:
     """Returns whether the caller is a task or greenlet. Blocking its thread would stop a holder on that thread."""
     greenlet = sys.modules.get("greenlet")
-    if asyncio._get_running_loop() or (greenlet and greenlet.getcurrent().parent is not None):
+    if running_loop() or (greenlet and greenlet.getcurrent().parent is not None):
         return True
-    return any(code.co_flags & inspect.CO_COROUTINE for _, code in _generators())
+    return bool(_frames(inspect.CO_COROUTINE))
 
 
 class Block(Generic[K]):
     """One entry into a lock, until its exit."""
 
-    def __init__(self, lock: BaseLock[K], ticket: K, owner: object) -> None:
+    def __init__(self, lock: BaseLock[K], ticket: K, owner: object, frame: FrameId | None) -> None:
         self.lock = lock
         self.ticket = ticket
         self.owner = owner
+        self.frame = frame
         self.job = current_job()
-        self.generators = set(_generators())
+        self.generators = set(_frames(_GENERATOR))
         self.lookup: Callable[[], Lookup | None] = lambda: None
-        self.kept: list[Block[K]] = []  # see `BaseLock._defer`
 
 
 class Lookup:
-    """One lookup of an exit method, on `lock` or on its class."""
+    """One lookup of an exit method."""
 
-    def __init__(self, lock: object, frame: FrameType) -> None:
-        self.lock = lock
-        self.code = frame.f_code
-        self.instruction = frame.f_lasti
-        self.frame_id = id(frame)
+    def __init__(self) -> None:
         self.block: Block[Any] | None = None
+        self.is_called = False
+
+
+class _LatestLookup(threading.local):
+    """Each thread's latest lookup, until an entry takes it."""
+
+    reference: weakref.ref[Lookup] | None = None
+
+    def take(self) -> Lookup | None:
+        lookup = self.reference() if self.reference else None
+        self.reference = None
+        return lookup if lookup and not lookup.is_called else None
+
+
+_latest = _LatestLookup()
 
 
 class ExitMethod:
     """A descriptor for `__exit__` and `__aexit__` that calls the lock's `_exit` with the ticket of the right block."""
 
     def __get__(self, lock: object, _: object = None) -> Callable[..., Any]:
-        frame = sys._getframe(1)
-        lookup = Lookup(lock, frame)
-        _lookups[id(frame)] = lookup
+        lookup = Lookup()
+        _latest.reference = weakref.ref(lookup)
         return partial(self._call, lookup) if lock is None else partial(self._call, lookup, lock)
 
     @staticmethod
     def _call(lookup: Lookup, lock: Any, *arguments: object, **named: object) -> Any:
+        lookup.is_called = True
         return lock._exit(lock._take_ticket(lookup), *arguments, **named)
 
 
@@ -105,13 +107,22 @@ class BaseLock(Handle, Generic[K]):
         self._current_owner = current_owner
         self._has_finished = has_finished
         self._blocks: dict[Block[K], None] = {}  # oldest first
+        self._kept: dict[K, None] = {}  # the tickets of unpaired exits, which an open block may still be using
+        self._has_warned = False
+
+    if not TYPE_CHECKING:
+
+        def __getattribute__(self, name: str) -> Any:
+            """Keeps direct calls unpaired. `with` and the exit stacks search the class, and so bypass this method."""
+            attribute = object.__getattribute__(self, name)
+            if name in _METHODS:
+                _latest.reference = None
+            return attribute
 
     @property
     def ticket(self) -> K:
         """The ticket of the caller's block. A decorated function reads its fencing token here."""
-        blocks = list(self._blocks.copy())
-        # A coroutine that entered a block may have returned, and another task may reuse its frame id.
-        own = self._in_same_generator(blocks, _GENERATOR) or self._in_same_job(blocks) or self._enclosing(blocks)
+        own = self._of_caller(list(self._blocks.copy()))
         if not own:
             raise RuntimeError(
                 f"this thread or task does not hold the lock {self._terms.key.decode()!r}; "
@@ -119,15 +130,13 @@ class BaseLock(Handle, Generic[K]):
             )
         return own[-1].ticket
 
+    def _of_caller(self, blocks: list[Block[K]]) -> list[Block[K]]:
+        return self._in_same_generator(blocks) or self._in_same_job(blocks) or self._enclosing(blocks)
+
     def _enclosing(self, blocks: list[Block[K]]) -> list[Block[K]]:
         """Returns the blocks whose `with` statement is on the caller's stack, even if the context has changed."""
-        stack = {(id(frame), frame.f_code) for frame, _ in traceback.walk_stack(sys._getframe())}
-
-        def is_enclosing(block: Block[K]) -> bool:
-            lookup = block.lookup()
-            return lookup is not None and lookup.lock is self and (lookup.frame_id, lookup.code) in stack
-
-        return [block for block in self._of_same_owner(blocks) if is_enclosing(block)]
+        frames = stack()
+        return [block for block in self._of_same_owner(blocks) if block.lookup() and block.frame in frames]
 
     def _of_same_owner(self, blocks: list[Block[K]]) -> list[Block[K]]:
         caller = self._current_owner()
@@ -138,27 +147,24 @@ class BaseLock(Handle, Generic[K]):
         return [block for block in self._of_same_owner(blocks) if block in entered and block.job == current_job()]
 
     @staticmethod
-    def _in_same_generator(blocks: list[Block[K]], kinds: int = _SUSPENDABLE) -> list[Block[K]]:
-        for generator in _generators(kinds):
+    def _in_same_generator(blocks: list[Block[K]]) -> list[Block[K]]:
+        for generator in _frames(_GENERATOR):
             if found := [block for block in blocks if generator in block.generators]:
                 return found
         return []
 
-    def _begin(self, caller: FrameType) -> Lookup | None:
+    def _begin(self) -> Lookup | None:
         """Rejects reentry, and returns the lookup of the exit method that belongs to this entry."""
-        lookup = _lookups.pop(id(caller), None)
+        lookup = _latest.take()
         blocks = [block for block in self._blocks.copy() if block.ticket.remaining()]
         if self._of_same_owner(blocks) and (self._in_same_job(blocks) or _is_cooperative()):
             raise RuntimeError(
                 f"this thread or task already holds {self._terms.key.decode()!r}; locks are not reentrant"
             )
-        # Frame ids are reused, and a lookup that follows the entry in the code belongs to an earlier entry.
-        if lookup and lookup.code is caller.f_code and lookup.instruction <= caller.f_lasti:
-            return lookup if lookup.lock in (None, self) else None
-        return None
+        return lookup
 
-    def _add(self, ticket: K, lookup: Lookup | None) -> K:
-        block = Block(self, ticket, self._current_owner())
+    def _add(self, ticket: K, lookup: Lookup | None, frame: FrameId | None) -> K:
+        block = Block(self, ticket, self._current_owner(), frame)
         if lookup:
             exit_method = weakref.ref(lookup)
             lookup.block = block
@@ -172,38 +178,56 @@ class BaseLock(Handle, Generic[K]):
         return ticket
 
     def _take_ticket(self, lookup: Lookup) -> K | None:
+        """Ends a block, and returns its ticket if that is safe to release."""
         block = lookup.block
         if block and block.lock is self:
             lookup.block = None
             return block.ticket if self._remove(block) else None
         while candidates := self._candidates():
-            oldest, *others = candidates
-            if not self._remove(oldest):
-                continue
-            # The oldest block of an exclusive lock is the safe choice: if there is a newer one, it has lost the lock.
-            if self._terms.limit == 1 or not others:
-                return oldest.ticket
-            self._defer(oldest, others)
-            break
+            if self._remove(candidates[0]):
+                return self._keep_while_in_doubt(candidates[0].ticket)
         return None
 
-    @staticmethod
-    def _defer(block: Block[K], others: list[Block[K]]) -> None:
-        """Releases the ticket of `block` once `others` have exited too, because any of them may still be using it."""
-        weakref.finalize(block, block.ticket.drop).atexit = False
-        for other in others:
-            other.kept.append(block)
-
     def _candidates(self) -> list[Block[K]]:
-        """Returns the blocks that an explicit call of the exit method may mean, as in a wrapper class."""
+        """Returns the blocks that an unpaired exit may mean, the likeliest first."""
         blocks = list(self._blocks.copy())
-        unbound = [block for block in blocks if not block.lookup()]
         return (
-            self._in_same_generator(unbound)
-            or self._in_same_job(unbound)
-            or [block for block in unbound if not block.ticket._engine.driver.is_inherited]
+            self._of_caller([block for block in blocks if not block.lookup()])
+            or self._unpaired()
             or self._in_same_job(blocks)[::-1]  # an early exit from inside a `with` block
         )
+
+    def _unpaired(self) -> list[Block[K]]:
+        return [
+            block for block in self._blocks.copy() if not (block.lookup() or block.ticket._engine.driver.is_inherited)
+        ]
+
+    def _keep_while_in_doubt(self, ticket: K) -> K | None:
+        """Returns the ticket of an unpaired exit, or keeps it until no unpaired block that could be using it is open.
+
+        In this order of steps, concurrent exits need no mutex: the last one sees every ticket that the others keep.
+        """
+        self._kept[ticket] = None
+        kept = self._kept.copy()
+        others = self._unpaired()
+        free = [each for each in kept if not others or self._has_ended(each, others)]
+        for each in free:
+            if self._kept.pop(each, False) is None and each is not ticket:
+                each.drop()
+        if ticket in free:
+            return ticket
+        if not self._has_warned:
+            self._has_warned = True
+            log.warning(
+                "several blocks have called the entry method of the lock %r directly, so their holds are kept until "
+                "all of them have left; enter the lock with `with` or an exit stack",
+                self._terms.key.decode(),
+            )
+        return None
+
+    def _has_ended(self, ticket: K, others: list[Block[K]]) -> bool:
+        is_superseded = self._terms.limit == 1 and any(other.ticket.token > ticket.token for other in others)
+        return is_superseded or not ticket.remaining()
 
     def _remove(self, block: Block[K]) -> bool:
         return self._blocks.pop(block, False) is None

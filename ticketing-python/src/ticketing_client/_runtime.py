@@ -6,6 +6,7 @@ The client's own threads are always OS threads that use unpatched primitives. On
 from __future__ import annotations
 
 import _thread
+import asyncio
 import codecs
 import logging
 import os
@@ -18,8 +19,10 @@ import weakref
 from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
-from types import FrameType, ModuleType
+from types import ModuleType
 from typing import Any, Callable, Generic, TypeVar
+
+from ._internals import forget_thread, has_threads_besides
 
 T = TypeVar("T")
 
@@ -60,6 +63,13 @@ def active_gevent() -> Any:
     return sys.modules["gevent"] if is_patched and (is_patched("socket") or is_patched("threading")) else None
 
 
+def running_loop() -> asyncio.AbstractEventLoop | None:
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
+
+
 def thread_id() -> int:
     return original(_thread, "get_ident")() if "gevent.monkey" in sys.modules else _thread.get_ident()
 
@@ -97,19 +107,12 @@ def _client_thread(function: Callable[..., object], arguments: tuple[object, ...
     try:
         function(*arguments)
     finally:
-        # Logging registers the thread with `threading`, which before Python 3.13 would list it forever.
-        getattr(sys.modules.get("threading"), "_active", {}).pop(thread_id(), None)
+        forget_thread(thread_id())
 
 
 def has_other_threads() -> bool:
-    """Returns whether the application has a running OS thread besides the current one."""
-
-    def is_internal(frame: FrameType) -> bool:
-        while frame.f_back:
-            frame = frame.f_back
-        return frame.f_code is _client_thread.__code__
-
-    return any(thread != thread_id() and not is_internal(frame) for thread, frame in sys._current_frames().items())
+    """Returns whether the application may have a running OS thread besides the current one."""
+    return has_threads_besides(thread_id(), _client_thread)
 
 
 class Mailbox(Generic[T]):

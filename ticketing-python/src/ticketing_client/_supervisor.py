@@ -6,18 +6,22 @@ In the caller's own task, every further cancellation of the caller would interru
 from __future__ import annotations
 
 import asyncio
-import sys
 import weakref
 from collections.abc import Awaitable
 from contextlib import suppress
 from contextvars import ContextVar
-from typing import Any, Callable, Generic, TypeVar, cast
+from typing import Callable, Generic, TypeVar, cast
 
 from ._base import BaseTicket
+from ._internals import has_thread_ended, is_from_anyio, is_shielded, protect_rollback
 from ._runtime import LONGEST_SLEEP, now, thread_id
 from ._scope import Scope
 
 T = TypeVar("T")
+
+# A task that is cancelled while it awaits a thread ends before that thread does.
+_UNKNOWN_SHIELD = "this version of anyio does not show whether the cancelled work was shielded"
+_UNPROTECTED = "this event loop's tasks cannot be protected from a second cancellation"
 
 
 def loop_probe() -> Callable[[], bool]:
@@ -29,44 +33,9 @@ def loop_probe() -> Callable[[], bool]:
         loop = reference()
         if loop is None or loop.is_closed():
             return True
-        return not loop.is_running() and thread not in sys._current_frames()
+        return not loop.is_running() and has_thread_ended(thread)
 
     return is_abandoned
-
-
-def _is_from_anyio(message: object) -> bool:
-    """Recognizes the cancellations that anyio repeats in each iteration of the loop, by their message as it does."""
-    return isinstance(message, str) and "cancel scope" in message
-
-
-def _is_shielded(task: asyncio.Task[Any]) -> bool:
-    """Returns whether `task` is in a shielded anyio scope, which has no public accessor.
-
-    If anyio's internals change, the task counts as unshielded: it is cancelled once, as asyncio would cancel it.
-    """
-    try:
-        scope = sys.modules["anyio._backends._asyncio"]._task_states[task].cancel_scope
-        while scope is not None and not scope.shield:
-            scope = scope._parent_scope
-    except Exception:  # also if the task has never entered a scope
-        return False
-    return scope is not None
-
-
-def _protect_rollback(task: asyncio.Task[Any], is_in_work: ContextVar[bool]) -> None:
-    """Makes `task` ignore further cancellations from outside its work.
-
-    Shutdown code, as in `asyncio.run`, cancels every task directly. The work's own timeouts and scopes still apply.
-    """
-    cancel = task.cancel
-
-    def cancel_from_work(msg: object = None) -> bool:
-        if is_in_work.get() or _is_from_anyio(msg):
-            return cancel(msg)
-        return not task.done()
-
-    task.cancel = cancel_from_work  # type: ignore[method-assign]
-    task.add_done_callback(lambda _: delattr(task, "cancel"))  # breaks the cycle
 
 
 class _Ending(asyncio.Future[None]):
@@ -122,7 +91,7 @@ class Supervisor(Generic[T]):
 
     def note_cancellation(self, message: object = None, *_: object) -> None:
         """Keeps a cancellation for the caller. One from anyio never replaces another, because anyio repeats it."""
-        if self.cancellation is None or not _is_from_anyio(message):
+        if self.cancellation is None or not is_from_anyio(message):
             self.cancellation = asyncio.CancelledError() if message is None else asyncio.CancelledError(message)
 
     def end_work(self) -> None:
@@ -147,7 +116,7 @@ class Supervisor(Generic[T]):
         try:
             try:
                 self._is_in_work.set(True)
-                task = cast("asyncio.Task[Any]", asyncio.current_task())
+                task = cast("asyncio.Task[object]", asyncio.current_task())
                 self._scope.running = [task]
                 self._ticket._begin_work(weakref.ref(task))
                 self._watch()
@@ -196,15 +165,20 @@ class Supervisor(Generic[T]):
         self.note_cancellation(message)
         if self._task.done():  # an interrupt has hit its callback
             self._finish()
-        elif not (_is_from_anyio(message) and _is_shielded(self._task)):
+        elif not is_from_anyio(message):
+            self._cancel()
+        elif (is_in_shield := is_shielded(self._task)) is None:
+            self._ticket._hold.doubts |= {_UNKNOWN_SHIELD}
+            self._cancel()
+        elif not is_in_shield:
             self._cancel()
 
     def _cancel(self) -> None:
         if self._has_cancelled or self._has_work_ended:
             return
         self._has_cancelled = self._task.cancel()
-        if self._has_cancelled:
-            _protect_rollback(self._task, self._is_in_work)
+        if self._has_cancelled and not protect_rollback(self._task, self._is_in_work):
+            self._ticket._hold.doubts |= {_UNPROTECTED}
 
     def _finish(self, _: object = None) -> None:
         if self._timer:
