@@ -454,7 +454,7 @@ impl Connection {
             self.close_unanswered(now);
         } else if self.is_open() || is_answering && !answer.is_query() {
             let scope = if let Phase::Open(open) = &self.phase { Some(&open.credential) } else { None };
-            let refusal = answer.refusal(&self.delivery);
+            let refusal = if self.delivery.refuses_queries() { answer.refusal() } else { None };
             let frame = self.delivery.begin_deferred(answer, asked, grant);
             self.protocol.answer(refusal.as_ref().unwrap_or(answer), scope, frame.bytes);
             frame.end();

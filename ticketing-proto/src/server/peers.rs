@@ -4,7 +4,6 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::ops::Bound;
 
-use super::delivery::Delivery;
 use super::{exchange, extended};
 use crate::id::ConnectionId;
 use crate::lock::{Answer, Asked, Completion, Detail, Grant, Locks, OperationKind, Status};
@@ -37,11 +36,10 @@ impl Deferred {
         matches!(self, Self::Extended(_, Some(Detail::Holders(_))))
     }
 
-    /// Returns the busy reply that replaces this one, if it answers a query that `delivery` has no room for.
-    #[inline]
-    pub(super) const fn refusal(&self, delivery: &Delivery) -> Option<Self> {
+    /// Returns the busy reply that replaces this one, if it answers a query.
+    pub(super) const fn refusal(&self) -> Option<Self> {
         match self {
-            Self::Extended(completion, Some(Detail::Holders(_))) if delivery.refuses_queries() => {
+            Self::Extended(completion, Some(Detail::Holders(_))) => {
                 Some(Self::Extended(Completion { status: Status::Busy, ..*completion }, None))
             }
             _ => None,

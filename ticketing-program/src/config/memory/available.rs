@@ -36,7 +36,7 @@ pub(super) fn bounds() -> impl Iterator<Item = Memory> {
 }
 
 #[cfg(any(target_os = "linux", target_os = "android"))]
-#[allow(clippy::useless_conversion, reason = "the field has 32 bits on some targets")]
+#[cfg_attr(target_pointer_width = "64", expect(clippy::useless_conversion, reason = "for 32-bit targets"))]
 fn physical() -> Option<u64> {
     let info = rustix::system::sysinfo();
     u64::from(info.totalram).checked_mul(info.mem_unit.into()).filter(|&bytes| bytes > 0)
