@@ -3,7 +3,6 @@ package ticketing;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.List;
-import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
@@ -39,8 +38,8 @@ final class Acquisition {
         options.checkWith(keys);
         waitUntil = session.loop.now() + options.waitSeconds * 1000;
         deadline = waitUntil + Call.SETTLE_TIMEOUT_MS;
-        earlier = session.cancels.entrySet().stream().filter(e -> !Collections.disjoint(e.getValue(), keys))
-                .map(Map.Entry::getKey).toArray(CompletableFuture<?>[]::new);
+        earlier = session.cancels.entries().stream().filter(it -> !Collections.disjoint(it.keys(), keys))
+                .map(Session.Cancel::result).toArray(CompletableFuture<?>[]::new);
     }
 
     /**
@@ -213,8 +212,7 @@ final class Acquisition {
     private CompletableFuture<Session.Settled> cancel() {
         Fields body = new Fields().add("request_id", id);
         var cancel = session.settle("cancel", body, reply -> reply.cancelled != null);
-        session.cancels.put(cancel, keys);
-        cancel.thenRun(() -> session.cancels.remove(cancel));
+        session.cancels.addUntil(new Session.Cancel(keys, cancel), cancel);
         return cancel;
     }
 

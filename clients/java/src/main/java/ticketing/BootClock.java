@@ -3,6 +3,7 @@ package ticketing;
 import java.io.FileInputStream;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.LongSupplier;
 
 /**
@@ -10,12 +11,17 @@ import java.util.function.LongSupplier;
  * reads mach_absolute_time and never goes back, unlike CLOCK_MONOTONIC there.
  */
 final class BootClock implements LongSupplier {
+    /** How far the other clocks were ahead of the monotonic one at the last jump, and the time suspended. */
+    private record Offsets(long wall, long uptime, long suspended) {
+        boolean hasJumpedTo(long wallOffset) {
+            return Math.abs(wallOffset - wall) > 100;
+        }
+    }
+
     private final LongSupplier monotonic;
     private final LongSupplier wall;
     private final LongSupplier uptime;
-    private volatile long wallOffset;
-    private long uptimeOffset;
-    private volatile long suspended;
+    private final AtomicReference<Offsets> offsets;
 
     BootClock() {
         this(() -> System.nanoTime() / 1_000_000, System::currentTimeMillis, BootClock::uptime);
@@ -25,32 +31,28 @@ final class BootClock implements LongSupplier {
         this.monotonic = monotonic;
         this.wall = wall;
         this.uptime = uptime;
-        wallOffset = offsetOf(wall);
-        uptimeOffset = offsetOf(uptime);
+        offsets = new AtomicReference<>(new Offsets(offsetOf(wall), offsetOf(uptime), 0));
     }
 
     @Override
     public long getAsLong() {
         long now = monotonic.getAsLong();
-        if (hasJumped(wall.getAsLong() - now)) {
-            handleJump();
+        Offsets known = offsets.get();
+        if (known.hasJumpedTo(wall.getAsLong() - now)) {
+            known = offsets.updateAndGet(this::measure);
         }
-        return now + suspended;
+        return now + known.suspended();
     }
 
     /** The wall clock jumps when it is set and when the host resumes. The uptime jumps only on resuming. */
-    private synchronized void handleJump() {
-        long offset = offsetOf(wall);
-        if (hasJumped(offset)) {
-            long previous = uptimeOffset;
-            uptimeOffset = offsetOf(uptime);
-            suspended += Math.max(uptimeOffset - previous, 0);
-            wallOffset = offset; // Last, so that no thread skips the lock and misses the suspension.
+    private Offsets measure(Offsets known) {
+        long wallOffset = offsetOf(wall);
+        if (!known.hasJumpedTo(wallOffset)) {
+            return known;
         }
-    }
-
-    private boolean hasJumped(long offset) {
-        return Math.abs(offset - wallOffset) > 100;
+        long uptimeOffset = offsetOf(uptime);
+        long suspension = Math.max(uptimeOffset - known.uptime(), 0);
+        return new Offsets(wallOffset, uptimeOffset, known.suspended() + suspension);
     }
 
     private long offsetOf(LongSupplier clock) {

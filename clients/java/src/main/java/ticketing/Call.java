@@ -109,7 +109,7 @@ final class Call {
         boolean isUrgent = lane == null || delayMs > 0 || deadline - start < Lane.STALL_TIMEOUT_MS;
         Runnable firstStep = delayMs > 0 ? () -> sendAt(start) : this::sendNext;
         try {
-            loop.execute(firstStep, () -> isUrgent || lane.announce());
+            loop.execute(firstStep, wakeAt -> isUrgent || lane.announce());
         } catch (TicketingException.Unavailable e) {
             result.completeExceptionally(e);
         }

@@ -69,8 +69,9 @@ public final class Client implements AutoCloseable {
      * interruption is cleared before this method throws. The work's other threads can follow
      * {@link Ticket#lost}, which is also done when the work has finished, before the release is sent.
      *
-     * <p>The lock does not cover what a returned future, stream or publisher has left to do, and the client
-     * logs a warning for such a result.
+     * <p>The lock covers only what the work finishes before it returns, and the client cannot find the rest.
+     * It logs a warning if the result is an unfinished {@code Future} or {@code CompletionStage}, a
+     * {@code java.util.stream} stream or a reactive publisher.
      *
      * @throws TicketingException.Lost if the work was signalled or the hold ended before the work did, with
      *     what the work threw as its cause
@@ -103,10 +104,11 @@ public final class Client implements AutoCloseable {
      * with its thread interrupted, the call throws and the number stays due. The server then records a
      * failure, within 5 s, with the exception's class and never its message.
      *
-     * <p>Work that returns a {@code Future} or {@code CompletionStage}, or a collection or stream of them,
-     * has finished once they are done. A failure causes a {@link CompletionException}. An interruption does
-     * not end that wait, but ends {@link Ticket#lost}. A returned {@code Stream} is evaluated under the lock,
-     * and a reactive publisher causes an {@link IllegalArgumentException}.
+     * <p>Work that returns a {@code Future} or {@code CompletionStage}, or one of the JDK's collections or
+     * streams of them, has finished once they are done. A failure causes a {@link CompletionException}. An
+     * interruption does not end that wait, but ends {@link Ticket#lost}. A returned stream of the JDK is
+     * evaluated under the lock, and a reactive publisher causes an {@link IllegalArgumentException}. Any
+     * other result counts as finished, even if the work has left something running.
      *
      * @param number from 1 to 2^53 - 1; a higher number supersedes all lower ones
      * @throws TicketingException.Unrecorded if the work returned, but the number may not be recorded

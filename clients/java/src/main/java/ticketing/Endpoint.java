@@ -67,7 +67,7 @@ final class Endpoint {
         } else if (!isResolving) {
             lookedUpAt = loop.now();
             // It takes no reserve thread, where slow DNS would delay the handshake of a renewal.
-            isResolving = loop.helpers.spawn(() -> loop.resume(lookUp()));
+            isResolving = loop.spawn(() -> loop.resume(lookUp()));
             if (!isResolving) {
                 connectAll(new IOException("this process cannot start a thread to resolve " + url.host()));
             }

@@ -40,7 +40,7 @@ final class Handshakes {
     private void startSteps() {
         while (!queue.isEmpty() && running < (queue.first().isForWaiter ? MAX_STEPS_OF_WAITERS : MAX_STEPS)) {
             Connection connection = queue.pollFirst();
-            loop.helpers.run(Helpers.Kind.AUTHENTICATION, () -> {
+            loop.offload(Helpers.Kind.AUTHENTICATION, () -> {
                 Throwable failure = connection.shakeHands();
                 loop.resume(() -> finishStep(connection, failure));
             });

@@ -11,6 +11,8 @@ import java.util.concurrent.TimeUnit;
 /**
  * The threads for everything that may block, which the {@link Loop} must never run. Each task gets its own
  * thread. While the process cannot start one, tasks queue for the reserve thread of their kind.
+ *
+ * <p>The executors have locks, so only the loop's thread submits tasks. Each such thread has its own helpers.
  */
 final class Helpers {
     /** Each kind has its own reserve, so that a blocked task delays no other kind. */
@@ -26,7 +28,6 @@ final class Helpers {
     private final ThreadFactory threads;
     /** It is private, so that the application's tasks cannot fill it. */
     private final ThreadPoolExecutor pool;
-    /** Empty while the loop has no thread. Guarded by this object. */
     private final Map<Kind, ThreadPoolExecutor> reserves = new EnumMap<>(Kind.class);
 
     Helpers(ThreadFactory threads) {
@@ -35,19 +36,13 @@ final class Helpers {
                 0, Integer.MAX_VALUE, 10, TimeUnit.SECONDS, new SynchronousQueue<>(), threads);
     }
 
-    synchronized void startReserves() {
+    void startReserves() {
         for (Kind kind : Kind.values()) {
             var reserve = new ThreadPoolExecutor(
                     1, 1, 0, TimeUnit.SECONDS, new LinkedBlockingQueue<>(), threads);
             reserves.put(kind, reserve);
             reserve.prestartCoreThread();
         }
-    }
-
-    /** Lets the reserves exit once they have run their tasks. */
-    synchronized void stopReserves() {
-        reserves.values().forEach(ThreadPoolExecutor::shutdown);
-        reserves.clear();
     }
 
     /** Runs a task, or returns false if the process cannot start a thread for it. */
@@ -62,21 +57,14 @@ final class Helpers {
 
     /** Runs a task even if the process cannot start a thread. */
     void run(Kind kind, Runnable task) {
-        if (!spawn(task) && !reserve(kind, task)) {
-            task.run(); // The loop has no thread, so this is the application's.
+        if (!spawn(task)) {
+            reserves.get(kind).execute(task);
         }
     }
 
-    /** Makes each spawned thread exit as soon as it is idle. */
+    /** Lets the threads exit once they have run their tasks. */
     void close() {
-        pool.setKeepAliveTime(1, TimeUnit.NANOSECONDS);
-    }
-
-    private synchronized boolean reserve(Kind kind, Runnable task) {
-        if (reserves.isEmpty()) {
-            return false;
-        }
-        reserves.get(kind).execute(task);
-        return true;
+        pool.shutdown();
+        reserves.values().forEach(ThreadPoolExecutor::shutdown);
     }
 }

@@ -30,11 +30,10 @@ final class LazyResults {
 
     /** Returns true unless the value is known to have nothing left to run. */
     static boolean mayBeUnfinished(Object value) {
-        if (value instanceof Future<?> future) {
-            return !future.isDone();
+        if (value instanceof CompletionStage || value instanceof Future) {
+            return !futureOf(value).isDone();
         }
-        return value instanceof CompletionStage || value instanceof BaseStream
-                || value != null && IS_PUBLISHER.get(value.getClass());
+        return value instanceof BaseStream || value != null && IS_PUBLISHER.get(value.getClass());
     }
 
     /** Evaluates a stream, and returns one with its elements, which it also adds to a list. */
@@ -99,7 +98,7 @@ final class LazyResults {
 
     private static Future<?> futureOf(Object value) {
         if (value instanceof CompletionStage<?> stage) {
-            // Not every stage supports get or toCompletableFuture.
+            // A stage need not support toCompletableFuture, nor the methods of Future even if it is one.
             var future = new CompletableFuture<Object>();
             stage.whenComplete((result, failure) -> {
                 if (failure == null) {

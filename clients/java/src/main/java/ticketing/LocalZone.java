@@ -10,15 +10,17 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Instant;
 import java.time.zone.ZoneRules;
+import java.util.List;
 import java.util.Objects;
-import java.util.Optional;
+import java.util.OptionalInt;
 import java.util.TimeZone;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
 /**
  * Checks the JVM's zone against the settings that it came from. For a setting that it does not know, the JVM
- * silently uses a fixed offset, whose id starts with GMT. It also never reads the rules in /etc/localtime.
+ * silently uses a fixed offset. It also never reads the rules in /etc/localtime, but has its own copy.
  */
 final class LocalZone {
     private static final String OPTION = "-Duser.timezone=";
@@ -27,6 +29,13 @@ final class LocalZone {
     /** A POSIX rule: a name, the time to add to get UTC, and any daylight saving. */
     private static final Pattern RULE =
             Pattern.compile("(?:[A-Za-z]{3,}|<[^>]+>)([+-]?)(\\d{1,2})(?::(\\d\\d))?([A-Za-z<].*)?");
+    /** January and July of a year that is past every announced change. */
+    private static final List<Instant> FUTURE =
+            List.of(Instant.parse("2100-01-15T00:00:00Z"), Instant.parse("2100-07-15T00:00:00Z"));
+    /** The same for a year that every supported JDK knows, whatever the age of its zone data. */
+    private static final List<Instant> PAST =
+            List.of(Instant.parse("2021-01-15T00:00:00Z"), Instant.parse("2021-07-15T00:00:00Z"));
+    private static final AtomicBoolean HAS_WARNED = new AtomicBoolean();
 
     private LocalZone() { }
 
@@ -40,7 +49,7 @@ final class LocalZone {
         }
         String option = option();
         String variable = System.getenv("TZ");
-        boolean isFallback = id.startsWith("GMT");
+        boolean isFallback = Undocumented.isFallbackZone(id);
         if (!option.isEmpty()) {
             require(!isFallback || id.equals(option) || UTC.matcher(option).matches() && id.equals("GMT"),
                     OPTION + option, zone);
@@ -58,20 +67,45 @@ final class LocalZone {
                 + "; use an IANA name such as Europe/Berlin in TZ, or in OnceOptions.zone");
     }
 
-    private static boolean followsSetting(TimeZone zone, String value) {
+    static boolean followsSetting(TimeZone zone, String value) {
         if (UTC.matcher(value).matches()) {
-            return follows(zone, "UTC0");
+            return follows(zone, "UTC0", FUTURE);
         }
         if (!value.startsWith("/")) {
-            return follows(zone, value);
+            return follows(zone, value, FUTURE);
         }
-        // A system without its file, such as an empty container, runs on UTC.
         Path file = Path.of(value);
-        return follows(zone, lastLine(file).orElse(file.equals(SYSTEM_FILE) ? "UTC0" : ""));
+        try {
+            return followsFile(zone, file);
+        } catch (IOException e) {
+            // A system without its file, such as an empty container, runs on UTC.
+            return file.equals(SYSTEM_FILE) && follows(zone, "UTC0", FUTURE);
+        }
     }
 
-    /** Compares a zone with a POSIX rule, in a year that is past every announced change. */
-    private static boolean follows(TimeZone zone, String rule) {
+    /** A zone that agrees with a file only in the past is the same zone, from another release of the data. */
+    private static boolean followsFile(TimeZone zone, Path file) throws IOException {
+        byte[] content = Files.readAllBytes(file);
+        String rule = lastLine(content);
+        if (follows(zone, rule, FUTURE)) {
+            return true;
+        }
+        ZoneRules rules = zone.toZoneId().getRules();
+        boolean isSameZone = PAST.stream().allMatch(time -> {
+            OptionalInt offset = ZoneFile.offsetAt(content, time);
+            return offset.isEmpty() ? follows(zone, rule, PAST)
+                    : offset.getAsInt() == rules.getOffset(time).getTotalSeconds();
+        });
+        if (isSameZone && !HAS_WARNED.getAndSet(true)) {
+            Transport.LOG.log(System.Logger.Level.WARNING, "the JVM's rules for the time zone " + zone.getID()
+                    + " differ from those in " + file + ", so a period may start at another time than the "
+                    + "scheduler expects; update the JDK or the system's tzdata, whichever is older");
+        }
+        return isSameZone;
+    }
+
+    /** Compares a zone with a POSIX rule, in January and July of one year. */
+    private static boolean follows(TimeZone zone, String rule, List<Instant> year) {
         Matcher parts = RULE.matcher(rule);
         if (!parts.matches()) {
             return false;
@@ -80,8 +114,8 @@ final class LocalZone {
                 + Integer.parseInt(Objects.requireNonNullElse(parts.group(3), "0"));
         int standard = minutes * (parts.group(1).equals("-") ? 60 : -60);
         ZoneRules rules = zone.toZoneId().getRules();
-        int january = rules.getOffset(Instant.parse("2100-01-15T00:00:00Z")).getTotalSeconds();
-        int july = rules.getOffset(Instant.parse("2100-07-15T00:00:00Z")).getTotalSeconds();
+        int january = rules.getOffset(year.get(0)).getTotalSeconds();
+        int july = rules.getOffset(year.get(1)).getTotalSeconds();
         boolean hasDaylightSaving = parts.group(4) != null;
         return (january == standard || july == standard) && hasDaylightSaving == (january != july);
     }
@@ -99,7 +133,8 @@ final class LocalZone {
 
     private static boolean isSystemId(String id) {
         try {
-            return lastLine(Path.of("/etc/timezone")).equals(Optional.of(id))
+            Path names = Path.of("/etc/timezone");
+            return Files.isRegularFile(names) && lastLine(Files.readAllBytes(names)).equals(id)
                     || Files.readSymbolicLink(SYSTEM_FILE).endsWith(id);
         } catch (IOException e) {
             return false;
@@ -107,12 +142,8 @@ final class LocalZone {
     }
 
     /** Returns the last line of a file, which in a zone file is its POSIX rule. */
-    private static Optional<String> lastLine(Path file) {
-        try {
-            String text = Files.readString(file, StandardCharsets.ISO_8859_1).stripTrailing();
-            return Optional.of(text.substring(text.lastIndexOf('\n') + 1));
-        } catch (IOException e) {
-            return Optional.empty();
-        }
+    private static String lastLine(byte[] content) {
+        String text = new String(content, StandardCharsets.ISO_8859_1).stripTrailing();
+        return text.substring(text.lastIndexOf('\n') + 1);
     }
 }

@@ -12,8 +12,8 @@ import java.util.List;
 
 /**
  * Looks up one host name, by one thread at a time. The JVM caches an answer for 30 s, which can outlast a
- * lease, and only a JVM-wide setting changes that. It caches each spelling separately while DNS ignores case,
- * so each lookup after the first changes the case of some letters.
+ * lease, and only a JVM-wide setting changes that. As a best effort, each lookup after the first changes
+ * the case of some letters. A name with fewer than five letters runs out of spellings.
  */
 final class Lookup {
     /** Outlasts that cache at one lookup a second, and bounds the entries that this class adds to it. */
@@ -30,7 +30,7 @@ final class Lookup {
 
     /** Returns at least one address. It blocks, unless the host is an IP address. */
     List<InetAddress> next() throws UnknownHostException {
-        String name = respell(host, spelling);
+        String name = Undocumented.respell(host, spelling);
         spelling = (spelling + 1) % SPELLINGS;
         if (name.equals(host) || Url.isLiteral(host)) {
             return List.of(resolver.resolve(host));
@@ -44,20 +44,6 @@ final class Lookup {
         } catch (UnknownHostException e) {
             return List.of(resolver.resolve(host)); // The application's resolver may not ignore case.
         }
-    }
-
-    /** Changes the case of the letters whose bits are set. */
-    static String respell(String name, int spelling) {
-        var result = new StringBuilder();
-        int bits = spelling;
-        for (char next : name.toCharArray()) {
-            boolean isLetter = Character.isLetter(next);
-            result.append(isLetter && bits % 2 == 1 ? (char) (next ^ 'a' ^ 'A') : next);
-            if (isLetter) {
-                bits /= 2;
-            }
-        }
-        return result.toString();
     }
 
     /** Neither musl nor the JDK's own reader would find another spelling there, and DNS may differ. */

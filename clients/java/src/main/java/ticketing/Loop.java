@@ -2,45 +2,46 @@ package ticketing;
 
 import java.io.IOException;
 import java.nio.channels.SelectionKey;
-import java.nio.channels.Selector;
 import java.nio.channels.SocketChannel;
 import java.util.ArrayDeque;
 import java.util.Comparator;
 import java.util.TreeSet;
-import java.util.function.BooleanSupplier;
+import java.util.function.LongPredicate;
 
 /**
  * The thread that runs a client's sockets and timers, so that no request, renewal or loss needs a new one. It
  * starts on demand, and exits once it has no timer left. What may block goes to the {@link Helpers}.
+ *
+ * <p>The thread must take no lock that a caller takes, however briefly. A virtual thread that owns a lock, or
+ * is next in its queue, blocks the rest of that queue for as long as every carrier is busy. Other threads
+ * therefore only add tasks to the {@link Inbox}, and share only atomic state with the loop.
  */
 final class Loop {
     /** A pending task. */
     record Timer(long time, long sequence, Runnable task) { }
 
     private static final long LINGER_MS = 60_000;
+    /** A wait ignores a suspension of the host. */
+    private static final long MAX_WAIT_MS = 1000;
+    private static final LongPredicate URGENT = wakeAt -> true;
     private static final Comparator<Timer> ORDER = (first, second) -> first.time == second.time
             ? Long.compare(first.sequence, second.sequence) : Long.compare(first.time, second.time);
 
     final Wakeups wakeups = new Wakeups();
-    final Helpers helpers;
     private final Host host;
-    /** Guarded by this object, like the fields below. */
+    /** Each thread has its own. It is null until the first has started. */
+    private volatile Inbox inbox;
+    /** Only the loop's own tasks use it, like the fields below. */
+    private Helpers helpers;
     private final TreeSet<Timer> timers = new TreeSet<>(ORDER);
     private final TreeSet<Timer> alarms = new TreeSet<>(ORDER);
-    private final ArrayDeque<Runnable> tasks = new ArrayDeque<>();
-    /** Only the loop uses it. */
     private final ArrayDeque<Runnable> afterwards = new ArrayDeque<>();
     private long sequence;
     private long lingerUntil;
-    /** When the thread wakes by itself. While it is awake, this is in the past. */
-    private long wakeAt = Long.MIN_VALUE;
     private boolean isClosed;
-    /** Null while there is no thread. */
-    private Selector selector;
 
     Loop(Host host) {
         this.host = host;
-        helpers = new Helpers(host.threads());
     }
 
     /** Returns monotonic milliseconds. */
@@ -48,41 +49,58 @@ final class Loop {
         return host.clock().getAsLong();
     }
 
-    /** Runs a task soon. Like each timer, it throws Unavailable if the thread cannot be started. */
+    /** Runs a task soon. It throws Unavailable if the thread cannot be started. */
     void execute(Runnable task) {
-        execute(task, () -> true);
+        execute(task, URGENT);
     }
 
-    /** Runs a task soon if the condition holds once it is queued, and otherwise when the loop next wakes. */
-    void execute(Runnable task, BooleanSupplier isUrgent) {
-        Selector sleeper = null;
-        synchronized (this) {
-            if (selector == null) {
-                start();
-            }
-            tasks.add(task);
-            if (wakeAt != Long.MIN_VALUE && isUrgent.getAsBoolean()) {
-                sleeper = selector;
-                wakeAt = Long.MIN_VALUE;
-            }
+    /** Runs a task when the loop next wakes, or soon if a test of that time holds once the task is queued. */
+    void execute(Runnable task, LongPredicate isUrgent) {
+        if (!offer(task, isUrgent)) {
+            unlessRunning(task, () -> start(task));
         }
-        if (sleeper != null) {
-            sleeper.wakeup();
-        }
-    }
-
-    /** Runs a task after the timers and tasks that are due. Only the loop's own tasks call this. */
-    void afterwards(Runnable task) {
-        afterwards.add(task);
     }
 
     /** Runs a task soon. Without a thread it runs here, as the loop then has no request or connection. */
-    synchronized void resume(Runnable task) {
-        if (selector == null) {
-            task.run();
-        } else {
-            execute(task);
+    void resume(Runnable task) {
+        resume(task, URGENT);
+    }
+
+    void resume(Runnable task, LongPredicate isUrgent) {
+        if (!offer(task, isUrgent)) {
+            unlessRunning(task, task);
         }
+    }
+
+    /** Runs a task that may block on another thread, even if the process cannot start one. */
+    void offload(Helpers.Kind kind, Runnable task) {
+        if (wakeups.isOnLoop()) {
+            helpers.run(kind, task);
+            return;
+        }
+        try {
+            execute(() -> helpers.run(kind, task));
+        } catch (TicketingException.Unavailable e) {
+            task.run(); // The loop has no thread, so this is the application's.
+        }
+    }
+
+    /** Runs the application's code, which may block, on another thread. */
+    void callback(Runnable task) {
+        offload(Helpers.Kind.CALLBACK, task);
+    }
+
+    /** Makes every thread exit once the loop is idle. A late release can still start the loop again. */
+    void close() {
+        resume(() -> isClosed = true);
+    }
+
+    /**
+     * Runs a task after the timers and tasks that are due. Only the loop's own tasks call this, like the
+     * methods below.
+     */
+    void afterwards(Runnable task) {
+        afterwards.add(task);
     }
 
     /** Sets a timer that fires only after the input that has arrived by then has been read. */
@@ -95,121 +113,109 @@ final class Loop {
         return add(alarms, time, task);
     }
 
-    synchronized void cancel(Timer timer) {
-        if (timer == null) {
-            return;
-        }
-        boolean wasPending = timers.remove(timer) || alarms.remove(timer);
-        if (wasPending && isClosed) {
-            selector.wakeup();
+    void cancel(Timer timer) {
+        if (timer != null && !timers.remove(timer)) {
+            alarms.remove(timer);
         }
     }
 
-    /** Advances a connection whenever its channel is ready. Only the loop's own tasks call this. */
-    synchronized SelectionKey register(SocketChannel channel, Connection connection) throws IOException {
+    /** Advances a connection whenever its channel is ready. */
+    SelectionKey register(SocketChannel channel, Connection connection) throws IOException {
         connection.sequence = sequence;
         sequence++;
-        return channel.register(selector, SelectionKey.OP_CONNECT, connection);
+        return channel.register(inbox.selector, SelectionKey.OP_CONNECT, connection);
     }
 
-    /** Runs the application's code, which may block, on another thread. */
-    void callback(Runnable task) {
-        helpers.run(Helpers.Kind.CALLBACK, task);
+    /** Runs a task on another thread, or returns false if the process cannot start one. */
+    boolean spawn(Runnable task) {
+        return helpers.spawn(task);
     }
 
-    /** Makes every thread exit as soon as it is idle. A late release can still start the loop again. */
-    synchronized void close() {
-        isClosed = true;
-        helpers.close();
-        if (selector != null) {
-            selector.wakeup();
-        }
-    }
-
-    private synchronized Timer add(TreeSet<Timer> queue, long time, Runnable task) {
-        if (selector == null) {
-            start();
-        }
+    private Timer add(TreeSet<Timer> queue, long time, Runnable task) {
         var timer = new Timer(time, sequence, task);
         sequence++;
         queue.add(timer);
-        if (time < wakeAt) {
-            selector.wakeup();
-        }
         return timer;
     }
 
-    private void start() {
+    private boolean offer(Runnable task, LongPredicate isUrgent) {
+        Inbox current = inbox;
+        return current != null && current.offer(task, isUrgent);
+    }
+
+    /** The monitor keeps a thread from starting meanwhile. A running loop never takes it. */
+    private synchronized void unlessRunning(Runnable task, Runnable action) {
+        if (!offer(task, URGENT)) {
+            action.run();
+        }
+    }
+
+    private void start(Runnable first) {
+        helpers = new Helpers(host.threads());
         try {
             helpers.startReserves();
-            Selector opened = Selector.open();
-            selector = opened;
-            host.threads().newThread(() -> run(opened)).start();
+            startThread(new Inbox(), first);
         } catch (IOException | OutOfMemoryError e) {
-            stop();
+            helpers.close();
             throw new TicketingException.Unavailable("this process cannot start the client's thread: " + e);
         }
     }
 
-    private void stop() {
-        helpers.stopReserves();
-        Connection.closeQuietly(selector);
-        selector = null;
+    /** Other threads see the inbox only once it has a thread, so a failure strands none of their tasks. */
+    private void startThread(Inbox own, Runnable first) {
+        try {
+            own.offer(first, URGENT);
+            host.threads().newThread(() -> run(own)).start();
+        } catch (OutOfMemoryError e) {
+            own.close();
+            throw e;
+        }
+        inbox = own;
     }
 
-    private void run(Selector own) {
+    private void run(Inbox own) {
+        // The next thread may start as soon as the inbox refuses tasks.
+        Helpers ownHelpers = helpers;
+        inbox = own;
         wakeups.loop = Thread.currentThread();
-        while (true) {
+        boolean isRunning = true;
+        while (isRunning) {
             try {
-                boolean isWaking = wakeups.flush();
-                long now = now();
-                long left = timeLeft(now, isWaking);
-                if (left < 0) {
-                    return;
-                }
-                Thread.interrupted(); // A pending interruption would make every select return immediately.
-                if (left == 0) {
-                    own.selectNow();
-                } else {
-                    own.select(left);
-                }
-                awake();
-                advanceConnections(own);
-                do {
-                    soundAlarms();
-                } while (fire(timers, now));
-                runTasks();
+                isRunning = turn(own);
             } catch (IOException | RuntimeException | Error e) {
                 // Tickets depend on this thread, so it outlives any one task.
                 report(e);
             }
         }
+        own.close();
+        ownHelpers.close();
     }
 
-    private synchronized void awake() {
-        wakeAt = Long.MIN_VALUE;
-    }
-
-    /** Leaves the tasks that arrive meanwhile for the next turn, so that they cannot starve the sockets. */
-    private void runTasks() {
-        int count;
-        synchronized (this) {
-            count = tasks.size();
+    /** Returns false to exit. */
+    private boolean turn(Inbox own) throws IOException {
+        boolean isWaking = wakeups.flush();
+        long now = now();
+        if (isWaking || own.hasTasks() || !afterwards.isEmpty() || !timers.isEmpty() || !alarms.isEmpty()) {
+            lingerUntil = now + LINGER_MS;
+        } else if ((isClosed || now >= lingerUntil) && own.refuseIfEmpty()) {
+            return false;
         }
-        for (; count > 0; count--) {
-            nextTask().run();
-        }
+        long latest = now + (isWaking ? Wakeups.DELAY_MS : MAX_WAIT_MS);
+        long next = Math.min(latest, Math.min(firstTime(timers), firstTime(alarms)));
+        own.select(now, afterwards.isEmpty() ? next : now);
+        advanceConnections(own);
+        do {
+            soundAlarms();
+        } while (fire(timers, now));
+        own.runTasks();
         while (!afterwards.isEmpty()) {
             afterwards.remove().run();
         }
+        return true;
     }
 
-    private synchronized Runnable nextTask() {
-        return tasks.remove();
-    }
-
-    private void advanceConnections(Selector own) {
-        for (var keys = own.selectedKeys().iterator(); keys.hasNext();) {
+    private void advanceConnections(Inbox own) {
+        for (var keys = own.selector.selectedKeys().iterator(); keys.hasNext();) {
             var connection = (Connection) keys.next().attachment();
             keys.remove();
             soundAlarms();
@@ -225,23 +231,6 @@ final class Loop {
         }
     }
 
-    /** Returns how long to wait, or -1 to exit. It is at most 1 s, as a wait ignores a suspension. */
-    private synchronized long timeLeft(long now, boolean isWaking) {
-        if (!tasks.isEmpty() || !afterwards.isEmpty()) {
-            lingerUntil = now + LINGER_MS;
-            return 0;
-        }
-        if (!timers.isEmpty() || !alarms.isEmpty() || isWaking) {
-            lingerUntil = now + LINGER_MS;
-        } else if (isClosed || now >= lingerUntil) {
-            stop();
-            return -1;
-        }
-        long longest = isWaking ? Wakeups.DELAY_MS : 1000;
-        wakeAt = Math.min(now + longest, Math.min(firstTime(timers), firstTime(alarms)));
-        return Math.max(wakeAt - now, 0);
-    }
-
     private static long firstTime(TreeSet<Timer> queue) {
         return queue.isEmpty() ? Call.NEVER : queue.first().time();
     }
@@ -253,15 +242,11 @@ final class Loop {
         }
     }
 
-    private boolean fire(TreeSet<Timer> queue, long now) {
-        Timer timer;
-        synchronized (this) {
-            if (firstTime(queue) > now) {
-                return false;
-            }
-            timer = queue.pollFirst();
+    private static boolean fire(TreeSet<Timer> queue, long now) {
+        if (firstTime(queue) > now) {
+            return false;
         }
-        timer.task().run();
+        queue.pollFirst().task().run();
         return true;
     }
 }

@@ -1,12 +1,14 @@
 package ticketing;
 
-import java.util.ArrayList;
-import java.util.List;
+import java.util.Optional;
+import java.util.Queue;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
+import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.Executor;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicReference;
 
 /**
  * The futures of {@link Ticket#lost}. Each caller gets its own, which it may cancel. They must be retained
@@ -15,53 +17,47 @@ import java.util.concurrent.TimeUnit;
 final class LossFutures {
     private static final int MAX_OWN = 16;
 
-    private final List<CompletableFuture<Loss>> own = new ArrayList<>();
-    private Shared shared;
-    private boolean hasEnded;
-    private Loss loss;
+    private final Queue<CompletableFuture<Loss>> own = new ConcurrentLinkedQueue<>();
+    private final AtomicReference<Shared> shared = new AtomicReference<>();
+    /** Null until the end, and then empty for a release. */
+    private final AtomicReference<Optional<Loss>> outcome = new AtomicReference<>();
 
-    synchronized CompletableFuture<Loss> get() {
+    CompletableFuture<Loss> get() {
         own.removeIf(CompletableFuture::isDone);
-        if (hasEnded || own.size() < MAX_OWN) {
+        if (outcome.get() != null || own.size() < MAX_OWN) {
             return create();
         }
-        if (shared == null) {
-            shared = new Shared();
-            create().whenComplete(shared::settle);
+        if (shared.get() == null && shared.compareAndSet(null, new Shared())) {
+            create().whenComplete(shared.get()::settle);
         }
-        return shared;
+        return shared.get();
     }
 
     /** Completes each future on the executor, once. The reason is null for a release. */
     void end(Loss reason, Executor executor) {
-        List<CompletableFuture<Loss>> futures;
-        synchronized (this) {
-            if (hasEnded) {
-                return;
-            }
-            hasEnded = true;
-            loss = reason;
-            futures = List.copyOf(own);
-            own.clear();
+        if (!outcome.compareAndSet(null, Optional.ofNullable(reason))) {
+            return;
         }
-        futures.forEach(future -> executor.execute(() -> complete(future)));
+        own.forEach(future -> executor.execute(() -> complete(future)));
+        own.clear();
     }
 
-    private synchronized CompletableFuture<Loss> create() {
+    private CompletableFuture<Loss> create() {
         var future = new CompletableFuture<Loss>();
-        if (hasEnded) {
+        // Either the end sees the future, or the test below sees the end.
+        own.add(future);
+        if (outcome.get() != null) {
             complete(future);
-        } else {
-            own.add(future);
         }
         return future;
     }
 
     private void complete(CompletableFuture<Loss> future) {
-        if (loss == null) {
-            future.completeExceptionally(new CompletionException(new CancellationException("released")));
+        Optional<Loss> loss = outcome.get();
+        if (loss.isPresent()) {
+            future.complete(loss.get());
         } else {
-            future.complete(loss);
+            future.completeExceptionally(new CompletionException(new CancellationException("released")));
         }
     }
 

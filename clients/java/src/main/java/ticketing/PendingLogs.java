@@ -1,39 +1,38 @@
 package ticketing;
 
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 
 /** The warnings that daemon threads have yet to log, which a short program would lose when it exits. */
 final class PendingLogs {
     private static final long TIMEOUT_MS = 2000;
 
-    private int count;
+    private final Registry<CompletableFuture<?>> pending = new Registry<>();
 
     /** Returns a task that counts as pending until it has run. */
-    synchronized Runnable track(Runnable log) {
-        count++;
+    Runnable track(Runnable log) {
+        var logged = new CompletableFuture<Void>();
+        pending.addUntil(logged, logged);
         return () -> {
             try {
                 log.run();
             } finally {
-                finish();
+                logged.complete(null);
             }
         };
     }
 
-    private synchronized void finish() {
-        count--;
-        notifyAll();
-    }
-
     /** Waits for a limited time, because the application's handler may block. */
-    synchronized void await() {
-        long deadline = System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(TIMEOUT_MS);
+    void await() {
         try {
-            while (count > 0 && deadline - System.nanoTime() > 0) {
-                TimeUnit.NANOSECONDS.timedWait(this, deadline - System.nanoTime());
-            }
+            CompletableFuture.allOf(pending.entries().toArray(CompletableFuture<?>[]::new))
+                    .get(TIMEOUT_MS, TimeUnit.MILLISECONDS);
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
+        } catch (ExecutionException | TimeoutException e) {
+            // The remaining warnings are logged if the program lives long enough.
         }
     }
 }

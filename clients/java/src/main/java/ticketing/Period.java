@@ -14,12 +14,10 @@ record Period(long seconds, ZoneId zone) {
     static Period of(Duration length, ZoneId zone) {
         check(length.getNano() == 0 && length.getSeconds() >= 1 && length.getSeconds() <= Once.MAX_NUMBER,
                 "the period must be a whole number of seconds from 1 to 2^53 - 1, not " + length);
-        ZoneId local = ZoneId.systemDefault();
-        // Only the same object is the JVM's own choice. An equal one is the caller's.
-        if (length.getSeconds() > 3600 && (zone == null || zone == local)) {
+        if (length.getSeconds() > 3600 && (zone == null || Undocumented.isSystemDefault(zone))) {
             LocalZone.verify();
         }
-        return new Period(length.getSeconds(), zone == null ? local : zone);
+        return new Period(length.getSeconds(), zone == null ? ZoneId.systemDefault() : zone);
     }
 
     /** Returns the start of the period. A trigger that fires slightly early belongs to the coming one. */

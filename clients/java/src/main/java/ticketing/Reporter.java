@@ -119,14 +119,14 @@ record Reporter(Session session, Ticket ticket, String key, long number, OnceOpt
     }
 
     /** Starts the report of the result, unless it has started. */
-    private synchronized CompletableFuture<Void> start(String reason) {
-        if (report.get() == null) {
+    private CompletableFuture<Void> start(String reason) {
+        var started = new CompletableFuture<Session.Settled>();
+        if (report.compareAndSet(null, started.thenAccept(result -> warnUnlessRecorded(reason, result)))) {
             Fields fields = fields(number);
             if (reason != null) {
                 fields.add("result", "failure").add("reason", truncate(reason));
             }
-            var settled = session.settle("advance", fields, reply -> reply.hasCheckpoint(0));
-            report.set(settled.thenAccept(result -> warnUnlessRecorded(reason, result)));
+            session.settle("advance", fields, reply -> reply.hasCheckpoint(0)).thenAccept(started::complete);
         }
         return report.get();
     }

@@ -4,6 +4,7 @@ import java.util.Collection;
 import java.util.List;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
 
 /** One scoped call, from its acquire to its release. It interrupts the work at the ticket's signal. */
 final class Scope implements AutoCloseable {
@@ -42,9 +43,11 @@ final class Scope implements AutoCloseable {
 
     private final Session session;
     private final CountDownLatch ended = new CountDownLatch(1);
+    /** Either the signal or the end of the work clears it, whichever comes first. */
+    private final AtomicBoolean mayInterrupt = new AtomicBoolean(true);
     /** The scoped call whose work made this one. */
     private Scope outer;
-    /** Null unless the work is running. It changes under this object's monitor, like the fields below. */
+    /** Null unless the work is running. */
     private volatile Thread worker;
     private volatile boolean isSignalled;
     /** The caller's own interruption was pending when the signal came. */
@@ -68,7 +71,7 @@ final class Scope implements AutoCloseable {
             outer = INNERMOST.get();
             INNERMOST.set(this);
             worker = Thread.currentThread();
-            ticket.onSignal(() -> session.loop.helpers.run(Helpers.Kind.INTERRUPT, this::signal));
+            ticket.onSignal(() -> session.loop.offload(Helpers.Kind.INTERRUPT, this::signal));
             if (ticket.signal().isEmpty()) {
                 value = work.run(ticket);
             }
@@ -103,23 +106,27 @@ final class Scope implements AutoCloseable {
         ended.countDown();
     }
 
+    /** The worker takes the monitor only once this method has, so it cannot delay the signal. */
     private synchronized void signal() {
-        if (worker != null) {
+        if (mayInterrupt.getAndSet(false)) {
             wasInterrupted = worker.isInterrupted();
             isSignalled = true;
             worker.interrupt();
         }
     }
 
+    /** Waits for the signal's interruption to be sent, and clears it. Returns true if it was pending. */
+    private synchronized boolean clearSignal() {
+        return Thread.interrupted();
+    }
+
     /** Releases the lock, and returns the loss to report or null. */
     private Loss finish(Ticket ticket, Throwable failure) {
         ticket.endWork();
-        synchronized (this) {
-            worker = null;
-        }
-        INNERMOST.set(outer);
         // The exception replaces this scope's interruption, but not the caller's or an outer scope's.
-        boolean isPending = isSignalled && Thread.interrupted();
+        boolean isPending = !mayInterrupt.getAndSet(false) && clearSignal();
+        worker = null;
+        INNERMOST.set(outer);
         boolean wasThrown = failure instanceof InterruptedException;
         boolean staysInterrupted = wasInterrupted || wasThrown && (isPending || !isSignalled);
         for (Scope scope = outer; scope != null; scope = scope.outer) {

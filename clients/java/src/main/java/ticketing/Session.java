@@ -16,17 +16,20 @@ final class Session {
     final Transport transport;
     final Loop loop;
     final long pollSeconds;
+    /** Only callers use it. */
     final Set<Scope> scopes = ConcurrentHashMap.newKeySet();
-    /** The keys of each cancel in flight. */
-    final Map<CompletableFuture<Settled>, List<String>> cancels = new ConcurrentHashMap<>();
+    final Registry<Cancel> cancels = new Registry<>();
     /** The holds of the {@link DistributedLock} objects. */
     final ThreadLocal<Map<Object, DistributedLock.Hold>> holds = ThreadLocal.withInitial(HashMap::new);
-    private final Set<Runnable> closeActions = ConcurrentHashMap.newKeySet();
-    private final Set<CompletableFuture<?>> pending = ConcurrentHashMap.newKeySet();
+    private final Registry<Runnable> closeActions = new Registry<>();
+    private final Registry<CompletableFuture<?>> pending = new Registry<>();
     private volatile boolean isClosed;
 
     /** The result of a release, cancel or report. The reply is null unless it succeeded. */
     record Settled(Reply reply, boolean inDoubt, String failure) { }
+
+    /** A cancel in flight. */
+    record Cancel(List<String> keys, CompletableFuture<Settled> result) { }
 
     Session(Config config, Host host) {
         this.host = host;
@@ -41,22 +44,18 @@ final class Session {
         }
     }
 
-    /** Runs an idempotent action when the client closes, or immediately if it has. */
-    void onClose(Runnable action) {
-        closeActions.add(action);
+    /** Runs an idempotent action when the client closes, or now if it has. The result removes the action. */
+    Runnable onClose(Runnable action) {
+        Runnable remove = closeActions.add(action);
         if (isClosed) {
             action.run();
         }
-    }
-
-    void removeOnClose(Runnable action) {
-        closeActions.remove(action);
+        return remove;
     }
 
     /** Makes {@link #close} wait for a task. */
     <T> CompletableFuture<T> track(CompletableFuture<T> task) {
-        pending.add(task);
-        task.whenComplete((result, error) -> pending.remove(task));
+        pending.addUntil(task, task);
         return task;
     }
 
@@ -72,8 +71,7 @@ final class Session {
 
     /** Waits for a call, which ends when the client closes. It has ended when this returns or throws. */
     Reply await(Call call, boolean isInterruptible) throws InterruptedException {
-        Runnable abort = call::abort;
-        onClose(abort);
+        Runnable removeOnClose = onClose(call::abort);
         try {
             loop.wakeups.await(call.result, isInterruptible);
             return await(call.result, isInterruptible);
@@ -82,7 +80,7 @@ final class Session {
             call.result.exceptionally(failure -> null).join();
             throw e;
         } finally {
-            removeOnClose(abort);
+            removeOnClose.run();
         }
     }
 
@@ -112,11 +110,11 @@ final class Session {
     void close() {
         long deadline = loop.now() + Call.SETTLE_TIMEOUT_MS;
         isClosed = true;
-        closeActions.forEach(Runnable::run);
+        closeActions.entries().forEach(Runnable::run);
         scopes.forEach(scope -> scope.awaitEnd(deadline));
         // The first round waits for the acquires, and the second for the cancels that they started.
         for (int round = 0; round < 2; round++) {
-            CompletableFuture.allOf(pending.toArray(CompletableFuture<?>[]::new)).join();
+            CompletableFuture.allOf(pending.entries().toArray(CompletableFuture<?>[]::new)).join();
         }
         transport.close();
     }

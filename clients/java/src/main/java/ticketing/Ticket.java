@@ -3,7 +3,9 @@ package ticketing;
 import java.time.Duration;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Predicate;
+import java.util.function.UnaryOperator;
 
 /** A held lock. It renews its lease until it is released or lost, and is thread-safe. */
 public final class Ticket implements AutoCloseable {
@@ -30,26 +32,19 @@ public final class Ticket implements AutoCloseable {
     private final LockOptions options;
     private final long leaseMs;
     private final LossFutures lost = new LossFutures();
-    private final Runnable onClose = () -> end(Loss.CLOSED);
-
-    /** Guards the fields below. */
-    private final Object mutex = new Object();
-    private long validUntil;
-    private long holdUntil;
+    /** The loop must wait for no caller, so they share no lock. */
+    private final AtomicReference<HoldState> state;
+    private final AtomicReference<CompletableFuture<Session.Settled>> release = new AtomicReference<>();
+    private volatile long holdUntil;
     /** The grace does not signal the work before this time. */
-    private long budgetUntil;
-    /** It is 0 for a plain ticket, and once the work has ended. */
-    private long graceMs;
+    private volatile long budgetUntil;
+    private volatile Runnable onSignal = () -> { };
+    private volatile Runnable removeOnClose = () -> { };
+    private volatile Call advancing;
+    /** After the start, only the loop uses it, like the fields below. */
     private long renewAt;
-    private boolean hasEnded;
-    private Loss loss;
-    /** Why the work was told to stop. The grace sets it while the ticket is still valid. */
-    private Loss signal;
-    private Runnable onSignal = () -> { };
     private Loop.Timer timer;
     private Call renewing;
-    private Call advancing;
-    private CompletableFuture<Session.Settled> release;
 
     Ticket(Session session, String key, String id, LockOptions options, Reply grant) {
         this.session = session;
@@ -59,8 +54,8 @@ public final class Ticket implements AutoCloseable {
         token = grant.token.longValue();
         slot = grant.slot;
         leaseMs = options.leaseSeconds * 1000;
-        graceMs = options.graceMs();
-        validUntil = grant.validUntil();
+        var granted = new HoldState(grant.validUntil(), options.graceMs(), false, null, null);
+        state = new AtomicReference<>(granted);
     }
 
     /** Returns the fencing token, which is unsigned. Pass it to the protected resource with every write. */
@@ -77,21 +72,19 @@ public final class Ticket implements AutoCloseable {
 
     /** Returns how long the lock stays held without another renewal, or zero once the ticket has ended. */
     public Duration remaining() {
-        synchronized (mutex) {
-            long left = Math.min(validUntil, holdUntil) - session.loop.now();
-            if (left <= 0) {
-                end(holdUntil <= validUntil ? Loss.MAX_HOLD : Loss.EXPIRED);
+        for (HoldState seen = state.get(); !seen.hasEnded(); seen = state.get()) {
+            long left = Math.min(seen.validUntil(), holdUntil) - session.loop.now();
+            if (left > 0) {
+                return Duration.ofMillis(left);
             }
-            return hasEnded ? Duration.ZERO : Duration.ofMillis(left);
+            replace(seen, seen.ended(holdUntil <= seen.validUntil() ? Loss.MAX_HOLD : Loss.EXPIRED));
         }
+        return Duration.ZERO;
     }
 
     /** Returns why the lock was lost, if it was. */
     public Optional<Loss> loss() {
-        synchronized (mutex) {
-            remaining();
-            return Optional.ofNullable(loss);
-        }
+        return Optional.ofNullable(current().loss());
     }
 
     /**
@@ -110,15 +103,16 @@ public final class Ticket implements AutoCloseable {
      * result.
      */
     public Release release() {
-        synchronized (mutex) {
-            remaining();
-            end(null);
-            if (release == null) {
-                release = session.settle("release", fields(), reply -> reply.released != null);
-            }
+        remaining();
+        if (end(null)) {
+            lost.end(state.get().signal(), session.loop::callback);
         }
-        session.loop.wakeups.await(release, false);
-        Session.Settled result = release.join();
+        var settled = new CompletableFuture<Session.Settled>();
+        if (release.compareAndSet(null, settled)) {
+            session.settle("release", fields(), r -> r.released != null).thenAccept(settled::complete);
+        }
+        session.loop.wakeups.await(release.get(), false);
+        Session.Settled result = release.get().join();
         Loss reason = loss().orElse(null);
         if (reason == Loss.EXPIRED || reason == Loss.NOT_HELD) {
             return Release.NOT_HELD;
@@ -146,63 +140,53 @@ public final class Ticket implements AutoCloseable {
 
     /** Sets a task that must not block. Unlike with {@link #lost}, no callback can delay it. */
     void onSignal(Runnable task) {
-        synchronized (mutex) {
-            onSignal = task;
-        }
+        onSignal = task;
     }
 
     /** Returns why work must stop, or must not start. */
     Optional<Loss> signal() {
-        synchronized (mutex) {
-            if (!remaining().isZero() && session.loop.now() >= signalAt()) {
-                sendSignal(Loss.EXPIRED);
+        while (true) {
+            HoldState seen = current();
+            if (seen.hasEnded() || seen.signal() != null || session.loop.now() < signalAt(seen)) {
+                return Optional.ofNullable(seen.signal());
             }
-            return Optional.ofNullable(signal);
+            replace(seen, seen.inGrace());
         }
     }
 
     /** Returns the end of the confirmed lease, which unlike {@link #remaining} ignores the maximum hold. */
     long validUntil() {
-        synchronized (mutex) {
-            return validUntil;
-        }
+        return state.get().validUntil();
     }
 
     /** Disarms the grace, and returns why the work that has just ended was signalled. */
     Optional<Loss> endWork() {
-        synchronized (mutex) {
-            graceMs = 0;
-            return signal();
-        }
+        update(HoldState::withoutGrace);
+        return signal();
     }
 
     /** Ends the futures of {@link #lost}, if no signal has, and runs their callbacks on this thread. */
     void notifyFollowers() {
-        Loss reason;
-        synchronized (mutex) {
-            reason = signal;
-        }
-        lost.end(reason, Runnable::run);
+        lost.end(state.get().signal(), Runnable::run);
     }
 
     /** Ends the ticket as a release does, and runs the callbacks of {@link #lost} on this thread. */
     void endAndNotify() {
         endWork();
-        stop(null);
+        end(null);
         notifyFollowers();
     }
 
     /** Releases on the caller's behalf, and returns the loss to report (HR-5). */
     Optional<Loss> releaseAndGetLoss() {
         boolean wasHeld = release() != Release.NOT_HELD;
-        synchronized (mutex) {
-            if (signal != null || wasHeld) {
-                return Optional.ofNullable(signal);
-            }
-            // A later reply shows only that the lease expired while the release was delayed.
-            boolean isWithinValidity = release.join().reply().received < validUntil;
-            return isWithinValidity ? Optional.of(Loss.NOT_HELD) : Optional.empty();
+        HoldState last = state.get();
+        if (last.signal() != null || wasHeld) {
+            return Optional.ofNullable(last.signal());
         }
+        // A later reply shows only that the lease expired while the release was delayed.
+        boolean isWithinValidity = release.get().join().reply().received < last.validUntil();
+        return isWithinValidity ? Optional.of(Loss.NOT_HELD) : Optional.empty();
     }
 
     /**
@@ -211,11 +195,11 @@ public final class Ticket implements AutoCloseable {
      */
     Optional<Duration> renewIfLate(boolean isInterruptible) throws InterruptedException {
         long budget = options.minWorkBudget.toMillis();
-        long left = validUntil - session.loop.now();
+        long left = validUntil() - session.loop.now();
         long spare = left - budget;
         long timeout = Call.SETTLE_TIMEOUT_MS;
         if (spare > 0) {
-            boolean hasGrace = left >= Math.min(budget + graceMs, leaseMs * 9 / 10);
+            boolean hasGrace = left >= Math.min(budget + options.graceMs(), leaseMs * 9 / 10);
             // The grace is not worth risking a budget that the grant already meets.
             if (hasGrace || budget > 0 && spare < Reply.TIMER_MARGIN_MS) {
                 return Optional.of(Duration.ofMillis(left));
@@ -227,36 +211,37 @@ public final class Ticket implements AutoCloseable {
         if (reply != null && reply.code != null) {
             return Optional.empty();
         } else if (reply != null) {
-            validUntil = Math.max(validUntil, reply.validUntil());
+            update(seen -> seen.renewed(reply.validUntil()));
         }
-        return Optional.of(Duration.ofMillis(Math.max(validUntil - session.loop.now(), 0)));
+        return Optional.of(Duration.ofMillis(Math.max(validUntil() - session.loop.now(), 0)));
     }
 
     /** Starts to raise the key's checkpoint, or with 0 to read it. The call ends with the ticket. */
     Call advance(Fields body, long number, Predicate<String> isFinal) {
         var payload = new Call.Payload(body, Call.RESPONSE_TIMEOUT_MS);
         var request = new Call.Request("advance", isRetry -> payload, r -> r.hasCheckpoint(number), isFinal);
-        synchronized (mutex) {
-            if (remaining().isZero()) {
-                throw new TicketingException.Lost(loss == null ? Loss.NOT_HELD : loss);
-            }
-            advancing = new Call(session.transport, request, 0, session.loop.now() + ADVANCE_TIMEOUT_MS);
-            return advancing;
+        if (remaining().isZero()) {
+            throw new TicketingException.Lost(loss().orElse(Loss.NOT_HELD));
         }
+        var call = new Call(session.transport, request, 0, session.loop.now() + ADVANCE_TIMEOUT_MS);
+        advancing = call;
+        if (state.get().hasEnded()) {
+            call.abort();
+        }
+        return call;
     }
 
     void start() {
-        synchronized (mutex) {
-            long now = session.loop.now();
-            holdUntil = now + options.maxHold.toMillis();
-            budgetUntil = now + options.minWorkBudget.toMillis();
-            session.transport.liveTickets.incrementAndGet();
-            renewAt = validUntil - leaseMs * 2 / 3;
-            tick();
-            session.onClose(onClose);
-            if (hasEnded) {
-                session.removeOnClose(onClose);
-            }
+        long now = session.loop.now();
+        holdUntil = now + options.maxHold.toMillis();
+        budgetUntil = now + options.minWorkBudget.toMillis();
+        renewAt = validUntil() - leaseMs * 2 / 3;
+        long due = Math.min(renewAt, Math.min(signalAt(state.get()), holdUntil));
+        session.transport.liveTickets.incrementAndGet();
+        session.loop.execute(this::tick, wakeAt -> due < wakeAt);
+        removeOnClose = session.onClose(() -> end(Loss.CLOSED));
+        if (state.get().hasEnded()) {
+            removeOnClose.run();
         }
     }
 
@@ -282,104 +267,105 @@ public final class Ticket implements AutoCloseable {
      */
     private long renewalTimeout() {
         long longest = Math.min(Call.RESPONSE_TIMEOUT_MS, leaseMs / 6);
-        synchronized (mutex) {
-            if (graceMs == 0) {
-                return longest;
-            }
-            long deadline = signal == null ? signalAt() : validUntil;
-            long half = (deadline - session.loop.now()) / 2;
-            return Math.min(longest, Math.max(half, MIN_RENEWAL_TIMEOUT_MS));
+        HoldState seen = state.get();
+        if (seen.graceMs() == 0) {
+            return longest;
         }
+        long deadline = seen.signal() == null ? signalAt(seen) : seen.validUntil();
+        long half = (deadline - session.loop.now()) / 2;
+        return Math.min(longest, Math.max(half, MIN_RENEWAL_TIMEOUT_MS));
     }
 
     /** Returns when to signal the work unless a renewal is confirmed first. */
-    private long signalAt() {
-        return Math.min(validUntil, Math.max(validUntil - graceMs, budgetUntil));
+    private long signalAt(HoldState seen) {
+        return Math.min(seen.validUntil(), Math.max(seen.validUntil() - seen.graceMs(), budgetUntil));
     }
 
-    /** Signals the work, but only once, so that a later loss cannot cut its rollback short. */
-    private void sendSignal(Loss reason) {
-        if (signal == null) {
-            signal = reason;
+    /** Returns the state, after ending the ticket if that is due. */
+    private HoldState current() {
+        remaining();
+        return state.get();
+    }
+
+    /** Ends the ticket with a loss, or with null for a release. Returns false if it had already ended. */
+    private boolean end(Loss reason) {
+        return !update(seen -> seen.ended(reason)).hasEnded();
+    }
+
+    /** Applies a change, and returns the previous state. */
+    private HoldState update(UnaryOperator<HoldState> change) {
+        HoldState seen;
+        do {
+            seen = state.get();
+        } while (!replace(seen, change.apply(seen)));
+        return seen;
+    }
+
+    /** Changes the state and acts on the change, without blocking. Fails if another thread came first. */
+    private boolean replace(HoldState before, HoldState after) {
+        if (!state.compareAndSet(before, after)) {
+            return false;
+        }
+        if (before.signal() == null && after.signal() != null) {
             onSignal.run();
-            // The application's callbacks may block, so they run neither under the mutex nor on the loop.
-            lost.end(reason, session.loop::callback);
+            lost.end(after.signal(), session.loop::callback);
         }
-    }
-
-    /** Ends the ticket with a loss, or with null for a release. */
-    private void end(Loss reason) {
-        boolean wasLive = stop(reason);
-        if (wasLive && reason == null) {
-            lost.end(null, session.loop::callback);
+        if (!before.hasEnded() && after.hasEnded()) {
+            session.transport.liveTickets.decrementAndGet();
+            removeOnClose.run();
+            // Without a loss, a release or a report follows and wakes the loop.
+            session.loop.resume(this::stop, wakeAt -> after.loss() != null);
         }
-    }
-
-    /** Stops the ticket's calls and timer, and signals any loss. Returns false if it had already ended. */
-    private boolean stop(Loss reason) {
-        synchronized (mutex) {
-            if (hasEnded) {
-                return false;
-            }
-            hasEnded = true;
-            loss = reason;
-            if (reason != null) {
-                sendSignal(reason);
-            }
-            if (renewing != null) {
-                renewing.abort();
-            }
-            if (advancing != null) {
-                advancing.abort();
-            }
-        }
-        session.transport.liveTickets.decrementAndGet();
-        session.removeOnClose(onClose);
-        // Until now, the timer has kept the reserve threads alive for the signal.
-        session.loop.cancel(timer);
         return true;
+    }
+
+    /** Stops the calls and the timer of a ticket that has ended. It runs on the loop, like those below. */
+    private void stop() {
+        if (renewing != null) {
+            renewing.abort();
+        }
+        if (advancing != null) {
+            advancing.abort();
+        }
+        session.loop.cancel(timer);
     }
 
     /** Sets the timer, and then starts a renewal if one is due. */
     private void tick() {
-        synchronized (mutex) {
-            if (!hasEnded && owner != null && !owner.isAlive()) {
-                end(Loss.EXPIRED);
-                session.transport.log("thread \"" + owner.getName() + "\" exited without unlocking " + key);
-            }
-            long now = session.loop.now();
-            boolean isSignalled = signal().isPresent();
-            if (hasEnded) {
-                return;
-            }
-            long next = Math.min(isSignalled ? validUntil : signalAt(), holdUntil);
-            next = Math.min(next, now + 1000); // The owner is checked every second.
-            if (renewAt > now) {
-                next = Math.min(next, renewAt);
-            }
-            Loop.Timer previous = timer;
-            timer = session.loop.alarm(next, this::tick);
-            session.loop.cancel(previous);
-            if (now >= renewAt && validUntil - graceMs < holdUntil) {
-                renewing = new Call(session.transport, renewal(), 0, Call.NEVER);
-                renewAt = Call.NEVER;
-                renewing.result.thenAccept(this::renewed);
-            }
+        if (owner != null && !owner.isAlive() && end(Loss.EXPIRED)) {
+            session.transport.log("thread \"" + owner.getName() + "\" exited without unlocking " + key);
+        }
+        long now = session.loop.now();
+        signal();
+        HoldState seen = state.get();
+        if (seen.hasEnded()) {
+            return;
+        }
+        long next = Math.min(seen.signal() == null ? signalAt(seen) : seen.validUntil(), holdUntil);
+        next = Math.min(next, now + 1000); // The owner is checked every second.
+        if (renewAt > now) {
+            next = Math.min(next, renewAt);
+        }
+        Loop.Timer previous = timer;
+        timer = session.loop.alarm(next, this::tick);
+        session.loop.cancel(previous);
+        if (now >= renewAt && seen.validUntil() - seen.graceMs() < holdUntil) {
+            renewing = new Call(session.transport, renewal(), 0, Call.NEVER);
+            renewAt = Call.NEVER;
+            renewing.result.thenAccept(this::renewed);
         }
     }
 
     private void renewed(Reply reply) {
-        synchronized (mutex) {
-            if (reply == null || remaining().isZero()) {
-                return;
-            }
-            if (reply.code != null) {
-                end(Loss.NOT_HELD);
-                return;
-            }
-            validUntil = Math.max(validUntil, reply.validUntil());
-            renewAt = Math.max(validUntil - leaseMs * 2 / 3, session.loop.now() + Call.MIN_BACKOFF_MS);
-            tick();
+        if (reply == null || remaining().isZero()) {
+            return;
         }
+        if (reply.code != null) {
+            end(Loss.NOT_HELD);
+            return;
+        }
+        update(seen -> seen.hasEnded() ? seen : seen.renewed(reply.validUntil()));
+        renewAt = Math.max(validUntil() - leaseMs * 2 / 3, session.loop.now() + Call.MIN_BACKOFF_MS);
+        tick();
     }
 }

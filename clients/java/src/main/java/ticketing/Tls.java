@@ -4,16 +4,14 @@ import java.io.ByteArrayOutputStream;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.channels.ByteChannel;
-import java.nio.charset.StandardCharsets;
 import java.security.cert.CertificateParsingException;
 import java.security.cert.X509Certificate;
 import java.util.List;
-import javax.net.ssl.SNIServerName;
+import javax.net.ssl.SNIHostName;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLEngine;
 import javax.net.ssl.SSLEngineResult;
 import javax.net.ssl.SSLPeerUnverifiedException;
-import javax.net.ssl.StandardConstants;
 
 /** The TLS layer of one {@link Connection}. One thread at a time uses it. */
 final class Tls {
@@ -34,15 +32,16 @@ final class Tls {
         checksName = peer.contains("_");
         engine = context.createSSLEngine(peer, url.port());
         engine.setUseClientMode(true);
-        var parameters = engine.getSSLParameters();
-        parameters.setEndpointIdentificationAlgorithm(checksName ? null : "HTTPS");
-        if (!url.isLiteral()) {
-            // SNIHostName also refuses an underscore.
-            byte[] name = peer.getBytes(StandardCharsets.US_ASCII);
-            var serverName = new SNIServerName(StandardConstants.SNI_HOST_NAME, name) { };
-            parameters.setServerNames(List.of(serverName));
+        if (checksName) {
+            Undocumented.offerServerName(engine, peer);
+        } else {
+            var parameters = engine.getSSLParameters();
+            parameters.setEndpointIdentificationAlgorithm("HTTPS");
+            if (!url.isLiteral()) {
+                parameters.setServerNames(List.of(new SNIHostName(peer)));
+            }
+            engine.setSSLParameters(parameters);
         }
-        engine.setSSLParameters(parameters);
         int size = engine.getSession().getPacketBufferSize();
         encrypted = ByteBuffer.allocate(size).flip();
         received = ByteBuffer.allocate(size);

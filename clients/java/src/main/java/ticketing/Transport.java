@@ -107,7 +107,7 @@ final class Transport {
             }
         };
         if (isRefused && config.secretFile != null) {
-            loop.helpers.run(Helpers.Kind.AUTHENTICATION, () -> {
+            loop.offload(Helpers.Kind.AUTHENTICATION, () -> {
                 reloadSecret();
                 loop.resume(deliver);
             });

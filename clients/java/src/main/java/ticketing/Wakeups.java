@@ -54,8 +54,12 @@ final class Wakeups {
         }
     }
 
+    boolean isOnLoop() {
+        return Thread.currentThread() == loop;
+    }
+
     private void add(Thread caller) {
-        if (Thread.currentThread() == loop) {
+        if (isOnLoop()) {
             sleepers.add(new Sleeper(caller, System.nanoTime()));
             hasNew = true;
         } else if (Thread.currentThread() != caller) {

@@ -70,6 +70,24 @@ class LazyWorkTest extends Fixture {
     }
 
     @Test
+    void minimalStageIsAResultLikeAnyOther() throws Exception {
+        var finished = CompletableFuture.completedStage("done");
+        var failed = CompletableFuture.failedStage(new IOException("disk full"));
+        var unfinished = future.minimalCompletionStage();
+        for (Object stage : List.of(finished, failed, unfinished)) {
+            var pending = scope(DEFAULTS, returning(stage));
+            confirmRelease();
+            assertSame(stage, pending.get());
+            assertEquals(stage == unfinished, LazyResults.mayBeUnfinished(stage));
+        }
+        var job = job(returning(finished));
+        server.expect("advance").respond(200, "{'number': 1, 'token': 7, 'label': ''}");
+        confirmRelease();
+        assertSame(finished, job.get().value().orElseThrow());
+        client.close(); // It waits for the warning, which another test would see.
+    }
+
+    @Test
     void jobIsNotRecordedIfAFutureInItsCollectionOrStreamFails() throws Exception {
         var error = new IOException("disk full");
         future.completeExceptionally(error);

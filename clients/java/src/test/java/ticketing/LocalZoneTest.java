@@ -1,16 +1,22 @@
 package ticketing;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.time.ZoneId;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.TimeZone;
+import java.util.logging.Logger;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.condition.DisabledOnOs;
 import org.junit.jupiter.api.condition.OS;
+import org.junit.jupiter.api.io.TempDir;
 
 /** A JVM finds its zone once, so each case runs in its own. */
 @DisabledOnOs(OS.WINDOWS)
@@ -69,6 +75,42 @@ class LocalZoneTest {
                 "/usr/share/zoneinfo/Europe/Berlin")) {
             expect("invalid", variable, "");
         }
+    }
+
+    /** Compiles Berlin's rules, as they would be if its clocks stopped changing in 2026. */
+    private static String amendedBerlin(Path directory, String format) throws Exception {
+        Path source = Files.writeString(directory.resolve("source"), """
+                Rule EU 1996 max - Mar lastSun 1:00u 1:00 S
+                Rule EU 1996 max - Oct lastSun 1:00u 0 -
+                Zone Amended 1:00 EU CE%sT 2026 Jul
+                2:00 - EET
+                """);
+        var zic = new ProcessBuilder("/usr/sbin/zic", "-b", format, "-d", directory + "", source + "");
+        assertEquals(0, zic.start().waitFor());
+        return directory.resolve("Amended").toString();
+    }
+
+    @Test
+    void zoneWithOtherRulesInTheSystemsDataIsValidAndWarnsOnce(@TempDir Path directory) throws Exception {
+        var warnings = new ArrayList<String>();
+        Logger logger = Logger.getLogger("ticketing");
+        logger.setFilter(entry -> entry.getMessage().contains("zone") && !warnings.add(entry.getMessage()));
+        try {
+            for (String format : List.of("fat", "slim")) {
+                String file = amendedBerlin(directory, format);
+                assertTrue(LocalZone.followsSetting(TimeZone.getTimeZone("Europe/Berlin"), file));
+                for (String other : List.of("UTC", "GMT+01:00", "Europe/London")) {
+                    assertFalse(LocalZone.followsSetting(TimeZone.getTimeZone(other), file), other);
+                }
+            }
+            // Here the JVM has the newer data: Almaty was at UTC+6 until 2024.
+            Path older = Files.writeString(directory.resolve("older"), "\n<+06>-6\n");
+            assertTrue(LocalZone.followsSetting(TimeZone.getTimeZone("Asia/Almaty"), older.toString()));
+        } finally {
+            logger.setFilter(null);
+        }
+        assertEquals(1, warnings.size());
+        assertTrue(warnings.get(0).matches(".*Europe/Berlin.*update the JDK.*"), warnings.get(0));
     }
 
     @Test

@@ -123,6 +123,23 @@ class NameTest extends Fixture {
         expectRenewalsAtTheWorkingAddress(ticket);
     }
 
+    @Test
+    void moveThatACacheHidesForEverySpellingIsALossWithoutARelease() throws Exception {
+        addresses = List.of("127.0.0.2");
+        InetAddress[] cached = lookUp();
+        connect("locks.test", name -> cached);
+        Ticket ticket = holdUntilFrozen("127.0.0.1");
+        other.expect("renew");
+        clock.set(15_000);
+        assertEquals(Loss.EXPIRED, ticket.lost().get());
+        call(() -> client.holders("sentinel"));
+        String operation;
+        do {
+            operation = other.next().operation();
+        } while (operation.equals("renew"));
+        assertEquals("watch", operation);
+    }
+
     /** Returns false for a helper thread that is still in a lookup. */
     private static boolean isIdle(Thread thread) {
         return !List.of(thread.getStackTrace()).toString().contains("ticketing.Endpoint");
@@ -132,7 +149,7 @@ class NameTest extends Fixture {
     void jvmCachesEachSpellingSeparately() throws Exception {
         InetAddress cached = InetAddress.getByName("localhost");
         assertSame(cached, InetAddress.getByName("localhost"));
-        InetAddress fresh = InetAddress.getByName(Lookup.respell("localhost", 1));
+        InetAddress fresh = InetAddress.getByName(Undocumented.respell("localhost", 1));
         assertNotSame(cached, fresh);
         assertEquals(cached, fresh);
     }

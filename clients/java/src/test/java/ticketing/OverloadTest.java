@@ -52,7 +52,8 @@ class OverloadTest extends Fixture {
     /** Advances the clock, and returns once the loop has handled the timers that are due. */
     private void advance(long ms) {
         var reached = new CompletableFuture<Void>();
-        transport.loop.schedule(clock.addAndGet(ms), () -> reached.complete(null));
+        long time = clock.addAndGet(ms);
+        onLoop(() -> transport.loop.schedule(time, () -> reached.complete(null)));
         reached.join();
         onLoop(() -> { });
     }

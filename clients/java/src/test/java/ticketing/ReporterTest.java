@@ -44,6 +44,16 @@ class ReporterTest extends Fixture {
         }
     }
 
+    /** Runs a job whose own stack does not show that the JVM is exiting. */
+    static final class ExitingElsewhere {
+        public static void main(String[] args) throws Exception {
+            new Client(new Config().urls(args[0])).once("k", 5, new OnceOptions(), ticket -> {
+                new Thread(() -> System.exit(0)).start();
+                return new CompletableFuture<>().get();
+            });
+        }
+    }
+
     @BeforeEach
     void captureLog() {
         logger.setFilter(entry -> !log.add(entry.getLevel() + " " + entry.getMessage()));
@@ -230,6 +240,21 @@ class ReporterTest extends Fixture {
         client.close();
         assertEquals(List.of("INFO number 5 of k is skipped, because the higher number 9 is recorded"),
                 List.copyOf(log));
+    }
+
+    @Test
+    void exitThatTheStackDoesNotShowWarnsAndLetsTheLeaseExpire() throws Exception {
+        String url = server.config().urls.get(0);
+        Process process = LocalZoneTest.java(ExitingElsewhere.class, List.of(), url).start();
+        try {
+            answerRead(DUE);
+            assertEquals(0, process.waitFor());
+            var lines = process.errorReader().lines().toList();
+            assertTrue(lines.stream().anyMatch(line -> line.contains("5 of k is still running")));
+            expectSilence();
+        } finally {
+            process.destroyForcibly();
+        }
     }
 
     @Test

@@ -233,6 +233,19 @@ class TlsTest extends Fixture {
     }
 
     @Test
+    void providerThatTakesOnlyAnSniHostNameStillChecksEveryName() throws Exception {
+        SSLContext context = StrictEngine.around(config("locks.test", caFile).sslContext());
+        for (String name : List.of("locks.test", "my_locks.test")) {
+            var input = new ByteArrayOutputStream();
+            var right = new Tls(context, Url.parse("https://" + name));
+            right.shakeHands(new EagerServer(serverContext()), input);
+            assertEquals(EagerServer.RESPONSE, input.toString(StandardCharsets.US_ASCII));
+            var wrong = new Tls(context, Url.parse("https://other" + name));
+            assertThrows(SSLException.class, () -> wrong.shakeHands(new EagerServer(serverContext()), input));
+        }
+    }
+
+    @Test
     void wildcardCoversExactlyOneLabel() {
         assertTrue(Tls.matches("my_node.locks.test", "*.LOCKS.test"));
         assertFalse(Tls.matches("a.my_node.locks.test", "*.locks.test"));
