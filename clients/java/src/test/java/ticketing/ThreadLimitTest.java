@@ -63,22 +63,32 @@ class ThreadLimitTest extends Fixture {
         holder.getOutputStream().flush();
     }
 
-    /** Returns a class path that any user can read. */
+    /** Returns a copy that any user can read. */
+    private static String copy(String source, Path directory, String name) throws Exception {
+        String copy = directory.resolve(name).toString();
+        assertEquals(0, new ProcessBuilder("cp", "-RL", source, copy).start().waitFor());
+        assertEquals(0, new ProcessBuilder("chmod", "-R", "a+rX", directory.toString()).start().waitFor());
+        return copy;
+    }
+
     private static String copyClasses(Path directory) throws Exception {
         var entries = new ArrayList<String>();
         for (Class<?> type : List.of(Client.class, Holder.class, Gson.class)) {
             String source = Path.of(type.getProtectionDomain().getCodeSource().getLocation().toURI()) + "";
-            String copy = directory.resolve(type.getSimpleName()).toString();
-            assertEquals(0, new ProcessBuilder("cp", "-RL", source, copy).start().waitFor());
-            entries.add(copy);
+            entries.add(copy(source, directory, type.getSimpleName()));
         }
-        assertEquals(0, new ProcessBuilder("chmod", "-R", "a+rX", directory.toString()).start().waitFor());
         return String.join(":", entries);
+    }
+
+    /** Copies the JDK if the holder's user cannot read it, as in root's home directory. */
+    private static String javaHome(Path directory) throws Exception {
+        String home = System.getProperty("java.home");
+        return start("test", "-x", home).waitFor() == 0 ? home : copy(home, directory, "jdk");
     }
 
     @Test
     void holderRenewsLearnsOfItsLossAndRecovers(@TempDir Path directory) throws Exception {
-        Process holder = start(System.getProperty("java.home") + "/bin/java", "-Xlog:disable",
+        Process holder = start(javaHome(directory) + "/bin/java", "-Xlog:disable",
                 "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData",
                 "-cp", copyClasses(directory), Holder.class.getName(), server.config().urls.get(0));
         try {
