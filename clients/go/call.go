@@ -2,6 +2,7 @@ package ticketing
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"math/rand/v2"
 	"net/http"
@@ -74,6 +75,9 @@ type nodeFailure struct {
 	node *node
 	err  error
 }
+
+// A certificateFailure is the failure of a call for which some node's certificate was refused.
+type certificateFailure struct{ error }
 
 // call repeats a request until it gets a 200, still_waiting or a final error. An attempt that times out stays in
 // flight beside the next one, so neither a frozen node nor a slow cluster defeats the call. If ctx ends or the
@@ -260,8 +264,14 @@ func (c *call) failure() error {
 		return errNoResponse
 	}
 	var texts []string
+	hasBadCertificate := false
 	for _, f := range c.failures {
 		texts = append(texts, f.err.Error())
+		hasBadCertificate = hasBadCertificate || errors.As(f.err, new(*tls.CertificateVerificationError))
 	}
-	return errors.New(strings.Join(texts, "; "))
+	err := errors.New(strings.Join(texts, "; "))
+	if hasBadCertificate {
+		return certificateFailure{err}
+	}
+	return err
 }

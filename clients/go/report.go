@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"runtime"
 	"strings"
 	"time"
 )
@@ -14,7 +13,11 @@ import (
 const (
 	maxReason = 128       // bytes
 	stopped   = "stopped" // the reason of work that was told to stop
+	panicked  = "panic"
 )
+
+// wrapperType is the type of the errors that [fmt.Errorf] makes around one other error.
+var wrapperType = fmt.Sprintf("%T", fmt.Errorf("%w", ErrLost))
 
 // A report is the content of an advance (JB-15). Without a number it only reads.
 type report struct {
@@ -32,12 +35,9 @@ func (j *job) runWork(ctx context.Context, ticket *Ticket) (stop, err error) {
 		if hasReturned {
 			return
 		}
-		// Recovering would also tell the two apart, but would change the panic.
-		reason := "panic"
-		pc, _, _, _ := runtime.Caller(1)
-		if runtime.FuncForPC(pc).Name() == "runtime.Goexit" {
-			reason = "runtime.Goexit"
-			j.log(ticket, slog.LevelWarn, "the work called runtime.Goexit, which counts as a failure")
+		reason := exitReason(unwinder())
+		if reason != panicked {
+			j.log(ticket, slog.LevelWarn, "the work called "+reason+", which counts as a failure")
 		}
 		stopReport := endWatch()
 		j.reportResult(ticket, reason, stopReport)
@@ -137,7 +137,7 @@ func (j *job) log(ticket *Ticket, level slog.Level, message string, attributes .
 // errorType names the type of err, or of the error to which [fmt.Errorf] only added text.
 func errorType(err error) string {
 	name := fmt.Sprintf("%T", err)
-	if name == "*fmt.wrapError" && errors.Unwrap(err) != nil {
+	if name == wrapperType && errors.Unwrap(err) != nil {
 		return errorType(errors.Unwrap(err))
 	}
 	return name

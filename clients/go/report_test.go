@@ -132,6 +132,27 @@ func TestPanicAndGoexitAreFailures(t *testing.T) {
 	}
 }
 
+func TestExitThroughUnknownFramesIsLoggedAndReportedBeforeTheRelease(t *testing.T) {
+	original := unwinder
+	t.Cleanup(func() { unwinder = original })
+	unwinder = func() string { return "runtime.renamed" }
+	simulate(t, Config{}, func(m *mock) {
+		lines := m.captureLog()
+		go func() {
+			_, err := m.client.Once(m.Context(), "k", 5, OnceOptions{}, func(context.Context, *Ticket) error {
+				runtime.Goexit()
+				return nil
+			})
+			m.Error("the call returned", err)
+		}()
+		m.expect("acquire").grant(7, 0)
+		m.expectAdvance(0).job(4, 3)
+		m.expectReport("failure", "panic or runtime.Goexit", 0).job(4, 3)
+		m.confirmRelease(true)
+		m.expectLog(lines, `WARN msg="ticketing: the work called panic or runtime.Goexit`)
+	})
+}
+
 func TestUnansweredReportWarnsAfterFiveSecondsAndChangesNoResult(t *testing.T) {
 	for name, work := range map[string]Leader{"failure": fail, "success": succeed} {
 		simulate(t, Config{}, func(m *mock) {

@@ -15,7 +15,8 @@ import (
 // The context passed to work ends when the lock is lost, the client closes or ctx ends, and work must then
 // return. If no renewal is confirmed in time, it ends options.Grace before the ticket does, with a cause that
 // matches [ErrExpired]. The ticket stays valid and renews meanwhile, so a rollback can use [Ticket.Context].
-// The work's context also ends before the release, which stops goroutines that work left behind.
+// The work's context also ends before the release, but the library neither finds nor waits for goroutines that
+// work has left running.
 //
 // If the grace began or the hold ended before work did, the error matches [ErrLost] and wraps the error from
 // work, unless that is a cancellation caused by the loss. Otherwise WithLock returns the result of work, even

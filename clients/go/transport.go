@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"net"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -96,7 +95,7 @@ func (t *transport) close() {
 
 // unavailable returns the error for a request that got no final response.
 func (t *transport) unavailable(cause error) error {
-	hasBadCertificate := strings.Contains(cause.Error(), "x509:")
+	hasBadCertificate := errors.As(cause, new(certificateFailure))
 	if !t.reached.Load() && !hasBadCertificate {
 		cause = fmt.Errorf("%w (check the URL's scheme and port against the server's listen-http)", cause)
 	}

@@ -18,9 +18,8 @@ var (
 // checkZone fails if zone is the local one, and is not what the environment asks for. Go silently uses UTC for a
 // zone that it cannot load, and reads TZ only once.
 func checkZone(zone *time.Location) error {
-	// A zone that was loaded from TZ has that name.
-	isFallback := zone.String() == "UTC"
-	if zone != startupZone || zone == time.UTC || !isFallback && zone.String() != "Local" {
+	isFallback, isSystems := localZoneOrigin(zone)
+	if zone != startupZone || zone == time.UTC || !isFallback && !isSystems {
 		return nil
 	}
 	name, isSet := os.LookupEnv("TZ")

@@ -32,6 +32,18 @@ func TestLocalZoneThatGoCannotLoadIsInvalid(t *testing.T) {
 	}
 }
 
+func TestLocalZoneWithAnUnknownNameIsUsedUnchecked(t *testing.T) {
+	original := startupZone
+	t.Cleanup(func() { startupZone = original })
+	t.Setenv("TZ", "Asia/Tokio")
+	for name, want := range map[string]error{"UTC": ErrInvalid, "Local": ErrInvalid, "renamed": nil} {
+		startupZone = time.FixedZone(name, 0)
+		if err := checkZone(startupZone); !errors.Is(err, want) {
+			t.Errorf("%s: got %v, want %v", name, err, want)
+		}
+	}
+}
+
 func checkLocalZone(t *testing.T, want string) {
 	if want == "late" {
 		t.Log("loaded", time.Local.String())
