@@ -49,8 +49,11 @@ export class Client implements AsyncDisposable {
    *
    * The signal passed to `work` aborts when the lock is lost, the client closes or `options.signal` aborts, and
    * `work` must then finish. If no renewal is confirmed in time, it aborts `graceMs` before the validity ends. It
-   * also aborts before the release, which stops tasks that `work` left behind. `ticket.signal` ignores the grace
-   * and `options.signal`.
+   * also aborts before the release. `ticket.signal` ignores the grace and `options.signal`.
+   *
+   * The lock covers only what `work` finishes before its promise resolves, and the client cannot find the rest. It
+   * warns if the result is an array or `Set` with pending promises, a generator, an iterator helper, an async
+   * iterable or an unfinished stream.
    *
    * If the hold ended or the grace started before `work` finished, it rejects with a `LockLostError` whose `cause`
    * is what `work` threw. Otherwise it has the result of `work`. If no node confirms the release, the lock expires
@@ -73,6 +76,9 @@ export class Client implements AsyncDisposable {
    * Work that fails, or whose signal aborts before it returns, is not recorded, so the next caller runs it. The
    * call rejects with `unrecorded` if `work` returned but the lock was lost or no node confirmed the record.
    * With `atMostOnce`, it rejects with `not_run` if the number may be recorded although `work` did not start.
+   *
+   * Of the results for which {@link withLock} warns, it waits for the promises, and rejects the others as `invalid`.
+   * Any other result counts as finished, even if `work` has left something running.
    *
    * The server records failed or stopped work as a failure, within 5 s, with the error's class and never its text.
    */

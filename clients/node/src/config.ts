@@ -27,8 +27,8 @@ export interface Config {
   /**
    * Receives a warning while requests fail or a proxy refuses batches, each at most once a minute, and once
    * for each kind of unfinished result that work returns, or if the URLs are probably wrong or a certificate
-   * in `caFile` is damaged. Jobs report a superseded number, a result that may not be recorded, and an exit
-   * during their work. Default: `process.emitWarning`.
+   * in `caFile` is damaged. Jobs report a superseded number, a result that may not be recorded, an exit
+   * during their work, and zone rules that differ from the system's. Default: `process.emitWarning`.
    */
   onWarning?: (message: string) => void;
 }

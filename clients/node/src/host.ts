@@ -68,7 +68,7 @@ export class Host {
       });
       this.#update(new Set(found.map(({ address }) => address)));
     } catch (error) {
-      this.#failure = (error as Error).message;
+      this.#failure = `dns.lookup failed: ${(error as Error).message}`;
     }
     this.#lookup = undefined;
   }

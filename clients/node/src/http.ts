@@ -4,13 +4,14 @@ import { isIP, type Socket } from "node:net";
 import tls from "node:tls";
 import type { Node } from "./node.js";
 import { IS_BUN, IS_NODE, MAX_POLLS } from "./runtime.js";
+import { agentOf, BUN_CONNECT_FAILURE, preventResend } from "./undocumented.js";
 
 const IDLE_TIMEOUT_MS = 30_000;
 /** Above this number, a new connection replaces an idle one to another node. */
 const TARGET_CONNECTIONS = 16;
 const MAX_RESPONSE_LENGTH = 4 << 20;
-/** The codes of errors that precede the request. Bun has no other way to tell. */
-const UNSENT_CODES = /^(ECONNREFUSED|FailedToOpenSocket)$|^UNABLE_TO_|CERT/;
+const CERTIFICATE_CODES = /^UNABLE_TO_|CERT/;
+const CONNECT_CODES = ["ECONNREFUSED", BUN_CONNECT_FAILURE];
 
 /** The long polls of this process that are in flight. */
 let polls = 0;
@@ -60,8 +61,10 @@ export class Agents {
       return await this.#exchange(post, secret);
     } catch (error) {
       const { message, code = "" } = error as NodeJS.ErrnoException;
-      if (UNSENT_CODES.test(code)) post.isSent = false;
-      return message || code;
+      const hasBadCertificate = CERTIFICATE_CODES.test(code);
+      // These errors precede the request. Bun has no other way to tell.
+      if (hasBadCertificate || CONNECT_CODES.includes(code)) post.isSent = false;
+      return hasBadCertificate ? `certificate refused: ${message || code}` : message || code;
     } finally {
       post.abort = undefined;
       if (isPoll) polls--;
@@ -115,14 +118,14 @@ export class Agents {
         const event = post.node.url.protocol === "https:" ? "secureConnect" : "connect";
         request.once("socket", (socket) => socket.once(event, write));
       }
-      // Deno silently resends a request whose reused connection closes, even after `destroy`.
-      if (request.reusedSocket) request.reusedSocket = false;
+      preventResend(request);
     });
   }
 
   /** HTTP mocks replace the agent, and connect only once they have the whole request. */
-  #isIntercepted(request: http.ClientRequest & { agent?: http.Agent }): boolean {
-    return request.agent !== this.#http && request.agent !== this.#https;
+  #isIntercepted(request: http.ClientRequest): boolean {
+    const agent = agentOf(request);
+    return agent !== this.#http && agent !== this.#https;
   }
 
   #open({ node, route }: Post, secret: string): http.ClientRequest {

@@ -91,7 +91,8 @@ export class Job<T> {
     checkOptions(options);
     const { zone, at = new Date(Date.now()), ...rest } = options;
     check(at instanceof Date && Number.isFinite(at.getTime()), "at must be a valid Date");
-    this.#period = new Period(periodMs, zone);
+    const { warnings } = this.session.transport;
+    this.#period = new Period(periodMs, zone, (message) => warnings.logOnce(message));
     const number = this.#period.numberAt(at.getTime());
     check(
       number <= this.#period.limitAt(Date.now()),

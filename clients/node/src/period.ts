@@ -1,6 +1,6 @@
 import { check } from "./errors.js";
 import { checkNumber } from "./options.js";
-import { localZone, namedZone, type Zone } from "./zone.js";
+import { localZone, namedZone, type Warn, type Zone } from "./zone.js";
 
 const WEEK = 604_800;
 /** Monday, 1970-01-05. */
@@ -12,13 +12,13 @@ export class Period {
   /** Periods of up to an hour have none, and follow UTC. */
   readonly #zone?: Zone;
 
-  constructor(periodMs: number, timeZone?: string) {
+  constructor(periodMs: number, timeZone?: string, warn?: Warn) {
     checkNumber("periodMs", periodMs);
     const isValid = Number.isSafeInteger(periodMs) && periodMs > 0 && periodMs % 1000 === 0;
     check(isValid, `periodMs must be a positive multiple of 1000, not ${periodMs}`);
     this.#seconds = periodMs / 1000;
     const named = timeZone === undefined ? undefined : namedZone(timeZone);
-    if (this.#seconds > 3600) this.#zone = named ?? localZone();
+    if (this.#seconds > 3600) this.#zone = named ?? localZone(warn);
   }
 
   /** Returns the number of the period to which a trigger at this Unix time belongs. */

@@ -1,4 +1,5 @@
 import { performance } from "node:perf_hooks";
+import { areTimersFake } from "./undocumented.js";
 
 /** Timers that are due within this time of each other, as those of a batch are, share a runtime timer. */
 const SLOT_MS = 5;
@@ -8,10 +9,6 @@ export const platform = { setTimeout, clearTimeout, setImmediate };
 const slots = new Map<number, Slot>();
 let deferred: (() => void)[] = [];
 let isPlatformFake = areTimersFake();
-
-function areTimersFake(): boolean {
-  return setTimeout.name !== "setTimeout" || setImmediate.name !== "setImmediate";
-}
 
 /** If this module was loaded under fake timers, moves what is pending to the functions that replaced them. */
 export function replaceFakeTimers(): void {

@@ -16,8 +16,8 @@ import { Warnings } from "./warnings.js";
 
 /** The statuses that a proxy also sends during an outage. */
 const AMBIGUOUS_STATUSES = [200, 408, 429, 500, 502, 503, 504];
-/** The failures that a wrong scheme or port cannot explain. They follow the node's URL. */
-const NAMED_CAUSES = /: .*(certificate|CERT_|getaddrinfo|dns\.lookup|the name |BUN_CONFIG)/;
+/** This library's words for the failures that a wrong scheme or port cannot explain. They follow the node's URL. */
+const NAMED_CAUSES = /: (certificate refused|dns\.lookup|the name |too many concurrent waits)/;
 
 /** Sends calls to whichever node responds. */
 export class Transport implements Router, Sender {

@@ -11,7 +11,7 @@ const emit = (message: string): void => process.emitWarning(message, "TicketingW
 export class Warnings {
   readonly #handler: (message: string) => void;
   readonly #nextAt: Record<Kind, number> = { retry: 0, fallback: 0 };
-  readonly #results = new Set<string>();
+  readonly #logged = new Set<string>();
 
   constructor(handler = emit) {
     this.#handler = handler;
@@ -36,10 +36,14 @@ export class Warnings {
     else this.log(message);
   }
 
+  logOnce(message: string): void {
+    if (this.#logged.has(message)) return;
+    this.#logged.add(message);
+    this.log(message);
+  }
+
   unfinished(result: string): void {
-    if (this.#results.has(result)) return;
-    this.#results.add(result);
-    void this.#deliver(`the work returned ${result}; whatever that has left to do runs without the lock`);
+    this.logOnce(`the work returned ${result}; whatever that has left to do runs without the lock`);
   }
 
   #warn(kind: Kind, message: string): void {

@@ -1,9 +1,10 @@
 // Work that has not finished when its function returns would continue without the lock.
 
 import { isReadable, type Readable, Stream, type Transform } from "node:stream";
-import { inspect, types } from "node:util";
+import { types } from "node:util";
 import { check } from "./errors.js";
 import type { Ticket } from "./ticket.js";
+import { mayBePending, mayBePipedTo } from "./undocumented.js";
 import type { Warnings } from "./warnings.js";
 
 export type Work<T> = (ticket: Ticket, signal: AbortSignal) => T | Promise<T>;
@@ -39,7 +40,7 @@ export async function finishJob<T>(returned: T | Promise<T>): Promise<T> {
 }
 
 function unfinishedKind(value: unknown): string | undefined {
-  if (promisesIn(value).some(isPending)) return "pending promises";
+  if (promisesIn(value).some(mayBePending)) return "pending promises";
   return lazyKind(value);
 }
 
@@ -47,7 +48,7 @@ function unfinishedKind(value: unknown): string | undefined {
 function lazyKind(value: unknown): string | undefined {
   if (typeof value !== "object" || value === null) return undefined;
   if (value instanceof Stream) {
-    const isUnfinished = isPipedTo(value) || hasOutputLeft(value as Transform);
+    const isUnfinished = mayBePipedTo(value) || hasOutputLeft(value as Transform);
     return isUnfinished ? STREAM : undefined;
   }
   // `isReadable` is false for a web stream that has ended, and null for what is not a stream.
@@ -64,11 +65,6 @@ function hasOutputLeft(stream: Transform): boolean {
   return stream.readable && !isSink;
 }
 
-/** `pipe` listens for this event on its destination until it has finished. */
-function isPipedTo(stream: Stream): boolean {
-  return stream.listenerCount("unpipe") > 0;
-}
-
 /** Finds the result of `items.map(async …)`. */
 function promisesIn(value: unknown): Promise<unknown>[] {
   const promises: Promise<unknown>[] = [];
@@ -78,9 +74,4 @@ function promisesIn(value: unknown): Promise<unknown>[] {
     if (types.isPromise(item)) promises.push(item);
   }
   return promises;
-}
-
-/** Unlike `then`, it does not mark a rejection as handled. */
-function isPending(promise: Promise<unknown>): boolean {
-  return /^[^{]*\{\s*<pending>/.test(inspect(promise, { depth: 0, colors: false, customInspect: false }));
 }

@@ -1,19 +1,26 @@
 // Node, Bun and Deno silently use UTC or a fixed offset for a `TZ` that they do not know. They also never read
-// the rules in /etc/localtime, but only the name that it links to.
+// the rules in /etc/localtime, but only the name that it links to, and have their own copy of the rules.
 
 import { readFileSync } from "node:fs";
 import { check, invalid } from "./errors.js";
 import { isPermitted } from "./runtime.js";
+import { offsetAt, ruleOf } from "./zonefile.js";
 
 /** Returns the seconds by which a zone is ahead of UTC at a Unix time in milliseconds. */
 export type Zone = (ms: number) => number;
 
+export type Warn = (message: string) => void;
+
 const SYSTEM_FILE = "/etc/localtime";
 /** A POSIX rule: a name, the time to add to get UTC, and any daylight saving. */
 const RULE = /^(?:[A-Za-z]{3,}|<[^>]+>)([+-]?)(\d{1,2})(?::(\d\d))?([A-Za-z<].*)?$/;
-// The year is past every announced change of rules.
-const JANUARY = Date.UTC(2100, 0, 15);
-const JULY = Date.UTC(2100, 6, 15);
+/** January and July of a year that is past every announced change of rules. */
+const FUTURE = [Date.UTC(2100, 0, 15), Date.UTC(2100, 6, 15)];
+/** The same for a year that every supported runtime knows, whatever the age of its zone data. */
+const PAST = [Date.UTC(2021, 0, 15), Date.UTC(2021, 6, 15)];
+const OTHER_RULES =
+  "the runtime's rules for the local time zone differ from the system's, so a period may start at another time " +
+  "than the scheduler expects; update the runtime or the system's tzdata, whichever is older";
 
 const local: Zone = (ms) => -60 * new Date(ms).getTimezoneOffset();
 
@@ -25,9 +32,9 @@ export function namedZone(name: string): Zone {
 }
 
 /** Returns the runtime's zone, unless other programs on this host use another one. */
-export function localZone(): Zone {
+export function localZone(warn?: Warn): Zone {
   const variable = isPermitted({ name: "env", variable: "TZ" }) ? process.env.TZ : null;
-  if (isInEffect(variable)) return local;
+  if (isInEffect(variable, warn)) return local;
   const setting = variable === undefined ? SYSTEM_FILE : `TZ=${variable ?? "…"}`;
   throw invalid(
     `the runtime does not use the time zone of ${setting}; ` +
@@ -36,20 +43,23 @@ export function localZone(): Zone {
 }
 
 /** `variable` is the value of `TZ`, or null if Deno may not read it. */
-function isInEffect(variable: string | undefined | null): boolean {
+function isInEffect(variable: string | undefined | null, warn?: Warn): boolean {
   if (variable === null) return new Intl.DateTimeFormat().resolvedOptions().timeZone !== undefined;
   const setting = (variable ?? SYSTEM_FILE).replace(/^:?(posix\/)?/, "") || "UTC";
   if (setting === SYSTEM_FILE) {
     if (process.platform === "win32" || !isPermitted({ name: "read", path: setting })) return true;
+    const file = read(setting);
     // A system without the file, such as an empty container, runs on UTC.
-    return follows(ruleOf(setting) ?? "UTC0");
+    return file ? followsFile(local, file, warn) : follows(local, "UTC0", FUTURE);
   }
-  if (setting.startsWith("/"))
-    return isPermitted({ name: "read", path: setting }) && follows(ruleOf(setting) ?? "");
+  if (setting.startsWith("/")) {
+    const file = isPermitted({ name: "read", path: setting }) && read(setting);
+    return file ? followsFile(local, file, warn) : false;
+  }
   const zone = findZone(setting);
-  if (zone) return [JANUARY, JULY].every((ms) => zone(ms) === local(ms));
+  if (zone) return FUTURE.every((ms) => zone(ms) === local(ms));
   // No runtime applies the dates in a rule.
-  return !setting.includes(",") && follows(setting);
+  return !setting.includes(",") && follows(local, setting, FUTURE);
 }
 
 function findZone(timeZone: string): Zone | undefined {
@@ -65,18 +75,29 @@ function findZone(timeZone: string): Zone | undefined {
   };
 }
 
-/** Returns whether the runtime's zone has the offsets of a POSIX rule. */
-function follows(rule: string): boolean {
+/** A zone that agrees with a file only in the past is the same zone, from another release of the data. */
+export function followsFile(zone: Zone, file: Buffer, warn?: Warn): boolean {
+  const rule = ruleOf(file);
+  if (follows(zone, rule, FUTURE)) return true;
+  const isSameZone = PAST.every((ms) => {
+    const offset = offsetAt(file, ms);
+    return offset === undefined ? follows(zone, rule, PAST) : offset === zone(ms);
+  });
+  if (isSameZone) warn?.(OTHER_RULES);
+  return isSameZone;
+}
+
+/** Returns whether a zone has the offsets of a POSIX rule, in January and July of one year. */
+function follows(zone: Zone, rule: string, year: number[]): boolean {
   const [isRule, sign, hours, minutes, daylightSaving] = RULE.exec(rule) ?? [];
   if (!isRule) return false;
-  const offsets = new Set([local(JANUARY), local(JULY)]);
+  const offsets = new Set(year.map(zone));
   return offsets.has(toSeconds(sign === "-", hours, minutes)) && offsets.size === (daylightSaving ? 2 : 1);
 }
 
-/** Returns the POSIX rule of a zone file, which is its last line. */
-function ruleOf(path: string): string | undefined {
+function read(path: string): Buffer | undefined {
   try {
-    return readFileSync(path, "latin1").split("\n").at(-2);
+    return readFileSync(path);
   } catch {
     return undefined;
   }

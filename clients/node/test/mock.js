@@ -37,7 +37,8 @@ export async function start(t, { hosts = ["127.0.0.1", "127.0.0.1"], aliases = [
   t.after(async () => {
     stopSimulation();
     await client.close();
-    server.close().closeAllConnections();
+    server.close();
+    server.closeAllConnections();
   });
 
   /** Returns the next HTTP request. A batch is answered once each of its operations has a result. */

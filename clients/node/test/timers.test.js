@@ -33,6 +33,21 @@ for (const [name, setUp] of [
   });
 }
 
+test("under fake timers that look real, a ticket expires and says so", async (t) => {
+  const { urls, expect } = await start(t);
+  const script = `const real = setTimeout;
+    globalThis.setTimeout = function setTimeout() {};
+    const ticket = await connect().acquire("k", { leaseMs: 2000 });
+    while (ticket.remainingMs() > 0) await new Promise((resolve) => real(resolve, 50));
+    require("node:assert").throws(() => ticket.throwIfEnded(), { reason: "expired" });
+    await connect().holders("sentinel");`;
+  const serve = async () => {
+    (await expect("acquire")).grant();
+    (await expect("watch")).respond(200, { version: "1", holders: [] });
+  };
+  await Promise.all([run(t, urls, script), serve()]);
+});
+
 test("a ticket renews while and after timers and clocks are fake", async (t) => {
   const { urls, expect } = await start(t);
   const script = `const client = connect();

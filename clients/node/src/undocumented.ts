@@ -1,0 +1,58 @@
+// Everything that relies on behaviour which Node, Bun or Deno does not document. Each function says what happens if
+// that behaviour changes. None of them decides whether a lock is released.
+
+import type { Agent, ClientRequest } from "node:http";
+import { PassThrough, type Stream, Writable } from "node:stream";
+import { inspect } from "node:util";
+
+/**
+ * Reads the state from the text of `inspect`, because `then` would mark a rejection as handled. If that text
+ * changes, every promise counts as pending, which causes a warning.
+ */
+export function mayBePending(promise: Promise<unknown>): boolean {
+  return showsPending(promise) || !showsPending(new Promise(() => {}));
+}
+
+function showsPending(promise: Promise<unknown>): boolean {
+  return /^[^{]*\{\s*<pending>/.test(inspect(promise, { depth: 0, colors: false, customInspect: false }));
+}
+
+/**
+ * `pipe` listens for `unpipe` on its destination until it has finished. If it stops doing so, every open writable
+ * stream counts as unfinished, which causes a warning or fails a job.
+ */
+export function mayBePipedTo(stream: Stream): boolean {
+  if (showsPipe(stream)) return true;
+  return (stream as Writable).writable === true && !showsPipe(new PassThrough().pipe(new Writable()));
+}
+
+function showsPipe(stream: Stream): boolean {
+  return stream.listenerCount("unpipe") > 0;
+}
+
+/**
+ * Tells a test's fake timers from the runtime's by their names. After a wrong answer, the client may keep fake
+ * timers. A ticket then does not renew, and reports its expiry when it is checked or its work ends.
+ */
+export function areTimersFake(): boolean {
+  return setTimeout.name !== "setTimeout" || setImmediate.name !== "setImmediate";
+}
+
+/**
+ * Returns the agent that a request really uses, which HTTP mocks replace. Without it, a request counts as sent
+ * before it has a connection, so a failed acquire is cancelled or `indeterminate`.
+ */
+export function agentOf(request: ClientRequest & { agent?: Agent }): Agent | undefined {
+  return request.agent;
+}
+
+/**
+ * Keeps Deno from silently resending a request whose reused connection closes, which it does even after
+ * `destroy`. Otherwise a resent release can report a loss that did not happen.
+ */
+export function preventResend(request: ClientRequest): void {
+  if (request.reusedSocket) request.reusedSocket = false;
+}
+
+/** Bun's code for a connection that could not be opened. With another, the request counts as possibly sent. */
+export const BUN_CONNECT_FAILURE = "FailedToOpenSocket";

@@ -1,0 +1,72 @@
+// What the client does when a behaviour in src/undocumented.ts changes. timers.test.js covers the timers.
+import assert from "node:assert/strict";
+import http from "node:http";
+import { PassThrough, Writable } from "node:stream";
+import { test } from "node:test";
+import util from "node:util";
+import undocumented from "../dist/cjs/undocumented.js";
+import { latch, released, start } from "./mock.js";
+
+const NEVER = { number: 0, token: 0, label: "", time: 0 };
+
+/** Starts a job, and responds until its work has started. */
+async function startJob({ client, expect }, work) {
+  const outcome = client.once("k", 1, work).catch((error) => error);
+  (await expect("acquire")).grant();
+  (await expect("advance")).respond(200, NEVER);
+  return { outcome };
+}
+
+test("if inspect hides a promise's state, a scoped call warns and a job keeps its lock", async (t) => {
+  const warnings = [];
+  const mock = await start(t, { onWarning: (message) => warnings.push(message) });
+  const { client, expect, expectSilence } = mock;
+  const inspect = t.mock.method(util, "inspect", () => "Promise {}");
+  const pending = latch();
+  const result = client.withLock("k", () => [pending]);
+  (await expect("acquire")).grant();
+  released(await expect("release"));
+  await result;
+  assert.notEqual(inspect.mock.callCount(), 0);
+  assert.match(warnings.join(), /pending promises.*without the lock/);
+
+  const { outcome } = await startJob(mock, () => [pending]);
+  await expectSilence();
+  pending.open();
+  (await expect("advance")).respond(200, { ...NEVER, number: 1, token: 7 });
+  released(await expect("release"));
+  assert.equal((await outcome).status, "ran");
+});
+
+test("if pipe leaves no listener, a job that returns its destination fails", async (t) => {
+  const mock = await start(t);
+  t.mock.method(PassThrough.prototype, "pipe", (destination) => destination);
+  const { outcome } = await startJob(mock, () => new PassThrough().pipe(new Writable()));
+  released(await mock.expect("release"));
+  assert.match((await outcome).message, /an unfinished stream/);
+});
+
+test("if a request's agent and failure are unknown, its acquire is cancelled", async (t) => {
+  const { client, expect } = await start(t);
+  t.mock.method(undocumented, "agentOf", () => undefined);
+  const agent = new http.Agent();
+  agent.createConnection = (_, done) => done(Object.assign(new Error("no socket"), { code: "Renamed" }));
+  const { request } = http;
+  t.mock.method(http, "request", (options) => request({ ...options, agent }), { times: 1 });
+  const refused = assert.rejects(client.acquire("k"), { code: "auth" });
+  (await expect("acquire")).refuse(403, "forbidden");
+  (await expect("cancel")).respond(200, { cancelled: "nothing" });
+  await refused;
+});
+
+test("if the runtime silently resends a release, the call reports a loss", async (t) => {
+  const { client, expect } = await start(t);
+  const lost = assert.rejects(
+    client.withLock("k", () => {}),
+    { reason: "not_held" },
+  );
+  (await expect("acquire")).grant();
+  // The client sees only the response to the second copy.
+  (await expect("release")).respond(200, { released: false });
+  await lost;
+});
