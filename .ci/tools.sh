@@ -126,6 +126,17 @@ need_client_toolchains() {
     export MAVEN_OPTS="-Dmaven.repo.local=$repository -Ddebian=true -XX:TieredStopAtLevel=1"
 }
 
+# These two follow need_client_toolchains, which provides the oldest supported Java and the newest Go.
+use_oldest_runtimes() {
+    use_tool from_conda go-nocgo=1.23.0
+    use_tool from_conda nodejs=20.5.1
+}
+
+use_newest_runtimes() {
+    use_tool from_conda openjdk=25
+    use_tool from_conda nodejs=26
+}
+
 # The Node library also runs on Bun and Deno.
 need_node_runtimes() {
     use_tool from_conda bun=1.3.11
