@@ -35,11 +35,15 @@ for (const [name, setUp] of [
 
 test("under fake timers that look real, a ticket expires and says so", async (t) => {
   const { urls, expect } = await start(t);
-  const script = `const real = setTimeout;
-    globalThis.setTimeout = function setTimeout() {};
-    const ticket = await connect().acquire("k", { leaseMs: 2000 });
-    while (ticket.remainingMs() > 0) await new Promise((resolve) => real(resolve, 50));
-    require("node:assert").throws(() => ticket.throwIfEnded(), { reason: "expired" });
+  const script = `const assert = require("node:assert");
+    let fakes = 0;
+    globalThis.setTimeout = function setTimeout() { fakes++; };
+    const ticket = await connect().acquire("k");
+    assert.ok(fakes > 0);
+    const later = performance.now() + 30_000;
+    performance.now = () => later;
+    Date.now = () => Math.round(performance.timeOrigin + later);
+    assert.throws(() => ticket.throwIfEnded(), { reason: "expired" });
     await connect().holders("sentinel");`;
   const serve = async () => {
     (await expect("acquire")).grant();
