@@ -175,7 +175,7 @@ impl Storage {
             }
             (&Store::Leases { longest }, Layout::Parts { .. }) => finish_leases(now, table, longest, result),
             (Store::Checkpoints { .. }, Layout::Parts { .. }) => {
-                table.handle_checkpoints_saved(has_succeeded)
+                table.handle_checkpoints_saved(has_succeeded);
             }
             _ => panic!("the store belongs to another server"),
         }
