@@ -108,7 +108,7 @@ impl<'a> KeyRef<'a> {
     /// Returns [`InvalidKey`] with the violated rule.
     pub fn for_client(text: &'a str) -> Result<Self, InvalidKey> {
         let key = Self::new(text.as_bytes())?;
-        match text.bytes().position(|byte| byte == b'\r') {
+        match scan::position(text.as_bytes(), b'\r') {
             Some(at) => Err(InvalidKey::CarriageReturn { at }),
             None => Ok(key),
         }

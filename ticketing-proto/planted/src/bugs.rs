@@ -224,7 +224,7 @@ pub const BUGS: &[Bug] = &[
             "            && acquire.is_late(cx.now)
 ",
             "            && acquire.is_late(cx.now)
-            && !(PLANTED && { self.timers.set(&mut acquire.timer, owner, None); true })
+            && !(PLANTED && { self.index.timers.set(&mut acquire.timer, owner, None); true })
 ",
         )],
     ),

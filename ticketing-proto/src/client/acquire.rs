@@ -148,7 +148,7 @@ impl Acquire {
             confirmed_at: now,
             check_at: terms.leader_timeout().map(|timeout| now + timeout / 2),
             terms,
-            stage: Stage::Done,
+            stage: Stage::Pending,
             caller: Caller::Waiting,
             copies: None,
             pauses: 0,
@@ -255,24 +255,27 @@ impl Acquire {
     }
 
     pub(super) fn wakes_at(&self) -> Option<Instant> {
-        let check_at = self.check_at.filter(|_| self.stage.is_active());
-        self.stage_ends_at().into_iter().chain(check_at).min()
+        let ends_at = self.stage_ends_at();
+        match self.check_at.filter(|_| self.stage.is_active()) {
+            Some(check_at) => Some(ends_at.map_or(check_at, |at| at.min(check_at))),
+            None => ends_at,
+        }
     }
 
     fn stage_ends_at(&self) -> Option<Instant> {
-        let answer_by = self.has_caller().then(|| self.answer_by());
+        let answer_by = || self.has_caller().then(|| self.answer_by());
         match self.stage {
             // Other gateways may have copies too. Only the server's own timeout finishes the ID for them
             // (XA-4).
-            Stage::CopySent(_) if self.is_shared() => answer_by,
+            Stage::CopySent(_) if self.is_shared() => answer_by(),
             Stage::HeldBack
             | Stage::Pending
             | Stage::SentOnce { .. }
             | Stage::CopySent(_)
             | Stage::Granted => Some(self.deadline),
             Stage::AwaitingLeader { until } | Stage::Pausing { until } => Some(until.min(self.deadline)),
-            Stage::Withdrawing { until } => Some(answer_by.map_or(until, |at| at.min(until))),
-            Stage::Cancelling(_) => answer_by,
+            Stage::Withdrawing { until } => Some(answer_by().map_or(until, |at| at.min(until))),
+            Stage::Cancelling(_) => answer_by(),
             Stage::Lingering { until } | Stage::Claimed { until } => Some(until),
             Stage::Done => None,
         }

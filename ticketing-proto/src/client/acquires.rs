@@ -8,24 +8,26 @@ use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
+use self::index::Index;
 use super::acquire::{Acquire, Caller, Stage};
 use super::calls::{BACKGROUND_TIMEOUT, Calls};
-use super::collections::{IdMap, RisingSet};
+use super::collections::IdMap;
 use super::copies::Ending;
-use super::error::{AcquireError, CallError};
+use super::error::AcquireError;
 use super::event::{AcquireId, Event};
 use super::lanes::{Item, Lane};
 use super::links::Links;
 use super::request_ids::RequestIds;
-use super::terms::{Grant, Terms};
+use super::terms::{Grant, Issued, Terms};
 use super::tickets::Tickets;
-use super::timers::{Excuse, Timers};
+use super::timers::Excuse;
 use crate::id::{ConnectionId, Owner, Token};
 use crate::key::Key;
 use crate::limits::Wait;
 use crate::time::Instant;
 
 mod gateway;
+mod index;
 mod once;
 mod replies;
 mod resume;
@@ -49,69 +51,21 @@ pub(super) struct Context<'a> {
 #[derive(Default, Debug)]
 pub(super) struct Acquires {
     requests: IdMap<Owner, Acquire>,
-    stages: StageIndex,
-    pub(super) timers: Timers<Owner>,
+    pub(super) index: Index,
     next_owner: Option<Owner>,
     max_in_flight: usize,
     pub(super) excuse: Excuse,
     /// Whether to emit [`Event::AcquireQueued`].
     pub(super) reports_queueing: bool,
-    /// The acquire of each unanswered copy.
-    copies: IdMap<u64, Owner>,
-    last_copy: u64,
     pub(super) request_ids: RequestIds,
     /// Grants that wait to be released. They count as in flight, which bounds their number.
     unwanted: VecDeque<Unwanted>,
     /// The keys that were given up most recently, and the link that frees each.
     abandoned: VecDeque<(Key, usize)>,
-    events: VecDeque<Event>,
     /// The number of grants that did not become tickets.
     pub(super) unwanted_count: u64,
-    pub(super) resumes: u64,
     /// The number of cancels that were never confirmed.
     pub(super) unconfirmed: u64,
-}
-
-/// The counts and queues that follow from the stages. Owners ascend, so each queue is in call order.
-#[derive(Default, Debug)]
-struct StageIndex {
-    /// Includes abandoned acquires, so that `max_in_flight` bounds them too (`CC-5`).
-    in_flight: usize,
-    resumable_in_flight: usize,
-    held_back: RisingSet<Owner>,
-    /// Acquires that can use any connection.
-    pending: RisingSet<Owner>,
-    /// Acquires that need an extended connection.
-    pending_copies: RisingSet<Owner>,
-    awaiting_leader: RisingSet<Owner>,
-}
-
-impl StageIndex {
-    fn queue(&mut self, acquire: &Acquire) -> Option<&mut RisingSet<Owner>> {
-        match acquire.stage {
-            Stage::HeldBack => Some(&mut self.held_back),
-            Stage::Pending if acquire.copies.is_some() => Some(&mut self.pending_copies),
-            Stage::Pending => Some(&mut self.pending),
-            Stage::AwaitingLeader { .. } => Some(&mut self.awaiting_leader),
-            _ => None,
-        }
-    }
-
-    fn insert(&mut self, owner: Owner, acquire: &Acquire) {
-        self.in_flight += usize::from(acquire.stage.is_in_flight());
-        self.resumable_in_flight += usize::from(acquire.stage.is_in_flight() && acquire.copies.is_some());
-        if let Some(queue) = self.queue(acquire) {
-            queue.insert(owner);
-        }
-    }
-
-    fn remove(&mut self, owner: Owner, acquire: &Acquire) {
-        self.in_flight -= usize::from(acquire.stage.is_in_flight());
-        self.resumable_in_flight -= usize::from(acquire.stage.is_in_flight() && acquire.copies.is_some());
-        if let Some(queue) = self.queue(acquire) {
-            queue.remove(owner);
-        }
-    }
 }
 
 /// A grant that no caller can use, and that must be released (`CR-3`).
@@ -134,7 +88,7 @@ impl Acquires {
     }
 
     fn are_full(&self) -> bool {
-        self.stages.in_flight + self.unwanted.len() >= self.max_in_flight
+        self.index.in_flight + self.unwanted.len() >= self.max_in_flight
     }
 
     /// Returns whether no acquire has an unclaimed grant or can still get one.
@@ -143,7 +97,7 @@ impl Acquires {
     }
 
     pub(super) fn poll_event(&mut self) -> Option<Event> {
-        self.events.pop_front()
+        self.index.events.pop_front()
     }
 
     /// Returns the next grant to release.
@@ -171,23 +125,24 @@ impl Acquires {
         let owner = self.next_owner.ok_or(AcquireError::OwnersExhausted)?;
         self.next_owner = owner.next();
         let sessions_before = Some(links.sessions).filter(|_| !links.is_any_ready());
-        self.requests.insert(owner, Acquire::new(now, terms, sessions_before, self.excuse));
-        let must_wait = self.are_full() || !self.stages.held_back.is_empty();
-        self.enter(owner, if must_wait { Stage::HeldBack } else { Stage::Pending });
-        if must_wait && links.is_any_extended() {
-            self.update(owner, Acquire::allow_for_first_reply);
+        let must_wait = self.are_full() || !self.index.held_back.is_empty();
+        let mut acquire = Acquire::new(now, terms, sessions_before, self.excuse);
+        if must_wait {
+            acquire.stage = Stage::HeldBack;
+            if links.is_any_extended() {
+                acquire.allow_for_first_reply();
+            }
         }
+        self.index.insert(owner, &mut acquire);
+        self.requests.insert(owner, acquire);
         Ok(AcquireId(owner))
     }
 
     /// Applies `change`, and updates the counts, queues and timer that depend on the acquire.
     fn update(&mut self, owner: Owner, change: impl FnOnce(&mut Acquire)) {
-        let Some(acquire) = self.requests.get_mut(&owner) else { return };
-        self.stages.remove(owner, acquire);
-        change(acquire);
-        self.stages.insert(owner, acquire);
-        let wakes_at = acquire.wakes_at();
-        self.timers.set(&mut acquire.timer, owner, wakes_at);
+        if let Some(acquire) = self.requests.get_mut(&owner) {
+            self.index.update(owner, acquire, change);
+        }
     }
 
     fn enter(&mut self, owner: Owner, stage: Stage) {
@@ -196,33 +151,17 @@ impl Acquires {
 
     /// Gives the caller its result, if it is still waiting.
     fn report(&mut self, owner: Owner, result: Caller) {
-        let Some(acquire) = self.requests.get_mut(&owner).filter(|acquire| acquire.has_caller()) else {
-            return;
-        };
-        acquire.caller = result;
-        self.events.push_back(Event::AcquireEnded(AcquireId(owner)));
-        if matches!(acquire.stage, Stage::Withdrawing { .. } | Stage::Cancelling(_)) {
-            self.update(owner, |_| {});
-        }
-    }
-
-    /// Stops tracking the acquire's frames. Later replies to its copies are ignored.
-    fn forget_copies(&mut self, owner: Owner, cx: &mut Context<'_>) {
-        let Some(acquire) = self.requests.get_mut(&owner) else { return };
-        for copy in acquire.copies.iter_mut().flat_map(|copies| copies.sent.drain(..)) {
-            self.copies.remove(&copy.number);
-            cx.links.sender(copy.link).forget(Item::Copy(copy.number));
-        }
-        if let Stage::Cancelling(call) = acquire.stage {
-            cx.calls.end(call, Err(CallError::Unconfirmed), cx.links);
+        if let Some(acquire) = self.requests.get_mut(&owner) {
+            self.index.report(owner, acquire, result);
         }
     }
 
     /// Completes an acquire, and removes it unless its caller has an error to claim.
     fn end(&mut self, owner: Owner, cx: &mut Context<'_>) {
-        self.forget_copies(owner, cx);
-        self.enter(owner, Stage::Done);
-        if self.requests.get(&owner).is_some_and(|acquire| matches!(acquire.caller, Caller::Gone)) {
+        let Some(acquire) = self.requests.get_mut(&owner) else { return };
+        self.index.forget_copies(acquire, cx);
+        self.index.enter(owner, acquire, Stage::Done);
+        if matches!(acquire.caller, Caller::Gone) {
             self.requests.remove(&owner);
         }
     }
@@ -230,26 +169,6 @@ impl Acquires {
     fn fail(&mut self, owner: Owner, error: AcquireError, cx: &mut Context<'_>) {
         self.report(owner, Caller::Failed(error));
         self.end(owner, cx);
-    }
-
-    fn grant(&mut self, owner: Owner, grant: Grant, from: ConnectionId) {
-        self.report(owner, Caller::Granted { grant, from });
-        let Excuse(is_tolerant) = self.excuse;
-        self.update(owner, |acquire| {
-            acquire.stage = Stage::Granted;
-            // The grant arrived in time, so a caller whose task is blocked may still claim it.
-            if is_tolerant && acquire.copies.is_some() && !acquire.is_shared() {
-                acquire.deadline = acquire.deadline + BACKGROUND_TIMEOUT;
-            }
-        });
-    }
-
-    /// Moves the deadline of an acquire whose timer was delayed by a pause. Returns whether it did.
-    fn excuse_pause(&mut self, now: Instant, owner: Owner) -> bool {
-        let acquire = self.requests.get_mut(&owner).filter(|it| it.stage.is_active() && !it.is_shared());
-        let Some(deadline) = acquire.and_then(|it| it.excuse.apply(now, it.deadline)) else { return false };
-        self.update(owner, |acquire| acquire.move_deadline(deadline));
-        true
     }
 
     /// Releases a grant that does not become a ticket (`CR-3`).
@@ -267,10 +186,13 @@ impl Acquires {
         &mut self,
         id: AcquireId,
         cx: &mut Context<'_>,
-    ) -> Option<Result<Grant, AcquireError>> {
+    ) -> Option<Result<Issued, AcquireError>> {
         let owner = id.0;
-        self.reject_late_grant(owner, cx);
-        let acquire = self.requests.get_mut(&owner).filter(|acquire| !acquire.has_caller())?;
+        let mut acquire = self.requests.get_mut(&owner).filter(|acquire| !acquire.has_caller())?;
+        if acquire.is_late(cx.now) {
+            self.reject_late_grant(owner, cx);
+            acquire = self.requests.get_mut(&owner)?;
+        }
         let (grant, from) = match mem::replace(&mut acquire.caller, Caller::Gone) {
             Caller::Waiting | Caller::Gone => return None,
             Caller::Granted { grant, from } => (grant, from),
@@ -294,13 +216,15 @@ impl Acquires {
             return Some(Err(AcquireError::InsufficientLease { needed, left, granted }));
         }
         let request = acquire.copies.as_ref().map(|copies| (copies.request, copies.slot));
-        let grant = cx.tickets.issue(cx.now, owner, grant, from, request, &acquire.terms);
+        let issued = cx.tickets.issue(cx.now, owner, grant, from, request, &acquire.terms);
         if acquire.copies.as_ref().is_some_and(|copies| !copies.sent.is_empty()) {
-            self.enter(owner, Stage::Claimed { until: cx.now + BACKGROUND_TIMEOUT });
+            self.index.enter(owner, acquire, Stage::Claimed { until: cx.now + BACKGROUND_TIMEOUT });
         } else {
-            self.end(owner, cx);
+            // A granted acquire is in no count or queue.
+            self.index.timers.set(&mut acquire.timer, owner, None);
+            self.requests.remove(&owner);
         }
-        Some(Ok(grant))
+        Some(Ok(issued))
     }
 
     /// Rejects a grant that was not claimed before the deadline. Its caller gets `Indeterminate` (`CA-7`).
@@ -357,7 +281,8 @@ impl Acquires {
 
     /// Handles an acquire's timer. Returns the connection whose reply is overdue, if any (`CA-4`).
     pub(super) fn handle_timeout(&mut self, owner: Owner, cx: &mut Context<'_>) -> Option<usize> {
-        if self.excuse_pause(cx.now, owner) {
+        let acquire = self.requests.get_mut(&owner)?;
+        if self.index.excuse_pause(cx.now, owner, acquire) {
             return None;
         }
         let acquire = self.requests.get(&owner)?;
@@ -380,6 +305,7 @@ impl Acquires {
             Stage::Withdrawing { .. } | Stage::Cancelling(_) => {
                 self.report(owner, Caller::Failed(AcquireError::Indeterminate));
             }
+            Stage::Granted if cx.now < acquire.deadline => self.update(owner, |_| {}),
             Stage::Granted => self.reject_late_grant(owner, cx),
             Stage::Claimed { .. } | Stage::Done => self.end(owner, cx),
         }
@@ -420,9 +346,9 @@ impl Acquires {
     /// Admits acquires up to the in-flight limit (`CC-5`), and sends those that have a connection.
     #[inline]
     pub(super) fn dispatch(&mut self, cx: &mut Context<'_>) {
-        if !(self.stages.pending.is_empty()
-            && self.stages.pending_copies.is_empty()
-            && self.stages.held_back.is_empty())
+        if !(self.index.pending.is_empty()
+            && self.index.pending_copies.is_empty()
+            && self.index.held_back.is_empty())
         {
             self.dispatch_queued(cx);
         }
@@ -432,17 +358,17 @@ impl Acquires {
         loop {
             self.dispatch_copies(cx);
             while !self.are_full()
-                && let Some(owner) = self.stages.held_back.first()
+                && let Some(owner) = self.index.held_back.first()
             {
                 self.enter(owner, Stage::Pending);
             }
-            let blocked = self.stages.pending_copies.len();
-            while let Some(owner) = self.stages.pending.first()
+            let blocked = self.index.pending_copies.len();
+            while let Some(owner) = self.index.pending.first()
                 && let Some(link) = self.route(owner, cx.links)
             {
                 self.start(owner, link, cx);
             }
-            if self.stages.pending_copies.len() == blocked {
+            if self.index.pending_copies.len() == blocked {
                 return;
             }
         }
@@ -454,19 +380,20 @@ impl Acquires {
         if cx.links.is_connecting_to_leader()
             && let Some(stage) = acquire.wait_for_leader(cx.now)
         {
-            self.enter(owner, stage);
+            self.index.enter(owner, acquire, stage);
         } else if cx.links.is_extended(link) || acquire.terms.requires_extension() {
-            self.start_resumable(owner, link, cx.links);
+            let request = acquire.terms.request().unwrap_or_else(|| self.request_ids.next());
+            self.index.start_resumable(owner, acquire, request, link, cx.links);
         } else {
             acquire.restore_deadline();
-            self.enter(owner, Stage::SentOnce { link });
+            self.index.enter(owner, acquire, Stage::SentOnce { link });
             cx.links.sender(link).enqueue(Lane::Acquires, Item::Acquire(owner));
         }
     }
 
     /// Stops waiting for the connection to the leader, because that connection or the leader has changed.
     pub(super) fn end_waits_for_leader(&mut self) {
-        while let Some(owner) = self.stages.awaiting_leader.first() {
+        while let Some(owner) = self.index.awaiting_leader.first() {
             self.enter(owner, Stage::Pending);
         }
     }

@@ -7,9 +7,8 @@ use super::error::{AcquireError, Failure, ReleaseError, Released};
 use super::event::{AcquireId, Event, ReleaseId, Stats};
 use super::links::Reload;
 use super::state::{BrokerState, Timer};
-use super::terms::{Grant, Terms};
-use super::tickets::Ticket;
-use crate::id::{ConnectionId, Token};
+use super::terms::{Grant, Issued, Terms};
+use crate::id::{ConnectionId, RequestId, Token};
 use crate::key::Key;
 use crate::time::Instant;
 use crate::wire::auth::Secret;
@@ -116,7 +115,7 @@ impl Broker {
             compensations_expired: releases.expired + acquires.unconfirmed,
             compensated_grants: acquires.unwanted_count,
             renewals: *renewals,
-            resumes: acquires.resumes,
+            resumes: acquires.index.resumes,
             lost_tickets: tickets.lost,
         }
     }
@@ -203,6 +202,12 @@ impl Broker {
     /// `Indeterminate` (`CA-7`). If the lease has expired or less than `min_work_budget` remains, the client
     /// releases it and returns `InsufficientLease` (`CD-3`).
     pub fn claim(&mut self, now: Instant, id: AcquireId) -> Option<Result<Grant, AcquireError>> {
+        Some(self.claim_issued(now, id)?.map(|issued| issued.grant))
+    }
+
+    /// Like [`claim`](Self::claim), but also returns what an adapter would otherwise look up next.
+    #[doc(hidden)]
+    pub fn claim_issued(&mut self, now: Instant, id: AcquireId) -> Option<Result<Issued, AcquireError>> {
         let now = self.advance(now);
         let (acquires, mut cx) = self.state.acquires(now);
         let outcome = acquires.claim(id, &mut cx)?;
@@ -265,7 +270,7 @@ impl Broker {
         self.state.dispatch(now);
     }
 
-    fn end_ticket(&mut self, key: &Key, token: Token) -> Option<Ticket> {
+    fn end_ticket(&mut self, key: &Key, token: Token) -> Option<(ConnectionId, Option<RequestId>)> {
         let BrokerState { tickets, calls, links, .. } = &mut self.state;
         tickets.end(key, token, calls, links)
     }
@@ -274,10 +279,8 @@ impl Broker {
     /// and the connection that granted a base ticket.
     fn release_ticket(&mut self, now: Instant, key: &Key, token: Token) -> (bool, Option<ConnectionId>) {
         match self.end_ticket(key, token) {
-            Some(Ticket { renewal: Some(_), from, .. }) => {
-                (self.state.releases.begin_extended(now, key, token, from), None)
-            }
-            base => (false, base.map(|ticket| ticket.from)),
+            Some((from, Some(_))) => (self.state.releases.begin_extended(now, key, token, from), None),
+            base => (false, base.map(|(from, _)| from)),
         }
     }
 

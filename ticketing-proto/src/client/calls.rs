@@ -439,6 +439,9 @@ impl Calls {
     /// Fails the application's renewals that a backlog keeps from being answered in time (`XO-2`).
     #[inline]
     pub(super) fn shed_late(&mut self, now: Instant, links: &mut Links) {
+        if self.frames.is_empty() {
+            return;
+        }
         for link in 0..links.len() {
             while let Some((Item::Call(number), latency)) = links.oldest_held_back(link, Lane::Renewals)
                 && let Some(&(id, _)) = self.frames.get(&number)

@@ -11,6 +11,11 @@ const SHRINK_ABOVE: usize = 4096;
 /// The maximum length of a [`RisingSet`]'s queue, which bounds the cost of a removal from its middle.
 const QUEUE_LEN: usize = 1024;
 
+/// Returns whether a hash table should shrink, because a burst has passed.
+pub(super) fn is_sparse(len: usize, capacity: usize) -> bool {
+    capacity > SHRINK_ABOVE && capacity > 8 * len
+}
+
 /// A hash map that frees its memory after a burst, and returns keys only in ascending order. The client's
 /// behavior therefore never depends on the hash.
 #[derive(Debug)]
@@ -46,21 +51,13 @@ impl<K: Copy + Ord + Hash, V> IdMap<K, V> {
     }
 
     #[inline]
-    pub(super) fn get_or_default(&mut self, key: K) -> &mut V
-    where
-        V: Default,
-    {
-        self.0.entry(key).or_default()
-    }
-
-    #[inline]
     pub(super) fn insert(&mut self, key: K, value: V) -> Option<V> {
         self.0.insert(key, value)
     }
 
     #[inline]
     pub(super) fn remove(&mut self, key: &K) -> Option<V> {
-        if self.0.capacity() > SHRINK_ABOVE.max(8 * self.len()) {
+        if is_sparse(self.len(), self.0.capacity()) {
             self.shrink();
         }
         self.0.remove(key)

@@ -141,6 +141,6 @@ pub use event::{AcquireId, CallId, Event, ReleaseId, Stats};
 pub use options::LockOptions;
 pub use releases::MAX_COMPENSATIONS;
 pub use scope::{JobOptions, Scope, ScopeAction, ScopeInput, ScopeOutcome};
-pub use terms::Grant;
+pub use terms::{Grant, Issued};
 
 pub use crate::wire::extended::Cancelled;

@@ -12,7 +12,7 @@ use super::event::{Event, ReleaseId};
 use super::lanes::{Item, Lane};
 use super::link::retry_delay;
 use super::links::Links;
-use super::timers::{Excuse, Timers, earlier};
+use super::timers::{Excuse, Timers};
 use crate::id::{ConnectionId, Token};
 use crate::key::{Key, KeyRef};
 use crate::time::Instant;
@@ -35,19 +35,15 @@ pub(super) type Outcome = Result<Released, ReleaseError>;
 #[derive(Default, Debug)]
 pub(super) struct Releases {
     requests: IdMap<Token, Release>,
-    claims: IdMap<ReleaseId, Claim>,
-    /// The releases that need a connection, oldest first.
-    pending: RisingSet<(u64, Token)>,
+    claims: Claims,
+    agenda: Agenda,
     compensations: usize,
     /// The number of pending releases of extended holds, which do not count as compensations.
     extended: usize,
     /// The token of each release that was given to an extended connection, by its number.
     numbers: IdMap<u64, Token>,
     latest_number: u64,
-    claim_timers: Timers<ReleaseId>,
     pub(super) excuse: Excuse,
-    timers: Timers<Token>,
-    events: VecDeque<Event>,
     /// Whether the client has closed, so that nothing more is sent (`CC-6`).
     is_closed: bool,
     /// The number of compensations dropped because too many were pending.
@@ -56,11 +52,19 @@ pub(super) struct Releases {
     pub(super) expired: u64,
 }
 
-/// The timer of a caller's claim or of a release.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Timer {
-    Claim(ReleaseId),
-    Release(Token),
+/// The queue and the timers that follow from the states of the releases.
+#[derive(Default, Debug)]
+struct Agenda {
+    /// The releases that need a connection, oldest first.
+    pending: RisingSet<(u64, Token)>,
+    timers: Timers<Token>,
+}
+
+/// The results that callers wait for or have not taken yet.
+#[derive(Default, Debug)]
+struct Claims {
+    by_id: IdMap<ReleaseId, Claim>,
+    events: VecDeque<Event>,
 }
 
 #[derive(Debug)]
@@ -80,7 +84,7 @@ struct Release {
     deadline: Instant,
     timer: Option<Instant>,
     /// The callers that wait for the result. Empty for a compensation.
-    claims: SmallVec<[ReleaseId; 1]>,
+    callers: SmallVec<[Caller; 1]>,
     is_compensation: bool,
     /// Whether an attempt that got no definite reply may have been executed.
     may_be_executed: bool,
@@ -105,7 +109,7 @@ enum State {
 /// The origin of a new release.
 #[derive(Clone, Copy)]
 enum Requester {
-    Caller(ReleaseId),
+    Caller(Caller),
     Compensation,
     /// The end of an extended ticket. A caller may wait for the result too.
     Extended,
@@ -123,8 +127,39 @@ struct Attempt {
 struct Claim {
     token: Token,
     outcome: Option<Outcome>,
-    timer: Option<Instant>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Caller {
+    id: ReleaseId,
+    /// `None` once it has passed. The release's timer covers it.
+    deadline: Option<Instant>,
     excuse: Excuse,
+}
+
+impl Agenda {
+    /// Sets a release's state. A completed release that has no unanswered attempt is left without a timer.
+    fn enter(&mut self, token: Token, release: &mut Release, state: State) {
+        release.state = state;
+        if state == State::Pending {
+            self.pending.insert((release.order, token));
+        } else {
+            self.pending.remove((release.order, token));
+        }
+        let next_timeout = release.next_timeout();
+        self.timers.set(&mut release.timer, token, next_timeout);
+    }
+}
+
+impl Claims {
+    fn complete(&mut self, id: ReleaseId, outcome: Outcome) {
+        if let Some(claim) = self.by_id.get_mut(&id)
+            && claim.outcome.is_none()
+        {
+            claim.outcome = Some(outcome);
+            self.events.push_back(Event::ReleaseEnded(id));
+        }
+    }
 }
 
 impl Release {
@@ -146,11 +181,12 @@ impl Release {
     }
 
     fn next_timeout(&self) -> Option<Instant> {
-        match self.state {
-            State::Pending | State::Exhausted | State::Ambiguous => Some(self.deadline),
-            State::PendingFrom(then) => Some(then.min(self.deadline)),
-            State::Complete => self.attempts.iter().map(|attempt| attempt.overdue_at).min(),
-        }
+        let own = match self.state {
+            State::Pending | State::Exhausted | State::Ambiguous => self.deadline,
+            State::PendingFrom(then) => then.min(self.deadline),
+            State::Complete => return self.attempts.iter().map(|attempt| attempt.overdue_at).min(),
+        };
+        Some(self.callers.iter().filter_map(|caller| caller.deadline).fold(own, Instant::min))
     }
 
     /// Returns the granting connection if it is usable, or else another one. Skips connections that have an
@@ -179,14 +215,8 @@ impl Releases {
         self.extended == 0 && self.requests.all(Release::is_complete)
     }
 
-    #[inline]
-    pub(super) fn first_timer(&self) -> Option<(Instant, Timer)> {
-        let claim = self.claim_timers.first().map(|(at, id)| (at, Timer::Claim(id)));
-        earlier(claim, self.timers.first().map(|(at, token)| (at, Timer::Release(token))))
-    }
-
-    pub(super) fn timer_count(&self) -> usize {
-        self.claim_timers.len() + self.timers.len()
+    pub(super) const fn timers(&self) -> &Timers<Token> {
+        &self.agenda.timers
     }
 
     /// Returns whether the release of `token` is still pending.
@@ -195,7 +225,7 @@ impl Releases {
     }
 
     pub(super) fn poll_event(&mut self) -> Option<Event> {
-        self.events.pop_front()
+        self.claims.events.pop_front()
     }
 
     /// Returns the base frame to send, or `None` if the release is complete.
@@ -219,24 +249,21 @@ impl Releases {
         token: Token,
         from: Option<ConnectionId>,
     ) -> ReleaseId {
-        if self.requests.get(&token).is_some_and(|release| release.key != *key) {
-            return self.refuse(token);
-        }
         let id = self.claim_for(token);
         let deadline = now + RELEASE_TIMEOUT;
+        let caller = Caller { id, deadline: Some(deadline), excuse: self.excuse };
         match self.requests.get_mut(&token) {
+            Some(release) if release.key != *key => self.claims.complete(id, Err(ReleaseError::Unconfirmed)),
             Some(release) if !release.is_complete() => {
                 release.deadline = release.deadline.max(deadline);
-                release.claims.push(id);
+                release.callers.push(caller);
                 self.compensations -= usize::from(core::mem::take(&mut release.is_compensation));
+                if release.timer.is_none_or(|at| deadline < at) {
+                    self.agenda.timers.set(&mut release.timer, token, Some(deadline));
+                }
             }
-            _ if self.is_closed => self.complete_claim(id, Err(ReleaseError::Unconfirmed)),
-            _ => self.enqueue(now, key.clone(), token, from, deadline, Requester::Caller(id)),
-        }
-        if let Some(claim) = self.claims.get_mut(&id)
-            && claim.outcome.is_none()
-        {
-            self.claim_timers.set(&mut claim.timer, id, Some(deadline));
+            _ if self.is_closed => self.claims.complete(id, Err(ReleaseError::Unconfirmed)),
+            _ => self.enqueue(now, key.clone(), token, from, deadline, Requester::Caller(caller)),
         }
         id
     }
@@ -245,38 +272,38 @@ impl Releases {
     /// wrong, or a restarted server repeated the token. Only one release per token can be tracked.
     pub(super) fn refuse(&mut self, token: Token) -> ReleaseId {
         let id = self.claim_for(token);
-        self.complete_claim(id, Err(ReleaseError::Unconfirmed));
+        self.claims.complete(id, Err(ReleaseError::Unconfirmed));
         id
     }
 
     fn claim_for(&mut self, token: Token) -> ReleaseId {
         let id = ReleaseId(self.number());
-        self.claims.insert(id, Claim { token, outcome: None, timer: None, excuse: self.excuse });
+        self.claims.by_id.insert(id, Claim { token, outcome: None });
         id
     }
 
     pub(super) fn has_result(&self, id: ReleaseId) -> bool {
-        self.claims.get(&id).is_some_and(|claim| claim.outcome.is_some())
+        self.claims.by_id.get(&id).is_some_and(|claim| claim.outcome.is_some())
     }
 
     /// Takes the result of a release.
     pub(super) fn claim(&mut self, id: ReleaseId) -> Option<Outcome> {
-        let outcome = self.claims.get(&id)?.outcome?;
-        self.claims.remove(&id);
+        let outcome = self.claims.by_id.get(&id)?.outcome?;
+        self.claims.by_id.remove(&id);
         Some(outcome)
     }
 
     /// Drops a caller's claim. A release without other claims continues as a compensation (`CR-3`).
     pub(super) fn forget(&mut self, id: ReleaseId) {
-        let Some(mut claim) = self.claims.remove(&id) else { return };
-        self.claim_timers.set(&mut claim.timer, id, None);
+        let Some(claim) = self.claims.by_id.remove(&id) else { return };
         let has_capacity = self.has_capacity();
         let Some(release) = self.requests.get_mut(&claim.token) else { return };
         // A refused claim is not attached to the release, which may be for another lock with the same token.
-        let Some(at) = release.claims.iter().position(|&waiting| waiting == id) else { return };
-        release.claims.remove(at);
+        let Some(at) = release.callers.iter().position(|caller| caller.id == id) else { return };
+        release.callers.remove(at);
+        self.agenda.enter(claim.token, release, release.state);
         // At the compensation limit, the release continues uncounted. Its deadline still bounds it.
-        if release.claims.is_empty() && !release.is_extended && has_capacity {
+        if release.callers.is_empty() && !release.is_extended && has_capacity {
             release.is_compensation = true;
             self.compensations += 1;
         }
@@ -329,8 +356,8 @@ impl Releases {
             attempts,
             deadline,
             timer,
-            claims: if let Requester::Caller(id) = requester {
-                SmallVec::from_buf([id])
+            callers: if let Requester::Caller(caller) = requester {
+                SmallVec::from_buf([caller])
             } else {
                 SmallVec::new()
             },
@@ -339,11 +366,11 @@ impl Releases {
             retries: 0,
         };
         // Dispatch normally follows and sets this same timer. If it cannot, the early wake-up is harmless.
-        self.timers.set(&mut release.timer, token, Some(now + HEDGE_DELAY));
+        self.agenda.timers.set(&mut release.timer, token, Some(now + HEDGE_DELAY));
         self.extended += usize::from(release.is_extended);
         self.compensations += usize::from(release.is_compensation);
         self.requests.insert(token, release);
-        self.pending.insert((order, token));
+        self.agenda.pending.insert((order, token));
     }
 
     const fn number(&mut self) -> u64 {
@@ -355,15 +382,8 @@ impl Releases {
     /// unanswered attempt.
     fn enter(&mut self, token: Token, state: State) {
         let Some(release) = self.requests.get_mut(&token) else { return };
-        release.state = state;
-        if state == State::Pending {
-            self.pending.insert((release.order, token));
-        } else {
-            self.pending.remove((release.order, token));
-        }
-        let next_timeout = release.next_timeout();
-        self.timers.set(&mut release.timer, token, next_timeout);
-        if next_timeout.is_none() {
+        self.agenda.enter(token, release, state);
+        if release.timer.is_none() {
             self.numbers.remove(&release.number);
             self.requests.remove(&token);
         }
@@ -404,20 +424,20 @@ impl Releases {
     /// Assigns pending releases to connections.
     #[inline]
     pub(super) fn dispatch(&mut self, now: Instant, links: &mut Links) {
-        if !self.pending.is_empty() {
+        if !self.agenda.pending.is_empty() {
             self.dispatch_pending(now, links);
         }
     }
 
     fn dispatch_pending(&mut self, now: Instant, links: &mut Links) {
-        while let Some((_, token)) = self.pending.first() {
+        while let Some((_, token)) = self.agenda.pending.first() {
             let Some(release) = self.requests.get_mut(&token) else { return };
             if let Some(link) = release.route(links) {
                 if links.is_extended(link) {
                     self.numbers.insert(release.number, token);
                 }
                 release.attempts.push(Attempt { link, overdue_at: now + REPLY_TIMEOUT });
-                self.enter(token, State::PendingFrom(now + HEDGE_DELAY));
+                self.agenda.enter(token, release, State::PendingFrom(now + HEDGE_DELAY));
                 links.sender(link).enqueue(Lane::Releases, Item::Release(token));
             } else if release.attempts.is_empty() && !release.is_extended {
                 // No connection is usable.
@@ -429,38 +449,28 @@ impl Releases {
     }
 
     /// Handles an expired timer. Returns the connections whose reply is overdue.
-    pub(super) fn handle_timeout(&mut self, now: Instant, timer: Timer, links: &mut Links) -> Vec<usize> {
-        match timer {
-            Timer::Claim(id) => {
-                // Only the release of an extended hold outlives its caller's deadline.
-                if let Some(claim) = self.claims.get_mut(&id)
-                    && self.requests.get(&claim.token).is_some_and(|release| release.is_extended)
-                    && let Some(deadline) = claim.timer.and_then(|at| claim.excuse.apply(now, at))
-                {
-                    self.claim_timers.set(&mut claim.timer, id, Some(deadline));
-                    return Vec::new();
-                }
-                let release = self.claims.get(&id).and_then(|claim| self.requests.get(&claim.token));
-                let outcome = release.map_or(Err(ReleaseError::Unconfirmed), Release::outcome);
-                self.complete_claim(id, outcome);
-                Vec::new()
-            }
-            Timer::Release(token) => {
-                let Some(release) = self.requests.get(&token) else { return Vec::new() };
-                match release.state {
-                    State::PendingFrom(then) if then <= now && now < release.deadline => {
-                        let postpone =
-                            |attempt: &Attempt| links.postpone_hedge(now, attempt.link, HEDGE_DELAY);
-                        let later = release.attempts.iter().filter_map(postpone).max();
-                        self.enter(token, later.map_or(State::Pending, State::PendingFrom));
-                    }
-                    State::Complete => {}
-                    _ if now < release.deadline => {}
-                    _ => self.end_unanswered(token, links),
-                }
-                self.find_overdue_links(now, token, links)
+    pub(super) fn handle_timeout(&mut self, now: Instant, token: Token, links: &mut Links) -> Vec<usize> {
+        let Some(release) = self.requests.get_mut(&token) else { return Vec::new() };
+        let outcome = release.outcome();
+        for caller in &mut release.callers {
+            let Some(deadline) = caller.deadline.filter(|&at| at <= now) else { continue };
+            // Only the release of an extended hold outlives its caller's deadline.
+            caller.deadline = if release.is_extended { caller.excuse.apply(now, deadline) } else { None };
+            if caller.deadline.is_none() {
+                self.claims.complete(caller.id, outcome);
             }
         }
+        match release.state {
+            State::PendingFrom(then) if then <= now && now < release.deadline => {
+                let postpone = |attempt: &Attempt| links.postpone_hedge(now, attempt.link, HEDGE_DELAY);
+                let later = release.attempts.iter().filter_map(postpone).max();
+                self.enter(token, later.map_or(State::Pending, State::PendingFrom));
+            }
+            State::Complete => {}
+            _ if now < release.deadline => {}
+            _ => self.end_unanswered(token, links),
+        }
+        self.find_overdue_links(now, token, links)
     }
 
     /// Returns the connections that have left a release unanswered for 5 s (`CR-2`). The time counts from the
@@ -547,19 +557,9 @@ impl Releases {
         self.extended -= usize::from(core::mem::take(&mut release.is_extended));
         if !release.is_complete() {
             release.withdraw(token, links);
-            let claims = core::mem::take(&mut release.claims);
-            claims.into_iter().for_each(|id| self.complete_claim(id, outcome));
+            release.callers.iter().for_each(|caller| self.claims.complete(caller.id, outcome));
+            release.callers.clear();
         }
         self.enter(token, State::Complete);
-    }
-
-    fn complete_claim(&mut self, id: ReleaseId, outcome: Outcome) {
-        if let Some(claim) = self.claims.get_mut(&id)
-            && claim.outcome.is_none()
-        {
-            claim.outcome = Some(outcome);
-            self.claim_timers.set(&mut claim.timer, id, None);
-            self.events.push_back(Event::ReleaseEnded(id));
-        }
     }
 }

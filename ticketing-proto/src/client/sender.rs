@@ -113,22 +113,23 @@ impl Sender {
     }
 
     /// Frees a request's place in its window. Call this for every extended reply, before the request is marked as
-    /// answered.
+    /// answered. Returns the request's send time, or `None` if it was not sent on this connection.
     #[inline]
-    pub(super) fn handle_reply(&mut self, now: Instant, item: Item, reply: &Reply<'_>) {
+    pub(super) fn handle_reply(&mut self, now: Instant, item: Item, reply: &Reply<'_>) -> Option<Instant> {
         let (sent_at, lane) = if let Some(sent) = self.sent.get_mut(&item) {
             (sent.at, sent.lane.take())
         } else if let Some(sent) = self.forgotten.remove(&item) {
             (sent.at, sent.lane)
         } else {
-            let offered = self.offered.iter_mut().find(|offered| offered.item == Some(item));
-            (self.offered_at, offered.and_then(|offered| offered.lane.take()))
+            let offered = self.offered.iter_mut().find(|offered| offered.item == Some(item))?;
+            (self.offered_at, offered.lane.take())
         };
         match lane {
             Some(lane) if SendOutcome::of(*reply).is_some() => self.lanes.handle_refusal(lane),
             Some(lane) => self.lanes.handle_reply(now, lane, sent_at),
             None => {}
         }
+        Some(sent_at)
     }
 
     /// Returns whether any request is queued or unanswered.

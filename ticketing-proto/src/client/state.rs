@@ -12,11 +12,11 @@ use super::error::{AcquireError, Failure, ProtocolError, Released};
 use super::event::{CallId, TicketId};
 use super::lanes::Item;
 use super::links::{Links, PendingRequests, Reload};
-use super::releases::{self, Releases};
+use super::releases::Releases;
 use super::send_outcome::SendOutcome;
 use super::tickets::Tickets;
 use super::timers::earlier;
-use crate::id::{ConnectionId, Owner};
+use crate::id::{ConnectionId, Owner, Token};
 use crate::time::Instant;
 use crate::tls::{End, TlsError};
 use crate::wire::extended::Features;
@@ -61,7 +61,7 @@ pub(super) enum Timer {
     Ticket(TicketId),
     Call(CallId),
     Recheck,
-    Release(releases::Timer),
+    Release(Token),
     /// The backoff, handshake or drain timeout of the connection with this index.
     Link(usize),
     /// The liveness check of the connection with this index.
@@ -102,8 +102,8 @@ impl BrokerState {
 
     #[inline]
     pub(super) fn next_timer(&self) -> Option<(Instant, Timer)> {
-        let acquire = self.acquires.timers.first().map(|(at, owner)| (at, Timer::Acquire(owner)));
-        let release = self.releases.first_timer().map(|(at, timer)| (at, Timer::Release(timer)));
+        let acquire = self.acquires.index.timers.first().map(|(at, owner)| (at, Timer::Acquire(owner)));
+        let release = self.releases.timers().first().map(|(at, token)| (at, Timer::Release(token)));
         let link = self.links.timers.first().map(|(at, link)| (at, Timer::Link(link)));
         let probe = self.links.probe_deadlines().min().map(|(at, link)| (at, Timer::Probe(link)));
         let close = match self.lifecycle {
@@ -120,9 +120,10 @@ impl BrokerState {
     /// Fires the timers that were due at `now`. New connections start at `latest`, which may be later.
     pub(super) fn handle_timeout(&mut self, now: Instant, latest: Instant) {
         // After a long pause, one request passes through up to four timers.
-        let requests = 4 * (self.acquires.timers.len() + self.tickets.timers.len() + self.calls.timers.len());
+        let requests =
+            4 * (self.acquires.index.timers.len() + self.tickets.timers.len() + self.calls.timers.len());
         let others =
-            self.releases.timer_count() + self.links.timers.len() + self.links.probe_deadlines().count();
+            self.releases.timers().len() + self.links.timers.len() + self.links.probe_deadlines().count();
         for _ in 0..requests + others + 2 {
             let Some((_, timer)) = self.next_timer().filter(|&(at, _)| at <= now) else { break };
             match timer {
@@ -135,8 +136,8 @@ impl BrokerState {
                 Timer::Ticket(id) => self.tickets.handle_timeout(now, id, &mut self.calls, &mut self.links),
                 Timer::Call(id) => self.calls.handle_timeout(now, id, &mut self.links),
                 Timer::Recheck => self.recheck_at = None,
-                Timer::Release(timer) => {
-                    let silent = self.releases.handle_timeout(now, timer, &mut self.links);
+                Timer::Release(token) => {
+                    let silent = self.releases.handle_timeout(now, token, &mut self.links);
                     silent.into_iter().for_each(|link| self.drain(now, link, Failure::Overdue));
                 }
                 Timer::Link(link) => {

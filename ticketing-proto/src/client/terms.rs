@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::config::{AcquireOptions, check_grace};
+use super::deadlines::Deadlines;
 use super::error::AcquireError;
 use crate::id::{Position, RequestId, Token};
 use crate::key::{Key, KeyRef};
@@ -22,6 +23,18 @@ pub struct Grant {
     pub token: Token,
     /// The time until which the hold is guaranteed, on the broker's clock (`CD-3`).
     pub valid_until: Instant,
+}
+
+/// A grant, with the other facts about its ticket that an adapter keeps.
+#[doc(hidden)]
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Issued {
+    pub grant: Grant,
+    pub deadlines: Deadlines,
+    pub slot: u16,
+    /// `None` on the base protocol.
+    pub request: Option<RequestId>,
 }
 
 /// The arguments of an acquire, within the protocol's limits.

@@ -1,69 +1,73 @@
 //! Finds a ticket by its token.
 
 use alloc::vec::Vec;
+use core::hash::BuildHasher as _;
 
-use super::collections::IdMap;
+use hashbrown::{DefaultHashBuilder, HashTable};
+
+use super::collections::is_sparse;
 use super::event::TicketId;
-use crate::id::{Owner, Token};
+use crate::id::Token;
 
 /// A map with one value per ticket. Several tickets share a token only if a restarted server has repeated it.
 #[derive(Debug)]
 pub(super) struct TicketMap<T> {
-    /// Each list is in ascending order, and is not empty.
-    by_token: IdMap<Token, Vec<(Owner, T)>>,
-    len: usize,
+    /// Hashed by the token alone.
+    table: HashTable<(TicketId, T)>,
+    hasher: DefaultHashBuilder,
 }
 
 impl<T> Default for TicketMap<T> {
     fn default() -> Self {
-        Self { by_token: IdMap::default(), len: 0 }
+        Self { table: HashTable::new(), hasher: DefaultHashBuilder::default() }
     }
 }
 
 impl<T> TicketMap<T> {
-    pub(super) const fn len(&self) -> usize {
-        self.len
+    pub(super) fn len(&self) -> usize {
+        self.table.len()
     }
 
-    /// Returns the tickets with this token, newest first.
-    #[inline]
-    pub(super) fn with_token(&self, token: Token) -> impl DoubleEndedIterator<Item = (TicketId, &T)> {
-        let tickets = self.by_token.get(&token).map_or(&[][..], Vec::as_slice);
-        tickets.iter().rev().map(move |(owner, ticket)| ((token, *owner), ticket))
+    /// Returns the newest ticket that has this token and matches.
+    pub(super) fn newest(&self, token: Token, filter: impl Fn(&T) -> bool) -> Option<(TicketId, &T)> {
+        let mut newest: Option<(TicketId, &T)> = None;
+        for (id, ticket) in self.table.iter_hash(self.hasher.hash_one(token)) {
+            if id.0 == token && filter(ticket) && newest.is_none_or(|(other, _)| other < *id) {
+                newest = Some((*id, ticket));
+            }
+        }
+        newest
     }
 
     pub(super) fn get(&self, id: &TicketId) -> Option<&T> {
-        Some(self.with_token(id.0).find(|(other, _)| other == id)?.1)
+        Some(&self.table.find(self.hasher.hash_one(id.0), |(other, _)| other == id)?.1)
     }
 
-    pub(super) fn get_mut(&mut self, &(token, owner): &TicketId) -> Option<&mut T> {
-        Some(&mut self.by_token.get_mut(&token)?.iter_mut().find(|(other, _)| *other == owner)?.1)
+    pub(super) fn get_mut(&mut self, id: &TicketId) -> Option<&mut T> {
+        Some(&mut self.table.find_mut(self.hasher.hash_one(id.0), |(other, _)| other == id)?.1)
     }
 
     /// Adds a ticket that is not present.
-    #[inline]
-    pub(super) fn insert(&mut self, (token, owner): TicketId, ticket: T) {
-        let tickets = self.by_token.get_or_default(token);
-        tickets.reserve_exact(1);
-        tickets.insert(tickets.partition_point(|(other, _)| *other < owner), (owner, ticket));
-        self.len += 1;
+    pub(super) fn insert(&mut self, id: TicketId, ticket: T) -> &mut T {
+        let hash = |(token, _): TicketId| self.hasher.hash_one(token);
+        &mut self.table.insert_unique(hash(id), (id, ticket), |(id, _)| hash(*id)).into_mut().1
     }
 
-    #[inline]
-    pub(super) fn remove(&mut self, &(token, owner): &TicketId) -> Option<T> {
-        let mut tickets = self.by_token.remove(&token)?;
-        let removed = tickets.iter().position(|(other, _)| *other == owner).map(|at| tickets.remove(at).1);
-        if !tickets.is_empty() {
-            self.by_token.insert(token, tickets);
+    pub(super) fn remove(&mut self, id: &TicketId) {
+        let hash = |(token, _): TicketId| self.hasher.hash_one(token);
+        if is_sparse(self.table.len(), self.table.capacity()) {
+            self.table.shrink_to(2 * self.table.len(), |(id, _)| hash(*id));
         }
-        self.len -= usize::from(removed.is_some());
-        removed
+        if let Ok(entry) = self.table.find_entry(hash(*id), |(other, _)| other == id) {
+            entry.remove();
+        }
     }
 
     /// Returns the tickets that match, in ascending order.
     pub(super) fn select(&self, filter: impl Fn(&T) -> bool) -> Vec<TicketId> {
-        let tokens = self.by_token.select(|tickets| tickets.iter().any(|(_, ticket)| filter(ticket)));
-        let tickets = tokens.into_iter().flat_map(|token| self.with_token(token).rev());
-        tickets.filter(|(_, ticket)| filter(ticket)).map(|(id, _)| id).collect()
+        let mut ids: Vec<_> =
+            self.table.iter().filter(|(_, ticket)| filter(ticket)).map(|(id, _)| *id).collect();
+        ids.sort_unstable();
+        ids
     }
 }

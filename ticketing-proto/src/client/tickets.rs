@@ -13,7 +13,7 @@ use super::deadlines::{Deadlines, Grace};
 use super::error::{CallError, Loss};
 use super::event::{AcquireId, CallId, Event, TicketId};
 use super::links::Links;
-use super::terms::{Extras, Grant, Terms, less_drift};
+use super::terms::{Extras, Grant, Issued, Terms, less_drift};
 use super::ticket_map::TicketMap;
 use super::timers::Timers;
 use crate::id::{ConnectionId, Owner, RequestId, Token};
@@ -149,7 +149,7 @@ pub(super) struct Tickets {
 }
 
 impl Tickets {
-    pub(super) const fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.tickets.len() == 0
     }
 
@@ -159,7 +159,7 @@ impl Tickets {
     }
 
     pub(super) fn find(&self, key: &Key, token: Token) -> Option<(TicketId, &Ticket)> {
-        self.tickets.with_token(token).find(|(_, ticket)| ticket.has_key(key))
+        self.tickets.newest(token, |ticket| ticket.has_key(key))
     }
 
     /// Returns whether a ticket is among the holds that `blocker` describes. The server names only one of them.
@@ -175,18 +175,15 @@ impl Tickets {
 
     /// Returns the key of the newest base ticket with this token.
     pub(super) fn base_key(&self, token: Token) -> Option<&Key> {
-        self.tickets
-            .with_token(token)
-            .find(|(_, ticket)| ticket.renewal.is_none())
-            .map(|(_, ticket)| &ticket.key)
+        Some(&self.tickets.newest(token, |ticket| ticket.renewal.is_none())?.1.key)
     }
 
     pub(super) fn is_valid(&self, now: Instant, id: TicketId) -> bool {
         self.tickets.get(&id).is_some_and(|ticket| now < ticket.valid_until)
     }
 
-    /// Turns a grant into a ticket, which is renewable if it has a `request` ID and a slot. Returns the grant, with its
-    /// validity capped by the maximum hold time.
+    /// Turns a grant into a ticket, which is renewable if it has a `request` ID and a slot. The maximum hold time
+    /// caps the validity of the returned grant.
     pub(super) fn issue(
         &mut self,
         now: Instant,
@@ -195,11 +192,11 @@ impl Tickets {
         from: ConnectionId,
         request: Option<(RequestId, u16)>,
         terms: &Terms,
-    ) -> Grant {
+    ) -> Issued {
         if self.tickets.len() >= self.sweep_at.max(MIN_SWEEP) {
             let leaked =
                 self.tickets.select(|ticket| ticket.watch != Watch::Watched && ticket.valid_until <= now);
-            leaked.iter().for_each(|id| drop(self.tickets.remove(id)));
+            leaked.iter().for_each(|id| self.tickets.remove(id));
             self.sweep_at = 2 * self.tickets.len();
         }
         let is_automatic = terms.extras.as_ref().is_some_and(|extras| extras.is_auto_renewed);
@@ -207,7 +204,7 @@ impl Tickets {
         let valid_until = limit.map_or(grant.valid_until, |limit| grant.valid_until.min(limit));
         let budget_ends_at = valid_until.min(now + terms.budget);
         let grace = terms.work_grace().map(|length| Grace { length, starts_at: budget_ends_at });
-        let mut ticket = Ticket {
+        let ticket = Ticket {
             key: grant.key.clone(),
             set: terms.extras.as_ref().filter(|extras| !extras.more_keys.is_empty()).cloned(),
             valid_until,
@@ -228,14 +225,19 @@ impl Tickets {
             grace: grace.map(Box::new),
             timer: None,
         };
+        let ticket = self.tickets.insert((grant.token, owner), ticket);
         if ticket.is_shared {
             *self.shared.entry(grant.key.clone()).or_default() += 1;
         }
         if request.is_some() {
             ticket.schedule((grant.token, owner), now, &mut self.timers);
         }
-        self.tickets.insert((grant.token, owner), ticket);
-        Grant { valid_until, ..grant }
+        Issued {
+            grant: Grant { valid_until, ..grant },
+            deadlines: ticket.deadlines(),
+            slot: request.map_or(0, |(_, slot)| slot),
+            request: request.map(|(request, _)| request),
+        }
     }
 
     /// Starts the expiry timer of a base ticket.
@@ -248,9 +250,9 @@ impl Tickets {
         }
     }
 
-    /// Forgets a ticket and stops its renewals.
-    fn remove(&mut self, id: TicketId, calls: &mut Calls, links: &mut Links) -> Option<Ticket> {
-        let mut ticket = self.tickets.remove(&id)?;
+    /// Stops the timer and the renewals of a ticket.
+    fn stop(&mut self, id: TicketId, calls: &mut Calls, links: &mut Links) -> Option<&mut Ticket> {
+        let ticket = self.tickets.get_mut(&id)?;
         if ticket.is_shared
             && let Some(count) = self.shared.get_mut(&ticket.key)
         {
@@ -265,30 +267,33 @@ impl Tickets {
         Some(ticket)
     }
 
-    /// Forgets the ticket for `key` and `token`, and returns it.
+    /// Forgets the ticket for `key` and `token`. Returns the connection that granted it, and its request ID.
     pub(super) fn end(
         &mut self,
         key: &Key,
         token: Token,
         calls: &mut Calls,
         links: &mut Links,
-    ) -> Option<Ticket> {
+    ) -> Option<(ConnectionId, Option<RequestId>)> {
         let mut newest = None;
-        while let Some((id, _)) = self.find(key, token) {
-            let ticket = self.remove(id, calls, links);
-            newest = newest.or(ticket);
+        while let Some((id, ticket)) = self.find(key, token) {
+            newest.get_or_insert((ticket.from, ticket.renewal.map(|renewal| renewal.request)));
+            self.stop(id, calls, links);
+            self.tickets.remove(&id);
         }
         newest
     }
 
     fn lose(&mut self, id: TicketId, reason: Loss, calls: &mut Calls, links: &mut Links) {
-        let Some(ticket) = self.remove(id, calls, links) else { return };
-        self.lost += 1;
-        self.events.push_back(Event::Lost { ticket: AcquireId(id.1), token: id.0, reason });
+        let Some(ticket) = self.stop(id, calls, links) else { return };
         if ticket.renewal.is_none() {
             // Its release still prefers the connection that granted it (CR-2).
-            self.tickets.insert(id, Ticket { watch: Watch::Lost, ..ticket });
+            ticket.watch = Watch::Lost;
+        } else {
+            self.tickets.remove(&id);
         }
+        self.lost += 1;
+        self.events.push_back(Event::Lost { ticket: AcquireId(id.1), token: id.0, reason });
     }
 
     /// Reports the loss of the tickets whose request ID is being cancelled.

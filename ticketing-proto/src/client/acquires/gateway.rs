@@ -65,7 +65,7 @@ impl Acquires {
     ///
     /// No further copy is sent, because it would replace the copy that the caller's retry has queued.
     pub(in crate::client) fn linger(&mut self, id: AcquireId, until: Instant, cx: &mut Context<'_>) {
-        let has_capacity = self.stages.in_flight <= self.max_in_flight / 2;
+        let has_capacity = self.index.in_flight <= self.max_in_flight / 2;
         let can_linger = self.requests.get(&id.0).is_some_and(|acquire| {
             acquire.is_shared() && matches!(acquire.stage, Stage::CopySent(_) | Stage::Granted)
         });

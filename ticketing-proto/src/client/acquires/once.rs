@@ -46,7 +46,7 @@ impl Acquires {
             return false;
         }
         let answer_by = Some(acquire.answer_by()).filter(|&at| cx.now < at);
-        self.timers.set(&mut acquire.timer, owner, answer_by);
+        self.index.timers.set(&mut acquire.timer, owner, answer_by);
         if answer_by.is_none() {
             self.report(owner, Caller::Failed(AcquireError::Indeterminate));
         }
@@ -71,8 +71,8 @@ impl Acquires {
         };
         let valid_until = sent_at + less_drift(acquire.terms.lease.duration());
         let grant = Grant { key: acquire.terms.key.clone(), token, valid_until };
-        if acquire.has_caller() {
-            self.grant(owner, grant, from);
+        if let Some(acquire) = self.requests.get_mut(&owner).filter(|acquire| acquire.has_caller()) {
+            self.index.grant(owner, acquire, grant, from, self.excuse);
         } else {
             self.reject(owner, grant, from, cx);
         }

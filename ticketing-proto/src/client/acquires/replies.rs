@@ -11,9 +11,19 @@ use crate::client::event::{AcquireId, Event};
 use crate::client::lanes::Item;
 use crate::client::send_outcome::SendOutcome;
 use crate::client::terms::Grant;
-use crate::id::Token;
+use crate::id::{Owner, Token};
 use crate::time::Instant;
 use crate::wire::extended::{Reason, Reply};
+
+/// A grant, and the copy that received it.
+#[derive(Clone, Copy)]
+struct Acquired {
+    number: u64,
+    sent_at: Instant,
+    token: Token,
+    slot: u16,
+    queued_ms: u32,
+}
 
 impl Acquires {
     pub(in crate::client) fn handle_copy_reply(
@@ -23,13 +33,13 @@ impl Acquires {
         reply: Reply<'_>,
         cx: &mut Context<'_>,
     ) -> Result<(), ProtocolError> {
-        let owner = self.copies.get(&number).copied();
+        let sent_at = cx.links.sender(link).handle_reply(cx.now, Item::Copy(number), &reply);
+        let owner = self.index.copies.get(&number).copied();
         let Some((owner, acquire)) = owner.and_then(|owner| Some((owner, self.requests.get_mut(&owner)?)))
         else {
-            return if number <= self.last_copy { Ok(()) } else { Err(ProtocolError::UnknownAnswer) };
+            return if number <= self.index.last_copy { Ok(()) } else { Err(ProtocolError::UnknownAnswer) };
         };
-        let sent_at =
-            cx.links.sender(link).sent_at(Item::Copy(number)).ok_or(ProtocolError::UnknownAnswer)?;
+        let sent_at = sent_at.ok_or(ProtocolError::UnknownAnswer)?;
         if let Some(send_outcome) = SendOutcome::of(reply) {
             self.handle_copy_outcome(number, send_outcome, cx);
             return Ok(());
@@ -58,7 +68,7 @@ impl Acquires {
                 }
                 let must_requeue = acquire.next_lease.is_some();
                 if self.reports_queueing {
-                    self.events.push_back(Event::AcquireQueued(AcquireId(owner)));
+                    self.index.events.push_back(Event::AcquireQueued(AcquireId(owner)));
                 }
                 self.update(owner, |acquire| acquire.allow_for_reservation(cx.now));
                 if must_requeue {
@@ -66,10 +76,10 @@ impl Acquires {
                 }
             }
             Reply::Acquired { token, queued_ms, .. } => {
-                self.handle_grant(number, token, 0, sent_at, queued_ms, cx);
+                self.handle_grant(owner, Acquired { number, sent_at, token, slot: 0, queued_ms }, cx);
             }
             Reply::AcquiredSlot { token, queued_ms, slot, .. } => {
-                self.handle_grant(number, token, slot, sent_at, queued_ms, cx);
+                self.handle_grant(owner, Acquired { number, sent_at, token, slot, queued_ms }, cx);
             }
             Reply::Stale { .. } => match self.take_copy(number, cx.links) {
                 Some((owner, acquire, _)) if acquire.stage == Stage::CopySent(number) => {
@@ -92,7 +102,7 @@ impl Acquires {
         send_outcome: SendOutcome,
         cx: &mut Context<'_>,
     ) {
-        if let Some(&owner) = self.copies.get(&number) {
+        if let Some(&owner) = self.index.copies.get(&number) {
             self.update(owner, |acquire| acquire.check_leader(cx.now, cx.links));
         }
         let Some((owner, acquire, copy)) = self.take_copy(number, cx.links) else { return };
@@ -139,21 +149,11 @@ impl Acquires {
         self.give_up(owner, ending, cx);
     }
 
-    fn handle_grant(
-        &mut self,
-        number: u64,
-        token: Token,
-        slot: u16,
-        sent_at: Instant,
-        queued_ms: u32,
-        cx: &mut Context<'_>,
-    ) {
-        if self.excuse.0
-            && let Some(&owner) = self.copies.get(&number)
-        {
-            self.excuse_pause(cx.now, owner);
-        }
-        let Some((owner, acquire, copy)) = self.take_copy(number, cx.links) else { return };
+    fn handle_grant(&mut self, owner: Owner, acquired: Acquired, cx: &mut Context<'_>) {
+        let Acquired { number, sent_at, token, slot, queued_ms } = acquired;
+        let Some(acquire) = self.requests.get_mut(&owner) else { return };
+        self.index.excuse_pause(cx.now, owner, acquire);
+        let Some(copy) = self.index.take_copy(acquire, number, cx.links) else { return };
         let from = cx.links.connection(copy.link);
         let validity = acquire.validity(cx.now, sent_at, Duration::from_millis(queued_ms.into()));
         let is_shared = acquire.is_shared();
@@ -191,11 +191,12 @@ impl Acquires {
             // The next copy finds the hold, which renews it.
             return self.send_copy(owner, copy.link, cx.links);
         };
-        if !copies.sent.is_empty() {
+        let has_other_copies = !copies.sent.is_empty();
+        self.index.grant(owner, acquire, Grant { key, token, valid_until }, from, self.excuse);
+        if has_other_copies {
             self.drop_unsent(owner, cx.links);
             self.withdraw_copies(owner, cx);
         }
-        self.grant(owner, Grant { key, token, valid_until }, from);
     }
 }
 

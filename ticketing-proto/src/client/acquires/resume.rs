@@ -9,7 +9,7 @@ use crate::client::calls::{BACKGROUND_TIMEOUT, Op, Origin, RECHECK};
 use crate::client::copies::{Copies, Ending, SentCopy};
 use crate::client::error::AcquireError;
 use crate::client::event::CallId;
-use crate::client::lanes::{Item, Lane};
+use crate::client::lanes::Item;
 use crate::client::link::retry_delay;
 use crate::client::links::{Links, Route};
 use crate::id::Owner;
@@ -18,16 +18,14 @@ use crate::wire::extended::{Features, Request};
 
 /// How long a withdrawal may stay unanswered before the acquire is cancelled instead.
 const WITHDRAW_TIMEOUT: Duration = Duration::from_millis(500);
-/// The maximum number of unanswered copies that are tracked per acquire.
-const MAX_COPIES: usize = 4;
 
 impl Acquires {
     pub(in crate::client) const fn has_resumable_in_flight(&self) -> bool {
-        self.stages.resumable_in_flight > 0
+        self.index.resumable_in_flight > 0
     }
 
     pub(in crate::client) fn has_pending_copies(&self) -> bool {
-        !self.stages.pending_copies.is_empty()
+        !self.index.pending_copies.is_empty()
     }
 
     /// Returns whether a copy is the one that its acquire is waiting on.
@@ -40,23 +38,7 @@ impl Acquires {
     }
 
     fn of_copy(&self, number: u64) -> Option<&Acquire> {
-        self.requests.get(self.copies.get(&number)?)
-    }
-
-    /// Assigns a request ID, and sends the first copy.
-    pub(super) fn start_resumable(&mut self, owner: Owner, link: usize, links: &mut Links) {
-        let Some(acquire) = self.requests.get_mut(&owner) else { return };
-        let request = acquire.terms.request().unwrap_or_else(|| self.request_ids.next());
-        // `Done` is in no queue or count. Sending enters the next stage, which is cheaper than two updates.
-        self.stages.remove(owner, acquire);
-        acquire.copies = Some(Copies::new(request, acquire.terms.position()));
-        acquire.stage = Stage::Done;
-        acquire.pauses = 0;
-        let is_short = acquire.is_short() && links.is_extended(link);
-        self.send_next_copy(owner, link, links);
-        if is_short {
-            self.update(owner, Acquire::allow_for_first_reply);
-        }
+        self.requests.get(self.index.copies.get(&number)?)
     }
 
     /// Stops tracking a copy, and returns it with its acquire.
@@ -65,11 +47,9 @@ impl Acquires {
         number: u64,
         links: &mut Links,
     ) -> Option<(Owner, &mut Acquire, SentCopy)> {
-        let owner = self.copies.remove(&number)?;
+        let owner = *self.index.copies.get(&number)?;
         let acquire = self.requests.get_mut(&owner)?;
-        let sent = &mut acquire.copies.as_mut()?.sent;
-        let copy = sent.remove(sent.iter().position(|copy| copy.number == number)?);
-        links.sender(copy.link).forget(Item::Copy(number));
+        let copy = self.index.take_copy(acquire, number, links)?;
         Some((owner, acquire, copy))
     }
 
@@ -87,39 +67,14 @@ impl Acquires {
     /// Sends a new copy on `link`, or on the next available connection if `link` cannot carry it.
     pub(super) fn send_copy(&mut self, owner: Owner, link: usize, links: &mut Links) {
         self.drop_unsent(owner, links);
-        self.send_next_copy(owner, link, links);
-    }
-
-    fn send_next_copy(&mut self, owner: Owner, link: usize, links: &mut Links) {
-        let Some(Acquire { copies: Some(copies), terms, next_lease, .. }) = self.requests.get_mut(&owner)
-        else {
-            return;
-        };
-        if !links.carries_extended(link)
-            || !links.has(link, Features::SHARING) && terms.sharing_limit().is_some()
-        {
-            return self.enter(owner, Stage::Pending);
+        if let Some(acquire) = self.requests.get_mut(&owner) {
+            let stage = self.index.queue_copy(owner, acquire, link, links);
+            self.index.enter(owner, acquire, stage);
         }
-        terms.lease = next_lease.take().unwrap_or(terms.lease);
-        self.resumes += u64::from(copies.is_in_doubt || copies.position.is_some());
-        let lane = if copies.position.is_some() { Lane::Resumes } else { Lane::Acquires };
-        self.last_copy += 1;
-        let number = self.last_copy;
-        let attempt = if terms.request().is_some() { u16::MAX } else { copies.next_attempt };
-        copies.next_attempt = attempt.saturating_add(1);
-        copies.sent.push(SentCopy { number, link, attempt, is_queued: false });
-        if copies.sent.len() > MAX_COPIES {
-            copies.is_in_doubt = true;
-            let oldest = copies.sent[0].number;
-            self.take_copy(oldest, links);
-        }
-        self.copies.insert(number, owner);
-        links.sender(link).enqueue(lane, Item::Copy(number));
-        self.enter(owner, Stage::CopySent(number));
     }
 
     pub(super) fn dispatch_copies(&mut self, cx: &mut Context<'_>) {
-        while let Some(owner) = self.stages.pending_copies.first()
+        while let Some(owner) = self.index.pending_copies.first()
             && let Some(acquire) = self.requests.get(&owner)
         {
             let route = match acquire.terms.sharing_limit() {
@@ -244,7 +199,7 @@ impl Acquires {
 
     /// Carries out the `ending` of an acquire that has nothing left to clean up.
     fn finish(&mut self, owner: Owner, ending: Ending, cx: &mut Context<'_>) {
-        let Some(acquire) = self.requests.get(&owner).filter(|acquire| acquire.has_caller()) else {
+        let Some(acquire) = self.requests.get_mut(&owner).filter(|acquire| acquire.has_caller()) else {
             return self.end(owner, cx);
         };
         let error = match ending {
@@ -259,7 +214,7 @@ impl Acquires {
             Ending::Restart => {
                 let position = acquire.copies.as_ref().and_then(|copies| copies.position);
                 let copies = Some(Copies::new(self.request_ids.next(), position));
-                self.forget_copies(owner, cx);
+                self.index.forget_copies(acquire, cx);
                 let stage = Stage::Pausing { until: cx.now + retry_delay(0) };
                 return self.update(owner, |it| {
                     it.copies = copies;

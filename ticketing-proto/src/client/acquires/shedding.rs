@@ -15,7 +15,7 @@ impl Acquires {
     pub(in crate::client) fn shed_late(&mut self, cx: &mut Context<'_>) {
         for link in 0..cx.links.len() {
             while let Some((Item::Copy(number), latency)) = cx.links.oldest_held_back(link, Lane::Acquires)
-                && let Some(&owner) = self.copies.get(&number)
+                && let Some(&owner) = self.index.copies.get(&number)
                 && let Some(acquire) = self.requests.get(&owner)
                 && acquire.stage == Stage::CopySent(number)
                 && acquire.is_late(cx.now + latency)

@@ -156,9 +156,9 @@ impl Broker {
     /// The client no longer renews the hold, reports its loss or waits for it when closing.
     pub fn detach(&mut self, now: Instant, key: &Key, token: Token) -> Option<RequestId> {
         let now = self.advance(now);
-        let ticket = self.end_ticket(key, token);
+        let request = self.end_ticket(key, token).and_then(|(_, request)| request);
         self.state.dispatch(now);
-        Some(ticket?.renewal?.request)
+        request
     }
 
     /// Revokes, in the background, a [detached](Self::detach) grant that a gateway could not deliver.

@@ -42,7 +42,7 @@ impl Releases {
 
     /// Returns whether no attempt of a release has been sent, because its connection is overloaded.
     pub(in crate::client) fn is_excess(&self, id: ReleaseId, links: &mut Links) -> bool {
-        let Some(&Claim { token, .. }) = self.claims.get(&id) else { return false };
+        let Some(&Claim { token, .. }) = self.claims.by_id.get(&id) else { return false };
         let attempts = self.requests.get(&token).map(|release| &release.attempts[..]);
         matches!(attempts, Some([attempt]) if links.sender(attempt.link).is_excess(Item::Release(token)))
     }
@@ -50,9 +50,9 @@ impl Releases {
     /// Like [`forget`](Self::forget), but ends the release if no other caller waits for it, and more than `limit`
     /// are pending.
     pub(in crate::client) fn abandon(&mut self, id: ReleaseId, limit: usize, links: &mut Links) {
-        let Some(&Claim { token, .. }) = self.claims.get(&id) else { return };
+        let Some(&Claim { token, .. }) = self.claims.by_id.get(&id) else { return };
         self.forget(id);
-        let is_unclaimed = self.requests.get(&token).is_some_and(|release| release.claims.is_empty());
+        let is_unclaimed = self.requests.get(&token).is_some_and(|release| release.callers.is_empty());
         if is_unclaimed && self.requests.len() > limit {
             self.end_unanswered(token, links);
         }
@@ -78,9 +78,7 @@ impl Releases {
         reply: Reply<'_>,
         links: &mut Links,
     ) -> Result<(), Failure> {
-        let token = self.numbers.get(&number).copied();
-        let Some((token, release)) = token.and_then(|token| Some((token, self.requests.get_mut(&token)?)))
-        else {
+        let Some(&token) = self.numbers.get(&number) else {
             return if number <= self.latest_number {
                 Ok(())
             } else {
@@ -102,6 +100,7 @@ impl Releases {
             self.conclude(link, token, outcome, links);
             return Ok(());
         }
+        let Some(release) = self.requests.get_mut(&token) else { return Ok(()) };
         release.may_be_executed |= send_outcome.is_some_and(SendOutcome::may_be_executed);
         // Unlike a base connection, this one stays open: it must lose its preference, and can be tried again.
         release.from = None;

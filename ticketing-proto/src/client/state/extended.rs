@@ -61,15 +61,12 @@ impl BrokerState {
             {
                 Ok(())
             }
-            Some(FrameId::Copy(number)) => {
-                links.sender(link).handle_reply(now, Item::Copy(number), &reply);
-                Ok(acquires.handle_copy_reply(
-                    link,
-                    number,
-                    reply,
-                    &mut Context { now, links, calls, tickets },
-                )?)
-            }
+            Some(FrameId::Copy(number)) => Ok(acquires.handle_copy_reply(
+                link,
+                number,
+                reply,
+                &mut Context { now, links, calls, tickets },
+            )?),
             Some(FrameId::Call(number)) => {
                 links.sender(link).handle_reply(now, Item::Call(number), &reply);
                 Ok(calls.handle_reply(now, link, number, reply, links)?)

@@ -22,6 +22,18 @@ fn a_grant_that_is_read_or_claimed_late_becomes_a_ticket() {
 }
 
 #[test]
+fn an_unclaimed_grant_outlasts_its_deadline_by_30_s_and_is_then_cancelled() {
+    let (mut rig, a) = tolerant();
+    let (id, copy) = rig.lock_on(a, &options(10).lease(secs(100)));
+    rig.answer(a, acquired(&copy, 7));
+    rig.pass(secs(39));
+    assert_eq!(rig.ops(a), "");
+    rig.pass(secs(1));
+    assert_eq!(rig.ops(a), "C");
+    assert_eq!(rig.claim(id), Some(Err(AcquireError::Indeterminate)));
+}
+
+#[test]
 fn a_queue_position_that_is_read_late_does_not_undo_the_allowance() {
     let (mut rig, a) = tolerant();
     let (id, copy) = rig.lock_on(a, &options(1));
