@@ -48,7 +48,9 @@ impl Expiry {
     pub(super) fn defer<R>(&self, woken: &mut Vec<Waker>, change: impl FnOnce(&mut Leases) -> R) -> R {
         let leases = &mut self.lock().leases;
         let result = change(leases);
-        woken.append(&mut leases.woken);
+        if !leases.woken.is_empty() {
+            woken.append(&mut leases.woken);
+        }
         result
     }
 

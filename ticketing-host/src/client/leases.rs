@@ -1,14 +1,17 @@
 //! The current validity of each ticket, as the broker's events report it.
 
-use std::collections::BTreeMap;
+use std::hash::BuildHasher as _;
 use std::sync::Arc;
 use std::task::Waker;
 
+use foldhash::fast::RandomState;
+use hashbrown::HashTable;
 use ticketing_proto::client::{AcquireId, CallError, Deadlines, Grant, Loss};
 use ticketing_proto::id::Token;
 use ticketing_proto::key::Key;
 use ticketing_proto::time::Instant;
 
+use super::wakers::is_sparse;
 use super::watchers::{TicketId, Watchers};
 
 /// The sorted keys of a multi-key acquire, or `None` for a single key.
@@ -25,6 +28,7 @@ pub(super) enum Notice {
 
 #[derive(Debug)]
 pub(super) struct Lease {
+    id: TicketId,
     pub(super) key: Key,
     set: KeySet,
     pub(super) expires_at: Instant,
@@ -63,8 +67,9 @@ impl Lease {
 
 #[derive(Default, Debug)]
 pub(super) struct Leases {
-    /// `None` sorts before every acquire and serves only as a range bound.
-    by_token: BTreeMap<(Token, Option<AcquireId>), Lease>,
+    /// Hashed by the token alone, so that a release by key and token finds its tickets.
+    table: HashTable<Lease>,
+    hasher: RandomState,
     pub(super) watchers: Watchers,
     /// The wakers to call once no mutex is locked.
     pub(super) woken: Vec<Waker>,
@@ -81,6 +86,7 @@ impl Leases {
         deadlines: Deadlines,
     ) {
         let lease = Lease {
+            id: (grant.token, id),
             key: grant.key.clone(),
             set,
             expires_at: grant.valid_until,
@@ -88,24 +94,34 @@ impl Leases {
             renewal_error: None,
             deadlines,
         };
-        self.by_token.insert((grant.token, Some(id)), lease);
+        let hash = |lease: &Lease| self.hasher.hash_one(lease.id.0);
+        self.table.insert_unique(hash(&lease), lease, hash);
         if self.is_closed && deadlines.signal_at().is_some() {
             self.lose(now, (grant.token, id), Loss::Closed);
         }
     }
 
-    pub(super) fn get(&self, (token, id): TicketId) -> Option<&Lease> {
-        self.by_token.get(&(token, Some(id)))
+    pub(super) fn get(&self, id: TicketId) -> Option<&Lease> {
+        self.table.find(self.hasher.hash_one(id.0), |lease| lease.id == id)
     }
 
-    pub(super) fn remove(&mut self, (token, id): TicketId) -> Option<Lease> {
-        self.watchers.take_ticket((token, id), &mut self.woken);
-        self.by_token.remove(&(token, Some(id)))
+    fn get_mut(&mut self, id: TicketId) -> Option<&mut Lease> {
+        self.table.find_mut(self.hasher.hash_one(id.0), |lease| lease.id == id)
+    }
+
+    /// Forgets a ticket, and returns whether it was lost.
+    pub(super) fn remove(&mut self, now: Instant, id: TicketId) -> bool {
+        self.watchers.take_ticket(id, &mut self.woken);
+        if is_sparse(self.table.len(), self.table.capacity()) {
+            self.table.shrink_to(2 * self.table.len(), |lease| self.hasher.hash_one(lease.id.0));
+        }
+        let entry = self.table.find_entry(self.hasher.hash_one(id.0), |lease| lease.id == id);
+        entry.is_ok_and(|entry| entry.remove().0.loss(now).is_some())
     }
 
     /// Applies a confirmed renewal. Returns the ticket's key if that came too late, because a loss is final.
-    pub(super) fn extend(&mut self, now: Instant, (token, id): TicketId, until: Instant) -> Result<(), Key> {
-        let Some(lease) = self.by_token.get_mut(&(token, Some(id))) else { return Ok(()) };
+    pub(super) fn extend(&mut self, now: Instant, id: TicketId, until: Instant) -> Result<(), Key> {
+        let Some(lease) = self.get_mut(id) else { return Ok(()) };
         if lease.loss(now).is_some() {
             return Err(lease.key.clone());
         }
@@ -115,37 +131,37 @@ impl Leases {
         Ok(())
     }
 
-    pub(super) fn refuse(&mut self, now: Instant, (token, id): TicketId, error: CallError) {
-        if let Some(lease) = self.by_token.get_mut(&(token, Some(id)))
+    pub(super) fn refuse(&mut self, now: Instant, id: TicketId, error: CallError) {
+        if let Some(lease) = self.get_mut(id)
             && lease.loss(now).is_none()
         {
             lease.renewal_error = Some(error);
         }
     }
 
-    pub(super) fn lose(&mut self, now: Instant, (token, id): TicketId, reason: Loss) {
-        if let Some(lease) = self.by_token.get_mut(&(token, Some(id))) {
+    pub(super) fn lose(&mut self, now: Instant, id: TicketId, reason: Loss) {
+        if let Some(lease) = self.get_mut(id) {
             lease.loss.get_or_insert(reason);
             lease.expires_at = lease.expires_at.min(now);
-            self.watchers.take_ticket((token, id), &mut self.woken);
+            self.watchers.take_ticket(id, &mut self.woken);
         }
     }
 
     /// Marks as lost the tickets that a release of `key` and `token` invalidates.
     pub(super) fn release(&mut self, now: Instant, key: &Key, token: Token) {
-        let with_token = self.by_token.range((token, None)..).take_while(|((other, _), _)| *other == token);
-        let ids: Vec<_> =
-            with_token.filter(|(_, lease)| lease.covers(key)).filter_map(|(id, _)| id.1).collect();
+        let candidates = self.table.iter_hash(self.hasher.hash_one(token));
+        let covered = candidates.filter(|lease| lease.id.0 == token && lease.covers(key));
+        let ids: Vec<_> = covered.map(|lease| lease.id).collect();
         for id in ids {
-            self.lose(now, (token, id), Loss::NotHeld);
+            self.lose(now, id, Loss::NotHeld);
         }
     }
 
     /// Ends the scoped tickets, so that their work stops while a release can still be sent.
     pub(super) fn close(&mut self, now: Instant) {
         self.is_closed = true;
-        let scoped = self.by_token.iter().filter(|(_, lease)| lease.is_scoped() && lease.loss(now).is_none());
-        let tickets: Vec<_> = scoped.filter_map(|(&(token, id), _)| Some((token, id?))).collect();
+        let scoped = self.table.iter().filter(|lease| lease.is_scoped() && lease.loss(now).is_none());
+        let tickets: Vec<_> = scoped.map(|lease| lease.id).collect();
         for ticket in tickets {
             self.lose(now, ticket, Loss::Closed);
         }
@@ -159,6 +175,6 @@ impl Leases {
     }
 
     pub(super) fn count_valid(&self, now: Instant) -> usize {
-        self.by_token.values().filter(|lease| lease.loss(now).is_none()).count()
+        self.table.iter().filter(|lease| lease.loss(now).is_none()).count()
     }
 }

@@ -8,9 +8,8 @@ use std::task::{Context, Poll, Waker};
 use std::{process, thread};
 
 use ticketing_proto::client::{
-    AcquireError, AcquireId, Broker, CallError, CallId, Event, Grant, ReleaseError, ReleaseId, Released,
+    AcquireError, AcquireId, Broker, CallError, CallId, Event, Issued, ReleaseError, ReleaseId, Released,
 };
-use ticketing_proto::id::RequestId;
 use ticketing_proto::time::Instant;
 use tracing::warn;
 
@@ -24,14 +23,6 @@ use crate::sync::{AtomicBool, Mutex, MutexGuard};
 
 /// The broker method that takes the result of a call.
 pub(super) type Claim<T> = fn(&mut Broker, CallId) -> Option<Result<T, CallError>>;
-
-/// The facts about a ticket that are fixed when the broker issues it.
-pub(super) struct Issued {
-    pub(super) grant: Grant,
-    pub(super) slot: u16,
-    /// `None` on the base protocol.
-    pub(super) request: Option<RequestId>,
-}
 
 /// The state that a client's handles share with its driver.
 ///
@@ -106,19 +97,23 @@ impl Shared {
         let mut state = self.lock();
         let now = clock::now();
         let (result, wakes_driver) = with_state(&mut state, now);
-        let woken = state.take_events(now);
+        self.unlock(state, now, wakes_driver);
+        result
+    }
+
+    /// Handles the broker's events, releases the mutex, and then runs the wakers.
+    fn unlock(&self, mut state: MutexGuard<'_, State>, now: Instant, wakes_driver: bool) {
+        state.handle_events(now);
         let driver = match &state.driver {
             Driver::Running(waker) if wakes_driver || !state.driver_events.is_empty() => {
                 (!self.is_notified.swap(true, Ordering::AcqRel)).then(|| waker.clone())
             }
             Driver::Starting | Driver::Running(_) | Driver::Stopped => None,
         };
-        drop(state);
-        woken.into_iter().for_each(Waker::wake);
+        wake_after(state);
         if let Some(driver) = driver {
             driver.wake();
         }
-        result
     }
 
     /// Runs `call` on the broker, and wakes the driver.
@@ -196,27 +191,26 @@ impl Shared {
         id: AcquireId,
         set: &KeySet,
     ) -> Poll<Result<Issued, AcquireError>> {
-        self.poll(cx, Wait::Acquire(id), |state, now| {
-            // A driver that is already notified will read the timers after this call.
-            let timeout = (!self.is_notified.load(Ordering::Acquire)).then(|| state.broker.poll_timeout());
-            let outcome = state.broker.claim(now, id).map(|outcome| {
-                let grant = outcome?;
-                let deadlines =
-                    state.broker.deadlines(&grant.key, grant.token).expect("the ticket was just issued");
-                state.with_leases(|leases| leases.insert(now, id, &grant, set.clone(), deadlines));
-                let slot = state.broker.slot(&grant.key, grant.token).expect("the ticket was just issued");
-                let request = state.broker.request_id(&grant.key, grant.token);
-                Ok(Issued { grant, slot, request })
-            });
-            // A refused grant must be released, and a ticket may have set an earlier timer.
-            let has_earlier_timer = timeout.is_some_and(|before| {
-                state.broker.poll_timeout().is_some_and(|next| before.is_none_or(|before| next < before))
-            });
-            let wakes_driver = has_earlier_timer || matches!(&outcome, Some(Err(_)));
-            let outcome =
-                outcome.or_else(|| state.is_driver_stopped().then_some(Err(AcquireError::Indeterminate)));
-            (outcome, wakes_driver)
-        })
+        let mut state = self.lock();
+        if !state.broker.has_reached(Event::AcquireEnded(id)) {
+            if state.is_driver_stopped() {
+                return Poll::Ready(Err(AcquireError::Indeterminate));
+            }
+            return register(state, cx, Wait::Acquire(id));
+        }
+        let now = clock::now();
+        // A driver that is already notified will read the timers after this call.
+        let timeout = (!self.is_notified.load(Ordering::Acquire)).then(|| state.broker.poll_timeout());
+        let outcome = state.broker.claim_issued(now, id).expect("the acquire has a result");
+        if let Ok(Issued { grant, deadlines, .. }) = &outcome {
+            state.with_leases(|leases| leases.insert(now, id, grant, set.clone(), *deadlines));
+        }
+        // A refused grant must be released, and a ticket may have set an earlier timer.
+        let has_earlier_timer = timeout.is_some_and(|before| {
+            state.broker.poll_timeout().is_some_and(|next| before.is_none_or(|before| next < before))
+        });
+        self.unlock(state, now, has_earlier_timer || outcome.is_err());
+        Poll::Ready(outcome)
     }
 
     /// Polls the result of a release.
@@ -225,15 +219,8 @@ impl Shared {
         cx: &Context<'_>,
         id: ReleaseId,
     ) -> Poll<Result<Released, ReleaseError>> {
-        self.poll(cx, Wait::Release(id), |state, now| {
-            let outcome = state.broker.claim_release(id).or_else(|| {
-                state.is_driver_stopped().then(|| {
-                    state.broker.forget_release(now, id);
-                    Err(ReleaseError::Unconfirmed)
-                })
-            });
-            (outcome, false)
-        })
+        self.poll_result(cx, Wait::Release(id), |broker| broker.claim_release(id))
+            .map(|outcome| outcome.unwrap_or(Err(ReleaseError::Unconfirmed)))
     }
 
     pub(super) fn poll_call<T>(
@@ -242,15 +229,29 @@ impl Shared {
         id: CallId,
         claim: Claim<T>,
     ) -> Poll<Result<T, CallError>> {
-        self.poll(cx, Wait::Call(id), |state, now| {
-            let outcome = claim(&mut state.broker, id).or_else(|| {
-                state.is_driver_stopped().then(|| {
-                    state.broker.forget_call(now, id);
-                    Err(CallError::Unconfirmed)
-                })
-            });
-            (outcome, false)
-        })
+        self.poll_result(cx, Wait::Call(id), |broker| claim(broker, id))
+            .map(|outcome| outcome.unwrap_or(Err(CallError::Unconfirmed)))
+    }
+
+    /// Takes a result that does not depend on the time, and whose claim causes no event. Returns `None` if the
+    /// driver has stopped before there was one.
+    fn poll_result<R>(
+        &self,
+        cx: &Context<'_>,
+        wait: Wait,
+        claim: impl FnOnce(&mut Broker) -> Option<R>,
+    ) -> Poll<Option<R>> {
+        let mut state = self.lock();
+        match claim(&mut state.broker) {
+            // The event that announced the result has removed the waker.
+            Some(result) => Poll::Ready(Some(result)),
+            None if state.is_driver_stopped() => {
+                drop(state);
+                self.cancel_wait(wait);
+                Poll::Ready(None)
+            }
+            None => register(state, cx, wait),
+        }
     }
 
     /// Polls a request whose completion the broker announces with `event`. `claim` returns its result once
@@ -359,10 +360,9 @@ impl Shared {
         let mut state = self.lock();
         let now = clock::now();
         let result = drive(&mut state.broker, now);
-        let woken = state.take_events(now);
+        state.handle_events(now);
         events.extend(state.driver_events.drain(..));
-        drop(state);
-        woken.into_iter().for_each(Waker::wake);
+        wake_after(state);
         result
     }
 
@@ -424,6 +424,23 @@ impl Shared {
     }
 }
 
+/// Registers the waker of a pending future. The previous one is dropped after the mutex is released.
+fn register<R>(mut state: MutexGuard<'_, State>, cx: &Context<'_>, wait: Wait) -> Poll<R> {
+    let _old = state.wakers.insert(wait, cx.waker().clone());
+    drop(state);
+    Poll::Pending
+}
+
+/// Releases the mutex, and then runs the wakers that are due.
+fn wake_after(mut state: MutexGuard<'_, State>) {
+    if !state.woken.is_empty() {
+        // This leaves the buffer, which each batch of replies would otherwise grow again.
+        let woken: Vec<_> = state.woken.drain(..).collect();
+        drop(state);
+        woken.into_iter().for_each(Waker::wake);
+    }
+}
+
 impl State {
     fn is_driver_stopped(&self) -> bool {
         matches!(self.driver, Driver::Stopped)
@@ -439,9 +456,9 @@ impl State {
         self.is_closed = true;
     }
 
-    /// Drains the broker's events. Returns the wakers of the futures that can complete, and queues the other
-    /// events for the driver.
-    fn take_events(&mut self, now: Instant) -> Vec<Waker> {
+    /// Drains the broker's events. Moves the wakers of the futures that can complete to `woken`, and queues the
+    /// other events for the driver.
+    fn handle_events(&mut self, now: Instant) {
         if self.is_driver_stopped() {
             // Without a driver, timers must fire here, so that unsent releases are counted as expired.
             self.broker.handle_timeout(now);
@@ -476,7 +493,6 @@ impl State {
         if wakes_ready_waiters {
             self.wakers.take_ready(&mut self.woken);
         }
-        mem::take(&mut self.woken)
     }
 }
 

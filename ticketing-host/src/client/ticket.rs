@@ -4,12 +4,13 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, SystemTime};
 
 use ticketing_proto::checkpoint::{Checkpoint, Report};
 use ticketing_proto::client::{
-    AcquireError, AcquireId, Broker, CallError, Grant, Loss, ReleaseError, ReleaseId, Released, ScopeInput,
+    AcquireError, AcquireId, Broker, CallError, Grant, Issued, Loss, ReleaseError, ReleaseId, Released,
+    ScopeInput,
 };
 use ticketing_proto::id::{RequestId, Token};
 use ticketing_proto::key::Key;
@@ -18,7 +19,7 @@ use ticketing_proto::time::Instant;
 use super::call::Call;
 use super::leases::{KeySet, Lease, Notice};
 use super::loss::LossWatch;
-use super::shared::{Handle, Issued};
+use super::shared::Handle;
 use super::wakers::Wait;
 use super::watchers::TicketId;
 use crate::clock;
@@ -267,7 +268,7 @@ impl Ticket {
     fn end<R>(&mut self, end: impl FnOnce(&mut Broker, Instant, &Key, Token) -> R) -> (R, bool) {
         self.is_released = true;
         self.handle.with_leases(|broker, leases, now| {
-            let was_lost = leases.remove(self.id).is_some_and(|lease| lease.loss(now).is_some());
+            let was_lost = leases.remove(now, self.id);
             (end(broker, now, &self.grant.key, self.grant.token), was_lost)
         })
     }
@@ -335,22 +336,19 @@ impl Future for Acquiring {
     /// # Panics
     /// Panics if polled after completion.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let outcome = match std::mem::replace(&mut self.state, State::Done) {
-            State::Refused(error) => Err(error),
-            State::Waiting(id) => match self.handle.poll_acquire(cx, id, &self.set) {
-                Poll::Ready(outcome) => outcome.map(|issued| (id, issued)),
-                Poll::Pending => {
-                    self.state = State::Waiting(id);
-                    return Poll::Pending;
-                }
-            },
-            State::Done => panic!("acquire polled after completion"),
+        let State::Waiting(id) = self.state else {
+            let State::Refused(error) = std::mem::replace(&mut self.state, State::Done) else {
+                panic!("acquire polled after completion");
+            };
+            return Poll::Ready(Err(error));
         };
-        let handle = Arc::clone(&self.handle);
-        Poll::Ready(outcome.map(|(id, Issued { grant, slot, request })| Ticket {
+        let outcome = ready!(self.handle.poll_acquire(cx, id, &self.set));
+        self.state = State::Done;
+        let Issued { grant, slot, request, .. } = outcome?;
+        Poll::Ready(Ok(Ticket {
             slot,
             request,
-            handle,
+            handle: Arc::clone(&self.handle),
             id: (grant.token, id),
             grant,
             set: self.set.take(),

@@ -6,8 +6,13 @@ use std::task::Waker;
 use foldhash::fast::RandomState;
 use ticketing_proto::client::{AcquireId, CallId, Event, ReleaseId};
 
-/// The map of requests is shrunk only if its capacity exceeds this.
+/// A hash table with at most this capacity is not shrunk.
 const SHRINK_ABOVE: usize = 4096;
+
+/// Returns whether a hash table should shrink, because a burst has passed.
+pub(super) const fn is_sparse(len: usize, capacity: usize) -> bool {
+    capacity > SHRINK_ABOVE && capacity > 8 * len
+}
 
 /// The condition that a future waits for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -58,7 +63,7 @@ impl Wakers {
     }
 
     pub(super) fn remove(&mut self, wait: Wait) -> Option<Waker> {
-        if self.requests.capacity() > SHRINK_ABOVE.max(8 * self.requests.len()) {
+        if is_sparse(self.requests.len(), self.requests.capacity()) {
             self.requests.shrink_to(2 * self.requests.len());
         }
         match wait {
