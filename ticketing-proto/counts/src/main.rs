@@ -5,6 +5,7 @@
 //! intended change, update it with `cargo run --profile fat -p ticketing-counts -- --renew` and commit it.
 
 mod baseline;
+mod client;
 #[path = "../../tests/support/counting.rs"]
 #[expect(dead_code, reason = "shared with the tests, which use all of it")]
 mod counting;
@@ -32,7 +33,9 @@ fn main() -> ExitCode {
         [] => meter::measure(WALK).and_then(compare),
         ["--renew"] => meter::measure(WALK).and_then(renew),
         [WALK] => {
-            paths::walk(&mut Meter::default());
+            let mut meter = Meter::default();
+            paths::walk(&mut meter);
+            client::walk(&mut meter);
             Ok(())
         }
         _ => Err(format!("unexpected arguments {arguments:?}; the only option is --renew")),
