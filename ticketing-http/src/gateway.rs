@@ -60,9 +60,7 @@ impl Gateway {
         footprint.limit_input(&listener)?;
         let listener = TcpListener::from_std(listener)?;
         let mut state = State::new(Arc::new(backend), access, max_connections.get());
-        if footprint.has_small_buffers {
-            state.capacity.fit_batches(max_connections.get());
-        }
+        state.capacity.fit_batches(footprint.full_connections);
         let state = Arc::new(state);
         let gateway = Self { address: listener.local_addr()?, state: Arc::clone(&state) };
         tokio::spawn(async move {

@@ -15,9 +15,9 @@ pub(crate) const BATCH_TIMEOUT: Duration = Duration::from_millis(900);
 pub(crate) const SMALL_BATCH_LEN: usize = 4;
 /// The maximum number of pending operations in larger batches.
 pub(crate) const BATCHED_OPERATIONS: usize = 1 << 16;
-/// Their maximum for each allowed connection, on a host with little memory.
+/// Their maximum for each full connection that fits on a host with little memory.
 pub(crate) const BATCHED_PER_CONNECTION: usize = 32;
-/// However few connections are allowed, one credential can have two full batches pending.
+/// However few connections fit, one credential can have two full batches pending.
 pub(crate) const MIN_BATCHED_OPERATIONS: usize = 4 * BATCH_LEN;
 /// How long an overload may keep an operation of a batch unsent. After that, its reply would come too late.
 pub(crate) const SEND_TIMEOUT: Duration = Duration::from_millis(300);

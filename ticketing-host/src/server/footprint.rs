@@ -19,6 +19,8 @@ pub struct Footprint {
     pub max_finished: u32,
     /// The number of events that the history keeps.
     pub max_events: u32,
+    /// The number of connections that fit in memory if all of them are full.
+    pub full_connections: u32,
     /// Whether connections have small buffers, in the [hub](ticketing_proto::server::Hub::use_small_buffers) and
     /// in the kernel.
     pub has_small_buffers: bool,
@@ -29,6 +31,7 @@ impl Default for Footprint {
         Self {
             max_finished: MAX_REPLICATED_FINISHED as u32,
             max_events: CAPACITY as u32,
+            full_connections: u32::MAX,
             has_small_buffers: false,
         }
     }

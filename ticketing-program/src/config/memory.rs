@@ -1,7 +1,8 @@
 //! The memory budget. Clients must get `busy` before the server runs out of memory.
 //!
 //! Each limit gets a fixed share of the memory, divided by the cost of its largest item. The costs include the
-//! allocator's overhead, an index that has just grown, and the copy that a shutdown saves.
+//! allocator's overhead, an index that has just grown, and the copy that a shutdown saves. Only connections are
+//! overcommitted, and only beyond [`STRICT_BUDGET`].
 
 mod available;
 
@@ -21,6 +22,11 @@ const AMPLE: u64 = 900_000_000;
 const BASE: u64 = 12 << 20;
 /// Keeps a server usable if its memory does not even cover the base.
 const MIN_BUDGET: u64 = 2 << 20;
+/// The part of the budget in which all connections may be full at once. In the rest they count as idle, or a
+/// container with 512 MiB would refuse a fleet that needs a hundredth of that.
+const STRICT_BUDGET: u64 = (128 << 20) - BASE;
+/// The cost of an idle connection, with its socket in the kernel.
+const IDLE_CONNECTION: u64 = 8 << 10;
 
 /// A limit's share of the budget, and the cost of one item.
 #[derive(Clone, Copy)]
@@ -54,6 +60,15 @@ impl Share {
     fn items(self, budget: u64) -> u32 {
         u32::try_from(budget / 100 * self.percent / self.bytes).unwrap_or(u32::MAX).max(1)
     }
+}
+
+/// Returns the share of connections, with their average cost in `budget`.
+const fn connection_share(budget: u64) -> Share {
+    if budget <= STRICT_BUDGET {
+        return CONNECTIONS;
+    }
+    let count = STRICT_BUDGET / CONNECTIONS.bytes + (budget - STRICT_BUDGET) / IDLE_CONNECTION;
+    Share { bytes: budget / count, ..CONNECTIONS }
 }
 
 impl Settings {
@@ -107,9 +122,10 @@ impl Settings {
                 let _ = write!(lowered, " --{name} {fitting}");
             }
         };
-        let connections = CONNECTIONS.times(if self.loaded.tls.is_some() { 2 } else { 1 });
+        let layers = if self.loaded.tls.is_some() { 2 } else { 1 };
         // The two APIs get half of the share each.
-        let connections = connections.times(if http.is_some() && is_small { 2 } else { 1 });
+        let apis = if http.is_some() && is_small { 2 } else { 1 };
+        let connections = connection_share(budget).times(layers * apis);
         for (name, limit, share) in [
             ("max-connections", &mut self.limits.connections, connections),
             ("max-keys", &mut self.limits.keys, KEYS.times(copies)),
@@ -126,6 +142,7 @@ impl Settings {
         if is_small {
             footprint.max_finished = MAX_FINISHED as u32 + FINISHED.times(copies).items(budget);
             footprint.max_events = footprint.max_events.min(EVENTS.items(budget));
+            footprint.full_connections = CONNECTIONS.times(layers * apis).items(budget);
             footprint.has_small_buffers = true;
         }
         if !lowered.is_empty() {
@@ -177,6 +194,13 @@ mod tests {
         let mut http = HttpSettings::default();
         let shared = fitted(32 << 20, &[], Some(&mut http)).limits.connections;
         assert_eq!([shared, http.max_connections], [connections / 2; 2]);
+    }
+
+    #[test]
+    fn ordinary_containers_keep_thousands_of_connections() {
+        let connections = |mib: u64| fitted(mib << 20, &[], None).limits.connections;
+        assert_eq!([32, 128, 256, 512].map(connections), [72, 419, 8283, 10_000]);
+        assert_eq!(fitted(512 << 20, &[], None).footprint().full_connections, 1807);
     }
 
     #[test]

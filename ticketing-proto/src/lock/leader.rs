@@ -119,6 +119,7 @@ impl Leader {
     }
 
     /// See [`Table::limit_finished`].
+    #[doc(hidden)]
     pub fn limit_finished(&mut self, limit: u32) {
         self.table.limit_finished(limit);
     }

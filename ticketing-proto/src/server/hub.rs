@@ -238,6 +238,7 @@ impl<L: Locks> Hub<L> {
     ///
     /// Reading then pauses at 8 KiB of pending output, and queries are answered as busy from 32 KiB. A
     /// [gateway](Self::accept_local) is exempt.
+    #[doc(hidden)]
     pub const fn use_small_buffers(&mut self, is_small: bool) {
         self.has_small_buffers = is_small;
     }
