@@ -51,7 +51,9 @@ fn a_server_warns_about_a_mistyped_variable_and_missing_state() {
 fn a_server_started_by_run_accepts_its_variables() {
     let (server, files) = (Server::start(), Evidence::new());
     let mut run = server.run(&["--key", "a", "--key", "b", "--", env!("CARGO_BIN_EXE_ticketing"), "serve"]);
-    run.env("TICKETING_CHECK_CONFIG", "true").env("TICKETING_STATE_DIR", files.path("state"));
+    run.env("TICKETING_CHECK_CONFIG", "true");
+    // `/tmp` may be a tmpfs, which gets a warning.
+    run.env("TICKETING_STATE_DIR", concat!(env!("CARGO_TARGET_TMPDIR"), "/never-created"));
     run.env("TICKETING_CONFIG", files.write("serve.toml", "")).env("TICKETING_HTTP_MAX_CONNECTIONS", "5");
     run.env("TICKETING_MAX_CONNECTIONS", "5")
         .env("TICKETING_SERVERS", server.address())
