@@ -33,7 +33,7 @@ fn operations(name: &str, is_extended: bool, depth: usize, meter: &mut Meter) {
         for _ in 0..ROUNDS / depth {
             for key in &keys {
                 rig.call(meter, |broker, now| {
-                    acquires.push(broker.acquire(now, key, OPTIONS).expect("valid"))
+                    acquires.push(broker.acquire(now, key, OPTIONS).expect("valid"));
                 });
             }
             rig.exchange(meter);
@@ -46,7 +46,7 @@ fn operations(name: &str, is_extended: bool, depth: usize, meter: &mut Meter) {
             rig.exchange(meter);
             for id in releases.drain(..) {
                 rig.call(meter, |broker, _| {
-                    assert_eq!(broker.claim_release(id), Some(Ok(Released::Released)))
+                    assert_eq!(broker.claim_release(id), Some(Ok(Released::Released)));
                 });
             }
         }
