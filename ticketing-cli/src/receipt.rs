@@ -1,14 +1,18 @@
 //! The description of a lock that `acquire` prints, and that `renew` and `release` read.
 
+mod line;
+
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 
 use clap::Args;
 use ticketing_program::input::{read_text, read_text_from};
-use ticketing_program::{Escaped, Json, print_line, try_report};
-use ticketing_tokio::{Instant, RequestId, Token, now};
+use ticketing_program::{Escaped, print_line, try_report};
+use ticketing_tokio::{Instant, now};
 
+use self::line::Format;
+pub(crate) use self::line::Receipt;
 use crate::exit::{self, Failure, say};
 use crate::run::wall_clock;
 
@@ -97,15 +101,8 @@ impl HeldArgs {
     }
 }
 
-/// The values that a script needs to release or renew its lock.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Receipt {
-    pub(crate) token: Token,
-    pub(crate) request_id: Option<RequestId>,
-}
-
 impl Receipt {
-    /// Prints the lock. The plain format omits the slot, because scripts read its words by position.
+    /// Prints the lock.
     pub(crate) fn print(
         self,
         format: &FormatArgs,
@@ -113,83 +110,12 @@ impl Receipt {
         valid_until: Instant,
         slot: Option<u16>,
     ) -> io::Result<()> {
-        try_report(format_args!("{}\n", self.line(format, key, valid_until, slot)))
-    }
-
-    fn line(self, format: &FormatArgs, key: &str, valid_until: Instant, slot: Option<u16>) -> String {
-        let token = self.token.value();
-        let left = valid_until.saturating_since(now()).as_secs_f64();
-        let until = wall_clock(valid_until);
-        let id = |before, after| {
-            self.request_id.map(|id| format!("{before}{}{after}", id.expose_uuid())).unwrap_or_default()
+        let format = match format {
+            FormatArgs { json: true, .. } => Format::Json,
+            FormatArgs { shell: true, .. } => Format::Shell,
+            FormatArgs { .. } => Format::Plain,
         };
-        let slot = |before| slot.map(|slot| format!("{before}{slot}")).unwrap_or_default();
-        if format.json {
-            let key = Json(key);
-            let id = id(",\"request_id\":\"", "\"");
-            let slot = slot(",\"slot\":");
-            format!(
-                "{{\"key\":{key},\"token\":{token},\"lease_left\":{left:.3},\"valid_until\":{until}{id}{slot}}}"
-            )
-        } else if format.shell {
-            let key = key.replace('\'', "'\\''");
-            let id = id("; TICKETING_REQUEST_ID=", "");
-            let slot = slot(" TICKETING_SLOT=");
-            format!(
-                "export TICKETING_KEY='{key}' TICKETING_FENCE={token} TICKETING_VALID_UNTIL={until}{slot}{id}"
-            )
-        } else {
-            format!("{token} {left:.3}{}", id(" ", ""))
-        }
-    }
-
-    fn parse(text: &str) -> Option<Self> {
-        let text = text.trim();
-        if text.starts_with('{') {
-            let json: serde_json::Value = serde_json::from_str(text).ok()?;
-            let request_id = json.get("request_id").and_then(|id| id.as_str()?.parse().ok());
-            Some(Self { token: Token::new(json.get("token")?.as_u64()?)?, request_id })
-        } else if text.starts_with("export ") {
-            // A key can contain tabs, but not spaces.
-            let variable = |name| text.split(' ').find_map(|word| word.strip_prefix(name));
-            let request_id = variable("TICKETING_REQUEST_ID=").and_then(|id| id.parse().ok());
-            Some(Self { token: parse_token(variable("TICKETING_FENCE=")?)?, request_id })
-        } else {
-            let mut words = text.split_ascii_whitespace();
-            let token = parse_token(words.next()?)?;
-            Some(Self { token, request_id: words.take(2).find_map(|word| word.parse().ok()) })
-        }
-    }
-}
-
-fn parse_token(word: &str) -> Option<Token> {
-    Token::new(word.parse().ok().filter(|_| word.bytes().all(|byte| byte.is_ascii_digit()))?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_token_is_the_first_word() {
-        let token = |text| Receipt::parse(text).map(|receipt| receipt.token.value());
-        for text in ["17", "17\n", " 17 249.750\n", "17\r\n"] {
-            assert_eq!(token(text), Some(17), "{text:?}");
-        }
-        for text in ["", "\n", "0", "+17", "17.5", "-1", "x 17", "18446744073709551616"] {
-            assert_eq!(token(text), None, "{text:?}");
-        }
-    }
-
-    #[test]
-    fn every_format_reads_back_whatever_the_key() {
-        for (json, shell) in [(false, false), (true, false), (false, true)] {
-            for request_id in [None, RequestId::from_bytes([7; 16])] {
-                let receipt = Receipt { token: Token::new(u64::MAX).expect("not 0"), request_id };
-                let line =
-                    receipt.line(&FormatArgs { json, shell }, "'\"\tTICKETING_FENCE=1\t", now(), Some(3));
-                assert_eq!(Receipt::parse(&line), Some(receipt), "{line}");
-            }
-        }
+        let left = valid_until.saturating_since(now()).as_secs_f64();
+        try_report(format_args!("{}\n", self.line(format, key, left, wall_clock(valid_until), slot)))
     }
 }
