@@ -103,3 +103,12 @@ pub use self::peer::{PeerTls, PeerTlsError};
 pub use self::record::Member;
 pub use self::state::Ages;
 pub use self::store::read_checkpoints;
+
+/// The checks that the targets in `fuzz/` run on private parsers.
+#[cfg(fuzzing)]
+#[doc(hidden)]
+pub mod fuzzing {
+    pub use crate::log::fuzzing::*;
+    pub use crate::peer::fuzzing::*;
+    pub use crate::state::fuzzing::*;
+}

@@ -18,6 +18,9 @@ mod deadline;
 mod eager;
 mod exchange;
 mod fields;
+#[cfg(fuzzing)]
+#[doc(hidden)]
+pub mod fuzzing;
 mod gateway;
 mod json;
 mod limits;

@@ -36,6 +36,8 @@ mod diagnostics;
 mod error;
 mod exchange;
 mod forward;
+#[cfg(fuzzing)]
+pub(crate) mod fuzzing;
 pub mod gate;
 #[doc(hidden)]
 pub mod history;

@@ -1,6 +1,8 @@
 //! Loads and reloads the server's secret, admin token, certificate and key.
 
 mod file;
+#[cfg(fuzzing)]
+pub(crate) mod fuzzing;
 mod guessable;
 pub(crate) mod health;
 mod mistakes;

@@ -72,5 +72,15 @@ pub use ticketing_host::socket::configure as configure_socket;
 #[doc(hidden)]
 pub use ticketing_host::thread::{spawn as spawn_thread, start_error as thread_start_error};
 
+/// The checks that the targets in `fuzz/` run on private parsers.
+#[cfg(fuzzing)]
+#[doc(hidden)]
+pub mod fuzzing {
+    #[cfg(feature = "admin")]
+    pub use crate::admin::fuzzing::*;
+    pub use crate::credentials::fuzzing::*;
+    pub use crate::state::fuzzing::*;
+}
+
 /// The number of connections that the admin API serves concurrently.
 const ADMIN_CONNECTIONS: usize = 64;

@@ -52,6 +52,8 @@ pub(crate) mod checkpoints;
 mod disk;
 pub(crate) mod first_token;
 mod format;
+#[cfg(fuzzing)]
+pub(crate) mod fuzzing;
 pub(crate) mod health;
 mod store;
 pub(crate) mod volatile;

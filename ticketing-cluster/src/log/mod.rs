@@ -2,6 +2,8 @@
 
 mod disk;
 mod format;
+#[cfg(fuzzing)]
+pub(crate) mod fuzzing;
 mod journal;
 mod memory;
 mod recovery;

@@ -145,7 +145,7 @@ impl Scan {
     }
 
     /// Reads `len` bytes of a segment, one record at a time, and returns their length without a torn tail.
-    fn read_segment(&mut self, path: &Path, file: &File, len: u64) -> io::Result<u64> {
+    pub(super) fn read_segment(&mut self, path: &Path, file: &File, len: u64) -> io::Result<u64> {
         let mut rest = BufReader::new(file).take(len);
         while rest.limit() > 0 {
             let start = len - rest.limit();
@@ -170,7 +170,7 @@ impl Scan {
                             entries.insert(index, content);
                         }
                         (RaftLogAction::TruncateAfter(last), Some(entries)) => {
-                            entries.split_off(&last.map_or(0, |(_, index)| index + 1));
+                            entries.split_off(&last.map_or(0, |(_, index)| index.saturating_add(1)));
                         }
                         _ => {}
                     }

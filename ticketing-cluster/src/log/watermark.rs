@@ -53,7 +53,7 @@ pub(crate) struct Mark {
 
 impl Mark {
     /// The version (u8), the instance, the position and a CRC-32 of those three.
-    const LEN: usize = 29;
+    pub(super) const LEN: usize = 29;
 
     /// Reads the file. Returns `None` if it is missing, as in a directory written by b4c5df6 or earlier.
     pub(crate) fn read(path: &Path) -> io::Result<Option<Self>> {
@@ -67,7 +67,7 @@ impl Mark {
         copies.into_iter().max_by_key(|mark| mark.position).ok_or_else(corrupt).map(Some)
     }
 
-    fn encode(self) -> [u8; Self::LEN] {
+    pub(super) fn encode(self) -> [u8; Self::LEN] {
         let mut bytes = [VERSION; Self::LEN];
         bytes[1..17].copy_from_slice(&self.instance.to_be_bytes());
         bytes[17..25].copy_from_slice(&self.position.to_be_bytes());
@@ -77,7 +77,7 @@ impl Mark {
     }
 
     /// Returns `None` if the checksum is wrong.
-    fn decode(bytes: &[u8; Self::LEN]) -> Option<io::Result<Self>> {
+    pub(super) fn decode(bytes: &[u8; Self::LEN]) -> Option<io::Result<Self>> {
         let (fields, checksum) = bytes.split_last_chunk()?;
         if crc32fast::hash(fields).to_be_bytes() != *checksum {
             return None;

@@ -4,6 +4,8 @@ mod clones;
 mod confirmed;
 mod connection;
 mod failover;
+#[cfg(fuzzing)]
+pub(crate) mod fuzzing;
 mod half_close;
 mod handshake;
 mod link;

@@ -39,7 +39,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// A frame on the trunk. The follower numbers the streams from 1, and never reuses a number.
 #[derive(Serialize, Deserialize)]
-enum Message {
+pub(super) enum Message {
     /// Opens a stream for a forwarded client.
     Open(u64),
     Data(u64, Bytes),

@@ -3,6 +3,8 @@
 mod age_exchange;
 mod ages;
 mod archive;
+#[cfg(fuzzing)]
+pub(crate) mod fuzzing;
 mod replica;
 mod snapshot;
 mod snapshots;

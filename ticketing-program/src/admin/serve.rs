@@ -33,7 +33,7 @@ pub(super) async fn serve(listener: TcpListener, state: Arc<State>) -> io::Resul
 }
 
 /// Serves one request, and closes the connection at its deadline even if the client is slow.
-async fn serve_one(
+pub(super) async fn serve_one(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     exchange: Exchange,
     slot: Slot,

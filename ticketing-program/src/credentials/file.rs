@@ -51,7 +51,7 @@ pub(super) fn read(path: &Path, shared: &Secret, source: &str) -> Result<Parsed,
     Ok(parsed)
 }
 
-fn parse(text: &str, shared: &Secret, source: &str) -> Result<Parsed, String> {
+pub(super) fn parse(text: &str, shared: &Secret, source: &str) -> Result<Parsed, String> {
     // A file that is being rewritten must not revoke every secret.
     if text.trim_ascii().is_empty() {
         return Err("the file is empty; to have no credentials, leave a # comment in it".to_owned());
