@@ -10,6 +10,8 @@ use crate::record::{BASE_LEVEL, Content};
 
 /// The maximum length of an entry in bytes. A greater length indicates corruption.
 const MAX_ENTRY_LEN: u32 = 64 << 20;
+/// The most bytes that are allocated for an entry before they are read, because the file may end earlier.
+const MAX_PREALLOCATED: u32 = 64 << 10;
 
 /// The length of the log header, and the offset of the cluster name in it.
 const HEADER_LEN: usize = 128;
@@ -103,8 +105,10 @@ impl codeq::Decode for Content {
         if !is_valid || len > MAX_ENTRY_LEN {
             return Err(invalid(format!("corrupt Raft log entry length: {len}")));
         }
-        let mut encoded = vec![0; len as usize];
-        from.read_exact(&mut encoded)?;
+        let mut encoded = Vec::with_capacity(len.min(MAX_PREALLOCATED) as usize);
+        if from.take(len.into()).read_to_end(&mut encoded)? < len as usize {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
         postcard::from_bytes(&encoded).map_err(|error| invalid(format!("corrupt Raft log entry: {error}")))
     }
 }
