@@ -3,14 +3,15 @@
 //! The scope does not follow the broker here. The ticket's validity has its own mutex and timer thread, so that a
 //! blocked I/O task delays no signal, and it is copied into the scope before each step.
 
+use std::any::{self, Any};
 use std::future::poll_fn;
+use std::mem;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::{Pin, pin};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
-use std::{any, mem};
 
 use ticketing_proto::checkpoint::Checkpoint;
 use ticketing_proto::client::{CallError, Scope, ScopeAction, ScopeInput, ScopeOutcome};
@@ -24,6 +25,19 @@ use crate::clock;
 /// The reason that is recorded for work that was told to stop, or whose call was dropped.
 pub(super) const STOPPED: &str = "stopped";
 pub(super) const PANIC: &str = "panic";
+
+/// A panic of the work, until it is reported. The mutex keeps the future of a scoped call `Sync`.
+pub(super) struct Panic(Mutex<Box<dyn Any + Send>>);
+
+impl Panic {
+    fn new(payload: Box<dyn Any + Send>) -> Self {
+        Self(Mutex::new(payload))
+    }
+
+    fn resume(self) -> ! {
+        resume_unwind(self.0.into_inner().unwrap_or_else(PoisonError::into_inner))
+    }
+}
 
 /// The part of a job that stays outside the core.
 pub(super) trait Numbered: Sync {
@@ -93,7 +107,7 @@ pub(super) async fn run_blocking<T, E>(
             let report = move || poll_until(ended_at, report_stop(scope, job, ticket));
             thread::Builder::new().name("ticketing-job".into()).spawn_scoped(threads, report).ok()
         });
-        let result = catch_unwind(AssertUnwindSafe(|| Some(work(ticket.alias()))));
+        let result = catch_unwind(AssertUnwindSafe(|| Some(work(ticket.alias())))).map_err(Panic::new);
         end_work(ticket);
         ended_at.get_or_init(clock::now);
         reporter.inspect(|reporter| reporter.thread().unpark());
@@ -172,7 +186,7 @@ impl Scoped<'_> {
     pub(super) async fn leave<T, E>(
         mut self,
         ended_at: Instant,
-        result: thread::Result<Option<Result<T, E>>>,
+        result: Result<Option<Result<T, E>>, Panic>,
     ) -> Ended<T, E> {
         let (_, validity) = self.ticket.validity();
         self.scope.handle_input(ended_at, validity);
@@ -188,7 +202,10 @@ impl Scoped<'_> {
         };
         self.scope.handle_work_end(ended_at, end);
         let action = self.next_action().await;
-        self.release(action, result.unwrap_or_else(|panic| resume_unwind(panic))).await
+        match result {
+            Ok(result) => self.release(action, result).await,
+            Err(panic) => panic.resume(),
+        }
     }
 
     /// Returns the next action after any warning.
@@ -238,7 +255,7 @@ impl Drop for Unfinished<'_, '_> {
 }
 
 /// Returns the output of `work`, `None` if the signal came first, or its panic.
-async fn until_signal<R>(mut signal: LossWatch, work: impl Future<Output = R>) -> thread::Result<Option<R>> {
+async fn until_signal<R>(mut signal: LossWatch, work: impl Future<Output = R>) -> Result<Option<R>, Panic> {
     let mut work = pin!(work);
     poll_fn(|cx| {
         if Pin::new(&mut signal).poll(cx).is_ready() {
@@ -246,7 +263,7 @@ async fn until_signal<R>(mut signal: LossWatch, work: impl Future<Output = R>) -
         }
         match catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(cx))) {
             Ok(poll) => poll.map(|output| Ok(Some(output))),
-            Err(panic) => Poll::Ready(Err(panic)),
+            Err(panic) => Poll::Ready(Err(Panic::new(panic))),
         }
     })
     .await

@@ -164,3 +164,15 @@ fn closing_does_not_release_while_blocking_work_runs() {
     });
     assert_eq!(loss_of(result), Some((Loss::Closed, Some(1))));
 }
+
+#[test]
+fn the_future_of_a_call_is_send_and_sync() {
+    fn shareable<F: Send + Sync>(future: F) -> F {
+        future
+    }
+    let server = Running::start(Adapter::Mio);
+    let client = connect(Adapter::Mio, &server);
+    let options = options();
+    let call = shareable(client.with_lock(&["k"], &options, async |_| Ok::<_, Infallible>(7)));
+    assert_eq!(block_on(call), Ok(7));
+}
