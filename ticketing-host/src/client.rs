@@ -11,6 +11,7 @@ mod addresses;
 mod call;
 mod compat;
 mod connect;
+mod default_server;
 mod driver;
 mod environment;
 mod expiry;
@@ -58,6 +59,7 @@ pub mod internal {
     use std::sync::Arc;
 
     pub use super::addresses::{Addresses, split_addresses};
+    pub use super::default_server::fall_back_to_default;
     pub use super::environment::config_from_env;
     #[expect(deprecated, reason = "kept for compatibility")]
     pub use super::once::compat::{

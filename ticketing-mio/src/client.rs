@@ -244,6 +244,7 @@ pub struct ClientBuilder {
     secret_loader: Option<SecretLoader>,
     resolver: Option<Resolver>,
     base_protocol: bool,
+    has_default_server: bool,
 }
 
 impl ClientBuilder {
@@ -255,20 +256,20 @@ impl ClientBuilder {
             secret_loader: None,
             resolver: None,
             base_protocol: false,
+            has_default_server: false,
         }
     }
 
     /// Creates a builder from the environment variables of the `ticketing` CLI. Reads the files that they name.
     ///
-    /// `TICKETING_SERVERS` is required. The [async builder](host::ClientBuilder::from_env) lists the variables of the
-    /// secret and of TLS.
+    /// The [async builder](host::ClientBuilder::from_env) lists the variables and their defaults.
     ///
     /// # Errors
-    /// Fails if a variable is missing or invalid, or its file is unusable. The message names the variable, and never
+    /// Fails if a variable is empty or invalid, or its file is unusable. The message names the variable, and never
     /// shows the secret.
     pub fn from_env() -> io::Result<Self> {
         let (config, secret_loader) = internal::config_from_env()?;
-        Ok(Self { config, secret_loader, ..Self::new() })
+        Ok(Self { config, secret_loader, has_default_server: true, ..Self::new() })
     }
 
     /// Adds a server address as `host:port`, or several separated by commas.
@@ -400,13 +401,18 @@ impl ClientBuilder {
         tokens: Range<usize>,
         waker: Arc<Waker>,
     ) -> io::Result<(Client, EmbeddedClient)> {
-        let Self { config, secret_loader, resolver, base_protocol } = self;
+        let Self { mut config, secret_loader, resolver, base_protocol, has_default_server } = self;
+        let expects_secret =
+            has_default_server && internal::fall_back_to_default(&mut config.addresses, &config.secret);
         let addresses = config.addresses.clone();
         let invalid = |error: ConfigError| io::Error::new(io::ErrorKind::InvalidInput, error);
         let start = if base_protocol { internal::start } else { internal::start_extended };
         let shared = start(config).map_err(invalid)?;
         if !base_protocol {
             shared.call(|broker, _| broker.excuse_pauses());
+        }
+        if expects_secret {
+            shared.expect_secret();
         }
         if let Some(loader) = secret_loader {
             shared.set_secret_loader(loader);

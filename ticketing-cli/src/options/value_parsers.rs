@@ -4,12 +4,10 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use ticketing_program::input::check_address;
 pub(crate) use ticketing_program::input::parse_duration as seconds;
+use ticketing_program::input::parse_server_address;
 use ticketing_program::words;
-use ticketing_proto::limits::DEFAULT_PORT;
 use ticketing_proto::sharing::Limit;
-use ticketing_proto::wire::is_address;
 
 /// One or more values, separated by commas or whitespace.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -38,21 +36,7 @@ impl FromStr for ServerAddress {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        // The resolver would read a bare number as an IPv4 address.
-        if let Ok(port @ 1..) = text.parse::<u16>() {
-            return Ok(Self(format!("127.0.0.1:{port}")));
-        }
-        let with_port = format!("{text}:{DEFAULT_PORT}");
-        let bracketed = format!("[{text}]:{DEFAULT_PORT}");
-        let is_bare_v6 = text.parse::<std::net::Ipv6Addr>().is_ok();
-        let candidates = if is_bare_v6 { [bracketed, with_port] } else { [text.to_owned(), with_port] };
-        candidates.into_iter().find(|address| is_address(address)).map(Self).ok_or_else(|| {
-            let cause = check_address(text).err().map(|cause| format!(" ({cause})")).unwrap_or_default();
-            format!(
-                "`{text}` is not an address{cause}; use HOST:PORT, such as lock.example.net:5225 or \
-                 [2001:db8::1]:5225"
-            )
-        })
+        parse_server_address(text).map(Self)
     }
 }
 

@@ -11,7 +11,7 @@ use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::Secret;
 
 use super::reload::SecretLoader;
-use crate::input::{check_address, read_secret};
+use crate::input::{parse_server_address, read_secret};
 
 const SERVERS: &str = "TICKETING_SERVERS";
 /// The variables of the secret and its file. The second pair has the former names.
@@ -21,7 +21,8 @@ const TLS: &str = "TICKETING_TLS";
 const TLS_CA: &str = "TICKETING_TLS_CA";
 const TLS_NAME: &str = "TICKETING_TLS_NAME";
 
-/// Returns the configuration in the process environment, and a loader if the secret is in a file.
+/// Returns the configuration in the process environment, and a loader if the secret is in a file. It has no
+/// address if `TICKETING_SERVERS` is not set.
 ///
 /// # Errors
 /// See [`ClientBuilder::from_env`](super::ClientBuilder::from_env).
@@ -37,7 +38,9 @@ impl<F: Fn(&str) -> Option<OsString>> Environment<F> {
         let addresses = self.addresses()?;
         let (secret, loader) = self.secret()?;
         let config = BrokerConfig { secret, tls: self.tls()?, ..BrokerConfig::new(addresses, 0) };
-        config.check().map_err(|error| invalid(SERVERS, error))?;
+        if self.0(SERVERS).is_some() {
+            config.check().map_err(|error| invalid(SERVERS, error))?;
+        }
         Ok((config, loader))
     }
 
@@ -55,18 +58,13 @@ impl<F: Fn(&str) -> Option<OsString>> Environment<F> {
     }
 
     fn addresses(&self) -> io::Result<Vec<Box<str>>> {
-        let Some(list) = self.text(SERVERS)? else {
-            return Err(invalid(
-                SERVERS,
-                "not set; set it to the servers' addresses, such as 127.0.0.1:5225",
-            ));
-        };
-        let addresses = list.split(',').flat_map(str::split_whitespace);
-        let checked = addresses.map(|address| match check_address(address) {
-            Ok(()) => Ok(address.into()),
-            Err(cause) => Err(invalid(SERVERS, format_args!("invalid address {address:?}: {cause}"))),
+        let list = self.text(SERVERS)?.unwrap_or_default();
+        let words = list.split(',').flat_map(str::split_whitespace);
+        let parsed = words.map(|word| match parse_server_address(word) {
+            Ok(address) => Ok(address.into_boxed_str()),
+            Err(cause) => Err(invalid(SERVERS, cause)),
         });
-        checked.collect()
+        parsed.collect()
     }
 
     fn secret(&self) -> io::Result<(Secret, Option<SecretLoader>)> {
@@ -156,9 +154,15 @@ mod tests {
     }
 
     #[test]
-    fn there_is_no_default_server() {
-        let error = Environment(|_: &str| None).config().expect_err("no server is set");
-        assert!(error.to_string().starts_with("TICKETING_SERVERS: not set"), "{error}");
+    fn addresses_are_completed_as_in_the_cli() {
+        let config = config(&[(SERVERS, "a ::1 17001")]);
+        assert_eq!(config.addresses.join(","), "a:5225,[::1]:5225,127.0.0.1:17001");
+    }
+
+    #[test]
+    fn servers_may_be_unset() {
+        let (config, _) = Environment(|_: &str| None).config().expect("no variable is required");
+        assert!(config.addresses.is_empty());
     }
 
     #[test]
@@ -166,9 +170,9 @@ mod tests {
         for (name, value, cause) in [
             (SERVERS, "", "empty"),
             (SERVERS, " , ", "no address"),
-            (SERVERS, "a", "add the port"),
+            (SERVERS, "a:0", "1 to 65535"),
             (SERVERS, "http://a:1", "not a URL"),
-            (SERVERS, "a:1,a:1", "twice"),
+            (SERVERS, "a,a:5225", "twice"),
             ("TICKETING_SECRET", "", "empty"),
             ("TICKETING_SECRET_FILE", "", "empty"),
             (TLS, "", "empty"),

@@ -23,6 +23,7 @@ use ticketing_proto::wire::extended::Features;
 use super::addresses::split_addresses;
 use super::call::Call;
 use super::connect::{Resolver, TcpConnector, blocking_resolver};
+use super::default_server::fall_back_to_default;
 use super::driver::Driver;
 use super::environment::config_from_env;
 use super::key_watch::KeyWatch;
@@ -261,6 +262,7 @@ pub struct ClientBuilder<R> {
     first_owner: Owner,
     resolver: Option<Resolver>,
     base_protocol: bool,
+    has_default_server: bool,
     runtime: PhantomData<fn() -> R>,
 }
 
@@ -276,6 +278,7 @@ impl<R: Runtime> ClientBuilder<R> {
             first_owner: Owner::FIRST,
             resolver: None,
             base_protocol: false,
+            has_default_server: false,
             runtime: PhantomData,
         }
     }
@@ -284,22 +287,22 @@ impl<R: Runtime> ClientBuilder<R> {
     ///
     /// | Variable | Meaning |
     /// | --- | --- |
-    /// | `TICKETING_SERVERS` | Required: `host:port` addresses, separated by commas or whitespace |
+    /// | `TICKETING_SERVERS` | Addresses, separated by commas or whitespace. The default port is 5225. |
     /// | `TICKETING_SECRET` | The [secret](Self::secret) |
     /// | `TICKETING_SECRET_FILE` | Alternatively, a [file](Self::secret_file) that contains the secret |
     /// | `TICKETING_TLS` | `true` for TLS with the system's CAs. `false` overrides the next two. |
     /// | `TICKETING_TLS_CA` | A PEM file of the only CAs to trust. Implies TLS. |
     /// | `TICKETING_TLS_NAME` | The name to verify in the server's certificate. Implies TLS. |
     ///
-    /// Unlike the CLI, this has no default server and does not read `client.toml`.
+    /// Without the variable or an [`address`](Self::address), the client uses `127.0.0.1:5225`, and logs a warning at
+    /// any sign that you meant another server. Unlike the CLI, it does not read `client.toml`.
     ///
     /// # Errors
-    /// Fails if no server is set, a variable is empty or invalid, both variables of the secret are set, a file is
-    /// unusable, or TLS is requested without the `tls` feature. The message names the variable, and never shows
-    /// the secret.
+    /// Fails if a variable is empty or invalid, both variables of the secret are set, a file is unusable, or TLS is
+    /// requested without the `tls` feature. The message names the variable, and never shows the secret.
     pub fn from_env() -> io::Result<Self> {
         let (BrokerConfig { addresses, secret, tls, .. }, secret_loader) = config_from_env()?;
-        Ok(Self { addresses, secret, secret_loader, tls, ..Self::new() })
+        Ok(Self { addresses, secret, secret_loader, tls, has_default_server: true, ..Self::new() })
     }
 
     /// Adds a server address as `host:port`, or several separated by commas.
@@ -397,7 +400,9 @@ impl<R: Runtime> ClientBuilder<R> {
     ///
     /// # Panics
     /// With tokio, panics outside a runtime or if the runtime's I/O or time driver is disabled.
-    pub fn build(self) -> Result<Client, ConfigError> {
+    pub fn build(mut self) -> Result<Client, ConfigError> {
+        let expects_secret =
+            self.has_default_server && fall_back_to_default(&mut self.addresses, &self.secret);
         let config = BrokerConfig {
             secret: self.secret,
             tls: self.tls,
@@ -408,6 +413,9 @@ impl<R: Runtime> ClientBuilder<R> {
         let shared = if self.base_protocol { super::start(config) } else { super::start_extended(config) }?;
         if !self.base_protocol {
             shared.call(|broker, _| broker.excuse_pauses());
+        }
+        if expects_secret {
+            shared.expect_secret();
         }
         if let Some(loader) = self.secret_loader {
             shared.set_secret_loader(loader);

@@ -2,6 +2,7 @@
 
 use std::net::Ipv6Addr;
 
+use ticketing_proto::limits::DEFAULT_PORT;
 use ticketing_proto::wire::is_address;
 
 /// Checks that `address` is a `host:port` that can be connected to and sent in a redirect. Does not resolve it.
@@ -30,6 +31,28 @@ pub fn check_address(address: &str) -> Result<(), String> {
         None => is_name_or_ipv4(host),
     };
     if is_host && is_address(address) { Ok(()) } else { expected(" with a valid host name or IP address") }
+}
+
+/// Returns the `host:port` of a server that is named as `host:port`, `host` for the default port, or a loopback port.
+///
+/// # Errors
+/// Returns a message that names the text and the cause.
+pub fn parse_server_address(text: &str) -> Result<String, String> {
+    // The resolver would read a bare number as an IPv4 address.
+    if let Ok(port @ 1..) = text.parse::<u16>() {
+        return Ok(format!("127.0.0.1:{port}"));
+    }
+    let with_port = format!("{text}:{DEFAULT_PORT}");
+    let bracketed = format!("[{text}]:{DEFAULT_PORT}");
+    let is_bare_v6 = text.parse::<Ipv6Addr>().is_ok();
+    let candidates = if is_bare_v6 { [bracketed, with_port] } else { [text.to_owned(), with_port] };
+    candidates.into_iter().find(|address| is_address(address)).ok_or_else(|| {
+        let cause = check_address(text).err().map(|cause| format!(" ({cause})")).unwrap_or_default();
+        format!(
+            "`{text}` is not an address{cause}; use HOST:PORT, such as lock.example.net:5225 or \
+             [2001:db8::1]:5225"
+        )
+    })
 }
 
 fn is_name_or_ipv4(host: &str) -> bool {
