@@ -91,7 +91,7 @@ impl Holds {
         self.grant_if_admitted(&lookups, terms)
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn grant_if_admitted(&mut self, lookups: &[KeyLookup<'_>], terms: Terms) -> Effect {
         for lookup in lookups {
             if let Some(hold) =

@@ -149,7 +149,7 @@ impl Deadlines {
     }
 
     /// Starts the timer of a value that is in no list.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn set<T: Timed>(&mut self, slab: &mut Slab<T>, index: u32, list: ListId, deadline: Instant) {
         let values = &mut self.lists[usize::from(list.0)];
         let was_empty = values.is_empty();
@@ -161,7 +161,7 @@ impl Deadlines {
     }
 
     /// Cancels the timer of the value that has `links` in `list`.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn cancel<T: Timed>(&mut self, slab: &mut Slab<T>, list: ListId, links: Links) {
         let values = &mut self.lists[usize::from(list.0)];
         values.remove(slab, links, T::links);

@@ -216,7 +216,7 @@ impl<X: Default> Holds<X> {
     }
 
     /// Finds the entry of `key`. That is fastest if `token` was recently issued for this key alone.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn find(&self, key: KeyRef<'_>, token: Option<u64>) -> Option<Found> {
         let hinted = token.and_then(|token| self.find_hashed(self.hints.get(token)?, key));
         hinted.or_else(|| self.find_without_hint(key))
@@ -233,7 +233,7 @@ impl<X: Default> Holds<X> {
         self.hints.set(self.last_token.wrapping_add(1), hash);
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn look_up<'a>(&self, key: KeyRef<'a>) -> KeyLookup<'a> {
         let hash = self.hash(key);
         let found = self.find_hashed(hash, key);
@@ -241,7 +241,7 @@ impl<X: Default> Holds<X> {
     }
 
     /// Returns the id of a key, and adds an entry if it has none.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn add_key(&mut self, lookup: KeyLookup<'_>) -> KeyId {
         match lookup {
             KeyLookup::Known(id) => id,
@@ -256,7 +256,7 @@ impl<X: Default> Holds<X> {
     }
 
     /// Like [`add_key`](Self::add_key) for several keys. Returns their ids in `buffer`.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn add_keys<'a>(&mut self, lookups: &[KeyLookup<'_>], buffer: &'a mut [KeyId]) -> &'a [KeyId] {
         for (&lookup, id) in lookups.iter().zip(&mut *buffer) {
             *id = self.add_key(lookup);
@@ -348,7 +348,7 @@ impl<X: Default> Holds<X> {
     }
 
     /// Returns the key of a hold that is a member of a [group](Groups).
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn shared_key(&self, hold: Record) -> Option<KeyId> {
         if let &[key] = self.key_set(hold)? { Some(key) } else { None }
     }
@@ -360,7 +360,7 @@ impl<X: Default> Holds<X> {
     }
 
     /// Returns the hold that `token` has on `key`.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn holder_with(&self, key: KeyId, token: u64) -> Option<Record> {
         let hold = self.stored_at(key)?;
         let hold = match hold.details {
@@ -414,13 +414,13 @@ impl<X: Default> Holds<X> {
     }
 
     /// Returns the keys of a hold in ascending order.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn keys<'a>(&'a self, hold: &'a Record) -> &'a [KeyId] {
         self.key_set(*hold).unwrap_or(slice::from_ref(&hold.key))
     }
 
     /// Returns the keys of a hold that has more than one, or is a member of a [group](Groups).
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn key_set(&self, hold: Record) -> Option<&[KeyId]> {
         let keys = self.details(hold)?.keys;
         (keys != NONE).then(|| &*self.key_sets[keys])
@@ -459,7 +459,7 @@ impl<X: Default> Holds<X> {
     }
 
     /// Adds a hold on `keys`, which are in ascending order and [admit](Self::admits) it.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn insert(&mut self, keys: &[KeyId], token: Token, terms: Terms) -> Record {
         let Terms { lease, owner, label, limit, slot } = terms;
         let is_member = !limit.is_exclusive();
@@ -504,7 +504,7 @@ impl<X: Default> Holds<X> {
     }
 
     /// Removes a hold, given its `keys`. Their entries stay.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn remove(&mut self, hold: Record, keys: &[KeyId]) {
         if hold.key == keys[0] {
             for key in keys {
@@ -560,7 +560,7 @@ impl<X: Default> Holds<X> {
         self.key_hasher.hash(key.as_bytes()) as u32
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn find_hashed(&self, hash: u32, key: KeyRef<'_>) -> Option<Found> {
         self.by_key.find(hash, |index| self.entries[index].key.as_bytes() == key.as_bytes())
     }

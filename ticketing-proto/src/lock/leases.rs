@@ -156,7 +156,7 @@ impl<J: Journal> Leases<J> {
     }
 
     /// Returns the nanoseconds from the grant to `now`, which must not be after the deadline.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn held_for(&self, now: Instant, hold: Record) -> u64 {
         let total =
             self.holds.extension(hold).map_or(hold.lease.nanos(), |extension| extension.total.nanos());
@@ -184,7 +184,7 @@ impl<J: Journal> Leases<J> {
     }
 
     /// Grants `keys`, which admit the hold and are not idle. A token must be available.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn grant(&mut self, now: Instant, keys: &[KeyId], terms: Terms) -> Record {
         self.journal.append(|entry| {
             let keys = names(&self.holds, keys);
@@ -210,7 +210,7 @@ impl<J: Journal> Leases<J> {
 
     /// Ends a hold, given its `keys`. The caller must then grant each key, leave it to its waiters, or free
     /// it.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn end(&mut self, hold: Record, keys: &[KeyId], is_expired: bool) {
         self.journal.append(|entry| {
             let keys = names(&self.holds, keys);
@@ -320,7 +320,7 @@ impl<J: Journal> Leases<J> {
 }
 
 /// Starts a hold's timer. `deadline` must not precede any other that was set for the same `lease`.
-#[inline(always)]
+#[cfg_attr(not(ticketing_small), inline(always))]
 fn set_deadline(
     deadlines: &mut Deadlines,
     entries: &mut KeyEntries,

@@ -55,7 +55,7 @@ impl List {
     }
 
     /// Like [`push`](Self::push), and passes the value to `update` without looking it up again.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn push_with<T>(
         &mut self,
         slab: &mut Slab<T>,
@@ -74,7 +74,7 @@ impl List {
     }
 
     /// Unlinks the value that has the links `gone`.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn remove<T>(
         &mut self,
         slab: &mut Slab<T>,
@@ -148,7 +148,7 @@ impl Queue {
     }
 
     /// Unlinks the value at `index`, which has the links `gone`.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn remove<T>(
         &mut self,
         slab: &mut Slab<T>,

@@ -57,7 +57,7 @@ impl<T> Slab<T> {
     ///
     /// # Panics
     /// If more than 2^32 - 2 values are stored.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn insert(&mut self, value: T) -> u32 {
         let at = self.chunk_with_room();
         let chunk = &mut self.chunks[at];
@@ -80,7 +80,7 @@ impl<T> Slab<T> {
     ///
     /// # Panics
     /// If `index` is vacant.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn remove(&mut self, index: u32) -> T {
         let (at, entry) = locate(index);
         let chunk = &mut self.chunks[at];
@@ -149,7 +149,7 @@ impl<T> Slab<T> {
     }
 
     /// Returns the lowest chunk with room, and appends one if necessary.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn chunk_with_room(&mut self) -> usize {
         match self.room.get(self.first_room) {
             Some(&word) if word != 0 => self.first_room * WORD + word.trailing_zeros() as usize,
@@ -212,7 +212,7 @@ impl<T> Slab<T> {
 impl<T> core::ops::Index<u32> for Slab<T> {
     type Output = T;
 
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn index(&self, index: u32) -> &T {
         let (at, entry) = locate(index);
         match &self.chunks[at].entries[entry] {
@@ -223,7 +223,7 @@ impl<T> core::ops::Index<u32> for Slab<T> {
 }
 
 impl<T> core::ops::IndexMut<u32> for Slab<T> {
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn index_mut(&mut self, index: u32) -> &mut T {
         let (at, entry) = locate(index);
         match &mut self.chunks[at].entries[entry] {
@@ -244,7 +244,7 @@ impl<T> Chunk<T> {
         self.vacant = NONE;
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn insert(&mut self, value: T) -> usize {
         self.used += 1;
         if self.vacant == NONE {
@@ -261,7 +261,7 @@ impl<T> Chunk<T> {
         at
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn remove(&mut self, at: usize) -> T {
         let Entry::Used(value) =
             core::mem::replace(&mut self.entries[at], Entry::Vacant { next: self.vacant })

@@ -301,12 +301,12 @@ impl<J: Journal> Table<J> {
 }
 
 impl<J: Journal> Locks for Table<J> {
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn acquire(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome> {
         self.acquire_base(now, Request { acquire, keys: &[key], kind: Kind::Single })
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn release(&mut self, now: Instant, release: Release, key: KeyRef<'_>) -> Option<Outcome> {
         let caller = Caller::new(release.connection, release.id);
         outcome_of(self.release_keys(now, caller, release.token, &[key], true))
@@ -329,7 +329,7 @@ impl<J: Journal> Locks for Table<J> {
         self.supports_extension
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn execute(&mut self, now: Instant, caller: Caller<'_>, operation: &Operation<'_>) -> Option<Status> {
         if !self.supports_extension {
             return Some(unavailable(self, operation));
@@ -400,7 +400,7 @@ impl<J: Journal> Locks for Table<J> {
         matches!(&self.storage, Storage::Host(unsaved) if unsaved.has_batch())
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn take_detail(&mut self, connection: ConnectionId, id: u64) -> Option<Detail> {
         if self.details.is_empty() { None } else { self.remove_detail((connection, id)) }
     }

@@ -158,7 +158,7 @@ impl Waiting {
     }
 
     /// Returns where to send a waiter's reply. `copy` must be its [copy](Self::copy_of).
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn recipient(&self, waiter: u32, copy: Option<&QueuedCopy>) -> Recipient {
         let (connection, id) = self.origin(waiter);
         let (key, is_set) = match self.direct_key(waiter) {
@@ -229,7 +229,7 @@ impl Waiting {
     }
 
     /// Returns the terms of the hold that a waiter asks for. `copy` must be its [copy](Self::copy_of).
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn terms_of(&self, waiter: u32, copy: Option<QueuedCopy>) -> Terms {
         let lease = self.lease_of(waiter);
         if let Some(QueuedCopy { request, label, attempt, limit, .. }) = copy {
@@ -303,7 +303,7 @@ impl Waiting {
     }
 
     /// Removes a waiter from all its queues.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn leave(&mut self, queues: &mut KeyEntries, waiter: u32) {
         self.unregister(waiter);
         let left = self.waiters.remove(waiter);
@@ -364,7 +364,7 @@ impl Waiting {
     }
 
     /// Reverses [`attach`](Self::attach).
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn detach(&mut self, waiter: Waiter) {
         if waiter.list == ListId::NONE {
             self.untimed.remove(&mut self.waiters, waiter.in_timeouts, Waiter::links);

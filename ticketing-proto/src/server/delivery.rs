@@ -244,7 +244,7 @@ impl<'a, C: Codec> Answers<'a, C> {
     }
 
     /// Queues the reply to the current request.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn answer_immediately(&mut self, answered: &Answered<'_>) {
         let frame = self.delivery.begin_immediate_answer(answered.asked, revocable(answered.outcome));
         C::answer(answered, frame.bytes);

@@ -102,7 +102,7 @@ fn encode_visible(id: u64, state: &KeyState, scope: Option<&Credential>, out: &m
     encode_holders(id, &state, out);
 }
 
-#[inline(always)]
+#[cfg_attr(not(ticketing_small), inline(always))]
 pub(super) fn reply(id: u64, status: &Status, slot: u16) -> Reply<'static> {
     match *status {
         Status::Granted { grant, queued } => {

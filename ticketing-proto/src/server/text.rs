@@ -125,7 +125,7 @@ impl Codec for Requests {
     }
 
     /// Appends nothing for [`Outcome::Unknown`], which closes the connection instead.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn answer(&Answered { id, key, outcome, .. }: &Answered<'_>, out: &mut Vec<u8>) {
         let key = key.as_bytes();
         match outcome {

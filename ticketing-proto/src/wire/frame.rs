@@ -80,7 +80,7 @@ pub struct Frame<'a, D> {
 
 impl<'a, D: Direction> Frame<'a, D> {
     /// Splits off the first frame of `bytes`. Returns `None` if it is incomplete or invalid.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn split(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
         let (&op, rest) = bytes.split_first()?;
         // The binary header may contain LF (`FR-2`), so the search starts after it.
@@ -154,7 +154,7 @@ impl<D: Direction> Decoder<D> {
     ///
     /// # Errors
     /// Returns [`DecodeError::UnknownOp`] at the opcode, or [`DecodeError::LineTooLong`] at byte 193.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub fn next<'a, 'input: 'a>(
         &'a mut self,
         input: &mut &'input [u8],

@@ -132,7 +132,7 @@ impl<'a> Reply<'a> {
 }
 
 /// Appends an `A` frame. These encoders take unvalidated fields, because T2 allows owner 0.
-#[inline(always)]
+#[cfg_attr(not(ticketing_small), inline(always))]
 pub(crate) fn acquired(token: Token, owner: u64, key: &[u8], out: &mut Vec<u8>) {
     let [t0, t1, t2, t3, t4, t5, t6, t7] = token.value().to_be_bytes();
     let [o0, o1, o2, o3, o4, o5, o6, o7] = owner.to_be_bytes();
@@ -151,7 +151,7 @@ pub(crate) fn busy(owner: u64, key: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Appends an `R`.
-#[inline(always)]
+#[cfg_attr(not(ticketing_small), inline(always))]
 pub(crate) fn released(token: u64, key: &[u8], out: &mut Vec<u8>) {
     encode_with_word(out, b'R', token, key);
 }

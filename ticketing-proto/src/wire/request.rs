@@ -93,7 +93,7 @@ impl<'a> Request<'a> {
     ///
     /// # Errors
     /// Returns the first [`RequestError`] that applies.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub fn parse(frame: Frame<'a, FromClient>) -> Result<Self, RequestError> {
         match *frame.header {
             [wait, lease, o0, o1, o2, o3, o4, o5, o6, o7] => {

@@ -20,7 +20,7 @@ use crate::time::Instant;
 
 impl<J: Journal> Table<J> {
     /// Executes an acquire of a base protocol. Returns `None` if it queues, or if its grant is withheld.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn acquire_base(&mut self, now: Instant, request: Request<'_>) -> Option<Outcome> {
         let outcome = outcome_of(self.acquire_request(now, request))?;
         let Acquire { connection, id, lease, .. } = request.acquire;
@@ -42,7 +42,7 @@ impl<J: Journal> Table<J> {
     }
 
     /// Like [`acquire_copy`](Self::acquire_copy), but a failure does not finish the request.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn try_copy(&mut self, now: Instant, caller: Caller<'_>, copy: &Resumable<'_>) -> Status {
         let Caller { connection, id, .. } = caller;
         let acquire = Acquire { connection, id, wait: Some(copy.wait), lease: copy.lease };
@@ -54,7 +54,7 @@ impl<J: Journal> Table<J> {
         status
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn acquire_request(&mut self, now: Instant, request: Request<'_>) -> Status {
         let now = self.leases.advance_clock(now);
         let mut status = self.try_acquire(now, request);
@@ -67,7 +67,7 @@ impl<J: Journal> Table<J> {
         status
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn try_acquire(&mut self, now: Instant, request: Request<'_>) -> Status {
         // The limit is checked before this acquire counts against it.
         let mut is_admitted = !self.acquires.is_closed() && !self.bound.refuses(request.acquire.lease);
@@ -100,7 +100,7 @@ impl<J: Journal> Table<J> {
     }
 
     /// Looks up a key and processes its due deadlines.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn look_up<'a>(&mut self, now: Instant, key: KeyRef<'a>) -> KeyLookup<'a> {
         let lookup = self.leases.holds.look_up(key);
         if let Some(key) = lookup.id() {
@@ -109,7 +109,7 @@ impl<J: Journal> Table<J> {
         lookup
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn grant_or_queue(&mut self, now: Instant, request: Request<'_>, lookups: &[KeyLookup<'_>]) -> Status {
         for &lookup in lookups {
             if self.is_used(lookup) && !self.can_join(request, lookup) {
@@ -139,7 +139,7 @@ impl<J: Journal> Table<J> {
     }
 
     /// Creates a hold on `keys` that admit it and already count as used. A token must be available.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn grant(
         &mut self,
         now: Instant,
@@ -176,7 +176,7 @@ impl<J: Journal> Table<J> {
     }
 
     /// Counts keys as used, and returns their ids in `buffer`. The caller must grant them or queue for them.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn use_keys<'a>(&mut self, lookups: &[KeyLookup<'_>], buffer: &'a mut [KeyId]) -> &'a [KeyId] {
         for &lookup in lookups {
             if !self.is_used(lookup) {

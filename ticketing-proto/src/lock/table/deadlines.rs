@@ -33,7 +33,7 @@ impl<J: Journal> Table<J> {
     }
 
     /// Returns the hold that `token` has on `key` if its lease is running. Otherwise expires an overdue hold.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn live_hold(&mut self, now: Instant, key: KeyId, token: u64) -> Option<Record> {
         let hold = self.leases.holds.holder_with(key, token);
         if hold.is_some_and(|hold| self.leases.deadline(hold) > now) {
@@ -88,7 +88,7 @@ impl<J: Journal> Table<J> {
 
     /// Processes due deadlines, then rejects waiters if the tokens are exhausted, then answers watchers.
     /// Takes at most `BUDGET` steps, and returns whether no work remains.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn process_due(&mut self, now: Instant) -> bool {
         !self.may_be_due(now)
             || (0..BUDGET).any(|_| !self.process_first(now) && !self.drain_one() && !self.answer_watcher(now))

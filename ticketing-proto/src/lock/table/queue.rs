@@ -101,7 +101,7 @@ impl<J: Journal> Table<J> {
     }
 
     /// Grants a waiter its keys if it is first in each queue and fits (`SH-2`), and then returns its limit.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn try_promote(&mut self, now: Instant, waiter: u32) -> Option<Limit> {
         let Some(key) = self.waiting.direct_key(waiter) else { return self.try_promote_any(now, waiter) };
         // Separate calls let the compiler specialize the grant for each protocol.
@@ -131,7 +131,7 @@ impl<J: Journal> Table<J> {
     }
 
     /// Returns the limit, or `None` if the tokens are exhausted. All waiters are then being rejected (`FI-6`).
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn grant_to_waiter(
         &mut self,
         now: Instant,
@@ -203,7 +203,7 @@ impl<J: Journal> Table<J> {
     }
 
     /// Builds a waiter's final reply in its protocol.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn reply_to(&mut self, waiter: u32, recipient: Recipient, status: Status) -> Reply {
         if self.events.is_some() {
             self.note_waiter(waiter, status);
@@ -249,7 +249,7 @@ impl<J: Journal> Table<J> {
         }
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn dequeue(&mut self, waiter: u32) {
         self.waiting.leave(&mut self.leases.holds.entries, waiter);
         self.waiters.lower(1);
@@ -263,7 +263,7 @@ impl<J: Journal> Table<J> {
     }
 
     /// Stops counting a key that has become unused. `found` lets its entry be removed immediately.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn free(&mut self, key: KeyId, found: Option<Found>) {
         match found {
             Some(found) => self.leases.holds.remove_found(found),

@@ -34,7 +34,7 @@ pub(super) enum Live {
 impl<J: Journal> Table<J> {
     /// Ends a hold and passes its keys on. `found` is a fresh lookup of one of its keys, if the caller has
     /// one.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn end_hold(&mut self, now: Instant, hold: Record, reason: End, found: Option<Found>) {
         match self.leases.holds.key_set(hold) {
             None => self.end_keys(now, hold, &[hold.key], reason, found),
@@ -45,7 +45,7 @@ impl<J: Journal> Table<J> {
         }
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn end_keys(&mut self, now: Instant, hold: Record, keys: &[KeyId], reason: End, found: Option<Found>) {
         let is_expired = matches!(reason, End::Expired);
         let is_replaced = matches!(reason, End::Replaced);
@@ -106,7 +106,7 @@ impl<J: Journal> Table<J> {
 
     /// Releases the hold that `token` has on `keys` (`OP-5`). With `is_exact`, they must be all of its keys;
     /// otherwise one suffices (`XA-8`).
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn release_keys(
         &mut self,
         now: Instant,
@@ -197,7 +197,7 @@ impl<J: Journal> Table<J> {
     }
 
     /// Returns whether the caller's credential covers every key of a hold or waiter.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(super) fn permits(&self, caller: Caller<'_>, live: Live) -> bool {
         let Some(scope) = caller.scope else { return true };
         let is_covered = |key| scope(self.leases.holds.key(key).as_key_ref());

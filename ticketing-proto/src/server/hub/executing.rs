@@ -205,7 +205,7 @@ impl<L: Locks> Serving<'_, L> {
     }
 
     /// Counts an acquire as in flight and returns its operation, or rejects it because its stamp is stale.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn admit_copy<'a>(
         &mut self,
         acquire: Acquire<'a>,
@@ -243,7 +243,7 @@ impl<L: Locks> Serving<'_, L> {
         delivery.push_frame(|out| reply.encode(out));
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn execute(&mut self, id: u64, operation: &Operation<'_>, batch: &mut Batch<'_>) {
         let delivery = &mut *batch.delivery;
         let scope = batch.scope;

@@ -58,7 +58,7 @@ impl<L: Locks> Service for Serving<'_, L> {
         self.extension.serve.ok_or(CloseReason::NotActive)?(self, session, input, delivery, scope)
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn serve<'a, C: Codec>(&mut self, request: Request<'a, C::Set<'a>>, answers: &mut Answers<'_, C>) {
         self.statistics.frames_in += 1;
         let is_active = matches!(self.wire_role, WireRole::Active);
@@ -160,7 +160,7 @@ impl<L: Locks> Serving<'_, L> {
     }
 
     /// Queues the reply, or defers it if there is no outcome yet.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn answer<C: Codec>(
         &mut self,
         answers: &mut Answers<'_, C>,
@@ -184,7 +184,7 @@ impl<L: Locks> Serving<'_, L> {
         }
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn reply_now<C: Codec>(&mut self, answers: &mut Answers<'_, C>, answered: &Answered<'_>) {
         self.statistics.count(answered.asked, answered.outcome);
         answers.answer_immediately(answered);

@@ -274,7 +274,7 @@ impl<'a> Reply<'a> {
     }
 
     /// Appends the frame. An address must satisfy [`is_address`].
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub fn encode(&self, out: &mut Vec<u8>) {
         match *self {
             Self::Acquired { id, token, queued_ms } => {

@@ -298,13 +298,13 @@ impl<'a> Request<'a> {
 
 impl<'a> Acquire<'a> {
     /// Parses an `A` frame.
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     pub(crate) fn parse(frame: Frame<'a, FromClient>) -> Result<Self, Invalid> {
         let mut fields = frame.fields();
         Self::from_fields(fields.id()?, fields)
     }
 
-    #[inline(always)]
+    #[cfg_attr(not(ticketing_small), inline(always))]
     fn from_fields(id: u64, mut fields: Fields<'a>) -> Result<Self, Invalid> {
         let mut head = Fields::new(fields.slice(HEAD_LEN)?);
         let stamp = head.u32()?;
@@ -371,7 +371,7 @@ impl<'a> Acquire<'a> {
 }
 
 /// Parses an `R` frame into its ID, token and key.
-#[inline(always)]
+#[cfg_attr(not(ticketing_small), inline(always))]
 pub(crate) fn parse_release(frame: Frame<'_, FromClient>) -> Result<(u64, u64, KeyRef<'_>), Invalid> {
     let mut fields = frame.fields();
     let id = fields.id()?;
@@ -427,7 +427,7 @@ const fn refused(id: u64, reason: Reason) -> Invalid {
     Invalid::Refused(Refused { id, reason })
 }
 
-#[inline(always)]
+#[cfg_attr(not(ticketing_small), inline(always))]
 fn valid_key(id: u64, bytes: &[u8]) -> Result<KeyRef<'_>, Invalid> {
     KeyRef::new_scanned(bytes, scan::first_non_plain(bytes).is_none())
         .map_err(|_| refused(id, Reason::BadKey))
