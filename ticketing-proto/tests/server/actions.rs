@@ -1,5 +1,5 @@
 //! Applies arbitrary bytes, write reports and times to a server, in any order. Checks that it never panics,
-//! sends only valid replies and leaks nothing.
+//! sends only valid replies, respects a credential, repeats no token after a restart and leaks nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,9 +7,11 @@ use std::time::Duration;
 use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::limits::{Limits, MAX_BATCH, MAX_FRAME_LEN};
 use ticketing_proto::lock::TokenRange;
-use ticketing_proto::server::{Server, ServerConfig, ServerEvent};
+use ticketing_proto::server::{
+    Credential, Credentials, Hub, Server, ServerConfig, ServerEvent, StoreResult, Stored,
+};
 use ticketing_proto::time::Instant;
-use ticketing_proto::wire::auth::Secret;
+use ticketing_proto::wire::auth::{Secret, nonce_text, respond};
 use ticketing_proto::wire::{Decoder, FromServer, Reply};
 
 /// One input to the server. Connection indices wrap around.
@@ -28,6 +30,24 @@ pub(crate) enum Action {
     TimeGoesBack(Duration),
     Events(usize),
     ShutDown,
+    /// Admits only a credential for [`PREFIX`] from now on.
+    Restrict,
+    /// Performs the write that a durable server needs, and reports whether it has succeeded.
+    Store(bool),
+    /// Replaces the server with a durable one, which continues from the last successful write.
+    Restart,
+}
+
+const PREFIX: &str = "k";
+
+fn secret() -> Secret {
+    Secret::new(*b"team")
+}
+
+fn restrict(now: Instant, server: &mut Server) {
+    let credential = Credential::new("team", secret(), [PREFIX]).expect("a valid credential");
+    let named = Credentials::new(vec![credential]).expect("one credential");
+    server.change(now, |hub| hub.set_credentials(Secret::default(), Some(named)));
 }
 
 /// Decodes one client's stream: the challenge, then replies.
@@ -36,6 +56,8 @@ struct Inbox {
     is_past_the_challenge: bool,
     /// Set after an invalid write report, which makes the stream's content unknown.
     is_lost: bool,
+    /// Whether the client has logged in with the credential.
+    is_restricted: bool,
     decoder: Decoder<FromServer>,
 }
 
@@ -50,7 +72,8 @@ impl Inbox {
             bytes = line.map_or(&[], |at| &bytes[at + 1..]);
         }
         while let Some(frame) = self.decoder.next(&mut bytes).expect("frames") {
-            if let Reply::Acquired { token, .. } = Reply::parse(frame).expect("a reply") {
+            if let Reply::Acquired { token, key, .. } = Reply::parse(frame).expect("a reply") {
+                assert!(!self.is_restricted || key.as_str().starts_with(PREFIX), "{key:?} is not covered");
                 assert!(tokens.insert(token), "token {token} was given twice (FI-6)");
             }
         }
@@ -60,7 +83,7 @@ impl Inbox {
 /// Applies the actions, disconnects all clients and expires all leases.
 pub(crate) fn run(limits: Limits, actions: impl IntoIterator<Item = Action>) {
     let mut now = Instant::from_origin(Duration::from_secs(1_000_000));
-    let config = ServerConfig {
+    let config = || ServerConfig {
         secret: Secret::default(),
         limits,
         tokens: TokenRange {
@@ -70,7 +93,10 @@ pub(crate) fn run(limits: Limits, actions: impl IntoIterator<Item = Action>) {
         hash_seed: [5, 6],
         tls: None,
     };
-    let mut server = Server::new(now, config).expect("limits above 0");
+    let mut server = Server::new(now, config()).expect("limits above 0");
+    let mut is_restricted = false;
+    let mut disk: Option<Vec<u8>> = None;
+    let mut is_durable = false;
     let mut ids = Vec::new();
     // The server clamps time, so track the latest time passed to it.
     let mut latest = now;
@@ -87,9 +113,15 @@ pub(crate) fn run(limits: Limits, actions: impl IntoIterator<Item = Action>) {
         match action {
             Action::Connect => accept(&mut server, now, &mut ids),
             Action::Login => {
-                accept(&mut server, now, &mut ids);
-                if let Some(&id) = ids.last() {
-                    server.handle_data(now, id, &[&[b'x'; 43][..], b"\n"].concat());
+                let nonce = [ids.len() as u8; 32];
+                if let Ok(id) = server.accept(now, nonce) {
+                    ids.push(id);
+                    inboxes.entry(id).or_default().is_restricted = is_restricted;
+                    server.handle_data(
+                        now,
+                        id,
+                        &[&respond(&secret(), &nonce_text(&nonce))[..], b"\n"].concat(),
+                    );
                 }
             }
             Action::Data(at, data) => server.handle_data(now, pick(at), &data),
@@ -128,6 +160,34 @@ pub(crate) fn run(limits: Limits, actions: impl IntoIterator<Item = Action>) {
                 }
             }
             Action::ShutDown => server.shut_down(now),
+            Action::Restrict => {
+                is_restricted = true;
+                restrict(now, &mut server);
+            }
+            Action::Store(has_succeeded) => {
+                if let Some(store) = server.change(now, Hub::poll_store) {
+                    let mut result = StoreResult::Failed;
+                    if has_succeeded {
+                        disk = Some(store.bytes().to_vec());
+                        result = StoreResult::Durable;
+                    }
+                    server.change(now, |hub| hub.handle_stored(now, store, result));
+                }
+            }
+            Action::Restart => {
+                let mut hub = Hub::new(now, config()).expect("limits above 0");
+                hub.restore(now, disk.as_deref().map_or(Stored::Nothing, Stored::Snapshot))
+                    .expect("a snapshot");
+                hub.offer_extension(false);
+                server = Server::with_hub(hub);
+                ids.clear();
+                inboxes.clear();
+                is_restricted = false;
+                // The first server stores nothing, so its tokens may repeat.
+                if !std::mem::replace(&mut is_durable, true) {
+                    tokens.clear();
+                }
+            }
         }
         latest = latest.max(now);
         assert_eq!(server.poll_timeout().is_some(), server.timeout_reason().is_some());
@@ -143,5 +203,6 @@ pub(crate) fn run(limits: Limits, actions: impl IntoIterator<Item = Action>) {
         now = now + Duration::from_secs(1);
         server.handle_timeout(now);
     }
-    assert_eq!((server.hub().usage().keys.used, server.poll_timeout()), (0, None));
+    assert_eq!(server.hub().usage().keys.used, 0);
+    assert!(is_durable || server.poll_timeout().is_none());
 }

@@ -5,6 +5,7 @@
 mod broker;
 mod config;
 mod extended;
+mod extended_server;
 #[path = "../../support/frames.rs"]
 mod frames;
 #[expect(dead_code, reason = "shared with other test binaries")]
@@ -20,7 +21,8 @@ mod wires;
 
 pub(crate) use broker::broker;
 pub(crate) use config::config;
-pub(crate) use extended::{extended_frames, extended_server};
+pub(crate) use extended::extended_frames;
+pub(crate) use extended_server::extended_server;
 pub(crate) use pem::pem;
 pub(crate) use server::server;
 pub(crate) use table::table;

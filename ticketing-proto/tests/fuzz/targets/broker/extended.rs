@@ -4,20 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use arbitrary::{Result, Unstructured};
+use ticketing_proto::checkpoint::{Checkpoint, Report, RunResult};
 use ticketing_proto::client::{AcquireId, AcquireOptions, CallError, CallId, Cancelled, Event, LockOptions};
 use ticketing_proto::id::{ConnectionId, Position, RequestId, Token};
 use ticketing_proto::key::Key;
+use ticketing_proto::label::Label;
 use ticketing_proto::sharing::{KeyState, Version};
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::extended::{
-    Decoder, Features, Reason, Reply, Request, encode_blocked, encode_holders,
+    Decoder, Features, Reason, Reply, Request, encode_blocked, encode_holders, encode_job,
 };
 use ticketing_proto::wire::{FromClient, FromServer};
 
 use super::{Call, KEYS, Run};
 
 pub(super) const OFFERS: [&[u8]; 2] = [
-    b"sha256 Tkt-Ext_AF0123456789abcdefghijklmnopqrstuvw\n",
+    b"sha256 Tkt-Ext_CV0123456789abcdefghijklmnopqrstuvw\n",
     b"sha256 Tkt-Ext_AB0123456789abcdefghijklmnopqrstuvw\n",
 ];
 
@@ -39,6 +41,8 @@ pub(super) struct State {
     pub(super) calls: BTreeSet<CallId>,
     /// The known version of each query without a timeout.
     pub(super) watches: BTreeMap<CallId, Option<Version>>,
+    /// The checkpoints that the server has sent in replies to reports.
+    jobs: Vec<Checkpoint>,
     attempts: BTreeSet<(RequestId, u16)>,
 }
 
@@ -77,9 +81,12 @@ impl Peer {
 
     pub(super) fn note_grants(&mut self, mut bytes: &[u8], state: &mut State) {
         while let Ok(Some(frame)) = self.replies.next(&mut bytes) {
-            if let Ok(Reply::Acquired { token, .. } | Reply::AcquiredSlot { token, .. }) = Reply::parse(frame)
-            {
-                state.granted.insert(token);
+            match Reply::parse(frame) {
+                Ok(Reply::Acquired { token, .. } | Reply::AcquiredSlot { token, .. }) => {
+                    state.granted.insert(token);
+                }
+                Ok(Reply::Job { checkpoint, .. }) => state.jobs.push(checkpoint.decode()),
+                _ => {}
             }
         }
     }
@@ -125,7 +132,14 @@ impl Peer {
                 let slot = u16::from(has_sharing && token.value() > 30);
                 Reply::acquired(id, token, *u.choose(&[0, 0, 900, u32::MAX])?, slot)
             }
-            (b'R' | b'K', 20..) => Reply::NotHeld { id },
+            (b'J', ..20) => {
+                let mut checkpoint = Checkpoint::default();
+                checkpoint.number = u.int_in_range(0..=3)?;
+                checkpoint.due = id;
+                encode_job(id, &checkpoint, &mut bytes);
+                return Ok(bytes);
+            }
+            (b'R' | b'K' | b'J', 20..) => Reply::NotHeld { id },
             (b'R', _) => Reply::Released { id },
             (b'K', _) => Reply::Renewed { id },
             _ => Reply::Cancelled { id, effect: Cancelled::Waiter },
@@ -171,6 +185,15 @@ impl Run {
                     }
                 }
             }
+            (30..=31, Some(it)) => {
+                let results = [RunResult::Success, RunResult::Start, RunResult::Failure(Label::EMPTY)];
+                let report = Report::new(u.choose(&results)?.clone(), u.int_in_range(0..=3)?, 10, 20);
+                calls.insert(if u.arbitrary()? {
+                    broker.report(now, &it.key, it.token, report)
+                } else {
+                    broker.report_by_id(now, &it.key, it.token, other_id, report)
+                });
+            }
             (32, _) => _ = calls.insert(broker.query(now, "k", Some(version(u)?), lease)),
             (33..=34, _) => {
                 let known = u.ratio(3, 4)?.then_some(version(u)?);
@@ -207,7 +230,7 @@ impl Run {
     }
 
     pub(super) fn check_extended_event(&mut self, event: Event) {
-        let State { validity, calls, watches, .. } = &mut self.extended;
+        let State { validity, calls, watches, jobs, .. } = &mut self.extended;
         match event {
             Event::Renewed { ticket, valid_until, .. } => {
                 let before = validity.insert(ticket, valid_until).expect("loss is final (XR-4)");
@@ -217,6 +240,11 @@ impl Run {
             Event::Lost { ticket, .. } => assert!(validity.remove(&ticket).is_some(), "lost twice"),
             Event::RenewEnded(id) if calls.remove(&id) => assert!(self.broker.claim_renew(id).is_some()),
             Event::CancelEnded(id) if calls.remove(&id) => assert!(self.broker.claim_cancel(id).is_some()),
+            Event::AdvanceEnded(id) if calls.remove(&id) => {
+                if let Ok(checkpoint) = self.broker.claim_advance(id).expect("the report has ended") {
+                    assert!(jobs.contains(&checkpoint), "the server has not confirmed {checkpoint:?} (CP-3)");
+                }
+            }
             Event::PingEnded(id) if calls.remove(&id) => assert!(self.broker.claim_ping(id).is_some()),
             Event::QueryEnded(id) if calls.remove(&id) => assert!(self.broker.claim_query(id).is_some()),
             Event::QueryEnded(id) if watches.contains_key(&id) => {
