@@ -200,6 +200,18 @@ class Tasks(test_cancellation.CallTest):
                 self.await_release()
         self.assertEqual(self.rollbacks, 2)
 
+    def test_unknown_message_of_anyio_in_a_shield_leaves_the_lock_to_expire(self) -> None:
+        async def work(ticket):
+            with anyio.CancelScope(shield=True):
+                await self.cancelled_work(ticket)
+
+        async def scenario(call):
+            with anyio.CancelScope() as self.scope:
+                await call()
+
+        with mock.patch("ticketing_client._supervisor.is_from_anyio", return_value=False):
+            self.check_expiry(scenario, work, "a cancellation interrupted a shielded anyio scope")
+
     def test_task_whose_cancel_cannot_be_replaced_leaves_the_lock_to_expire(self) -> None:
         async def scenario(call):
             loop = asyncio.get_running_loop()

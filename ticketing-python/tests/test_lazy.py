@@ -135,14 +135,67 @@ class LazyTest(OnceTest):
 
 @unittest.skipIf(sys.version_info < (3, 14), "needs the `buffersize` of `Executor.map`")
 class BufferedMap(LazyTest):
-    def test_failure_does_not_release_while_a_call_is_running(self) -> None:
-        self.check_map_with_unknown_calls(partial(self.threads.map, buffersize=2))
+    def check_waits(self, start_map, error) -> None:
+        """Both clients raise `error` only after the call of `noted_step` has ended, and then release."""
 
-    def test_lock_expires_after_a_failure_and_the_job_stays_due(self) -> None:
-        with self.assertLogs("ticketing_client"):
-            with self.assertRaises(ZeroDivisionError):
-                self.jobs.once("k", 1, lambda *_: self.threads.map(fail, "a", buffersize=1), wait=PATIENCE, lease=3)
-            self.assertIs(self.next_status(), RAN)
+        async def run_async():
+            async with AsyncClient(self.address, secret_file=self.secret) as locks:
+                await locks.once("k", 1, lambda _: asyncio.sleep(0, start_map()), **LONG)
+
+        for run in (lambda: self.jobs.once("k", 1, lambda *_: start_map(), **LONG), lambda: asyncio.run(run_async())):
+            self.assertRaises(error, run)
+            self.assert_one_step()
+            self.assertFalse(self.other.holders("k"))
+        self.assertIs(self.next_status(), RAN)
+
+    def test_every_call_runs_under_the_lock(self) -> None:
+        result = self.jobs.once("k", 1, lambda *_: self.threads.map(self.locked_step, "abc", buffersize=1), **LONG)
+        self.assertEqual(list(result.value), [7, 7, 7])
+        self.assertFalse(self.other.holders("k"))
+
+    def test_failure_waits_for_a_call_that_was_submitted_during_the_evaluation(self) -> None:
+        both = threading.Barrier(2, timeout=PATIENCE)
+
+        def call(step):
+            if step is not int:
+                both.wait()
+            return step()
+
+        steps = [int, int, int, fail, self.noted_step]
+        self.check_waits(lambda: self.threads.map(call, steps, buffersize=2), ZeroDivisionError)
+
+    def test_timeout_waits_for_the_call_that_timed_out(self) -> None:
+        has_started = threading.Event()
+
+        def call(_) -> None:
+            has_started.set()
+            self.noted_step()
+
+        def start_map():
+            has_started.clear()
+            results = self.threads.map(call, "a", timeout=0, buffersize=1)
+            has_started.wait(PATIENCE)
+            return results
+
+        # Without the patch, a slow machine could let the call end before the map's first step.
+        with mock.patch("concurrent.futures._base._result_or_cancel", side_effect=TimeoutError):
+            self.check_waits(start_map, TimeoutError)
+
+    def test_failure_waits_for_the_other_calls_of_a_process_pool(self) -> None:
+        done = self.files / "done"
+        commands = [
+            ["sh", "-c", 'until [ -e "$0.started" ]; do sleep 0.01; done; false', done],
+            ["sh", "-c", 'touch "$0.started"; sleep 0.5; touch "$0"', done],
+        ]
+        with ProcessPoolExecutor(2, multiprocessing.get_context("spawn")) as processes:
+            with self.assertRaises(subprocess.CalledProcessError):
+                self.jobs.once("k", 1, lambda *_: processes.map(subprocess.check_call, commands, buffersize=1), **LONG)
+            self.assertTrue(done.exists())
+        self.assertFalse(self.other.holders("k"))
+
+    def test_unknown_buffer_leaves_the_lock_to_expire_after_a_failure(self) -> None:
+        with mock.patch("inspect.getgeneratorlocals", return_value={}):
+            self.check_map_with_unknown_calls(partial(self.threads.map, buffersize=2))
 
 
 class ScopedCalls(LazyTest):

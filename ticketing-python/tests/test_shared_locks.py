@@ -98,21 +98,44 @@ class SharedLocks(ServerTest):
                     self.assertFalse(second.remaining())
 
     def test_successor_may_leave_first_on_the_overrunning_blocks_thread(self) -> None:
-        for enter in (in_generator, in_exit_stack):
+        for enter in (in_generator, in_wrapped_generator, in_exit_stack):
             first, leave_first = enter(self.lock)
             self.shared.release("k", first.token)
             self.threads[0].submit(enter, self.lock).result()[1]()
             self.assertTrue(self.is_free(self.other, "k"))
             self.assertRaises(LockLost, leave_first)
 
-    def test_successor_that_leaves_first_by_a_direct_call_keeps_its_hold_until_the_other_has_left(self) -> None:
-        first, leave_first = in_wrapped_generator(self.lock)
-        self.shared.release("k", first.token)
-        with self.assertLogs("ticketing_client"):
-            self.threads[0].submit(in_wrapped_generator, self.lock).result()[1]()
-        self.assert_held(self.other, "k")
-        self.assertRaises(LockLost, leave_first)
+    def test_wrapped_blocks_release_their_holds_while_another_stays_open(self) -> None:
+        lock = self.shared.lock("k", limit=2, **TERMS)
+        slow, leave_slow = self.threads[0].submit(in_wrapped_exit_stack, lock).result()
+        for _ in range(3):
+            with Wrapper(lock):
+                pass
+            self.assertEqual([holder.token for holder in self.other.holders("k").holders], [slow.token])
+        leave_slow()
+        self.assertFalse(self.other.holders("k"))
+
+    def test_wrapped_blocks_of_tasks_release_their_holds_while_another_stays_open(self) -> None:
+        async def request(lock) -> None:
+            async with Wrapper(lock):
+                pass
+
+        async def main() -> None:
+            async with AsyncClient(self.address, secret_file=self.secret) as client:
+                lock = client.lock("k", limit=2, **TERMS)
+                async with Wrapper(lock) as slow:
+                    await asyncio.create_task(request(lock))
+                    self.assertEqual([holder.token for holder in self.other.holders("k").holders], [slow.token])
+
+        asyncio.run(main())
+
+    def test_stuck_wrapped_block_that_lost_the_lock_does_not_keep_its_successors_hold(self) -> None:
+        stuck, leave_stuck = self.threads[0].submit(in_wrapped_exit_stack, self.lock).result()
+        self.shared.release("k", stuck.token)
+        with Wrapper(self.lock):
+            pass
         self.assertTrue(self.is_free(self.other, "k"))
+        self.assertRaises(LockLost, leave_stuck)
 
     def test_blocks_of_a_semaphore_release_their_own_holds_in_any_order(self) -> None:
         lock = self.shared.lock("k", limit=4, **TERMS)
@@ -151,7 +174,7 @@ class SharedLocks(ServerTest):
 
         asyncio.run(main())
 
-    def test_direct_calls_release_no_hold_until_all_of_their_blocks_have_left(self) -> None:
+    def test_direct_exits_from_elsewhere_release_no_hold_until_all_of_their_blocks_have_left(self) -> None:
         def with_saved_methods(lock):
             if not methods:
                 methods.extend([lock.__enter__, lock.__exit__])
@@ -165,9 +188,9 @@ class SharedLocks(ServerTest):
                 blocks = [context.run(enter, lock) for context in contexts]
                 for index in (2, 1, 0):
                     self.assertEqual(self.other.holders("k").holder_count, 3)
-                    contexts[index - 1].run(blocks[index][1])  # in the context of another block
+                    contextvars.Context().run(blocks[index][1])
                 until(lambda: not self.other.holders("k"))
-                self.assertEqual(["directly" in line for line in logs.output], [True])
+                self.assertEqual(["direct call" in line for line in logs.output], [True])
 
     def test_decorated_call_keeps_its_ticket_while_a_generator_holds_the_lock(self) -> None:
         successor = []

@@ -14,7 +14,9 @@ import sys
 import threading
 import traceback
 import weakref
+from collections import deque
 from collections.abc import Iterator
+from concurrent.futures import Future
 from contextvars import ContextVar
 from types import CodeType, FrameType
 from typing import Any, Callable
@@ -31,7 +33,12 @@ def _warn_once(interface: str, effect: str) -> None:
         logging.getLogger("ticketing_client").warning("cannot use %s in this Python, so %s", interface, effect)
 
 
-# Stack frames. They find the caller's block for `lock.ticket`, and never decide that a hold is free to release.
+def is_degraded() -> bool:
+    """Returns whether an interface has failed, so that one generator or job may be mistaken for another."""
+    return bool(_warned)
+
+
+# Stack frames. They find the caller's block for `lock.ticket` and for a direct call of the exit method.
 
 
 def _frame(depth: int) -> FrameType | None:
@@ -176,13 +183,21 @@ def executor_futures(iterator: object) -> list[object] | None:
 
     After a failure, the iterator abandons the calls that are running.
     """
-    if not inspect.isgenerator(iterator):
-        return None
-    variables = inspect.getgeneratorlocals(iterator)
-    if "iterable" in variables:  # `ProcessPoolExecutor` flattens the results of its chunks
-        return [variables["iterable"]] if inspect.isgenerator(variables["iterable"]) else None
-    futures = variables.get("fs")
+    futures = _submitted(iterator)
     return list(futures) if isinstance(futures, (list, tuple, set)) else None
+
+
+def executor_buffer(iterator: object) -> deque[Future[Any]] | None:
+    """Returns the queue that `Executor.map` refills at each step, if it has a `buffersize` and that queue is known."""
+    futures = _submitted(iterator) if is_executor_iterator(iterator) else None
+    return futures if isinstance(futures, deque) else None
+
+
+def _submitted(iterator: object) -> object:
+    variables = inspect.getgeneratorlocals(iterator) if inspect.isgenerator(iterator) else {}
+    if "iterable" in variables:  # `ProcessPoolExecutor` flattens the results of its chunks
+        return _submitted(variables["iterable"])
+    return variables.get("fs")
 
 
 # The cancellation of tasks.

@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Any, TypeVar, cast
 
 from ._base import BaseTicket
-from ._internals import executor_futures, is_executor_iterator
+from ._internals import executor_buffer, executor_futures, is_executor_iterator
 from ._runtime import LONGEST_SLEEP, log, running_loop
 from ._scope import Scope
 from ._terms import wrong_type
@@ -115,16 +115,37 @@ def _is_lazy_iterator(value: object) -> bool:
 
 
 def _evaluate(iterator: Any, items: list[object], scope: Scope) -> None:
-    """Runs an iterator under the lock. It cannot be refused, because it may only present loaded data."""
+    """Runs an iterator under the lock. It cannot be refused, because it may only present loaded data.
+
+    The caller waits for the futures in `items`, also after a failure.
+    """
     ticket = cast(BaseTicket, scope.ticket)
     if isinstance(iterator, itertools.groupby):  # each group is valid only until the next one
         iterator = ((key, iter(list(group))) for key, group in iterator)
-    for item in iterator:
-        items.append(item)
-        ticket._check_signal()
-        if len(items) > MAX_ITEMS:
-            raise TypeError(f"the returned iterator is lazy and has over {MAX_ITEMS} items; return a list instead")
+    buffer = executor_buffer(iterator)
+    calls = list(buffer or ())  # a copy, because each step removes the call that it waits for
+    try:
+        for item in iterator:
+            calls = list(buffer or ())
+            items.append(item)
+            ticket._check_signal()
+            if len(items) > MAX_ITEMS:
+                raise TypeError(f"the returned iterator is lazy and has over {MAX_ITEMS} items; return a list instead")
+    except Exception:  # an interrupt could have come between the start of a call and its entry into the buffer
+        if buffer is not None:
+            items.extend(_abandon(call) for call in {*calls, *buffer})
+            ticket._hold.doubts -= {_UNKNOWN_CALLS}
+        raise
     ticket._hold.doubts -= {_UNKNOWN_CALLS}  # an executor's iterator ends only after all of its calls
+
+
+def _abandon(call: Future[Any]) -> Future[None]:
+    """Cancels a call unless it has started, and returns a future that succeeds when the call has ended."""
+    end: Future[None] = Future()
+    end.set_running_or_notify_cancel()
+    call.cancel()
+    call.add_done_callback(lambda _: end.set_result(None))
+    return end
 
 
 class _Parts:

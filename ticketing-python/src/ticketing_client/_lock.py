@@ -4,7 +4,8 @@ A thread, task or context does not identify a `with` block. Generators interleav
 enter and leave them on different threads. `with`, `async with` and the exit stacks all look up the exit method just
 before they call the entry method, so each lookup returns its own function, which the thread's next entry binds.
 
-A direct call, as in `lock.__enter__()`, has no such lookup. Its block is unpaired, and an exit could mean any of those.
+A direct call, as in `lock.__enter__()`, has no such lookup. Its block is unpaired. By contract, a direct exit ends the
+caller's own unpaired block. If the caller has none, it could mean any of them.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Callable, Generic, TypeVar
 
 from ._base import BaseTicket, Handle
-from ._internals import FrameId, current_job, stack, task_frames
+from ._internals import FrameId, current_job, is_degraded, stack, task_frames
 from ._runtime import log, running_loop
 from ._terms import Terms
 
@@ -56,6 +57,7 @@ class Block(Generic[K]):
         self.job = current_job()
         self.generators = set(_frames(_GENERATOR))
         self.lookup: Callable[[], Lookup | None] = lambda: None
+        self.kept: list[Block[K]] = []  # see `BaseLock._defer`
 
 
 class Lookup:
@@ -107,7 +109,6 @@ class BaseLock(Handle, Generic[K]):
         self._current_owner = current_owner
         self._has_finished = has_finished
         self._blocks: dict[Block[K], None] = {}  # oldest first
-        self._kept: dict[K, None] = {}  # the tickets of unpaired exits, which an open block may still be using
         self._has_warned = False
 
     if not TYPE_CHECKING:
@@ -122,7 +123,8 @@ class BaseLock(Handle, Generic[K]):
     @property
     def ticket(self) -> K:
         """The ticket of the caller's block. A decorated function reads its fencing token here."""
-        own = self._of_caller(list(self._blocks.copy()))
+        blocks = list(self._blocks.copy())
+        own = self._of_caller(blocks) or self._enclosing(blocks)
         if not own:
             raise RuntimeError(
                 f"this thread or task does not hold the lock {self._terms.key.decode()!r}; "
@@ -131,7 +133,7 @@ class BaseLock(Handle, Generic[K]):
         return own[-1].ticket
 
     def _of_caller(self, blocks: list[Block[K]]) -> list[Block[K]]:
-        return self._in_same_generator(blocks) or self._in_same_job(blocks) or self._enclosing(blocks)
+        return self._in_same_generator(blocks) or self._in_same_job(blocks)
 
     def _enclosing(self, blocks: list[Block[K]]) -> list[Block[K]]:
         """Returns the blocks whose `with` statement is on the caller's stack, even if the context has changed."""
@@ -184,50 +186,40 @@ class BaseLock(Handle, Generic[K]):
             lookup.block = None
             return block.ticket if self._remove(block) else None
         while candidates := self._candidates():
-            if self._remove(candidates[0]):
-                return self._keep_while_in_doubt(candidates[0].ticket)
+            first, *others = candidates
+            if not self._remove(first):
+                continue
+            # The oldest block of an exclusive lock is the safe choice: if there is a newer one, it has lost the lock.
+            if self._terms.limit == 1 or not others:
+                return first.ticket
+            self._defer(first, others)
+            break
         return None
 
-    def _candidates(self) -> list[Block[K]]:
-        """Returns the blocks that an unpaired exit may mean, the likeliest first."""
-        blocks = list(self._blocks.copy())
-        return (
-            self._of_caller([block for block in blocks if not block.lookup()])
-            or self._unpaired()
-            or self._in_same_job(blocks)[::-1]  # an early exit from inside a `with` block
-        )
-
-    def _unpaired(self) -> list[Block[K]]:
-        return [
-            block for block in self._blocks.copy() if not (block.lookup() or block.ticket._engine.driver.is_inherited)
-        ]
-
-    def _keep_while_in_doubt(self, ticket: K) -> K | None:
-        """Returns the ticket of an unpaired exit, or keeps it until no unpaired block that could be using it is open.
-
-        In this order of steps, concurrent exits need no mutex: the last one sees every ticket that the others keep.
-        """
-        self._kept[ticket] = None
-        kept = self._kept.copy()
-        others = self._unpaired()
-        free = [each for each in kept if not others or self._has_ended(each, others)]
-        for each in free:
-            if self._kept.pop(each, False) is None and each is not ticket:
-                each.drop()
-        if ticket in free:
-            return ticket
+    def _defer(self, block: Block[K], others: list[Block[K]]) -> None:
+        """Releases the ticket of `block` once `others` have exited too, because any of them may still be using it."""
+        weakref.finalize(block, block.ticket.drop).atexit = False
+        for other in others:
+            other.kept.append(block)
         if not self._has_warned:
             self._has_warned = True
             log.warning(
-                "several blocks have called the entry method of the lock %r directly, so their holds are kept until "
-                "all of them have left; enter the lock with `with` or an exit stack",
+                "a direct call of the exit method of the lock %r could mean several blocks, so their holds are kept "
+                "until all of them have left; enter the lock with `with` or an exit stack",
                 self._terms.key.decode(),
             )
-        return None
 
-    def _has_ended(self, ticket: K, others: list[Block[K]]) -> bool:
-        is_superseded = self._terms.limit == 1 and any(other.ticket.token > ticket.token for other in others)
-        return is_superseded or not ticket.remaining()
+    def _candidates(self) -> list[Block[K]]:
+        """Returns the blocks that an unpaired exit may mean."""
+        blocks = list(self._blocks.copy())
+        unpaired = [block for block in blocks if not block.lookup()]
+        own = self._of_caller(unpaired)
+        if own and not is_degraded():
+            return own
+        local = [block for block in unpaired if not block.ticket._engine.driver.is_inherited]
+        if self._terms.limit > 1:
+            local.sort(key=lambda block: block not in own)  # the others keep their `lock.ticket`
+        return local or own or self._in_same_job(blocks)[::-1]  # the last is an early exit from inside a `with` block
 
     def _remove(self, block: Block[K]) -> bool:
         return self._blocks.pop(block, False) is None

@@ -21,6 +21,7 @@ T = TypeVar("T")
 
 # A task that is cancelled while it awaits a thread ends before that thread does.
 _UNKNOWN_SHIELD = "this version of anyio does not show whether the cancelled work was shielded"
+_BROKEN_SHIELD = "a cancellation interrupted a shielded anyio scope"
 _UNPROTECTED = "this event loop's tasks cannot be protected from a second cancellation"
 
 
@@ -165,12 +166,15 @@ class Supervisor(Generic[T]):
         self.note_cancellation(message)
         if self._task.done():  # an interrupt has hit its callback
             self._finish()
-        elif not is_from_anyio(message):
-            self._cancel()
-        elif (is_in_shield := is_shielded(self._task)) is None:
-            self._ticket._hold.doubts |= {_UNKNOWN_SHIELD}
-            self._cancel()
-        elif not is_in_shield:
+        elif not (self._has_cancelled or self._has_work_ended):
+            is_in_shield = is_shielded(self._task)
+            if is_from_anyio(message):
+                if is_in_shield:
+                    return
+                if is_in_shield is None:
+                    self._ticket._hold.doubts |= {_UNKNOWN_SHIELD}
+            elif is_in_shield and message is not None:  # anyio may have changed its message
+                self._ticket._hold.doubts |= {_BROKEN_SHIELD}
             self._cancel()
 
     def _cancel(self) -> None:
