@@ -1,8 +1,5 @@
 package ticketing;
 
-import java.io.FileInputStream;
-import java.io.IOException;
-import java.nio.charset.StandardCharsets;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.LongSupplier;
 
@@ -24,7 +21,7 @@ final class BootClock implements LongSupplier {
     private final AtomicReference<Offsets> offsets;
 
     BootClock() {
-        this(() -> System.nanoTime() / 1_000_000, System::currentTimeMillis, BootClock::uptime);
+        this(() -> System.nanoTime() / 1_000_000, System::currentTimeMillis, Uptime::read);
     }
 
     BootClock(LongSupplier monotonic, LongSupplier wall, LongSupplier uptime) {
@@ -57,15 +54,5 @@ final class BootClock implements LongSupplier {
 
     private long offsetOf(LongSupplier clock) {
         return clock.getAsLong() - monotonic.getAsLong();
-    }
-
-    /** Without /proc, every forward jump of the wall clock counts as a suspension. */
-    private static long uptime() {
-        try (var input = new FileInputStream("/proc/uptime")) {
-            String text = new String(input.readAllBytes(), StandardCharsets.US_ASCII);
-            return (long) (Double.parseDouble(text.split(" ")[0]) * 1000);
-        } catch (IOException e) {
-            return System.currentTimeMillis();
-        }
     }
 }

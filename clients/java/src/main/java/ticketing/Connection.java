@@ -96,6 +96,11 @@ final class Connection {
         return isSuspended;
     }
 
+    /** Returns true once the server's certificate has been accepted. */
+    boolean isVerified() {
+        return tls.isVerified();
+    }
+
     /** Does what the channel is ready for. */
     void advance() {
         if (!channel.isOpen() || isSuspended) {

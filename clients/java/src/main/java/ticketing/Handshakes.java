@@ -11,10 +11,12 @@ final class Handshakes {
     private static final int MAX_STEPS = 4;
     /** Leaves threads and CPU time for renewals during a burst of waiters. */
     private static final int MAX_STEPS_OF_WAITERS = 2;
+    /** A step after the verification may deliver a response, so blocked checks cannot take the last slot. */
+    private static final int MAX_STEPS_OF_VERIFIED = MAX_STEPS + 1;
 
     private final Loop loop;
     private final TreeSet<Connection> queue = new TreeSet<>(Comparator
-            .comparing((Connection connection) -> connection.isForWaiter)
+            .comparingInt(Handshakes::maxSteps).reversed()
             .thenComparingLong(connection -> connection.sequence));
     private int running;
     private long lastStart;
@@ -37,8 +39,15 @@ final class Handshakes {
         return queue.contains(connection) && loop.now() - lastStart < Call.RESPONSE_TIMEOUT_MS;
     }
 
+    private static int maxSteps(Connection connection) {
+        if (connection.isVerified()) {
+            return MAX_STEPS_OF_VERIFIED;
+        }
+        return connection.isForWaiter ? MAX_STEPS_OF_WAITERS : MAX_STEPS;
+    }
+
     private void startSteps() {
-        while (!queue.isEmpty() && running < (queue.first().isForWaiter ? MAX_STEPS_OF_WAITERS : MAX_STEPS)) {
+        while (!queue.isEmpty() && running < maxSteps(queue.first())) {
             Connection connection = queue.pollFirst();
             loop.offload(Helpers.Kind.AUTHENTICATION, () -> {
                 Throwable failure = connection.shakeHands();

@@ -165,7 +165,7 @@ final class Loop {
     private void startThread(Inbox own, Runnable first) {
         try {
             own.offer(first, URGENT);
-            host.threads().newThread(() -> run(own)).start();
+            host.threads().newThread(() -> Uptime.keepOpenDuring(() -> run(own))).start();
         } catch (OutOfMemoryError e) {
             own.close();
             throw e;

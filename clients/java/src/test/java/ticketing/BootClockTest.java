@@ -1,9 +1,13 @@
 package ticketing;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.util.concurrent.atomic.AtomicLong;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.condition.EnabledOnOs;
+import org.junit.jupiter.api.condition.OS;
 
 class BootClockTest {
     private final AtomicLong wall = new AtomicLong();
@@ -17,6 +21,21 @@ class BootClockTest {
         wall.addAndGet(60_000);
         uptime.addAndGet(60_000);
         assertEquals(60_000, clock.getAsLong());
+    }
+
+    @Test
+    @EnabledOnOs(OS.LINUX)
+    @Timeout(value = 60, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
+    void uptimeThatIsKeptOpenAdvances() {
+        var last = new AtomicLong(Uptime.read());
+        Uptime.keepOpenDuring(() -> {
+            long first = Uptime.read();
+            assertTrue(first >= last.get());
+            do {
+                last.set(Uptime.read());
+            } while (last.get() == first);
+        });
+        assertTrue(Uptime.read() >= last.get());
     }
 
     @Test

@@ -20,6 +20,7 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.security.KeyStore;
+import java.security.SecureRandom;
 import java.security.cert.CertPathValidator;
 import java.security.cert.PKIXBuilderParameters;
 import java.security.cert.PKIXRevocationChecker;
@@ -32,6 +33,7 @@ import java.util.List;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
@@ -286,6 +288,53 @@ class TlsTest extends Fixture {
                 assertTrue(silent.isConnected());
             }
         }
+    }
+
+    /** Every acquire makes a UUID, and all default instances of SecureRandom share one lock. */
+    @Test
+    void loopNeverUsesSecureRandom() throws Exception {
+        Set<Thread> users = ConcurrentHashMap.newKeySet();
+        var random = new SecureRandom() {
+            private static final long serialVersionUID = 1;
+
+            @Override
+            public void nextBytes(byte[] bytes) {
+                users.add(Thread.currentThread());
+                super.nextBytes(bytes);
+            }
+        };
+        var trust = TrustManagerFactory.getInstance("PKIX");
+        trust.init(roots);
+        var context = SSLContext.getInstance("TLS");
+        context.init(null, trust.getTrustManagers(), random);
+        SSLContext.setDefault(context);
+        var transport = new Transport(config("locks.test", null), host(LOOPBACK));
+        var loop = new CompletableFuture<Thread>();
+        var request = new HttpRequest(transport, transport.nodes.preferred(), "watch", "",
+                StandardCharsets.US_ASCII.encode("{\"key\":\"k\"}"),
+                (response, error) -> loop.complete(Thread.currentThread()));
+        transport.loop.execute(request::start);
+        server.expect("watch").respond(200, "{}");
+        Thread thread = loop.get();
+        transport.close();
+        assertFalse(users.isEmpty());
+        assertFalse(users.contains(thread));
+    }
+
+    @Test
+    void blockedHandshakesDelayNoFirstResponse() throws Exception {
+        trustSlowly();
+        connect("locks.test", null);
+        mayVerify.release();
+        var pending = call(() -> client.acquire("k", DEFAULTS));
+        var request = server.expect("acquire");
+        forgetSessions();
+        for (int count = 0; count < 20; count++) {
+            watch();
+        }
+        await(() -> mayVerify.getQueueLength() == 2);
+        request.grant("7", 30);
+        assertEquals(7, pending.get().token());
     }
 
     @Test
