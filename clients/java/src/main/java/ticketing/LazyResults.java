@@ -31,7 +31,11 @@ final class LazyResults {
     /** Returns true unless the value is known to have nothing left to run. */
     static boolean mayBeUnfinished(Object value) {
         if (value instanceof CompletionStage || value instanceof Future) {
-            return !futureOf(value).isDone();
+            try {
+                return !futureOf(value).isDone();
+            } catch (RuntimeException e) {
+                return true; // The answer only decides on a warning, and must not fail work that succeeded.
+            }
         }
         return value instanceof BaseStream || value != null && IS_PUBLISHER.get(value.getClass());
     }

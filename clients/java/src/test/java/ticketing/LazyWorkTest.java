@@ -6,9 +6,11 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
+import java.lang.reflect.Proxy;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
+import java.util.concurrent.CompletionStage;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Flow;
 import java.util.concurrent.Future;
@@ -85,6 +87,20 @@ class LazyWorkTest extends Fixture {
         confirmRelease();
         assertSame(finished, job.get().value().orElseThrow());
         client.close(); // It waits for the warning, which another test would see.
+    }
+
+    @Test
+    void resultThatCannotBeProbedIsReturned() throws Exception {
+        for (Class<?> type : List.of(CompletionStage.class, Future.class)) {
+            Object opaque = Proxy.newProxyInstance(null, new Class<?>[] {type}, (proxy, method, values) -> {
+                throw new UnsupportedOperationException();
+            });
+            var pending = scope(DEFAULTS, returning(opaque));
+            confirmRelease();
+            assertSame(opaque, pending.get());
+            assertTrue(LazyResults.mayBeUnfinished(opaque));
+        }
+        client.close(); // It waits for the warnings, which another test would see.
     }
 
     @Test
