@@ -1,6 +1,7 @@
 package ticketing
 
 import (
+	"log/slog"
 	"os"
 	"regexp"
 	"strings"
@@ -17,13 +18,21 @@ var (
 
 // checkZone fails if zone is the local one, and is not what the environment asks for. Go silently uses UTC for a
 // zone that it cannot load, and reads TZ only once.
-func checkZone(zone *time.Location) error {
-	isFallback, isSystems := localZoneOrigin(zone)
-	if zone != startupZone || zone == time.UTC || !isFallback && !isSystems {
+func (c *Client) checkZone(zone *time.Location) error {
+	if zone != startupZone || zone == time.UTC {
 		return nil
 	}
 	name, isSet := os.LookupEnv("TZ")
 	name = strings.TrimPrefix(name, ":")
+	isFallback, isSystems := localZoneOrigin(zone)
+	if !isFallback && !isSystems {
+		// A zone that was loaded from TZ has that name.
+		if zone.String() != name {
+			c.transport.log(slog.LevelWarn, "cannot tell whether the local time zone is the one that TZ or the system "+
+				"asks for; set OnceOptions.Zone", "zone", zone.String())
+		}
+		return nil
+	}
 	if !isSet || name == systemZoneFile {
 		if !isFallback {
 			return nil

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -32,16 +33,23 @@ func TestLocalZoneThatGoCannotLoadIsInvalid(t *testing.T) {
 	}
 }
 
-func TestLocalZoneWithAnUnknownNameIsUsedUnchecked(t *testing.T) {
+func TestLocalZoneWithAnUnknownNameCausesAWarning(t *testing.T) {
 	original := startupZone
 	t.Cleanup(func() { startupZone = original })
 	t.Setenv("TZ", "Asia/Tokio")
-	for name, want := range map[string]error{"UTC": ErrInvalid, "Local": ErrInvalid, "renamed": nil} {
-		startupZone = time.FixedZone(name, 0)
-		if err := checkZone(startupZone); !errors.Is(err, want) {
-			t.Errorf("%s: got %v, want %v", name, err, want)
+	simulate(t, Config{}, func(m *mock) {
+		lines := m.captureLog()
+		for _, name := range []string{"UTC", "Local"} {
+			startupZone = time.FixedZone(name, 0)
+			m.is(m.client.checkZone(startupZone), ErrInvalid)
 		}
-	}
+		for _, name := range []string{"Asia/Tokio", "renamed"} {
+			startupZone = time.FixedZone(name, 0)
+			m.is(m.client.checkZone(startupZone), nil)
+			synctest.Wait()
+		}
+		m.expectLog(lines, `set OnceOptions.Zone" zone=renamed`)
+	})
 }
 
 func checkLocalZone(t *testing.T, want string) {

@@ -20,7 +20,8 @@ const FUTURE = [Date.UTC(2100, 0, 15), Date.UTC(2100, 6, 15)];
 const PAST = [Date.UTC(2021, 0, 15), Date.UTC(2021, 6, 15)];
 const OTHER_RULES =
   "the runtime's rules for the local time zone differ from the system's, so a period may start at another time " +
-  "than the scheduler expects; update the runtime or the system's tzdata, whichever is older";
+  "than the scheduler expects; update the runtime or the system's tzdata, whichever is older, or name the " +
+  "scheduler's zone in TZ";
 
 const local: Zone = (ms) => -60 * new Date(ms).getTimezoneOffset();
 

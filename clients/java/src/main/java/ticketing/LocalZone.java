@@ -60,6 +60,24 @@ final class LocalZone {
         } else if (isFallback || variable.isEmpty() && isSystemId(id)) {
             require(followsSetting(zone, variable.replaceFirst("^:", "")), "TZ=" + variable, zone);
         }
+        if (!isFallback && File.separatorChar == '/' && zone.toZoneId().getRules().isFixedOffset()) {
+            String setting = variable == null ? SYSTEM_FILE.toString() : variable.replaceFirst("^:", "");
+            warnUnlessFollowed(zone, option.isEmpty() ? setting : option);
+        }
+    }
+
+    /** A fixed offset is either the program's choice, or a fallback that this class has not recognized. */
+    private static void warnUnlessFollowed(TimeZone zone, String setting) {
+        if (!setting.endsWith(zone.getID()) && !followsSetting(zone, setting)) {
+            warnOnce("the JVM uses the time zone " + zone.getID() + " instead of " + setting
+                    + "; pass the scheduler's zone in OnceOptions.zone");
+        }
+    }
+
+    private static void warnOnce(String message) {
+        if (!HAS_WARNED.getAndSet(true)) {
+            Transport.LOG.log(System.Logger.Level.WARNING, message);
+        }
     }
 
     private static void require(boolean isFollowed, Object setting, TimeZone zone) {
@@ -96,10 +114,10 @@ final class LocalZone {
             return offset.isEmpty() ? follows(zone, rule, PAST)
                     : offset.getAsInt() == rules.getOffset(time).getTotalSeconds();
         });
-        if (isSameZone && !HAS_WARNED.getAndSet(true)) {
-            Transport.LOG.log(System.Logger.Level.WARNING, "the JVM's rules for the time zone " + zone.getID()
-                    + " differ from those in " + file + ", so a period may start at another time than the "
-                    + "scheduler expects; update the JDK or the system's tzdata, whichever is older");
+        if (isSameZone) {
+            warnOnce("the JVM's rules for the time zone " + zone.getID() + " differ from those in " + file
+                    + ", so a period may start at another time than the scheduler expects; if that is the "
+                    + "system's zone, update the JDK or tzdata, whichever is older, and otherwise set TZ");
         }
         return isSameZone;
     }

@@ -14,7 +14,8 @@ record Period(long seconds, ZoneId zone) {
     static Period of(Duration length, ZoneId zone) {
         check(length.getNano() == 0 && length.getSeconds() >= 1 && length.getSeconds() <= Once.MAX_NUMBER,
                 "the period must be a whole number of seconds from 1 to 2^53 - 1, not " + length);
-        if (length.getSeconds() > 3600 && (zone == null || Undocumented.isSystemDefault(zone))) {
+        boolean isLocal = zone == null || Undocumented.isSystemDefault(zone, ZoneId::systemDefault);
+        if (length.getSeconds() > 3600 && isLocal) {
             LocalZone.verify();
         }
         return new Period(length.getSeconds(), zone == null ? ZoneId.systemDefault() : zone);

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -111,6 +112,33 @@ class LocalZoneTest {
         }
         assertEquals(1, warnings.size());
         assertTrue(warnings.get(0).matches(".*Europe/Berlin.*update the JDK.*"), warnings.get(0));
+    }
+
+    /** Acts like a JVM that has another name for its fallback. */
+    static final class RenamedFallback {
+        public static void main(String[] args) {
+            System.setProperty("user.timezone", "Etc/UTC");
+            Period.of(Duration.ofDays(1), null);
+        }
+    }
+
+    @Test
+    void fallbackThatIsNotRecognizedCausesAWarning() throws IOException {
+        for (String variable : List.of("Asia/Tokio", "UTC")) {
+            var builder = java(RenamedFallback.class, List.of()).redirectErrorStream(true);
+            builder.environment().put("TZ", variable);
+            try (var output = builder.start().getInputStream()) {
+                String log = new String(output.readAllBytes(), StandardCharsets.UTF_8);
+                assertEquals(!variable.equals("UTC"), log.contains("Etc/UTC instead of " + variable), log);
+            }
+        }
+    }
+
+    @Test
+    void equalZoneIsCheckedIfTheDefaultHasNoIdentity() {
+        ZoneId cached = ZoneId.of("Asia/Tokyo");
+        assertFalse(Undocumented.isSystemDefault(ZoneId.of("Asia/Tokyo"), () -> cached));
+        assertTrue(Undocumented.isSystemDefault(cached, () -> ZoneId.of("Asia/Tokyo")));
     }
 
     @Test
