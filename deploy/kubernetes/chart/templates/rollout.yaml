@@ -71,6 +71,7 @@ spec:
     metadata:
       {{- /* With the nodes' labels, this pod would count in their disruption budget. A sidecar could keep it running. */}}
       labels: {{ merge (dict "app" (print $name "-rollout") "sidecar.istio.io/inject" "false") (.Values.podLabels | default (dict)) | toJson }}
+      annotations: {{ merge (dict "linkerd.io/inject" "disabled") (.Values.podAnnotations | default (dict)) | toJson }}
     spec:
       {{- include "ticketing.sharedPodSpec" . | nindent 6 }}
       serviceAccountName: {{ $name }}-rollout

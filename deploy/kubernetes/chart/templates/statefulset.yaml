@@ -79,8 +79,9 @@ spec:
         {{- include "ticketing.labels" . | nindent 8 }}
         {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
       annotations:
-        {{- /* A changed cluster file makes the pods outdated. */}}
-        {{- merge (dict "ticketing/cluster-file" (include "ticketing.clusterFile" . | sha256sum)) .Values.podAnnotations | toYaml | nindent 8 }}
+        {{- /* A changed cluster file makes the pods outdated. kubectl would default to an injected sidecar that comes first. */}}
+        {{- $default := dict "kubectl.kubernetes.io/default-container" "ticketing" }}
+        {{- merge (dict "ticketing/cluster-file" (include "ticketing.clusterFile" . | sha256sum)) .Values.podAnnotations $default | toYaml | nindent 8 }}
     spec:
       {{- include "ticketing.sharedPodSpec" . | nindent 6 }}
       # A node drains HTTP and TCP clients for up to 6 s each. In between, a leadership transfer takes up to two election timeouts,
