@@ -488,7 +488,7 @@ tests:
         exp_alerts: []
   - interval: 1m
     input_series:
-      - series: 'ticketing_oldest_wait_seconds{job="ticketing", instance="a"}'
+      - series: 'key:lock_service_watched_wait:seconds{job="ticketing", instance="a", key="deploy"}'
         values: "0+60x20 0x70"
       - series: 'ticketing_reload_failed{job="ticketing", instance="a"}'
         values: "1x10 0x80"
@@ -505,9 +505,9 @@ tests:
       - eval_time: 11m
         alertname: TicketingLongWait
         exp_alerts:
-          - exp_labels: {severity: warning, job: ticketing, instance: a}
+          - exp_labels: {severity: warning, job: ticketing, instance: a, key: deploy}
             exp_annotations:
-              summary: "A client of a has waited 11m 0s for a lock. `ticketing locks list --order queue` shows the holders."
+              summary: "A client of a has waited 11m 0s for deploy. `ticketing locks show` lists its holders."
       - eval_time: 6m
         alertname: TicketingReloadFailed
         exp_alerts:
@@ -551,3 +551,70 @@ tests:
           - exp_labels: {severity: warning, job: ticketing, instance: a}
             exp_annotations:
               summary: "The cluster of a has two voters, so stopping either loses the quorum. Add a third."
+  # The manual's recipes, for two hours: a standby leader, a host that waits to take over a running job, replicas behind a
+  # migration, and queues for a CI environment and a device.
+  - interval: 1m
+    input_series:
+      - series: 'up{job="ticketing", instance="a"}'
+        values: "1x120"
+      - series: 'ticketing_ready{job="ticketing", instance="a"}'
+        values: "1x120"
+      - series: 'ticketing_oldest_wait_seconds{job="ticketing", instance="a"}'
+        values: "0+60x120"
+      - series: 'ticketing_key_wait_seconds{job="ticketing", instance="a", key="scheduler"}'
+        values: "0+60x120"
+      - series: 'ticketing_key_wait_seconds{job="ticketing", instance="a", key="nightly-report"}'
+        values: "0+60x120"
+      - series: 'ticketing_key_wait_seconds{job="ticketing", instance="a", key="migrate"}'
+        values: "0+60x10 stale"
+      - series: 'ticketing_key_wait_seconds{job="ticketing", instance="a", key="ci/staging"}'
+        values: "0+60x30 stale"
+      - series: 'ticketing_key_wait_seconds{job="ticketing", instance="a", key="phones"}'
+        values: "0+60x60 stale"
+      - series: 'ticketing_waiters{job="ticketing", instance="a"}'
+        values: "5x120"
+      - series: 'ticketing_gate_limit{job="ticketing", instance="a", gate="waiters"}'
+        values: "100000x120"
+      - series: 'ticketing_holds_expired_total{job="ticketing", instance="a"}'
+        values: "0x120"
+      - series: 'ticketing_acquires_total{job="ticketing", instance="a", outcome="granted_after_wait"}'
+        values: "0+1x120"
+      - series: 'ticketing_job_state{job="ticketing", instance="a", key="nightly-report", state="running", problem=""}'
+        values: "1x120"
+      - series: 'ticketing_job_last_success_timestamp_seconds{job="ticketing", instance="a", key="nightly-report"}'
+        values: "0x120"
+      - series: 'ticketing_job_problems_unlisted{job="ticketing", instance="a"}'
+        values: "0x120"
+    promql_expr_test:
+      - expr: count_over_time(ALERTS[2h])
+        eval_time: 2h
+        exp_samples: []
+  # Service discovery replaces a pod of one cluster, then drops all nodes of the other, and finally every node.
+  - interval: 1m
+    input_series:
+      - series: 'up{job="ticketing", namespace="shop", instance="a", pod="a"}'
+        values: "1x4 stale"
+      - series: 'up{job="ticketing", namespace="shop", instance="b", pod="a"}'
+        values: "_x6 1x94 stale"
+      - series: 'up{job="ticketing", namespace="locks", instance="c", pod="c"}'
+        values: "1x19 stale"
+    alert_rule_test:
+      - eval_time: 24m
+        alertname: TicketingNoTargets
+        exp_alerts: []
+      - eval_time: 26m
+        alertname: TicketingNoTargets
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ticketing, namespace: locks}
+            exp_annotations: &no_targets
+              summary: "Prometheus has no target for this Ticketing service, so its other alerts cannot fire. Check the nodes and service discovery."
+      - eval_time: 110m
+        alertname: TicketingNoTargets
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ticketing, namespace: shop}
+            exp_annotations: *no_targets
+      - eval_time: 4h
+        alertname: TicketingNoTargets
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ticketing}
+            exp_annotations: *no_targets

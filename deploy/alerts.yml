@@ -10,6 +10,16 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} is unreachable. Check the process and its admin address."
+      # A target that service discovery drops has no `up` series. One service among several is missed for an hour.
+      - alert: TicketingNoTargets
+        expr: >
+          (group without (instance, pod) (max_over_time(up{job="ticketing"}[1h])) unless group without (instance, pod) (up{job="ticketing"}))
+          or on () absent(up{job="ticketing"})
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Prometheus has no target for this Ticketing service, so its other alerts cannot fire. Check the nodes and service discovery."
       - alert: TicketingNotReady
         expr: ticketing_ready == 0
         for: 5m
@@ -62,13 +72,14 @@ groups:
           severity: warning
         annotations:
           summary: "Leases on {{ $labels.instance }} are expiring before release. Check for slow jobs or failed client hosts."
-      # The metric already is a duration, so the alert needs no `for`.
+      # A standby waits for hours by design, so this covers only the keys that a recording rule of your own selects: see
+      # "Monitor" in docs/operating.md. The series already is a duration, so the alert needs no `for`.
       - alert: TicketingLongWait
-        expr: ticketing_oldest_wait_seconds > 600
+        expr: key:lock_service_watched_wait:seconds > 600
         labels:
           severity: warning
         annotations:
-          summary: "A client of {{ $labels.instance }} has waited {{ $value | humanizeDuration }} for a lock. `ticketing locks list --order queue` shows the holders."
+          summary: "A client of {{ $labels.instance }} has waited {{ $value | humanizeDuration }} for {{ $labels.key }}. `ticketing locks show` lists its holders."
       - alert: TicketingReloadFailed
         expr: ticketing_reload_failed == 1
         for: 5m

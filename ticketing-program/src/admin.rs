@@ -78,7 +78,7 @@ use crate::thread::start_thread;
 
 use self::forward::LockTable;
 use self::live::Live;
-use self::metrics::JobMetrics;
+use self::metrics::{JobMetrics, LongWaits};
 
 #[doc(hidden)]
 pub use cluster::MemberReply;
@@ -282,11 +282,13 @@ impl State {
     async fn metrics(&self) -> error::Result<String> {
         let files = self.check_files().await;
         let jobs = self.locks.local.scan(JobMetrics::read).await?;
+        let waits = self.locks.local.scan(LongWaits::read).await?;
         let (overview, node) = self.snapshot();
         let diagnostics = self.diagnostics();
         let certificate_end = self.credentials().certificate_end;
         let mut page =
             metrics::render(&overview, node.as_ref(), diagnostics.as_ref(), jobs.as_ref(), certificate_end);
+        waits.write(&mut page);
         if let Some(history) = self.server.history() {
             let help = "Holds, waits and jobs that were left out of the log by its rate limit.";
             page.counter("ticketing_events_unlogged_total", help, history.unlogged_total());

@@ -2,7 +2,7 @@
 
 use serde::de::DeserializeOwned;
 use ticketing_program::admin::EndedHolds;
-use ticketing_program::admin::history::{Coverage, Event, History};
+use ticketing_program::admin::history::{Coverage, Entry, History};
 use ticketing_program::{Escaped, EscapedKey, output, try_report, unescape_key, unless_closed};
 
 use super::args::{HistoryArgs, RecentArgs};
@@ -61,11 +61,11 @@ pub(super) fn recent(args: &RecentArgs) -> Result<(), Failure> {
 }
 
 /// Fetches the events. A key that contains `\u{HEX}` is taken literally if such a key has any.
-fn find(endpoint: &AdminClient, args: &HistoryArgs) -> Result<History, Failure> {
+fn find(endpoint: &AdminClient, args: &HistoryArgs) -> Result<History<Entry>, Failure> {
     let since = args.since.map(|since| format!("&since={}", since.as_secs_f64().ceil())).unwrap_or_default();
     let path = format!("/api/history?limit={}{since}", args.limit);
     let Some(key) = &args.key else { return fetch(endpoint, &path) };
-    let of_key = |key: &str| fetch::<History>(endpoint, &format!("{path}&key={}", encoded(key)));
+    let of_key = |key: &str| fetch::<History<Entry>>(endpoint, &format!("{path}&key={}", encoded(key)));
     let decoded = unescape_key(key);
     match of_key(key) {
         Ok(found) if !found.events.is_empty() => Ok(found),
@@ -106,7 +106,7 @@ fn notes(coverage: &Coverage) -> Vec<String> {
     notes
 }
 
-fn render(events: &[Event]) -> String {
+fn render(events: &[Entry]) -> String {
     if events.is_empty() {
         return String::new();
     }
@@ -123,7 +123,8 @@ fn render(events: &[Event]) -> String {
     rows.iter().map(line).collect()
 }
 
-fn cells(event: &Event) -> [String; 8] {
+fn cells(entry: &Entry) -> [String; 8] {
+    let event = &entry.event;
     let bound = if event.started_at.is_some() { "" } else { ">=" };
     let end = second(&event.ended_at);
     let is_same_day = event.started_at.as_ref().is_some_and(|start| start.get(..10) == end.get(..10));
@@ -135,22 +136,24 @@ fn cells(event: &Event) -> [String; 8] {
         keys(&event.keys),
         Escaped(event.label.as_deref().unwrap_or("-")).to_string(),
         event.token.map_or_else(|| "-".to_owned(), |token| token.to_string()),
-        details(event),
+        details(entry),
     ]
 }
 
-fn details(event: &Event) -> String {
+fn details(Entry { event, slot, .. }: &Entry) -> String {
     if let Some(blocker) = &event.blocker {
         let label = Escaped(blocker.label.as_deref().unwrap_or("a holder without a label"));
         format!("behind {label} (token {})", blocker.token)
     } else if let Some(number) = event.number {
         format!("number {number}")
     } else {
-        Escaped(event.reason.as_deref().unwrap_or_default()).to_string()
+        let slot = slot.map(|slot| format!("slot {slot}"));
+        let reason = event.reason.as_deref().map(|reason| Escaped(reason).to_string());
+        slot.into_iter().chain(reason).collect::<Vec<_>>().join(": ")
     }
 }
 
-fn start(event: &Event) -> &str {
+fn start(Entry { event, .. }: &Entry) -> &str {
     event.started_at.as_ref().unwrap_or(&event.ended_at)
 }
 
@@ -187,7 +190,7 @@ mod tests {
              "ended_at": "2026-12-01T02:20:03.100Z", "seconds": 1203.0, "outcome": "timed_out",
              "blocker": {"label": "x\n", "token": 7}},
         ]);
-        let text = render(&serde_json::from_value::<Vec<Event>>(events).unwrap());
+        let text = render(&serde_json::from_value::<Vec<Entry>>(events).unwrap());
         let lines = [
             r"START                 END                   DURATION  EVENT           KEY  LABEL   TOKEN  DETAILS",
             r"unknown               2026-12-01T02:20:03Z  >=3h05m   hold expired    a,b  x\u{a}  7",

@@ -85,6 +85,27 @@ fn every_way_to_end_a_wait_or_a_job_is_recorded() {
     assert_eq!(events(), ["wait cancelled impatient", "wait timed_out patient"]);
 }
 
+#[test]
+fn a_hold_has_its_slot_and_a_break_its_reason() {
+    let fixture = AdminServer::start(&[]);
+    let holds = [(); 2].map(|()| acquire(&fixture.server, &["--limit", "3", "phones"]));
+    let token = holds[1]["token"].to_string();
+    let break_hold =
+        |reason| fixture.run(&["locks", "break", "--yes", "--token", &token, "--reason", reason, "phones"]);
+    assert_exit(&break_hold("<b>lost\x1b"), 0, "");
+    assert!(!break_hold("too late").status.success());
+    acquire(&fixture.server, &["exclusive"]);
+    assert_exit(&fixture.run(&["locks", "break", "--yes", "exclusive"]), 0, "");
+
+    let events = fixture.objects(&["locks", "history", "--json"]);
+    let details = events.iter().map(|event| json!([event["slot"], event["reason"], event["blocker"]]));
+    assert_eq!(details.collect::<Vec<_>>(), [json!([1, "<b>lost\x1b", null]), json!([null, null, null])]);
+    assert!(stdout(&fixture.run(&["locks", "history"])).contains(r"slot 1: <b>lost\u{1b}"));
+    let line = "outcome=broken reason=\"<b>lost\\u{1b}\"\n";
+    eventually("the log line", || fixture.evidence.read("log").contains(line));
+    assert!(fixture.evidence.read("log").contains(&format!("token={token} slot=1 start=")));
+}
+
 fn operate(cluster: &Cluster, id: usize, arguments: &[&str]) -> Output {
     let mut command = ticketing("locks");
     command.args(arguments).args(["--admin", &cluster.endpoint(id)]).output().expect("it starts")
@@ -116,8 +137,8 @@ fn holds_and_jobs_survive_a_leader_change_and_a_replay_repeats_none() {
     let run =
         |arguments: &[&str]| assert_exit(&cluster.ask("run", &[&["-w", "60"], arguments].concat()), 0, "");
     run(&["--once", "1", "--label", "web-1", "report", "--", "sleep", "1.5"]);
-    assert_exit(&cluster.ask("acquire", &["--label", "stuck", "-w", "60", "deploy"]), 0, "");
-    assert_exit(&operate(&cluster, follower, &["break", "--yes", "deploy"]), 0, "");
+    assert_exit(&cluster.ask("acquire", &["--label", "stuck", "--limit", "2", "-w", "60", "deploy"]), 0, "");
+    assert_exit(&operate(&cluster, follower, &["break", "--yes", "--reason", "hung", "deploy"]), 0, "");
     assert_exit(
         &cluster.ask("acquire", &["--label", "crashed", "--lease", "3", "--budget", "0", "deploy"]),
         0,
@@ -126,6 +147,8 @@ fn holds_and_jobs_survive_a_leader_change_and_a_replay_repeats_none() {
     let before = ["hold broken stuck", "hold expired crashed", "hold released web-1", "job succeeded web-1"];
     let history = |cluster: &Cluster, id| summary(&objects(&operate(cluster, id, &["history", "--json"])));
     eventually("the expiry", || history(&cluster, follower) == before);
+    let events = objects(&operate(&cluster, follower, &["history", "deploy", "--json"]));
+    assert_eq!(json!([events[0]["slot"], events[0]["reason"]]), json!([0, "hung"]));
     assert_exit(&cluster.ask("acquire", &["--label", "older", "--lease", "250", "spans"]), 0, "");
 
     cluster.nodes[leader - 1] = None;

@@ -11,6 +11,7 @@ use serde_json::Value;
 use crate::cluster::Cluster;
 use crate::operate::AdminServer;
 use crate::serve::single_node;
+use crate::sharing::{acquire, queue, release};
 use crate::support::{Evidence, eventually, stderr, stdout};
 
 /// Runs `promtool` and asserts that it succeeds.
@@ -106,6 +107,52 @@ fn promtool_accepts_the_metrics_alerts_and_dashboard_queries() {
     // JSON is YAML.
     let file = serde_json::json!({ "groups": [{ "name": "dashboard", "rules": rules }] });
     promtool(&["check", "rules", &evidence.write("rules.yml", file.to_string())], "");
+}
+
+#[test]
+fn a_long_wait_has_a_series_with_its_key() {
+    let fixture = AdminServer::start(&[]);
+    let held = acquire(&fixture.server, &["a\"b"]);
+    acquire(&fixture.server, &["uncontended"]);
+    let mut waiter = queue(&fixture.server, "a\"b", &[]);
+    let series = || {
+        let (_, page) = fixture.get("/metrics");
+        let samples =
+            page.lines().filter_map(|line| line.strip_prefix("ticketing_key_wait_seconds")?.split_once(' '));
+        samples.map(|(labels, _)| labels.to_owned()).collect::<Vec<_>>()
+    };
+    eventually("a long wait", || fixture.json("/api/status")["oldest_wait_seconds"].as_f64() > Some(10.1));
+    assert_eq!(series(), [r#"{key="a\"b"}"#]);
+    release(&fixture.server, &held);
+    waiter.wait();
+    assert!(series().is_empty());
+}
+
+#[test]
+#[ignore = "needs promtool"]
+fn the_manuals_rule_selects_the_keys_whose_long_waits_alert() {
+    let manual = std::fs::read_to_string(ops("../docs/operating.md")).expect("it is there");
+    let rule = manual.split("```yaml\n").nth(1).and_then(|rest| rest.split("```").next()).expect("a rule");
+    let evidence = Evidence::new();
+    let series = |key| {
+        serde_json::json!({
+            "series": format!(r#"ticketing_key_wait_seconds{{key="{key}"}}"#),
+            "values": "0+60x20",
+        })
+    };
+    let test = serde_json::json!({
+        "rule_files": [evidence.write("watched.yml", rule), ops("alerts.yml")],
+        "tests": [{
+            "interval": "1m",
+            "input_series": [series("deploy"), series("scheduler")],
+            "promql_expr_test": [{
+                "expr": r#"count by (key) (ALERTS{alertname="TicketingLongWait"})"#,
+                "eval_time": "15m",
+                "exp_samples": [{"labels": r#"{key="deploy"}"#, "value": 1}],
+            }],
+        }],
+    });
+    promtool(&["test", "rules", &evidence.write("test.yml", test.to_string())], "");
 }
 
 #[test]

@@ -8,11 +8,13 @@ mod lines;
 #[cfg(test)]
 mod tests;
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use ticketing_proto::id::Token;
 use ticketing_proto::key::Key;
 pub use ticketing_proto::lock::history::{Ending, Notable};
 
@@ -25,6 +27,9 @@ use crate::runtime::Signal;
 
 /// An idle leader applies an entry at least this often.
 const MAX_SILENCE: Duration = Duration::from_secs(3);
+
+/// The number of breaks whose reasons are kept.
+const KEPT_REASONS: usize = 1000;
 
 /// A period of wall-clock time.
 pub type Span = RangeInclusive<SystemTime>;
@@ -47,6 +52,8 @@ struct State {
     /// When the server had the queues.
     waits: Coverage,
     is_standalone: bool,
+    /// The reasons for the breaks that this server executed, oldest first. They are not replicated.
+    break_reasons: VecDeque<(Token, String)>,
 }
 
 impl State {
@@ -124,11 +131,30 @@ impl History {
                 _ => Arc::new(event),
             };
             drop(state);
-            self.lines().write(tick, &event);
+            let break_reason = self.break_reason(&event);
+            self.lines().write(tick, &event, break_reason.as_deref());
         }
         if self.lines().summary_due().is_some() {
             self.unlogged.notify();
         }
+    }
+
+    /// Stores an operator's reason for breaking the hold with `token`. Call it before the break.
+    pub fn explain_break(&self, token: Token, reason: &str) {
+        let reasons = &mut self.state().break_reasons;
+        if reasons.len() == KEPT_REASONS {
+            reasons.pop_front();
+        }
+        reasons.push_back((token, reason.to_owned()));
+    }
+
+    /// Returns the operator's reason, if `event` is a break that this server executed.
+    #[must_use]
+    pub fn break_reason(&self, event: &Event) -> Option<String> {
+        let token = event.what.token.filter(|_| event.what.outcome == Ending::Broken)?;
+        let state = self.state();
+        let (_, reason) = state.break_reasons.iter().rfind(|(broken, _)| *broken == token)?;
+        (!reason.is_empty()).then(|| reason.clone())
     }
 
     /// Logs the number of lines that were left out, if that is due. Returns when to call it again, if at all.
@@ -180,7 +206,7 @@ impl History {
     /// Returns what is known about the keys that `is_wanted` accepts.
     #[must_use]
     pub fn read(&self, now: SystemTime, is_wanted: impl Fn(&Key) -> bool) -> Option<Excerpt> {
-        let State { buffer, holds, waits, is_standalone } = &mut *self.state();
+        let State { buffer, holds, waits, is_standalone, .. } = &mut *self.state();
         let buffer = buffer.as_ref()?;
         if *is_standalone {
             holds.extend(now);

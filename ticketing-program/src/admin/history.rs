@@ -21,9 +21,9 @@ pub const MAX_EVENTS: usize = 10_000;
 
 /// The response to `GET /api/history`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct History {
-    /// The matching events, by descending end time.
-    pub events: Vec<Event>,
+pub struct History<E = Event> {
+    /// The matching events, by descending end time. An [`Entry`] has all their fields.
+    pub events: Vec<E>,
     /// Whether older events were left out of this response.
     pub has_more: bool,
     /// The current time, by the queried server's clock.
@@ -59,6 +59,18 @@ pub struct Trimmed {
     pub known_since: String,
 }
 
+/// An [`Event`] with the fields that were added after its release.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Entry {
+    /// The other fields.
+    #[serde(flatten)]
+    pub event: Event,
+    /// The slot of a hold with a limit above 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slot: Option<u16>,
+}
+
 /// A hold, wait or job that has ended.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Event {
@@ -81,7 +93,7 @@ pub struct Event {
     /// The number that a job recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub number: Option<u64>,
-    /// Why a job failed. It is arbitrary text.
+    /// Why a job failed, or why an operator broke a hold. It is arbitrary text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// The hold that a wait was queued behind.
@@ -135,13 +147,14 @@ pub(super) fn lost_holds_of(part: Part) -> EndedHolds {
     lost_holds(merge(vec![part], &lost(), SystemTime::now()))
 }
 
-pub(super) fn lost_holds(history: History) -> EndedHolds {
-    let last_of = |cause| history.events.iter().filter(|event| event.outcome == cause).nth(KEPT_LOST - 1);
+pub(super) fn lost_holds(history: History<Entry>) -> EndedHolds {
+    let events: Vec<Event> = history.events.into_iter().map(|entry| entry.event).collect();
+    let last_of = |cause| events.iter().filter(|event| event.outcome == cause).nth(KEPT_LOST - 1);
     let cuts = ["expired", "broken"].into_iter().filter_map(last_of).map(|event| event.ended_at.clone());
     let Coverage { known_since, known_until, mut warnings, .. } = history.coverage;
     let known_since = known_since.map(|since| cuts.fold(since, String::max));
     warnings.extend(known_until.map(|until| format!("nothing is known after {until}")));
-    let ended = history.events.into_iter().map(|event| EndedHold {
+    let ended = events.into_iter().map(|event| EndedHold {
         keys: event.keys,
         token: event.token.unwrap_or_default(),
         label: event.label,

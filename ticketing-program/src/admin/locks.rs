@@ -276,6 +276,11 @@ fn break_hold(server: &dyn Overseen, key: String, what: Break, peer: SocketAddr)
     // A token's key set never changes, so it is safe to read it before breaking the hold.
     let found = server.inspect(name, 0).filter(|(hold, _)| hold.token == seen);
     let others = found.map(|(hold, _)| names(&hold.others)).unwrap_or_default();
+    let reason = truncated(reason);
+    // A repeated request must not replace the reason of the break that succeeded.
+    if let Some(history) = server.history().filter(|_| is_held_by(server, name, seen)) {
+        history.explain_break(seen, &reason);
+    }
     if !server.break_hold(name, seen).map_err(|error| unavailable(&error))? {
         let found = server.describe(name, Selection { after: 0, holds: 0, waiters: 0 });
         let current = match found.and_then(|key| Some((key.oldest?.0.token, key.holder_count))) {
@@ -289,10 +294,14 @@ fn break_hold(server: &dyn Overseen, key: String, what: Break, peer: SocketAddr)
         ));
     }
     let by = truncated(by);
-    let reason = truncated(reason);
     // Keys contain no spaces.
     warn!(%peer, by, reason, key, token, others = format!("[{}]", others.join(" ")), "lock broken by an operator");
     Ok(Broken { key, token, others })
+}
+
+fn is_held_by(server: &dyn Overseen, key: KeyRef<'_>, token: Token) -> bool {
+    let found = server.describe(key, Selection { after: token.value() - 1, holds: 1, waiters: 0 });
+    found.is_some_and(|key| key.holds.iter().any(|(hold, _)| hold.token == token))
 }
 
 pub(super) fn parse_key(key: &str) -> Result<KeyRef<'_>> {

@@ -10,7 +10,7 @@ use super::locks::{LockRequest, Reply, UNKNOWN_REQUEST, to_json};
 
 impl LockTable {
     /// Returns the merged history of this server and the other members.
-    pub(super) async fn history(&self, search: history::Search) -> Result<history::History> {
+    pub(super) async fn history(&self, search: history::Search) -> Result<history::History<history::Entry>> {
         let request = to_json(&LockRequest::History(search.clone())).into_bytes();
         let others = self.node.as_ref().map(|node| node.ask_members(request));
         let own = self.local.history_part(search.clone()).await?;

@@ -1,19 +1,23 @@
 //! The `/metrics` response. Secrets, tokens and client addresses are never labels, because their cardinality is
-//! unbounded. Only a limited number of jobs have their key as a label.
+//! unbounded. Only a limited number of jobs and long waits have their key as a label.
 
 mod jobs;
+mod waits;
 
 use ticketing_host::server::Overview;
+use ticketing_proto::key::Key;
 use ticketing_proto::lock::Usage;
 use ticketing_proto::server::{HandshakeFailure, Wire};
 use ticketing_proto::wire::Reason;
 
 pub(super) use self::jobs::JobMetrics;
+pub(super) use self::waits::LongWaits;
 use super::cluster::{NodeStatus, NodeView, readiness};
 use super::diagnostics::Diagnostics;
 use super::page::Page;
 use super::process;
 use crate::credentials::health::FileReport;
+use crate::escape::EscapedKey;
 
 /// Renders the server, cluster and process metrics.
 pub(super) fn render(
@@ -69,6 +73,11 @@ pub(super) fn files(page: &mut Page, files: &FileReport) {
     page.gauge("ticketing_restart_would_fail", help, u8::from(files.start_error.is_some()));
     let help = "Whether the credential files have changed since the server loaded them.";
     page.gauge("ticketing_reload_pending", help, u8::from(files.is_outdated));
+}
+
+/// Returns the key as commands print and accept it, escaped for the text format.
+fn key_label(key: &Key) -> String {
+    EscapedKey(key.as_str()).to_string().replace('\\', r"\\").replace('"', r#"\""#)
 }
 
 fn requests(page: &mut Page, overview: &Overview) {

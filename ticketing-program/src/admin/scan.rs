@@ -191,7 +191,13 @@ impl Found {
     }
 }
 
-fn read_batch(server: &dyn Overseen, filter: &Filter, from: u32, found: &mut Vec<Entry>) -> Option<u32> {
+/// Appends one batch of locks from the cursor `from`, and returns the next cursor. Blocks.
+pub(super) fn read_batch(
+    server: &dyn Overseen,
+    filter: &Filter,
+    from: u32,
+    found: &mut Vec<Entry>,
+) -> Option<u32> {
     let page = server.page(from, filter.prefix.as_bytes());
     let start = found.len();
     thread::sleep(PAUSE);

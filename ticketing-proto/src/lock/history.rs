@@ -40,6 +40,8 @@ pub struct Notable {
     /// How long before this report it ended. An expiry may be processed late.
     pub ago: Duration,
     /// A hold that a wait was queued behind, with its age at the end of that hold or of the wait.
+    ///
+    /// For a hold with a limit above 1, this is that hold, with its slot.
     pub blocker: Option<Holder>,
 }
 
@@ -184,6 +186,7 @@ impl Holds {
 impl<X: Default> Holds<X> {
     /// Returns the event of a hold that has lasted for `duration` until now.
     pub(super) fn event(&self, hold: Record, outcome: Ending, duration: Duration) -> Notable {
+        let (slot, limit) = self.share(hold);
         Notable {
             keys: self.keys(&hold).iter().map(|&key| self.key(key).clone()).collect(),
             label: self.label(hold).cloned().unwrap_or_default(),
@@ -192,7 +195,7 @@ impl<X: Default> Holds<X> {
             duration,
             is_start_known: true,
             ago: Duration::ZERO,
-            blocker: None,
+            blocker: (!limit.is_exclusive()).then(|| Holder { slot, limit, ..Holder::new(hold.token) }),
         }
     }
 

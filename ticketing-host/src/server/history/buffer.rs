@@ -33,6 +33,12 @@ impl Event {
     pub fn start(&self) -> SystemTime {
         self.end - self.what.duration
     }
+
+    /// Returns the slot of a hold with a limit above 1.
+    #[must_use]
+    pub fn slot(&self) -> Option<u16> {
+        self.what.blocker.as_ref().filter(|_| self.what.outcome.kind() == "hold").map(|hold| hold.slot)
+    }
 }
 
 #[derive(Default)]

@@ -34,7 +34,7 @@ pub(super) struct Lines {
 }
 
 impl Lines {
-    pub(super) fn write(&mut self, now: Instant, event: &Event) {
+    pub(super) fn write(&mut self, now: Instant, event: &Event, break_reason: Option<&str>) {
         if self.window_end.is_none_or(|end| end <= now) {
             self.summarize();
             self.window_end = Some(now + WINDOW);
@@ -48,7 +48,7 @@ impl Lines {
         let written = &mut self.written[class as usize];
         if *written < LIMIT {
             *written += 1;
-            log(event);
+            log(event, break_reason);
         } else {
             self.unlogged += 1;
             self.unlogged_total += 1;
@@ -74,26 +74,28 @@ impl Lines {
     }
 }
 
-fn log(event: &Event) {
+fn log(event: &Event, break_reason: Option<&str>) {
     let Notable { keys, label, token, outcome, duration, is_start_known, blocker, .. } = &event.what;
     // Keys contain no spaces.
     let key = keys.iter().map(Key::as_str).collect::<Vec<_>>().join(" ");
     let start = if *is_start_known { Timestamp(event.start()).to_string() } else { "unknown".to_owned() };
     let seconds = duration.as_millis() as f64 / 1e3;
     let number = if let Ending::Succeeded(number) = outcome { Some(*number) } else { None };
-    let reason = if let Ending::Failed(reason) = outcome { text(reason) } else { None };
+    let reason = if let Ending::Failed(reason) = outcome { text(reason) } else { break_reason };
+    let blocker = blocker.as_ref().filter(|_| outcome.kind() == "wait");
     info!(
         ?key,
         label = text(label).map(debug),
         token = token.map(Token::value),
+        slot = event.slot(),
         start,
         duration = is_start_known.then_some(seconds),
         min_duration = (!is_start_known).then_some(seconds),
         outcome = outcome.as_str(),
         number,
         reason = reason.map(debug),
-        blocker = blocker.as_ref().and_then(|blocker| text(&blocker.label)).map(debug),
-        blocker_token = blocker.as_ref().map(|blocker| blocker.token.value()),
+        blocker = blocker.and_then(|blocker| text(&blocker.label)).map(debug),
+        blocker_token = blocker.map(|blocker| blocker.token.value()),
         "{} {}",
         outcome.kind(),
         if *outcome == Ending::Waiting { "continues" } else { "ended" }

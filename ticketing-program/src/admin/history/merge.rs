@@ -1,16 +1,16 @@
 //! Merges the parts of a history, in which several nodes report the same holds and jobs.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use super::part::{MAX_GAP, OPEN, Part, Period, Seen};
-use super::{Coverage, Event, History, Search, Trimmed, millis, timestamp};
+use super::{Coverage, Entry, History, Search, Trimmed, millis, timestamp};
 
 /// A wait that another one continues within this many seconds has resumed.
 const MAX_RESUMPTION: f64 = 30.0;
 
-pub(in crate::admin) fn merge(parts: Vec<Part>, search: &Search, now: SystemTime) -> History {
+pub(in crate::admin) fn merge(parts: Vec<Part>, search: &Search, now: SystemTime) -> History<Entry> {
     let coverage = coverage(&parts);
     // Before this time, some part is incomplete.
     let cut_parts = parts.iter().filter(|part| part.has_more && !search.only_lost);
@@ -19,8 +19,8 @@ pub(in crate::admin) fn merge(parts: Vec<Part>, search: &Search, now: SystemTime
     let mut all: Vec<Seen> = parts.into_iter().flat_map(|part| part.events).collect();
     join_resumed_waits(&mut all);
     let mut events = distinct(all);
-    events.retain(|event| cut.as_ref().is_none_or(|cut| *cut <= event.ended_at));
-    let exceeds_limit = search.keep_latest(&mut events, |event| event);
+    events.retain(|entry| cut.as_ref().is_none_or(|cut| *cut <= entry.event.ended_at));
+    let exceeds_limit = search.keep_latest(&mut events, |entry| &entry.event);
     History { events, has_more: has_more || exceeds_limit, now: timestamp(millis(now)), coverage }
 }
 
@@ -46,21 +46,32 @@ fn join_resumed_waits(all: &mut Vec<Seen>) {
     all.append(&mut waits);
 }
 
-/// Keeps the most precise report of each event.
-fn distinct(mut all: Vec<Seen>) -> Vec<Event> {
+/// Keeps the most precise report of each event, with the details that only some nodes know.
+fn distinct(mut all: Vec<Seen>) -> Vec<Entry> {
     all.sort_by_key(|seen| Reverse((seen.event.started_at.is_some(), seen.as_leader)));
-    let mut known = BTreeSet::new();
-    let mut is_new = |event: &Event| match event.kind.as_str() {
-        "hold" => known.insert((event.token, None)),
-        "job" => known.insert((event.token, Some((event.keys.clone(), event.number)))),
-        // Only one node sees a wait.
-        _ => true,
-    };
-    let mut events: Vec<Event> = all.into_iter().map(|seen| seen.event).filter(|it| is_new(it)).collect();
+    let mut positions = BTreeMap::new();
+    let mut entries: Vec<Entry> = Vec::new();
+    for Seen { event, slot, .. } in all {
+        let identity = match event.kind.as_str() {
+            "hold" => Some((event.token, None)),
+            "job" => Some((event.token, Some((event.keys.clone(), event.number)))),
+            // Only one node sees a wait.
+            _ => None,
+        };
+        let position = identity.map(|identity| *positions.entry(identity).or_insert(entries.len()));
+        match position.and_then(|position| entries.get_mut(position)) {
+            Some(known) => {
+                known.slot = known.slot.or(slot);
+                known.event.reason = known.event.reason.take().or(event.reason);
+            }
+            None => entries.push(Entry { event, slot }),
+        }
+    }
     // Events often end in the same millisecond. Read backwards, a job precedes its hold, and a hold the wait that
     // it blocked.
-    events.sort_by_key(|event| Reverse((event.token.unwrap_or(u64::MAX), event.kind == "hold")));
-    events
+    entries
+        .sort_by_key(|Entry { event, .. }| Reverse((event.token.unwrap_or(u64::MAX), event.kind == "hold")));
+    entries
 }
 
 fn coverage(parts: &[Part]) -> Coverage {
@@ -95,6 +106,7 @@ fn latest_period<'a>(periods: impl Iterator<Item = &'a Period>, max_gap: u64) ->
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin::history::Event;
 
     fn seen(kind: &str, token: u64, end: u64, is_start_known: bool, as_leader: bool) -> Seen {
         let event = Event {
@@ -110,15 +122,15 @@ mod tests {
             reason: None,
             blocker: None,
         };
-        Seen { event, end, as_leader }
+        Seen { event, end, as_leader, slot: None }
     }
 
-    fn merged(parts: Vec<Part>, limit: usize) -> History {
+    fn merged(parts: Vec<Part>, limit: usize) -> History<Entry> {
         merge(parts, &Search { limit, ..Search::default() }, SystemTime::UNIX_EPOCH)
     }
 
-    fn ends(history: &History) -> Vec<&str> {
-        history.events.iter().map(|event| &event.ended_at[20..23]).collect()
+    fn ends(history: &History<Entry>) -> Vec<&str> {
+        history.events.iter().map(|entry| &entry.event.ended_at[20..23]).collect()
     }
 
     #[test]
@@ -149,12 +161,27 @@ mod tests {
             wait(3500, false, "granted", "deploy"),
             wait(3600, false, "granted", "other"),
         ];
-        let [other, deploy] = merged(parts, 10).events.try_into().unwrap();
+        let entries: [Entry; 2] = merged(parts, 10).events.try_into().unwrap();
+        let [other, deploy] = entries.map(|entry| entry.event);
         assert_eq!(other.started_at, None);
         assert_eq!(
             (deploy.started_at, deploy.seconds, &*deploy.outcome),
             (Some(timestamp(0)), 3.5, "granted")
         );
+    }
+
+    #[test]
+    fn a_slot_and_a_reason_come_from_any_node_that_knows_them() {
+        let older_release = seen("hold", 1, 100, true, true);
+        let follower = Seen { slot: Some(2), ..seen("hold", 1, 101, true, false) };
+        let mut breaker = seen("hold", 1, 102, false, true);
+        breaker.event.reason = Some("host lost".to_owned());
+        let parts =
+            [older_release, follower, breaker].map(|seen| Part { events: vec![seen], ..Part::default() });
+        let history = merged(parts.into(), 10);
+        assert_eq!(ends(&history), ["100"]);
+        let Entry { event, slot } = &history.events[0];
+        assert_eq!((*slot, event.reason.as_deref()), (Some(2), Some("host lost")));
     }
 
     #[test]

@@ -40,6 +40,9 @@ pub(super) struct Seen {
     pub(super) end: u64,
     /// Whether the server was the leader then, whose times are the most precise.
     pub(super) as_leader: bool,
+    /// Releases before 0.1.6 neither send nor read this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) slot: Option<u16>,
 }
 
 impl Part {
@@ -57,9 +60,10 @@ impl Part {
         };
         let wanted = excerpt.events.iter().filter(|event| is_wanted(event));
         let seen = wanted.map(|event| Seen {
-            event: convert(event),
+            event: convert(event, history.break_reason(event)),
             end: millis(event.end),
             as_leader: excerpt.waits.iter().any(|span| span.contains(&event.end)),
+            slot: event.slot(),
         });
         let mut events: Vec<Seen> = seen.collect();
         let exceeds_limit = search.keep_latest(&mut events, |seen| &seen.event);
@@ -95,7 +99,7 @@ fn periods(spans: &[Span], now: SystemTime) -> Vec<Period> {
     spans.iter().map(period).collect()
 }
 
-fn convert(event: &recorded::Event) -> Event {
+fn convert(event: &recorded::Event, break_reason: Option<String>) -> Event {
     let what = &event.what;
     Event {
         kind: what.outcome.kind().to_owned(),
@@ -107,8 +111,12 @@ fn convert(event: &recorded::Event) -> Event {
         seconds: seconds(what.duration),
         outcome: what.outcome.as_str().to_owned(),
         number: if let Ending::Succeeded(number) = what.outcome { Some(number) } else { None },
-        reason: if let Ending::Failed(reason) = &what.outcome { label_text(Some(reason)) } else { None },
-        blocker: (what.blocker.as_ref())
+        reason: if let Ending::Failed(reason) = &what.outcome {
+            label_text(Some(reason))
+        } else {
+            break_reason
+        },
+        blocker: (what.blocker.as_ref().filter(|_| what.outcome.kind() == "wait"))
             .map(|holder| Blocker { label: label_text(Some(&holder.label)), token: holder.token.value() }),
     }
 }

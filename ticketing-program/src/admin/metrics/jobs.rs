@@ -4,10 +4,10 @@ use std::ops::ControlFlow;
 
 use ticketing_host::server::Overseen;
 
+use super::key_label;
 use crate::admin::checkpoints::jobs::{Job, State, visit_jobs};
 use crate::admin::page::Page;
 use crate::admin::scan::BATCH;
-use crate::escape::EscapedKey;
 
 /// The maximum number of jobs that have their own series.
 const MAX_LISTED: usize = 1000;
@@ -78,16 +78,15 @@ pub(super) fn write(page: &mut Page, jobs: Option<&JobMetrics>) {
     for job in jobs.into_iter().flat_map(JobMetrics::listed) {
         let state = job.state.as_str();
         let problem = job.problem.map_or("", State::as_str);
-        page.sample(name, &format!(r#"{{key="{}",state="{state}",problem="{problem}"}}"#, key_label(job)), 1);
+        page.sample(
+            name,
+            &format!(r#"{{key="{}",state="{state}",problem="{problem}"}}"#, key_label(&job.key)),
+            1,
+        );
     }
 
     let help = "Last success of the same jobs, in seconds since the Unix epoch, or 0 if none is known.";
     let listed = jobs.into_iter().flat_map(JobMetrics::listed);
-    let successes = listed.map(|job| (key_label(job), job.checkpoint.last_success()));
+    let successes = listed.map(|job| (key_label(&job.key), job.checkpoint.last_success()));
     page.gauges("ticketing_job_last_success_timestamp_seconds", help, "key", successes);
-}
-
-/// Returns the key as commands print and accept it, escaped for the text format.
-fn key_label(job: &Job) -> String {
-    EscapedKey(job.key.as_str()).to_string().replace('\\', r"\\").replace('"', r#"\""#)
 }

@@ -9,8 +9,8 @@ export const nameOf = (party) => (party.label ? displayName(party) : "(no label)
 export const lasted = (event) => `${event.started_at ? "" : "at least "}${duration(event.seconds)}`;
 
 /** Returns what happened, such as "wait timed out, behind web-1". */
-export function outcomeOf({ kind, outcome, blocker, number, reason }) {
-  const what = `${kind} ${outcome.replace("_", " ")}`;
+export function outcomeOf({ kind, outcome, blocker, number, reason, slot }) {
+  const what = `${kind} ${outcome.replace("_", " ")}${slot === undefined ? "" : `, slot ${slot}`}`;
   if (blocker) return `${what}, behind ${nameOf(blocker)}`;
   if (reason) return `${what}: ${displayName({ label: reason })}`;
   return number === undefined ? what : `${what}, number ${number}`;
