@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ticketing_program::Escaped;
 use ticketing_program::input::reread_secret;
+use ticketing_proto::checkpoint::Report;
 use ticketing_proto::client::Unreached;
 use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::extended::Features;
@@ -291,6 +292,13 @@ impl Client {
     pub(crate) async fn release_with_retries(&self, key: &str, token: Token, valid_until: Instant) {
         if self.release(key, token).await.is_err() {
             retry_release(&self.inner, key, token, valid_until).await;
+        }
+    }
+
+    /// Reports the result of a job whose process has died. This is best effort (`JB-8`).
+    pub(crate) async fn report(&self, key: &str, token: Token, request_id: RequestId, report: Report) {
+        if let Ok(reporting) = self.inner.report(key, token, request_id, report) {
+            drop(reporting.await);
         }
     }
 

@@ -54,6 +54,7 @@ pub(crate) struct ReportFields {
 pub(crate) enum JobResult {
     Ran,
     AlreadyDone,
+    Forced,
     RunningElsewhere,
     Failed,
     Unrecorded,

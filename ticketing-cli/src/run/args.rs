@@ -44,9 +44,10 @@ use crate::options::value_parsers::seconds;
 /// If both processes are killed, only the command's process group is killed, and the lock expires with its
 /// lease.
 ///
-/// When the command exits, its remaining descendants are terminated in the same way before the lock is
-/// released. Only if it succeeds without having been asked to exit do descendants that leave its process
-/// group, such as daemons, keep running.
+/// When the command exits, its remaining descendants get 2 s to finish, and are then terminated in the same
+/// way before the lock is released. Only if it succeeds without having been asked to exit do descendants that
+/// leave its process group, such as daemons, keep running. A process that has been asked to exit gets no
+/// further SIGTERM.
 #[derive(Args, Debug)]
 #[command(after_long_help = RUN_EXIT_CODES, override_usage = "ticketing run [OPTIONS] <KEY> <COMMAND>...")]
 #[command(group = ArgGroup::new("renewing").args(["renew", "schedule", "once", "once_per"]).multiple(true))]
@@ -82,6 +83,9 @@ pub(crate) struct RunArgs {
     ///
     /// Defaults to 5, or a tenth of --lease or --max-hold if that is less. With --renew, it can be at most
     /// half the lease.
+    ///
+    /// If the command exits because a signal asked it to, this is also how long its remaining descendants may
+    /// clean up while the lock is valid. That time defaults to 30.
     #[arg(long, value_name = "SECS", value_parser = seconds, help_heading = "Lock")]
     pub(crate) grace: Option<Duration>,
 
@@ -124,7 +128,7 @@ pub(crate) struct RunArgs {
     /// values are null. The file is truncated before the lock is requested and filled with a single write on
     /// exit.
     ///
-    /// A job adds `number`, `result` and `checkpoint`. The result is "ran", "already_done",
+    /// A job adds `number`, `result` and `checkpoint`. The result is "ran", "already_done", "forced",
     /// "running_elsewhere", "failed", "unrecorded" (exit code 82), "not_run" (83), or null after another error. The
     /// checkpoint has the `number`, `token`, `label` and `time` (Unix seconds) of the recorded run.
     #[arg(long, value_name = "FILE", help_heading = "Output")]

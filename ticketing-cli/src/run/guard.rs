@@ -11,7 +11,7 @@ mod witness;
 
 use std::collections::VecDeque;
 use std::env;
-use std::ffi::{CStr, OsString};
+use std::ffi::OsString;
 use std::fs::File;
 use std::io;
 use std::mem;
@@ -31,6 +31,7 @@ pub(super) use self::handle::{Guard, State};
 use self::message::{Event, Instruction, Message as _};
 use self::witness::Witness;
 use super::lease::{Deadlines, StopSchedule, StopSignal};
+use super::processes::{GUARD_NAME, mask};
 use super::reaper::Change;
 use super::release::{ReleaseRequest, take};
 use super::target::{Scope, Target};
@@ -45,9 +46,6 @@ pub(crate) const GUARD: &str = "__guard";
 /// The first argument of an idle process: the one that creates a process group for the guard, or a
 /// [`Witness`].
 pub(crate) const IDLE: &str = "__refuge";
-
-/// The guard's process name. It must not match `pkill -f ticketing`, which would kill both supervisors.
-const NAME: &CStr = c"lock-guard";
 
 /// The most children to reap between two checks of the deadline.
 const REAP_BATCH: usize = 1024;
@@ -71,7 +69,7 @@ fn guard(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
     // `run` warns if this is unsupported.
     _ = system::adopt_orphans();
     _ = system::resume_when_orphaned();
-    _ = system::set_name(NAME);
+    _ = system::set_name(GUARD_NAME);
     let mut next_pipe = || pipe::receive(&arguments.next()?);
     let mut instructions = next_pipe()?;
     let events = next_pipe()?;
@@ -103,10 +101,11 @@ fn guard(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
         was_interrupted: false,
         has_signalled: false,
         is_childless: false,
+        job: None,
     };
     supervisor.report(Event::Ready(command));
     if supervisor.supervise(&mut lock.until) {
-        lock.release();
+        lock.release(supervisor.failed_job());
     }
     Some(())
 }
@@ -155,6 +154,8 @@ struct Supervisor {
     /// The guard has signalled the command.
     has_signalled: bool,
     is_childless: bool,
+    /// The number of the job that the command runs, unless that is a forced repeat.
+    job: Option<u64>,
 }
 
 impl Supervisor {
@@ -187,6 +188,12 @@ impl Supervisor {
         }
     }
 
+    /// Returns the job's number, unless its command succeeded by itself (`JB-6`). The server ignores this failure if
+    /// `run` has recorded a result (`JB-15`).
+    fn failed_job(&self) -> Option<u64> {
+        self.job.filter(|_| self.target.scope == Scope::All)
+    }
+
     /// Applies the waiting orders. Returns `false` if the guard is to exit.
     fn read_instructions(&mut self, now: Instant, until: &mut Instant) -> bool {
         while let Some(instructions) = &self.instructions {
@@ -197,6 +204,10 @@ impl Supervisor {
                     *until = valid_until.max(*until);
                 }
                 Ok(Some(Instruction::Stop)) => self.watch.stop_now(now),
+                Ok(Some(Instruction::WindDown(clean_up))) => self.watch.wind_down(now, clean_up),
+                Ok(Some(Instruction::Requests(signals))) => self.target.note_requests(signals),
+                Ok(Some(Instruction::Terminated)) => self.target.note_terminated(),
+                Ok(Some(Instruction::Job(number))) => self.job = Some(number),
                 Ok(Some(Instruction::Interrupted)) => self.was_interrupted = true,
                 Ok(Some(Instruction::Hangup)) if self.status.is_some() => self.was_interrupted = true,
                 Ok(Some(Instruction::Hangup)) => self.hangup.record(now),
@@ -256,9 +267,13 @@ impl Supervisor {
 
     fn note_exit(&mut self, status: ExitStatus) {
         // The witness goes first, so that `run` does not take it for a leftover process.
-        if self.witness.take().is_some_and(Witness::finish) || self.hangup.explains_exit(now()) {
+        let mut interrupts = self.witness.take().map_or(0, Witness::finish);
+        if self.hangup.explains_exit(now()) {
+            interrupts |= mask(Signal::SIGHUP as i32);
+        }
+        if interrupts != 0 {
             self.was_interrupted = true;
-            self.report(Event::Interrupted);
+            self.report(Event::Interrupted(interrupts));
         }
         self.status = Some(status);
         self.report(Event::Exited(status));
@@ -268,6 +283,9 @@ impl Supervisor {
         if self.status.is_none() && !mem::replace(&mut self.has_signalled, true) {
             // Report first, so that `run` knows why the command exited.
             self.report(Event::Terminating);
+        }
+        if act == StopSignal::Term {
+            self.report(Event::Terminated);
         }
         self.target.apply(act);
     }

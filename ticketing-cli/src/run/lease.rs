@@ -7,6 +7,10 @@ use ticketing_tokio::Instant;
 use crate::clock::{before, sleep_interval};
 use crate::lock::plan::kill_ahead;
 
+/// How long leftover processes may finish by themselves, as a script's logger does, before they get SIGTERM.
+const LINGER: Duration = Duration::from_secs(2);
+/// How long leftover processes may clean up after a requested stop, unless `--grace` is given.
+pub(crate) const CLEAN_UP: Duration = Duration::from_secs(30);
 /// How often to check on processes that were asked to exit.
 const TERM_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How often SIGKILL is repeated, to catch processes that forked meanwhile.
@@ -45,46 +49,70 @@ pub(crate) enum StopSignal {
 /// Decides when to stop the work. It returns `Term` once, and `Kill` on every call after the deadline.
 #[derive(Debug)]
 pub(crate) struct StopSchedule {
-    deadlines: Deadlines,
-    term_due: Option<Instant>,
-    is_stopping: bool,
+    lease: Deadlines,
+    /// The times of SIGTERM and SIGKILL for work that must end before its lease. Renewals do not move them.
+    early: Option<(Instant, Instant)>,
+    /// Renewals no longer postpone the signals.
+    is_final: bool,
+    has_acted: bool,
     first_kill: Option<Instant>,
 }
 
 impl StopSchedule {
-    pub(crate) fn new(deadlines: Deadlines) -> Self {
-        Self { deadlines, term_due: Some(deadlines.term_at), is_stopping: false, first_kill: None }
+    pub(crate) fn new(lease: Deadlines) -> Self {
+        Self { lease, early: None, is_final: false, has_acted: false, first_kill: None }
     }
 
     /// Starts the stop early: SIGTERM is due now, and SIGKILL after the grace period or at lease expiry,
     /// whichever comes first.
     pub(crate) fn stop_now(&mut self, now: Instant) {
-        self.is_stopping = true;
-        self.term_due = Some(now);
-        self.deadlines.kill_at = self.deadlines.kill_at.min(now + self.deadlines.grace);
+        self.is_final = true;
+        self.stop_by(now, now + self.lease.grace);
     }
 
-    /// Postpones both signals after a renewal. Returns `false`, and changes nothing, once the stop has begun.
-    pub(crate) fn extend(&mut self, by: Duration) -> bool {
-        if !self.is_stopping {
-            self.term_due = self.term_due.map(|due| due + by);
-            self.deadlines.kill_at = self.deadlines.kill_at + by;
+    /// Schedules the stop of the processes that the command has left. After a requested stop, they have
+    /// `clean_up` in all. The lease still applies, with its renewals.
+    pub(crate) fn wind_down(&mut self, now: Instant, clean_up: Option<Duration>) {
+        match clean_up {
+            Some(time) => self.stop_by(now + LINGER.min(time / 2), now + time),
+            None => self.stop_by(now + LINGER, now + LINGER + self.lease.grace),
         }
-        !self.is_stopping
+    }
+
+    fn stop_by(&mut self, term_at: Instant, kill_at: Instant) {
+        let (term_before, kill_before) = self.early.unwrap_or((term_at, kill_at));
+        self.early = Some((term_at.min(term_before), kill_at.min(kill_before)));
+    }
+
+    /// Postpones the lease's signals after a renewal. Returns `false`, and changes nothing, if it is too late.
+    pub(crate) fn extend(&mut self, by: Duration) -> bool {
+        if !self.is_final {
+            self.lease.term_at = self.lease.term_at + by;
+            self.lease.kill_at = self.lease.kill_at + by;
+        }
+        !self.is_final
     }
 
     /// Returns the signal that is due at `now`, if any.
     pub(crate) fn act(&mut self, now: Instant) -> Option<StopSignal> {
-        self.is_stopping |= now >= self.next();
-        if now >= self.deadlines.kill_at {
+        self.is_final |= now >= self.lease.term_at.min(self.kill_at());
+        let is_due = now >= self.next();
+        self.has_acted |= is_due;
+        if now >= self.kill_at() {
             self.first_kill.get_or_insert(now);
             return Some(StopSignal::Kill);
         }
-        self.term_due.take_if(|due| now >= *due).map(|_| StopSignal::Term)
+        is_due.then_some(StopSignal::Term)
     }
 
+    /// Returns whether the work is to end, even if no signal is due yet.
     pub(crate) const fn is_stopping(&self) -> bool {
-        self.is_stopping
+        self.is_final || self.early.is_some()
+    }
+
+    /// Returns whether a signal has been due.
+    pub(crate) const fn has_acted(&self) -> bool {
+        self.has_acted
     }
 
     /// Returns whether killed processes have had enough time to exit.
@@ -96,7 +124,7 @@ impl StopSchedule {
     pub(crate) fn sleep_interval(&self, now: Instant) -> Duration {
         if self.is_kill_overdue(now) {
             OVERDUE_KILL_INTERVAL
-        } else if self.is_stopping {
+        } else if self.is_stopping() {
             sleep_interval(now, self.next()).clamp(KILL_INTERVAL, TERM_POLL_INTERVAL)
         } else {
             sleep_interval(now, self.next())
@@ -105,7 +133,15 @@ impl StopSchedule {
 
     /// Returns the next deadline.
     fn next(&self) -> Instant {
-        self.term_due.map_or(self.deadlines.kill_at, |due| due.min(self.deadlines.kill_at))
+        if self.has_acted { self.kill_at() } else { self.term_at().min(self.kill_at()) }
+    }
+
+    fn term_at(&self) -> Instant {
+        self.early.map_or(self.lease.term_at, |(at, _)| at.min(self.lease.term_at))
+    }
+
+    fn kill_at(&self) -> Instant {
+        self.early.map_or(self.lease.kill_at, |(_, at)| at.min(self.lease.kill_at))
     }
 }
 
@@ -161,7 +197,37 @@ mod tests {
         let mut watch = StopSchedule::new(deadlines());
         assert_eq!(watch.act(at(9000)), Some(StopSignal::Term));
         watch.stop_now(at(9500));
-        assert_eq!((watch.act(at(9500)), watch.next()), (Some(StopSignal::Term), at(10_000)));
+        assert_eq!((watch.act(at(9500)), watch.next()), (None, at(10_000)));
+    }
+
+    #[test]
+    fn leftovers_linger_and_then_get_the_grace_period() {
+        let mut watch = StopSchedule::new(deadlines());
+        watch.wind_down(at(1000), None);
+        assert_eq!((watch.act(at(2999)), watch.has_acted()), (None, false));
+        assert_eq!((watch.act(at(3000)), watch.next()), (Some(StopSignal::Term), at(5000)));
+    }
+
+    #[test]
+    fn a_clean_up_outlasts_the_lease_only_if_that_is_renewed() {
+        for (renewal, kill_at) in [(0, 10_000), (10, 20_000), (60, 31_000)] {
+            let mut watch = StopSchedule::new(deadlines());
+            watch.wind_down(at(1000), Some(CLEAN_UP));
+            assert_eq!(watch.act(at(3000)), Some(StopSignal::Term));
+            assert!(watch.extend(Duration::from_secs(renewal)));
+            assert_eq!(watch.act(at(kill_at - 1)), None);
+            assert_eq!(watch.act(at(kill_at)), Some(StopSignal::Kill));
+            assert!(!watch.extend(CLEAN_UP), "a process that cannot be killed must not keep the lock");
+        }
+    }
+
+    #[test]
+    fn a_lost_lock_leaves_only_the_grace_period_for_a_clean_up() {
+        let mut watch = StopSchedule::new(deadlines());
+        watch.wind_down(at(1000), Some(CLEAN_UP));
+        watch.stop_now(at(1500));
+        watch.wind_down(at(1500), Some(CLEAN_UP));
+        assert_eq!((watch.act(at(1500)), watch.next()), (Some(StopSignal::Term), at(3500)));
     }
 
     #[test]

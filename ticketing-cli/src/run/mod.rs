@@ -25,15 +25,15 @@
 //!
 //! The client in `run` renews the lease, and `run` sends each confirmed expiry to the guard. The guard never
 //! renews. If `run` freezes or is cut off, the guard therefore acts on the last confirmed lease. A refused
-//! renewal stops the command immediately. Once SIGTERM has been sent, a late renewal does not postpone
-//! SIGKILL.
+//! renewal stops the command immediately. Once the lease has caused SIGTERM, a late renewal does not
+//! postpone SIGKILL.
 //!
 //! # If `run` is killed
 //!
 //! The guard sees EOF on its pipe and terminates the command and its descendants. Once they are dead, it
-//! releases the lock ([`release`]), retrying during a leader election. Addresses, secret and TLS options
-//! reach the guard through the pipe, never through arguments or the environment, and its core dumps are
-//! disabled.
+//! records a job's failure and releases the lock ([`release`]), retrying during a leader election. Addresses,
+//! secret, request ID and TLS options reach the guard through the pipe, never through arguments or the
+//! environment, and its core dumps are disabled.
 //!
 //! If the guard is killed too, the kernel kills the command's process group ([`system::kill_on_close`]).
 //!
@@ -77,7 +77,7 @@ use tokio::sync::Notify;
 use self::args::RunArgs;
 use self::guard::Guard;
 use self::hold::MinimumHold;
-use self::lease::{Deadlines, StopSchedule};
+use self::lease::{CLEAN_UP, Deadlines, StopSchedule};
 use self::once::{JobRun, PlannedJob};
 use self::processes::ProcessTable;
 use self::reaper::Reaper;
@@ -251,6 +251,7 @@ impl Run<'_> {
         ReleaseRequest {
             key: self.request.key().to_owned(),
             token: held.token(),
+            request_id: self.job.as_ref().and_then(|_| held.request_id()),
             until: held.valid_until(),
             destination: self.destination.clone(),
             base_protocol: self.args.lock.base_protocol,
@@ -296,7 +297,7 @@ impl Run<'_> {
         work.follow_renewal();
         // This fails only if the process has been killed, which `finish` then reports.
         drop(start::launch(launch, &self.command, &info, self.deadlines(held.valid_until()), foreground));
-        work.finish(signals, lease_stop, &|text| self.warn(text))
+        work.finish(self.args.grace.unwrap_or(CLEAN_UP), signals, lease_stop, &|text| self.warn(text))
             .await
             .map_err(|error| Failure::internal(format_args!("cannot wait for the command: {error}")))
     }

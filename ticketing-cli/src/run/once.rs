@@ -44,6 +44,7 @@ impl Run<'_> {
         let Some(planned) = &self.job else { return Continue(None) };
         let mut options = planned.job.options();
         let number = options.number;
+        options.is_forced = self.args.once.force;
         // A command that cannot start must not use up the number.
         let unstartable = options.is_at_most_once.then(|| check_executable(&self.command[0]).err()).flatten();
         options.is_at_most_once &= unstartable.is_none();
@@ -64,7 +65,7 @@ impl Run<'_> {
         };
         let outcome = match (action, unstartable) {
             (Some(ScopeAction::Finish(ScopeOutcome::AlreadyDone(checkpoint))), _) => {
-                self.report_done(number, &checkpoint);
+                self.report_done(planned, &checkpoint);
                 fields.result = Some(JobResult::AlreadyDone);
                 fields.checkpoint = Some(checkpoint);
                 return Break(End::Code(0));
@@ -79,8 +80,18 @@ impl Run<'_> {
                 self.finish(held, &mut job, "failure").await;
                 return Break(End::Code(failure.code));
             }
+            // The scope continues a forced repeat as a plain call, which `run` makes without one (`SC-10`).
+            (Some(ScopeAction::Start { checkpoint: Some(checkpoint), .. }), None)
+                if options.is_forced && checkpoint.number >= number =>
+            {
+                self.detail(&format!("repeating number {number}: {}", describe(&checkpoint)));
+                fields.result = Some(JobResult::Forced);
+                fields.checkpoint = Some(checkpoint);
+                return Continue(None);
+            }
             (Some(ScopeAction::Start { checkpoint, .. }), None) => {
-                self.detail(&format!("number {number} is due"));
+                guard.note_job(number);
+                self.report_due(planned);
                 fields.result = Some(JobResult::Failed);
                 fields.checkpoint = checkpoint.filter(|_| options.is_at_most_once);
                 // Only the guard knows whether the command exits in time, however late `run` learns of that.
@@ -103,12 +114,25 @@ impl Run<'_> {
         Break(self.refuse(error.unwrap_or(OnceError::Checkpoint(CallError::NotHeld)), fields))
     }
 
+    /// Prints that the number is due. Only a trigger long after its occurrence causes a warning (`JB-5`).
+    fn report_due(&self, planned: &PlannedJob) {
+        self.detail(&format!("number {} is due", planned.number()));
+        if planned.is_unexpectedly_late() && !self.args.once.force {
+            self.warn(&format!(
+                "this trigger came long after {}; if it is punctual, pass the scheduler's --zone and --schedule, or \
+                 the job may be reported as overdue; if it is late, pass --at or --expect-next",
+                describe_occurrence(planned)
+            ));
+        }
+    }
+
     /// Prints that the number is done. Only an ordinary exact repeat is silent (`JB-5`).
-    fn report_done(&self, number: u64, checkpoint: &Checkpoint) {
+    fn report_done(&self, planned: &PlannedJob, checkpoint: &Checkpoint) {
+        let number = planned.number();
         let message = format!("number {number} is already done: {}", describe(checkpoint));
         if checkpoint.number > number {
             self.warn(&message);
-        } else if let Some(doubt) = self.doubt_about(checkpoint) {
+        } else if let Some(doubt) = self.doubt_about(planned, checkpoint) {
             self.warn(&format!("{message}, {doubt}"));
         } else {
             self.detail(&message);
@@ -139,18 +163,24 @@ impl Run<'_> {
     }
 
     /// Returns why the caller may not expect this exact repeat to be skipped.
-    fn doubt_about(&self, checkpoint: &Checkpoint) -> Option<&'static str> {
+    fn doubt_about(&self, planned: &PlannedJob, checkpoint: &Checkpoint) -> Option<String> {
         // Another hold's failure is that of a higher number.
         let failed_token = checkpoint.failure.as_ref().and_then(|failure| failure.token);
         let has_failed = failed_token.is_some() && failed_token == checkpoint.token;
         if has_failed || checkpoint.is_started {
             Some(
-                "but that at-most-once run did not succeed; `ticketing checkpoints forget` lets it run again",
+                "but that at-most-once run did not succeed; `ticketing checkpoints forget` lets it run again"
+                    .into(),
             )
-        } else if self.job.as_ref()?.is_triggered_long_after(checkpoint.time) {
-            Some(
-                "long before this trigger; if it should have run, --schedule or --zone is not the scheduler's",
-            )
+        } else if planned.is_due_time_foreign(checkpoint.due) {
+            Some("apparently by a job with another schedule; give each job its own key".into())
+        } else if planned.is_triggered_long_after(checkpoint.time) {
+            let in_place_of = if self.args.once.at_most_once { " in place of --at-most-once" } else { "" };
+            Some(format!(
+                "long before this trigger; to run it again, pass --force{in_place_of}; if a scheduler sent the trigger, \
+                 --schedule or --zone is not the scheduler's, because the job counts for {}",
+                describe_occurrence(planned)
+            ))
         } else {
             None
         }
@@ -166,6 +196,12 @@ impl Run<'_> {
             sleep(FOLLOW_INTERVAL).await;
         }
     }
+}
+
+/// Describes a scheduled run's occurrence, and names its zone.
+fn describe_occurrence(planned: &PlannedJob) -> String {
+    let time = planned.local_occurrence().map(|time| time.strftime(" at %F %R in the zone %:Q").to_string());
+    format!("its occurrence{}", time.unwrap_or_default())
 }
 
 /// Describes who recorded a checkpoint, and when.

@@ -1,6 +1,7 @@
 //! Reads the process table from `/proc`, on systems that have one.
 
 use std::collections::HashMap;
+use std::ffi::CStr;
 use std::fs;
 use std::path::Path;
 
@@ -12,8 +13,19 @@ use crate::system::{Handle, TRACKS_DESCENDANTS};
 /// The kernel's flag in `/proc/PID/stat` for a process that has begun to exit.
 const PF_EXITING: u32 = 0x4;
 
-/// Returns the signals that are pending for `process`, with bit 0 for signal 1.
-pub(super) fn pending_signals(process: Pid) -> Option<u64> {
+/// The name of a guard process. It must not match `pkill -f ticketing`, which would kill both supervisors.
+pub(super) const GUARD_NAME: &CStr = c"lock-guard";
+
+/// A set of signals as `/proc` shows it, with bit 0 for signal 1.
+pub(super) type SignalMask = u64;
+
+/// Returns the set of one signal.
+pub(super) const fn mask(signal: i32) -> SignalMask {
+    1 << (signal - 1)
+}
+
+/// Returns the signals that are pending for `process`.
+pub(super) fn pending_signals(process: Pid) -> Option<SignalMask> {
     ProcessTable::open()?;
     let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
     u64::from_str_radix(status.lines().find_map(|line| line.strip_prefix("ShdPnd:"))?.trim(), 16).ok()
@@ -29,6 +41,10 @@ pub(super) struct Process {
     pub(super) is_alive: bool,
     /// The process has begun to exit, and adopts no more orphans.
     pub(super) is_exiting: bool,
+    /// The process is the guard of some `run`.
+    pub(super) is_guard: bool,
+    /// The ignored signals, except real-time ones.
+    pub(super) ignored: SignalMask,
     /// Distinguishes processes that had the same pid.
     start_time: u64,
 }
@@ -37,7 +53,9 @@ impl Process {
     pub(super) fn read(pid: Pid) -> Option<Self> {
         let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
         // The name precedes these fields in parentheses, and may contain any byte.
-        let fields = str::from_utf8(stat.rsplit(|&byte| byte == b')').next()?).ok()?;
+        let name_start = stat.iter().position(|&byte| byte == b'(')? + 1;
+        let name_end = stat.iter().rposition(|&byte| byte == b')')?;
+        let fields = str::from_utf8(&stat[name_end + 1..]).ok()?;
         let fields: Vec<&str> = fields.split_ascii_whitespace().collect();
         let &[state, parent, group, _, _, _, flags, .., threads, _, start_time] = fields.get(..20)? else {
             return None;
@@ -49,6 +67,8 @@ impl Process {
             // A process whose main thread has exited looks like a zombie while its other threads run.
             is_alive: !matches!((state, threads), ("Z" | "X", "0" | "1")),
             is_exiting: flags.parse::<u32>().ok()? & PF_EXITING != 0,
+            is_guard: stat.get(name_start..name_end) == Some(GUARD_NAME.to_bytes()),
+            ignored: fields.get(30).and_then(|ignored| ignored.parse().ok()).unwrap_or(0),
             start_time: start_time.parse().ok()?,
         })
     }

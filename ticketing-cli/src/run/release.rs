@@ -1,4 +1,4 @@
-//! Lets the guard release the lock if `run` is killed.
+//! Lets the guard record a job's failure and release the lock if `run` is killed.
 //!
 //! The data is sent through the guard's pipe, because other users could read arguments or environment
 //! variables.
@@ -6,8 +6,10 @@
 use std::ffi::OsString;
 use std::io::Read;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
+use std::time::UNIX_EPOCH;
 
-use ticketing_tokio::{Instant, Secret, Token};
+use ticketing_proto::checkpoint::{Report, RunResult};
+use ticketing_tokio::{Instant, Label, RequestId, Secret, Token};
 
 use crate::clock::{from_argument, to_argument};
 use crate::destination::Destination;
@@ -17,10 +19,15 @@ use crate::options::flags::TlsArgs;
 /// The size limit of a field, far above any real address, path or secret.
 const MAX_LEN: usize = 1 << 24;
 
+/// The reason for the failure of a job whose `run` has died.
+const KILLED: &str = "ticketing run was killed";
+
 /// A held lock and the connection settings needed to release it.
 pub(crate) struct ReleaseRequest {
     pub(crate) key: String,
     pub(crate) token: Token,
+    /// Only for a job, whose reports it authorizes.
+    pub(crate) request_id: Option<RequestId>,
     /// The end of the last confirmed lease.
     pub(crate) until: Instant,
     pub(crate) destination: Destination,
@@ -28,11 +35,15 @@ pub(crate) struct ReleaseRequest {
 }
 
 impl ReleaseRequest {
-    /// Releases the lock, blocking until that is confirmed or the client gives up.
-    pub(crate) fn release(self) {
+    /// Releases the lock, blocking until that is confirmed or the client gives up. First records the failure of
+    /// the job with the number `failed_job`.
+    pub(crate) fn release(self, failed_job: Option<u64>) {
         // The guard has no stderr, and an unconfirmed release ends with the lease.
         drop(block_on(async {
             let client = Client::new(&self.destination, self.base_protocol)?;
+            if let Some((number, request_id)) = failed_job.zip(self.request_id) {
+                client.report(&self.key, self.token, request_id, failure(number)).await;
+            }
             client.release_with_retries(&self.key, self.token, self.until).await;
             Ok(())
         }));
@@ -51,6 +62,8 @@ impl ReleaseRequest {
         fields.push(tls_ca.as_ref().map_or(&[], |file| file.as_os_str().as_bytes()));
         fields.push(tls_name.as_ref().map_or(&[], |name| name.as_bytes()));
         fields.push(secret_path.as_ref().map_or(&[], |file| file.as_os_str().as_bytes()));
+        let request_id = self.request_id.map(RequestId::expose).unwrap_or_default();
+        fields.push(&request_id);
         fields.extend(addresses.iter().map(String::as_bytes));
         let mut bytes = Vec::new();
         for field in fields {
@@ -76,6 +89,7 @@ impl ReleaseRequest {
         let name = text(next()?)?;
         let secret_path =
             Some(next()?).filter(|path| !path.is_empty()).map(|path| OsString::from_vec(path).into());
+        let request_id = RequestId::from_bytes(next()?.try_into().ok()?);
         let tls = TlsArgs {
             tls: (on || off).then_some(on),
             tls_ca: (!file.is_empty()).then(|| OsString::from_vec(file).into()),
@@ -89,11 +103,18 @@ impl ReleaseRequest {
         Some(Self {
             key,
             token,
+            request_id,
             until,
             destination: Destination { addresses, secret, secret_path, tls, expects_secret: false },
             base_protocol,
         })
     }
+}
+
+/// Returns the report of a job's failure. It needs no due time, because the read before the work stored one (`JB-9`).
+fn failure(number: u64) -> Report {
+    let time = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    Report::new(RunResult::Failure(Label::truncated(KILLED)), number, time, 0)
 }
 
 /// Appends a length-prefixed field.
@@ -132,6 +153,7 @@ mod tests {
         let sent = ReleaseRequest {
             key: "schlüssel".to_owned(),
             token: Token::new(u64::MAX).expect("not 0"),
+            request_id: RequestId::from_bytes([7; 16]),
             until: Instant::from_origin(Duration::from_nanos(12_345)),
             destination: Destination {
                 addresses: vec!["a:1".to_owned(), "[::1]:2".to_owned()],
@@ -146,6 +168,7 @@ mod tests {
         let got = ReleaseRequest::read(&mut bytes.as_slice()).expect("what was sent");
         assert_eq!((&got.key, got.token, got.until), (&sent.key, sent.token, sent.until));
         assert!(got.base_protocol);
+        assert_eq!(got.request_id, sent.request_id);
         let (got, sent) = (got.destination, sent.destination);
         assert_eq!((&got.addresses, &got.secret), (&sent.addresses, &sent.secret));
         assert_eq!((got.tls.tls, &got.tls.tls_ca), (None, &sent.tls.tls_ca));

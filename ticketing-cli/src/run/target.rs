@@ -1,14 +1,15 @@
 //! The processes that `run` and its guard signal.
 
+use std::mem;
 use std::process::ExitStatus;
 
 use nix::errno::Errno;
-use nix::sys::signal::{SIGKILL, kill, killpg};
+use nix::sys::signal::{SIGKILL, SIGTERM, kill, killpg};
 use nix::unistd::{Pid, getpgid, getpid};
 use rustix::process::{Signal, kill_process_group};
 
 use super::lease::StopSignal;
-use super::processes::{Process, ProcessTable};
+use super::processes::{Process, ProcessTable, SignalMask, mask};
 use crate::system::Handle;
 
 /// Which processes must exit before the lock is released.
@@ -39,6 +40,10 @@ pub(super) struct Target {
     root: Pid,
     /// The pids and process groups of children of `root` that the command did not start.
     unrelated: Vec<Pid>,
+    /// The signals that have asked the command and its process group to exit.
+    requests: SignalMask,
+    /// One of the supervisors has sent its SIGTERM.
+    is_terminated: bool,
     pub(super) scope: Scope,
 }
 
@@ -46,7 +51,16 @@ impl Target {
     /// `command` must be a child of `guard` that has not yet been told to start.
     pub(super) fn new(guard: Pid, command: Pid) -> Self {
         let handle = Handle::open(command).ok();
-        Self { group: guard, command, handle, root: guard, unrelated: Vec::new(), scope: Scope::All }
+        Self {
+            group: guard,
+            command,
+            handle,
+            root: guard,
+            unrelated: Vec::new(),
+            requests: 0,
+            is_terminated: false,
+            scope: Scope::All,
+        }
     }
 
     pub(super) const fn group(&self) -> Pid {
@@ -79,31 +93,64 @@ impl Target {
         _ = kill_process_group(group, signal);
     }
 
-    pub(super) fn apply(&self, act: StopSignal) {
+    /// Records that the command and its process group have been asked to exit by `signals`.
+    pub(super) const fn note_requests(&mut self, signals: SignalMask) {
+        self.requests |= signals;
+    }
+
+    /// Records that the other supervisor has sent the one SIGTERM.
+    pub(super) const fn note_terminated(&mut self) {
+        self.is_terminated = true;
+    }
+
+    pub(super) fn apply(&mut self, act: StopSignal) {
         match act {
+            StopSignal::Term if mem::replace(&mut self.is_terminated, true) => {}
             StopSignal::Term => self.term(),
             StopSignal::Kill => self.kill(),
         }
     }
 
-    /// Sends SIGTERM once to every process in scope, and resumes stopped ones so that they can handle it.
+    /// Sends SIGTERM to every process in scope that has not been asked to exit, because many programs abandon their
+    /// clean-up at a second request. Resumes stopped processes so that they can handle the signal.
     fn term(&self) {
+        let has_term = self.requests & mask(SIGTERM as i32) != 0;
+        // A shell's background processes ignore SIGINT and SIGQUIT. Only the process table shows which ones do.
+        let is_group_asked = has_term || (self.requests != 0 && ProcessTable::open().is_some());
+        let has_ignored_request =
+            |process: &Process| is_group_asked && !has_term && self.requests & !process.ignored == 0;
         // Collect first, so that the processes which signal handlers start for cleanup are not hit.
-        let mut others = self.descendants();
-        others.retain(|other| {
-            other.group != self.group && (other.pid != self.command || self.handle.is_none())
+        let mut others = Vec::new();
+        self.visit_descendants(|process| {
+            // A nested `run` passes its own signal on to everything below its guard.
+            if process.is_guard {
+                return false;
+            }
+            if !self.is_reached_by_send(process) || has_ignored_request(process) {
+                others.push(*process);
+            }
+            true
         });
-        for signal in [Signal::TERM, Signal::CONT] {
-            self.send(signal);
-            others.iter().for_each(|other| other.send(signal));
+        if !is_group_asked {
+            self.send(Signal::TERM);
         }
+        others.iter().for_each(|other| other.send(Signal::TERM));
+        self.send(Signal::CONT);
+        others.iter().for_each(|other| other.send(Signal::CONT));
+    }
+
+    fn is_reached_by_send(&self, process: &Process) -> bool {
+        process.group == self.group || (process.pid == self.command && self.handle.is_some())
     }
 
     /// Sends SIGKILL to every process in scope. One that forks meanwhile can be missed, so callers repeat
     /// this.
     pub(super) fn kill(&self) {
         self.send(Signal::KILL);
-        self.visit_descendants(|process| process.send(Signal::KILL));
+        self.visit_descendants(|process| {
+            process.send(Signal::KILL);
+            true
+        });
         // With `hidepid`, the walk misses processes such as `ssh-agent`. They end up as children of the root,
         // which alone can be sure that their pids have not been reused.
         if self.scope == Scope::All && self.root == getpid() {
@@ -151,12 +198,16 @@ impl Target {
     /// Returns the live descendants in scope.
     pub(super) fn descendants(&self) -> Vec<Process> {
         let mut found = Vec::new();
-        self.visit_descendants(|process| found.push(*process));
+        self.visit_descendants(|process| {
+            found.push(*process);
+            true
+        });
         found
     }
 
-    /// Visits parents before their children, so that a script cannot react to the death of its child.
-    fn visit_descendants(&self, mut visit: impl FnMut(&Process)) {
+    /// Visits parents before their children, so that a script cannot react to the death of its child. `visit`
+    /// returns whether to visit the children of its process.
+    fn visit_descendants(&self, mut visit: impl FnMut(&Process) -> bool) {
         if self.scope == Scope::Group {
             return;
         }
@@ -166,10 +217,9 @@ impl Target {
         while let Some((pid, parent)) = pending.pop() {
             let Some(process) = Process::read(pid).filter(|process| process.is_alive) else { continue };
             // Either pid may have been reused since it was listed.
-            if process.parent == self.root
-                || parent.is_some_and(|parent| process.parent == parent.pid && parent.exists())
-            {
-                visit(&process);
+            let is_descendant = process.parent == self.root
+                || parent.is_some_and(|parent| process.parent == parent.pid && parent.exists());
+            if is_descendant && visit(&process) {
                 pending.extend(table.children(pid).into_iter().map(|child| (child, Some(process))));
             }
         }

@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use super::guard::{Guard, State};
 use super::lease::{StopSchedule, StopSignal};
-use super::processes::Process;
+use super::processes::{Process, SignalMask, mask};
 use super::reaper::{Change, Reaper, change};
 use super::target::{Scope, Target, is_gone};
 use super::terminal::Terminal;
@@ -54,9 +54,9 @@ pub(crate) struct End {
 /// The outcome for the other processes that had to exit with the command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Leftovers {
-    /// There were no such processes.
+    /// There were no such processes, or they exited before a signal was due.
     None,
-    /// They have exited.
+    /// They were stopped.
     Ended,
     /// They belong to another user and were still running when the lease expired.
     StillRunning,
@@ -94,7 +94,11 @@ pub(crate) struct Work<'a> {
     is_stop_forwarded: bool,
     /// The command was asked to exit.
     was_interrupted: bool,
+    /// The forwarded signals that asked for that.
+    requests: SignalMask,
     hangup: Hangup,
+    /// The server no longer has the lock.
+    is_lost: bool,
     /// No work is left.
     finished: bool,
 }
@@ -143,15 +147,19 @@ impl<'a> Work<'a> {
             out_of_reach: false,
             is_stop_forwarded: false,
             was_interrupted: false,
+            requests: 0,
             hangup: Hangup::default(),
+            is_lost: false,
             finished: false,
         }
     }
 
     /// Waits until the command and the processes that must exit with it have exited. Notifies `lease_stop` as soon as
-    /// the command has been signalled because of the lease.
+    /// the command has been signalled because of the lease. After a requested stop, the processes that the command
+    /// leaves have `clean_up` to exit.
     pub(crate) async fn finish(
         mut self,
+        clean_up: Duration,
         signals: &mut Signals,
         lease_stop: &Notify,
         warn: &impl Fn(&str),
@@ -159,6 +167,7 @@ impl<'a> Work<'a> {
         let (status, lease_over) = match self.wait(signals, lease_stop, warn).await {
             Ok(end) => end,
             Err(error) => {
+                self.stop_now();
                 self.sweep(signals, warn).await;
                 return Err(error);
             }
@@ -167,8 +176,13 @@ impl<'a> Work<'a> {
         // Any earlier SIGINT was meant for the command.
         signals.has_interrupt = false;
         let interrupted = self.interrupt(status);
-        self.was_interrupted |= self.guard.observed.was_interrupted || self.hangup.explains_exit(seen_at);
+        self.requests |= self.guard.observed.interrupts;
+        if self.hangup.explains_exit(seen_at) {
+            self.requests |= mask(Signal::SIGHUP as i32);
+        }
+        self.was_interrupted |= self.requests != 0;
         self.target.scope = Scope::after(status, self.was_interrupted || lease_over);
+        self.wind_down(clean_up);
         let foreground = self.terminal.as_ref().and_then(Terminal::foreground_group);
         self.take_terminal_back(foreground, status);
         signals.restore_job_control();
@@ -191,7 +205,6 @@ impl<'a> Work<'a> {
         warn: &impl Fn(&str),
     ) -> io::Result<(ExitStatus, bool)> {
         let mut missed_guard = false;
-        let mut is_lost = false;
         let mut was_signalled = false;
         loop {
             let state = self.observe(signals);
@@ -227,12 +240,8 @@ impl<'a> Work<'a> {
             if !guarded && !mem::replace(&mut missed_guard, true) {
                 warn("the guard process was killed or stopped; enforcing the lease without it");
             }
-            self.follow_renewal();
+            self.follow_lock();
             let now = now();
-            if self.held.is_lost() && !mem::replace(&mut is_lost, true) {
-                self.watch.stop_now(now);
-                self.guard.stop();
-            }
             let act = self.watch.act(now);
             let has_exited = self.target.has_command_exited();
             match act {
@@ -243,7 +252,7 @@ impl<'a> Work<'a> {
                     was_signalled = true;
                     lease_stop.notify_one();
                     self.note_interrupt();
-                    self.target.apply(act);
+                    self.apply(act);
                 }
                 None => {}
             }
@@ -265,6 +274,9 @@ impl<'a> Work<'a> {
         self.update_unrelated();
         let state = self.guard.state();
         self.guard.read_events().into_iter().for_each(|signal| signals.relay(signal));
+        if self.guard.observed.has_sent_term {
+            self.target.note_terminated();
+        }
         if state == State::Dead {
             self.target.adopt(self.unrelated.clone());
             self.guard.observed.status = self.guard.observed.status.or(self.reaper.reap_all());
@@ -319,11 +331,48 @@ impl<'a> Work<'a> {
         }
     }
 
+    /// Tells both supervisors which signals have asked the command's process group to exit.
+    fn share_requests(&mut self, signals: SignalMask) {
+        self.target.note_requests(signals);
+        self.guard.note_requests(signals);
+    }
+
+    /// Makes both supervisors stop the work now.
+    fn stop_now(&mut self) {
+        self.watch.stop_now(now());
+        self.guard.stop();
+    }
+
+    /// Makes both supervisors stop the processes that the command has left. With `hidepid`, only the guard can list
+    /// its children.
+    fn wind_down(&mut self, clean_up: Duration) {
+        let is_requested = self.requests != 0;
+        if is_requested {
+            self.share_requests(self.requests);
+        }
+        let clean_up = is_requested.then_some(clean_up);
+        self.watch.wind_down(now(), clean_up);
+        self.guard.wind_down(clean_up);
+    }
+
+    /// Sends a signal of the schedule, which the guard then does not repeat.
+    fn apply(&mut self, act: StopSignal) {
+        if act == StopSignal::Term {
+            self.guard.note_terminated();
+        }
+        self.target.apply(act);
+    }
+
     fn forward(&mut self, signal: signals::Signal) {
         if signal == signals::Signal::INT {
             self.int = Some(self.origin());
         }
+        // A command can outlive SIGINT or SIGQUIT for hours, so they count only once it has exited.
+        if signal == Signal::SIGTERM.into() {
+            self.share_requests(mask(signal.number()));
+        }
         if signal.is_exit_request() {
+            self.requests |= mask(signal.number());
             self.note_interrupt();
         } else if signal == signals::Signal::HUP {
             self.hangup.record(now());
@@ -334,6 +383,14 @@ impl<'a> Work<'a> {
 
     fn send(&self, signal: impl Into<signals::Signal>) {
         self.target.send(signal.into().into());
+    }
+
+    /// Passes a renewal or the loss of the lock on to both supervisors.
+    fn follow_lock(&mut self) {
+        self.follow_renewal();
+        if self.held.is_lost() && !mem::replace(&mut self.is_lost, true) {
+            self.stop_now();
+        }
     }
 
     /// Moves the deadlines of both supervisors to the last confirmed lease.
@@ -444,22 +501,20 @@ impl<'a> Work<'a> {
     async fn sweep(&mut self, signals: &mut Signals, warn: &impl Fn(&str)) -> Leftovers {
         let has_others = !self.target.is_group_empty() || !self.target.descendants().is_empty();
         let mut has_warned = false;
-        self.watch.stop_now(now());
-        // With `hidepid`, only the guard can list its children.
-        self.guard.stop();
         loop {
             let state = self.observe(signals);
             if state == State::Stopped {
                 self.guard.resume();
             }
-            if self.target.confirm_finished(self.guard.observed.is_childless) {
-                return if has_others { Leftovers::Ended } else { Leftovers::None };
-            }
+            let is_finished = self.target.confirm_finished(self.guard.observed.is_childless);
+            self.follow_lock();
             let now = now();
-            if let Some(act) =
-                self.watch.act(now).filter(|&act| act == StopSignal::Kill || state == State::Dead)
-            {
-                self.target.apply(act);
+            let act = self.watch.act(now);
+            if is_finished {
+                return if has_others && self.watch.has_acted() { Leftovers::Ended } else { Leftovers::None };
+            }
+            if let Some(act) = act.filter(|&act| act == StopSignal::Kill || state == State::Dead) {
+                self.apply(act);
             }
             if self.watch.is_kill_overdue(now) {
                 let is_still_running = self.target.has_others_out_of_reach();
@@ -473,8 +528,12 @@ impl<'a> Work<'a> {
                     return if is_still_running { Leftovers::StillRunning } else { Leftovers::Dying };
                 }
             }
-            // No command is left to forward signals to, so they are only recorded.
-            self.next_signal(signals, now).await;
+            // A clean-up can be long, and a second request may cut it short. Otherwise signals are only recorded.
+            if let Some(SignalEvent::Forward(signal)) = self.next_signal(signals, now).await
+                && self.requests != 0
+            {
+                self.forward(signal);
+            }
         }
     }
 }

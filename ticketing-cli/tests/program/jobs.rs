@@ -76,10 +76,22 @@ impl Jobs {
         path
     }
 
+    /// Ends a running job without a result, as the loss of its host would.
+    fn interrupt(&self, run: &Running) {
+        let output = self.0.run(&["locks", "break", "--yes", "k"]);
+        assert!(output.status.success(), "{output:?}");
+        run.signal(Signal::SIGKILL);
+    }
+
+    fn wait_for_the_release(&self) {
+        eventually("the release", || self.0.get("/api/locks/k").0 == 404);
+    }
+
     /// Starts a job that exits with 0 on SIGTERM.
     fn spawn(&self, options: &str) -> Running {
         let started = self.0.evidence.write("started", "");
-        let script = format!("trap 'exit 0' TERM; echo > {started}; sleep 60 & wait");
+        // A child that is still being forked could miss the signal.
+        let script = format!("trap 'exit 0' TERM; (echo > {started}; exec sleep 60) & wait");
         let run = Running::spawn_piped(self.command(options).args(["sh", "-c", &script]));
         self.0.evidence.line("started");
         run
@@ -216,8 +228,8 @@ fn max_hold_is_a_failure_even_if_the_command_ignores_sigterm() {
 #[test]
 fn max_hold_is_no_failure_if_the_command_had_already_exited() {
     let jobs = Jobs::start(&[]);
-    // The leftover is killed after 10 s, and half of the grace before the maximum hold has passed after 9 s.
-    let output = jobs.run("--once 1 --at-most-once --max-hold 14 --grace 10", "trap '' TERM; sleep 60 &");
+    // The leftover is killed after 16 s, and half of the grace before the maximum hold has passed after 13 s.
+    let output = jobs.run("--once 1 --at-most-once --max-hold 20 --grace 14", "trap '' TERM; sleep 60 &");
     assert_exit(&output, 0, "the command left processes running");
     assert_eq!(jobs.summary(), json!(["ok", 1, null, null]));
 }
@@ -245,7 +257,7 @@ fn an_at_most_once_run_ends_as_failed_ok_or_interrupted() {
     assert_eq!(jobs.summary(), json!(["ok", 2, null, null]));
     let run = jobs.spawn("--once 3 --at-most-once");
     assert_eq!(jobs.summary(), json!(["running", 3, null, null]));
-    run.signal(Signal::SIGKILL);
+    jobs.interrupt(&run);
     eventually("the job is interrupted", || jobs.entry()["state"] == "interrupted");
     let mut run = jobs.spawn("--once 4 --at-most-once");
     assert_eq!(jobs.summary(), json!(["running", 4, 1, "interrupted"]));
@@ -259,7 +271,7 @@ fn a_first_run_that_dies_is_interrupted_and_has_a_due_time() {
     let jobs = Jobs::start(&[]);
     let run = jobs.spawn("--schedule @daily");
     assert_eq!((&jobs.entry()["state"], &jobs.entry()["problem"]), (&json!("running"), &Value::Null));
-    run.signal(Signal::SIGKILL);
+    jobs.interrupt(&run);
     eventually("the job is interrupted", || jobs.entry()["state"] == "interrupted");
     assert!(jobs.entry()["due"].as_i64() > Some(Timestamp::now().as_second()));
     assert_exit(&jobs.0.run(&["checkpoints", "clear", "k"]), 0, "");
@@ -274,9 +286,78 @@ fn a_trigger_long_after_its_record_is_not_skipped_in_silence() {
     // Its occurrence is in a later month, so it cannot come between the two triggers.
     let month = Timestamp::now().in_tz("UTC").unwrap().month() % 12 + 1;
     let schedule = format!("--schedule 0_0_15_{month}_*");
-    assert!(jobs.number(&schedule).is_some());
+    assert_exit(&jobs.run(&schedule, "true"), 0, "long after its occurrence");
     assert_eq!(jobs.number(&schedule), None);
-    assert_exit(&jobs.run(&format!("{schedule} --at {trigger}"), "false"), 0, "is not the scheduler's");
+    let output = jobs.run(&format!("{schedule} --at {trigger}"), "false");
+    for text in ["pass --force", "is not the scheduler's", "in the zone UTC"] {
+        assert_exit(&output, 0, text);
+    }
+}
+
+#[test]
+fn a_trigger_long_after_its_occurrence_names_the_zone_unless_that_is_expected() {
+    let jobs = Jobs::start(&[]);
+    let now = Timestamp::now();
+    let hour = (now.in_tz("Asia/Tokyo").unwrap().hour() + 18) % 24;
+    let schedule = format!("--schedule 0_{hour}_*_*_*");
+    let run = |options: &str| jobs.command(options).env("TZ", "Asia/Tokyo").arg("false").output().unwrap();
+    let output = run(&schedule);
+    for text in [&format!("{hour:02}:00 in the zone Asia/Tokyo"), "--zone", "--at or --expect-next"] {
+        assert_exit(&output, 1, text);
+    }
+    for options in [format!("{schedule} --at {now}"), format!("{schedule} --expect-next 26h")] {
+        assert_eq!(stderr(&run(&options)), "", "{options}");
+    }
+    assert_eq!(stderr(&run("--schedule *_*_*_*_*")), "");
+}
+
+#[test]
+fn a_job_that_shares_its_key_with_a_more_frequent_one_warns() {
+    let jobs = Jobs::start(&[]);
+    // The frequent job's due time follows the clock, so the rare one's next occurrence must be far from now.
+    let start = Timestamp::now().in_tz("UTC").unwrap().start_of_day().unwrap();
+    let at = format!("--at {}", start.timestamp());
+    let yearly = format!("--schedule 0_0_{}_{}_* {at}", start.day(), start.month());
+    let frequent = format!("--schedule */5_*_*_*_* {at}");
+    assert!(jobs.number(&frequent).is_some());
+    assert_eq!(jobs.number(&frequent), None);
+    assert_exit(&jobs.run(&yearly, "false"), 0, "give each job its own key");
+    assert_eq!(jobs.number(&format!("{yearly} --expect-next 400d")), None);
+}
+
+#[test]
+fn a_forced_repeat_runs_under_the_lock_and_records_nothing() {
+    let jobs = Jobs::start(&[]);
+    assert_eq!(jobs.number("--once 2 --force"), Some(2));
+    assert_eq!(jobs.summary(), json!(["ok", 2, null, null]));
+    let recorded = jobs.entry();
+    assert_eq!(jobs.number("--once 1 --force"), Some(1));
+    let output = jobs.run("--once 2 --force --report -", "exit 3");
+    assert_eq!((output.status.code(), stderr(&output)), (Some(3), String::new()));
+    assert!(stdout(&output).contains(r#""result":"forced""#), "{output:?}");
+    for (signal, code) in [(Signal::SIGTERM, Some(0)), (Signal::SIGKILL, None)] {
+        let mut run = jobs.spawn("--once 2 --force");
+        assert_eq!(jobs.run("--once 3", "true").status.code(), Some(75));
+        run.signal(signal);
+        assert_eq!(run.code(), code);
+        jobs.wait_for_the_release();
+    }
+    for field in ["number", "token", "time", "failure", "state"] {
+        assert_eq!(jobs.entry()[field], recorded[field], "{field}");
+    }
+    assert_exit(&jobs.run("--once 2 --force --at-most-once", "true"), 64, "cannot be used with");
+    assert_exit(&jobs.run("--force", "true"), 64, "--schedule");
+}
+
+#[test]
+fn the_guard_records_the_failure_of_a_killed_run_before_it_releases() {
+    for (options, number) in [("--once 2", 1), ("--once 2 --at-most-once", 2)] {
+        let jobs = Jobs::start(&[]);
+        jobs.number("--once 1");
+        jobs.spawn(options).signal(Signal::SIGKILL);
+        jobs.wait_for_the_release();
+        assert_eq!(jobs.summary(), json!(["failed", number, 1, "ticketing run was killed"]));
+    }
 }
 
 #[test]

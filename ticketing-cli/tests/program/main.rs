@@ -28,6 +28,7 @@ mod jobs;
 mod labels;
 mod leader_transfer;
 mod lease;
+mod leftovers;
 mod members;
 mod metrics;
 mod minimum_hold;

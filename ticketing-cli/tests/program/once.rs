@@ -94,7 +94,7 @@ fn a_mistyped_command_does_not_use_up_its_number() {
 fn a_command_that_exits_with_0_on_sigterm_is_not_done() {
     let files = Evidence::new();
     let server = durable(&files, &[]);
-    let script = format!("trap 'exit 0' TERM; echo > {}; sleep 60 & wait", files.text("started"));
+    let script = format!("trap 'exit 0' TERM; (echo > {}; exec sleep 60) & wait", files.text("started"));
     let mut run = Running::spawn_piped(&mut server.run(&arguments("--once 1", &script)));
     files.line("started");
     run.signal(Signal::SIGTERM);

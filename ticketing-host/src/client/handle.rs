@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ticketing_proto::checkpoint::{Checkpoint, Report};
 use ticketing_proto::client::{
     AcquireOptions, Broker, BrokerConfig, Cancelled, ConfigError, DEFAULT_MAX_IN_FLIGHT, Failure,
     LockOptions, Stats,
@@ -124,6 +125,24 @@ impl Client {
         let key = KeyRef::for_client(key)?.to_key();
         Ok(Call::begin(&self.handle, Broker::claim_renew, |broker, now| {
             broker.renew_by_id(now, &key, token, request_id, lease)
+        }))
+    }
+
+    /// Starts reporting a job's result without its ticket (`JB-15`). It is not a stable API.
+    ///
+    /// # Errors
+    /// Returns [`InvalidKey`] if `key` is not a valid key.
+    #[doc(hidden)]
+    pub fn report(
+        &self,
+        key: &str,
+        token: Token,
+        request_id: RequestId,
+        report: Report,
+    ) -> Result<Call<Checkpoint>, InvalidKey> {
+        let key = KeyRef::for_client(key)?.to_key();
+        Ok(Call::begin(&self.handle, Broker::claim_advance, |broker, now| {
+            broker.report_by_id(now, &key, token, request_id, report)
         }))
     }
 

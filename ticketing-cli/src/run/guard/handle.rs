@@ -20,11 +20,12 @@ use ticketing_tokio::{Instant, now};
 use tokio::net::unix::pipe::Receiver;
 
 use super::message::{Event, Instruction, Message as _};
-use super::{GUARD, NAME, pid, timeout};
+use super::{GUARD, pid, timeout};
 use crate::clock::to_argument;
 use crate::dispositions::set_mask;
 use crate::run::lease::Deadlines;
 use crate::run::pipe;
+use crate::run::processes::{GUARD_NAME, SignalMask};
 use crate::run::reaper::{self, Change};
 use crate::run::release::{ReleaseRequest, put};
 use crate::system;
@@ -47,8 +48,10 @@ pub(in crate::run) enum State {
 pub(in crate::run) struct Observed {
     /// The guard signalled the command before it exited.
     pub(in crate::run) was_terminated: bool,
-    /// The command exited after a hangup or an interrupt from the terminal.
-    pub(in crate::run) was_interrupted: bool,
+    /// The guard has sent the one SIGTERM, before or after the command exited.
+    pub(in crate::run) has_sent_term: bool,
+    /// The hangup, or the interrupts from the terminal, after which the command exited.
+    pub(in crate::run) interrupts: SignalMask,
     /// The signal that has stopped the command.
     pub(in crate::run) suspended: Option<Signal>,
     pub(in crate::run) status: Option<ExitStatus>,
@@ -78,7 +81,7 @@ impl Guard {
         let events = Some(Receiver::from_owned_fd(events.into())?);
         // The command inherits its environment, directory and standard streams through the guard.
         let mut guard = Command::new(system::program());
-        guard.arg0(OsStr::from_bytes(NAME.to_bytes())).arg(GUARD).process_group(0);
+        guard.arg0(OsStr::from_bytes(GUARD_NAME.to_bytes())).arg(GUARD).process_group(0);
         for variable in SECRET_VARIABLES {
             guard.env_remove(variable);
         }
@@ -132,7 +135,8 @@ impl Guard {
         while let Some(events) = &self.events {
             match Event::read(events) {
                 Ok(Some(Event::Terminating)) => self.observed.was_terminated = true,
-                Ok(Some(Event::Interrupted)) => self.observed.was_interrupted = true,
+                Ok(Some(Event::Terminated)) => self.observed.has_sent_term = true,
+                Ok(Some(Event::Interrupted(signals))) => self.observed.interrupts = signals,
                 Ok(Some(Event::Suspended(signal))) => self.observed.suspended = signal,
                 Ok(Some(Event::Signalled(signal))) => signals.push(signal),
                 Ok(Some(Event::Exited(status))) => self.observed.status = Some(status),
@@ -179,6 +183,26 @@ impl Guard {
     /// Makes the guard stop the work now. If the guard is gone, `run` sends the signals itself.
     pub(in crate::run) fn stop(&self) {
         drop(Instruction::Stop.write(&self.instructions));
+    }
+
+    /// Makes the guard stop the processes that the command has left.
+    pub(in crate::run) fn wind_down(&self, clean_up: Option<Duration>) {
+        drop(Instruction::WindDown(clean_up).write(&self.instructions));
+    }
+
+    /// Reports the signals that ask the command's process group to exit.
+    pub(in crate::run) fn note_requests(&self, signals: SignalMask) {
+        drop(Instruction::Requests(signals).write(&self.instructions));
+    }
+
+    /// Reports that `run` is about to send the one SIGTERM.
+    pub(in crate::run) fn note_terminated(&self) {
+        drop(Instruction::Terminated.write(&self.instructions));
+    }
+
+    /// Reports that the command is a job that is due, whose failure the guard will record if `run` dies.
+    pub(in crate::run) fn note_job(&self, number: u64) {
+        drop(Instruction::Job(number).write(&self.instructions));
     }
 
     /// Reports that `run` is about to ask the command to exit.

@@ -14,13 +14,23 @@ use nix::sys::signal::Signal;
 use nix::unistd::{Pid, read};
 use ticketing_tokio::Instant;
 
+use crate::run::processes::SignalMask;
+
 /// A message from `run` to the guard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Instruction {
     /// A renewal was confirmed, and the lease now lasts until this instant.
     Extend(Instant),
-    /// The lock is lost, or the command has exited.
+    /// The lock is lost, or `run` cannot wait for the command.
     Stop,
+    /// The command has exited. If it was asked to, the processes that it left have this long to clean up.
+    WindDown(Option<Duration>),
+    /// These signals ask the command's process group to exit.
+    Requests(SignalMask),
+    /// `run` is about to send the one SIGTERM in the guard's place.
+    Terminated,
+    /// The command is the run of a job that is due, with this number.
+    Job(u64),
     /// `run` is about to ask the command to exit, so it may leave no daemons whatever its exit code.
     Interrupted,
     /// `run` is about to forward SIGHUP.
@@ -36,12 +46,14 @@ pub(super) enum Event {
     Ready(Pid),
     /// The guard is about to signal the command, which is still alive.
     Terminating,
+    /// The guard is about to send the one SIGTERM.
+    Terminated,
     /// The command was stopped by this signal, or has resumed.
     Suspended(Option<Signal>),
     /// The guard received this signal.
     Signalled(i32),
-    /// The exit that is reported next follows a hangup or an interrupt from the terminal.
-    Interrupted,
+    /// The exit that is reported next follows these signals: a hangup, or an interrupt from the terminal.
+    Interrupted(SignalMask),
     Exited(ExitStatus),
     /// The command and all its descendants have exited.
     Childless,
@@ -78,6 +90,11 @@ impl Message for Instruction {
             Self::Interrupted => (2, 0),
             Self::Exit => (3, 0),
             Self::Hangup => (4, 0),
+            Self::WindDown(None) => (5, 0),
+            Self::WindDown(Some(time)) => (6, i64::try_from(time.as_nanos()).unwrap_or_default()),
+            Self::Requests(signals) => (7, signals.cast_signed()),
+            Self::Terminated => (8, 0),
+            Self::Job(number) => (9, number.cast_signed()),
         }
     }
 
@@ -88,6 +105,11 @@ impl Message for Instruction {
             2 => Self::Interrupted,
             3 => Self::Exit,
             4 => Self::Hangup,
+            5 => Self::WindDown(None),
+            6 => Self::WindDown(Some(Duration::from_nanos(value.try_into().ok()?))),
+            7 => Self::Requests(value.cast_unsigned()),
+            8 => Self::Terminated,
+            9 => Self::Job(value.cast_unsigned()),
             _ => return None,
         })
     }
@@ -102,7 +124,8 @@ impl Message for Event {
             Self::Signalled(signal) => (3, signal),
             Self::Exited(status) => (4, status.into_raw()),
             Self::Childless => (5, 0),
-            Self::Interrupted => (6, 0),
+            Self::Interrupted(signals) => return (6, signals.cast_signed()),
+            Self::Terminated => (7, 0),
         };
         (tag, value.into())
     }
@@ -116,7 +139,8 @@ impl Message for Event {
             3 => Self::Signalled(value),
             4 => Self::Exited(ExitStatus::from_raw(value)),
             5 => Self::Childless,
-            6 => Self::Interrupted,
+            6 => Self::Interrupted(value.try_into().ok()?),
+            7 => Self::Terminated,
             _ => return None,
         })
     }

@@ -10,7 +10,7 @@ use nix::unistd::Pid;
 
 use super::{IDLE, pid};
 use crate::dispositions::{set_mask, was_ignored};
-use crate::run::processes::pending_signals;
+use crate::run::processes::{SignalMask, mask, pending_signals};
 use crate::run::terminal::Terminal;
 use crate::system;
 
@@ -34,15 +34,14 @@ impl Witness {
         pid(&self.0)
     }
 
-    /// Kills and reaps the witness. Returns whether the terminal has interrupted the group.
-    pub(super) fn finish(mut self) -> bool {
+    /// Kills and reaps the witness. Returns the signals with which the terminal has interrupted the group.
+    pub(super) fn finish(mut self) -> SignalMask {
         let pending = pending_signals(self.pid()).unwrap_or(0);
         drop(self.0.kill().and_then(|()| self.0.wait()));
-        let received =
-            |signal: Signal| pending & (1 << (signal as i32 - 1)) != 0 && !was_ignored(signal as i32);
         // While the terminal is still there, SIGHUP may have been a request to reload.
-        received(Signal::SIGINT)
-            || received(Signal::SIGQUIT)
-            || (received(Signal::SIGHUP) && Terminal::open().is_none())
+        let hangup = Terminal::open().is_none().then_some(Signal::SIGHUP);
+        let interrupts =
+            [Signal::SIGINT, Signal::SIGQUIT].into_iter().chain(hangup).map(|signal| signal as i32);
+        pending & interrupts.filter(|&signal| !was_ignored(signal)).map(mask).sum::<SignalMask>()
     }
 }

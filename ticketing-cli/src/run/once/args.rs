@@ -3,8 +3,8 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{ArgGroup, Args};
-use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use jiff::{Timestamp, ZonedDateTime};
 use ticketing_tokio::{InvalidJob, Job, OnceOptions};
 
 use super::zone;
@@ -16,8 +16,8 @@ use crate::run::schedule::Schedule;
 
 /// The least time that a scheduled run gets to succeed (`JB-9`).
 const MIN_ALLOWANCE: Duration = Duration::from_secs(3600);
-/// Other hosts' triggers of one occurrence come within this time of its record (`JB-5`).
-const LATEST_REPEAT: Duration = Duration::from_secs(600);
+/// A punctual trigger comes within this time of its occurrence, and so of another host's record (`JB-5`).
+const MAX_LATENESS: Duration = Duration::from_secs(600);
 
 /// The options that run the command one time across all hosts.
 #[derive(Args, Debug)]
@@ -29,6 +29,7 @@ pub(crate) struct OnceArgs {
     /// Pass the expression that triggers the job: five fields as in crontab and Kubernetes, such as '0 9,17 * * 1-5',
     /// or @daily and its siblings. This is --once with the Unix time of the latest occurrence as the number, so a late
     /// start or a retry counts for the occurrence that it follows. A start up to 10 s early belongs to the coming one.
+    /// Each job needs its own key.
     #[arg(long, value_name = "CRON", help_heading = "Once")]
     schedule: Option<Schedule>,
 
@@ -56,6 +57,13 @@ pub(crate) struct OnceArgs {
     /// Record the number first, so that a failed run is not repeated
     #[arg(long, requires = "job", help_heading = "Once")]
     pub(super) at_most_once: bool,
+
+    /// Run the command even if its number is already done
+    ///
+    /// Such a repeat runs under the lock, records no result, and exits with the command's code. A number that is due
+    /// runs and is recorded as usual.
+    #[arg(long, requires = "job", conflicts_with = "at_most_once", help_heading = "Once")]
+    pub(super) force: bool,
 
     /// Report the job as overdue unless it succeeds again within DURATION
     ///
@@ -136,14 +144,18 @@ impl OnceArgs {
             )));
         }
         let options = self.options();
-        let mut expected = None;
-        let trigger = self.schedule.is_some().then(|| self.trigger());
+        let mut trigger = None;
         let job = if let Some(schedule) = &self.schedule {
             let zone = zone::find(self.zone.as_deref())?;
-            let number = self.occurrence(schedule, &zone);
-            if self.expect_next.is_none() {
-                expected = Some((schedule.clone(), zone));
-            }
+            let time = self.at.unwrap_or_else(SystemTime::now);
+            let number = occurrence(schedule, &zone, time);
+            trigger = Some(Trigger {
+                schedule: schedule.clone(),
+                zone,
+                time,
+                is_time_given: self.at.is_some(),
+                sets_due_time: self.expect_next.is_none(),
+            });
             number.ok_or(InvalidJob::ScheduledTime).and_then(|number| Job::scheduled(number, &options))
         } else if let Some(period) = self.once_per {
             Job::periodic(period, &options)
@@ -151,7 +163,7 @@ impl OnceArgs {
             Job::numbered(self.once.expect("a job has one of three options"), &options)
         };
         match job {
-            Ok(job) => Ok(Some(PlannedJob { job, trigger, expected })),
+            Ok(job) => Ok(Some(PlannedJob { job, trigger })),
             Err(error @ InvalidJob::ExpectNext(_)) => {
                 Err(Failure::usage(format_args!("--expect-next: {error}")))
             }
@@ -178,27 +190,32 @@ impl OnceArgs {
         }
         options
     }
+}
 
-    fn trigger(&self) -> SystemTime {
-        self.at.unwrap_or_else(SystemTime::now)
-    }
-
-    /// Returns the Unix time of this run's occurrence, if that is after 1970.
-    fn occurrence(&self, schedule: &Schedule, zone: &TimeZone) -> Option<u64> {
-        let time = Timestamp::try_from(self.trigger()).ok()?;
-        let occurrence = schedule.occurrence(zone, time)?;
-        u64::try_from(occurrence.as_second()).ok().filter(|&number| number > 0)
-    }
+/// Returns the Unix time of the occurrence to which a trigger belongs, if that is after 1970.
+fn occurrence(schedule: &Schedule, zone: &TimeZone, trigger: SystemTime) -> Option<u64> {
+    let occurrence = schedule.occurrence(zone, trigger.try_into().ok()?)?;
+    u64::try_from(occurrence.as_second()).ok().filter(|&number| number > 0)
 }
 
 /// A numbered run.
 #[derive(Debug)]
 pub(crate) struct PlannedJob {
     pub(super) job: Job,
-    /// When the run was triggered, if it has a schedule.
-    trigger: Option<SystemTime>,
-    /// The schedule that gives the due time, unless `--expect-next` does.
-    expected: Option<(Schedule, TimeZone)>,
+    /// Only with `--schedule`.
+    trigger: Option<Trigger>,
+}
+
+/// The trigger of a scheduled run.
+#[derive(Debug)]
+struct Trigger {
+    schedule: Schedule,
+    zone: TimeZone,
+    time: SystemTime,
+    /// The time is that of `--at`.
+    is_time_given: bool,
+    /// The schedule gives the due time, because `--expect-next` does not.
+    sets_due_time: bool,
 }
 
 impl PlannedJob {
@@ -206,10 +223,27 @@ impl PlannedJob {
         self.job.number()
     }
 
-    /// Returns whether a schedule's trigger came too long after this Unix time to be another host's copy.
-    pub(super) fn is_triggered_long_after(&self, recorded: u64) -> bool {
-        let latest = UNIX_EPOCH + Duration::from_secs(recorded) + LATEST_REPEAT;
-        recorded > 0 && self.trigger.is_some_and(|trigger| trigger > latest)
+    /// Returns whether a schedule's trigger came too long after this Unix time to belong to it.
+    pub(super) fn is_triggered_long_after(&self, time: u64) -> bool {
+        let latest = UNIX_EPOCH + Duration::from_secs(time) + MAX_LATENESS;
+        time > 0 && self.trigger.as_ref().is_some_and(|trigger| trigger.time > latest)
+    }
+
+    /// Returns whether the trigger came long after its occurrence, and no option shows that this is expected.
+    pub(super) fn is_unexpectedly_late(&self) -> bool {
+        let is_unexpected = |trigger: &Trigger| trigger.sets_due_time && !trigger.is_time_given;
+        self.trigger.as_ref().is_some_and(is_unexpected) && self.is_triggered_long_after(self.number())
+    }
+
+    /// Returns whether a run of this schedule cannot have stored this due time with this run's number.
+    pub(super) fn is_due_time_foreign(&self, due: u64) -> bool {
+        let next = self.occurrence().and_then(|own| self.next_expected(own));
+        due > 0 && next.is_some_and(|next| due.cast_signed() < next.as_second())
+    }
+
+    /// Returns the occurrence of a scheduled run, in the zone that was used.
+    pub(super) fn local_occurrence(&self) -> Option<ZonedDateTime> {
+        Some(self.occurrence()?.to_zoned_datetime(self.trigger.as_ref()?.zone.clone()))
     }
 
     /// Returns the job with the due time of a report at `now`, after a run of `duration` (`JB-9`).
@@ -218,12 +252,20 @@ impl PlannedJob {
     }
 
     fn due(&self, now: Timestamp, duration: Duration, plan: Plan) -> Option<SystemTime> {
-        let (schedule, zone) = self.expected.as_ref()?;
         // A run that was triggered early can finish before its own occurrence.
-        let own = Timestamp::from_second(self.number().try_into().ok()?).ok()?;
-        let next = schedule.next_expected(zone, now.max(own))?;
+        let next = self.next_expected(now.max(self.occurrence()?))?;
         let allowance = MIN_ALLOWANCE.max(plan.max_hold.unwrap_or_default()).max(duration * 2);
         next.checked_add(allowance.checked_add(plan.wait)?).ok()?.try_into().ok()
+    }
+
+    /// Returns the first occurrence after `time`, if the schedule sets the due time.
+    fn next_expected(&self, time: Timestamp) -> Option<Timestamp> {
+        let trigger = self.trigger.as_ref().filter(|trigger| trigger.sets_due_time)?;
+        trigger.schedule.next_expected(&trigger.zone, time)
+    }
+
+    fn occurrence(&self) -> Option<Timestamp> {
+        Timestamp::from_second(self.number().try_into().ok()?).ok()
     }
 }
 
@@ -238,8 +280,14 @@ mod tests {
     /// Returns the seconds from midnight to the due time of that midnight's daily run.
     fn due(reported: i64, duration: u64, wait: u64, max_hold: Option<u64>) -> u64 {
         let job = Job::numbered(MIDNIGHT, &OnceOptions::default()).unwrap();
-        let job =
-            PlannedJob { job, trigger: None, expected: Some(("@daily".parse().unwrap(), TimeZone::UTC)) };
+        let trigger = Trigger {
+            schedule: "@daily".parse().unwrap(),
+            zone: TimeZone::UTC,
+            time: UNIX_EPOCH + Duration::from_secs(MIDNIGHT),
+            is_time_given: false,
+            sets_due_time: true,
+        };
+        let job = PlannedJob { job, trigger: Some(trigger) };
         let plan =
             Plan::renewed(Duration::from_secs(wait), None, None, None, max_hold.map(Duration::from_secs));
         let now = Timestamp::from_second(MIDNIGHT as i64 + reported).unwrap();

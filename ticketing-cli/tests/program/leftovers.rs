@@ -1,0 +1,187 @@
+//! The processes that a command leaves get time to finish, and are asked to exit only once.
+
+use std::process::Command;
+
+use nix::sys::signal::Signal;
+use nix::unistd::Pid;
+
+use crate::support::{Evidence, Running, Server, Wire, eventually, process_state, program, reset_signals};
+
+/// Logs the signals that it gets, and exits when the test says so. It forks nothing, which a signal could kill.
+const TOOL: &str = r#"
+for signal in TERM INT QUIT HUP; do trap "echo $signal >> signals" $signal; done
+mkfifo idle; exec 3<> idle
+echo $$ > tool.pid
+while read -r order <&3; [ "$order" != exit ]; do :; done
+echo clean >> signals
+"#;
+
+/// Leaves the command's group, so its SIGTERM shows that the supervisor has signalled the leftovers.
+const SENTINEL: &str =
+    "trap 'echo term > swept; exit' TERM; echo > sentinel.up; while [ -e sentinel ]; do sleep 0.2; done";
+
+/// A script that dies of any signal while its tool runs. Unlike a shell, `env` lets a background process handle SIGINT.
+const SCRIPT: &str = "
+ulimit -c 0
+env --default-signal sh tool &
+setsid sh sentinel &
+echo $$ > script.pid
+exec sleep 600";
+
+struct Stop {
+    run: Running,
+    server: Server,
+    evidence: Evidence,
+}
+
+impl Stop {
+    /// Runs `script` with `options`. `$0` is the program, and `$1` the server.
+    fn start(options: &[&str], script: &str) -> Self {
+        let server = Server::start();
+        let evidence = Evidence::new();
+        for (name, text) in [("tool", TOOL), ("sentinel", SENTINEL), ("script", SCRIPT)] {
+            evidence.write(name, text);
+        }
+        let run = server.run(&[options, &["k", "--", "sh", "-c", script]].concat());
+        reset_signals();
+        let mut command = Command::new("setsid");
+        command.arg(run.get_program()).args(run.get_args()).arg(program()).arg(server.address());
+        let run = Running::spawn_piped(command.current_dir(evidence.path("")));
+        for name in ["tool.pid", "sentinel.up", "script.pid"] {
+            evidence.line(name);
+        }
+        Self { run, server, evidence }
+    }
+
+    fn is_alive(&self, name: &str) -> bool {
+        let process = Pid::from_raw(self.evidence.line(&format!("{name}.pid")).parse().expect("a pid"));
+        !matches!(process_state(process), None | Some('Z' | 'X'))
+    }
+
+    fn is_held(&self) -> bool {
+        let mut wire = Wire::connect(&self.server.address(), b"");
+        wire.acquire(0, 1, 1, "k");
+        wire.acquired("k").0 != b'A'
+    }
+
+    /// Waits until the leftovers have been signalled. Without a process table, only the script's exit shows.
+    fn wait_for_the_sweep(&self) {
+        eventually("the script exits", || !self.is_alive("script"));
+        self.evidence.line("signals");
+        if !cfg!(portable) {
+            self.evidence.line("swept");
+        }
+    }
+
+    /// Lets the tool finish its clean-up, and returns its log.
+    fn finish(&self) -> String {
+        assert!(self.is_alive("tool") && self.is_held());
+        self.evidence.write("idle", "exit\n");
+        eventually("the tool exits", || !self.is_alive("tool"));
+        self.evidence.read("signals")
+    }
+}
+
+#[test]
+fn a_forwarded_request_to_exit_is_the_only_signal() {
+    let others = [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP].into_iter().filter(|_| !cfg!(portable));
+    for signal in [Signal::SIGTERM].into_iter().chain(others) {
+        let mut stop = Stop::start(&[], SCRIPT);
+        stop.run.signal(signal);
+        stop.wait_for_the_sweep();
+        assert_eq!(stop.finish(), format!("{}\nclean\n", &signal.as_str()[3..]));
+        assert_eq!(stop.run.code(), Some(128 + signal as i32));
+    }
+}
+
+#[test]
+#[cfg(not(portable))]
+fn one_supervisor_alone_sends_no_second_sigterm() {
+    let mut stop = Stop::start(&[], SCRIPT);
+    let guard = crate::support::guard_of(&stop.run.0);
+    nix::sys::signal::kill(guard, Signal::SIGKILL).expect("the guard exists");
+    stop.run.signal(Signal::SIGTERM);
+    stop.wait_for_the_sweep();
+    assert_eq!(stop.finish(), "TERM\nclean\n");
+    assert_eq!(stop.run.code(), Some(143));
+
+    let stop = Stop::start(&["--grace", "60"], SCRIPT);
+    stop.run.signal(Signal::SIGTERM);
+    stop.evidence.line("signals");
+    stop.run.signal(Signal::SIGKILL);
+    stop.wait_for_the_sweep();
+    assert_eq!(stop.finish(), "TERM\nclean\n");
+}
+
+#[test]
+fn an_expiring_lease_sends_one_sigterm_and_ends_the_clean_up() {
+    for signal in [None, Some(Signal::SIGTERM)] {
+        let grace: &[&str] = if signal.is_some() { &[] } else { &["--grace", "6"] };
+        let mut stop = Stop::start(&[&["--lease", "14"], grace].concat(), SCRIPT);
+        signal.inspect(|&signal| stop.run.signal(signal));
+        eventually("the lock is free", || !stop.is_held());
+        assert!(!stop.is_alive("tool"));
+        assert_eq!(stop.evidence.read("signals"), "TERM\n");
+        assert_eq!(stop.run.code(), Some(if signal.is_some() { 143 } else { 79 }));
+    }
+}
+
+#[test]
+fn a_clean_up_keeps_renewing_the_lock() {
+    let mut stop = Stop::start(&["--renew", "--lease", "9"], SCRIPT);
+    stop.run.signal(Signal::SIGTERM);
+    stop.wait_for_the_sweep();
+    let mut waiter = Wire::connect(&stop.server.address(), b"");
+    waiter.acquire(10, 1, 1, "k");
+    assert_eq!(waiter.acquired("k").0, b'T');
+    assert_eq!(stop.finish(), "TERM\nclean\n");
+    assert_eq!(stop.run.code(), Some(143));
+}
+
+#[test]
+fn a_second_request_is_forwarded_and_the_grace_ends_the_clean_up() {
+    let mut stop = Stop::start(&["--grace", "8"], SCRIPT);
+    stop.run.signal(Signal::SIGTERM);
+    stop.wait_for_the_sweep();
+    stop.run.signal(Signal::SIGINT);
+    assert_eq!(stop.run.code(), Some(143));
+    assert_eq!(stop.evidence.read("signals"), "TERM\nINT\n");
+}
+
+#[test]
+#[cfg(not(portable))]
+fn a_nested_run_passes_on_the_only_sigterm() {
+    const NESTED: &str = r#"
+"$0" run --server "$1" inner -- sh tool &
+setsid sh sentinel &
+echo $$ > script.pid
+exec sleep 600"#;
+    for signal in [Signal::SIGTERM, Signal::SIGKILL] {
+        let stop = Stop::start(&["--grace", "60"], NESTED);
+        stop.run.signal(signal);
+        stop.wait_for_the_sweep();
+        assert_eq!(stop.finish(), "TERM\nclean\n", "{signal}");
+    }
+}
+
+#[test]
+fn a_background_process_that_ignores_the_request_gets_sigterm() {
+    let mut stop = Stop::start(&[], &SCRIPT.replace("env --default-signal", ""));
+    stop.run.signal(Signal::SIGINT);
+    stop.wait_for_the_sweep();
+    assert_eq!(stop.finish(), "TERM\nclean\n");
+    assert_eq!(stop.run.code(), Some(130));
+}
+
+#[test]
+fn a_script_keeps_the_end_of_its_log() {
+    let server = Server::start();
+    for code in [0, 3] {
+        let script =
+            format!("exec > >(while read -r line; do sleep 0.1; echo $line; done); echo last; exit {code}");
+        let output = server.run_to_end(&["k", "--", "bash", "-c", &script]);
+        assert_eq!((output.status.code(), &output.stdout[..]), (Some(code), &b"last\n"[..]));
+        // Without a process table, the logger counts as running until init has reaped it.
+        assert!(cfg!(portable) || output.stderr.is_empty(), "{output:?}");
+    }
+}
