@@ -50,6 +50,11 @@ fn broker() {
 }
 
 #[test]
+fn scope() {
+    replay("scope", targets::scope);
+}
+
+#[test]
 fn config() {
     replay("config", targets::config);
 }

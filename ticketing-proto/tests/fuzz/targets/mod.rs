@@ -14,6 +14,7 @@ mod messages;
 #[path = "../../support/ops.rs"]
 mod ops;
 mod pem;
+mod scope;
 mod server;
 mod table;
 mod wire;
@@ -24,6 +25,7 @@ pub(crate) use config::config;
 pub(crate) use extended::extended_frames;
 pub(crate) use extended_server::extended_server;
 pub(crate) use pem::pem;
+pub(crate) use scope::scope;
 pub(crate) use server::server;
 pub(crate) use table::table;
 pub(crate) use wire::{decode, round_trip, split};
