@@ -10,13 +10,19 @@ mod modelled;
 #[path = "src/planting.rs"]
 #[expect(dead_code, reason = "only the tests use the seed limits")]
 mod planting;
+#[path = "src/scopes.rs"]
+mod scopes;
 
 use bugs::{BUGS, REPLICATED};
 
 fn main() {
     let mut copy = copy::Copy::of("../src");
     copy.plant(
-        BUGS.iter().chain(REPLICATED).chain(extended::EXTENDED).chain(modelled::MODELLED),
+        BUGS.iter()
+            .chain(REPLICATED)
+            .chain(extended::EXTENDED)
+            .chain(modelled::MODELLED)
+            .chain(scopes::SCOPES),
         0,
         "crate::planted::is",
     );

@@ -11,3 +11,4 @@ pub mod extended;
 pub mod modelled;
 pub mod planted;
 pub mod planting;
+pub mod scopes;

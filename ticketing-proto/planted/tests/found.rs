@@ -15,8 +15,10 @@ use engine::{Transport, Watch};
 use ticketing_planted::MISMATCHES;
 use ticketing_planted::bugs::{BUGS, REPLICATED};
 use ticketing_planted::extended::EXTENDED;
+use ticketing_planted::modelled::MODELLED;
 use ticketing_planted::planted::plant;
 use ticketing_planted::planting::Bug;
+use ticketing_planted::scopes::SCOPES;
 
 /// The number of seeds that must pass without a mutant.
 const CONTROL_SEEDS: u64 = 100;
@@ -47,18 +49,17 @@ fn find(bug: Option<usize>, seeds: u64, transport: &Transport) -> Option<String>
 fn the_simulation_detects_every_mutant() {
     assert!(BUGS.len() >= 12);
     // One test, because the active mutant is global.
-    find_all(
-        EXTENDED,
-        BUGS.len() + REPLICATED.len(),
-        &Transport { is_extended: true, ..Transport::default() },
-    );
-    find_all(BUGS, 0, &Transport::default());
+    let first_extended = BUGS.len() + REPLICATED.len();
+    let first_scoped = first_extended + EXTENDED.len() + MODELLED.len();
+    let extended = (first_scoped..).zip(SCOPES).chain((first_extended..).zip(EXTENDED));
+    find_all(extended, &Transport { is_extended: true, ..Transport::default() });
+    find_all(BUGS.iter().enumerate(), &Transport::default());
 }
 
-fn find_all(bugs: &[Bug], first: usize, transport: &Transport) {
+fn find_all(bugs: impl Iterator<Item = (usize, &'static Bug)>, transport: &Transport) {
     // Some mutants panic, which the simulation reports as a violation.
     panic::set_hook(Box::new(|_| {}));
-    let found = (first..).zip(bugs).map(|(number, bug)| (bug, find(Some(number), bug.within, transport)));
+    let found = bugs.map(|(number, bug)| (bug, find(Some(number), bug.within, transport)));
     let found: Vec<(&Bug, _)> = found.collect();
     let none = find(None, CONTROL_SEEDS, transport);
     let _ = panic::take_hook();

@@ -78,7 +78,8 @@ fn tls_runs_satisfy_the_invariants() {
 fn extended_clients_satisfy_the_invariants() {
     let transport = Transport { is_extended: true, ..Transport::default() };
     let tally = run_all(0..number("SIM_SEEDS").unwrap_or(EXTENDED_SEEDS), &transport);
-    for mark in engine::extended::MARKS {
+    println!("{tally:#?}");
+    for mark in engine::extended::MARKS.into_iter().chain(engine::scopes::MARKS.map(|(_, name)| name)) {
         assert!(tally.contains_key(mark), "never occurred: {mark}, in {tally:#?}");
     }
 }

@@ -68,6 +68,7 @@ impl World {
             Action::Acquire(AcquirePlan { client, .. })
             | Action::Close { client, .. }
             | Action::Crash { client, .. } => Some(*client),
+            Action::Scope(plan) => Some(plan.client),
             Action::Fault(_) | Action::Set(_) => None,
         };
         // A paused process acts when it resumes.
@@ -82,6 +83,7 @@ impl World {
         self.oracle.note(self.now, || format!("{action:?}"));
         match action {
             Action::Acquire(plan) => self.begin(plan),
+            Action::Scope(plan) => self.begin_scope(&plan),
             Action::Set(plan) => self.begin_set(plan),
             Action::Close { client, back_after } => {
                 if self.clients[client].broker.is_some() && self.clients[client].back_after.is_none() {
@@ -239,12 +241,16 @@ impl World {
                 Ending::Leak => valid_until,
                 _ => self.now + script.works_for,
             };
-            let runs_once = script.extended.as_ref().is_some_and(|plan| plan.runs_once);
+            let advances_at = script
+                .extended
+                .as_ref()
+                .filter(|plan| plan.advances)
+                .map(|_| self.now + script.works_for / 2);
             if let Some((after, _)) = script.extended.as_deref().and_then(|plan| plan.renewal) {
                 self.wake_at(self.now + after, Wake::Renew(call));
             }
-            if runs_once {
-                self.wake_at(self.now, Wake::Advance { call, is_read: true });
+            if let Some(at) = advances_at {
+                self.wake_at(at, Wake::Advance(call));
             }
             self.wake_at(until, Wake::Dispose(call));
         }
@@ -356,6 +362,7 @@ impl World {
         host.recent_releases.clear();
         host.releases.clear();
         host.advances.clear();
+        host.runs.clear();
         host.back_after = None;
         host.closes_by = None;
         for link in host.links.clone() {

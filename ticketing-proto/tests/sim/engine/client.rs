@@ -11,6 +11,7 @@ use super::extended::is_extended;
 use super::facts::{Event, LinkNo, ProcessNo};
 use super::link::{Piece, Remote};
 use super::plan::Impostor;
+use super::scoped::Run;
 use super::world::{Wake, World, piece_len};
 
 /// The time to drain a connection (CA-5) and then release a late grant (CR-3).
@@ -52,10 +53,10 @@ impl World {
     pub(super) fn client_turn(&mut self, client: usize) {
         self.clients[client].is_touched = true;
         loop {
-            let mut had_any = false;
-            while let Some(event) = self.clients[client].broker.as_mut().and_then(Broker::poll_event) {
-                had_any = true;
-                self.handle_broker_event(client, event);
+            let mut had_any = self.drain_events(client);
+            // A scope can make a request without any progress, and that request can cause events.
+            if self.drive_scopes(client) || self.drain_events(client) {
+                continue;
             }
             for link in self.clients[client].links.clone() {
                 had_any |= self.send_up(link);
@@ -66,7 +67,20 @@ impl World {
         }
         let host = &mut self.clients[client];
         let due = host.broker.as_ref().and_then(Broker::poll_timeout);
+        let due = host.runs.values().filter_map(Run::poll_timeout).chain(due).min();
         host.due = due.map(|at| host.clock.when(at));
+    }
+
+    /// Handles the broker's events, and returns whether there were any.
+    fn drain_events(&mut self, client: usize) -> bool {
+        let now = self.client_now(client);
+        let mut had_any = false;
+        while let Some(event) = self.clients[client].broker.as_mut().and_then(Broker::poll_event) {
+            had_any = true;
+            self.clients[client].runs.values_mut().for_each(|run| run.handle_event(now, event));
+            self.handle_broker_event(client, event);
+        }
+        had_any
     }
 
     /// Reports a client's state to the oracle, after its timeouts are handled and its output is flushed.

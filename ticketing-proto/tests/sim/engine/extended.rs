@@ -32,8 +32,8 @@ pub(crate) const MARKS: [&str; 12] = [
 pub(crate) struct ExtendedPlan {
     pub(super) second_key: Option<String>,
     pub(super) limit: Option<u16>,
-    /// Whether the caller reads the checkpoint, and records the current number unless it is done.
-    pub(super) runs_once: bool,
+    /// Whether the caller sends one advance or report.
+    pub(super) advances: bool,
     is_auto_renewed: bool,
     max_hold: Option<Duration>,
     /// The delay from the claim to a manual renewal, and that renewal's lease.
@@ -65,7 +65,7 @@ impl Plan {
     pub(super) fn extend(&mut self) {
         let random = &mut Random::split(self.seed, 4);
         let sharing = &mut Random::split(self.seed, 5);
-        let once = &mut Random::split(self.seed, 6);
+        let advances = &mut Random::split(self.seed, 6);
         let millis = |random: &mut Random, most| Duration::from_millis(random.between(1, most));
         let faults = [CopyFault::DelayedCopy, CopyFault::UndeliveredReply, CopyFault::DelayedReply];
         for (_, action) in &mut self.actions {
@@ -86,7 +86,7 @@ impl Plan {
             plan.extended = Some(Box::new(ExtendedPlan {
                 second_key: second_key.filter(|_| limit.is_none()),
                 limit,
-                runs_once: once.chance(50),
+                advances: advances.chance(50),
                 is_auto_renewed: random.chance(40),
                 max_hold: random.chance(15).then(|| plan.budget + millis(random, 6000)),
                 renewal: random.chance(50).then(|| (millis(random, 2000), millis(random, 6000))),
@@ -158,24 +158,27 @@ impl World {
         }
     }
 
-    fn call_of(&self, client: usize, ticket: AcquireId) -> CallNo {
-        self.oracle.facts.by_owner[&(self.clients[client].process, ticket.owner().value())]
+    /// Returns `None` for the ticket of a scoped call.
+    fn call_of(&self, client: usize, ticket: AcquireId) -> Option<CallNo> {
+        self.oracle.facts.by_owner.get(&(self.clients[client].process, ticket.owner().value())).copied()
     }
 
     pub(super) fn handle_renewed(&mut self, client: usize, ticket: AcquireId, valid_until: Instant) {
+        let Some(call) = self.call_of(client, ticket) else { return };
         self.count("a ticket was renewed");
         let valid_until = self.clients[client].clock.when(valid_until);
-        self.see(&Event::Renewed { call: self.call_of(client, ticket), time: self.now, valid_until });
+        self.see(&Event::Renewed { call, time: self.now, valid_until });
     }
 
     pub(super) fn handle_lost(&mut self, client: usize, ticket: AcquireId, reason: Loss) {
+        let Some(call) = self.call_of(client, ticket) else { return };
         self.count(match reason {
             Loss::MaxHold => "lost: maximum hold time",
             Loss::NotHeld => "lost: not held",
             _ => "lost: expired",
         });
         let resumed = self.clients[client].paused_until;
-        self.see(&Event::Lost { call: self.call_of(client, ticket), time: self.now, resumed, reason });
+        self.see(&Event::Lost { call, time: self.now, resumed, reason });
     }
 
     /// Reports the results of extended operations, and the server's holders of each key that has a valid

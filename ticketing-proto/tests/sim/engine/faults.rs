@@ -154,7 +154,7 @@ impl World {
         }
     }
 
-    fn pause(&mut self, client: usize, span: Duration) -> bool {
+    pub(super) fn pause(&mut self, client: usize, span: Duration) -> bool {
         let until = (self.now + span).max(self.clients[client].paused_until);
         let host = &mut self.clients[client];
         host.paused_until = until;

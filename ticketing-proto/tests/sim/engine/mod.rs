@@ -3,6 +3,7 @@
 
 mod app;
 pub(crate) mod batch;
+mod checkpoints;
 mod client;
 mod clock;
 mod event;
@@ -14,11 +15,13 @@ mod invariants;
 mod link;
 mod locks;
 mod marks;
-mod once;
 mod oracle;
 mod plan;
 mod random;
 mod run;
+#[path = "../../support/scopes/mod.rs"]
+mod scoped;
+pub(crate) mod scopes;
 mod server;
 mod sets;
 mod shrink;

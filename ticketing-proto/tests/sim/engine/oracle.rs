@@ -60,7 +60,11 @@ impl Oracle {
     }
 
     pub(crate) fn fail(&mut self, at: Time, what: String) {
-        self.violation.get_or_insert(Violation { at, invariant: "the run itself", what });
+        self.violate(at, "the run itself", what);
+    }
+
+    pub(crate) fn violate(&mut self, at: Time, invariant: &'static str, what: String) {
+        self.violation.get_or_insert(Violation { at, invariant, what });
     }
 
     /// Adds a line to the trace if tracing is enabled.

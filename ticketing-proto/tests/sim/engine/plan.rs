@@ -7,6 +7,7 @@ use ticketing_proto::limits::Limits;
 use super::clock::Time;
 use super::extended::ExtendedPlan;
 use super::generator::Generator;
+use super::scopes::ScopePlan;
 use super::wire::Key;
 use super::world::Transport;
 
@@ -79,6 +80,7 @@ pub(crate) const IDEAL: Network = Network { delay: Duration::ZERO, capacity: 1 <
 #[derive(Clone, Debug)]
 pub(crate) enum Action {
     Acquire(AcquirePlan),
+    Scope(Box<ScopePlan>),
     Set(SetPlan),
     /// The application closes its broker, and creates another after `back_after`.
     Close {
@@ -342,11 +344,12 @@ impl Plan {
         Generator::new(seed).plan()
     }
 
-    /// Returns the plan of a seed, with extended acquires if the transport has them.
+    /// Returns the plan of a seed, with extended acquires and scoped calls if the transport has them.
     pub(crate) fn over(seed: u64, transport: &Transport) -> Self {
         let mut plan = Self::new(seed);
         if transport.is_extended {
             plan.extend();
+            plan.add_scopes();
         }
         plan
     }

@@ -70,6 +70,7 @@ impl World {
         let is_rested = |number: usize| {
             let client = &self.clients[number];
             client.paused_until <= self.now
+                && client.runs.is_empty()
                 && client.back_after.is_none()
                 && client.broker.is_some()
                 && (!client.setting.knows_secret || self.is_ready(number))

@@ -22,6 +22,8 @@ use super::marks::mark;
 use super::oracle::{Oracle, Watch};
 use super::plan::{AcquirePlan, Action, ClientSetting, Impostor, Network, Setting};
 use super::random::Random;
+use super::scoped::{Ledger, Run};
+use super::scopes::ScopedCall;
 use super::sets::SetUser;
 
 /// The maximum number of turns at one instant. More indicates a busy loop.
@@ -63,9 +65,10 @@ pub(super) enum Wake {
     Cancel(CallNo),
     Dispose(CallNo),
     Renew(CallNo),
-    Advance {
-        call: CallNo,
-        is_read: bool,
+    Advance(CallNo),
+    Pause {
+        client: usize,
+        span: Duration,
     },
     /// A standalone server's write of checkpoints ends.
     Sync,
@@ -88,7 +91,7 @@ pub(super) struct Client {
     pub(super) clock: Clock,
     pub(super) process: ProcessNo,
     pub(super) broker: Option<Broker>,
-    /// The broker's next timeout.
+    /// The next timeout of the broker or a scoped call.
     pub(super) due: Option<Time>,
     /// Whether the client has run since it was last reported to the oracle.
     pub(super) is_touched: bool,
@@ -101,6 +104,8 @@ pub(super) struct Client {
     pub(super) releases: BTreeMap<ReleaseId, (CallNo, Instant)>,
     /// The call and the number of each unanswered advance, and whether it reports a failure.
     pub(super) advances: BTreeMap<CallId, (CallNo, u64, bool)>,
+    /// The unfinished scoped calls, by number.
+    pub(super) runs: BTreeMap<usize, Run>,
     pub(super) resumed: Instant,
     pub(super) paused_until: Time,
     pub(super) reads_paused_until: Time,
@@ -153,6 +158,8 @@ pub(crate) struct World {
     pub(super) actions: Vec<(Time, Action)>,
     /// The script of each call that an action started.
     pub(super) scripts: BTreeMap<CallNo, AcquirePlan>,
+    pub(super) scoped_calls: Vec<ScopedCall>,
+    pub(super) ledger: Ledger,
     pub(super) tally: BTreeMap<&'static str, u64>,
     pub(super) pending_faults: usize,
     /// The end of the last fault injected so far.
@@ -206,6 +213,8 @@ impl World {
             held_sets: Vec::new(),
             actions: Vec::new(),
             scripts: BTreeMap::new(),
+            scoped_calls: Vec::new(),
+            ledger: Ledger::default(),
             tally: BTreeMap::new(),
             pending_faults: 0,
             faults_end: Time::ZERO,
@@ -295,7 +304,8 @@ impl World {
             Wake::Cancel(call) => self.cancel_if_unclaimed(call),
             Wake::Dispose(call) => self.dispose(call),
             Wake::Renew(call) => self.renew(call),
-            Wake::Advance { call, is_read } => self.advance(call, is_read),
+            Wake::Advance(call) => self.advance(call),
+            Wake::Pause { client, span } => _ = self.pause(client, span),
             Wake::Sync => self.end_sync(),
             Wake::Vanish(link) => {
                 self.links[link].up.kill();
@@ -321,6 +331,7 @@ impl World {
             self.count(mark);
         }
         self.oracle.see(self.now, event);
+        self.check_scopes(event);
     }
 
     pub(crate) fn count(&mut self, what: &'static str) {
@@ -385,6 +396,7 @@ impl World {
             recent_releases: Vec::new(),
             releases: BTreeMap::new(),
             advances: BTreeMap::new(),
+            runs: BTreeMap::new(),
             resumed: Instant::ORIGIN,
             paused_until: Time::ZERO,
             reads_paused_until: Time::ZERO,

@@ -1,13 +1,14 @@
-//! Callers that run a number once (`ON-1`), and the disk on which a standalone server stores its checkpoints.
+//! Single advances and reports under plain tickets, and the disk on which a standalone server stores its checkpoints.
 
 use std::time::Duration;
 
-use ticketing_proto::checkpoint::{Report, RunResult};
+use ticketing_proto::checkpoint::{Checkpoint, Report, RunResult};
 use ticketing_proto::client::CallId;
 use ticketing_proto::id::Token;
-use ticketing_proto::key::Key;
+use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::label::Label;
 
+use super::clock::Time;
 use super::facts::{CallNo, Cause, Event};
 use super::locks::Cluster;
 use super::world::{Wake, World};
@@ -18,17 +19,20 @@ const LONGEST_SYNC: Duration = Duration::from_millis(300);
 /// The share of syncs that fail, in percent.
 const FAILED_SYNCS: u64 = 15;
 
+pub(super) const fn number_at(time: Time) -> u64 {
+    1 + time.as_secs() / PERIOD
+}
+
 impl World {
-    /// Reads the checkpoint of a call's ticket, or records the current number. Some calls report a failure instead.
-    pub(super) fn advance(&mut self, call: CallNo, is_read: bool) {
-        let Some(client) = self.caller(call, Wake::Advance { call, is_read }) else { return };
-        if !is_read {
-            self.stall_like_renewal(client, call);
-        }
+    /// Uses a call's ticket to read the checkpoint, to advance it to the current number, or to report a failure.
+    pub(super) fn advance(&mut self, call: CallNo) {
+        let Some(client) = self.caller(call, Wake::Advance(call)) else { return };
+        self.stall_like_renewal(client, call);
         let (key, token) = self.ticket_of(call);
-        let (now, asked) = (self.client_now(client), if is_read { 0 } else { self.current_number() });
+        let now = self.client_now(client);
+        let asked = if call.is_multiple_of(4) { 0 } else { number_at(self.now) };
         let Some(broker) = &mut self.clients[client].broker else { return };
-        let is_failure = !is_read && call.is_multiple_of(3);
+        let is_failure = call % 4 == 1;
         let id = if is_failure {
             broker.report(now, &key, token, Report::new(RunResult::Failure(Label::EMPTY), asked, 0, 1))
         } else {
@@ -46,34 +50,28 @@ impl World {
             return;
         };
         let (key, token) = self.ticket_of(call);
-        let durable = self.cluster.as_ref().map_or(&self.disk, Cluster::checkpoints).get(key.as_key_ref());
+        let durable = self.durable(key.as_str());
         if is_failure {
             self.count("a failure was reported");
             return self.see(&Event::FailureReported { call, token, asked, checkpoint, durable });
         }
-        if asked == 0 && checkpoint.number < self.current_number() {
-            self.wake_at(
-                self.now + self.scripts[&call].works_for / 2,
-                Wake::Advance { call, is_read: false },
-            );
-        } else {
-            self.count(if checkpoint.token == Some(token) {
-                "a number was recorded"
-            } else {
-                "a number was done"
-            });
+        if checkpoint.number > 0 {
+            let is_own = checkpoint.token == Some(token);
+            self.count(if is_own { "a number was recorded" } else { "a number was done" });
         }
         self.see(&Event::Advanced { call, asked, checkpoint, durable });
+    }
+
+    /// Returns the checkpoint of `key` that is committed or on the disk.
+    pub(super) fn durable(&self, key: &str) -> Option<Checkpoint> {
+        let key = KeyRef::new(key.as_bytes()).expect("a valid key");
+        self.cluster.as_ref().map_or(&self.disk, Cluster::checkpoints).get(key)
     }
 
     pub(super) fn ticket_of(&self, call: CallNo) -> (Key, Token) {
         let call = &self.oracle.facts.calls[call];
         let token = call.ticket.and_then(|ticket| Token::new(ticket.token)).expect("it was granted");
         (Key::new(call.key.as_bytes()).expect("it was granted"), token)
-    }
-
-    fn current_number(&self) -> u64 {
-        1 + self.now.as_secs() / PERIOD
     }
 
     /// Starts to write a standalone server's changed checkpoints, if there are any.
