@@ -1,8 +1,9 @@
 //! A simulated client: the real `Broker` on simulated connections, and an application that takes locks or
 //! watches a key.
 
+mod advance;
 mod flood;
-mod once;
+mod scope;
 mod watcher;
 
 use std::collections::BTreeMap;
@@ -112,7 +113,7 @@ struct Client {
     dialling: FuturesUnordered<BoxFuture<'static, (ConnectionId, io::Result<Pipe>)>>,
     acquires: u64,
     /// The client keeps its lock until this ends.
-    advance: Option<once::Advance>,
+    advance: Option<advance::Advance>,
     state: State,
 }
 
@@ -122,6 +123,7 @@ enum State {
     Acquiring { id: AcquireId, acquire: usize, key: String, lease: u64, began: Duration, is_last: bool },
     Holding { key: Key, token: u64, until: Duration, releases: bool, is_last: bool },
     Releasing { key: Key, token: u64, began: Duration, is_last: bool },
+    Scoped(Box<scope::ScopedCall>),
     Watching(Watcher),
     Flooding(Flood),
     Done,
@@ -192,7 +194,13 @@ impl Client {
                 _ => None,
             };
             let acts = acts.map(|at| at.saturating_sub(service.clock.time()) + Duration::from_micros(1));
-            let due = broker.poll_timeout().map(|due| due.saturating_since(core));
+            let scope_due = if let State::Scoped(call) = state { call.run.poll_timeout() } else { None };
+            let due = broker
+                .poll_timeout()
+                .into_iter()
+                .chain(scope_due)
+                .min()
+                .map(|due| due.saturating_since(core));
             let next = acts.into_iter().chain(due).min().unwrap_or(LONG_WAIT);
             tokio::select! {
                 biased;
@@ -239,10 +247,10 @@ impl Client {
     /// Drains the broker's events and output.
     fn drain_broker(&mut self) {
         loop {
-            let mut made_progress = false;
-            while let Some(event) = self.broker.poll_event() {
-                made_progress = true;
-                self.handle(event);
+            let mut made_progress = self.drain_events();
+            // A scope can make a request without any progress, and that request can cause events.
+            if self.drive_scope() || self.drain_events() {
+                continue;
             }
             let (now, mut batch) = (self.service.clock.now(), Vec::new());
             for (&id, pipe) in &self.pipes {
@@ -266,6 +274,16 @@ impl Client {
         }
     }
 
+    /// Handles the broker's events, and returns whether there were any.
+    fn drain_events(&mut self) -> bool {
+        let mut had_any = false;
+        while let Some(event) = self.broker.poll_event() {
+            had_any = true;
+            self.handle(event);
+        }
+        had_any
+    }
+
     fn handle(&mut self, event: Event) {
         match event {
             Event::Connect { connection, address } => {
@@ -278,6 +296,7 @@ impl Client {
             }
             Event::ShutdownWrite { connection } => drop(self.pipes.get(&connection).map(Pipe::shut_down)),
             Event::Disconnect { connection, .. } => drop(self.pipes.remove(&connection)),
+            _ if matches!(self.state, State::Scoped(_)) => self.handle_scope_event(event),
             Event::AcquireEnded(id) => match &mut self.state {
                 State::Flooding(flood) => flood.claim(self.number, id, &mut self.broker, self.service.clock),
                 _ => self.claim(id),
@@ -365,6 +384,9 @@ impl Client {
 
     fn acquire(&mut self, time: Duration) {
         let is_last = self.job.is_some() || time >= self.service.calm_from;
+        if self.service.runs_once && self.is_extended && !is_last && self.random.chance(60) {
+            return self.start_scope(time);
+        }
         let (key, lease) = match &self.job {
             Some(job) => (job.key.to_owned(), job.lease),
             None => (
@@ -427,7 +449,7 @@ impl Client {
                 let (releases, used) = self.plan_hold(valid_until.saturating_sub(time), is_last);
                 let until = time + used;
                 self.state = State::Holding { key: grant.key, token, until, releases, is_last };
-                self.start_once();
+                self.start_advance();
             }
             // The history needs the slot, which only a ticket has.
             Err(AcquireError::InsufficientLease { granted: Some(_), .. }) if self.limit > 1 => {

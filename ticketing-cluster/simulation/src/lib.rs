@@ -27,6 +27,8 @@ mod oracle;
 mod pipe;
 pub mod plan;
 mod random;
+#[path = "../../../ticketing-proto/tests/support/scopes/mod.rs"]
+mod scopes;
 mod server;
 pub mod tally;
 pub mod world;

@@ -3,6 +3,7 @@
 
 mod checkpoints;
 mod extension;
+mod scopes;
 mod sharing;
 
 use std::cell::RefCell;
@@ -18,6 +19,7 @@ use self::sharing::Watch;
 use super::clock::Clock;
 use super::job::Timeline;
 use super::model::{Effect, Hold, Model, Share};
+use super::scopes::Ledger;
 use super::tally::Tally;
 use crate::history::Operation;
 
@@ -68,6 +70,8 @@ pub(crate) struct Oracle {
     acquires_with: BTreeMap<(Vec<u8>, u16), Vec<usize>>,
     /// The tickets by token.
     tickets: BTreeMap<u64, Ticket>,
+    /// The scoped calls and jobs.
+    ledger: Ledger,
     /// The continuous watches by client.
     watches: BTreeMap<u64, Watch>,
     /// When each host learned of each grant or renewal.

@@ -31,8 +31,8 @@ pub struct Plan {
     pub has_pollers: bool,
     /// The limits from which extended clients and HTTP callers choose. If empty, all acquires are exclusive.
     pub limits: Vec<u16>,
-    /// Whether extended clients run a number once under each exclusive lock, in a cluster that starts with a
-    /// checkpoint.
+    /// Whether extended clients also run scoped calls and jobs, and use the checkpoint of each exclusive lock, in a
+    /// cluster that starts with a checkpoint.
     pub runs_once: bool,
     /// If not empty, these replace the random clients.
     pub jobs: Vec<Job>,

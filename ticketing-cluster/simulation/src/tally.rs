@@ -22,6 +22,10 @@ pub struct Tally {
     pub numbers_skipped: u64,
     /// Confirmed failures of jobs.
     pub failures_recorded: u64,
+    /// Scoped calls that succeeded with nothing to record.
+    pub scopes_succeeded: u64,
+    /// Signals to work whose ticket was still valid.
+    pub graces: u64,
     /// Committed renewals, including holds found by a resumed acquire.
     pub renewals: u64,
     /// Acquires that clients sent again.
@@ -71,6 +75,8 @@ impl AddAssign for Tally {
         self.numbers_run += other.numbers_run;
         self.numbers_skipped += other.numbers_skipped;
         self.failures_recorded += other.failures_recorded;
+        self.scopes_succeeded += other.scopes_succeeded;
+        self.graces += other.graces;
         self.renewals += other.renewals;
         self.resumes += other.resumes;
         self.expiries += other.expiries;

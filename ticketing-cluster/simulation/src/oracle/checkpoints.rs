@@ -33,13 +33,4 @@ impl Oracle {
             self.fail(format_args!("the failure of token {token} is not in {reply:?}, or not committed"));
         }
     }
-
-    /// Checks that the holder of a valid ticket runs no number that is recorded (`ON-1`).
-    pub(crate) fn ran(&mut self, token: u64, key: &[u8], number: u64) {
-        self.tally.numbers_run += 1;
-        let is_valid = self.tickets.get(&token).is_some_and(|ticket| ticket.until > self.now());
-        if is_valid && self.committed_number(key) >= Some(number) {
-            self.fail(format_args!("token {token} runs number {number}, which is recorded"));
-        }
-    }
 }

@@ -1,4 +1,4 @@
-//! Clients that run numbers once, under random faults. The last initial member brings a checkpoint of its own.
+//! Scoped calls, jobs and advances under random faults. The last initial member brings a checkpoint of its own.
 
 use ticketing_simulation::plan::Plan;
 use ticketing_simulation::tally::Tally;
@@ -18,9 +18,10 @@ fn many_seeds() {
     let total = run_seeds(plan, first, count);
     println!("{count} seeds from {first}: {total:#?}");
     let Tally { numbers_run, numbers_skipped, failures_recorded, leaderships, snapshots, .. } = total;
-    let least = [numbers_run / 2, numbers_skipped, failures_recorded, leaderships / 3, snapshots];
+    let least = [numbers_run, failures_recorded, leaderships / 3, snapshots];
+    let rare = [numbers_skipped, total.scopes_succeeded, total.graces];
     assert!(
-        count < SEEDS || least.into_iter().min() >= Some(count),
+        count < SEEDS || least.into_iter().min() >= Some(count) && rare.into_iter().min() >= Some(count / 3),
         "the runs exercised too little: {total:#?}"
     );
 }
