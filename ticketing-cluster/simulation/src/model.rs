@@ -142,7 +142,11 @@ impl Model {
                 let holder = holder.and_then(|share| Token::new(share.token));
                 let is_valid = match self.checkpoints.insert(key, checkpoint.clone()) {
                     None if checkpoint == Checkpoint::default() => true,
-                    old => holder.is_some_and(|it| is_result(it, &old.unwrap_or_default(), &checkpoint)),
+                    old => {
+                        let old = old.unwrap_or_default();
+                        let is_read = is_first_due_time(&old, &checkpoint);
+                        holder.is_some_and(|it| is_read || is_result(it, &old, &checkpoint))
+                    }
                 };
                 (!is_valid).then_some(Effect::WronglyAdvanced(checkpoint))
             }
@@ -200,6 +204,13 @@ impl Model {
                 .map(|(key, it)| (key.as_bytes().to_vec(), it))
                 .eq(self.checkpoints.clone())
     }
+}
+
+/// Returns whether `new` only adds the due time that a read stores (`JB-9`).
+fn is_first_due_time(old: &Checkpoint, new: &Checkpoint) -> bool {
+    let mut expected = old.clone();
+    expected.due = new.due;
+    old.due == 0 && new.due > 0 && expected == *new
 }
 
 /// Returns whether one success, start or failure of `holder` can change `old` to `new`.
