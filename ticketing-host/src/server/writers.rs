@@ -15,6 +15,9 @@ use crate::thread;
 /// A call on the hub, with the current time.
 type HubCall = Box<dyn FnOnce(Instant, &mut Hub)>;
 
+/// Passes the hub's writes to the threads that perform them.
+type StartWrites = Box<dyn Fn(&mut Hub) + Send>;
+
 /// The result of a write, and the cause of a failure that is not yet logged.
 #[derive(Debug)]
 pub(super) struct Written {
@@ -34,7 +37,7 @@ impl Recorder {
     pub fn start(
         self,
         with_hub: impl Fn(HubCall) + Clone + Send + 'static,
-    ) -> io::Result<Box<dyn Fn(&mut Hub) + Send>> {
+    ) -> io::Result<StartWrites> {
         let record = self.record.as_ref().map(|_| spawn("ticketing-record", with_hub.clone())).transpose()?;
         let checkpoints =
             self.checkpoints.as_ref().map(|_| spawn("ticketing-checkpoints", with_hub)).transpose()?;
