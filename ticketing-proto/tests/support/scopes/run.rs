@@ -74,8 +74,8 @@ impl Run {
         if let (Event::Lost { token, .. }, Some(work)) = (event, &mut self.work)
             && token == work.token
         {
-            work.valid_until = now;
-            work.signal_at = now;
+            work.valid_until = work.valid_until.min(now);
+            work.signal_at = work.signal_at.min(now);
         }
     }
 
@@ -87,8 +87,8 @@ impl Run {
         is_closing: bool,
     ) -> Result<Option<Progress>, String> {
         self.is_closing = is_closing;
-        // After a pause, the work can end before the scope has seen its timeout.
-        if let Some(work) = self.work.take_if(|work| work.ends_at <= now && now >= work.valid_until) {
+        // After a pause, the work can end before the scope has seen its timeout. It must see an early loss first.
+        if let Some(work) = self.work.take_if(|work| work.ends_at <= now && work.valid_until < now) {
             return Ok(Some(self.end_work(now, &work)));
         }
         if self.stops_at.take_if(|at| *at <= now).is_some() {
