@@ -36,7 +36,7 @@ pub const EXTENDED: &[Bug] = &[
     ),
     bug(
         "XA-4: a cancel does not finish the request id",
-        100,
+        20,
         &[edit(
             "lock/table/release.rs",
             "self.finish(request, Status::Finished, true)",

@@ -109,7 +109,7 @@ impl World {
         }
     }
 
-    fn begin(&mut self, plan: AcquirePlan) {
+    pub(super) fn begin(&mut self, plan: AcquirePlan) {
         if self.clients[plan.client].broker.is_none() {
             return;
         }

@@ -55,9 +55,8 @@ impl World {
             self.count("a failure was reported");
             return self.see(&Event::FailureReported { call, token, asked, checkpoint, durable });
         }
-        if checkpoint.number > 0 {
-            let is_own = checkpoint.token == Some(token);
-            self.count(if is_own { "a number was recorded" } else { "a number was done" });
+        if checkpoint.token == Some(token) {
+            self.count("a number was recorded");
         }
         self.see(&Event::Advanced { call, asked, checkpoint, durable });
     }

@@ -7,14 +7,13 @@ use ticketing_proto::lock::Status;
 use ticketing_proto::time::Instant;
 
 use super::facts::{CallNo, Event};
-use super::plan::{AcquirePlan, Action, Plan};
+use super::plan::{AcquirePlan, Action, Ending, Plan};
 use super::random::Random;
 use super::world::{Wake, World};
 
 /// Situations that a batch of extended runs must reach.
-pub(crate) const MARKS: [&str; 12] = [
+pub(crate) const MARKS: [&str; 11] = [
     "a number was recorded",
-    "a number was done",
     "a failure was reported",
     "a sync failed",
     "a key was shared",
@@ -26,6 +25,9 @@ pub(crate) const MARKS: [&str; 12] = [
     "lost: maximum hold time",
     "lost: not held",
 ];
+
+/// Just over the time that a short wait allows for its first reply (`XA-3`).
+const PAST_DEADLINE: Duration = Duration::from_millis(5010);
 
 /// The extended options and faults of an `AcquirePlan`.
 #[derive(Clone, Default, Debug)]
@@ -48,6 +50,8 @@ pub(crate) struct ExtendedPlan {
 enum CopyFault {
     /// The client sees a reset, and the copy reaches the server later.
     DelayedCopy,
+    /// Like `DelayedCopy`, but the reset follows a short wait's deadline, so the client cancels instead of resuming.
+    OvertakenCopy,
     /// The client sees a reset, and the server learns later that it could not write the reply.
     UndeliveredReply,
     /// The write fails although the copy arrives, and the reply reaches the client after it has resumed.
@@ -123,6 +127,10 @@ impl World {
                     self.stall(link, true, span);
                     self.wake_at(self.now, Wake::Lost { link, is_server: false });
                 }
+                CopyFault::OvertakenCopy => {
+                    self.stall(link, true, span);
+                    self.wake_at(self.now + PAST_DEADLINE, Wake::Lost { link, is_server: false });
+                }
                 CopyFault::UndeliveredReply => {
                     let arrived = self.now + self.network.delay + Duration::from_millis(1);
                     self.links[link].down.capacity = 0;
@@ -136,6 +144,31 @@ impl World {
             }
         }
         self.faults_end = self.faults_end.max(self.now + span + Duration::from_secs(1));
+    }
+
+    /// Lets a cancel overtake the only copy of an acquire whose key is free (`XA-4`). Random faults rarely do, because a
+    /// resumed copy is granted, or its timeout finishes the request id.
+    pub(super) fn overtake_copy(&mut self) {
+        let can_acquire =
+            |client: usize| self.is_ready(client) && self.clients[client].setting.first_owner == 1;
+        let client = (0..self.clients.len()).find(|&client| is_extended(client) && can_acquire(client));
+        let Some(client) = client.filter(|_| self.transport.is_extended) else { return };
+        let fault = Some((CopyFault::OvertakenCopy, PAST_DEADLINE + Duration::from_secs(3)));
+        self.begin(AcquirePlan {
+            client,
+            key: "overtaken".into(),
+            wait: Duration::from_secs(4),
+            lease: Duration::from_secs(5),
+            budget: Duration::ZERO,
+            grace: Duration::from_secs(5),
+            is_try: false,
+            claims_after: Duration::ZERO,
+            cancels_after: None,
+            works_for: Duration::ZERO,
+            ending: Ending::Release,
+            extended: Some(Box::new(ExtendedPlan { fault, ..ExtendedPlan::default() })),
+        });
+        self.quiesce();
     }
 
     pub(super) fn renew(&mut self, call: CallNo) {

@@ -28,7 +28,7 @@ pub(crate) fn run(plan: &Plan, transport: Transport, watch: Watch) -> Report {
     let mut world = World::new(plan.seed, &plan.setting, transport, watch);
     world.schedule(&plan.actions);
     world.run_until(plan.setting.end);
-    let phases = [World::quiesce, World::make_progress, World::drain];
+    let phases = [World::quiesce, World::make_progress, World::overtake_copy, World::drain];
     for phase in phases {
         if world.oracle.violation.is_none() {
             phase(&mut world);
@@ -41,7 +41,7 @@ pub(crate) fn run(plan: &Plan, transport: Transport, watch: Watch) -> Report {
 
 impl World {
     /// Runs until all faults have ended, all calls have completed and no hold remains.
-    fn quiesce(&mut self) {
+    pub(super) fn quiesce(&mut self) {
         let end = self.now + SETTLE_TIME;
         self.heal_links();
         while !self.is_quiet() && self.now < end && self.oracle.violation.is_none() {
