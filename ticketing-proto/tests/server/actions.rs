@@ -196,8 +196,18 @@ pub(crate) fn run(limits: Limits, actions: impl IntoIterator<Item = Action>) {
     for id in ids {
         server.handle_disconnected(now, id);
     }
+    // A withheld grant stays in flight until its write ends. A failed write is retried after a second.
+    if is_durable {
+        now = now + Duration::from_secs(1);
+        server.handle_timeout(now);
+        while let Some(store) = server.change(now, Hub::poll_store) {
+            server.change(now, |hub| hub.handle_stored(now, store, StoreResult::Durable));
+        }
+    }
     let usage = server.hub().usage();
-    assert_eq!((usage.acquires.used, usage.waiters.used, server.hub().unauthenticated()), (0, 0, 0));
+    assert_eq!((usage.waiters.used, server.hub().unauthenticated()), (0, 0));
+    // A server that has drained stores its holds, and no longer the lease for which a grant waits.
+    assert!(usage.acquires.used == 0 || (is_durable && server.hub().is_shutting_down()), "{usage:?}");
     assert!(server.is_drained());
     for _ in 0..400 {
         now = now + Duration::from_secs(1);
