@@ -22,7 +22,7 @@ pub fn start_error(name: &str, error: &io::Error) -> io::Error {
         // `pthread_create` reports both causes as "Resource temporarily unavailable".
         ErrorKind::WouldBlock => format!(
             "failed to start thread `{name}`: the limit on threads is reached, or there is no memory for a \
-             stack; check `ulimit -u`, the cgroup's pids.max and `ulimit -v`"
+             stack; check `ulimit -u`, the cgroup's pids.max, `ulimit -d` and `ulimit -v`"
         ),
         _ => format!("failed to start thread `{name}`: {error}"),
     };

@@ -30,12 +30,9 @@ pub struct Server<R: Runtime, L: Locks = Table> {
     addresses: Vec<SocketAddr>,
     others: Vec<(Wire, SocketAddr)>,
     shared: Arc<Shared<L>>,
-    /// Called when serving starts.
-    spawn_writers: Option<SpawnWriters<L>>,
+    /// The threads behind it stay idle until serving starts.
+    start_writes: Option<StartWrites<L>>,
 }
-
-/// Starts the threads that persist a server's state.
-type SpawnWriters<L> = Box<dyn FnOnce(Arc<Shared<L>>) -> io::Result<StartWrites<L>> + Send>;
 
 impl<R: Runtime> Server<R> {
     /// Binds `addresses` and [`ServerConfig::listen`]. Connections wait in the backlog until the server runs.
@@ -45,8 +42,8 @@ impl<R: Runtime> Server<R> {
     /// service. On Unix, `SO_REUSEADDR` allows an immediate restart. Two servers can never share a port.
     ///
     /// # Errors
-    /// Fails if no address is given, an address cannot be bound, a limit is 0, or the OS random source is
-    /// unavailable.
+    /// Fails if no address is given, an address cannot be bound, a limit is 0, the OS random source is
+    /// unavailable, or a thread for the storage cannot be started.
     pub async fn bind(addresses: impl ToSocketAddrs, mut config: ServerConfig) -> io::Result<Self> {
         let credentials = config.credentials.take();
         let is_base_only = config.is_base_only;
@@ -68,7 +65,7 @@ impl<R: Runtime> Server<R> {
         if let Some(mut recorder) = recorder {
             let Shared { clock, log, .. } = &*server.shared;
             server.shared.call(|hub| recorder.recall(clock.now(), hub, log))?;
-            server.spawn_writers = Some(Box::new(|shared| spawn_writers(recorder, shared)));
+            server.start_writes = Some(spawn_writers(recorder, Arc::clone(&server.shared))?);
         }
         Ok(server)
     }
@@ -149,7 +146,7 @@ impl<R: Runtime, L: Locks + Oversight + Send + 'static> Server<R, L> {
             shared.track_holders();
         }
         let local = LocalListener::default();
-        Ok(Self { listeners, local, addresses, others, shared: Arc::new(shared), spawn_writers: None })
+        Ok(Self { listeners, local, addresses, others, shared: Arc::new(shared), start_writes: None })
     }
 
     /// Returns the bound addresses of the text protocol, in configuration order.
@@ -175,16 +172,15 @@ impl<R: Runtime, L: Locks + Oversight + Send + 'static> Server<R, L> {
     /// Dropping the future closes all connections immediately.
     ///
     /// # Errors
-    /// Fails if a thread for the storage cannot be started. Also fails, and closes all connections, if the server
-    /// panics internally.
+    /// Fails, and closes all connections, if the server panics internally.
     pub async fn serve(self) -> io::Result<()> {
-        let Self { listeners, local, addresses, others, shared, spawn_writers } = self;
+        let Self { listeners, local, addresses, others, shared, start_writes } = self;
         let _abort = AbortOnDrop(Arc::clone(&shared));
         shared.is_serving.store(true, Ordering::Release);
         let _timer = Task::spawn::<R>(background::run_timer::<R>(Arc::clone(&shared)));
         let _summaries = Task::spawn::<R>(background::run_summaries::<R>(Arc::clone(&shared.history)));
-        if let Some(spawn_writers) = spawn_writers {
-            shared.enable_writes(spawn_writers(Arc::clone(&shared))?);
+        if let Some(start_writes) = start_writes {
+            shared.enable_writes(start_writes);
         }
         let accept =
             |(wire, listener)| Task::spawn::<R>(accept::accept::<R, L>(wire, listener, Arc::clone(&shared)));

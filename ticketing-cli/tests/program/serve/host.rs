@@ -79,7 +79,7 @@ fn each_thread_that_cannot_start_is_named() {
         assert!(error.contains("failed to start thread `") && error.contains("ulimit -v"), "{log}");
         errors.push_str(error);
     }
-    for name in ["`log`", "`server`", "`worker`", "`admin`"] {
+    for name in ["`log`", "`server`", "`worker`", "`ticketing-checkpoints`", "`admin`"] {
         assert!(errors.contains(name), "{errors}");
     }
 }
