@@ -13,6 +13,7 @@ use crate::peer::Peer;
 pub(crate) enum Cap {
     Cgroup(PathBuf),
     DataSize(u64),
+    AddressSpace(u64),
 }
 
 impl Cap {
@@ -39,6 +40,7 @@ impl Cap {
         match self {
             Self::Cgroup(group) => format!("echo $$ >'{}/cgroup.procs'", group.display()),
             Self::DataSize(bytes) => format!("ulimit -d {}", bytes >> 10),
+            Self::AddressSpace(bytes) => format!("ulimit -v {}", bytes >> 10),
         }
     }
 }

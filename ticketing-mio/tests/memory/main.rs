@@ -81,9 +81,12 @@ fn a_server_with_a_data_size_limit_survives_floods_and_restarts() {
 
 #[test]
 fn a_flood_of_locks_is_answered_as_busy() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let server = Server::start(&Cap::DataSize(MEMORY), dir.path(), &[]);
-    let mut holder = Holder::acquire(server.connect());
-    assert!(floods::locks(&mut server.connect()) > 500);
-    holder.renew();
+    // Two of glibc's arenas would leave almost none of this address space.
+    for cap in [Cap::DataSize(MEMORY), Cap::AddressSpace(152 << 20)] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let server = Server::start(&cap, dir.path(), &[]);
+        let mut holder = Holder::acquire(server.connect());
+        assert!(floods::locks(&mut server.connect()) > 500);
+        holder.renew();
+    }
 }

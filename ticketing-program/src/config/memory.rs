@@ -4,6 +4,8 @@
 //! allocator's overhead, an index that has just grown, and the copy that a shutdown saves. Only connections are
 //! overcommitted, and only beyond [`STRICT_BUDGET`].
 
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod arenas;
 mod available;
 
 use std::fmt::Write as _;
@@ -74,11 +76,15 @@ const fn connection_share(budget: u64) -> Share {
 impl Settings {
     /// Lowers the default limits if the process has less than 900 MB of memory. Explicit limits stay.
     ///
-    /// Adds warnings to `loaded.warnings`. Call this before [`reserve_descriptors`](Self::reserve_descriptors).
+    /// Adds warnings to `loaded.warnings`. Call this before [`reserve_descriptors`](Self::reserve_descriptors),
+    /// and before starting a thread.
+    ///
     /// `extra` is the memory that the caller needs beyond that of `ticketing-mio`, `copies` is the number of times
     /// that it stores each hold, and `http` is its HTTP API if that is enabled.
     #[doc(hidden)]
     pub fn fit_to_memory(&mut self, extra: u64, copies: u64, http: Option<&mut HttpSettings>) {
+        #[cfg(all(target_os = "linux", target_env = "gnu"))]
+        arenas::fit_to_address_space();
         let tightest = available::bounds().min_by_key(|memory| (memory.reported >= AMPLE, memory.usable));
         if let Some(memory) = tightest {
             self.fit_to(memory, extra, copies, http);
