@@ -106,7 +106,7 @@ impl World {
                 })
             }),
             Step::Renew { key } => {
-                self.request(key, RENEWAL, |id, it| renew(id, it.request, it.token, KEYS[key]))
+                self.request(key, RENEWAL, |id, it| renew(id, it.request, it.token, KEYS[key]));
             }
             Step::Release { key } => {
                 self.known[key].held_until = Duration::ZERO;
