@@ -167,7 +167,9 @@ public final class Ticket implements AutoCloseable {
 
     /** Ends the futures of {@link #lost}, if no signal has, and runs their callbacks on this thread. */
     void notifyFollowers() {
-        lost.end(state.get().signal(), Runnable::run);
+        Loss signal = state.get().signal();
+        // Signalled work can overtake the signalling thread, and must not wait for a loss's callbacks.
+        lost.end(signal, signal == null ? Runnable::run : session.loop::callback);
     }
 
     /** Ends the ticket as a release does, and runs the callbacks of {@link #lost} on this thread. */
