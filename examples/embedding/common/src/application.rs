@@ -83,7 +83,7 @@ impl Application {
                 answer(id, json!({"result": "dropped"}));
             }
             Some("require") if command["feature"] == "extension" => {
-                answer(id, json!({"result": "supported"}))
+                answer(id, json!({"result": "supported"}));
             }
             Some("remaining") => {
                 let held = of.and_then(|of| self.held.get(&of)).ok_or(NotImplemented)?;
