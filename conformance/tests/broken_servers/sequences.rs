@@ -15,6 +15,9 @@ use crate::support::check_all;
 
 /// The most requests in a shrunk transcript, including sentinels.
 const MAX_REQUESTS: usize = 16;
+/// The seed does not determine the order of pipelined requests on different connections. A failure that needs one
+/// particular order rarely recurs in a replay, so it stays long.
+const SHRINK_ATTEMPTS: usize = 5;
 
 fn run_sequences(fault: Fault) -> Report {
     let server = Running::start(Some(fault), Limits::default());
@@ -41,11 +44,20 @@ fn failures_are_shrunk() {
         (Fault::ServesLastFirst, "OP-"),
     ];
     check_all(&mutants, |&(fault, clause)| {
-        let report = run_sequences(fault);
-        let requests =
-            report.cases[0].transcript.iter().filter(|line| line.direction == Direction::Sent).count();
-        let is_expected = violates(&report, clause) && requests <= MAX_REQUESTS;
-        (!is_expected).then(|| format!("{fault:?}, {requests} requests\n{report}"))
+        let mut long_failures = String::new();
+        for _ in 0..SHRINK_ATTEMPTS {
+            let report = run_sequences(fault);
+            if !violates(&report, clause) {
+                return Some(format!("{fault:?} was not detected\n{report}"));
+            }
+            let requests =
+                report.cases[0].transcript.iter().filter(|line| line.direction == Direction::Sent).count();
+            if requests <= MAX_REQUESTS {
+                return None;
+            }
+            long_failures += &format!("{fault:?}, {requests} requests\n{report}");
+        }
+        Some(long_failures)
     });
 }
 
