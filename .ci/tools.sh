@@ -51,7 +51,9 @@ from_conda() {
 }
 
 from_crates_io() {
-    CARGO_PROFILE_DEV_DEBUG=false cargo install --locked --debug --root "$1" --target-dir "$1/build" "$2"
+    # Some tools optimize their dependencies even in a debug build, which takes longer than CI ever runs them.
+    CARGO_PROFILE_DEV_DEBUG=false cargo install --locked --debug --config 'profile.dev.package."*".opt-level=0' \
+        --root "$1" --target-dir "$1/build" "$2"
     rm -r "$1/build"
 }
 
