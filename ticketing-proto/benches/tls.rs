@@ -11,7 +11,7 @@ use ticketing_proto::tls::rustls::crypto::ring::default_provider;
 use ticketing_proto::tls::rustls::version::{TLS12, TLS13};
 
 #[path = "../tests/support/certificates.rs"]
-#[expect(dead_code, reason = "shared with the tests")]
+#[expect(dead_code, unreachable_pub, reason = "shared with the tests")]
 mod certificates;
 #[path = "../tests/tls/rig.rs"]
 #[expect(dead_code, reason = "shared with the tests")]

@@ -4,6 +4,7 @@
 #![expect(missing_docs, reason = "used only by this workspace's tests")]
 
 pub mod adapter;
+#[path = "../../ticketing-proto/tests/support/certificates.rs"]
 pub mod certificates;
 pub mod client;
 #[cfg(unix)]

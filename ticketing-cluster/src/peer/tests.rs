@@ -1,5 +1,8 @@
 //! Tests of peer authentication and connections.
 
+#[path = "../../../ticketing-proto/tests/support/certificates.rs"]
+#[expect(dead_code, unreachable_pub, reason = "shared with other tests")]
+mod certificates;
 mod released;
 
 use std::io;
@@ -13,12 +16,12 @@ use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;
 use openraft::network::{RPCOption, RaftNetworkFactory as _, RaftNetworkV2 as _};
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use ticketing_proto::wire::auth::Secret;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
+use self::certificates::Authority;
 use super::handshake::{
     Expected, Frames, HandshakeContext, HandshakeError, Identity, NOT_A_PEER, WRONG_SECRET,
 };
@@ -352,22 +355,9 @@ fn a_node_without_a_first_token_cannot_bootstrap() {
 }
 
 /// Returns a TLS configuration with a certificate for `host`, issued by `authority`.
-fn peer_tls(authority: &CertifiedIssuer<'_, KeyPair>, host: &str) -> PeerTls {
-    let key = KeyPair::generate().unwrap();
-    let certificate = CertificateParams::new([host.to_owned()]).unwrap().signed_by(&key, authority).unwrap();
-    PeerTls::from_pem(
-        certificate.pem().as_bytes(),
-        key.serialize_pem().as_bytes(),
-        authority.pem().as_bytes(),
-    )
-    .unwrap()
-}
-
-fn authority(name: &str) -> CertifiedIssuer<'static, KeyPair> {
-    let mut params = CertificateParams::default();
-    params.distinguished_name.push(DnType::CommonName, name);
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
+fn peer_tls(authority: &Authority, host: &str) -> PeerTls {
+    let own = authority.peer(host);
+    PeerTls::from_pem(own.certificate.as_bytes(), own.key.as_bytes(), authority.pem().as_bytes()).unwrap()
 }
 
 /// Returns whether the TLS handshake succeeds and a byte is echoed.
@@ -391,7 +381,7 @@ async fn secure(dialler: &PeerTls, address: &str, acceptor: &PeerTls) -> bool {
 
 #[tokio::test]
 async fn tls_verifies_the_certificates_of_both_sides() {
-    let (ours, theirs) = (authority("shop"), authority("mill"));
+    let (ours, theirs) = (Authority::new("shop"), Authority::new("mill"));
     let (one, two) = (peer_tls(&ours, "one.example"), peer_tls(&ours, "127.0.0.2"));
     assert!(secure(&one, "127.0.0.2:5301", &two).await);
     assert!(secure(&two, "one.example:5301", &one).await);

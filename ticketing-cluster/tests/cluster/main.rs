@@ -1,5 +1,8 @@
 //! Tests of elections, commits, failures and restarts, with all nodes in one process.
 
+#[path = "../../../ticketing-proto/tests/support/certificates.rs"]
+#[expect(dead_code, unreachable_pub, reason = "shared with other test binaries")]
+mod certificates;
 mod checkpoints;
 mod members;
 #[expect(dead_code, reason = "shared with the unit tests")]
@@ -8,10 +11,11 @@ mod world;
 
 use std::time::Duration;
 
+use certificates::Authority;
 use ticketing_cluster::network::{Listener, Network, Stream};
 use ticketing_cluster::{Proposal, Role};
 use tokio::time::timeout;
-use world::{World, authority, client, grant, peer};
+use world::{World, client, grant, peer};
 
 /// Far below the election timeout, but long enough for a busy machine.
 const SOON: Duration = Duration::from_secs(20);
@@ -180,7 +184,7 @@ async fn dropping_a_node_unlocks_its_log() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_a_certificate_from_another_ca_is_excluded() {
     let mut world = World::empty(3);
-    world.authority = Some(authority());
+    world.authority = Some(Authority::new("CA"));
     let mut world = world.started().await;
     world.grant(&[1, 2, 3], "a").await;
     assert_eq!(world.agreed(&[1, 2, 3]).await, 1);
@@ -188,7 +192,7 @@ async fn a_node_with_a_certificate_from_another_ca_is_excluded() {
     let (leader, _) = world.leader(&[1, 2, 3]).await;
     let [stranger, other] = [leader % 3 + 1, (leader + 1) % 3 + 1];
     world.stop(stranger).await;
-    let ours = world.authority.replace(authority());
+    let ours = world.authority.replace(Authority::new("CA"));
     world.start(stranger).await;
     world.grant(&[leader, other], "b").await;
     assert_eq!(world.agreed(&[leader, other]).await, 2);

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use tempfile::TempDir;
 use ticketing_cluster::{
     ClusterConfig, Leadership, MembersError, Node, NodeAddresses, NodeConfig, Order, PeerTls, Proposal, Role,
@@ -18,6 +17,7 @@ use ticketing_proto::lock::{Command, Keys};
 use ticketing_proto::wire::auth::Secret;
 use tokio::time::{sleep, timeout};
 
+use crate::certificates::Authority;
 use crate::network::TestNetwork;
 
 /// The timeout that detects a hung test.
@@ -36,20 +36,10 @@ pub(crate) struct World {
     pub(crate) proposal_timeout: Duration,
 }
 
-type Authority = CertifiedIssuer<'static, KeyPair>;
-
-pub(crate) fn authority() -> Authority {
-    let mut params = CertificateParams::default();
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
-}
-
 /// Returns a TLS configuration with a certificate for the host of node `id`.
 fn peer_tls(authority: &Authority, id: u64) -> PeerTls {
-    let key = KeyPair::generate().unwrap();
-    let params = CertificateParams::new([format!("node-{id}")]).unwrap();
-    let certificate = params.signed_by(&key, authority).unwrap().pem();
-    let pem = [certificate, key.serialize_pem(), authority.pem()];
+    let own = authority.peer(&format!("node-{id}"));
+    let pem = [own.certificate, own.key, authority.pem()];
     // As saved by an editor that adds a byte order mark.
     let pem = pem.map(|text| format!("\u{feff}{text}"));
     let [certificate, key, authority] = pem.each_ref().map(String::as_bytes);

@@ -1,7 +1,7 @@
 //! Allocation and memory use tests, measured by a per-thread counting allocator.
 
 #[path = "../support/certificates.rs"]
-#[expect(dead_code, reason = "shared with other test binaries")]
+#[expect(dead_code, unreachable_pub, reason = "shared with other test binaries")]
 mod certificates;
 #[path = "../support/counting.rs"]
 mod counting;

@@ -10,7 +10,7 @@
 //! | `SIM_EXTENDED` | `chosen_seed` uses the extended protocol for most clients |
 
 #[path = "../support/certificates.rs"]
-#[expect(dead_code, reason = "shared with other test binaries")]
+#[expect(dead_code, unreachable_pub, reason = "shared with other test binaries")]
 mod certificates;
 mod engine;
 mod scenarios;
@@ -36,7 +36,7 @@ fn number(variable: &str) -> Option<u64> {
 }
 
 fn tls() -> Transport {
-    let (time, authority) = (Calendar::new(), Authority::new("authority"));
+    let (time, authority) = (Calendar::valid(), Authority::new("authority"));
     let server = authority.identity(&["server"]).server(time.provider());
     Transport { server: Some(server), client: Some(authority.trust(time.provider())), ..Transport::default() }
 }

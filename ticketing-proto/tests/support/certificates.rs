@@ -13,20 +13,20 @@ use ticketing_proto::tls::{ClientTls, Roots, ServerTls};
 
 /// A fixed wall-clock time.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Calendar(u64);
+pub struct Calendar(u64);
 
 impl Calendar {
     /// Returns 1 January 2030.
-    pub(crate) const fn new() -> Self {
+    pub const fn valid() -> Self {
         Self(1_893_456_000)
     }
 
     /// Returns 1 January 1970, before any generated certificate is valid.
-    pub(crate) const fn early() -> Self {
+    pub const fn early() -> Self {
         Self(0)
     }
 
-    pub(crate) fn provider(self) -> Arc<dyn TimeProvider> {
+    pub fn provider(self) -> Arc<dyn TimeProvider> {
         Arc::new(self)
     }
 }
@@ -38,20 +38,20 @@ impl TimeProvider for Calendar {
 }
 
 /// A test CA.
-pub(crate) struct Authority(CertifiedIssuer<'static, KeyPair>);
+pub struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 /// A certificate and its key, in PEM.
-pub(crate) struct Identity {
-    pub(crate) certificate: String,
-    pub(crate) key: String,
+pub struct Identity {
+    pub certificate: String,
+    pub key: String,
 }
 
 impl Authority {
-    pub(crate) fn new(name: &str) -> Self {
+    pub fn new(name: &str) -> Self {
         Self::with_key(name, &PKCS_ECDSA_P256_SHA256)
     }
 
-    pub(crate) fn with_key(name: &str, kind: &'static SignatureAlgorithm) -> Self {
+    pub fn with_key(name: &str, kind: &'static SignatureAlgorithm) -> Self {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -59,27 +59,32 @@ impl Authority {
         Self(CertifiedIssuer::self_signed(params, key).expect("a certificate"))
     }
 
-    pub(crate) fn pem(&self) -> String {
+    pub fn pem(&self) -> String {
         self.0.pem()
     }
 
     /// Returns a client configuration that trusts only this CA.
-    pub(crate) fn trust(&self, time: Arc<dyn TimeProvider>) -> ClientTls {
+    pub fn trust(&self, time: Arc<dyn TimeProvider>) -> ClientTls {
         ClientTls::with_roots(Roots::Pem(self.pem().as_bytes()), time).expect("an authority")
     }
 
     /// Issues a server certificate for these names or IP addresses, valid from 1975 to 4096.
-    pub(crate) fn identity(&self, names: &[&str]) -> Identity {
+    pub fn identity(&self, names: &[&str]) -> Identity {
         self.sign(names, |_| {})
     }
 
+    /// Issues a certificate that authenticates `host` as both a server and a client.
+    pub fn peer(&self, host: &str) -> Identity {
+        self.sign(&[host], |params| params.extended_key_usages.clear())
+    }
+
     /// Issues a certificate that expired in 2000.
-    pub(crate) fn expired(&self, names: &[&str]) -> Identity {
+    pub fn expired(&self, names: &[&str]) -> Identity {
         self.sign(names, |params| params.not_after = date_time_ymd(2000, 1, 1))
     }
 
     /// Issues a server certificate after applying `edit` to its parameters.
-    pub(crate) fn sign(&self, names: &[&str], edit: impl FnOnce(&mut CertificateParams)) -> Identity {
+    pub fn sign(&self, names: &[&str], edit: impl FnOnce(&mut CertificateParams)) -> Identity {
         let names: Vec<String> = names.iter().map(|&name| name.into()).collect();
         let mut params = CertificateParams::new(names).expect("good names");
         params.distinguished_name.push(DnType::CommonName, "a server of a test");
@@ -92,7 +97,7 @@ impl Authority {
 }
 
 impl Identity {
-    pub(crate) fn server(&self, time: Arc<dyn TimeProvider>) -> ServerTls {
+    pub fn server(&self, time: Arc<dyn TimeProvider>) -> ServerTls {
         ServerTls::from_pem(self.certificate.as_bytes(), self.key.as_bytes(), time)
             .expect("a certificate and its key")
     }

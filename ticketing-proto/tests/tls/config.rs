@@ -6,11 +6,11 @@ use crate::certificates::{Authority, Calendar, Identity};
 use crate::rig::{START, World};
 
 fn server(certificate: &str, key: &str) -> Result<ServerTls, TlsConfigError> {
-    ServerTls::from_pem(certificate.as_bytes(), key.as_bytes(), Calendar::new().provider())
+    ServerTls::from_pem(certificate.as_bytes(), key.as_bytes(), Calendar::valid().provider())
 }
 
 fn roots(roots: Roots<'_>) -> Result<(), TlsConfigError> {
-    ClientTls::with_roots(roots, Calendar::new().provider()).map(drop)
+    ClientTls::with_roots(roots, Calendar::valid().provider()).map(drop)
 }
 
 fn identity() -> Identity {

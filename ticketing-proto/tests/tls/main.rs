@@ -2,6 +2,7 @@
 //! rustls or this crate's other side.
 
 #[path = "../support/certificates.rs"]
+#[expect(dead_code, unreachable_pub, reason = "shared with other test binaries")]
 mod certificates;
 mod config;
 mod delivery;

@@ -91,7 +91,7 @@ impl World {
     pub(crate) fn new() -> Self {
         let authority = Authority::new("authority");
         let identity = authority.identity(&["server"]);
-        Self { calendar: Calendar::new(), authority, identity }
+        Self { calendar: Calendar::valid(), authority, identity }
     }
 
     pub(crate) fn server_tls(&self) -> ServerTls {
