@@ -1,6 +1,8 @@
 //! The harness of the fuzz targets for parsers outside the core. See `docs/fuzzing.md`.
 
-mod allocator;
+#[path = "../../ticketing-proto/tests/support/counting.rs"]
+#[expect(dead_code, reason = "shared with the core's tests")]
+mod counting;
 
 use std::fs::File;
 use std::io::{Seek as _, Write as _};
@@ -32,7 +34,7 @@ pub fn run(data: &[u8], parsers: &[Parser]) {
     let Some(Parser { check, memory, .. }) = parsers.iter().find(|parser| parser.selector == selector) else {
         return;
     };
-    let peak = allocator::peak_during(|| check(input));
+    let (peak, ()) = counting::peak_during(|| check(input));
     let len = input.len();
     assert!(peak <= memory.fixed + memory.per_byte * len, "{len} bytes took {peak}, more than {memory:?}");
 }

@@ -4,7 +4,10 @@
 //! $ clients/soak.py -- target/debug/examples/scope_soak tokio|async-std|mio
 //! ```
 
-use std::alloc::{GlobalAlloc, Layout, System};
+#[path = "../../ticketing-proto/tests/support/counting.rs"]
+#[expect(dead_code, reason = "shared with the core's tests")]
+mod counting;
+
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -24,27 +27,6 @@ const CACHED_BYTES: usize = 256 << 10;
 
 static STARTED: AtomicUsize = AtomicUsize::new(0);
 static OUTCOMES: Mutex<BTreeMap<&str, usize>> = Mutex::new(BTreeMap::new());
-static LIVE_BYTES: AtomicUsize = AtomicUsize::new(0);
-
-struct Counting;
-
-#[global_allocator]
-static ALLOCATOR: Counting = Counting;
-
-// SAFETY: every call is forwarded unchanged to the system allocator.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        LIVE_BYTES.fetch_add(layout.size(), Relaxed);
-        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        LIVE_BYTES.fetch_sub(layout.size(), Relaxed);
-        // SAFETY: the caller upholds the contract of `GlobalAlloc::dealloc`.
-        unsafe { System.dealloc(pointer, layout) }
-    }
-}
 
 /// The plan of one call.
 struct Plan {
@@ -152,7 +134,7 @@ fn idle() {
 /// Returns the numbers of threads, descriptors and allocated bytes.
 fn usage() -> (usize, usize, usize) {
     let count = |path| fs::read_dir(path).expect("a Linux system").count();
-    (count("/proc/self/task"), count("/proc/self/fd"), LIVE_BYTES.load(Relaxed))
+    (count("/proc/self/task"), count("/proc/self/fd"), counting::process_bytes())
 }
 
 async fn run(adapter: Adapter, address: &str, calls: usize) {

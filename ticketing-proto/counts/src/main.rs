@@ -7,7 +7,7 @@
 mod baseline;
 mod client;
 #[path = "../../tests/support/counting.rs"]
-#[expect(dead_code, reason = "shared with the tests, which use all of it")]
+#[expect(dead_code, reason = "shared with the tests")]
 mod counting;
 #[path = "../../benches/support/in_memory.rs"]
 mod in_memory;

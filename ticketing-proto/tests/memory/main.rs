@@ -4,6 +4,7 @@
 #[expect(dead_code, unreachable_pub, reason = "shared with other test binaries")]
 mod certificates;
 #[path = "../support/counting.rs"]
+#[expect(dead_code, reason = "shared with other test binaries")]
 mod counting;
 #[path = "../support/extended.rs"]
 #[expect(dead_code, reason = "shared with other test binaries")]

@@ -1,12 +1,17 @@
-//! Wraps the system allocator with per-thread counters, so that concurrent tests do not affect each other.
+//! Wraps the system allocator with counters. Those of a thread are not affected by concurrent tests.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 thread_local! {
     static ALLOCATIONS: Cell<usize> = const { Cell::new(0) };
     static LIVE: Cell<isize> = const { Cell::new(0) };
 }
+
+static PROCESS_LIVE: AtomicUsize = AtomicUsize::new(0);
+static PROCESS_PEAK: AtomicUsize = AtomicUsize::new(0);
 
 struct Counting;
 
@@ -15,12 +20,15 @@ unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
         LIVE.set(LIVE.get() + layout.size() as isize);
+        let before = PROCESS_LIVE.fetch_add(layout.size(), Relaxed);
+        PROCESS_PEAK.fetch_max(before.wrapping_add(layout.size()), Relaxed);
         // SAFETY: the caller upholds the contract of `alloc`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
         LIVE.set(LIVE.get() - layout.size() as isize);
+        PROCESS_LIVE.fetch_sub(layout.size(), Relaxed);
         // SAFETY: the caller guarantees that `memory` came from `alloc` with this layout.
         unsafe { System.dealloc(memory, layout) }
     }
@@ -38,6 +46,19 @@ pub(crate) fn allocations() -> usize {
 /// only differences are meaningful.
 pub(crate) fn live_bytes() -> isize {
     LIVE.get()
+}
+
+/// Returns the bytes that all threads have allocated and not freed.
+pub(crate) fn process_bytes() -> usize {
+    PROCESS_LIVE.load(Relaxed)
+}
+
+/// Runs `work`, and returns the most bytes by which the heap of all threads grew meanwhile, and its result.
+pub(crate) fn peak_during<R>(work: impl FnOnce() -> R) -> (usize, R) {
+    let before = process_bytes();
+    PROCESS_PEAK.store(before, Relaxed);
+    let result = work();
+    (PROCESS_PEAK.load(Relaxed) - before, result)
 }
 
 /// Checks memory usage against a recorded baseline. Update the baseline after an intended change.

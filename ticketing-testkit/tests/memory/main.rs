@@ -2,15 +2,17 @@
 //! so each test has its own.
 #![cfg(target_os = "linux")]
 
+#[path = "../../../ticketing-proto/tests/support/counting.rs"]
+#[expect(dead_code, reason = "shared with the core's tests")]
+mod counting;
 mod runtimes;
 
-use std::alloc::{GlobalAlloc, Layout, System};
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use counting::{peak_during, process_bytes};
 use ticketing_proto::wire::auth::Secret;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::peer::{Peer, Received, response};
@@ -24,35 +26,6 @@ on_each_adapter! {
     unread_replies_use_bounded_memory,
 }
 
-struct Counting;
-
-static LIVE: AtomicUsize = AtomicUsize::new(0);
-static PEAK: AtomicUsize = AtomicUsize::new(0);
-
-#[global_allocator]
-static ALLOCATOR: Counting = Counting;
-
-// SAFETY: every call is forwarded unchanged to the system allocator.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        let live = LIVE.fetch_add(layout.size(), Ordering::Relaxed) + layout.size();
-        PEAK.fetch_max(live, Ordering::Relaxed);
-        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        LIVE.fetch_sub(layout.size(), Ordering::Relaxed);
-        // SAFETY: the caller upholds the contract of `GlobalAlloc::dealloc`, and `System` allocated
-        // `pointer`.
-        unsafe { System.dealloc(pointer, layout) }
-    }
-}
-
-fn live() -> usize {
-    LIVE.load(Ordering::Relaxed)
-}
-
 const CONNECTIONS: usize = 1000;
 
 /// Returns the server's bytes per open connection. The clients do not allocate.
@@ -61,13 +34,13 @@ fn cost(address: SocketAddr, talk: fn(&mut TcpStream)) -> usize {
     // The first connections absorb one-time allocations.
     let mut first: [TcpStream; 2] = std::array::from_fn(|_| TcpStream::connect(address).unwrap());
     first.iter_mut().for_each(talk);
-    let before = live();
+    let before = process_bytes();
     for _ in 0..CONNECTIONS {
         let mut client = TcpStream::connect(address).unwrap();
         talk(&mut client);
         clients.push(client);
     }
-    (live() - before) / CONNECTIONS
+    (process_bytes() - before) / CONNECTIONS
 }
 
 /// Performs the handshake, sends 64 acquires of one key in a single write, and reads their replies.
@@ -114,14 +87,6 @@ fn flood(client: &Peer, byte: u8) -> thread::JoinHandle<()> {
     })
 }
 
-/// Runs `of`, and returns the peak memory growth during it along with its result.
-fn rise<R>(of: impl FnOnce() -> R) -> (usize, R) {
-    let before = live();
-    PEAK.store(before, Ordering::Relaxed);
-    let result = of();
-    (PEAK.load(Ordering::Relaxed) - before, result)
-}
-
 /// F04, F09, A08
 fn memory_stays_flat_under_a_flood(adapter: Adapter) {
     if process::passed_in_child() {
@@ -131,7 +96,7 @@ fn memory_stays_flat_under_a_flood(adapter: Adapter) {
     let mut client = server.peer();
     client.sentinel("in");
 
-    let (keep_alives, ()) = rise(|| {
+    let (keep_alives, ()) = peak_during(|| {
         flood(&client, b'\n').join().unwrap();
         client.sentinel("after 100 MB of keep-alives");
     });
@@ -139,7 +104,7 @@ fn memory_stays_flat_under_a_flood(adapter: Adapter) {
 
     client.send(b"A\0\x05\0\0\0\0\0\0\0\x01");
     let end_of_flood = |mut peer: Peer| {
-        let (rise, said) = rise(|| {
+        let (rise, said) = peak_during(|| {
             let flooding = flood(&peer, b'x');
             let said = peer.receive_all();
             drop(peer);
@@ -167,7 +132,7 @@ fn unread_replies_use_bounded_memory(adapter: Adapter) {
     let frames = b"A\0\x01\0\0\0\0\0\0\0\x01hold\n".repeat(600);
     let mut stalled = server.peer();
     stalled.sentinel("in");
-    let (rise, ()) = rise(|| {
+    let (rise, ()) = peak_during(|| {
         stalled.stream.set_write_timeout(Some(Duration::from_secs(1))).unwrap();
         // This is far more than both kernel socket buffers can hold.
         let refused = (0..10_000).find_map(|_| stalled.stream.write_all(&frames).err());
