@@ -438,34 +438,30 @@ fn debug_output_shows_no_secret() {
 /// With arbitrary server input, the broker does not panic and every acquire completes by its deadline.
 #[test]
 fn random_input_never_panics_and_every_acquire_completes() {
-    let mut state = 42_u64;
-    let mut random = move || {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        state >> 33
-    };
+    let mut random = fastrand::Rng::with_seed(42);
     for _ in 0..500 {
         let mut rig = Rig::new(&["a:1"]);
         let ids: Vec<_> = (0..4).map(|n| rig.acquire(&format!("k{n}"), wait(secs(2)))).collect();
         for _ in 0..20 {
-            let peer = rig.peers[random() as usize % rig.peers.len()].id;
-            match random() % 6 {
+            let peer = rig.peers[random.usize(..rig.peers.len())].id;
+            match random.u8(..6) {
                 0 => rig.greet(peer),
                 1 => rig.eof(peer),
                 2 => {
-                    let owner = Owner::new(random() % 5 + 1).expect("not 0");
+                    let owner = Owner::new(random.u64(1..=5)).expect("not 0");
                     rig.reply(
                         peer,
-                        Reply::Acquired { token: token(random() % 3 + 1), owner, key: key("k1") },
+                        Reply::Acquired { token: token(random.u64(1..=3)), owner, key: key("k1") },
                     );
                 }
                 3 => {
-                    let mut bytes: Vec<u8> = (0..random() % 40).map(|_| random() as u8).collect();
-                    bytes.insert(0, b"ATBRNMLE\n"[random() as usize % 9]);
+                    let mut bytes: Vec<u8> = (0..random.u8(..40)).map(|_| random.u8(..)).collect();
+                    bytes.insert(0, b"ATBRNMLE\n"[random.usize(..9)]);
                     bytes.push(b'\n');
                     rig.data(peer, &bytes);
                 }
                 4 => rig.broker.handle_write_failed(rig.now, peer),
-                _ => rig.pass(millis(random() % 200)),
+                _ => rig.pass(millis(random.u64(..200))),
             }
         }
         rig.pass(secs(5));

@@ -20,28 +20,18 @@ on_each_adapter! {
 
 const OPTIONS: AcquireOptions = AcquireOptions::new(Duration::from_secs(1)).wait(Duration::from_secs(60));
 
-/// A deterministic pseudo-random number generator.
-struct Rng(u64);
-
-impl Rng {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % bound
-    }
-}
-
 /// C01
 async fn a_cancelled_acquire_does_not_affect_the_next(adapter: Adapter) {
     let server = Automatic::start(adapter).await;
     let client = server.client().build().expect("a valid configuration");
-    let mut rng = Rng(1);
+    let mut rng = fastrand::Rng::with_seed(1);
     for round in 0..1000 {
         let before = server.ledger().acquires;
         let cancelled = tokio::spawn(client.acquire(&format!("cancelled-{round}"), OPTIONS));
         if round % 4 == 0 {
             soon(server.wait_for(|ledger| ledger.acquires > before)).await;
         }
-        for _ in 0..rng.below(12) {
+        for _ in 0..rng.u8(..12) {
             tokio::task::yield_now().await;
         }
         cancelled.abort();
@@ -81,18 +71,18 @@ async fn cancelling_at_any_point_leaks_neither_sockets_nor_tasks(adapter: Adapte
         _ => Duration::from_millis(u64::from((number / 1000).is_multiple_of(10))),
     };
     let server = Automatic::start_at(adapter, pace).await;
-    let mut rng = Rng(2);
+    let mut rng = fastrand::Rng::with_seed(2);
     let tasks = Handle::current().metrics().num_alive_tasks();
     for _ in 0..CLIENTS {
         let client = server.client().max_in_flight(16).build().expect("a valid configuration");
         for number in 0..100 {
             let acquiring = client.acquire(&format!("k{number}"), OPTIONS);
             let cancelled = async {
-                for _ in 0..rng.below(40) {
+                for _ in 0..rng.u8(..40) {
                     tokio::task::yield_now().await;
                 }
                 // Cancel some acquires after they may have been sent, and let others complete.
-                match rng.below(10) {
+                match rng.u8(..10) {
                     0 => tokio::time::sleep(Duration::from_millis(1)).await,
                     1..4 => std::future::pending().await,
                     _ => {}

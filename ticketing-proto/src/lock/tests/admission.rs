@@ -230,9 +230,9 @@ fn each_departure_from_a_full_queue_admits_one_waiter() {
         assert_eq!(fixture.disconnect(line.remove(at)), 1);
         admit_one(&mut fixture, &mut line);
     }
-    let mut random = Rng(5);
+    let mut random = fastrand::Rng::with_seed(5);
     for _ in 0..100_000 {
-        match random.below(4) {
+        match random.u64(..4) {
             0 => {
                 assert!(fixture.release(held, "k"));
                 held = match line.is_empty() {
@@ -241,7 +241,7 @@ fn each_departure_from_a_full_queue_admits_one_waiter() {
                 };
             }
             1 if !line.is_empty() => {
-                let at = random.below(line.len() as u64) as usize;
+                let at = random.usize(..line.len());
                 assert_eq!(fixture.disconnect(line.remove(at)), 1);
             }
             _ if line.len() < 100 => line.push(fixture.queue(255, 250, "k")),

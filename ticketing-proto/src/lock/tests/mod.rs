@@ -226,13 +226,3 @@ impl Fixture {
 fn later(now: Instant, secs: u8) -> Instant {
     now + Duration::from_secs(secs.into())
 }
-
-/// A deterministic pseudo-random generator.
-struct Rng(u64);
-
-impl Rng {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
-        (self.0 >> 33) % bound
-    }
-}

@@ -110,25 +110,25 @@ fn backward_time_is_clamped() {
 #[test]
 fn cancelling_waits_does_not_move_other_timeouts() {
     let mut fixture = Fixture::new();
-    let mut random = Rng(1);
+    let mut random = fastrand::Rng::with_seed(1);
     for number in 0..10 {
         fixture.take(250, &format!("k{number}"));
     }
     // Each waiter's owner and deadline, and whether it has disconnected.
     let mut waits: Vec<(u64, Instant, bool)> = Vec::new();
     for step in 0..300 {
-        let name = format!("k{}", random.below(10));
-        let wait = 1 + random.below(20) as u8;
+        let name = format!("k{}", random.u64(..10));
+        let wait = 1 + random.u8(..20);
         let owner = fixture.queue(wait, 5, &name);
         waits.push((owner, later(fixture.now, wait), false));
         if step % 3 == 0 {
-            let at = random.below(waits.len() as u64) as usize;
+            let at = random.usize(..waits.len());
             let (owner, end, has_left) = &mut waits[at];
             let leaves = !*has_left && *end > fixture.now;
             assert_eq!(fixture.disconnect(*owner), usize::from(leaves));
             *has_left |= leaves;
         }
-        fixture.check_on_time(&waits, millis(random.below(300)));
+        fixture.check_on_time(&waits, millis(random.u64(..300)));
     }
     fixture.check_on_time(&waits, millis(25_000));
     assert_eq!(fixture.waiters(), 0);
@@ -158,10 +158,10 @@ impl Fixture {
 #[test]
 fn the_next_expiry_is_on_time_after_a_release_at_the_deadline() {
     let mut fixture = Fixture::new();
-    let mut random = Rng(2);
+    let mut random = fastrand::Rng::with_seed(2);
     let mut held = fixture.take(2, "k");
     for round in 0..100_000_u64 {
-        let late = random.below(4_000_000);
+        let late = random.u64(..4_000_000);
         fixture.sleep(Duration::from_nanos(1_998_000_000 + late));
         if round % 2 == 0 {
             fixture.table.handle_timeout(fixture.now);
@@ -322,14 +322,14 @@ fn an_earlier_deadline_does_not_expire_the_next_hold() {
 
 #[test]
 fn a_release_around_the_deadline_gets_one_answer_and_frees_no_successor() {
-    let mut random = Rng(3);
+    let mut random = fastrand::Rng::with_seed(3);
     for round in 0..5000 {
         let mut fixture = Fixture::new();
         let held = fixture.take(2, "k");
         let waiter = (round % 2 == 0).then(|| fixture.queue(10, 5, "k"));
-        fixture.sleep(millis(1997) + Duration::from_nanos(random.below(6_000_000)));
+        fixture.sleep(millis(1997) + Duration::from_nanos(random.u64(..6_000_000)));
         let is_valid = fixture.now < Instant::from_origin(millis(1_002_000));
-        if random.below(2) == 0 {
+        if random.bool() {
             fixture.handle_timeouts();
         }
         assert_eq!(fixture.release(held, "k"), is_valid);
@@ -347,14 +347,14 @@ fn a_release_around_the_deadline_gets_one_answer_and_frees_no_successor() {
 
 #[test]
 fn after_a_timeout_there_is_no_grant() {
-    let mut random = Rng(4);
+    let mut random = fastrand::Rng::with_seed(4);
     for _ in 0..5000 {
         let mut fixture = Fixture::new();
         let held = fixture.take(30, "k");
         let waiter = fixture.queue(1, 30, "k");
-        fixture.sleep(millis(995) + Duration::from_nanos(random.below(10_000_000)));
+        fixture.sleep(millis(995) + Duration::from_nanos(random.u64(..10_000_000)));
         let is_over = fixture.now >= Instant::from_origin(millis(1_001_000));
-        if random.below(2) == 0 {
+        if random.bool() {
             fixture.handle_timeouts();
         }
         assert!(fixture.release(held, "k"));

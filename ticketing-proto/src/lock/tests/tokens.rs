@@ -7,17 +7,17 @@ use alloc::{format, vec};
 #[test]
 fn tokens_increase_across_all_keys() {
     let mut fixture = Fixture::with(Limits::default(), 7, u64::MAX);
-    let mut random = Rng(6);
+    let mut random = fastrand::Rng::with_seed(6);
     let names: Vec<String> = (0..100).map(|number| format!("k{number}")).collect();
     let mut held: Vec<Option<u64>> = vec![None; names.len()];
     let mut last = 6;
     let mut grants = 0;
     while grants < 640_000 {
-        let at = random.below(100) as usize;
+        let at = random.usize(..100);
         let name = &names[at];
         if let Some(token) = held[at].take() {
             // A waiter is granted the key immediately.
-            let waiter = (random.below(4) == 0).then(|| fixture.queue(5, 250, name));
+            let waiter = (random.u64(..4) == 0).then(|| fixture.queue(5, 250, name));
             assert!(fixture.release(token, name));
             held[at] = waiter.map(|waiter| fixture.granted(waiter));
         } else {

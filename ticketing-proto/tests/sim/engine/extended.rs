@@ -67,9 +67,9 @@ pub(super) const fn is_extended(client: usize) -> bool {
 impl Plan {
     /// Adds extended options and faults to the acquires of extended clients.
     pub(super) fn extend(&mut self) {
-        let random = &mut Random::split(self.seed, 4);
-        let sharing = &mut Random::split(self.seed, 5);
-        let advances = &mut Random::split(self.seed, 6);
+        let random = &mut Random::stream(self.seed, 4);
+        let sharing = &mut Random::stream(self.seed, 5);
+        let advances = &mut Random::stream(self.seed, 6);
         let millis = |random: &mut Random, most| Duration::from_millis(random.between(1, most));
         let faults = [CopyFault::DelayedCopy, CopyFault::UndeliveredReply, CopyFault::DelayedReply];
         for (_, action) in &mut self.actions {

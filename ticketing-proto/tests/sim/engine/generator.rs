@@ -28,7 +28,7 @@ pub(super) struct Generator {
 
 impl Generator {
     pub(super) fn new(seed: u64) -> Self {
-        let mut random = Random::split(seed, 0);
+        let mut random = Random::stream(seed, 0);
         let clients = random.between(MIN_CLIENTS as u64, 26) as usize;
         let is_on_grid = random.chance(20);
         let span = random.pick(&[8_000, 20_000, 45_000]);
@@ -67,7 +67,7 @@ impl Generator {
             actions.push((self.moment(), Action::Fault(fault)));
         }
         // Multi-key acquires use a separate random stream, so they do not affect the rest of the plan.
-        self.random = Random::split(self.seed, 3);
+        self.random = Random::stream(self.seed, 3);
         if self.random.chance(50) {
             for _ in 0..self.random.between(10, 60) {
                 let set = self.set();

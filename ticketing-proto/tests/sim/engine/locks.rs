@@ -278,7 +278,7 @@ pub(super) struct Cluster {
 impl Cluster {
     pub(super) fn new(seed: u64) -> Self {
         let first = Token::new(1).expect("not 0");
-        let random = Random::split(seed, 2);
+        let random = Random::stream(seed, 2);
         Self {
             holds: Holds::new(first, [seed, 1]),
             applied: Vec::new(),

@@ -17,6 +17,7 @@ mod locks;
 mod marks;
 mod oracle;
 mod plan;
+#[path = "../../support/random.rs"]
 mod random;
 mod run;
 #[path = "../../support/scopes/mod.rs"]

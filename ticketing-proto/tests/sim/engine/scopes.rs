@@ -60,7 +60,7 @@ pub(super) struct ScopedCall {
 impl Plan {
     /// Adds scoped calls, of which some compete with plain acquires.
     pub(super) fn add_scopes(&mut self) {
-        let random = &mut Random::split(self.seed, 7);
+        let random = &mut Random::stream(self.seed, 7);
         let clients: Vec<_> = (0..self.setting.clients.len()).filter(|&client| is_extended(client)).collect();
         let faults = [WorkFault::Stall(true), WorkFault::Stall(false), WorkFault::Pause];
         for _ in 0..CALLS {

@@ -218,7 +218,7 @@ impl World {
             tally: BTreeMap::new(),
             pending_faults: 0,
             faults_end: Time::ZERO,
-            random: Random::split(seed, 1),
+            random: Random::stream(seed, 1),
             seed,
             wakes: BinaryHeap::new(),
             wake_count: 0,
@@ -448,7 +448,7 @@ impl World {
         let process = self.clients[client].process;
         // A link's random stream depends only on its own client, so other clients do not affect it.
         let opened = self.links.iter().filter(|link| link.client == client).count();
-        let random = Random::split(self.seed, ((client as u64 + 1) << 32) + opened as u64);
+        let random = Random::stream(self.seed, ((client as u64 + 1) << 32) + opened as u64);
         let capacity = self.network.capacity;
         self.links.push(Link::new(client, process, connection, remote, capacity, random));
         self.clients[client].links.push(number);

@@ -1,12 +1,22 @@
-/// A SplitMix64 generator, the only source of randomness in a run.
-#[derive(Clone)]
+//! The simulations' only source of randomness. A seed must give the same run with every version of every dependency.
+
+/// A SplitMix64 generator.
+#[derive(Clone, Debug)]
 pub(crate) struct Random(u64);
 
 impl Random {
+    pub(crate) const fn new(seed: u64) -> Self {
+        Self(seed)
+    }
+
+    /// Returns an independent generator.
+    pub(crate) fn split(&mut self) -> Self {
+        Self(self.next())
+    }
+
     /// Returns independent stream `number` of `seed`, so that the parts of a run do not affect each other.
-    pub(crate) fn split(seed: u64, number: u64) -> Self {
-        let mut of = Self(seed ^ number.wrapping_mul(0xd134_2543_de82_ef95));
-        Self(of.next())
+    pub(crate) fn stream(seed: u64, number: u64) -> Self {
+        Self::new(seed ^ number.wrapping_mul(0xd134_2543_de82_ef95)).split()
     }
 
     pub(crate) fn next(&mut self) -> u64 {
@@ -20,6 +30,7 @@ impl Random {
         self.next() % bound
     }
 
+    /// Returns a number in `least..=most`.
     pub(crate) fn between(&mut self, least: u64, most: u64) -> u64 {
         least + self.below(most - least + 1)
     }
@@ -28,7 +39,7 @@ impl Random {
         self.below(100) < percent
     }
 
-    pub(crate) fn pick<T: Copy>(&mut self, of: &[T]) -> T {
-        of[self.below(of.len() as u64) as usize]
+    pub(crate) fn pick<T: Clone>(&mut self, of: &[T]) -> T {
+        of[self.below(of.len() as u64) as usize].clone()
     }
 }
