@@ -1,6 +1,5 @@
 """The Go, Java and Node libraries report the results of jobs to a real server."""
 
-import os
 import shutil
 import tempfile
 import time
@@ -8,11 +7,10 @@ import unittest
 import uuid
 from pathlib import Path
 
-from deployment import ADMIN, HOST, HTTP, SECRET, Deployment, eventually
+from deployment import HOST, HTTP, SECRET, Deployment, eventually
 from libraries import CLIENTS, run
 from shim import Shim
 
-WORKERS: dict[str, list[str]] = {}
 SHIMS: dict[str, list[str]] = {}
 # The types of the errors that the shims' work fails with.
 REASONS = {"go": "*errors.errorString", "java": "java.lang.ArithmeticException", "node": "Error"}
@@ -22,10 +20,9 @@ def setUpModule() -> None:
     """Builds outside the checkout, where other test files build concurrently."""
     build = Path(tempfile.mkdtemp())
     unittest.addModuleCleanup(shutil.rmtree, build)
-    run(CLIENTS / "go", "go", "build", "-o", build / "go", "./internal/once")
     run(CLIENTS / "go", "go", "build", "-o", build / "go-shim", "./internal/shim")
     classes = f"{build}:/usr/share/java/gson.jar"
-    programs = [CLIENTS / f"java/src/test/java/ticketing/{name}.java" for name in ("OnceWorker", "Shim", "MockServer")]
+    programs = [CLIENTS / f"java/src/test/java/ticketing/{name}.java" for name in ("Shim", "MockServer")]
     sources = [*CLIENTS.glob("java/src/main/java/ticketing/*.java"), *programs]
     run(build, "javac", "-cp", classes, "-d", build, *sources)
     shutil.copytree(CLIENTS / "node", build / "node", symlinks=True, ignore=shutil.ignore_patterns("dist", "*.tgz"))
@@ -33,11 +30,6 @@ def setUpModule() -> None:
     java = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", classes]
     SHIMS.update(
         go=[str(build / "go-shim")], java=[*java, "ticketing.Shim"], node=["node", str(build / "node/test/shim.js")]
-    )
-    WORKERS.update(
-        go=[str(build / "go")],
-        java=[*java, "ticketing.OnceWorker"],
-        node=["node", str(build / "node/test/once-worker.js")],
     )
 
 
@@ -97,20 +89,10 @@ class Results(unittest.TestCase):
                 self.assertEqual(self.run_job(shim, language, 2, "ran")["due"], 0)
 
     def test_at_most_once_run_whose_process_dies_stays_started(self):
-        # The work blocks when it logs its start to this full pipe.
-        os.mkfifo(self.site.dir / "full")
-        pipe = self.site.enter_context((self.site.dir / "full").open("r+b", buffering=0))
-        os.set_blocking(pipe.fileno(), False)
-        while pipe.write(bytes(4096)):
-            pass
-        for language in SHIMS:
+        for language, shim in self.shims().items():
             with self.subTest(language):
-                command = [*WORKERS[language], language, "1", "1", "full", "--at-most-once"]
-                worker = self.site.spawn(language, command, TICKETING_URL=self.url, TICKETING_SECRET=SECRET)
-                listing = f"/api/checkpoints?prefix={language}"
-                eventually(
-                    lambda path=listing: any(it["number"] for it in self.site.call(ADMIN + 1, path)["checkpoints"])
-                )
-                worker.kill()
+                call = shim.start("once", key=language, number=1, lease_ms=3000, at_most_once=True, hang=True)
+                shim.expect(call, "started")
+                shim.process.kill()
                 job = self.read(language)
                 self.assertEqual((job["number"], job["started"], job["last_success"]), (1, True, 0))

@@ -205,14 +205,6 @@ class Blocking(OnceTest):
         self.assertRaises(Unsupported, self.client(self.address, base_protocol=True).once, "k", 1, fail)
         self.assertRaises(NoStateDir, self.client(self.serve()).once, "k", 1, fail, **WAIT)
 
-    def test_worker_program(self) -> None:
-        log = self.files / "log"
-        self.jobs.once("k", 1, token, **WAIT)
-        self.assertEqual(self.spawn(self.address, "once_worker.py", "k", "1", "2", str(log)).wait(PATIENCE), 0)
-        self.assertRegex(
-            log.read_text(), r"^done 1 1 python\nstart 2 (\d+) python\nend 2 \1 python\nran 2 \1 python\n$"
-        )
-
 
 class Arguments(ServerTest):
     def test_invalid_jobs_are_refused_before_anything_is_sent(self) -> None:

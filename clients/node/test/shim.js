@@ -57,10 +57,12 @@ const commands = {
     if (feature !== "jobs") process.exit(89);
     respond("supported");
   },
-  async once({ key, number, lease_ms, at_most_once, expect_next_ms, fail }, respond) {
+  async once({ key, number, lease_ms, at_most_once, expect_next_ms, fail, hang }, respond) {
     const options = { leaseMs: lease_ms, atMostOnce: at_most_once, expectNextMs: expect_next_ms };
     const { status } = await client.once(key, number, options, () => {
       respond("started");
+      // test_once.py kills the process during the work.
+      if (hang) return new Promise(() => {});
       if (fail) throw Object.assign(new Error(fail), { code: "failed" });
     });
     respond(status);

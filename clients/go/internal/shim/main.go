@@ -32,6 +32,7 @@ type command struct {
 	AtMostOnce             bool  `json:"at_most_once"`
 	ExpectNext             int64 `json:"expect_next_ms"`
 	Fail                   string
+	Hang                   bool
 	Feature                string
 }
 
@@ -114,6 +115,10 @@ func (c command) once(ctx context.Context) {
 	failure := errors.New(c.Fail)
 	result, err := client.Once(ctx, c.Key, c.Number, options, func(context.Context, *ticketing.Ticket) error {
 		c.respond("started", response{})
+		// test_once.py kills the process during the work.
+		if c.Hang {
+			select {}
+		}
 		if c.Fail != "" {
 			return failure
 		}

@@ -139,6 +139,10 @@ final class Shim {
         try {
             var result = client.once(text("key").orElseThrow(), number("number"), options, ticket -> {
                 respond("started", Map.of());
+                // test_once.py kills the process during the work.
+                if (text("hang").isPresent()) {
+                    Thread.sleep(Long.MAX_VALUE);
+                }
                 if (text("fail").isPresent()) {
                     throw new ArithmeticException(text("fail").orElseThrow());
                 }
