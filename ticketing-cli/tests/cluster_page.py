@@ -5,36 +5,32 @@ import json
 import os
 import subprocess
 import sys
-import tempfile
-from contextlib import ExitStack
+import time
 from pathlib import Path
 from urllib.request import urlopen
 
+from local_nodes import LocalNodes
 from page import Page
 from selenium.webdriver.common.by import By
 
 NODES = (1, 2, 3)
 
 
-class Cluster:
+class Cluster(LocalNodes):
     """Three nodes without TLS, on loopback addresses of this process."""
 
-    def __init__(self, program, directory, stack):
-        self.program = program
+    def __init__(self, program):
+        super().__init__(program)
         self.hosts = {node: f"127.{200 + node}.{os.getpid() >> 8 & 255}.{os.getpid() & 255 or 1}" for node in NODES}
-        (directory / "peers.secret").write_text(os.urandom(16).hex())
-        text = 'cluster = "page"\nsecret-file = "peers.secret"\n'
-        for node, host in self.hosts.items():
-            text += f'[[node]]\nid = {node}\npeer = "{host}:5227"\nclient = "{host}:5225"\n'
-        (directory / "cluster.toml").write_text(text)
-        self.processes = {}
+        hosts = self.hosts.values()
+        self.write_cluster_file([f"{host}:5225" for host in hosts], [f"{host}:5227" for host in hosts])
+
+    def start_nodes(self):
         for node in NODES:
-            options = ["--cluster", "cluster.toml", "--node", str(node), "--state-dir", str(node)]
-            command = [program, "serve", *options, "--admin", self.admin(node), "--log-level", "error"]
-            process = subprocess.Popen(command, cwd=directory, stdout=subprocess.PIPE)
-            self.processes[node] = stack.enter_context(process)
-            stack.callback(process.kill)
-            assert b"ready" in process.stdout.readline()
+            self.serve(node, "--admin", self.admin(node))
+            while "ready" not in (self.dir / f"node{node}.out").read_text():
+                assert self.nodes[node].poll() is None, f"node {node} exited"
+                time.sleep(0.05)
 
     def admin(self, node):
         return f"{self.hosts[node]}:5226"
@@ -77,7 +73,7 @@ def check(cluster, page, leader, capture):
     capture("timeline")
     page.at("close").click()
 
-    cluster.processes[leader].kill()
+    cluster.stop(leader)
     page.says("headline", "not safe to stop a node")
     page.says("findings", f"Node {leader} has not responded")
     page.says("readiness", "Needs attention")
@@ -97,12 +93,12 @@ def check(cluster, page, leader, capture):
 
 
 def main():
-    with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
-        cluster = Cluster(str(Path(sys.argv[1]).resolve()), Path(directory), stack)
+    with Cluster(Path(sys.argv[1]).resolve()) as cluster:
+        cluster.start_nodes()
         assert cluster.start("run", "first", "--", "true").wait() == 0
         leader = cluster.leader()
         page = Page(cluster.admin(leader % 3 + 1))
-        stack.callback(page.browser.quit)
+        cluster.callback(page.browser.quit)
         page.browser.set_window_size(1280, 1600)
 
         def capture(name):

@@ -13,11 +13,12 @@ import signal
 import socket
 import ssl
 import subprocess
-import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+
+from local_nodes import LocalNodes
 
 ROOT = Path(__file__).resolve().parents[2]
 SECRET = secrets.token_hex(16)
@@ -38,16 +39,6 @@ def eventually(condition: Callable[[], Any]) -> Any:
                 return result
         time.sleep(0.05)
     raise TimeoutError("the condition never held")
-
-
-def freeze(process: subprocess.Popen[Any]) -> None:
-    """Sends SIGSTOP and waits until the process has stopped or exited.
-
-    Until the kernel schedules the thread that takes the signal, the other threads keep running.
-    """
-    process.send_signal(signal.SIGSTOP)
-    if process.returncode is None:
-        os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
 
 def documented(page: str, language: str) -> str:
@@ -71,23 +62,15 @@ def documented_with_tls(proxy: str, ca_directory: str) -> str:
     return config.replace("http://", "https://")
 
 
-class Deployment(contextlib.ExitStack):
+class Deployment(LocalNodes):
     def __init__(self, *, tls: bool = False, has_secret: bool = True) -> None:
-        super().__init__()
-        self.dir = Path(self.enter_context(tempfile.TemporaryDirectory()))
-        self.push(self.print_logs_on_failure)
-        self.nodes: dict[int, subprocess.Popen[bytes]] = {}
+        super().__init__("ticketing")
         self.options = ["--credentials-file=credentials"] if has_secret else []
         self.tls: ssl.SSLContext | None = None
         (self.dir / "credentials").write_text(f"tests {SECRET} *\n")
-        (self.dir / "peer.secret").write_text(secrets.token_hex(16))
         if tls:
             self.issue_certificate()
             self.options += ["--tls-cert=cert.pem", "--tls-key=key.pem"]
-
-    def print_logs_on_failure(self, error: object, *_: object) -> None:
-        for log in sorted(self.dir.glob("*.log")) if error else []:
-            print(f"--- {log.name}\n{log.read_text()[-2500:]}")
 
     def issue_certificate(self) -> None:
         """Creates a new CA and a certificate from it. Later requests trust only that CA."""
@@ -100,30 +83,17 @@ class Deployment(contextlib.ExitStack):
             subprocess.run(command.split(), cwd=self.dir, check=True, capture_output=True)
         self.tls = ssl.create_default_context(cafile=self.dir / "ca.pem")
 
-    def spawn(self, name: str, command: list[str], **variables: str) -> subprocess.Popen[bytes]:
-        """Starts a process that appends its output to NAME.out and NAME.log."""
-        env = {key: value for key, value in os.environ.items() if not key.startswith("TICKETING_")}
-        env |= {"no_proxy": "*", **variables}
-        with (self.dir / f"{name}.out").open("a") as out, (self.dir / f"{name}.log").open("a") as log:
-            process = subprocess.Popen(command, cwd=self.dir, env=env, stdin=subprocess.DEVNULL, stdout=out, stderr=log)
-        self.callback(process.wait)
-        self.callback(process.kill)
-        return process
-
     def list_nodes(self, count: int) -> None:
         security = "[tls]\ncert='cert.pem'\nkey='key.pem'\nca='ca.pem'" if self.tls else "secret-file='peer.secret'"
-        config = f"cluster='tests'\nelection-timeout=3\n{security}\n"
-        for node in range(1, count + 1):
-            config += f"[[node]]\nid={node}\npeer='{HOST}:{PEER + node}'\nclient='{HOST}:{CLIENT + node}'\n"
-        (self.dir / "cluster.toml").write_text(config)
+        clients = [f"{HOST}:{CLIENT + node}" for node in range(1, count + 1)]
+        peers = [f"{HOST}:{PEER + node}" for node in range(1, count + 1)]
+        self.write_cluster_file(clients, peers, f"election-timeout=3\n{security}")
 
     def start_node(self, node: int, *, has_http: bool = True) -> None:
-        command = ["ticketing", "serve", f"--listen={HOST}:{CLIENT + node}", f"--admin={HOST}:{ADMIN + node}"]
+        options = [f"--listen={HOST}:{CLIENT + node}", f"--admin={HOST}:{ADMIN + node}"]
         if has_http:
-            command.append(f"--listen-http={HOST}:{HTTP + node}")
-        if (self.dir / "cluster.toml").exists():
-            command += ["--cluster=cluster.toml", f"--node={node}", f"--state-dir={node}"]
-        self.nodes[node] = self.spawn(f"node{node}", command + self.options)
+            options.append(f"--listen-http={HOST}:{HTTP + node}")
+        self.serve(node, *options, *self.options)
 
     def start(self, count: int) -> None:
         if count > 1:
@@ -192,7 +162,7 @@ class Deployment(contextlib.ExitStack):
         return self.send(port, path, **body)()
 
     def leader(self) -> int:
-        if not (self.dir / "cluster.toml").exists():
+        if not self.is_cluster:
             return 1
         return eventually(lambda: self.call(ADMIN + min(self.nodes), "/api/cluster").get("leader"))
 
@@ -206,11 +176,6 @@ class Deployment(contextlib.ExitStack):
         before = reloads()
         self.nodes[node].send_signal(signal.SIGHUP)
         eventually(lambda: reloads() > before)
-
-    def stop(self, node: int, how: signal.Signals = signal.SIGKILL) -> None:
-        process = self.nodes.pop(node)
-        process.send_signal(how)
-        process.wait(TIMEOUT)
 
     def replace_leader(self, how: signal.Signals = signal.SIGKILL) -> None:
         old = self.leader()

@@ -6,7 +6,8 @@ import time
 import unittest
 import uuid
 
-from deployment import ADMIN, CLIENT, HOST, HTTP, PEER, PROXY, SECRET, TIMEOUT, Deployment, eventually, freeze
+from deployment import ADMIN, CLIENT, HOST, HTTP, PEER, PROXY, SECRET, TIMEOUT, Deployment, eventually
+from local_nodes import freeze
 
 
 class Forwarding(unittest.TestCase):

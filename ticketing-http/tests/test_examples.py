@@ -12,7 +12,8 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import libraries
-from deployment import ADMIN, HOST, HTTP, PROXY, ROOT, SECRET, TIMEOUT, Deployment, eventually, freeze
+from deployment import ADMIN, HOST, HTTP, PROXY, ROOT, SECRET, TIMEOUT, Deployment, eventually
+from local_nodes import freeze
 from shim import Shim
 
 EXAMPLES = ROOT / "examples/http"

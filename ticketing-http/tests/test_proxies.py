@@ -27,9 +27,9 @@ from deployment import (
     Deployment,
     documented,
     eventually,
-    freeze,
     replaced,
 )
+from local_nodes import freeze
 
 NGINX, HAPROXY, DEFAULT_NGINX, DEFAULT_HAPROXY = range(PROXY, PROXY + 4)
 LEASE = 15

@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 import signal
 import socket
-import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from unittest import mock
 
-from support import LEASE, PATIENCE, PROGRAM, TERMS, ServerTest, freeze, until, warm_up, warm_up_async
+from local_nodes import LocalNodes, freeze
+from support import LEASE, PATIENCE, PROGRAM, TERMS, ServerTest, until, warm_up, warm_up_async
 
 from ticketing_client import AsyncClient, Client, Timeout, Unsupported
 
@@ -47,28 +47,16 @@ class Cluster(ServerTest):
     def setUp(self) -> None:
         super().setUp()
         self.addresses = [self.dead_address() for _ in range(3)]
-        self.nodes: dict[str, subprocess.Popen[bytes]] = {}
-        (self.files / "peers").write_text("a different secret for the peers")
-        config = 'cluster = "test"\nsecret-file = "peers"\n'
-        for node, address in enumerate(self.addresses, 1):
-            config += f'[[node]]\nid = {node}\npeer = "{self.dead_address()}"\nclient = "{address}"\n'
-        (self.files / "cluster.toml").write_text(config)
-        self.addCleanup(lambda: [self.kill(address) for address in self.nodes])
-        for address in self.addresses:
-            self.start(address)
+        self.cluster = LocalNodes(PROGRAM)
+        self.addCleanup(self.cluster.close)
+        self.cluster.write_cluster_file(self.addresses, [self.dead_address() for _ in range(3)])
+        for node in (1, 2, 3):
+            self.start(node)
         self.observer = self.client(self.addresses)
         until(self.leader)
 
-    def start(self, address: str) -> None:
-        node = self.addresses.index(address) + 1
-        options = (
-            f"serve --cluster cluster.toml --node {node} --state-dir n{node} --secret-file secret --log-level error"
-        )
-        self.nodes[address] = subprocess.Popen([PROGRAM, *options.split()], cwd=self.files, stdout=subprocess.DEVNULL)
-
-    def kill(self, address: str) -> None:
-        self.nodes[address].kill()
-        self.nodes[address].wait()
+    def start(self, node: int) -> None:
+        self.cluster.serve(node, f"--secret-file={self.secret}")
 
     def leader(self) -> str | None:
         with suppress(Unsupported), self.observer.acquire("probe", renewable=True, **TERMS):
@@ -85,16 +73,16 @@ class Cluster(ServerTest):
 
     def fail_over(self, is_frozen: bool) -> None:
         old = until(self.leader)
+        node = self.addresses.index(old) + 1
         if is_frozen:
-            freeze(self.nodes[old])
+            freeze(self.cluster.nodes[node])
         else:
-            self.nodes[old].kill()
+            self.cluster.stop(node)
         until(lambda: self.leader() not in (old, None))
         if is_frozen:
-            self.nodes[old].send_signal(signal.SIGCONT)
+            self.cluster.nodes[node].send_signal(signal.SIGCONT)
         else:
-            self.kill(old)
-            self.start(old)
+            self.start(node)
         time.sleep(2)
 
     def test_lone_task_survives_failovers_on_the_direct_connection(self) -> None:

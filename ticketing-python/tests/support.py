@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import signal
 import socket
 import subprocess
 import sys
@@ -31,16 +30,6 @@ def until(condition: Callable[[], Any]) -> Any:
         assert time.monotonic() < deadline, "timed out"
         time.sleep(0.01)
     return result
-
-
-def freeze(process: subprocess.Popen[Any]) -> None:
-    """Sends SIGSTOP and waits until the process has stopped or exited.
-
-    Until the kernel schedules the thread that takes the signal, the other threads keep running.
-    """
-    process.send_signal(signal.SIGSTOP)
-    if process.returncode is None:
-        os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
 
 def stop_all(*processes: subprocess.Popen[Any]) -> None:

@@ -10,7 +10,8 @@ import time
 import weakref
 from unittest import mock
 
-from support import PATIENCE, TERMS, ServerTest, freeze, until, warm_up_async
+from local_nodes import freeze
+from support import PATIENCE, TERMS, ServerTest, until, warm_up_async
 
 from ticketing_client import AsyncClient, Closed, Indeterminate, LockLost, Loss, Released, Timeout
 from ticketing_client._runtime import now

@@ -25,7 +25,8 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
-from support import LEASE, PATIENCE, Server, ServerTest, freeze, until
+from local_nodes import freeze
+from support import LEASE, PATIENCE, Server, ServerTest, until
 
 from ticketing_client import (
     AsyncClient,

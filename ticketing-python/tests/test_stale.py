@@ -6,7 +6,8 @@ import asyncio
 import signal
 from unittest import mock
 
-from support import PATIENCE, ServerTest, freeze, until
+from local_nodes import freeze
+from support import PATIENCE, ServerTest, until
 from test_sharing_protocol import V1, SharingNetwork
 
 from ticketing_client import AsyncClient, Unavailable, Watch

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from .lab import HOST, Lab, free_port, retry
+from .local_nodes import LocalNodes
 from .rounds import Sample
 
 
@@ -59,23 +60,21 @@ class Cluster:
     """Three nodes whose logs are on the disk."""
 
     def __init__(self, lab: Lab, round_trip_ms: int = 0, *, has_http: bool = False) -> None:
-        self.lab, self.directory = lab, lab.directory(lab.disk)
+        self.lab = lab
+        self.servers = lab.cleanup.enter_context(LocalNodes(lab.program, lab.disk))
         self.http = [free_port() for _ in range(3)] if has_http else []
         self.clients, self.admins, self.peers = ([free_port() for _ in range(3)] for _ in range(3))
-        (self.directory / "peers.secret").write_text(secrets.token_hex())
-        text = 'cluster = "bench"\nsecret-file = "peers.secret"\n'
-        for node, peer in enumerate(lab.delayed(self.peers, round_trip_ms)):
-            text += f'[[node]]\nid = {node + 1}\npeer = "{HOST}:{peer}"\nclient = "{HOST}:{self.clients[node]}"\n'
-        (self.directory / "cluster.toml").write_text(text)
-        self.processes = [self.start(node) for node in range(3)]
+        peers = [f"{HOST}:{port}" for port in lab.delayed(self.peers, round_trip_ms)]
+        self.servers.write_cluster_file([f"{HOST}:{port}" for port in self.clients], peers)
+        for node in range(3):
+            self.start(node)
         self.leader()
 
-    def start(self, node: int) -> subprocess.Popen[bytes]:
-        options = ["--cluster=cluster.toml", f"--node={node + 1}", f"--state-dir=node-{node + 1}"]
-        options += [f"--admin={self.admins[node]}", f"--listen-peers={HOST}:{self.peers[node]}"]
+    def start(self, node: int) -> None:
+        options = [f"--admin={self.admins[node]}", f"--listen-peers={HOST}:{self.peers[node]}"]
         if self.http:
             options.append(f"--listen-http={HOST}:{self.http[node]}")
-        return self.lab.start(self.directory, self.lab.program, "serve", *options)
+        self.servers.serve(node + 1, *options)
 
     def leader(self) -> int:
         """Waits until a node grants a lock, and returns its index."""
@@ -85,7 +84,7 @@ class Cluster:
                 with contextlib.suppress(OSError):
                     probe(port)
                     return node
-            raise ConnectionError(f"the cluster has no leader:\n{(self.directory / 'log').read_text()}")
+            raise ConnectionError("the cluster has no leader")
 
         return retry(find, pause=0.002)
 
@@ -95,11 +94,10 @@ class Cluster:
     def kill_leader(self) -> Sample:
         """Measures the time from SIGKILL to the next grant, then restarts the node."""
         node, start = self.leader(), time.monotonic()
-        self.processes[node].kill()
-        self.processes[node].wait()
+        self.servers.stop(node + 1)
         self.leader()
         elapsed = time.monotonic() - start
-        self.processes[node] = self.start(node)
+        self.start(node)
         time.sleep(3)
         return {"ms": elapsed * 1e3}
 

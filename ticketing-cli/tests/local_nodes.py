@@ -1,0 +1,1 @@
+../../ticketing-testkit/local_nodes.py
