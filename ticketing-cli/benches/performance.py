@@ -21,7 +21,7 @@ from harness.lab import ROOT, Lab, built
 LIBRARIES = [libraries.rust, libraries.go, libraries.node, libraries.python, libraries.java]
 STANDALONE = [standalone.loads, standalone.settings, standalone.postgresql]
 CLUSTER = [replicated.etcd, replicated.go_etcd, replicated.replication, replicated.renewals, replicated.failover]
-SIZES = [programs.memory, programs.minimal]
+SIZES = [programs.memory, replicated.http_waiters, programs.minimal]
 SECTIONS = {section.__name__: section for section in [*LIBRARIES, *STANDALONE, *CLUSTER, *SIZES]}
 
 

@@ -5,15 +5,19 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import json
+import resource
 from functools import partial
+from http.client import HTTPConnection
 
 from . import competitors, libraries
-from .lab import Lab, output
+from .lab import HOST, Lab, output, retry
 from .rounds import Report, interleave, latencies, median, rate, ratio, spread, table
 from .servers import Cluster, bare_replication
 
-# For each added round trip between peers, in milliseconds: the numbers of tasks and keys.
-ETCD_LOADS = {0: [(64, 64), (64, 1)], 2: [(64, 64)], 50: [(64, 64)]}
+# For each added round trip between peers, in milliseconds: the number of keys, and whether the load uses HTTP.
+ETCD_LOADS = {0: [(64, False), (1, False), (64, True)], 2: [(64, False)], 50: [(64, False)]}
+TASKS = 64
+HTTP_WAITERS = 5000
 
 
 def replication(lab: Lab) -> Report:
@@ -26,15 +30,19 @@ def replication(lab: Lab) -> Report:
 
 def etcd(lab: Lab) -> Report:
     report, rows = Report({}, ""), []
-    other = f"etcd {competitors.version('etcd')}, gRPC lock service"
     for round_trip, loads in ETCD_LOADS.items():
         with contextlib.ExitStack() as cleanup:
             scoped = dataclasses.replace(lab, cleanup=cleanup)
-            ports = {"ticketing": Cluster(scoped, round_trip).port(), "etcd": competitors.etcd(scoped, round_trip)}
-            for tasks, keys in loads:
-                subjects = {name: partial(lab.lock_load(name, port, keys), tasks) for name, port in ports.items()}
+            cluster = Cluster(scoped, round_trip, has_http=True)
+            etcd_port = competitors.etcd(scoped, round_trip)
+            for keys, is_http in loads:
+                ports = {"ticketing": cluster.port(), "etcd": etcd_port}
+                if is_http:
+                    ports = {"ticketing-http": cluster.http[cluster.leader()], "etcd-http": etcd_port}
+                subjects = {name: partial(lab.lock_load(name, port, keys), TASKS) for name, port in ports.items()}
                 ours, theirs = interleave(subjects, lab.rounds).values()
-                name = f"{tasks} tasks" + " on one key" * (keys == 1)
+                other = f"etcd {competitors.version('etcd')}, {'HTTP gateway' if is_http else 'gRPC lock service'}"
+                name = f"{TASKS} tasks" + " on one key" * (keys == 1) + " over HTTP" * is_http
                 name += f", {round_trip} ms round trip between nodes" * (round_trip > 0)
                 report.results |= {name: ours, f"{name}: other": theirs}
                 report.comparisons.append([f"Three nodes, Rust, {name}", other, ratio(ours, theirs)])
@@ -67,6 +75,34 @@ def renewals(lab: Lab) -> Report:
     }
     rows = ([name, *(form.format_map(sample) for [sample] in results.values())] for name, form in figures.items())
     return Report(results, table(["Figure", *results], rows))
+
+
+def http_waiters(lab: Lab) -> Report:
+    """Queues requests through one follower, and reports how much all three nodes grew."""
+    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
+    cluster = Cluster(lab, has_http=True)
+    leader = cluster.leader()
+    body = json.dumps({"key": "k", "wait": 250, "lease": 250})
+
+    def send(port: int, path: str, body: str | None = None) -> HTTPConnection:
+        connection = HTTPConnection(HOST, port, timeout=30)
+        lab.cleanup.callback(connection.close)
+        connection.request("POST" if body else "GET", path, body)
+        return connection
+
+    def check_queue() -> None:
+        waiters = json.load(send(cluster.admins[leader], "/api/locks/k").getresponse()).get("waiters")
+        if waiters != HTTP_WAITERS:
+            raise ConnectionError(f"{waiters} of {HTTP_WAITERS} requests are waiting")
+
+    send(cluster.http[leader], "/v1/acquire", body).getresponse()
+    before = cluster.resident_bytes()
+    for _ in range(HTTP_WAITERS):
+        send(cluster.http[(leader + 1) % 3], "/v1/acquire", body)
+    retry(check_queue)
+    each = (cluster.resident_bytes() - before) / HTTP_WAITERS / 1000
+    return Report({}, f"Each of {HTTP_WAITERS:,} HTTP requests that wait on a follower adds {each:.1f} KB to a cluster.")
 
 
 def failover(lab: Lab) -> Report:

@@ -91,6 +91,11 @@ class Cluster:
     def port(self) -> int:
         return self.clients[self.leader()]
 
+    def resident_bytes(self) -> int:
+        """Returns the resident memory of all nodes."""
+        pages = (Path(f"/proc/{node.pid}/statm").read_text().split()[1] for node in self.servers.nodes.values())
+        return sum(map(int, pages)) * os.sysconf("SC_PAGE_SIZE")
+
     def kill_leader(self) -> Sample:
         """Measures the time from SIGKILL to the next grant, then restarts the node."""
         node, start = self.leader(), time.monotonic()

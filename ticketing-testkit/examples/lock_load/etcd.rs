@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use crate::{Locker, Result};
 
 /// Longer than a benchmark, so that lease expiry adds no work to later rounds.
-const LEASE_SECONDS: i64 = 3600;
+pub(crate) const LEASE_SECONDS: i64 = 3600;
 /// A gRPC message starts with a compression flag and a 32-bit length.
 const PREFIX_LEN: usize = 5;
 

@@ -1,8 +1,9 @@
-//! One closed-loop load generator for Ticketing's tokio client, etcd's gRPC lock service and the `redis` crate.
+//! One closed-loop load generator for Ticketing's tokio client and HTTP API, etcd's lock service and the `redis` crate.
 //!
 //! Prints the operations per second and the acquire latency in milliseconds as JSON.
 
 mod etcd;
+mod gateway;
 mod redis;
 
 use std::num::NonZeroUsize;
@@ -19,7 +20,11 @@ enum Service {
     Ticketing,
     /// Ticketing with the base protocol
     Base,
+    /// Ticketing's HTTP API
+    TicketingHttp,
     Etcd,
+    /// etcd's HTTP gateway
+    EtcdHttp,
     Redis,
 }
 
@@ -68,6 +73,10 @@ async fn main() -> Result<()> {
         Service::Etcd => return measure(etcd::sessions(&arguments.address, tasks).await?, &arguments).await,
         Service::Redis => {
             return measure(redis::sessions(&arguments.address, tasks).await?, &arguments).await;
+        }
+        Service::TicketingHttp | Service::EtcdHttp => {
+            let is_etcd = arguments.service == Service::EtcdHttp;
+            return measure(gateway::sessions(&arguments.address, tasks, is_etcd).await?, &arguments).await;
         }
         Service::Ticketing | Service::Base => {}
     }
