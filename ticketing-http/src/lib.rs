@@ -1,9 +1,9 @@
 //! An HTTP and JSON gateway to a Ticketing server or cluster, for Unix. `docs/http-api.md` describes the API.
 //!
 //! The gateway contains no lock logic. It passes each request to a sans-IO
-//! [`Broker`](ticketing_proto::client::Broker), which resumes it across leader changes. Each credential in use has two
-//! brokers, so that renewals and releases never queue behind acquires and watches. They authenticate with the
-//! caller's bearer token, so the leader applies the same access rules as for any other client.
+//! [`Broker`](ticketing_proto::client::Broker), which resumes it across leader changes. Each credential in use has
+//! its own brokers for renewals and releases, so that they never queue behind acquires and watches. Brokers
+//! authenticate with the caller's bearer token, so the leader applies the same access rules as for any other client.
 //!
 //! Implement [`Backend`] to connect the brokers to the leader, then call [`Gateway::start`].
 #![cfg(unix)]
