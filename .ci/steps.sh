@@ -4,6 +4,8 @@
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target}
 # Incremental state and debug data would take several gigabytes, and CI has no use for them.
 [ "${CI-}" != true ] || export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+# The conformance tests open thousands of sockets.
+ulimit -n "$(ulimit -Hn)"
 scratch=$(mktemp -d)
 touch "$scratch/summary"
 

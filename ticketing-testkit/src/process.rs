@@ -31,6 +31,18 @@ fn command_for(test: &str, argument: &str) -> Command {
     command
 }
 
+/// Raises this process's limit on open files to the hard limit. The usual 1,024 is too low for concurrent
+/// conformance runs.
+pub fn raise_open_file_limit() {
+    #[cfg(unix)]
+    {
+        use nix::sys::resource::{Resource, getrlimit, setrlimit};
+
+        let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).expect("the limit can be read");
+        setrlimit(Resource::RLIMIT_NOFILE, hard, hard).expect("the soft limit can be raised");
+    }
+}
+
 /// Runs the calling test in a child process, so that it has global state to itself. Returns `true` once the
 /// child has passed. Returns `false` in the child, which must continue with the test.
 #[must_use]

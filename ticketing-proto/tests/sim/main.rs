@@ -22,6 +22,7 @@ use certificates::{Authority, Calendar};
 use engine::batch::{assert_coverage, run_all};
 use engine::{Plan, Transport, Watch, run};
 
+const FEW_SEEDS: u64 = 3;
 const FIXED_SEEDS: u64 = 500;
 const FRESH_SEEDS: u64 = 2000;
 const TLS_SEEDS: u64 = 10;
@@ -42,6 +43,17 @@ fn tls() -> Transport {
 }
 
 #[test]
+fn a_few_seeds_of_each_configuration_satisfy_the_invariants() {
+    for is_clustered in [false, true] {
+        for is_extended in [false, true] {
+            run_all(0..FEW_SEEDS, &Transport { is_clustered, is_extended, ..Transport::default() });
+        }
+    }
+    run_all(0..1, &tls());
+}
+
+#[test]
+#[ignore = "many seeds: .ci/run long-suites"]
 fn fixed_seeds_satisfy_the_invariants() {
     assert_coverage(&run_all(0..FIXED_SEEDS, &Transport::default()));
 }
@@ -68,6 +80,7 @@ fn fresh_seeds_satisfy_the_invariants() {
 
 /// The oracle cannot decode TLS traffic, so it checks only callers' results, deadlines and leaks.
 #[test]
+#[ignore = "many seeds: .ci/run long-suites"]
 fn tls_runs_satisfy_the_invariants() {
     run_all(0..TLS_SEEDS, &tls());
 }
@@ -75,6 +88,7 @@ fn tls_runs_satisfy_the_invariants() {
 /// The oracle checks callers' results against the lock table's results and holders. It does not decode
 /// extended frames.
 #[test]
+#[ignore = "many seeds: .ci/run long-suites"]
 fn extended_clients_satisfy_the_invariants() {
     let transport = Transport { is_extended: true, ..Transport::default() };
     let tally = run_all(0..number("SIM_SEEDS").unwrap_or(EXTENDED_SEEDS), &transport);
@@ -85,6 +99,7 @@ fn extended_clients_satisfy_the_invariants() {
 }
 
 #[test]
+#[ignore = "many seeds: .ci/run long-suites"]
 fn extended_clients_satisfy_the_invariants_across_leader_changes() {
     let transport = Transport { is_extended: true, is_clustered: true, ..Transport::default() };
     let tally = run_all(0..number("SIM_SEEDS").unwrap_or(EXTENDED_SEEDS), &transport);
@@ -126,6 +141,7 @@ fn chosen_seed() {
 /// The server repeatedly gains and loses leadership, so replies are delayed or lost. The oracle checks all
 /// client results, but only the server's grants.
 #[test]
+#[ignore = "many seeds: .ci/run long-suites"]
 fn base_clients_satisfy_the_invariants_across_leader_changes() {
     let transport = Transport { is_clustered: true, ..Transport::default() };
     let count = number("SIM_SEEDS").unwrap_or(CLUSTER_SEEDS);

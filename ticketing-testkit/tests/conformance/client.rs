@@ -6,7 +6,7 @@ use ticketing_conformance::client::{Shim, Suite};
 use ticketing_conformance::report::{self, CaseReport};
 use ticketing_conformance::select::Selection;
 use ticketing_testkit::adapter::Adapter;
-use ticketing_testkit::{on_each_adapter, shim};
+use ticketing_testkit::{on_each_adapter, process, shim};
 
 on_each_adapter! {
     the_client_passes_the_quick_cases,
@@ -32,6 +32,7 @@ fn the_client_passes_the_long_cases(adapter: Adapter) {
 }
 
 fn passes(adapter: Adapter, selection: Selection) {
+    process::raise_open_file_limit();
     let launch = move || {
         Shim::on_thread(move |commands, answers| {
             shim::serve(adapter, commands, answers).expect("every command is supported");

@@ -19,9 +19,8 @@ use ticketing_proto::tls::rustls::time_provider::DefaultTimeProvider;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::certificates::Authority;
-
-use ticketing_testkit::on_each_adapter;
 use ticketing_testkit::server::{Flavour, Running};
+use ticketing_testkit::{on_each_adapter, process};
 
 on_each_adapter! {
     the_server_passes_the_quick_cases,
@@ -61,6 +60,7 @@ fn as_stated(limits: &limits::Limits) -> Limits {
 }
 
 fn start(flavour: Flavour, config: ServerConfig) -> Running {
+    process::raise_open_file_limit();
     Running::on(flavour, &[ANY_PORT], config).unwrap()
 }
 
