@@ -9,13 +9,15 @@ ulimit -n "$(ulimit -Hn)"
 scratch=$(mktemp -d)
 touch "$scratch/summary"
 
+# stop_descendants PID [SIGNAL]
 stop_descendants() {
     local child
     for child in $(pgrep --parent "$1"); do
         # Stop it first, so that it starts nothing new.
         kill -STOP "$child" 2>/dev/null || continue
-        stop_descendants "$child"
-        kill -TERM "$child" && kill -CONT "$child"
+        stop_descendants "$child" "${2:-TERM}"
+        kill -"${2:-TERM}" "$child"
+        kill -CONT "$child" 2>/dev/null || true
     done
 }
 trap 'stop_descendants $$ || true; rm -r "$scratch"' EXIT
@@ -32,24 +34,44 @@ missing() {
     exit 0
 }
 
+# Reads the process id of the current step, and kills the step unless the input ends within STEP_SECONDS.
+enforce_time_limit() {
+    local step status=0
+    read -r step
+    read -r -t "$STEP_SECONDS" || status=$?
+    ((status > 128)) || return 0
+    echo "exceeded STEP_SECONDS=$STEP_SECONDS" >"$scratch/$current_step.overdue"
+    kill -STOP "$step"
+    stop_descendants "$step" KILL
+    # Unlike SIGKILL, this lets the step's trap clean up.
+    kill -TERM "$step"
+    kill -CONT "$step"
+}
+
 # Runs each step in a subshell and records its result. A failed step does not stop later ones.
 run_steps() {
-    local current_step start status result reason
+    local current_step start status result reason watchdog
     for current_step; do
         declare -F "step_${current_step//-/_}" >/dev/null || fail "unknown step '$current_step'; see $0 --list"
     done
     for current_step; do
         printf '\n== %s\n' "$current_step"
         start=$SECONDS result=passed reason=
+        exec {watchdog}> >(enforce_time_limit)
         # `(...) || status=$?` would disable `set -e` inside the step.
         set +e
         (
             set -e
+            echo "$BASHPID" >&"$watchdog"
+            exec {watchdog}>&-
             "step_${current_step//-/_}"
         )
         status=$?
         set -e
-        if [ "$status" != 0 ]; then
+        exec {watchdog}>&-
+        if [ -e "$scratch/$current_step.overdue" ]; then
+            result=FAILED reason=$(<"$scratch/$current_step.overdue")
+        elif [ "$status" != 0 ]; then
             result=FAILED
         elif [ -e "$scratch/$current_step.skipped" ]; then
             result=skipped reason=$(<"$scratch/$current_step.skipped")
