@@ -107,6 +107,11 @@ need_cargo_deny() {
     fi
 }
 
+need_cargo_fuzz() {
+    need_debian 'c++ --version' g++
+    use_tool from_crates_io cargo-fuzz@0.13.1
+}
+
 # Provides the toolchains of clients/. Maven runs offline on Debian's artifacts, and npm installs nothing.
 need_client_toolchains() {
     local packages=(default-jdk-headless maven checkstyle junit5 libgoogle-gson-java libsurefire-java
