@@ -26,8 +26,8 @@ def compare(lab: Lab, ours: str, theirs: str, loads: Sequence[Load], counts: Seq
         pair = list(results.values())
         report.comparisons.append([name, theirs, ratio(*pair)])
         cpu = (f"{median(samples, 'cpu_us'):.0f}" for samples in pair)
-        rows.append([name, theirs, " / ".join(map(rate, pair)), " / ".join(cpu)])
-    report.text = table(["Client", "Compared with", "Operations/s", "Client CPU per operation (µs)"], rows, labels=2)
+        rows.append([name, " / ".join(map(rate, pair)), " / ".join(cpu)])
+    report.text = table(["Client", "Operations/s", "Client CPU per operation (µs)"], rows)
     return report
 
 
