@@ -1,4 +1,4 @@
-"""Runs `ticketing serve` processes on this machine. The Python tests and benchmarks that need them link to this file."""
+"""Runs `ticketing serve` processes on this machine. Python tests and benchmarks link to this file."""
 
 from __future__ import annotations
 
@@ -37,8 +37,13 @@ class LocalNodes(contextlib.ExitStack):
         (self.dir / "peer.secret").write_text(secrets.token_hex(16))
 
     def print_logs_on_failure(self, error: object, *_: object) -> None:
-        for log in sorted(self.dir.glob("*.log")) if error else []:
-            print(f"--- {log.name}\n{log.read_text()[-2500:]}")
+        if error:
+            self.print_logs()
+
+    def print_logs(self) -> None:
+        for log in sorted(self.dir.glob("*.log")):
+            if text := log.read_text():
+                print(f"--- {log.name}\n{text[-2500:]}")
 
     def write_cluster_file(
         self, clients: Sequence[str], peers: Sequence[str], settings: str = "secret-file='peer.secret'"

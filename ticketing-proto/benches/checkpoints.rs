@@ -25,7 +25,7 @@ const OPERATIONS: usize = 1000;
 struct Jobs {
     table: Table,
     keys: Vec<Key>,
-    random: u64,
+    random: fastrand::Rng,
     number: u64,
 }
 
@@ -38,16 +38,15 @@ impl Jobs {
         let mut stored = Checkpoints::default();
         keys.iter().for_each(|key| _ = stored.raise(key.as_key_ref(), &Checkpoint::default()));
         table.keep_checkpoints(stored);
-        Self { table, keys, random: 1, number: 0 }
+        Self { table, keys, random: fastrand::Rng::with_seed(1), number: 0 }
     }
 
     /// Acquires a random job's key, and returns the time to raise its checkpoint, take the record for the disk
     /// and complete the reply.
     fn run_one(&mut self) -> Duration {
-        self.random = self.random.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(1);
         self.number += 1;
         let Self { table, keys, random, number } = self;
-        let key = keys[(*random >> 33) as usize % keys.len()].as_key_ref();
+        let key = keys[random.usize(..keys.len())].as_key_ref();
         let request = RequestId::from_bytes(u128::from(*number).to_le_bytes()).unwrap();
         let mut copy = Resumable::new(request, Keys::one(key), Duration::ZERO, LeaseSecs::new(30).unwrap());
         copy.label = Label::new("worker-17.example.com:4242").ok();

@@ -90,11 +90,8 @@ impl Samples {
 
 /// Returns a generator of pseudo-random indices below `count`, which defeats prefetching.
 fn shuffled(count: usize) -> impl FnMut() -> usize {
-    let mut random = 1_u64;
-    move || {
-        random = random.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(1);
-        (random >> 33) as usize % count
-    }
+    let mut random = fastrand::Rng::with_seed(1);
+    move || random.usize(..count)
 }
 
 fn uncontended(held: usize) {

@@ -21,21 +21,16 @@ const OPERATIONS: usize = 2000;
 struct Semaphore {
     table: Table,
     holds: Vec<(RequestId, u64)>,
-    random: u64,
+    random: fastrand::Rng,
 }
 
 impl Semaphore {
     fn new(holders: usize) -> Self {
         let tokens = TokenRange { next: Token::new(1).unwrap(), last: Token::new(u64::MAX).unwrap() };
         let table = Table::new(NOW, TableConfig { limits: Limits::default(), tokens, hash_seed: [1, 2] });
-        let mut semaphore = Self { table, holds: Vec::new(), random: 1 };
+        let mut semaphore = Self { table, holds: Vec::new(), random: fastrand::Rng::with_seed(1) };
         semaphore.holds = (0..holders).map(|_| semaphore.acquire()).collect();
         semaphore
-    }
-
-    fn next_random(&mut self) -> u64 {
-        self.random = self.random.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(1);
-        self.random
     }
 
     fn execute(&mut self, operation: &Operation<'_>) -> Status {
@@ -45,7 +40,7 @@ impl Semaphore {
     }
 
     fn acquire(&mut self) -> (RequestId, u64) {
-        let request = RequestId::from_bytes(u128::from(self.next_random()).to_le_bytes()).unwrap();
+        let request = RequestId::from_bytes(self.random.u128(1..).to_le_bytes()).unwrap();
         let mut copy = Resumable::new(request, Keys::one(key()), Duration::ZERO, lease());
         copy.limit = Limit::SHARED;
         let Status::Granted { grant, .. } = self.execute(&Operation::Acquire(copy)) else {
@@ -75,7 +70,7 @@ impl Semaphore {
     fn time(&mut self, operation: fn(&mut Self, usize)) -> f64 {
         let start = Clock::now();
         for _ in 0..OPERATIONS {
-            let hold = (self.next_random() >> 33) as usize % self.holds.len();
+            let hold = self.random.usize(..self.holds.len());
             operation(self, hold);
         }
         start.elapsed().as_nanos() as f64 / OPERATIONS as f64

@@ -49,6 +49,7 @@ class Cluster(ServerTest):
         self.addresses = [self.dead_address() for _ in range(3)]
         self.cluster = LocalNodes(PROGRAM)
         self.addCleanup(self.cluster.close)
+        self.addCleanup(self.cluster.print_logs)
         self.cluster.write_cluster_file(self.addresses, [self.dead_address() for _ in range(3)])
         for node in (1, 2, 3):
             self.start(node)
@@ -56,7 +57,7 @@ class Cluster(ServerTest):
         until(self.leader)
 
     def start(self, node: int) -> None:
-        self.cluster.serve(node, f"--secret-file={self.secret}")
+        self.cluster.serve(node, f"--secret-file={self.secret}", "--log-level=error")
 
     def leader(self) -> str | None:
         with suppress(Unsupported), self.observer.acquire("probe", renewable=True, **TERMS):
