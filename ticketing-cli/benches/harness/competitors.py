@@ -19,8 +19,8 @@ def version(program: object) -> str:
     return str(re.findall(r"\d+\.[\d.]+", output(program, "--version"))[0])
 
 
-def etcd(lab: Lab, round_trip_ms: int = 0) -> int:
-    """Starts three etcd nodes with default settings and returns the leader's client port."""
+def etcd(lab: Lab, round_trip_ms: int = 0) -> list[int]:
+    """Starts three etcd nodes with default settings and returns their client ports, the leader's first."""
     directory = lab.directory(lab.disk)
     clients, peers = ([free_port() for _ in range(3)] for _ in range(2))
     urls = [f"http://{HOST}:{port}" for port in lab.delayed(peers, round_trip_ms)]
@@ -40,7 +40,8 @@ def etcd(lab: Lab, round_trip_ms: int = 0) -> int:
                 return port
         raise ConnectionError("etcd has no leader")
 
-    return retry(leader)
+    first = retry(leader)
+    return sorted(clients, key=lambda port: port != first)
 
 
 def redis(lab: Lab) -> int:

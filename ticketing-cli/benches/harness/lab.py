@@ -121,12 +121,13 @@ class Lab:
         rate, latencies = report["operations_per_second"], {key: report["acquire"][key] / 1e6 for key in ("p50", "p99")}
         return {"rate": rate, "cpu_us": cpu / (rate * self.seconds), **latencies}
 
-    def lock_load(self, service: str, port: int, keys: int | None = None) -> Load:
+    def lock_load(self, service: str, *ports: int, keys: int | None = None) -> Load:
         """Returns the load of the program that Ticketing's Rust client, etcd and the `redis` crate share."""
         program = self.tool("lock_load")
+        addresses = ",".join(f"{HOST}:{port}" for port in ports)
 
         def load(tasks: int) -> Sample:
-            sample, cpu = timed_json(program, service, f"{HOST}:{port}", tasks, keys or tasks, self.seconds)
+            sample, cpu = timed_json(program, service, addresses, tasks, keys or tasks, self.seconds)
             return {**sample, "cpu_us": cpu / (sample["rate"] * self.seconds)}
 
         return load

@@ -34,12 +34,14 @@ def etcd(lab: Lab) -> Report:
         with contextlib.ExitStack() as cleanup:
             scoped = dataclasses.replace(lab, cleanup=cleanup)
             cluster = Cluster(scoped, round_trip, has_http=True)
-            etcd_port = competitors.etcd(scoped, round_trip)
+            etcd_ports = competitors.etcd(scoped, round_trip)
             for keys, is_http in loads:
-                ports = {"ticketing": cluster.port(), "etcd": etcd_port}
+                services = {"ticketing": [cluster.port()], "etcd": etcd_ports[:1]}
                 if is_http:
-                    ports = {"ticketing-http": cluster.http[cluster.leader()], "etcd-http": etcd_port}
-                subjects = {name: partial(lab.lock_load(name, port, keys), TASKS) for name, port in ports.items()}
+                    services = {"ticketing-http": cluster.http, "etcd-http": etcd_ports}
+                subjects = {
+                    name: partial(lab.lock_load(name, *ports, keys=keys), TASKS) for name, ports in services.items()
+                }
                 ours, theirs = interleave(subjects, lab.rounds).values()
                 other = f"etcd {competitors.version('etcd')}, {'HTTP gateway' if is_http else 'gRPC lock service'}"
                 name = f"{TASKS} tasks" + " on one key" * (keys == 1) + " over HTTP" * is_http
@@ -55,7 +57,7 @@ def etcd(lab: Lab) -> Report:
 def go_etcd(lab: Lab) -> Report:
     program, other, cluster = libraries.go_program(lab), libraries.go_competitors(lab), Cluster(lab, has_http=True)
     ours = lab.generator([program], "ticketing", cluster.http[cluster.leader()])
-    theirs = lab.generator([other], "etcd", competitors.etcd(lab))
+    theirs = lab.generator([other], "etcd", competitors.etcd(lab)[0])
     name = f"etcd {competitors.version('etcd')}, `clientv3/concurrency`"
     return libraries.compare(lab, "Three nodes, Go", name, [ours, theirs], [1, 64])
 

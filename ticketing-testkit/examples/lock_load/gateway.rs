@@ -18,9 +18,10 @@ pub(crate) struct Session {
     etcd_lease: Option<Value>,
 }
 
-pub(crate) async fn sessions(address: &str, count: usize, is_etcd: bool) -> Result<Vec<Session>> {
+/// Opens `count` sessions, spread over the comma-separated addresses.
+pub(crate) async fn sessions(addresses: &str, count: usize, is_etcd: bool) -> Result<Vec<Session>> {
     let mut sessions = Vec::new();
-    for _ in 0..count {
+    for address in addresses.split(',').cycle().take(count) {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         let (connection, driver) = handshake(TokioIo::new(stream)).await?;

@@ -31,7 +31,7 @@ enum Service {
 #[derive(Parser)]
 struct Arguments {
     service: Service,
-    /// Address of the server or the cluster's leader
+    /// Address of the server or the cluster's leader; over HTTP, of every node, separated by commas
     address: String,
     /// Concurrent operations
     tasks: NonZeroUsize,
