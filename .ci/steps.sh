@@ -9,18 +9,24 @@ ulimit -n "$(ulimit -Hn)"
 scratch=$(mktemp -d)
 touch "$scratch/summary"
 
-# stop_descendants PID [SIGNAL]
+# stop_descendants PID [SIGNAL]: signals the descendants of a process, and adds their ids to the array `signalled`.
 stop_descendants() {
     local child
     for child in $(pgrep --parent "$1"); do
-        # Stop it first, so that it starts nothing new.
-        kill -STOP "$child" 2>/dev/null || continue
-        stop_descendants "$child" "${2:-TERM}"
-        kill -"${2:-TERM}" "$child"
-        kill -CONT "$child" 2>/dev/null || true
+        stop_tree "$child" "${2:-TERM}"
     done
 }
-trap 'stop_descendants $$ || true; rm -r "$scratch"' EXIT
+
+# stop_tree PID SIGNAL: the same, including the process itself.
+stop_tree() {
+    # Stop it first, so that it starts nothing new.
+    kill -STOP "$1" 2>/dev/null || return 0
+    stop_descendants "$1" "$2"
+    signalled+=("$1")
+    kill -"$2" "$1" 2>/dev/null || true
+    kill -CONT "$1" 2>/dev/null || true
+}
+trap 'stop_descendants $$; rm -r "$scratch"' EXIT
 
 fail() {
     echo "error: $*" >&2
@@ -34,23 +40,26 @@ missing() {
     exit 0
 }
 
-# Reads the process id of the current step, and kills the step unless the input ends within STEP_SECONDS.
+# Reads the process id of the current step, and waits for the end of the input. After STEP_SECONDS, it stops the step
+# and fails.
 enforce_time_limit() {
-    local step status=0
+    local step process signalled=() status=0
     read -r step
     read -r -t "$STEP_SECONDS" || status=$?
     ((status > 128)) || return 0
-    echo "exceeded STEP_SECONDS=$STEP_SECONDS" >"$scratch/$current_step.overdue"
-    kill -STOP "$step"
-    stop_descendants "$step" KILL
-    # Unlike SIGKILL, this lets the step's trap clean up.
-    kill -TERM "$step"
-    kill -CONT "$step"
+    stop_tree "$step" TERM
+    # Traps get a moment to clean up.
+    sleep 5
+    for process in "${signalled[@]}"; do
+        stop_tree "$process" KILL
+    done
+    return 1
 }
 
 # Runs each step in a subshell and records its result. A failed step does not stop later ones.
 run_steps() {
-    local current_step start status result reason watchdog
+    local current_step start status result reason watchdog enforcer
+    [[ $STEP_SECONDS =~ ^[1-9][0-9]*$ ]] || fail "STEP_SECONDS is '$STEP_SECONDS'; set it to a positive number"
     for current_step; do
         declare -F "step_${current_step//-/_}" >/dev/null || fail "unknown step '$current_step'; see $0 --list"
     done
@@ -58,6 +67,7 @@ run_steps() {
         printf '\n== %s\n' "$current_step"
         start=$SECONDS result=passed reason=
         exec {watchdog}> >(enforce_time_limit)
+        enforcer=$!
         # `(...) || status=$?` would disable `set -e` inside the step.
         set +e
         (
@@ -69,8 +79,8 @@ run_steps() {
         status=$?
         set -e
         exec {watchdog}>&-
-        if [ -e "$scratch/$current_step.overdue" ]; then
-            result=FAILED reason=$(<"$scratch/$current_step.overdue")
+        if ! wait "$enforcer"; then
+            result=FAILED reason="exceeded STEP_SECONDS=$STEP_SECONDS"
         elif [ "$status" != 0 ]; then
             result=FAILED
         elif [ -e "$scratch/$current_step.skipped" ]; then
