@@ -104,7 +104,8 @@ def http_waiters(lab: Lab) -> Report:
         send(cluster.http[(leader + 1) % 3], "/v1/acquire", body)
     retry(check_queue)
     each = (cluster.resident_bytes() - before) / HTTP_WAITERS / 1000
-    return Report({}, f"Each of {HTTP_WAITERS:,} HTTP requests that wait on a follower adds {each:.1f} KB to a cluster.")
+    text = f"Each of {HTTP_WAITERS:,} HTTP requests that wait on a follower adds {each:.1f} KB to a cluster."
+    return Report({}, text)
 
 
 def failover(lab: Lab) -> Report:
