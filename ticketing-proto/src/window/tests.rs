@@ -17,7 +17,7 @@ const SETTINGS: Settings = Settings {
 struct Rig {
     window: Window,
     now: u64,
-    random: fastrand::Rng,
+    random: u64,
     /// Requests per second.
     offered: u64,
     capacity: u64,
@@ -48,7 +48,7 @@ impl Rig {
         Self {
             window: Window::new(SETTINGS),
             now: 0,
-            random: fastrand::Rng::with_seed(1),
+            random: 1,
             offered,
             capacity,
             sync_time: 2..=2,
@@ -93,7 +93,9 @@ impl Rig {
             self.replies.extend(self.syncing.drain(..).map(|sent_at| (sent_at, self.now + self.delay)));
             self.syncing = mem::take(&mut self.written);
             if !self.syncing.is_empty() {
-                self.synced_at = self.now + self.random.u64(self.sync_time.clone());
+                self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                let choices = self.sync_time.end() - self.sync_time.start() + 1;
+                self.synced_at = self.now + self.sync_time.start() + (self.random >> 33) % choices;
             }
         }
     }
@@ -144,11 +146,10 @@ fn a_path_that_becomes_slower_is_not_overloaded() {
 #[test]
 fn a_load_that_starts_on_a_slow_path_is_served() {
     for (sync_time, delay) in SLOW_PATHS {
-        for seed in 0..20 {
-            let random = fastrand::Rng::with_seed(seed);
+        for random in 0..20 {
             let mut rig = Rig { random, sync_time: sync_time.clone(), delay, ..Rig::new(1000, 1_000_000) };
             let outcome = rig.run(8);
-            assert!(outcome.longest_hold_back <= 2000, "{seed}, {sync_time:?}, {delay}: {outcome:?}");
+            assert!(outcome.longest_hold_back <= 2000, "{random}, {sync_time:?}, {delay}: {outcome:?}");
         }
     }
 }
