@@ -55,6 +55,8 @@ fn input_received_during_a_pause_is_processed(adapter: Adapter) {
     let answer = shim.lines().map(Result::unwrap).find(|line| line.contains(r#""id":2"#)).unwrap();
     assert!(answer.contains(r#""result":"timeout""#), "{answer}");
     other.read_response();
+    // At the end of its input, the child would print a result to the closed pipe, and report that as an error.
+    drop(shim);
 }
 
 /// Returns whether the queues at both ends of a connection on 127.0.0.1 are empty.
