@@ -143,7 +143,7 @@ class ServerTest(unittest.TestCase):
 
     def run_program(self, address: str, program: str, prelude: str = "", **env: str) -> str:
         """Runs a program with a module-level `client`, and returns its stderr."""
-        setup = "import signal\nfrom support import *\nfrom ticketing_client import *\nclient = Client.from_env()"
+        setup = "import signal; from support import *\nfrom ticketing_client import *\nclient = Client.from_env()"
         source = f"{prelude}\n{setup}\n{textwrap.dedent(program)}"
         process = self.spawn(address, "-c", source, env=env, stderr=subprocess.PIPE)
         _, errors = process.communicate(timeout=2 * PATIENCE)
