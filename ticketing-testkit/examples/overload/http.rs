@@ -9,6 +9,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::Request;
 use hyper::body::Bytes;
 use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::http::request::Builder;
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -54,7 +55,7 @@ async fn connect(to: SocketAddr) -> io::Result<Connection> {
 
 async fn exchange<T: DeserializeOwned>(
     connection: &mut Connection,
-    request: hyper::http::request::Builder,
+    request: Builder,
     body: String,
 ) -> io::Result<T> {
     let request = request.header("host", "localhost").body(body.into()).map_err(io::Error::other)?;
