@@ -20,8 +20,13 @@ fn the_holders_of_all_credentials_survive_a_leadership_transfer_on_slow_links() 
     // Neither gateway is on the next leader.
     let holders = gateways.hold(&[leader, follower], 256, 20);
     cluster.set_round_trip(200);
-    let transfer = cluster.admin(leader, &format!("cluster transfer --yes {successor}"));
-    assert!(transfer.status.success(), "{transfer:?}");
+    // Until the leader has measured the new round trip, its health check of the successor can time out.
+    wait_until("leadership is transferred", || {
+        let transfer = cluster.admin(leader, &format!("cluster transfer --yes {successor}"));
+        let is_unanswered = String::from_utf8_lossy(&transfer.stderr).contains("does not answer");
+        assert!(transfer.status.success() || is_unanswered, "{transfer:?}");
+        transfer.status.success()
+    });
     sleep(Duration::from_secs(25));
     holders.finish();
     for log in IDS.map(|id| cluster.log(id)) {
