@@ -183,12 +183,15 @@ need_history() {
     git cat-file -e 'd60743c^{commit}' || missing "the full git history (git fetch --unshallow)"
 }
 
-# use_tool from_release COMMIT: builds the `ticketing` binary of a release.
+# use_tool from_release COMMIT: builds the `ticketing` and `ticketing-mio` binaries of a release.
 from_release() {
     need_history
     git clone --quiet --no-checkout . "$1/source"
     git -C "$1/source" checkout --quiet "$2"
-    CARGO_PROFILE_DEV_DEBUG=false cargo install --locked --debug --root "$1" --target-dir "$1/source/target" \
-        --path "$1/source/ticketing-cli"
+    local package
+    for package in ticketing-cli ticketing-mio; do
+        CARGO_PROFILE_DEV_DEBUG=false cargo install --locked --debug --root "$1" --target-dir "$1/source/target" \
+            --path "$1/source/$package"
+    done
     rm -rf "$1/source"
 }
