@@ -125,11 +125,21 @@ fn a_685c890e_cluster_keeps_its_checkpoints_and_gains_results_without_downtime()
     cluster.wait_until_healthy();
 }
 
-/// The feature level stays the same, so the rollback is possible after every node has been upgraded.
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
 fn a_cb68f27c_cluster_keeps_its_results_through_an_upgrade_and_a_rollback() {
-    let released = released("cb68f27c");
+    upgrade_and_roll_back_a_cluster("cb68f27c");
+}
+
+#[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn a_62f701d0_cluster_keeps_its_results_through_an_upgrade_and_a_rollback() {
+    upgrade_and_roll_back_a_cluster("62f701d0");
+}
+
+/// The feature level stays the same, so the rollback is possible after every node has been upgraded.
+fn upgrade_and_roll_back_a_cluster(release: &str) {
+    let released = released(release);
     let mut cluster = Cluster::new("election-timeout = 3");
     cluster.start_all(&released);
     let holder = Holder::start_with(&cluster, &released, "--lease 15 held");
@@ -172,7 +182,17 @@ fn restart_standalone(fixture: &mut Cluster, program: &Path) {
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
 fn a_standalone_server_keeps_its_results_and_holds_through_an_upgrade_from_cb68f27c_and_a_rollback() {
-    let released = released("cb68f27c");
+    upgrade_and_roll_back_a_standalone_server("cb68f27c");
+}
+
+#[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn a_standalone_server_keeps_its_results_and_holds_through_an_upgrade_from_62f701d0_and_a_rollback() {
+    upgrade_and_roll_back_a_standalone_server("62f701d0");
+}
+
+fn upgrade_and_roll_back_a_standalone_server(release: &str) {
+    let released = released(release);
     let mut fixture = Cluster::new("");
     let server = format!("--server {}", fixture.node(1).client.address());
     start_standalone(&mut fixture, &released);

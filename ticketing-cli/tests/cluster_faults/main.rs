@@ -1,7 +1,7 @@
 //! Three real server processes on slow links and disks, and upgrades from releases.
 //!
-//! Run them with `.ci/full faults`. `TICKETING_RELEASE_741C9FA`, `_B4C5DF6`, `_55D642A7` and `_685C890E`
-//! name the released binaries. `TICKETING_UNDER_TEST` replaces the current binary, for example to confirm that
+//! Run them with `.ci/full faults`. A variable for each release, such as `TICKETING_RELEASE_62F701D0`,
+//! names its binary. `TICKETING_UNDER_TEST` replaces the current binary, for example to confirm that
 //! a test fails without its fix.
 //!
 //! For the full-size failover tests, set `TICKETING_JOB_SECONDS=600` and `TICKETING_FAULTS=50`.

@@ -113,6 +113,12 @@ fn renewed_jobs_survive_an_upgrade_from_cb68f27c_and_a_rollback() {
     renewed_jobs_survive_an_upgrade_and_a_rollback("cb68f27c");
 }
 
+#[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn renewed_jobs_survive_an_upgrade_from_62f701d0_and_a_rollback() {
+    renewed_jobs_survive_an_upgrade_and_a_rollback("62f701d0");
+}
+
 fn renewed_jobs_survive_an_upgrade_and_a_rollback(release: &str) {
     let released = released(release);
     let mut cluster = Cluster::new("election-timeout = 3");
@@ -163,6 +169,12 @@ fn http_holders_and_forwarded_clients_survive_an_upgrade_from_685c890e() {
 #[ignore = "needs the released binary: .ci/full faults"]
 fn http_holders_and_forwarded_clients_survive_an_upgrade_from_cb68f27c() {
     http_holders_and_forwarded_clients_survive_an_upgrade("cb68f27c");
+}
+
+#[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn http_holders_and_forwarded_clients_survive_an_upgrade_from_62f701d0() {
+    http_holders_and_forwarded_clients_survive_an_upgrade("62f701d0");
 }
 
 fn http_holders_and_forwarded_clients_survive_an_upgrade(release: &str) {
