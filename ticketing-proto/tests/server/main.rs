@@ -21,6 +21,7 @@ mod messages;
 mod pacing;
 mod pauses;
 mod properties;
+mod released;
 mod reserve;
 mod rig;
 mod sharing;
