@@ -17,7 +17,7 @@ use ticketing_proto::wire::auth::{self, LineDecoder, Secret};
 use ticketing_proto::wire::extended::{Features, encode_selection, offered};
 use ticketing_proto::wire::{Decoder, FromServer};
 
-use self::transport::{CLOSED, NO_RESPONSE, StepTimeout, Transport};
+use self::transport::{CLOSED, NO_RESPONSE, REFUSED, StepTimeout, Transport};
 use crate::exit;
 
 pub(crate) const NOT_FORWARDED: &str = "the follower could not forward the connection to the leader";
@@ -69,6 +69,13 @@ impl fmt::Display for Step {
 
 /// The step that failed, and the reason.
 pub(crate) struct Failed(pub(crate) Step, pub(crate) String);
+
+impl Failed {
+    /// Returns the failure of a handshake. A refused connection does not count against the secret.
+    pub(crate) fn in_handshake(why: String) -> Self {
+        Self(if why == REFUSED { Step::Connect } else { Step::Authenticate }, why)
+    }
+}
 
 /// A connection to a server.
 pub(crate) struct Connection {
@@ -131,6 +138,7 @@ impl Connection {
             let mut buffer = [0; READ_BUFFER_LEN];
             let len = self.read(&mut buffer, &mut deadline).map_err(|why| match self.stream {
                 Transport::Plain(_) if why == NO_RESPONSE => format!("{why}; the server may require --tls"),
+                Transport::Plain(_) if why == CLOSED => REFUSED.to_owned(),
                 _ => why,
             })?;
             let mut input = buffer.get(..len).unwrap_or_default();

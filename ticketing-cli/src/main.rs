@@ -39,11 +39,14 @@ use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
-use ticketing_program::{KnownVariables, unless_closed};
+use ticketing_program::{CountingAllocator, KnownVariables, unless_closed};
 
 use self::cli::{Cli, Command};
 use self::exit::say;
 use self::options::env_diagnostics;
+
+#[global_allocator]
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn main() -> ExitCode {
     let mut arguments = env::args_os().skip(1);

@@ -13,7 +13,7 @@ use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_proto::wire::extended::Features;
 
-use crate::connection::transport::{CLOSED, NO_RESPONSE, StepTimeout};
+use crate::connection::transport::{CLOSED, NO_RESPONSE, REFUSED, StepTimeout};
 use crate::connection::{Connection, Failed, NOT_FORWARDED, Step, current_secret, first_responsive, resolve};
 use crate::destination::fallback::warn_of_unused_secret;
 use crate::destination::{Destination, Origin};
@@ -119,9 +119,9 @@ fn ping_one(
         wire.negotiate(secret, wanted, timeout).map_err(|why| match why.as_str() {
             WRONG_SECRET => Response::WrongSecret.explain(secret, key),
             NOT_FORWARDED => Failed(Step::Acquire, why),
-            _ if why.starts_with(NO_RESPONSE) || why == CLOSED => {
+            _ if why.starts_with(NO_RESPONSE) || why == CLOSED || why == REFUSED => {
                 let mistake = wrong_port::explain(&[address.to_owned()], tls);
-                mistake.map_or(Failed(Step::Authenticate, why), |mistake| Failed(Step::Connect, mistake))
+                mistake.map_or(Failed::in_handshake(why), |mistake| Failed(Step::Connect, mistake))
             }
             _ => Failed(Step::Authenticate, why),
         })?;

@@ -24,6 +24,8 @@ mod leader;
 mod listening;
 mod local;
 mod log;
+#[doc(hidden)]
+pub mod memory;
 #[cfg(all(test, loom))]
 mod models;
 mod peer;

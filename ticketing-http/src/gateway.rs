@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use ticketing_host::server::Footprint;
 use ticketing_host::{clock, socket};
-use ticketing_program::admin::MetricsPage;
+use ticketing_program::admin::{ConnectionSlots, MetricsPage};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 use tracing::warn;
@@ -61,6 +61,7 @@ impl Gateway {
         let listener = TcpListener::from_std(listener)?;
         let mut state = State::new(Arc::new(backend), access, max_connections.get());
         state.capacity.fit_batches(footprint.full_connections);
+        state.connections = ConnectionSlots::with_memory(state.connections.limit(), footprint.memory);
         let state = Arc::new(state);
         let gateway = Self { address: listener.local_addr()?, state: Arc::clone(&state) };
         tokio::spawn(async move {

@@ -348,7 +348,7 @@ impl From<CallError> for Problem {
             ),
             CallError::TooManyCheckpoints => Self::new(
                 Code::TooManyCheckpoints,
-                "the server is at its limit of checkpoints; raise --max-checkpoints, or remove unused ones with \
+                "the server is short of memory or at its limit of checkpoints; raise --max-checkpoints, or remove unused ones with \
                  `ticketing checkpoints forget`",
             ),
             CallError::NoStateDir => {

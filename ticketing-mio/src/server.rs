@@ -69,11 +69,13 @@ impl Server {
         core.change(now, |hub| {
             hub.set_wires(wires);
             hub.use_small_buffers(footprint.has_small_buffers);
+            hub.limit_memory(footprint.memory);
             hub.with(now, |locks| {
                 locks.keep_history();
                 locks.limit_watchers(max_watchers);
                 locks.limit_checkpoints(max_checkpoints);
                 locks.limit_finished(footprint.max_finished);
+                locks.limit_memory(footprint.memory);
             });
             hub.offer_extension(!is_base_only);
             hub.set_credentials(secret, credentials);

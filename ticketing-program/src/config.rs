@@ -4,7 +4,7 @@
 //! environment and the configuration file into [`settings`].
 
 pub(crate) mod descriptors;
-mod memory;
+pub(crate) mod memory;
 pub(crate) mod options;
 pub(crate) mod settings;
 pub(crate) mod sources;

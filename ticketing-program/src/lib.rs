@@ -38,6 +38,8 @@ mod thread;
 
 #[expect(deprecated, reason = "part of the released API")]
 pub use config::descriptors::make_room;
+#[doc(hidden)]
+pub use config::memory::CountingAllocator;
 pub use config::options::{ENDING, Form, HTTP_OPTIONS, HttpSettings, NOTES, OPTIONS, READY, ServerOption};
 pub use config::settings::{Life, NodeStart, Settings, ready_line};
 pub use config::sources::{Source, resolve, resolve_http};

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
+use std::thread;
 
 use rustix::process::{Resource, getrlimit};
 use ticketing_cluster::ClusterConfig;
@@ -11,10 +12,10 @@ use ticketing_program::{CredentialWatch, Failure, HttpSettings, Settings};
 use crate::http;
 use crate::node::{Membership, NodeSetup};
 
-/// The memory that `ticketing` and its runtimes need beyond that of the minimal binary.
-const PROGRAM_MEMORY: u64 = 12 << 20;
-/// The memory for a node's recent Raft log and its peers' buffers.
-const RAFT_MEMORY: u64 = 48 << 20;
+/// The default size of a thread's stack.
+const STACK: u64 = 2 << 20;
+/// The threads for the admin API and Raft, beyond the workers and the threads that `ticketing-mio` has too.
+const EXTRA_THREADS: u64 = 4;
 /// A leader has its table and the committed state. A large snapshot takes a further copy.
 const NODE_COPIES: u64 = 3;
 
@@ -55,14 +56,12 @@ impl Config {
         Ok(Self { settings, http, node, watch, worker_threads: None, file: None, read_again: None })
     }
 
-    /// Lowers the default limits to fit the process's memory. Call this before
-    /// [`reserve_descriptors`](Self::reserve_descriptors).
+    /// Makes the server refuse new work while the process's memory is short. See [`Settings::fit_to_memory`].
     pub fn fit_to_memory(&mut self) {
         let http = self.http.listen.is_some().then_some(&mut self.http);
-        match self.node {
-            Some(_) => self.settings.fit_to_memory(PROGRAM_MEMORY + RAFT_MEMORY, NODE_COPIES, http),
-            None => self.settings.fit_to_memory(PROGRAM_MEMORY, 1, http),
-        }
+        let workers = thread::available_parallelism().map_or(1, NonZeroUsize::get);
+        let copies = if self.node.is_some() { NODE_COPIES } else { 1 };
+        self.settings.fit_to_memory((workers as u64 + EXTRA_THREADS) * STACK, copies, http);
     }
 
     /// Raises the process's open file limit, and lowers the connection limits if they still do not fit.

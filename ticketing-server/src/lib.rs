@@ -25,8 +25,8 @@
 //!
 //! The crate leaves the process to you. It handles no signals, reads no options from the environment, prints
 //! nothing, and logs through [`tracing`] without installing a subscriber. It does not raise the open file limit
-//! either, so keep `max-connections` and `http-max-connections` well below that limit. Nor does it lower its
-//! limits to fit the process's memory.
+//! either, so keep `max-connections` and `http-max-connections` well below that limit. Nor does it refuse
+//! work when the process's memory is short.
 #![cfg(unix)]
 #![forbid(unsafe_code)]
 

@@ -63,7 +63,7 @@ storage:
   className: ""
 
 # Under memory pressure, the kubelet first evicts pods that use more than they request. Raise the memory for many locks or
-# connections. A memory limit below 900 MB lowers the server's default limits (docs/minimal-hosts.md).
+# connections. With a memory limit below 900 MB, the server refuses new work near that limit (docs/minimal-hosts.md).
 # Set no CPU limit, because a throttled leader misses heartbeats.
 resources:
   requests: {cpu: 250m, memory: 256Mi}

@@ -66,16 +66,14 @@ impl Wire {
         match self {
             Self::V3 => v3_handshake(&mut connection, secret, &mut StepTimeout::new(timeout))?,
             Self::Extended => {
-                connection
-                    .negotiate(secret, Features::EXTENDED, timeout)
-                    .map_err(|why| Failed(Step::Authenticate, why))?;
+                connection.negotiate(secret, Features::EXTENDED, timeout).map_err(Failed::in_handshake)?;
                 if !connection.offers_extension {
                     let why = "the server does not offer the extended protocol; use --wire text";
                     return Err(Failed(Step::Connect, why.to_owned()));
                 }
             }
             Self::Text | Self::T2 => {
-                connection.authenticate(secret, timeout).map_err(|why| Failed(Step::Authenticate, why))?;
+                connection.authenticate(secret, timeout).map_err(Failed::in_handshake)?;
             }
         }
         Ok(connection)

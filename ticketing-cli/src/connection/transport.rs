@@ -10,6 +10,9 @@ use super::Failed;
 
 pub(crate) const NO_RESPONSE: &str = "timed out waiting for a response";
 pub(crate) const CLOSED: &str = "the server closed the connection";
+/// A server that refuses a connection sends no reason (`AD-4`).
+pub(crate) const REFUSED: &str = "the server closed the connection before its handshake, as it does at \
+                                  --max-connections or when memory is short; see `ticketing status`";
 
 /// The number of reads allowed after a deadline, and the timeout of each.
 const LATE_READS: u8 = 16;
@@ -165,8 +168,8 @@ impl Write for Transport {
 pub(crate) fn describe_error(error: &io::Error) -> String {
     match error.kind() {
         ErrorKind::WouldBlock | ErrorKind::TimedOut => NO_RESPONSE.to_owned(),
-        // The peer closed TLS without `close_notify` (`TR-12`).
-        ErrorKind::UnexpectedEof => CLOSED.to_owned(),
+        // The peer closed TLS without `close_notify` (`TR-12`), or with unread input.
+        ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => CLOSED.to_owned(),
         _ => error.to_string(),
     }
 }
@@ -185,7 +188,7 @@ mod tls_stream {
     use ticketing_proto::tls::{ClientTls, TlsError};
 
     use super::super::{Failed, Step};
-    use super::{CLOSED, StepTimeout, describe_error};
+    use super::{CLOSED, REFUSED, StepTimeout, describe_error};
 
     pub(crate) type Stream = StreamOwned<ClientConnection, TcpStream>;
 
@@ -206,9 +209,10 @@ mod tls_stream {
             }
             let is_first = connection.protocol_version().is_none();
             let read = deadline.read(&mut stream, |stream| stream, |stream| connection.read_tls(stream));
-            if read.map_err(failed)? == 0 {
-                return Err(failed(CLOSED.to_owned()));
+            if read == Ok(0) || read.as_ref().is_err_and(|why| why == CLOSED) {
+                return Err(failed(if is_first { REFUSED } else { CLOSED }.to_owned()));
             }
+            read.map_err(failed)?;
             if let Err(error) = connection.process_new_packets() {
                 // Try to send the TLS alert.
                 drop(connection.write_tls(&mut stream));

@@ -62,7 +62,7 @@ impl Response {
             Self::NotActive => {
                 "the server is shutting down, or is waiting for leases to expire after a restart"
             }
-            Self::TooManyConnections => "the leader has reached --max-connections",
+            Self::TooManyConnections => "the leader has reached --max-connections or is short of memory",
             Self::NoLeader => "the cluster has no leader",
             Self::Moved(_) | Self::Stale(_) => "the leader has changed",
             Self::Granted(_) | Self::Released | Self::Mismatch => {

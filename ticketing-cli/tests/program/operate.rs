@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::process::{Output, Stdio};
+use std::process::{Command, Output, Stdio};
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -24,7 +24,10 @@ impl AdminServer {
     }
 
     pub(crate) fn with(evidence: Evidence, arguments: &[&str]) -> Self {
-        let mut command = ticketing("serve");
+        Self::spawn(ticketing("serve"), evidence, arguments)
+    }
+
+    pub(crate) fn spawn(mut command: Command, evidence: Evidence, arguments: &[&str]) -> Self {
         command.args(["--listen", "127.0.0.1:0", "--admin", "0"]).args(arguments);
         command.stderr(Stdio::from(fs::File::create(evidence.path("log")).expect("made")));
         let server = Server::spawn(command);

@@ -3,6 +3,7 @@
 mod check_config;
 mod descriptors;
 mod host;
+mod refusals;
 mod released_options;
 
 use std::fs;

@@ -443,3 +443,12 @@ fn killing_run_releases_the_lock_over_tls() {
     first.wait();
     assert_eq!(output(&mut run(&["-w", "30", "k", "--", "true"])).status.code(), Some(0));
 }
+
+#[test]
+fn ping_names_the_connection_limit_of_a_tls_server() {
+    let tls = TlsFixture::new();
+    tls.write(&tls.authority.identity(&["127.0.0.1"]));
+    let server = tls.serve(&["--max-connections", "1"]);
+    let _open = Wire::silent(&server.address());
+    assert_fails(&tls.ping(&server.address(), &[]), 69, "--max-connections");
+}

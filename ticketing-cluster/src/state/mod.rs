@@ -20,6 +20,7 @@ use futures_util::{Stream, TryStreamExt as _};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{RaftSnapshotBuilder, SnapshotMeta, StoredMembership};
+use ticketing_host::server::memory;
 use ticketing_proto::lock::{Checkpoints, Holds};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -216,7 +217,8 @@ impl StateView {
         let limit = MAX_ENCODED_KEYS.min(self.environment.snapshot_after / LOG_BYTES_PER_KEY);
         let holds = replica.holds();
         let size = holds.len() + holds.checkpoints().len() + holds.finished_len() / FINISHED_IDS_PER_KEY;
-        (size <= limit).then(|| {
+        // Rebuilding the state on another thread takes a further copy. A pause is better than running out of memory.
+        (size <= limit || memory::is_half_used()).then(|| {
             let members = (members.log_id().map(Into::into), to_members(members.membership()));
             snapshot::write(applied, members, replica)
         })

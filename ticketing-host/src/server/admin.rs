@@ -14,6 +14,7 @@ use ticketing_proto::time::Instant;
 
 use super::addresses::Addresses;
 use super::history::History;
+use super::memory::shortage;
 use super::shared::Shared;
 
 /// A hold or waiter with its label, if it has one (`XA-8`).
@@ -275,6 +276,12 @@ pub struct Overview {
     pub tokens_left: u64,
     /// Cumulative statistics.
     pub statistics: Statistics,
+    /// Whether the connection limit refuses or restricts new connections.
+    #[doc(hidden)]
+    pub is_at_connection_limit: bool,
+    /// Describes the work that is refused for lack of memory, if any is.
+    #[doc(hidden)]
+    pub memory_shortage: Option<String>,
 }
 
 impl Overview {
@@ -294,6 +301,8 @@ impl Overview {
             last_token: hub.locks().last_token(),
             tokens_left: hub.tokens_left(),
             statistics: hub.statistics(),
+            is_at_connection_limit: hub.is_at_connection_limit(),
+            memory_shortage: shortage(hub.locks().checkpoints().map_or(0, Checkpoints::size)),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::net::TcpListener;
 
 use socket2::SockRef;
-use ticketing_proto::lock::MAX_REPLICATED_FINISHED;
+use ticketing_proto::lock::{MAX_REPLICATED_FINISHED, MemoryGate};
 
 use super::history::CAPACITY;
 
@@ -15,6 +15,8 @@ const SMALL_RECEIVE_BUFFER: usize = 16 * 1024;
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Footprint {
+    /// Refuses new work while memory is short.
+    pub memory: MemoryGate,
     /// See [`Table::limit_finished`](ticketing_proto::lock::Table::limit_finished).
     pub max_finished: u32,
     /// The number of events that the history keeps.
@@ -29,6 +31,7 @@ pub struct Footprint {
 impl Default for Footprint {
     fn default() -> Self {
         Self {
+            memory: MemoryGate::OPEN,
             max_finished: MAX_REPLICATED_FINISHED as u32,
             max_events: CAPACITY as u32,
             full_connections: u32::MAX,

@@ -13,6 +13,7 @@ use ticketing_proto::lock::{Locks, Table};
 use ticketing_proto::server::{CloseReason, Connection, Credential};
 
 use super::forward::Upstream;
+use super::memory::SocketMemory;
 use super::shared::{Clock, Shared};
 use crate::runtime::{Alarm, Runtime, Stream as _};
 use crate::socket::{READS_OF_OVERDUE, read_now, reset_at_close, set_fast_keepalive, unacknowledged};
@@ -51,10 +52,11 @@ struct Peer<R: Runtime> {
     upstream: Option<Box<Upstream>>,
     /// Marks the client's secret as in use, once it has authenticated.
     credential: Option<Arc<Credential>>,
+    _memory: SocketMemory,
 }
 
 impl<R: Runtime, L: Locks> Task<R, L> {
-    pub(super) const fn new(
+    pub(super) fn new(
         shared: Arc<Shared<L>>,
         connection: Connection,
         stream: R::Stream,
@@ -70,6 +72,7 @@ impl<R: Runtime, L: Locks> Task<R, L> {
                 waker: None,
                 upstream: None,
                 credential: None,
+                _memory: SocketMemory::tcp(),
             }),
         }
     }

@@ -60,6 +60,7 @@ impl<R: Runtime> Server<R> {
                 locks.limit_watchers(max_watchers);
                 locks.limit_checkpoints(max_checkpoints);
                 locks.limit_finished(footprint.max_finished);
+                locks.limit_memory(footprint.memory);
             });
         });
         if let Some(mut recorder) = recorder {
@@ -106,6 +107,7 @@ impl<R: Runtime> Server<R, Leader> {
                 locks.limit_watchers(max_watchers);
                 locks.limit_checkpoints(max_checkpoints);
                 locks.limit_finished(footprint.max_finished);
+                locks.limit_memory(footprint.memory);
                 locks.pace_acquires(Leader::MIN_WINDOW);
                 let mut hub = Hub::with_locks(now, config, locks)?;
                 hub.enable_reserve();
@@ -134,6 +136,7 @@ impl<R: Runtime, L: Locks + Oversight + Send + 'static> Server<R, L> {
             hub(clock.now(), core).map_err(|zero| io::Error::new(io::ErrorKind::InvalidInput, zero))?;
         hub.set_wires(wires);
         hub.use_small_buffers(footprint.has_small_buffers);
+        hub.limit_memory(footprint.memory);
         hub.set_credentials(secret, credentials);
         let Listening { sockets, addresses, others } =
             Listening::open(addresses, &listen)?.with_footprint(footprint)?;

@@ -9,6 +9,10 @@ mod serve;
 use std::process::ExitCode;
 
 #[cfg(unix)]
+#[global_allocator]
+static ALLOCATOR: ticketing_program::CountingAllocator = ticketing_program::CountingAllocator;
+
+#[cfg(unix)]
 fn main() -> ExitCode {
     let command = options::parse(std::env::args_os().skip(1), |name| std::env::var_os(name));
     let code = command.and_then(serve::execute);

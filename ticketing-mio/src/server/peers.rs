@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 
 use mio::event::Event;
 use mio::net::TcpStream;
+use ticketing_host::server::memory::SocketMemory;
 use ticketing_host::socket::Writer;
 use ticketing_proto::id::ConnectionId;
 
@@ -31,6 +32,7 @@ pub(super) struct Peer {
     pub(super) in_write_queue: bool,
     /// The I/O error that closed the connection, if any.
     pub(super) error: Option<io::Error>,
+    _memory: SocketMemory,
 }
 
 impl Peer {
@@ -47,6 +49,7 @@ impl Peer {
             in_read_queue: false,
             in_write_queue: false,
             error: None,
+            _memory: SocketMemory::tcp(),
         }
     }
 

@@ -8,7 +8,7 @@ use std::process::{self, Child, Command, ExitStatus, Stdio};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::peer::Peer;
+use crate::peer::{Peer, fresh};
 
 pub(crate) enum Cap {
     Cgroup(PathBuf),
@@ -19,7 +19,7 @@ pub(crate) enum Cap {
 impl Cap {
     pub(crate) fn cgroup(bytes: u64) -> Self {
         let membership = fs::read_to_string("/proc/self/cgroup").expect("readable");
-        let name = format!("ticketing-test-{}", process::id());
+        let name = format!("ticketing-test-{}-{}", process::id(), fresh());
         let version_1 = membership.lines().find_map(|line| line.split_once(":memory:"));
         let (group, limit, swap) = match version_1 {
             Some((_, own)) => (format!("memory{own}/{name}"), "memory.limit_in_bytes", "memory.swappiness"),

@@ -13,7 +13,6 @@ use crate::peer::{Holder, Peer, fresh, long_key};
 
 pub(crate) type Flood = fn(&mut Peer) -> usize;
 
-/// The floods that need free keys precede the one that takes them all.
 pub(crate) const FLOODS: [(&str, Flood); 6] = [
     ("checkpoints", checkpoints),
     ("cancels", cancels),
@@ -59,6 +58,36 @@ pub(crate) fn locks(peer: &mut Peer) -> usize {
     until_refused(|numbers| is_refused(peer, numbers, 1, |peer, it| peer.acquire(it, &long_key(it), 2, 0)))
 }
 
+/// Acquires up to `count` locks with short keys and no label, until one is refused. Returns their releases.
+pub(crate) fn small_locks(peer: &mut Peer, count: usize) -> Vec<Vec<u8>> {
+    let key = |number| format!("order:{number:010}");
+    let mut releases = Vec::new();
+    let mut is_any = false;
+    while releases.len() < count && !is_any {
+        let acquire = |number| peer.acquire_labeled(number, &key(number), 1, 0, "");
+        let acquires = Vec::from_iter(repeat_with(fresh).take(BATCH).flat_map(acquire));
+        peer.call(&acquires, BATCH, |reply| {
+            is_any |= is_refusal(reply);
+            if let Reply::Acquired { id, token, .. } = reply {
+                releases.push(extended::release(id, token.value(), &key(id)));
+            }
+        });
+    }
+    releases
+}
+
+pub(crate) fn release(peer: &mut Peer, releases: &[Vec<u8>]) {
+    for batch in releases.chunks(BATCH) {
+        peer.call(&batch.concat(), batch.len(), |reply| assert!(matches!(reply, Reply::Released { .. })));
+    }
+}
+
+/// Connects until the server refuses.
+pub(crate) fn idle_connections(address: &str) -> Vec<Peer> {
+    const DEFAULT_LIMIT: usize = 10_000;
+    repeat_with(|| Peer::connect(address)).take(DEFAULT_LIMIT).map_while(|it| it).collect()
+}
+
 fn waiters(peer: &mut Peer) -> usize {
     let keys = Holder::keys();
     until_refused(|numbers| is_refused(peer, numbers, 1, |peer, it| peer.acquire(it, &keys, 1, 600)))
@@ -80,7 +109,7 @@ fn cancelled_holds(peer: &mut Peer) -> usize {
     until_refused(|numbers| is_refused(peer, numbers, 2, pair))
 }
 
-fn checkpoints(peer: &mut Peer) -> usize {
+pub(crate) fn checkpoints(peer: &mut Peer) -> usize {
     until_refused(|numbers| {
         let acquires: Vec<_> = numbers.iter().flat_map(|&it| peer.acquire(it, &long_key(it), 1, 0)).collect();
         let mut requests = Vec::new();
@@ -102,10 +131,7 @@ fn checkpoints(peer: &mut Peer) -> usize {
 /// Connects until the server refuses, and sends on each connection until the server stops reading. Half of them ask
 /// for the shortest replies, which need the most bookkeeping, and half for long ones.
 pub(crate) fn slow_readers(address: &str) -> Vec<Peer> {
-    const MAX_CONNECTIONS: usize = 900;
-    let mut peers: Vec<_> =
-        repeat_with(|| Peer::connect(address)).take(MAX_CONNECTIONS).map_while(|it| it).collect();
-    assert!(peers.len() < MAX_CONNECTIONS, "the server refuses the flood");
+    let mut peers = idle_connections(address);
     let requests = [extended::ping(1), extended::query(1, &long_key(u64::MAX - 1), None, 0)];
     thread::scope(|scope| {
         for (Peer { stream, .. }, request) in peers.iter_mut().zip(requests.iter().cycle()) {

@@ -9,62 +9,61 @@ mod floods;
 mod peer;
 
 use std::thread;
+use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
 use capped::{Cap, Server};
-use floods::{FLOODS, slow_readers};
+use floods::{FLOODS, Flood, idle_connections, release, slow_readers, small_locks};
 use peer::{Holder, Peer};
 
 const MEMORY: u64 = 32 << 20;
 
-/// Runs each flood until the server refuses it, and returns the open connections.
-fn flood_in_turn(server: &Server, holder: &mut Holder) -> Vec<Peer> {
-    let mut peers = Vec::new();
-    for (name, flood) in FLOODS {
-        let mut peer = server.connect();
-        let admitted = flood(&mut peer);
-        holder.renew();
-        println!("{name}: {admitted} admitted, peak {} KiB", server.peak_kib());
-        assert!(admitted >= 100, "the limit is needlessly low");
-        peers.push(peer);
+/// Runs a flood on new connections until one gets nothing, because each has its own limits. Returns the connections.
+fn fill(server: &Server, flood: Flood) -> Vec<Peer> {
+    let mut peers = vec![server.connect()];
+    while flood(peers.last_mut().expect("not empty")) >= 1000 {
+        peers.push(server.connect());
     }
-    let slow = slow_readers(&server.address);
-    holder.renew();
-    println!("slow readers: {} admitted, peak {} KiB", slow.len(), server.peak_kib());
-    peers.extend(slow);
     peers
 }
 
 fn flood_together(server: &Server, holder: &mut Holder) {
     let mut peers = FLOODS.map(|_| server.connect());
-    let _slow = thread::scope(|scope| {
+    let _idle = thread::scope(|scope| {
         for (peer, (_, flood)) in peers.iter_mut().zip(FLOODS) {
             scope.spawn(move || flood(peer));
         }
-        slow_readers(&server.address)
+        idle_connections(&server.address)
     });
     holder.renew();
     println!("all together: peak {} KiB", server.peak_kib());
 }
 
+/// Lets each kind take all the memory that it can get, and then adds the others.
 fn survives_floods_and_restarts(cap: &Cap) {
-    let dir = tempfile::tempdir().expect("a directory");
-    let server = Server::start(cap, dir.path(), &[]);
-    let mut holder = Holder::acquire(server.connect());
-    drop(flood_in_turn(&server, &mut holder));
-    assert!(server.stop(Signal::SIGTERM).success(), "the full server saves its state");
+    for (name, flood) in FLOODS {
+        let dir = tempfile::tempdir().expect("a directory");
+        let server = Server::start(cap, dir.path(), &[]);
+        let mut holder = Holder::acquire(server.connect());
+        let peers = fill(&server, flood);
+        holder.peer = server.connect();
+        holder.renew();
+        println!("{name}: peak {} KiB", server.peak_kib());
+        flood_together(&server, &mut holder);
+        drop(peers);
+        assert!(server.stop(Signal::SIGTERM).success(), "the full server saves its state");
 
-    let server = Server::start(cap, dir.path(), &[]);
-    holder.peer = server.connect();
-    holder.renew();
-    println!("restarted: peak {} KiB", server.peak_kib());
-    flood_together(&server, &mut holder);
-    server.stop(Signal::SIGKILL);
+        let server = Server::start(cap, dir.path(), &[]);
+        holder.peer = server.connect();
+        holder.renew();
+        flood_together(&server, &mut holder);
+        server.stop(Signal::SIGKILL);
 
-    let server = Server::start(cap, dir.path(), &["--no-quarantine"]);
-    flood_together(&server, &mut Holder::acquire(server.connect()));
-    assert!(server.stop(Signal::SIGTERM).success());
+        let server = Server::start(cap, dir.path(), &["--no-quarantine"]);
+        Holder::acquire(server.connect());
+        assert!(server.stop(Signal::SIGTERM).success());
+    }
 }
 
 #[test]
@@ -86,7 +85,50 @@ fn a_flood_of_locks_is_answered_as_busy() {
         let dir = tempfile::tempdir().expect("a directory");
         let server = Server::start(&cap, dir.path(), &[]);
         let mut holder = Holder::acquire(server.connect());
-        assert!(floods::locks(&mut server.connect()) > 500);
+        assert!(floods::locks(&mut server.connect()) > 10_000);
+        holder.peer = server.connect();
         holder.renew();
+    }
+}
+
+#[test]
+#[ignore = "slow, and needs root for a cgroup: .ci/full slow-tests"]
+fn sockets_can_use_the_memory_that_locks_have_freed() {
+    let cap = Cap::cgroup(MEMORY);
+    let dir = tempfile::tempdir().expect("a directory");
+    let server = Server::start(&cap, dir.path(), &[]);
+    let mut peer = server.connect();
+    let releases = small_locks(&mut peer, usize::MAX);
+    assert!(releases.len() > 100_000);
+    // The last locks keep the end of the heap in use.
+    release(&mut peer, &releases[..releases.len() - 10]);
+    let idle = idle_connections(&server.address);
+    assert!(idle.len() > 3000, "{}", idle.len());
+    Holder::acquire(peer);
+}
+
+#[test]
+#[ignore = "slow, and needs root for a cgroup: .ci/full slow-tests"]
+fn a_connection_limit_bounds_clients_that_never_read() {
+    let cap = Cap::cgroup(MEMORY);
+    let dir = tempfile::tempdir().expect("a directory");
+    let server = Server::start(&cap, dir.path(), &["--max-connections", "150"]);
+    let mut holder = Holder::acquire(server.connect());
+    let _slow = slow_readers(&server.address);
+    holder.renew();
+}
+
+#[test]
+fn service_returns_after_a_flood_although_checkpoints_remain() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let server = Server::start(&Cap::DataSize(MEMORY), dir.path(), &[]);
+    let mut peer = server.connect();
+    assert!(floods::checkpoints(&mut peer) > 10_000);
+    let releases = small_locks(&mut peer, usize::MAX);
+    release(&mut peer, &releases);
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while small_locks(&mut peer, 10_000).len() < 10_000 {
+        assert!(Instant::now() < deadline, "the gate stays closed");
+        thread::sleep(Duration::from_millis(100));
     }
 }

@@ -52,11 +52,22 @@ impl Peer {
 
     /// Encodes an acquire with the longest label and lease. `number` is its frame id and request id.
     pub(crate) fn acquire(&self, number: u64, keys: &str, limit: u16, wait: u16) -> Vec<u8> {
+        self.acquire_labeled(number, keys, limit, wait, &long_key(number))
+    }
+
+    pub(crate) fn acquire_labeled(
+        &self,
+        number: u64,
+        keys: &str,
+        limit: u16,
+        wait: u16,
+        label: &str,
+    ) -> Vec<u8> {
         extended::acquire_limited(number, number, keys, limit, |copy: &mut Acquire<'_>| {
             copy.stamp = self.stamp;
             copy.wait = wait;
             copy.lease = Lease::from_secs(250).expect("a lease");
-            copy.label = Label::truncated(&long_key(number));
+            copy.label = Label::truncated(label);
         })
     }
 

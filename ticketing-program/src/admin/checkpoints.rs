@@ -214,6 +214,7 @@ fn refusal(error: CheckpointError) -> ApiError {
                 "the import needs {needed} checkpoints, but --max-checkpoints is {limit}; nothing was changed"
             ),
         ),
+        CheckpointError::NoMemory => ApiError(StatusCode::CONFLICT, error.to_string()),
         CheckpointError::NotLeader => unavailable(&error),
         _ => ApiError(StatusCode::NOT_IMPLEMENTED, error.to_string()),
     }

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use ticketing_host::server::Overview;
 use ticketing_proto::histogram::Histogram;
 use ticketing_proto::server::NotReady;
 
@@ -213,14 +214,21 @@ impl fmt::Display for Order {
 }
 
 /// Returns whether this server or its cluster's leader would grant a free lock now (`CL-13`). Also returns
-/// the reason if not, or a note that another node is the leader or that this one is at its connection limit.
-pub(super) fn readiness(server: Result<(), NotReady>, node: Option<&NodeView>) -> (bool, Option<String>) {
+/// the reason if not, or a note that another node is the leader or that this one refuses some work.
+pub(super) fn readiness(overview: &Overview, node: Option<&NodeView>) -> (bool, Option<String>) {
+    let server = overview.readiness;
     // A load balancer must keep sending holders to a leader that is at its connection limit.
     let is_served = matches!(server, Ok(()) | Err(NotReady::Moved | NotReady::TooManyConnections));
-    match node {
-        Some(node) if is_served && !node.status.is_ready => {
-            (false, Some("no recent commit from a leader, or no connection to it".to_owned()))
-        }
-        _ => (is_served, server.err().map(|why| why.to_string())),
+    if is_served && node.is_some_and(|node| !node.status.is_ready) {
+        return (false, Some("no recent commit from a leader, or no connection to it".to_owned()));
     }
+    let mut reasons = Vec::from_iter(server.err().map(|why| why.to_string()));
+    if overview.is_at_connection_limit && server != Err(NotReady::TooManyConnections) {
+        reasons.push(match node {
+            Some(_) => NotReady::TooManyConnections.to_string(),
+            None => "max-connections is reached, so new connections are refused".to_owned(),
+        });
+    }
+    reasons.extend(overview.memory_shortage.clone());
+    (is_served, (!reasons.is_empty()).then(|| reasons.join("; ")))
 }

@@ -31,12 +31,18 @@ pub(super) fn render(
     let version = env!("CARGO_PKG_VERSION");
     page.head("ticketing_build_info", "gauge", "Always 1, labeled with the server version.");
     page.sample("ticketing_build_info", &format!("{{version=\"{version}\"}}"), 1);
-    let (is_ready, _) = readiness(overview.readiness, node);
+    let (is_ready, _) = readiness(overview, node);
     page.gauge(
         "ticketing_ready",
         "Whether this server or its cluster's leader can grant locks.",
         u8::from(is_ready),
     );
+    let causes = [
+        ("memory", u8::from(overview.memory_shortage.is_some())),
+        ("connections", u8::from(overview.is_at_connection_limit)),
+    ];
+    let help = "Whether this server refuses new work because memory is short, or at its connection limit.";
+    page.gauges("ticketing_refusing", help, "cause", causes);
     requests(&mut page, overview);
     extension(&mut page, overview);
     locks(&mut page, overview);

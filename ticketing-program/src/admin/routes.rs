@@ -83,7 +83,7 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
         "/livez" if is_read => return Ok(text(StatusCode::OK, "live\n")),
         "/readyz" if is_read => {
             let (overview, node) = state.snapshot();
-            let (is_ready, remark) = readiness(overview.readiness, node.as_ref());
+            let (is_ready, remark) = readiness(&overview, node.as_ref());
             let remark = remark.map(|remark| format!(": {remark}")).unwrap_or_default();
             return Ok(match is_ready {
                 true => text(StatusCode::OK, &format!("ready{remark}\n")),

@@ -6,7 +6,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use ticketing_host::server::memory::SocketMemory;
 use ticketing_host::socket::{ACCEPT_PAUSE, configure_accepted};
+use ticketing_proto::lock::{MemoryGate, Work};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -43,6 +45,7 @@ pub struct ConnectionSlots(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     limit: usize,
+    memory: MemoryGate,
     table: Mutex<Table>,
     /// Wakes the tasks in [`ConnectionSlots::admit`] and [`ConnectionSlots::drained`].
     changed: Notify,
@@ -64,7 +67,14 @@ impl ConnectionSlots {
     /// Creates `limit` free slots.
     #[must_use]
     pub fn new(limit: usize) -> Self {
-        Self(Arc::new(Shared { limit, table: Mutex::default(), changed: Notify::new() }))
+        Self::with_memory(limit, MemoryGate::OPEN)
+    }
+
+    /// Like [`new`](Self::new), and no slot is free while `memory` refuses HTTP connections.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_memory(limit: usize, memory: MemoryGate) -> Self {
+        Self(Arc::new(Shared { limit, memory, table: Mutex::default(), changed: Notify::new() }))
     }
 
     /// Returns the number of slots.
@@ -91,13 +101,16 @@ impl ConnectionSlots {
             let changed = self.0.changed.notified();
             let retry_at = {
                 let mut table = self.0.table();
-                table.is_contended = table.used == self.0.limit;
+                let has_memory = self.0.memory.admits(Work::HttpConnection, table.used);
+                table.is_contended = table.used == self.0.limit || !has_memory;
                 if !table.is_contended {
                     table.used += 1;
                     table.next_id += 1;
                     break table.next_id;
                 }
-                table.evict(Instant::now())
+                let now = Instant::now();
+                // Nothing signals that memory has become free.
+                table.evict(now).or_else(|| (!has_memory).then(|| now + ACCEPT_PAUSE))
             };
             match retry_at {
                 Some(at) => drop(timeout_at(at, changed).await),
@@ -106,7 +119,7 @@ impl ConnectionSlots {
         };
         let shared = Arc::clone(&self.0);
         let is_evicted = watch::Sender::new(false);
-        let slot = Slot { shared, id, entry: Mutex::new(None), is_evicted };
+        let slot = Slot { shared, id, entry: Mutex::new(None), is_evicted, _memory: SocketMemory::http() };
         slot.set_idle();
         slot
     }
@@ -178,6 +191,7 @@ pub struct Slot {
     /// The connection's entry in [`Table::evictable`], or `None` while it serves a request.
     entry: Mutex<Option<(Activity, Instant)>>,
     is_evicted: watch::Sender<bool>,
+    _memory: SocketMemory,
 }
 
 impl Slot {

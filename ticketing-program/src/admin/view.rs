@@ -144,7 +144,7 @@ fn totals(Overview { statistics: stats, .. }: &Overview) -> Totals {
 
 pub(super) fn status(overview: &Overview, node: Option<NodeView>, certificate_end: Option<u64>) -> Status {
     let Usage { keys, waiters, acquires, oldest_wait_seconds, .. } = usage(overview);
-    let (is_ready, reason) = readiness(overview.readiness, node.as_ref());
+    let (is_ready, reason) = readiness(overview, node.as_ref());
     Status {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         is_ready,

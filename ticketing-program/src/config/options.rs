@@ -97,7 +97,7 @@ pub const OPTIONS: &[ServerOption] = &[
         group: "Configuration",
         summary: "Validate the configuration and exit",
         help: "Run the startup checks and exit without changing anything. Covers the options, credentials, \
-               system clock, memory, open file limit and state directory, and warns about world-accessible \
+               system clock, open file limit and state directory, and warns about world-accessible \
                secret and key files. Lists the prefixes of each named credential. Also fails on certificate problems \
                that a starting server only logs, such as expiry. Does not check whether an address or the \
                state directory is in use",
@@ -232,8 +232,8 @@ pub const OPTIONS: &[ServerOption] = &[
                are closed immediately, except that a cluster node lets some renew and release. The server \
                raises its open file limit to fit. If the hard limit is too low, it lowers this value and \
                logs a warning, to reserve descriptors for storage, peers and the admin API. With less than \
-               900 MB of memory, it lowers the defaults of this limit and of those on keys, acquires, waiters, \
-               watchers and checkpoints, and logs them",
+               900 MB of memory, it also refuses connections, keys, waiters, watchers and checkpoints while \
+               memory is short, except those whose limit is set explicitly",
         kind: ValueKind::Limit(|limits| &mut limits.connections),
         default: None,
     },

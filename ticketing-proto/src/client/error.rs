@@ -351,7 +351,7 @@ pub enum CallError {
     NoStateDir,
     /// The key has no checkpoint, and the server is at its limit (`CP-5`).
     #[error(
-        "the server has reached --max-checkpoints; raise it, or remove unused ones with `ticketing checkpoints forget`"
+        "the server has reached --max-checkpoints or is short of memory; raise that limit, or remove unused ones with `ticketing checkpoints forget`"
     )]
     TooManyCheckpoints,
     /// A cancel found no waiter or hold, and was not recorded, because the credential finishes too many request
@@ -455,6 +455,6 @@ pub enum Failure {
     Stalled,
     /// The leader is at its connection limit, and lets this client only renew and release (`XC-2`). The connection
     /// stays open, and the client retries its other requests.
-    #[error("the leader has reached --max-connections")]
+    #[error("the leader has reached --max-connections or is short of memory")]
     TooManyConnections,
 }

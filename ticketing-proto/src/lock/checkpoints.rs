@@ -18,12 +18,17 @@ use crate::key::KeyRef;
 /// The default limit on the number of checkpoints (`CP-5`).
 pub const DEFAULT_MAX_CHECKPOINTS: u32 = 100_000;
 
+/// The bytes that an entry takes in the tree and in the allocator, beside its encoding.
+const ENTRY_OVERHEAD: usize = 48;
+
 /// A map from keys to their checkpoints, ordered by key.
 #[derive(Clone, Default)]
 pub struct Checkpoints {
     entries: BTreeSet<Entry>,
     /// The number of entries that have job fields.
     with_job_fields: usize,
+    /// The total length of the entries.
+    encoded_len: usize,
 }
 
 /// The format (u8) and [encoding](write_checkpoint) of a key and its checkpoint, which need only one allocation.
@@ -42,6 +47,13 @@ impl Checkpoints {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
+    }
+
+    /// Returns the approximate bytes of memory in use.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.encoded_len + self.len() * ENTRY_OVERHEAD
     }
 
     /// Returns whether any checkpoint [has job fields](Checkpoint::has_job_fields).
@@ -116,9 +128,14 @@ impl Checkpoints {
     /// Replaces or removes the checkpoint of `key`.
     pub(super) fn set(&mut self, key: KeyRef<'_>, checkpoint: Option<&Checkpoint>) {
         let previous = match checkpoint {
-            Some(checkpoint) => self.entries.replace(Entry::new(key, checkpoint)),
+            Some(checkpoint) => {
+                let entry = Entry::new(key, checkpoint);
+                self.encoded_len += entry.0.len();
+                self.entries.replace(entry)
+            }
             None => self.entries.take(key.as_bytes()),
         };
+        self.encoded_len -= previous.as_ref().map_or(0, |entry| entry.0.len());
         self.with_job_fields += usize::from(checkpoint.is_some_and(Checkpoint::has_job_fields));
         self.with_job_fields -= usize::from(previous.is_some_and(|entry| entry.0[0] == Format::Jobs as u8));
     }

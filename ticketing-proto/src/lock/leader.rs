@@ -118,6 +118,12 @@ impl Leader {
         self.table.limit_watchers(limit);
     }
 
+    /// See [`Table::limit_memory`].
+    #[doc(hidden)]
+    pub const fn limit_memory(&mut self, memory: super::MemoryGate) {
+        self.table.limit_memory(memory);
+    }
+
     /// See [`Table::limit_finished`].
     #[doc(hidden)]
     pub fn limit_finished(&mut self, limit: u32) {

@@ -116,6 +116,7 @@ mod leader;
 mod leases;
 mod list;
 mod locks;
+mod memory;
 mod notice;
 mod operation;
 mod oversight;
@@ -148,6 +149,8 @@ pub use journal::Journal;
 pub use leader::Leader;
 pub use leases::Inheritance;
 pub use locks::{Left, Locks};
+#[doc(hidden)]
+pub use memory::{MemoryGate, Work};
 pub use notice::{Event, Notice};
 pub use operation::{Caller, Cancelled, Completion, Detail, Operation, OperationKind, Resumable, Status};
 pub use oversight::{

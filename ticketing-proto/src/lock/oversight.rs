@@ -103,6 +103,10 @@ pub enum CheckpointError {
         /// The number of checkpoints after the import.
         needed: usize,
     },
+    /// An import would leave too little memory for locks (`AD-4`).
+    #[doc(hidden)]
+    #[error("checkpoints take half of the server's memory; add memory, or set --max-checkpoints")]
+    NoMemory,
 }
 
 /// Identifies an operator's change of checkpoints, for [`Oversight::durability`].

@@ -33,6 +33,7 @@ use super::index::HashHints;
 use super::journal::Journal;
 use super::leases::{Inheritance, Leases};
 use super::locks::{Left, Locks, unavailable};
+use super::memory::MemoryGate;
 use super::operation::{Caller, Completion, Detail, Operation, Status};
 use super::record::KeyId;
 use super::request::{Kind, Request};
@@ -104,6 +105,7 @@ pub struct Table<J = ()> {
     keys: Gate,
     waiters: Gate,
     waiters_per_key: u32,
+    memory: MemoryGate,
     /// Whether the tokens ran out and the remaining waiters are being rejected (`FI-6`).
     is_draining: bool,
     sweep: Sweep,
@@ -193,6 +195,7 @@ impl<J: Journal> Table<J> {
             keys: Gate::new(limits.keys),
             waiters: Gate::new(limits.waiters),
             waiters_per_key: limits.waiters_per_key,
+            memory: MemoryGate::OPEN,
             is_draining: false,
             sweep: Sweep::Off,
             bound: LeaseBound::UNLIMITED,
@@ -228,6 +231,12 @@ impl<J: Journal> Table<J> {
     /// [`enable_extension`](Self::enable_extension) controls.
     pub const fn allow_format(&mut self, format: Format) {
         self.format = format;
+    }
+
+    /// Makes new holds, waiters, watchers and checkpoints pass `memory` (`AD-4`).
+    #[doc(hidden)]
+    pub const fn limit_memory(&mut self, memory: MemoryGate) {
+        self.memory = memory;
     }
 
     /// Swaps the holds with those in `with`. There must be no waiters. The count of acquires in flight is

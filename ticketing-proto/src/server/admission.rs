@@ -7,6 +7,7 @@ use super::config::Refused;
 use super::peers::Peers;
 use crate::id::ConnectionId;
 use crate::limits::Limits;
+use crate::lock::{MemoryGate, Work};
 use crate::time::Instant;
 
 /// How long a socket in the reserve is safe from eviction. This covers a handshake with this node, and then one
@@ -39,6 +40,7 @@ enum Extra {
 #[derive(Default, Debug)]
 pub(super) struct Admission {
     pub(super) has_reserve: bool,
+    pub(super) memory: MemoryGate,
     extra: BTreeMap<ConnectionId, Extra>,
     evictable: BTreeSet<(Instant, ConnectionId)>,
     /// The number of sockets in the reserve, including evicted ones.
@@ -48,6 +50,17 @@ pub(super) struct Admission {
 impl Admission {
     pub(super) fn is_full(&self, peers: &Peers, limits: &Limits) -> bool {
         peers.len() - self.extra.len() >= limits.connections as usize
+    }
+
+    /// Returns why there is no room for another unrestricted connection, if there is none.
+    pub(super) fn refusal(&self, peers: &Peers, limits: &Limits) -> Option<Refused> {
+        if self.is_full(peers, limits) {
+            Some(Refused::Connections { limit: limits.connections })
+        } else if self.memory.admits(Work::Connection, peers.len() - self.extra.len()) {
+            None
+        } else {
+            Some(Refused::NoMemory)
+        }
     }
 
     /// Admits connection `id`, which the caller must then add to `peers`. Returns whether it is restricted.
@@ -63,18 +76,20 @@ impl Admission {
             self.extra.insert(id, Extra::Gateway);
             return Ok(false);
         }
-        let is_full = self.is_full(peers, limits);
-        let full = Refused::Connections { limit: limits.connections };
-        if is_full && !self.has_reserve {
+        let refusal = self.refusal(peers, limits);
+        if let Some(full) = refusal
+            && !self.has_reserve
+        {
             return Err(full);
         }
         // A follower has already authenticated the clients that it forwards.
         if origin == Origin::Socket && peers.unauthenticated_sockets() >= limits.unauthenticated as usize {
             return Err(Refused::Unauthenticated { limit: limits.unauthenticated });
         }
-        if is_full && origin == Origin::Follower {
+        let Some(full) = refusal else { return Ok(false) };
+        if origin == Origin::Follower {
             self.extra.insert(id, Extra::Forwarded);
-        } else if is_full {
+        } else {
             // An evicted socket takes time to close, so evictions start while half of the reserve is free.
             let reserve = limits.reserved_connections() as usize;
             if self.evictable.len() >= reserve / 2 {
@@ -86,7 +101,7 @@ impl Admission {
             self.reserved += 1;
             self.protect(id, now + HANDSHAKE_GRACE);
         }
-        Ok(is_full)
+        Ok(true)
     }
 
     fn protect(&mut self, id: ConnectionId, evictable_at: Instant) {

@@ -80,7 +80,9 @@ impl fmt::Display for CloseReason {
             Self::CredentialRemoved => "the client's secret is no longer valid",
             Self::ForwardingFailed => "the connection could not be forwarded to the leader",
             Self::ForwardingEnded => "the forwarded connection to the leader closed",
-            Self::Evicted => "max-connections is reached, and a newer connection needed the socket",
+            Self::Evicted => {
+                "memory is short or max-connections is reached, and a newer connection needed the socket"
+            }
             Self::ZeroOwner => "received an acquire with owner 0",
             Self::FrameTimedOut => "frame not completed within 5 s",
             Self::Ended => "the client closed the connection",

@@ -54,6 +54,10 @@ pub enum Refused {
     /// The server is shutting down (`TR-8`).
     #[error("the server is shutting down")]
     ShuttingDown,
+    /// The host has no memory for another connection (`AD-4`).
+    #[doc(hidden)]
+    #[error("memory is short")]
+    NoMemory,
 }
 
 /// The reason a server cannot currently grant a free lock.

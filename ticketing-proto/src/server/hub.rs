@@ -23,7 +23,7 @@ use crate::id::{ConnectionId, Token};
 use crate::label::Label;
 use crate::limits::{Limits, ZeroLimit};
 use crate::lock::history::Notable;
-use crate::lock::{Asked, Completion, Locks, Notice, Table};
+use crate::lock::{Asked, Completion, Locks, MemoryGate, Notice, Table};
 use crate::time::Instant;
 use crate::tls::ServerTls;
 use crate::wire::auth::NONCE_LEN;
@@ -241,6 +241,12 @@ impl<L: Locks> Hub<L> {
     #[doc(hidden)]
     pub const fn use_small_buffers(&mut self, is_small: bool) {
         self.has_small_buffers = is_small;
+    }
+
+    /// Treats new connections as beyond the connection limit while `memory` refuses them (`AD-4`).
+    #[doc(hidden)]
+    pub const fn limit_memory(&mut self, memory: MemoryGate) {
+        self.admission.memory = memory;
     }
 
     /// Sets or disables TLS for new connections. Existing connections are unaffected.
@@ -517,7 +523,7 @@ impl<L: Locks> Hub<L> {
     fn review_restriction(&mut self, now: Instant, connection: &mut Connection) {
         if self.admission.is_evicted(connection.id()) {
             connection.evict(now);
-        } else if !self.admission.is_full(&self.peers, &self.limits) {
+        } else if self.admission.refusal(&self.peers, &self.limits).is_none() {
             self.admission.remove(connection.id());
             connection.set_restricted(false);
         }

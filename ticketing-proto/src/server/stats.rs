@@ -243,7 +243,7 @@ impl Statistics {
 
     pub(super) const fn count_refused(&mut self, refused: Refused) {
         match refused {
-            Refused::Connections { .. } => self.refused_connections += 1,
+            Refused::Connections { .. } | Refused::NoMemory => self.refused_connections += 1,
             Refused::Unauthenticated { .. } => self.refused_unauthenticated += 1,
             Refused::ShuttingDown => self.refused_at_shutdown += 1,
         }

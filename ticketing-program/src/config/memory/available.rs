@@ -5,6 +5,15 @@ use std::path::Path;
 
 use rustix::process::{Resource, getrlimit};
 
+/// The memory for the code in use, the touched parts of the stacks, and the page tables.
+const RESIDENT: u64 = 2 << 20;
+/// The size of the thread stacks of `ticketing-mio`.
+const STACKS: u64 = 10 << 20;
+/// The kernel's memory for an idle socket.
+const SOCKET: i16 = 4096;
+/// Version 1 of cgroups is charged for a socket's file, and not for its TCP state.
+const SOCKET_IN_CGROUP_1: i16 = 1536;
+
 /// One bound on the process's memory.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Memory {
@@ -12,27 +21,44 @@ pub(super) struct Memory {
     pub(super) source: &'static str,
     /// The bytes that the OS reports.
     pub(super) reported: u64,
-    /// The part of them that the server can count on.
+    /// The part of them that is left for the heap and the sockets.
     pub(super) usable: u64,
+    /// The cost of an idle socket. `None` for a bound on mapped memory, which counts untouched pages instead.
+    pub(super) socket: Option<i16>,
 }
 
-/// Returns the bounds that can be read. Only the cgroup's needs `/proc` and `/sys`.
-pub(super) fn bounds() -> impl Iterator<Item = Memory> {
-    let bound = |source, reported: Option<u64>, quarters: u64| {
-        reported.map(|reported| Memory { source, reported, usable: reported / 4 * quarters })
+/// Returns the bounds that can be read. Only the cgroup's needs `/proc` and `/sys`. `stacks` is added to [`STACKS`].
+pub(super) fn bounds(stacks: u64) -> impl Iterator<Item = Memory> {
+    let bound = |source, reported: u64, taken: u64, socket| {
+        // What is taken is an estimate, which must not leave a running server with nothing.
+        let usable = reported.saturating_sub(taken).max(reported / 4);
+        Memory { source, reported, usable, socket }
+    };
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mapped = |source, resource, field| {
+        let taken = mapped_bytes(&status, field).unwrap_or(RESIDENT) + STACKS + stacks;
+        getrlimit(resource).current.map(|limit| bound(source, limit, taken, None))
     };
     let membership = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let cgroup = cgroup_limit(&membership, Path::new("/sys/fs/cgroup"));
+    let charged = if membership.contains(":memory:") { SOCKET_IN_CGROUP_1 } else { SOCKET };
     [
-        bound("the cgroup's memory limit", cgroup_limit(&membership, Path::new("/sys/fs/cgroup")), 4),
+        cgroup.map(|limit| bound("the cgroup's memory limit", limit, RESIDENT, Some(charged))),
         // The kernel and other programs need some.
-        bound("the host's memory", physical(), 3),
-        // These also count untouched pages, such as most of each thread's stack.
-        bound("the data size limit (ulimit -d)", getrlimit(Resource::Data).current, 3),
+        physical().map(|total| bound("the host's memory", total, RESIDENT + total / 10, Some(SOCKET))),
+        mapped("the data size limit (ulimit -d)", Resource::Data, "VmData:"),
         #[cfg(not(target_os = "openbsd"))]
-        bound("the address space limit (ulimit -v)", getrlimit(Resource::As).current, 3),
+        mapped("the address space limit (ulimit -v)", Resource::As, "VmSize:"),
     ]
     .into_iter()
     .flatten()
+}
+
+/// Reads a size from the text of `/proc/self/status`.
+fn mapped_bytes(status: &str, field: &str) -> Option<u64> {
+    let value = status.lines().find_map(|line| line.strip_prefix(field))?;
+    let kib: u64 = value.strip_suffix("kB")?.trim_ascii().parse().ok()?;
+    Some(kib << 10)
 }
 
 #[cfg(any(target_os = "linux", target_os = "android"))]

@@ -47,8 +47,8 @@ pub const HTTP_OPTIONS: &[ServerOption] = &[
         earlier_name: None,
         group: "HTTP lock API",
         summary: "Limit on HTTP connections",
-        help: "Limit on connections to the HTTP lock API. Each waiting acquire uses one. The default is \
-               lower with less than 900 MB of memory",
+        help: "Limit on connections to the HTTP lock API. Each waiting acquire uses one. Unless it is set, \
+               new connections also wait while memory is short",
         kind: ValueKind::Number(|draft, text| {
             draft.http.max_connections = limit(text)?.get();
             draft.http.is_limit_given = true;

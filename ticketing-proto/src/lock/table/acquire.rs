@@ -15,7 +15,9 @@ use crate::lock::holds::KeyLookup;
 use crate::lock::record::{KeyId, Record, Terms};
 use crate::lock::request::{Kind, Request};
 use crate::lock::results::{Reply, outcome_of};
-use crate::lock::{Acquire, Answer, Asked, Caller, Grant, Journal, Locks as _, Outcome, Resumable, Status};
+use crate::lock::{
+    Acquire, Answer, Asked, Caller, Grant, Journal, Locks as _, Outcome, Resumable, Status, Work,
+};
 use crate::time::Instant;
 
 impl<J: Journal> Table<J> {
@@ -119,7 +121,10 @@ impl<J: Journal> Table<J> {
         // Overdue holds must neither cause a rejection nor stop admission (`AD-1`).
         let count = lookups.len() as u64;
         while self.keys.is_tight_for(count) && self.process_first(now) {}
-        if !self.keys.has_room_for(count) || self.tokens_left() == 0 {
+        if !self.keys.has_room_for(count)
+            || self.tokens_left() == 0
+            || !self.memory.admits(Work::Lock, self.keys.used() as usize)
+        {
             return Status::Busy;
         }
         let mut keys = [KeyId::NONE; MAX_KEYS];

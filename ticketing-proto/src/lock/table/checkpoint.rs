@@ -14,7 +14,7 @@ use crate::lock::record::Record;
 use crate::lock::results::{Pending, Reply};
 use crate::lock::{
     Caller, Change, CheckpointError, Checkpoints, Completion, Detail, Journal, Listing, Locks as _,
-    OperationKind, Receipt, Status,
+    OperationKind, Receipt, Status, Work,
 };
 use crate::time::Instant;
 
@@ -109,7 +109,7 @@ impl<J: Journal> Table<J> {
         }
         let stored = holds.checkpoints.get(key);
         let is_new = stored.is_none();
-        if is_new && holds.checkpoints.len() >= self.max_checkpoints as usize {
+        if is_new && !self.has_room_for_checkpoint() {
             self.statistics.checkpoints_refused += 1;
             return Some(Status::TooManyCheckpoints);
         }
@@ -131,6 +131,13 @@ impl<J: Journal> Table<J> {
             return None;
         }
         Some(Status::Checkpoint)
+    }
+
+    fn has_room_for_checkpoint(&self) -> bool {
+        let stored = &self.leases.holds.checkpoints;
+        stored.len() < self.max_checkpoints as usize
+            && stored.size() < self.memory.max_checkpoints_size
+            && self.memory.admits(Work::Checkpoint, stored.len())
     }
 
     /// Returns the live hold on `key` that has this request id and token, if the caller may use it. Renewals have
@@ -215,6 +222,10 @@ impl<J: Journal> Table<J> {
         let needed = stored.len() + added;
         if added > 0 && needed > limit as usize {
             return Err(CheckpointError::TooMany { limit, needed });
+        }
+        // The gate does not apply, because the import's own buffers may have closed it.
+        if added > 0 && stored.size() >= self.memory.max_checkpoints_size {
+            return Err(CheckpointError::NoMemory);
         }
         from.iter().try_for_each(|(key, _)| self.check_not_held(now, key))?;
         let mut changed = 0;

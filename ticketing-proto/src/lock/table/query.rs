@@ -11,7 +11,7 @@ use crate::lock::describe::Describer;
 use crate::lock::record::Record;
 use crate::lock::results::{Pending, Reply};
 use crate::lock::watchers::Watcher;
-use crate::lock::{Caller, Cancelled, Completion, Detail, Journal, OperationKind, Resumable, Status};
+use crate::lock::{Caller, Cancelled, Completion, Detail, Journal, OperationKind, Resumable, Status, Work};
 use crate::sharing::Version;
 use crate::time::Instant;
 
@@ -51,6 +51,7 @@ impl<J: Journal> Table<J> {
         }
         if self.watchers.len() >= self.max_watchers as usize
             || self.watchers.len_of(connection) >= connection_limit as usize
+            || !self.memory.admits(Work::Watcher, self.watchers.len())
         {
             return Some(Status::Busy);
         }

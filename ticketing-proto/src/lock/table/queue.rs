@@ -16,7 +16,7 @@ use crate::lock::record::{HoldId, KeyId};
 use crate::lock::request::{Kind, Request};
 use crate::lock::results::{Pending, Reply, outcome_of};
 use crate::lock::waiting::{QueuedCopy, Recipient};
-use crate::lock::{Answer, Asked, Completion, Journal, Locks as _, OperationKind, Status};
+use crate::lock::{Answer, Asked, Completion, Journal, Locks as _, OperationKind, Status, Work};
 use crate::sharing::Limit;
 use crate::time::Instant;
 
@@ -43,6 +43,7 @@ impl<J: Journal> Table<J> {
         if self.is_draining
             || !self.has_room_to_wait(now, lookups, request.limit())
             || self.tokens_left() == 0
+            || !self.memory.admits(Work::Waiter, self.waiters.used() as usize)
             || !self.waiting.prepare_timer(request.acquire.wait)
         {
             return Status::Busy;

@@ -21,6 +21,13 @@ impl<L: Locks> Hub<L> {
         self.peers.len()
     }
 
+    /// Returns whether the connection limit refuses or restricts new connections (`AD-4`).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_at_connection_limit(&self) -> bool {
+        self.admission.is_full(&self.peers, &self.limits)
+    }
+
     /// Returns the number of unauthenticated connections (`AU-8`).
     #[must_use]
     pub const fn unauthenticated(&self) -> usize {
@@ -75,9 +82,7 @@ impl<L: Locks> Hub<L> {
             Role::Active if self.locks.is_unrecorded() => NotReady::NotRecorded,
             Role::Active if acquires.is_closed => NotReady::TooManyAcquires,
             Role::Active if keys.is_closed => NotReady::TooManyKeys,
-            Role::Active
-                if self.admission.has_reserve && self.admission.is_full(&self.peers, &self.limits) =>
-            {
+            Role::Active if self.admission.has_reserve && self.is_at_connection_limit() => {
                 NotReady::TooManyConnections
             }
             Role::Active => return Ok(()),

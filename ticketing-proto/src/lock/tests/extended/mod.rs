@@ -6,6 +6,7 @@ mod encoding;
 mod failover;
 mod finishing;
 mod history;
+mod memory;
 mod renewal;
 mod resume;
 

@@ -1,0 +1,67 @@
+//! A server that refuses work names the cause, and stays ready.
+
+use std::process::Command;
+
+use crate::input::assert_exit;
+use crate::operate::AdminServer;
+use crate::support::{Evidence, Wire, eventually, program, stdout, ticketing};
+
+fn is_refusing(fixture: &AdminServer, cause: &str) -> bool {
+    fixture.get("/metrics").1.contains(&format!("\nticketing_refusing{{cause=\"{cause}\"}} 1\n"))
+}
+
+#[track_caller]
+fn assert_ready_with(fixture: &AdminServer, remark: &str) {
+    let status = fixture.run(&["status"]);
+    assert!(status.status.success() && stdout(&status).contains(&format!(", ready: {remark}")), "{status:?}");
+    assert_eq!(fixture.get("/readyz").0, 200);
+}
+
+#[test]
+fn the_connection_limit_is_reported() {
+    let fixture = AdminServer::start(&["--max-connections", "2"]);
+    let address = fixture.server.address();
+    let open = [Wire::connect(&address, b""), Wire::connect(&address, b"")];
+    assert_ready_with(&fixture, "max-connections is reached");
+    assert!(is_refusing(&fixture, "connections") && !is_refusing(&fixture, "memory"));
+    for subcommand in ["ping", "bench"] {
+        let output = ticketing(subcommand).args(["-s", &address]).output().expect("it starts");
+        assert_exit(&output, 69, "--max-connections");
+    }
+
+    drop(open);
+    eventually("the limit is no longer reported", || !is_refusing(&fixture, "connections"));
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "the limit covers the heap only on Linux")]
+fn a_shortage_of_memory_is_reported() {
+    let mut command = Command::new("sh");
+    command.args(["-c", "ulimit -d 49152; exec \"$0\" serve \"$@\""]).arg(program());
+    // The stack of each thread counts towards the limit.
+    command.env_clear().env("TOKIO_WORKER_THREADS", "1");
+    let fixture = AdminServer::spawn(command, Evidence::new(), &[]);
+    let mut wire = Wire::connect(&fixture.server.address(), b"");
+    let mut held = Vec::new();
+    let mut is_refused = false;
+    while !is_refused {
+        let keys = Vec::from_iter((held.len()..).take(100).map(|number| format!("{number:0128}")));
+        keys.iter().zip(1..).for_each(|(key, owner)| wire.acquire(0, 250, owner, key));
+        for key in keys {
+            match wire.acquired(&key) {
+                (_, Some(token)) => held.push((token, key)),
+                (_, None) => is_refused = true,
+            }
+        }
+    }
+    let remark = "memory is short (the data size limit (ulimit -d) is 48 MiB)";
+    assert_ready_with(&fixture, remark);
+    assert!(is_refusing(&fixture, "memory") && !is_refusing(&fixture, "connections"));
+    eventually("a warning", || fixture.evidence.read("log").contains(remark));
+
+    for batch in held.chunks(100) {
+        batch.iter().for_each(|(token, key)| wire.release(*token, key));
+        batch.iter().for_each(|(_, key)| assert_eq!(wire.released(key), b'R'));
+    }
+    eventually("the shortage is no longer reported", || !is_refusing(&fixture, "memory"));
+}

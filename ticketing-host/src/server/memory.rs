@@ -1,0 +1,262 @@
+//! The process's count of the memory in use, and the gate that refuses new work while it is short (`AD-4`).
+//!
+//! The binaries' allocator feeds the count, and they install the gate if they have little memory. Resident size would
+//! not do, because it does not fall.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicUsize};
+use std::sync::{Mutex, OnceLock};
+use std::time::{Duration, Instant};
+
+use ticketing_proto::lock::{MemoryGate, Work};
+use tracing::warn;
+
+use super::stream::lock;
+
+/// How long the gate stays closed once the use is below its upper mark. Checkpoints and retained capacity can keep
+/// the use above the lower mark for ever.
+const MAX_HYSTERESIS: Duration = Duration::from_secs(5);
+
+static USED: AtomicIsize = AtomicIsize::new(0);
+static GATE: OnceLock<Gate> = OnceLock::new();
+
+/// Adds to the count.
+#[inline]
+pub fn count(bytes: isize) {
+    if bytes != 0 {
+        USED.fetch_add(bytes, Relaxed);
+    }
+}
+
+fn used() -> usize {
+    USED.load(Relaxed).max(0).cast_unsigned()
+}
+
+/// Adds a connection's constant to the count until it is dropped.
+#[derive(Debug)]
+pub struct SocketMemory(i16);
+
+impl SocketMemory {
+    /// Counts a connection to the lock protocol.
+    #[must_use]
+    pub fn tcp() -> Self {
+        Self::new(GATE.get().map_or(0, |gate| gate.budget.socket))
+    }
+
+    /// Counts an HTTP connection.
+    #[must_use]
+    pub fn http() -> Self {
+        Self::new(GATE.get().map_or(0, |gate| gate.budget.http_socket))
+    }
+
+    fn new(bytes: i16) -> Self {
+        count(bytes.into());
+        Self(bytes)
+    }
+}
+
+impl Drop for SocketMemory {
+    fn drop(&mut self) {
+        count((-self.0).into());
+    }
+}
+
+/// The memory that a server may use.
+#[derive(Debug)]
+pub struct Budget {
+    /// The bytes for the heap and the sockets.
+    pub bytes: usize,
+    /// The bytes that an idle socket takes from them.
+    pub socket: i16,
+    /// The same for HTTP, less the part of its buffers that takes no memory.
+    pub http_socket: i16,
+    /// Describes the bound on the memory, for messages.
+    pub cause: String,
+    /// The kinds that have an explicit limit.
+    pub exempt: Vec<Work>,
+    /// Returns the allocator's free pages to the OS.
+    pub trim: fn(),
+}
+
+impl Budget {
+    /// Makes this the budget of the process, unless that has one, and returns the gate for its servers.
+    #[must_use]
+    pub fn install(self) -> MemoryGate {
+        let gate = GATE.get_or_init(|| Gate::new(self));
+        MemoryGate { has_room: Some(has_room), max_checkpoints_size: gate.max_checkpoints_size() }
+    }
+}
+
+fn has_room(work: Work) -> bool {
+    GATE.get().is_none_or(|gate| gate.has_room(work, used(), Instant::now))
+}
+
+/// Returns whether more than half of the budget is in use, so that a copy of the state may not fit.
+#[must_use]
+pub fn is_half_used() -> bool {
+    GATE.get().is_some_and(|gate| used() > gate.budget.bytes / 2)
+}
+
+/// Describes what the server refuses for lack of memory, if anything.
+pub(super) fn shortage(checkpoints_size: usize) -> Option<String> {
+    GATE.get()?.shortage(used(), checkpoints_size, Instant::now())
+}
+
+struct Gate {
+    budget: Budget,
+    closes_at: usize,
+    opens_below: usize,
+    /// Holders must be able to reconnect while the gate is closed.
+    connections_stop_at: usize,
+    is_closed: AtomicBool,
+    /// When the use was last seen at the upper mark.
+    full_at: Mutex<Option<Instant>>,
+    /// The use at the last trim.
+    trimmed_at: AtomicUsize,
+}
+
+impl Gate {
+    const fn new(budget: Budget) -> Self {
+        // With the marks of `AD-1`, a quarter of the budget remains for connections, finished ids and the final save.
+        let limit = budget.bytes / 6 * 5;
+        Self {
+            closes_at: limit / 10 * 9,
+            opens_below: limit / 4 * 3,
+            connections_stop_at: budget.bytes / 10 * 9,
+            is_closed: AtomicBool::new(false),
+            full_at: Mutex::new(None),
+            trimmed_at: AtomicUsize::new(0),
+            budget,
+        }
+    }
+
+    /// Checkpoints may take half of the budget. Their store, or a leader's replica, has a second copy.
+    fn max_checkpoints_size(&self) -> usize {
+        if self.budget.exempt.contains(&Work::Checkpoint) { usize::MAX } else { self.budget.bytes / 4 }
+    }
+
+    fn has_room(&self, work: Work, used: usize, now: impl FnOnce() -> Instant) -> bool {
+        // The count omits free memory, but sockets and other threads cannot use that while the allocator keeps it.
+        if used.abs_diff(self.trimmed_at.load(Relaxed)) > self.budget.bytes / 16 {
+            self.trimmed_at.store(used, Relaxed);
+            (self.budget.trim)();
+        }
+        if used < self.closes_at && !self.is_closed.load(Relaxed) {
+            return true;
+        }
+        self.update(used, now());
+        !self.refuses(work, used)
+    }
+
+    #[cold]
+    fn update(&self, used: usize, now: Instant) {
+        let mut full_at = lock(&self.full_at);
+        let was_full = full_at.is_some_and(|at| now < at + MAX_HYSTERESIS);
+        if used >= self.closes_at {
+            *full_at = Some(now);
+            self.is_closed.store(true, Relaxed);
+            if !was_full && let Some(shortage) = self.describe(used) {
+                warn!("{shortage}; add memory or reduce the load");
+            }
+        } else if used < self.opens_below || !was_full {
+            self.is_closed.store(false, Relaxed);
+        }
+    }
+
+    fn refuses(&self, work: Work, used: usize) -> bool {
+        match work {
+            _ if self.budget.exempt.contains(&work) => false,
+            Work::Connection | Work::HttpConnection => used >= self.connections_stop_at,
+            _ => self.is_closed.load(Relaxed),
+        }
+    }
+
+    fn shortage(&self, used: usize, checkpoints_size: usize, now: Instant) -> Option<String> {
+        self.update(used, now);
+        let is_full = checkpoints_size >= self.max_checkpoints_size();
+        let cause = &self.budget.cause;
+        self.describe(used).or_else(|| {
+            is_full.then(|| format!("checkpoints take half of the memory ({cause}), so new ones are refused"))
+        })
+    }
+
+    fn describe(&self, used: usize) -> Option<String> {
+        let kinds = [
+            (Work::Lock, "locks"),
+            (Work::Waiter, "waiters"),
+            (Work::Watcher, "watchers"),
+            (Work::Checkpoint, "checkpoints"),
+            (Work::Connection, "connections"),
+        ];
+        let refused = kinds.into_iter().filter(|&(work, _)| self.refuses(work, used));
+        let names = Vec::from_iter(refused.map(|(_, name)| name)).join(", ");
+        let cause = &self.budget.cause;
+        (!names.is_empty()).then(|| format!("memory is short ({cause}), so new work is refused: {names}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn gate(exempt: &[Work]) -> Gate {
+        let cause = "the cap is 1 MiB".to_owned();
+        Gate::new(Budget {
+            bytes: 1200,
+            socket: 0,
+            http_socket: 0,
+            cause,
+            exempt: exempt.to_vec(),
+            trim: || {},
+        })
+    }
+
+    #[test]
+    fn closes_at_the_upper_mark_and_opens_below_the_lower() {
+        let gate = gate(&[]);
+        let now = Instant::now();
+        let results = [899, 900, 750, 749, 899].map(|used| gate.has_room(Work::Lock, used, || now));
+        assert_eq!(results, [true, false, false, true, true]);
+    }
+
+    #[test]
+    fn memory_that_stays_between_the_marks_does_not_keep_the_gate_closed() {
+        let gate = gate(&[]);
+        let start = Instant::now();
+        assert!(!gate.has_room(Work::Lock, 900, || start));
+        assert!(!gate.has_room(Work::Lock, 900, || start + MAX_HYSTERESIS));
+        assert!(!gate.has_room(Work::Lock, 800, || start + MAX_HYSTERESIS));
+        assert_eq!(gate.shortage(800, 0, start + 2 * MAX_HYSTERESIS), None);
+        assert!(gate.has_room(Work::Lock, 800, || start + 2 * MAX_HYSTERESIS));
+    }
+
+    #[test]
+    fn connections_are_refused_last() {
+        let gate = gate(&[]);
+        for work in [Work::Connection, Work::HttpConnection] {
+            assert_eq!(
+                [1079, 1080, 1079].map(|used| gate.has_room(work, used, Instant::now)),
+                [true, false, true]
+            );
+        }
+    }
+
+    #[test]
+    fn an_explicit_limit_exempts_only_its_kind() {
+        let gate = gate(&[Work::Lock, Work::Checkpoint]);
+        assert!(gate.has_room(Work::Lock, 2000, Instant::now));
+        assert!(!gate.has_room(Work::Waiter, 2000, Instant::now));
+        assert_eq!(
+            gate.shortage(2000, 0, Instant::now()).unwrap(),
+            "memory is short (the cap is 1 MiB), so new work is refused: waiters, watchers, connections"
+        );
+        assert_eq!(gate.shortage(0, 2000, Instant::now()), None);
+    }
+
+    #[test]
+    fn full_checkpoints_are_reported_while_the_gate_is_open() {
+        let gate = gate(&[]);
+        assert_eq!(gate.shortage(600, 299, Instant::now()), None);
+        assert!(gate.shortage(600, 300, Instant::now()).unwrap().starts_with("checkpoints take half"));
+    }
+}
