@@ -117,12 +117,13 @@ struct Gate {
 
 impl Gate {
     const fn new(budget: Budget) -> Self {
-        // With the marks of `AD-1`, a quarter of the budget remains for connections, finished ids and the final save.
-        let limit = budget.bytes / 6 * 5;
+        // The upper mark of `AD-1` is then safely above two thirds of the budget. The rest is for connections, and for
+        // what cannot be refused: finished ids, replies and the save at shutdown.
+        let limit = budget.bytes / 5 * 4;
         Self {
             closes_at: limit / 10 * 9,
             opens_below: limit / 4 * 3,
-            connections_stop_at: budget.bytes / 10 * 9,
+            connections_stop_at: budget.bytes / 20 * 17,
             is_closed: AtomicBool::new(false),
             full_at: Mutex::new(None),
             trimmed_at: AtomicUsize::new(0),
@@ -202,7 +203,7 @@ mod tests {
     fn gate(exempt: &[Work]) -> Gate {
         let cause = "the cap is 1 MiB".to_owned();
         Gate::new(Budget {
-            bytes: 1200,
+            bytes: 1000,
             socket: 0,
             http_socket: 0,
             cause,
@@ -215,7 +216,7 @@ mod tests {
     fn closes_at_the_upper_mark_and_opens_below_the_lower() {
         let gate = gate(&[]);
         let now = Instant::now();
-        let results = [899, 900, 750, 749, 899].map(|used| gate.has_room(Work::Lock, used, || now));
+        let results = [719, 720, 600, 599, 719].map(|used| gate.has_room(Work::Lock, used, || now));
         assert_eq!(results, [true, false, false, true, true]);
     }
 
@@ -223,11 +224,11 @@ mod tests {
     fn memory_that_stays_between_the_marks_does_not_keep_the_gate_closed() {
         let gate = gate(&[]);
         let start = Instant::now();
-        assert!(!gate.has_room(Work::Lock, 900, || start));
-        assert!(!gate.has_room(Work::Lock, 900, || start + MAX_HYSTERESIS));
-        assert!(!gate.has_room(Work::Lock, 800, || start + MAX_HYSTERESIS));
-        assert_eq!(gate.shortage(800, 0, start + 2 * MAX_HYSTERESIS), None);
-        assert!(gate.has_room(Work::Lock, 800, || start + 2 * MAX_HYSTERESIS));
+        assert!(!gate.has_room(Work::Lock, 720, || start));
+        assert!(!gate.has_room(Work::Lock, 720, || start + MAX_HYSTERESIS));
+        assert!(!gate.has_room(Work::Lock, 650, || start + MAX_HYSTERESIS));
+        assert_eq!(gate.shortage(650, 0, start + 2 * MAX_HYSTERESIS), None);
+        assert!(gate.has_room(Work::Lock, 650, || start + 2 * MAX_HYSTERESIS));
     }
 
     #[test]
@@ -235,7 +236,7 @@ mod tests {
         let gate = gate(&[]);
         for work in [Work::Connection, Work::HttpConnection] {
             assert_eq!(
-                [1079, 1080, 1079].map(|used| gate.has_room(work, used, Instant::now)),
+                [849, 850, 849].map(|used| gate.has_room(work, used, Instant::now)),
                 [true, false, true]
             );
         }
@@ -256,7 +257,7 @@ mod tests {
     #[test]
     fn full_checkpoints_are_reported_while_the_gate_is_open() {
         let gate = gate(&[]);
-        assert_eq!(gate.shortage(600, 299, Instant::now()), None);
-        assert!(gate.shortage(600, 300, Instant::now()).unwrap().starts_with("checkpoints take half"));
+        assert_eq!(gate.shortage(600, 249, Instant::now()), None);
+        assert!(gate.shortage(600, 250, Instant::now()).unwrap().starts_with("checkpoints take half"));
     }
 }

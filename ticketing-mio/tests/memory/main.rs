@@ -46,12 +46,11 @@ fn survives_floods_and_restarts(cap: &Cap) {
         let dir = tempfile::tempdir().expect("a directory");
         let server = Server::start(cap, dir.path(), &[]);
         let mut holder = Holder::acquire(server.connect());
-        let peers = fill(&server, flood);
+        let _peers = fill(&server, flood);
         holder.peer = server.connect();
         holder.renew();
         println!("{name}: peak {} KiB", server.peak_kib());
         flood_together(&server, &mut holder);
-        drop(peers);
         assert!(server.stop(Signal::SIGTERM).success(), "the full server saves its state");
 
         let server = Server::start(cap, dir.path(), &[]);

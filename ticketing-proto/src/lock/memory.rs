@@ -11,6 +11,8 @@ pub enum Work {
     Watcher,
     /// The first checkpoint of a key.
     Checkpoint,
+    /// The record of a wait in the history.
+    Event,
     /// A connection to the lock protocol.
     Connection,
     /// A connection to the HTTP API.

@@ -7,6 +7,8 @@ use rustix::process::{Resource, getrlimit};
 
 /// The memory for the code in use, the touched parts of the stacks, and the page tables.
 const RESIDENT: u64 = 2 << 20;
+/// An allowance for the free parts of the heap, which stay mapped.
+const GAPS: u64 = 3 << 20;
 /// The size of the thread stacks of `ticketing-mio`.
 const STACKS: u64 = 10 << 20;
 /// The kernel's memory for an idle socket.
@@ -36,7 +38,7 @@ pub(super) fn bounds(stacks: u64) -> impl Iterator<Item = Memory> {
     };
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mapped = |source, resource, field| {
-        let taken = mapped_bytes(&status, field).unwrap_or(RESIDENT) + STACKS + stacks;
+        let taken = mapped_bytes(&status, field).unwrap_or(RESIDENT) + GAPS + STACKS + stacks;
         getrlimit(resource).current.map(|limit| bound(source, limit, taken, None))
     };
     let membership = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();

@@ -8,9 +8,9 @@ use super::release::End;
 use crate::checkpoint::Checkpoint;
 use crate::id::Token;
 use crate::key::KeyRef;
-use crate::lock::Journal;
 use crate::lock::history::{Ending, LONG_WAIT, MIN_DURATION, Notable};
 use crate::lock::record::{KeyId, Record};
+use crate::lock::{Journal, Work};
 use crate::sharing::Holder;
 use crate::time::Instant;
 
@@ -139,6 +139,10 @@ impl<J: Journal> Table<J> {
         // The part of a resumed wait that this table saw may be short.
         if waited < self.history.min_wait && !(self.history.has_waits() && self.waiting.has_rejoined(waiter))
         {
+            return;
+        }
+        // A shutdown ends all waits in one call, and an event is several times as large as its waiter.
+        if !self.memory.admits(Work::Event, self.history.events.len()) {
             return;
         }
         let duration = Duration::from_nanos(waited);

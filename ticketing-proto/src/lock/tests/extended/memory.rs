@@ -78,3 +78,18 @@ fn checkpoints_stop_at_their_size_until_one_is_forgotten() {
     node.locks.forget_checkpoint(node.now, key("1")).unwrap();
     assert_eq!(advance(&mut node, 2, 0), None);
 }
+
+#[test]
+fn many_waits_that_end_together_leave_few_events() {
+    let mut node = limited(MemoryGate { has_room: Some(|work| work != Work::Event), ..CLOSED });
+    node.locks.keep_history();
+    granted(node.acquire(copy(1000, &["held"])));
+    for number in 1..=2 * ADMITTED {
+        queued(node.acquire(copy(number, &["held"])));
+    }
+    node.pass(secs(2));
+    for number in 1..=2 * ADMITTED {
+        node.locks.disconnect(node.now, ConnectionId::new(number), drop);
+    }
+    assert_eq!(node.locks.take_history().len(), MemoryGate::ALWAYS_ADMITTED);
+}
