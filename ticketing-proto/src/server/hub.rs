@@ -97,8 +97,13 @@ impl Hub {
     }
 
     /// Extends the token range to `last`. The range never shrinks.
+    ///
+    /// A hub that is [restored](Self::restore) issues the new tokens only as its writes reserve them.
     pub fn extend_tokens(&mut self, last: Token) {
-        self.locks.extend_tokens(last);
+        match &mut self.storage {
+            Some(storage) => storage.extend_tokens(&mut self.locks, last),
+            None => self.locks.extend_tokens(last),
+        }
     }
 }
 
@@ -276,6 +281,9 @@ impl<L: Locks> Hub<L> {
     /// (`CL-10`).
     ///
     /// Extended and V3 connections stay open in all these cases, and get one reply per request.
+    ///
+    /// **This cancels any quarantine, including that of [`restore`](Self::restore).** If it makes the node active
+    /// early, a key that was granted before the restart can get a second holder.
     pub fn set_role(&mut self, now: Instant, role: Role) {
         let now = self.advance_clock(now);
         self.quarantined_until = None;
@@ -293,7 +301,13 @@ impl<L: Locks> Hub<L> {
 
     /// Keeps the node inactive until `until`, so that locks granted before a restart can expire. Calling
     /// [`set_role`](Self::set_role) cancels the quarantine.
+    ///
+    /// A [restored](Self::restore) hub that is already in quarantine keeps the later deadline. `until` is not stored.
     pub fn quarantine(&mut self, now: Instant, until: Instant) {
+        let until = match self.quarantined_until {
+            Some(current) if self.storage.is_some() => current.max(until),
+            _ => until,
+        };
         self.set_role(now, Role::NotActive);
         self.quarantined_until = Some(until);
     }

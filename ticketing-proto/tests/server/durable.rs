@@ -4,7 +4,7 @@ mod crashes;
 
 use ticketing_proto::limits::{Lease, Limits};
 use ticketing_proto::lock::{Checkpoints, Holds, Malformed, TokenRange};
-use ticketing_proto::server::{Hub, NotReady, ServerConfig, Store, StoreResult, Stored};
+use ticketing_proto::server::{Hub, NotReady, Role, ServerConfig, Store, StoreResult, Stored};
 
 use crate::messages::*;
 use crate::rig::{Id, Rig, START, config, millis, secs, token};
@@ -113,6 +113,41 @@ fn a_crash_starts_a_quarantine_that_another_crash_does_not_end() {
         rig.call(id, &acquire(2, 3, "k")),
         format!("acquired id=2 token={} queued_ms=0", 2 * BLOCK + 1)
     );
+}
+
+#[test]
+fn the_later_of_two_quarantines_applies_in_either_order() {
+    let (_, _, disk) = holding();
+    for (disk, own, expected) in [(Some(&disk[..]), 2, 30), (Some(&disk[..]), 250, 250), (None, 250, 250)] {
+        for is_restored_first in [false, true] {
+            let mut rig = Rig::new();
+            let quarantine = |hub: &mut Hub| hub.quarantine(START, START + secs(own));
+            if !is_restored_first {
+                rig.change(quarantine);
+            }
+            rig.change(|hub| hub.restore(START, disk.map_or(Stored::Nothing, Stored::Snapshot))).unwrap();
+            if is_restored_first {
+                rig.change(quarantine);
+            }
+            rig.store();
+            assert_eq!(rig.readiness(), Err(NotReady::Quarantined { secs: expected }));
+            rig.change(|hub| hub.set_role(START, Role::Active));
+            assert_eq!(rig.readiness(), Ok(()), "`set_role` overrides both");
+        }
+    }
+}
+
+#[test]
+fn an_extended_token_range_is_reserved_before_it_is_used() {
+    let tokens = TokenRange { next: token(1), last: token(9) };
+    let (mut rig, _) =
+        restore_with(ServerConfig { tokens, ..config("", Limits::default()) }, Stored::Nothing);
+    rig.store();
+    rig.change(|hub| hub.extend_tokens(token(20)));
+    rig.change(|hub| hub.extend_tokens(token(15)));
+    assert_eq!(rig.server.hub().tokens_left(), 9);
+    rig.store();
+    assert_eq!(rig.server.hub().tokens_left(), 20);
 }
 
 #[test]
@@ -262,6 +297,14 @@ fn in_parts_a_slow_write_of_checkpoints_delays_no_lease() {
     assert!(rig.poll_store().is_none(), "retries are paced");
     rig.advance(millis(500));
     assert!(matches!(rig.poll_store(), Some(Store::Checkpoints { .. })));
+}
+
+/// The deprecated recorder of `ticketing-host` does this.
+#[test]
+fn in_parts_the_host_can_add_tokens_that_it_has_reserved() {
+    let (mut rig, _) = in_parts(9);
+    rig.change(|hub| hub.extend_tokens(token(20)));
+    assert_eq!(rig.server.hub().tokens_left(), 20);
 }
 
 #[test]

@@ -18,7 +18,12 @@ impl<L: Locks + BorrowMut<Table>> Hub<L> {
     ///
     /// - Tokens continue above every earlier one, and stay within [`ServerConfig::tokens`](crate::server::ServerConfig).
     /// - After a clean shutdown, the holds are restored, even if they exceed the admission limits.
-    /// - After a crash, the server grants nothing until every earlier lease has expired (the quarantine).
+    /// - After a crash, the server grants nothing until every earlier lease has expired (the quarantine). A call of
+    ///   [`quarantine`](Self::quarantine), before or after this one, can only lengthen that time.
+    ///
+    /// The server becomes active by itself. **[`set_role`](Self::set_role) overrides the quarantine, so that a key can
+    /// get a second holder.** Changing the table's tokens or persistence through [`with`](Self::with) also voids these
+    /// guarantees.
     ///
     /// Only one server may use the storage at a time, and an older copy must never replace its contents.
     ///
@@ -56,10 +61,10 @@ impl<L: Locks + BorrowMut<Table>> Hub<L> {
         }
         let restored = Storage::restore(now, self.locks.borrow_mut(), stored);
         let (storage, quarantine) = restored.inspect_err(|_| self.set_role(now, Role::NotActive))?;
+        let storage = self.storage.insert(storage);
         if storage.is_starting() || !quarantine.is_zero() {
             self.quarantine(now, now + quarantine);
         }
-        self.storage = Some(storage);
         Ok(())
     }
 

@@ -121,6 +121,14 @@ impl Storage {
         matches!(self.layout, Layout::Snapshots(Snapshots { durable: Stage::Restored, .. }))
     }
 
+    /// Extends the token range to `last`. A host that stores parts has reserved those tokens itself.
+    pub(in crate::server) fn extend_tokens(&mut self, table: &mut Table, last: Token) {
+        match &mut self.layout {
+            Layout::Parts { .. } => table.extend_tokens(last),
+            Layout::Snapshots(snapshots) => snapshots.ceiling = snapshots.ceiling.max(last.value()),
+        }
+    }
+
     /// Starts the next write. `is_drained` means that no client can change the holds any more.
     pub(in crate::server) fn poll(
         &mut self,

@@ -8,7 +8,7 @@ use ticketing_proto::server::{Store, StoreResult, Stored};
 
 use super::{lease, restore};
 use crate::messages::{acquire_with, advance, release, renew, replies};
-use crate::rig::{Id, Rig, millis, secs};
+use crate::rig::{Id, Rig, millis, secs, token};
 
 const KEYS: [&str; 2] = ["a", "b"];
 /// The lease that [`renew`] requests.
@@ -31,6 +31,9 @@ enum Step {
         is_read: bool,
     },
     Wait(Duration),
+    Quarantine(Duration),
+    /// Extends the token range this far beyond the highest token.
+    ExtendTokens(u64),
     /// Ends the write in flight, and starts the next one.
     Write {
         is_written: bool,
@@ -52,6 +55,8 @@ fn step() -> impl Strategy<Value = Step> {
         1 => key().prop_map(|key| Step::Release { key }),
         4 => (key(), any::<bool>()).prop_map(|(key, is_read)| Step::Advance { key, is_read }),
         4 => prop_oneof![4 => 0..3_000_u64, 3 => 0..40_000_u64, 1 => Just(650_000)].prop_map(|span| Step::Wait(millis(span))),
+        1 => (0..3_000_u64).prop_map(|span| Step::Quarantine(millis(span))),
+        2 => prop_oneof![1..10_u64, Just(1 << 40)].prop_map(Step::ExtendTokens),
         12 => (mostly(), mostly()).prop_map(|(is_written, is_synced)| Step::Write { is_written, is_synced }),
         2 => any::<(bool, bool)>().prop_map(|(is_clean, is_written)| Step::Restart { is_clean, is_written }),
     ]
@@ -118,6 +123,13 @@ impl World {
             Step::Wait(span) => {
                 self.rig.advance(span);
                 self.now += span;
+            }
+            Step::Quarantine(span) => {
+                let now = self.rig.now;
+                self.rig.change(|hub| hub.quarantine(now, now + span));
+            }
+            Step::ExtendTokens(count) => {
+                self.rig.change(|hub| hub.extend_tokens(token(self.highest + count)))
             }
             Step::Write { is_written, is_synced } => self.write(is_written, is_synced),
             Step::Restart { is_clean, is_written } => self.restart(is_clean, is_written),
