@@ -59,8 +59,7 @@ pub mod internal {
     use std::sync::Arc;
 
     pub use super::addresses::{Addresses, split_addresses};
-    pub use super::default_server::fall_back_to_default;
-    pub use super::environment::config_from_env;
+    pub use super::environment::{Inherited, config_from_env};
     #[expect(deprecated, reason = "kept for compatibility")]
     pub use super::once::compat::{
         Verdict, enter_job, enter_scope, leave_job, leave_scope, report_stop, unless_panicked,

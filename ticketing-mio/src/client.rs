@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mio::{Events, Poll, Registry, Token, Waker};
-use ticketing_host::client::internal::SecretLoader;
+use ticketing_host::client::internal::{Inherited, SecretLoader};
 use ticketing_host::client::{self as host, ClientClosed, internal};
 use ticketing_host::thread;
 use ticketing_proto::client::{
@@ -244,7 +244,7 @@ pub struct ClientBuilder {
     secret_loader: Option<SecretLoader>,
     resolver: Option<Resolver>,
     base_protocol: bool,
-    has_default_server: bool,
+    inherited: Inherited,
 }
 
 impl ClientBuilder {
@@ -256,7 +256,7 @@ impl ClientBuilder {
             secret_loader: None,
             resolver: None,
             base_protocol: false,
-            has_default_server: false,
+            inherited: Inherited::default(),
         }
     }
 
@@ -268,11 +268,14 @@ impl ClientBuilder {
     /// Fails if a variable is empty or invalid, or its file is unusable. The message names the variable, and never
     /// shows the secret.
     pub fn from_env() -> io::Result<Self> {
-        let (config, secret_loader) = internal::config_from_env()?;
-        Ok(Self { config, secret_loader, has_default_server: true, ..Self::new() })
+        let (config, inherited) = internal::config_from_env()?;
+        Ok(Self { config, inherited, ..Self::new() })
     }
 
     /// Adds a server address as `host:port`, or several separated by commas.
+    ///
+    /// The first address replaces those [from the environment](Self::from_env). The client logs a warning if that drops
+    /// any.
     ///
     /// The client opens two connections to a single address. It treats several addresses as nodes of one
     /// cluster and opens one connection to each (`CC-1`). Include nodes that you plan to add later.
@@ -298,7 +301,10 @@ impl ClientBuilder {
     }
 
     /// Sets the shared secret for authentication. The default is empty (`AU-2`).
+    ///
+    /// It replaces the secret [from the environment](Self::from_env), whose file is then never read again.
     pub fn secret(mut self, secret: Secret) -> Self {
+        self.inherited.secret_loader = None;
         self.config.secret = secret;
         self
     }
@@ -401,9 +407,8 @@ impl ClientBuilder {
         tokens: Range<usize>,
         waker: Arc<Waker>,
     ) -> io::Result<(Client, EmbeddedClient)> {
-        let Self { mut config, secret_loader, resolver, base_protocol, has_default_server } = self;
-        let expects_secret =
-            has_default_server && internal::fall_back_to_default(&mut config.addresses, &config.secret);
+        let Self { mut config, secret_loader, resolver, base_protocol, inherited } = self;
+        let expects_secret = inherited.complete(&mut config.addresses, &config.secret);
         let addresses = config.addresses.clone();
         let invalid = |error: ConfigError| io::Error::new(io::ErrorKind::InvalidInput, error);
         let start = if base_protocol { internal::start } else { internal::start_extended };
@@ -414,7 +419,7 @@ impl ClientBuilder {
         if expects_secret {
             shared.expect_secret();
         }
-        if let Some(loader) = secret_loader {
+        if let Some(loader) = secret_loader.or(inherited.secret_loader) {
             shared.set_secret_loader(loader);
         }
         let driver = EmbeddedClient::new(Arc::clone(&shared), addresses, resolver, registry, tokens, waker)?;
@@ -430,6 +435,9 @@ impl Default for ClientBuilder {
 
 impl fmt::Debug for ClientBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ClientBuilder").field("config", &self.config).finish_non_exhaustive()
+        f.debug_struct("ClientBuilder")
+            .field("config", &self.config)
+            .field("inherited", &self.inherited)
+            .finish_non_exhaustive()
     }
 }

@@ -19,7 +19,7 @@ const FILES: [&str; 4] = ["client.toml", "client.env", "env", "client/client.tom
 ///
 /// Returns whether the handshake must decide instead; see [`expect_secret`](super::shared::Shared::expect_secret).
 #[must_use]
-pub fn fall_back_to_default(addresses: &mut Vec<Box<str>>, secret: &Secret) -> bool {
+pub(super) fn fall_back_to_default(addresses: &mut Vec<Box<str>>, secret: &Secret) -> bool {
     if !addresses.is_empty() {
         return false;
     }

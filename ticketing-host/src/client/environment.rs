@@ -1,15 +1,17 @@
 //! Reads a client's configuration from the environment variables of the `ticketing` CLI.
 
-use std::env;
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
 use std::path::Path;
+use std::{env, mem};
 
 use ticketing_proto::client::BrokerConfig;
 use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::Secret;
+use tracing::warn;
 
+use super::default_server::fall_back_to_default;
 use super::reload::SecretLoader;
 use crate::input::{parse_server_address, read_secret};
 
@@ -21,13 +23,45 @@ const TLS: &str = "TICKETING_TLS";
 const TLS_CA: &str = "TICKETING_TLS_CA";
 const TLS_NAME: &str = "TICKETING_TLS_NAME";
 
-/// Returns the configuration in the process environment, and a loader if the secret is in a file. It has no
-/// address if `TICKETING_SERVERS` is not set.
+/// The settings from the environment that a builder keeps apart from its explicit ones, which replace them.
+#[derive(Default, Debug)]
+pub struct Inherited {
+    /// `None` if the builder does not use the environment.
+    addresses: Option<Vec<Box<str>>>,
+    /// Reads `TICKETING_SECRET_FILE` again.
+    pub secret_loader: Option<SecretLoader>,
+}
+
+impl Inherited {
+    /// Supplies the environment's servers or the default one, unless there are explicit `addresses`.
+    ///
+    /// Returns whether to [expect a secret](super::shared::Shared::expect_secret).
+    #[must_use]
+    pub fn complete(&self, addresses: &mut Vec<Box<str>>, secret: &Secret) -> bool {
+        let Some(inherited) = &self.addresses else { return false };
+        if addresses.is_empty() {
+            addresses.clone_from(inherited);
+        }
+        let is_used = |address: &str| addresses.iter().any(|used| used.eq_ignore_ascii_case(address));
+        if !inherited.iter().all(|address| is_used(address)) {
+            warn!(
+                "using {} in place of {SERVERS}={}, because the program sets its own addresses; list every node there",
+                addresses.join(","),
+                inherited.join(",")
+            );
+        }
+        fall_back_to_default(addresses, secret)
+    }
+}
+
+/// Returns the process environment's secret and TLS settings as a configuration without addresses, and the rest.
 ///
 /// # Errors
 /// See [`ClientBuilder::from_env`](super::ClientBuilder::from_env).
-pub fn config_from_env() -> io::Result<(BrokerConfig, Option<SecretLoader>)> {
-    Environment(|name: &str| env::var_os(name)).config()
+pub fn config_from_env() -> io::Result<(BrokerConfig, Inherited)> {
+    let (mut config, secret_loader) = Environment(|name: &str| env::var_os(name)).config()?;
+    let addresses = Some(mem::take(&mut config.addresses));
+    Ok((config, Inherited { addresses, secret_loader }))
 }
 
 /// A function that looks up a variable.

@@ -24,9 +24,8 @@ use ticketing_proto::wire::extended::Features;
 use super::addresses::split_addresses;
 use super::call::Call;
 use super::connect::{Resolver, TcpConnector, blocking_resolver};
-use super::default_server::fall_back_to_default;
 use super::driver::Driver;
-use super::environment::config_from_env;
+use super::environment::{Inherited, config_from_env};
 use super::key_watch::KeyWatch;
 use super::reload::SecretLoader;
 use super::shared::{Handle, Shared};
@@ -281,7 +280,7 @@ pub struct ClientBuilder<R> {
     first_owner: Owner,
     resolver: Option<Resolver>,
     base_protocol: bool,
-    has_default_server: bool,
+    inherited: Inherited,
     runtime: PhantomData<fn() -> R>,
 }
 
@@ -297,7 +296,7 @@ impl<R: Runtime> ClientBuilder<R> {
             first_owner: Owner::FIRST,
             resolver: None,
             base_protocol: false,
-            has_default_server: false,
+            inherited: Inherited::default(),
             runtime: PhantomData,
         }
     }
@@ -320,11 +319,14 @@ impl<R: Runtime> ClientBuilder<R> {
     /// Fails if a variable is empty or invalid, both variables of the secret are set, a file is unusable, or TLS is
     /// requested without the `tls` feature. The message names the variable, and never shows the secret.
     pub fn from_env() -> io::Result<Self> {
-        let (BrokerConfig { addresses, secret, tls, .. }, secret_loader) = config_from_env()?;
-        Ok(Self { addresses, secret, secret_loader, tls, has_default_server: true, ..Self::new() })
+        let (BrokerConfig { secret, tls, .. }, inherited) = config_from_env()?;
+        Ok(Self { secret, tls, inherited, ..Self::new() })
     }
 
     /// Adds a server address as `host:port`, or several separated by commas.
+    ///
+    /// The first address replaces those [from the environment](Self::from_env). The client logs a warning if that drops
+    /// any.
     ///
     /// The client opens two connections to a single address. It treats several addresses as nodes of one
     /// cluster and opens one connection to each (`CC-1`). Include nodes that you plan to add later.
@@ -350,7 +352,10 @@ impl<R: Runtime> ClientBuilder<R> {
     }
 
     /// Sets the shared secret for authentication. The default is empty (`AU-2`).
+    ///
+    /// It replaces the secret [from the environment](Self::from_env), whose file is then never read again.
     pub fn secret(mut self, secret: Secret) -> Self {
+        self.inherited.secret_loader = None;
         self.secret = secret;
         self
     }
@@ -420,8 +425,7 @@ impl<R: Runtime> ClientBuilder<R> {
     /// # Panics
     /// With tokio, panics outside a runtime or if the runtime's I/O or time driver is disabled.
     pub fn build(mut self) -> Result<Client, ConfigError> {
-        let expects_secret =
-            self.has_default_server && fall_back_to_default(&mut self.addresses, &self.secret);
+        let expects_secret = self.inherited.complete(&mut self.addresses, &self.secret);
         let config = BrokerConfig {
             secret: self.secret,
             tls: self.tls,
@@ -436,7 +440,7 @@ impl<R: Runtime> ClientBuilder<R> {
         if expects_secret {
             shared.expect_secret();
         }
-        if let Some(loader) = self.secret_loader {
+        if let Some(loader) = self.secret_loader.or(self.inherited.secret_loader) {
             shared.set_secret_loader(loader);
         }
         let resolver = self.resolver.unwrap_or_else(|| blocking_resolver(&self.addresses, look_up));
@@ -456,6 +460,7 @@ impl<R> fmt::Debug for ClientBuilder<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ClientBuilder")
             .field("addresses", &self.addresses)
+            .field("inherited", &self.inherited)
             .field("secret", &self.secret)
             .field("tls", &self.tls)
             .field("max_in_flight", &self.max_in_flight)

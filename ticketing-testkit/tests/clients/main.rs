@@ -15,6 +15,7 @@ mod deprecated;
 mod deprecated_steps;
 mod dropping;
 mod embedded;
+mod environment;
 mod extended;
 mod frozen;
 mod jobs;
