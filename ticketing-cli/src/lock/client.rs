@@ -368,6 +368,11 @@ impl Client {
 
     /// Explains why no server was reached, using the last connect error if there is one.
     fn unreached(&self, why: Option<Arc<str>>) -> String {
+        for (address, failure) in self.inner.failures() {
+            if let Some(failure @ ticketing_tokio::Failure::ClosedEarly) = failure {
+                return format!("no server could be reached: {}: {failure}", Escaped(&address));
+            }
+        }
         if self.inner.stats().sessions == 0
             && let Some(mistake) = wrong_port::explain(&self.destination.addresses, self.tls.as_ref())
         {

@@ -441,6 +441,11 @@ fn one_connection_too_many_is_closed() {
     let server = Server::with(&["--max-connections", "2"]);
     let _open = [Wire::connect(&server.address(), b""), Wire::connect(&server.address(), b"")];
     assert_eq!(Wire::silent(&server.address()).final_error(), None);
+    let job = ticketing("run")
+        .args(["--server", &server.address(), "--wait=3", "k", "--", "true"])
+        .output()
+        .expect("it runs");
+    assert!(String::from_utf8_lossy(&job.stderr).contains("before its challenge"), "{job:?}");
 }
 
 #[test]

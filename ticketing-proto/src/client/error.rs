@@ -457,4 +457,10 @@ pub enum Failure {
     /// stays open, and the client retries its other requests.
     #[error("the leader has reached --max-connections or is short of memory")]
     TooManyConnections,
+    /// The server accepted the connection, and promptly closed it without a challenge (`AD-4`).
+    #[error(
+        "the server closed the connection before its challenge; it may be at --max-connections, short of memory, or \
+         down behind a proxy"
+    )]
+    ClosedEarly,
 }

@@ -191,6 +191,14 @@ impl Link {
         matches!(self.phase, Phase::Ready { .. })
     }
 
+    /// Returns whether the link has just connected, and has no challenge yet. A later close may be the timeout of a
+    /// server that expects TLS or HTTP.
+    pub(super) fn is_newly_connected(&self, now: Instant) -> bool {
+        matches!(self.phase, Phase::Greeting { .. })
+            && !self.is_forwarded
+            && now < self.step_started_at + STABLE_AFTER
+    }
+
     /// Returns the deadline of the handshake if no node has sent a challenge yet.
     pub(super) const fn unanswered_until(&self) -> Option<Instant> {
         match self.phase {

@@ -374,6 +374,7 @@ impl Links {
         let connection = self.connection(link)?;
         let failure = match self.links[link].phase {
             Phase::Draining { failure, .. } | Phase::Flushing { failure, .. } => failure,
+            _ if failure == Failure::Lost && self.links[link].is_newly_connected(now) => Failure::ClosedEarly,
             _ => failure,
         };
         let failure = if failure == Failure::Auth { self.note_refusal(link) } else { failure };

@@ -247,6 +247,23 @@ fn a_refusal_is_reported_until_a_retry_succeeds() {
     }
 }
 
+/// `AD-4`. A later close is the timeout of a server that waits for TLS or HTTP.
+#[test]
+fn a_prompt_close_before_the_challenge_is_named() {
+    for (delay, failure) in [(millis(10), Failure::ClosedEarly), (secs(3), Failure::Lost)] {
+        for close in [Rig::eof, Rig::reset] {
+            let mut rig = Rig::new(&["a:1"]);
+            let id = rig.acquire("k", wait(secs(4)));
+            let connection = rig.peers[0].id;
+            rig.broker.handle_connected(rig.now, connection);
+            rig.pass(delay);
+            close(&mut rig, connection);
+            rig.pass(secs(4));
+            assert_eq!(rig.error(id).unreached().unwrap().failure, Some(failure));
+        }
+    }
+}
+
 /// If no server was reached, the timeout carries the last connection error.
 #[test]
 fn a_timeout_reports_whether_a_server_was_reached() {
