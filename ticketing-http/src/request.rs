@@ -266,6 +266,7 @@ fn parse_acquire(
         .label(given.optional("label", fields::label)?.unwrap_or_default())
         .request_id(terms.request_id)
         .response_grace(RESPONSE_GRACE)
+        .await_first_reply()
         .leader_timeout(LEADER_TIMEOUT)
         .explain_timeout()
         .long_wait()

@@ -58,7 +58,11 @@ impl Request {
         }
         // An immediate attempt already has 5 s for its reply (`CA-6`).
         let grace = if plan.wait.is_zero() { Duration::ZERO } else { RESPONSE_GRACE };
-        let options = LockOptions::new(plan.budget).wait(plan.wait).lease(plan.lease).response_grace(grace);
+        let options = LockOptions::new(plan.budget)
+            .wait(plan.wait)
+            .lease(plan.lease)
+            .response_grace(grace)
+            .await_first_reply();
         let default_label = args.label.is_none().then(|| default_label(holder));
         let mut options = match args.label.as_deref() {
             None => options.label_if_supported(default_label.as_deref().unwrap_or_default()),

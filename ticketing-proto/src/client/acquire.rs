@@ -187,15 +187,13 @@ impl Acquire {
         (self.wait_ends_at + self.terms.grace).max(self.deadline + self.terms.grace.min(EXTENDED_GRACE))
     }
 
-    /// Returns whether an immediate attempt would have a later deadline.
-    pub(super) fn is_short(&self) -> bool {
-        self.deadline < self.called_at + IMMEDIATE_TIMEOUT
-    }
-
     /// Gives a short wait the time that an immediate attempt has to outlast a backlog or a slow commit (`XA-3`).
+    /// A plain acquire keeps its deadline (`CA-1`).
     pub(super) fn allow_for_first_reply(&mut self) {
-        self.extend_deadline(self.called_at + IMMEDIATE_TIMEOUT);
-        self.is_deadline_provisional = true;
+        if self.terms.awaits_first_reply() && self.deadline < self.called_at + IMMEDIATE_TIMEOUT {
+            self.extend_deadline(self.called_at + IMMEDIATE_TIMEOUT);
+            self.is_deadline_provisional = true;
+        }
     }
 
     pub(super) const fn move_deadline(&mut self, deadline: Instant) {

@@ -27,7 +27,7 @@ pub struct BrokerConfig {
     /// The maximum number of in-flight acquires across all connections (`CC-5`). Must be at least 1.
     pub max_in_flight: usize,
     /// The default for [`AcquireOptions::response_grace`], from 0 to 10 s (`CA-12`). It is 0 (a strict
-    /// deadline) here and 1 s in the adapters' clients.
+    /// deadline) here and 1 s in the adapters' clients. A [`Scope`](super::Scope) uses 1 s in place of 0.
     pub response_grace: Duration,
     /// The seed for reconnect jitter (`CC-3`). Use a different random value for each client.
     pub jitter_seed: u64,
@@ -183,8 +183,8 @@ impl AcquireOptions {
     /// connection, which affects its other requests (`CA-5`). Use zero only if you need a strict deadline. A
     /// grant that arrives after the deadline is never returned, whatever the grace period.
     ///
-    /// With a grace period, a leader change, a slow commit or a backlog can move the deadline of a short wait on
-    /// the extended protocol to 5 s after the call, which is that of an immediate attempt (`XA-3`).
+    /// With a grace period, a reply on the extended protocol can move the deadline of a short wait: to 5 s after
+    /// the call during a leader change, or to 1.5 s after the acquire was queued (`XA-3`).
     #[must_use]
     pub const fn response_grace(self, response_grace: Duration) -> Self {
         Self { response_grace: Some(response_grace), ..self }

@@ -15,6 +15,8 @@ use crate::sharing::Limit;
 
 /// The default grace of a scoped call is a tenth of the lease, up to this.
 const MAX_DEFAULT_GRACE: Duration = Duration::from_secs(5);
+/// The default response grace of a scoped call on a strict broker, where every timeout would be indeterminate (`SC-1`).
+const SCOPED_RESPONSE_GRACE: Duration = Duration::from_secs(1);
 
 /// [`AcquireOptions`] plus the options of the extended protocol.
 ///
@@ -49,6 +51,7 @@ pub struct LockOptions {
     is_shared: bool,
     explains_timeout: bool,
     is_wait_exact: bool,
+    awaits_first_reply: bool,
     grace: Option<Duration>,
     is_scoped: bool,
 }
@@ -88,6 +91,7 @@ impl LockOptions {
             is_shared: false,
             explains_timeout: false,
             is_wait_exact: false,
+            awaits_first_reply: false,
             grace: None,
             is_scoped: false,
         }
@@ -147,7 +151,7 @@ impl LockOptions {
     /// Marks the acquire as that of a scoped call, which renews its ticket and has a [grace](Self::grace).
     #[doc(hidden)]
     pub fn scoped(self) -> Self {
-        Self { is_scoped: true, ..self.auto_renew() }
+        Self { is_scoped: true, ..self.auto_renew().await_first_reply() }
     }
 
     /// Lets up to `limit` holders, 1 to 65,535, have the key at the same time, as in a semaphore (`SH-1`).
@@ -186,6 +190,13 @@ impl LockOptions {
     #[doc(hidden)]
     pub fn exact_wait(self, wait: Duration) -> Self {
         Self { is_wait_exact: true, ..self.renewable().wait(wait) }
+    }
+
+    /// Gives a short wait the 5 s of an immediate attempt until a server has queued it (`XA-3`). Scoped calls, the CLI
+    /// and the HTTP API do this.
+    #[doc(hidden)]
+    pub fn await_first_reply(self) -> Self {
+        Self { awaits_first_reply: true, ..self }
     }
 
     /// Fails with [`AcquireError::ClientCapacity`] instead of queueing at the in-flight limit (`CC-5`).
@@ -289,6 +300,9 @@ impl LockOptions {
             }
             base.wait = base.wait.min(MAX_WAIT);
         }
+        if self.is_scoped && response_grace.is_zero() {
+            base.response_grace.get_or_insert(SCOPED_RESPONSE_GRACE);
+        }
         let mut terms = Terms::new(first.as_str(), base, response_grace)?;
         if let Some(max_hold) = self.max_hold.filter(|&max| max < terms.budget || max.is_zero()) {
             return Err(AcquireError::InvalidMaxHold { max_hold, needed: terms.budget });
@@ -304,6 +318,7 @@ impl LockOptions {
             } else {
                 Duration::from_secs(whole_secs_up(self.base.wait))
             },
+            awaits_first_reply: self.awaits_first_reply,
             is_auto_renewed: self.is_auto_renewed,
             max_hold: self.max_hold,
             work_grace: self.checked_grace(terms.lease.duration())?,

@@ -168,6 +168,9 @@ struct Stop {
 
 impl Scope {
     /// Creates a scoped call on `keys`. Its wait starts at `now`, and its lock is always renewed.
+    ///
+    /// If neither `options` nor the broker has a [response grace](LockOptions::response_grace), the call uses 1 s, so
+    /// that a wait for a held lock ends with a definite result.
     #[must_use]
     pub fn new(now: Instant, keys: &[impl AsRef<str>], options: &LockOptions) -> Self {
         Self {

@@ -56,6 +56,7 @@ pub(super) struct Extras {
     pub(super) label: Label,
     /// The wait, which may exceed the base protocol's limit.
     pub(super) wait: Duration,
+    pub(super) awaits_first_reply: bool,
     pub(super) is_auto_renewed: bool,
     pub(super) max_hold: Option<Duration>,
     /// The time that the work of a scoped call gets to stop. A plain acquire has none.
@@ -95,6 +96,10 @@ impl Terms {
     /// Returns the acquire's limit if it is above 1, which requires the sharing feature.
     pub(super) fn sharing_limit(&self) -> Option<Limit> {
         Some(self.extras.as_ref()?.max_holders).filter(|limit| !limit.is_exclusive())
+    }
+
+    pub(super) fn awaits_first_reply(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| extras.awaits_first_reply)
     }
 
     pub(super) fn explains_timeout(&self) -> bool {

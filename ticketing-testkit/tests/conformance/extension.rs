@@ -270,6 +270,8 @@ const EXTENSION_CLIENTS: &[(&str, Mutant)] = &[
     ("random-ids", Mutant::Request(b'A', |frame| frame.fields[4..20].fill(1))),
     ("close", Mutant::Request(b'A', |frame| frame.fields[4] ^= 1)),
     ("short-wait", Mutant::Request(b'A', |frame| frame.fields[23] = 1)),
+    // An immediate attempt waits 5 s for its reply.
+    ("silent-server", Mutant::Ignores("wait_ms")),
     ("long-wait", Mutant::Request(b'A', |frame| frame.fields[22] = 0)),
     ("upgraded-server", Mutant::Ignores("auto_renew")),
     ("renewal-schedule", Mutant::Ignores("lease_ms")),

@@ -33,7 +33,12 @@ pub(super) const CASES: &[Case<Harness>] = &[
          remaining wait and no wrong position.",
         |harness| resume(harness, Level::Must),
     ),
-    Case::new("client/extension/position", &["XA-7"], "After a lost connection or `I`, a later copy presents the position.", |harness| resume(harness, Level::Should))
+    Case::new(
+        "client/extension/position",
+        &["XA-7"],
+        "After a lost connection or `I`, a later copy presents the position.",
+        |harness| resume(harness, Level::Should),
+    )
     .should(),
     Case::new(
         "client/extension/frozen-connection",
@@ -56,7 +61,12 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "After `S`, the client resends the acquire with that connection's new stamp.",
         |harness| stale_stamp(harness, Level::Must),
     ),
-    Case::new("client/extension/position-after-a-stale-stamp", &["XA-7"], "After `S` for a queued copy, the next copy presents the position.", |harness| stale_stamp(harness, Level::Should))
+    Case::new(
+        "client/extension/position-after-a-stale-stamp",
+        &["XA-7"],
+        "After `S` for a queued copy, the next copy presents the position.",
+        |harness| stale_stamp(harness, Level::Should),
+    )
     .should(),
     Case::new(
         "client/extension/finished",
@@ -113,10 +123,16 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/extension/short-wait",
         &["XA-3"],
-        "A short wait lasts for up to 5 s while no server has queued the acquire. Late copies have a wait of 0.",
+        "After `I`, a short wait lasts for up to 5 s. Late copies have a wait of 0.",
         short_wait,
     )
     .should(),
+    Case::new(
+        "client/extension/silent-server",
+        &["XA-3", "CA-1"],
+        "Without a reply, the client gives up a short wait within its grace period, and returns `indeterminate`.",
+        silent_server,
+    ),
     Case::new(
         "client/extension/long-wait",
         &["XA-9"],
@@ -391,11 +407,21 @@ fn short_wait(harness: &mut Harness) -> Verdict {
     open(harness)?;
     let call = harness.acquire(&waiting_args("k").wait(secs(1)))?;
     let first = harness.next_frame(ACQUIRE)?;
-    harness.sleep_until(first.at + millis(2200));
     harness.reply_to(&first, b'I', &[]);
     let second = harness.next_frame(ACQUIRE)?;
-    expect_eq("the wait of a late copy", &second.wait, &0)?;
-    harness.grant_extended(&call, &second, Duration::ZERO).map(drop)
+    harness.sleep_until(first.at + millis(2200));
+    harness.reply_to(&second, b'I', &[]);
+    let third = harness.next_frame(ACQUIRE)?;
+    expect_eq("the wait of a late copy", &third.wait, &0)?;
+    harness.grant_extended(&call, &third, Duration::ZERO).map(drop)
+}
+
+fn silent_server(harness: &mut Harness) -> Verdict {
+    open(harness)?;
+    let call = harness.acquire(&waiting_args("k").wait(secs(1)))?;
+    let copy = harness.next_frame(ACQUIRE)?;
+    harness.not_after("the cancel or withdrawal", harness.next_frame(b"CW")?.at, copy.at + secs(2))?;
+    harness.expect(&call, "indeterminate").map(drop)
 }
 
 fn long_wait(harness: &mut Harness) -> Verdict {

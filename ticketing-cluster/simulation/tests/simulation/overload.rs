@@ -76,6 +76,21 @@ fn quiet_holders_keep_their_locks_at_five_times_the_capacity_for_acquires() {
     assert!((CAPACITY * 8 / 10..CAPACITY * 12 / 10).contains(&mean), "{:?}", report.confirmed);
 }
 
+/// `XO-3`
+#[test]
+fn short_waits_use_the_capacity_in_an_overload() {
+    const CAPACITY: u32 = 500;
+    const CALLERS: u32 = 100;
+    let load = load(Kind::ExtendedAcquires { through: None }, 3 * CAPACITY / CALLERS, 100);
+    let loads = vec![Load { wait: ms(1000), ..load }; CALLERS as usize];
+    let report = run_beside_quiet_holders(10, loads, Vec::new());
+    assert!(
+        confirmed_from(&report, 5).iter().all(|&count| count >= CAPACITY * 8 / 10),
+        "{:?}",
+        report.confirmed
+    );
+}
+
 #[test]
 fn quiet_holders_keep_their_locks_when_an_overload_builds_up_gradually() {
     const CALLERS: u64 = 50;

@@ -105,7 +105,8 @@ fn try_locks_succeed_when_fsync_varies_up_to_600_ms() {
 
 #[test]
 fn short_waits_succeed_when_fsync_slows_to_600_ms() {
-    assert_granted(500, ms(1000), &slow_disks(CHANGE, &(ms(600)..=ms(600)), FOREVER));
+    // A commit may wait for the previous one, and the wait must cover both (`CA-1`).
+    assert_granted(500, ms(2000), &slow_disks(CHANGE, &(ms(600)..=ms(600)), FOREVER));
 }
 
 #[test]

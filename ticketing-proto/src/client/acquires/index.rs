@@ -136,7 +136,7 @@ impl Index {
         acquire.copies = Some(Copies::new(request, acquire.terms.position()));
         acquire.pauses = 0;
         acquire.stage = self.queue_copy(owner, acquire, link, links);
-        if links.is_extended(link) && acquire.is_short() {
+        if links.is_extended(link) {
             acquire.allow_for_first_reply();
         }
         self.insert(owner, acquire);

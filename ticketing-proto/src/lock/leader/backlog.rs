@@ -50,6 +50,10 @@ impl Backlog {
         self.window.as_ref().is_none_or(|window| self.in_flight < window.limit())
     }
 
+    pub(super) fn is_overloaded(&self) -> bool {
+        self.window.as_ref().is_some_and(Window::is_overloaded)
+    }
+
     /// Returns whether a new acquire may be executed immediately.
     #[inline]
     pub(super) fn admits(&self) -> bool {

@@ -131,7 +131,7 @@ impl Leader {
         // The table counts the acquire as in flight again.
         self.table.answered(1);
         let outcome = match postponed.kind {
-            _ if postponed.is_expired(now) => {
+            _ if postponed.is_expired(now, false) => {
                 self.table.refuse();
                 Some(Outcome::Busy)
             }
@@ -160,7 +160,10 @@ impl Leader {
         let acquire = postponed.remainder(now);
         let caller = Caller { account: terms.account, ..Caller::new(acquire.connection, acquire.id) };
         let mut copy = terms.to_copy(acquire, postponed.key_set());
-        copy.is_over_limit = postponed.is_expired(now);
+        // A gateway or the CLI outlasts a short wait (`XA-3`), but a plain acquire does not. In an overload, every grant to
+        // such a client would come just too late.
+        let is_patient = copy.is_shared() || !self.backlog.is_overloaded();
+        copy.is_over_limit = postponed.is_expired(now, is_patient);
         let may_be_finished = terms.mark < self.table.horizon().floor;
         // `Busy` for a shared copy would need room in the log too.
         if may_be_finished || copy.is_over_limit && copy.is_shared() {

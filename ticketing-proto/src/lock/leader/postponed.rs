@@ -73,15 +73,13 @@ impl Postponed {
         Keys::set(self.keys.iter().map(Key::as_key_ref).collect()).expect("the keys were a valid set")
     }
 
-    /// Returns whether so much of the wait is used up that a grant might come too late.
-    pub(super) fn is_expired(&self, now: Instant) -> bool {
+    /// Returns whether so much of the wait is used up that a grant might come too late. With `is_patient`, a short wait
+    /// has the time of an immediate attempt.
+    pub(super) fn is_expired(&self, now: Instant, is_patient: bool) -> bool {
         match self.acquire.wait {
             None => false,
             Some(Duration::ZERO) => self.arrived_at + IMMEDIATE_PATIENCE <= now,
-            // An extended client gives a short wait the time of an immediate attempt (`XA-3`).
-            Some(wait) if matches!(self.kind, Kind::Copy(_)) => {
-                self.arrived_at + IMMEDIATE_PATIENCE.max(wait / 2) <= now
-            }
+            Some(wait) if is_patient => self.arrived_at + IMMEDIATE_PATIENCE.max(wait / 2) <= now,
             Some(wait) => self.arrived_at + wait / 2 <= now,
         }
     }

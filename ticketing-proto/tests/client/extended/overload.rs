@@ -20,7 +20,7 @@ fn renew(rig: &mut Rig, number: u64) -> CallId {
 }
 
 fn flood_with_acquires(rig: &mut Rig, wait: u64) -> Vec<AcquireId> {
-    let options = options(wait).response_grace(secs(1));
+    let options = options(wait).response_grace(secs(1)).await_first_reply();
     (0..FLOOD).map(|_| rig.broker.acquire_with(rig.now, &["flood"], &options).unwrap()).collect()
 }
 
@@ -138,11 +138,12 @@ fn an_acquire_that_a_stall_keeps_unsent_does_not_claim_that_the_key_is_held() {
 }
 
 #[test]
-fn a_short_wait_outlasts_a_backlog_and_a_slow_commit_as_an_immediate_attempt_does() {
+fn a_short_wait_that_awaits_its_first_reply_outlasts_a_backlog_and_a_slow_commit() {
     // The window holds back a gateway's acquires, and the limit on acquires in flight those of an application.
     let (gateway, link, _) = gateway();
     for (mut rig, a) in [(gateway, link), Rig::standalone()] {
-        let acquires: Vec<_> = (0..1500).map(|_| rig.lock(&options(1).response_grace(secs(1)))).collect();
+        let options = options(1).response_grace(secs(1)).await_first_reply();
+        let acquires: Vec<_> = (0..1500).map(|_| rig.lock(&options)).collect();
         let mut tokens = 1..;
         while tokens.start <= 1500 {
             let sent = rig.frames(a);

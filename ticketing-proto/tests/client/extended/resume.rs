@@ -112,6 +112,22 @@ fn a_short_wait_outlasts_an_election_as_an_immediate_attempt_does() {
     }
 }
 
+/// `CA-1`, `CA-7`
+#[test]
+fn a_silent_server_extends_a_short_wait_only_on_request() {
+    for (options, is_granted) in [(options(1), false), (options(1).await_first_reply(), true)] {
+        let (mut rig, a) = Rig::standalone();
+        let (id, copy) = rig.lock_on(a, &options);
+        rig.serve(a, secs(2), |_| None);
+        if is_granted {
+            rig.answer(a, acquired(&copy, 7));
+            assert_eq!(rig.ticket(id).token, token(7));
+        } else {
+            assert_eq!(rig.error(id), AcquireError::Indeterminate);
+        }
+    }
+}
+
 #[test]
 fn a_strict_deadline_keeps_the_connection() {
     let (mut rig, a) = Rig::standalone();

@@ -26,8 +26,8 @@ pub(crate) const MARKS: [&str; 11] = [
     "lost: not held",
 ];
 
-/// Just over the time that a short wait allows for its first reply (`XA-3`).
-const PAST_DEADLINE: Duration = Duration::from_millis(5010);
+/// Just over the wait of an acquire whose copy is overtaken.
+const PAST_DEADLINE: Duration = Duration::from_millis(4010);
 
 /// The extended options and faults of an `AcquirePlan`.
 #[derive(Clone, Default, Debug)]

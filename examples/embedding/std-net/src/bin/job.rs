@@ -58,8 +58,6 @@ fn main() -> Result<(), Box<dyn Error>> {
     let address = arguments.next().ok_or(USAGE)?;
     let number = arguments.next().and_then(|number| number.parse().ok()).ok_or(USAGE)?;
     let mut config = BrokerConfig::new([address], u64::from_ne_bytes(random()));
-    // Without a grace period, an ordinary timeout is indeterminate (CA-12).
-    config.response_grace = Duration::from_secs(1);
     if let Some(path) = arguments.next() {
         config.secret = Secret::new(fs::read_to_string(path)?.trim_end().as_bytes());
     }
