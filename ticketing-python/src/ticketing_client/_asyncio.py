@@ -136,10 +136,13 @@ class AsyncClient(BaseClient):
     ) -> T:
         """Holds a lock with automatic renewal while `await work(ticket)` runs as a task, and returns its result.
 
-        The task is cancelled, at most once, when the lock is lost, the grace begins, the client starts to close or this
-        call is cancelled. The lock is released only after the task has finished. Other tasks that `work` starts or
+        The task is cancelled once when the lock is lost, the grace begins, the client starts to close or this call is
+        cancelled. The lock is released only after the task has finished. Other tasks that `work` starts or
         returns are not cancelled, and should stop when `ticket.wait_lost()` returns, which it also does on release. The
         options are those of `Client.with_lock`.
+
+        If the task outlives its lock and its grace, the client logs a warning and lets further cancellations through.
+        From 10 s after the lock has gone, it cancels the task every second, except inside a shielded anyio scope.
 
         Raises:
             AcquireError: The lock was not acquired, and `work` did not run.

@@ -17,7 +17,6 @@ import weakref
 from collections import deque
 from collections.abc import Iterator
 from concurrent.futures import Future
-from contextvars import ContextVar
 from types import CodeType, FrameType
 from typing import Any, Callable
 
@@ -223,21 +222,21 @@ def is_shielded(task: asyncio.Task[Any]) -> bool | None:
     return scope is not None
 
 
-def protect_rollback(task: asyncio.Task[Any], is_in_work: ContextVar[bool]) -> bool:
-    """Makes `task` ignore further cancellations from outside its work. Returns whether it could.
+def protect_rollback(task: asyncio.Task[Any], admits: Callable[[object], bool]) -> bool:
+    """Makes `task` ignore each further cancellation unless `admits(message)`. Returns whether it could.
 
-    Shutdown code, as in `asyncio.run`, cancels every task directly. The work's own timeouts and scopes still apply.
-    A subclass of `Task` would bypass the loop's task factory.
+    Shutdown code, as in `asyncio.run`, cancels every task directly. A subclass of `Task` would bypass the loop's
+    task factory.
     """
     cancel = task.cancel
 
-    def cancel_from_work(msg: object = None) -> bool:
-        if is_in_work.get() or is_from_anyio(msg):
+    def cancel_if_admitted(msg: object = None) -> bool:
+        if admits(msg):
             return cancel(msg)
         return not task.done()
 
     try:
-        task.cancel = cancel_from_work  # type: ignore[method-assign]
+        task.cancel = cancel_if_admitted  # type: ignore[method-assign]
     except AttributeError:
         return False
     task.add_done_callback(lambda _: delattr(task, "cancel"))  # breaks the cycle

@@ -1,11 +1,13 @@
-"""Runs the work of an async scoped call as a task, and cancels that task at most once.
+"""Runs the work of an async scoped call as a task, and cancels that task at most once while the lock is valid.
 
-In the caller's own task, every further cancellation of the caller would interrupt the work's rollback.
+In the caller's own task, every further cancellation of the caller would interrupt the work's rollback. Work that
+outlives its lock loses that protection, because before Python 3.12 `asyncio.wait_for` can swallow a cancellation.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 import weakref
 from collections.abc import Awaitable
 from contextlib import suppress
@@ -14,10 +16,16 @@ from typing import Callable, Generic, TypeVar, cast
 
 from ._base import BaseTicket
 from ._internals import has_thread_ended, is_from_anyio, is_shielded, protect_rollback
-from ._runtime import LONGEST_SLEEP, now, thread_id
+from ._results import Loss
+from ._runtime import LONGEST_SLEEP, log, now, thread_id
 from ._scope import Scope
 
 T = TypeVar("T")
+
+ROLLBACK_TIMEOUT = 10.0  # from the end of the lock to the first repeated cancellation
+CANCEL_INTERVAL = 1.0
+MIN_STOP_TIME = 1.0  # replaces a shorter grace, so that work that stops promptly is never reported
+_OVERDUE = "the work has outlived its lock"  # the message of a repeated cancellation
 
 # A task that is cancelled while it awaits a thread ends before that thread does.
 _UNKNOWN_SHIELD = "this version of anyio does not show whether the cancelled work was shielded"
@@ -70,6 +78,9 @@ class Supervisor(Generic[T]):
         self._timer: asyncio.TimerHandle | None = None
         self._is_in_work = ContextVar("is_in_work", default=False)  # also in the work's timers and child tasks
         self._has_cancelled = False
+        self._stop_by = math.inf  # a grace after the first cancellation
+        self._cancel_again_at = math.inf
+        self._is_overdue = False  # the work has outlived its lock and its grace
         self._has_work_ended = False
         self.cancellation: asyncio.CancelledError | None = None  # of the caller
         self.interrupt: BaseException | None = None  # a `KeyboardInterrupt` or `SystemExit` of the task
@@ -78,6 +89,10 @@ class Supervisor(Generic[T]):
     def was_cancelled(self) -> bool:
         """Whether a cancellation of the caller may have cut the work short."""
         return self._has_cancelled and self.cancellation is not None
+
+    @property
+    def _is_working(self) -> bool:
+        return not (self._has_work_ended or self._task.done())
 
     @property
     def failure(self) -> BaseException | None:
@@ -110,7 +125,7 @@ class Supervisor(Generic[T]):
         except BaseException:
             if hasattr(self, "_task"):  # the call was interrupted or closed, and its scope releases after the task
                 self.note_cancellation()
-                self._cancel_soon()
+                self._call_soon(self._cancel)
             raise
 
     async def _perform(self, work: Callable[[], Awaitable[T]]) -> T | None:
@@ -141,7 +156,7 @@ class Supervisor(Generic[T]):
             if not loss:
                 return
             if supervisor := reference():
-                supervisor._cancel_soon()
+                supervisor._call_soon(supervisor._check)
 
         self._ticket._engine.direct.defer(lambda broker, at: None if hold.is_released else broker.watch(at, hold, tell))
         self._check_later(hold.time_to_signal(now()))
@@ -149,24 +164,50 @@ class Supervisor(Generic[T]):
     def _check(self) -> None:
         """Times the grace on the loop, so that nothing on the I/O thread can delay it."""
         hold = self._ticket._hold
-        left = hold.time_to_signal(now())
+        at = now()
+        left = hold.time_to_signal(at)
         if hold.loss or hold.is_signalled:
             self._cancel()
-        self._check_later(left or LONGEST_SLEEP)  # even after the signal, because the timer keeps the call alive
+        # Closing the client ends the ticket, but the server keeps the lock for the rest of its validity.
+        if hold.loss and (hold.loss is not Loss.CLOSED or at >= hold.valid_until):
+            self._check_overrun(at)
+        # Even after the signal, because the timer keeps the call alive.
+        self._check_later(left or min(self._cancel_again_at - at, CANCEL_INTERVAL))
+
+    def _check_overrun(self, at: float) -> None:
+        """Reports and cancels work that continues although its lock has gone."""
+        self._cancel_again_at = min(self._cancel_again_at, at + ROLLBACK_TIMEOUT)
+        is_due = at >= self._cancel_again_at
+        if self._is_working and not self._is_overdue and (is_due or at >= self._stop_by):
+            self._is_overdue = True
+            log.warning(
+                "lock %r (token %d) is lost, but its cancelled work is still running; "
+                "from %d s after the loss, it is cancelled every second",
+                self._ticket.key,
+                self._ticket.token,
+                ROLLBACK_TIMEOUT,
+            )
+        if is_due:
+            self._cancel_again_at = at + CANCEL_INTERVAL
+            self._cancel_overdue()
 
     def _check_later(self, delay: float) -> None:
+        if self._timer:
+            self._timer.cancel()
         if not self._ending.done():
             self._timer = self._loop.call_later(min(delay, LONGEST_SLEEP), self._check)
 
-    def _cancel_soon(self) -> None:
+    def _call_soon(self, callback: Callable[[], None]) -> None:
         with suppress(RuntimeError):  # the loop is closed
-            self._loop.call_soon_threadsafe(self._cancel)
+            self._loop.call_soon_threadsafe(callback)
 
     def _handle_cancel(self, message: object) -> None:
         self.note_cancellation(message)
         if self._task.done():  # an interrupt has hit its callback
             self._finish()
-        elif not (self._has_cancelled or self._has_work_ended):
+        elif message is _OVERDUE:  # an enclosing call has lost its lock
+            self._cancel_overdue()
+        elif self._is_working and (self._is_overdue or not self._has_cancelled):
             is_in_shield = is_shielded(self._task)
             if is_from_anyio(message):
                 if is_in_shield:
@@ -175,14 +216,28 @@ class Supervisor(Generic[T]):
                     self._ticket._hold.doubts |= {_UNKNOWN_SHIELD}
             elif is_in_shield and message is not None:  # anyio may have changed its message
                 self._ticket._hold.doubts |= {_BROKEN_SHIELD}
-            self._cancel()
+            if self._is_overdue:
+                self._task.cancel()
+            else:
+                self._cancel()
 
     def _cancel(self) -> None:
         if self._has_cancelled or self._has_work_ended:
             return
+        self._stop_by = now() + max(self._ticket._hold.terms.grace, MIN_STOP_TIME)
         self._has_cancelled = self._task.cancel()
-        if self._has_cancelled and not protect_rollback(self._task, self._is_in_work):
+        if self._has_cancelled and not protect_rollback(self._task, self._admits_cancellation):
             self._ticket._hold.doubts |= {_UNPROTECTED}
+
+    def _cancel_overdue(self) -> None:
+        if self._is_working and not is_shielded(self._task):
+            self._is_overdue = True
+            self._has_cancelled = True
+            self._task.cancel(_OVERDUE)
+
+    def _admits_cancellation(self, message: object) -> bool:
+        """Returns whether a cancellation may interrupt the rollback. The work's own timeouts and scopes always do."""
+        return self._is_overdue or self._is_in_work.get() or is_from_anyio(message)
 
     def _finish(self, _: object = None) -> None:
         if self._timer:
