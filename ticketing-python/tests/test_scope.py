@@ -12,7 +12,7 @@ from support import LEASE, PATIENCE, TERMS, ServerTest, until
 from test_extension import POSITION, Network
 from test_processes import PATCH
 
-from ticketing_client import AsyncClient, LockLost, Loss, Released, Timeout
+from ticketing_client import AsyncClient, Indeterminate, LockLost, Loss, Released, Timeout
 from ticketing_client._frames import GRANT
 from ticketing_client._holds import Hold
 from ticketing_client._requests import Acquire
@@ -136,9 +136,21 @@ class ShortWait(unittest.TestCase):
             net.reply(request, "A", GRANT.pack(7, 0))
             self.assertEqual(net.kinds, [Hold])
 
-    def test_wait_outlasts_a_slow_commit(self) -> None:
+    def test_wait_bounds_a_plain_acquire_on_a_silent_server(self) -> None:
         net = Network()
         net.acquire(wait=1)
+        request = net.take("A")
+        net.advance(2.01)
+        self.assertEqual(net.kinds, [Indeterminate])
+        net.reply(request, "A", GRANT.pack(7, 0))
+        self.assertEqual(net.kinds, [Indeterminate])
+        self.assertIn("C", [sent.op for sent in net.requests])
+
+    def test_scoped_wait_outlasts_a_slow_commit(self) -> None:
+        with mock.patch("ticketing_client._scope.now", return_value=0):
+            _, queued = scoped_acquires("k", 0, 2, 30, None, None, None, False)
+        net = Network()
+        net.broker.acquire(queued, net.outcomes.append)
         request = net.take("A")
         net.advance(2.5)
         net.reply(request, "A", GRANT.pack(7, 0))

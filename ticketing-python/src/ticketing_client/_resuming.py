@@ -54,8 +54,9 @@ class Resuming:
         self.due[acquire] = None
 
     def excuse_delay(self, now: float, acquire: Acquire) -> None:
-        """Moves a deadline that a slow commit, a backlog or a pause of this process has used up (XA-3)."""
-        if now >= acquire.deadline and (acquire.unanswered or acquire.may_hold) and not acquire.position:
+        """Moves a deadline that a pause of this process, or in a scoped call a slow first reply, has used up (XA-3)."""
+        awaits_reply = (acquire.unanswered or acquire.may_hold) and not acquire.position
+        if acquire.terms.is_scoped and awaits_reply and now >= acquire.deadline:
             self.extend_deadline(acquire)
         if acquire.excuse_pause(now):
             self._set_timers(acquire)
