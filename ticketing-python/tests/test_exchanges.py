@@ -49,6 +49,16 @@ class Exchanges(ServerTest):
         await asyncio.sleep(0)
         return task
 
+    def test_loop_without_add_reader_leaves_replies_to_the_io_thread(self) -> None:
+        async def test(client):
+            ticket = await client.acquire("k", **TERMS)
+            await warm_up_async(client)
+            self.assertIs(await ticket.release(), Released.RELEASED)
+
+        with mock.patch.object(asyncio.SelectorEventLoop, "add_reader", side_effect=NotImplementedError) as add_reader:
+            self.check(test, is_patient=True)
+        self.assertGreaterEqual(add_reader.call_count, 2)
+
     def test_uncontended_calls_do_not_involve_the_broker(self) -> None:
         async def test(client):
             broker = client._engine.broker

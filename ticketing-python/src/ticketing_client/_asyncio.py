@@ -106,7 +106,8 @@ async def _acquire_directly(direct: Direct, acquire: Acquire) -> Hold | None:
             _wake(ready)
 
     try:
-        Reader.call(loop, exchange.connection, read)
+        if not Reader.call(loop, exchange.connection, read):
+            direct.delegate()
         await ready
         # The task takes the reply, not the callback, so that a loop that stops in between leaves no grant unclaimed.
         if frame := direct.take(exchange, "ATB"):
@@ -403,7 +404,8 @@ class AsyncTicket(BaseTicket):
                 if not outcome.done():
                     outcome.set_result(released)
 
-        Reader.call(outcome.get_loop(), exchange.connection, read)
+        if not Reader.call(outcome.get_loop(), exchange.connection, read):
+            direct.delegate()
         return outcome
 
     async def renew(self, lease: Duration | None = None) -> float:

@@ -323,6 +323,10 @@ class Direct:
         self._driver.order(lambda *_: exchange.conclude(frame))
         return None
 
+    def delegate(self) -> None:
+        """Makes the I/O thread conclude the exchange in flight now, as it does before any order."""
+        self._driver.order(lambda *_: None)
+
     def _publish(self, exchange: Exchange) -> Exchange:
         self._due_at = exchange.deadline
         self._exchanges[exchange] = True
@@ -339,7 +343,7 @@ class Direct:
 
     def _ensure_supervised(self) -> None:
         if self._broker.is_closing:
-            self._driver.order(lambda *_: None)  # the I/O thread may have stopped
+            self.delegate()  # the I/O thread may have stopped
         elif not self._is_supervised:
             self._driver.wake()
 

@@ -27,15 +27,19 @@ class Reader:
         loop.add_reader(connection.descriptor, self._handle_ready)
 
     @classmethod
-    def call(cls, loop: asyncio.AbstractEventLoop, connection: Connection, callback: Callable[[], None]) -> None:
-        """Calls `callback` once when the connection is readable. It replaces any earlier callback."""
+    def call(cls, loop: asyncio.AbstractEventLoop, connection: Connection, callback: Callable[[], None]) -> bool:
+        """Calls `callback` once when the connection is readable, and no earlier one. Returns whether the loop can."""
         key = id(loop), id(connection)
         reader = _readers.get(key)
         if reader is None:
-            reader = cls(loop, connection)
+            try:
+                reader = cls(loop, connection)
+            except NotImplementedError:  # a proactor loop has no `add_reader`
+                return False
             _readers[key] = reader
         reader._callback = callback
         reader._was_used = True
+        return True
 
     def _handle_ready(self) -> None:
         callback = self._callback
