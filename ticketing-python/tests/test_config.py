@@ -73,8 +73,20 @@ class Configuration(ServerTest):
         self.assertEqual(read({}, SECRET="new", TOKEN_FILE="old"), {"secret": b"new"})
         self.assertEqual(read({"secret": "s"}, SECRET_FILE="f", TLS_CA="ca"), {"secret": "s", "tls_ca": "ca"})
         self.assertEqual(read({}, TLS="Off", TLS_CA="ca"), {})
-        for variables in ({"SECRET": ""}, {"SECRET": "s", "SECRET_FILE": "f"}, {"TLS": "maybe"}, {"SERVERS": "x"}):
+        for variables in ({"SECRET": ""}, {"SECRET": "s", "SECRET_FILE": "f"}, {"TLS": "maybe"}, {"SERVERS": "x:"}):
             self.assertRaisesRegex(ConfigError, f"TICKETING_{next(iter(variables))}", read, {}, **variables)
+
+    def test_server_variable_takes_the_short_forms_of_the_cli(self) -> None:
+        for value, expected in (
+            ("lock1, lock2.example. lock3:7,", "lock1:5225,lock2.example.:5225,lock3:7"),
+            ("7000,192.0.2.1", "127.0.0.1:7000,192.0.2.1:5225"),
+            ("::1 [::2] [::3]:7", "[::1]:5225,[::2]:5225,[::3]:7"),
+        ):
+            with self.subTest(value), mock.patch.dict(os.environ, TICKETING_SERVERS=value):
+                self.assertEqual(from_environment({})[0], expected)
+        for value in (",", "a:0", "65536", "tcp://a", "a,a:5225"):
+            with self.subTest(value), mock.patch.dict(os.environ, TICKETING_SERVERS=value):
+                self.assertRaisesRegex(ConfigError, "TICKETING_SERVERS", from_environment, {})
 
     def test_server_variable_may_be_separated_by_whitespace(self) -> None:
         servers = f"{self.dead_address()} {self.dead_address()}\n{self.serve()}"

@@ -9,10 +9,11 @@ import ssl
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from ipaddress import IPv6Address
 from pathlib import Path
 from typing import Any, Union
 
-from ._default import default_address
+from ._default import DEFAULT_PORT, default_address
 from ._results import ConfigError
 from ._terms import wrong_type
 from ._wire import parse_address
@@ -194,12 +195,23 @@ def from_environment(overrides: dict[str, Any]) -> tuple[str, dict[str, Any]]:
         if tls in (None, True):
             options["tls_ca"] = _variable("TICKETING_TLS_CA")
     servers = _variable("TICKETING_SERVERS")
-    addresses = ",".join(servers.split()) if servers else default_address()
+    addresses = ",".join(map(_complete_address, servers.replace(",", " ").split())) if servers else default_address()
     try:
         check_addresses([addresses])
     except ConfigError as error:
         raise ConfigError(f"TICKETING_SERVERS: {error}") from None
     return addresses, {**options, **overrides}
+
+
+def _complete_address(text: str) -> str:
+    """Expands the CLI's short forms: a host with the default port, or a loopback port."""
+    if port := re.fullmatch(r"\+?([0-9]+)", text):
+        return f"127.0.0.1:{port[1]}"
+    with suppress(ValueError):
+        IPv6Address(text)
+        return f"[{text}]:{DEFAULT_PORT}"
+    with_port = f"{text}:{DEFAULT_PORT}"
+    return with_port if parse_address(with_port) else text
 
 
 def _secret_options() -> dict[str, Any]:

@@ -7,7 +7,8 @@ from pathlib import Path
 
 from ._runtime import log
 
-DEFAULT_ADDRESS = "127.0.0.1:5225"
+DEFAULT_PORT = 5225
+DEFAULT_ADDRESS = f"127.0.0.1:{DEFAULT_PORT}"
 SYSTEM_DIRECTORY = Path("/etc/ticketing")
 _VARIABLES = ("TICKETING_URL", "TICKETING_ADMIN_SERVERS")
 # The client files of `cluster init`, also where a copy of their whole directory puts them.
