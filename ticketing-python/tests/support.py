@@ -98,7 +98,7 @@ class ServerTest(unittest.TestCase):
         self.addCleanup(self.server.stop)
         return self.server.address
 
-    def serve_tls(self) -> str:
+    def serve_tls(self, *flags: str) -> str:
         """Serves as `locks.test`, with a CA in `ca.pem` that has no keyUsage."""
         request = "openssl req -x509 -config /dev/null -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2"
         for options in (
@@ -106,7 +106,7 @@ class ServerTest(unittest.TestCase):
             "-subj /CN=locks -addext subjectAltName=DNS:locks.test -CA ca.pem -CAkey ca.key -keyout key -out cert",
         ):
             subprocess.run(f"{request} {options}".split(), cwd=self.files, check=True, capture_output=True)
-        return self.serve("--tls-cert", str(self.files / "cert"), "--tls-key", str(self.files / "key"))
+        return self.serve("--tls-cert", str(self.files / "cert"), "--tls-key", str(self.files / "key"), *flags)
 
     def dead_address(self) -> str:
         """Reserves a port that refuses connections until the test starts a server on it."""

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pickle
 import unittest
+from unittest import mock
 
-from support import ServerTest, until
+from support import PATIENCE, ServerTest, until
 from test_extension import Network
 
 from ticketing_client import (
@@ -20,6 +21,8 @@ from ticketing_client import (
     Unavailable,
     Unconfirmed,
 )
+from ticketing_client._broker import Broker
+from ticketing_client._config import Config, check_addresses
 
 STORAGE_FAILED = ("E", b"storage_failed")
 
@@ -73,6 +76,25 @@ class Outages(ServerTest):
                 until(lambda client=client, cause=cause: cause in client._engine.broker.links.outage())
                 self.assertRaisesRegex(Unavailable, cause, client.acquire, "k", min_work_budget=0, wait=7)
                 self.assertIn(cause, until(lambda: logs.output)[0])
+
+    @mock.patch("ticketing_client._sessions.REFUSAL_TIME", PATIENCE)
+    def test_full_server_is_not_mistaken_for_a_wrong_port(self) -> None:
+        tls = {"tls_ca": self.files / "ca.pem", "tls_name": "locks.test"}
+        for serve, options in ((self.serve, {}), (self.serve_tls, tls)):
+            address = serve("--max-connections", "1")
+            self.assertTrue(self.is_free(self.client(address, **options), "k"))
+            client = self.client(address, **options)
+            until(lambda client=client: all(link.failure for link in client._engine.broker.links))
+            with self.assertRaisesRegex(Unavailable, "connection limit.*memory.*`ticketing status`") as raised:
+                client.acquire("k", min_work_budget=0, wait=1)
+            self.assertNotIn("port", str(raised.exception))
+
+    def test_late_close_suggests_tls_or_a_wrong_port(self) -> None:
+        broker = Broker(0, Config(check_addresses(["a:1"])))
+        link = next(iter(broker.links))
+        broker.handle_connected(0, link)
+        broker.handle_end(5, link, "connection closed by the server")
+        self.assertRegex(broker.links.outage(), "closed by the server.*requires TLS.*client port")
 
     def test_outage_is_logged_once_a_minute_and_contention_never(self) -> None:
         net = Network()

@@ -22,6 +22,10 @@ NO_CHALLENGE = (
     "connected but received no challenge; if the server requires TLS, set tls or tls_ca; "
     "if this is its HTTP or admin port, use its client port"
 )
+REFUSED = (
+    "before any challenge; the server may be at its connection limit, short of memory or shutting down, "
+    "or a proxy cannot reach it; see `ticketing status`"
+)
 
 
 class State(enum.Enum):
@@ -119,6 +123,7 @@ class Channel:
         self.state = State.WAITING
         self.until: float | None = now  # when the current state times out
         self.session = 0
+        self.connected_at = 0.0
         self.ready_at = 0.0
         self.failures = 0
         self.failure: Failure | None = None

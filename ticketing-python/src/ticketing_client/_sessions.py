@@ -6,7 +6,7 @@ import enum
 from collections import deque
 from typing import Callable, NamedTuple
 
-from ._channel import NO_CHALLENGE, Failure, Kind, State
+from ._channel import NO_CHALLENGE, REFUSED, Failure, Kind, State
 from ._config import Config
 from ._links import Links
 from ._requests import Link
@@ -17,6 +17,8 @@ CONNECT_TIMEOUT = 10.0  # CC-4
 DRAIN_TIMEOUT = 2.0  # CA-5
 ANSWER_TIMEOUT = 5.0  # CR-2
 LONGEST_PAUSE = 3.2  # CC-3
+# A server refuses a connection as it accepts it. A TLS or HTTP port closes later, after waiting for the client.
+REFUSAL_TIME = 1.0
 
 
 class Do(enum.Enum):
@@ -56,6 +58,7 @@ class Sessions:
 
     def handle_connected(self, now: float, link: Link) -> None:
         link.state = State.GREETING
+        link.connected_at = now
         link.step_started_at = now
         link.wants_forwarding = self._links.has_shared_address and not self._config.base_protocol
         self._links.watch_handshake(link)
@@ -128,8 +131,11 @@ class Sessions:
             return
         if link.state is State.DRAINING and link.failure:
             failure = link.failure
-        if link.state is State.GREETING and not (link.is_secure or link.input) and failure.kind is not Kind.PROTOCOL:
-            failure = Failure(failure.kind, f"{failure.text} ({NO_CHALLENGE})")
+        if link.state is State.GREETING and not (link.is_forwarded or link.input):
+            if failure.kind is Kind.LOST and now - link.connected_at < REFUSAL_TIME:
+                failure = Failure(failure.kind, f"{failure.text} ({REFUSED})")
+            elif failure.kind is not Kind.PROTOCOL and not link.is_secure:
+                failure = Failure(failure.kind, f"{failure.text} ({NO_CHALLENGE})")
         has_lived = link.state in (State.READY, State.DRAINING) and now - link.ready_at >= 1
         self.hang_up(link)
         self._on_lost(now, link, failure)
