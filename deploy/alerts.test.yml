@@ -618,3 +618,39 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: ticketing}
             exp_annotations: *no_targets
+  # Labels change: in a rollout that also renames the pod and overlaps, and on a static target, which changes back.
+  - interval: 1m
+    input_series:
+      - series: 'up{job="ticketing", namespace="locks", instance="a", pod="a", revision="1"}'
+        values: "1x104 stale"
+      - series: 'up{job="ticketing", namespace="locks", instance="b", pod="b", revision="2"}'
+        values: "_x100 1x140"
+      - series: 'up{job="ticketing", instance="c"}'
+        values: "1x99 stale _x9 1x130"
+      - series: 'up{job="ticketing", instance="c", namespace="shop"}'
+        values: "_x100 1x9 stale"
+    promql_expr_test:
+      - expr: count_over_time(ALERTS[4h])
+        eval_time: 4h
+        exp_samples: []
+  # Neither another site with the same names nor another service's new target hides a service that has gone.
+  - interval: 1m
+    input_series:
+      - series: 'up{job="ticketing", site="west", namespace="locks", service="one", instance="a"}'
+        values: "1x99 stale"
+      - series: 'up{job="ticketing", site="east", namespace="locks", service="one", instance="a"}'
+        values: "1x120"
+      - series: 'up{job="ticketing", site="west", namespace="locks", service="two", instance="b"}'
+        values: "_x100 1x20"
+      - series: 'up{job="ticketing", site="north", instance="c"}'
+        values: "1x99 stale"
+      - series: 'up{job="ticketing", site="south", instance="d"}'
+        values: "_x100 1x20"
+    alert_rule_test:
+      - eval_time: 106m
+        alertname: TicketingNoTargets
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ticketing, site: west, namespace: locks, service: one}
+            exp_annotations: *no_targets
+          - exp_labels: {severity: critical, job: ticketing, site: north}
+            exp_annotations: *no_targets

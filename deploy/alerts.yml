@@ -10,10 +10,19 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} is unreachable. Check the process and its admin address."
-      # A target that service discovery drops has no `up` series. One service among several is missed for an hour.
+      # The targets that have appeared, or whose labels have changed, in the last 75 minutes.
+      - record: instance:lock_service_new_target:up
+        expr: up{job="ticketing"} and count_over_time(up{job="ticketing"}[75m:1m]) < 75
+      # A target that service discovery drops has no `up` series. One service among several is missed for an hour, unless
+      # a new target has one of its addresses, or its namespace and Kubernetes service: then only its labels have changed.
       - alert: TicketingNoTargets
         expr: >
-          (group without (instance, pod) (max_over_time(up{job="ticketing"}[1h])) unless group without (instance, pod) (up{job="ticketing"}))
+          (
+            group without (instance, pod) (max_over_time(up{job="ticketing"}[1h]))
+            unless ignoring (instance, pod) up{job="ticketing"}
+            unless ignoring (instance, pod) (max_over_time(up{job="ticketing"}[1h]) and on (instance) instance:lock_service_new_target:up)
+            unless on (namespace, service) instance:lock_service_new_target:up{namespace!=""}
+          )
           or on () absent(up{job="ticketing"})
         for: 5m
         labels:
