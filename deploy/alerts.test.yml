@@ -654,3 +654,37 @@ tests:
             exp_annotations: *no_targets
           - exp_labels: {severity: critical, job: ticketing, site: north}
             exp_annotations: *no_targets
+  # Server a is short of memory until minute 10, and b flaps at its connection limit.
+  - interval: 1m
+    input_series:
+      - series: 'ticketing_refusing{job="ticketing", instance="a", cause="memory"}'
+        values: "1x10 0x10"
+      - series: 'ticketing_refusing{job="ticketing", instance="a", cause="connections"}'
+        values: "0x20"
+      - series: 'ticketing_refusing{job="ticketing", instance="b", cause="connections"}'
+        values: "1 0 0 1 0 0 1 0 0 1 0x10"
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: TicketingRefusing
+        exp_alerts: &refusing
+          - exp_labels: {severity: warning, job: ticketing, instance: a, cause: memory}
+            exp_annotations: {summary: "a is refusing new work at its limit for memory. See `ticketing status`."}
+          - exp_labels: {severity: warning, job: ticketing, instance: b, cause: connections}
+            exp_annotations: {summary: "b is refusing new work at its limit for connections. See `ticketing status`."}
+      - eval_time: 11m
+        alertname: TicketingRefusing
+        exp_alerts: *refusing
+      - eval_time: 15m
+        alertname: TicketingRefusing
+        exp_alerts: []
+  # One burst does not fire, nor does a series whose target has gone or has new labels.
+  - interval: 1m
+    input_series:
+      - series: 'ticketing_refusing{job="ticketing", instance="a", cause="connections"}'
+        values: "0 1 0x20"
+      - series: 'ticketing_refusing{job="ticketing", instance="b", cause="memory"}'
+        values: "1x3 stale"
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname="TicketingRefusing", alertstate="firing"}[20m])
+        eval_time: 20m
+        exp_samples: []

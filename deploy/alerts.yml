@@ -43,6 +43,14 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} has reached its admission limit for {{ $labels.gate }} and is rejecting acquires as busy."
+      # The gauge flaps at the limit, so the range bridges its gaps. It is shorter than `for`, so one sample does not fire.
+      - alert: TicketingRefusing
+        expr: max_over_time(ticketing_refusing[4m]) == 1 and ticketing_refusing
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is refusing new work at its limit for {{ $labels.cause }}. See `ticketing status`."
       - alert: TicketingNearlyFull
         expr: >
           label_replace(ticketing_locks_held, "gate", "locks", "", "") / ticketing_gate_limit > 0.75
