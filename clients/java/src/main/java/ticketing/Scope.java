@@ -52,6 +52,8 @@ final class Scope implements AutoCloseable {
     private volatile boolean isSignalled;
     /** The caller's own interruption was pending when the signal came. */
     private boolean wasInterrupted;
+    /** Null until the signal. The monitor guards it. */
+    private Overrun overrun;
 
     Scope(Session session) {
         this.session = session;
@@ -71,7 +73,7 @@ final class Scope implements AutoCloseable {
             outer = INNERMOST.get();
             INNERMOST.set(this);
             worker = Thread.currentThread();
-            ticket.onSignal(() -> session.loop.offload(Helpers.Kind.INTERRUPT, this::signal));
+            ticket.onSignal(() -> session.loop.offload(Helpers.Kind.INTERRUPT, () -> signal(ticket)));
             if (ticket.signal().isEmpty()) {
                 value = work.run(ticket);
             }
@@ -106,17 +108,28 @@ final class Scope implements AutoCloseable {
         ended.countDown();
     }
 
+    /** Repeats the signal's interruption, unless the work has ended. */
+    synchronized void interruptAgain() {
+        if (worker != null) {
+            worker.interrupt();
+        }
+    }
+
     /** The worker takes the monitor only once this method has, so it cannot delay the signal. */
-    private synchronized void signal() {
+    private synchronized void signal(Ticket ticket) {
         if (mayInterrupt.getAndSet(false)) {
             wasInterrupted = worker.isInterrupted();
             isSignalled = true;
+            overrun = new Overrun(session, this, ticket);
             worker.interrupt();
+            overrun.start();
         }
     }
 
     /** Waits for the signal's interruption to be sent, and clears it. Returns true if it was pending. */
     private synchronized boolean clearSignal() {
+        worker = null;
+        overrun.stop();
         return Thread.interrupted();
     }
 

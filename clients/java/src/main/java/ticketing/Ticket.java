@@ -38,6 +38,7 @@ public final class Ticket implements AutoCloseable {
     private volatile long holdUntil;
     /** The grace does not signal the work before this time. */
     private volatile long budgetUntil;
+    private volatile boolean hasWorkEnded;
     private volatile Runnable onSignal = () -> { };
     private volatile Runnable removeOnClose = () -> { };
     private volatile Call advancing;
@@ -159,8 +160,26 @@ public final class Ticket implements AutoCloseable {
         return state.get().validUntil();
     }
 
+    /** Returns whether work is running without the lock, which lasts for its validity after a close. */
+    boolean isOutlived() {
+        if (hasWorkEnded) {
+            return false;
+        }
+        Loss loss = current().loss();
+        return loss == Loss.CLOSED ? session.loop.now() >= Math.min(validUntil(), holdUntil) : loss != null;
+    }
+
+    String key() {
+        return key;
+    }
+
+    long graceMs() {
+        return options.graceMs();
+    }
+
     /** Disarms the grace, and returns why the work that has just ended was signalled. */
     Optional<Loss> endWork() {
+        hasWorkEnded = true;
         update(HoldState::withoutGrace);
         return signal();
     }
