@@ -7,6 +7,7 @@ mod record;
 mod zone;
 
 use std::convert::Infallible;
+use std::io::{self, IsTerminal as _};
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::Duration;
 
@@ -117,7 +118,7 @@ impl Run<'_> {
     /// Prints that the number is due. Only a trigger long after its occurrence causes a warning (`JB-5`).
     fn report_due(&self, planned: &PlannedJob) {
         self.detail(&format!("number {} is due", planned.number()));
-        if planned.is_unexpectedly_late() && !self.args.once.force {
+        if planned.is_unexpectedly_late() && self.args.once.at.is_none() && !self.args.once.force {
             self.warn(&format!(
                 "this trigger came long after {}; if it is punctual, pass the scheduler's --zone and --schedule, or \
                  the job may be reported as overdue; if it is late, pass --at or --expect-next",
@@ -174,7 +175,9 @@ impl Run<'_> {
             )
         } else if planned.is_due_time_foreign(checkpoint.due) {
             Some("apparently by a job with another schedule; give each job its own key".into())
-        } else if planned.is_triggered_long_after(checkpoint.time) {
+        } else if planned.is_triggered_long_after(checkpoint.time)
+            && (planned.is_unexpectedly_late() || io::stderr().is_terminal())
+        {
             let in_place_of = if self.args.once.at_most_once { " in place of --at-most-once" } else { "" };
             Some(format!(
                 "long before this trigger; to run it again, pass --force{in_place_of}; if a scheduler sent the trigger, \

@@ -312,6 +312,35 @@ fn a_trigger_long_after_its_occurrence_names_the_zone_unless_that_is_expected() 
 }
 
 #[test]
+fn a_due_run_is_silent_after_a_random_delay_but_not_in_the_next_zone() {
+    let jobs = Jobs::start(&[]);
+    for (minutes, warns) in [(12, false), (55, false), (59, true), (60, true)] {
+        let occurrence = Timestamp::from_second(Timestamp::now().as_second() - minutes * 60).unwrap();
+        let output = jobs.run(&format!("--schedule {}", occurrence.strftime("%M_%H_*_*_*")), "false");
+        assert_eq!(
+            (output.status.code(), !output.stderr.is_empty()),
+            (Some(1), warns),
+            "{minutes}: {output:?}"
+        );
+    }
+}
+
+#[test]
+fn a_skipped_run_warns_from_59_minutes_after_its_occurrence_unless_that_is_expected() {
+    let jobs = Jobs::start(&[]);
+    let midnight = second("2026-03-02T00:00Z");
+    let export = json!({"checkpoints": [{"key": "k", "number": midnight, "time": midnight + 300}]});
+    let export = jobs.0.evidence.write("export", export.to_string());
+    assert_exit(&jobs.0.run(&["checkpoints", "import", &export]), 0, "");
+    let at = |time: &str| format!("--schedule @daily --at 2026-03-02T{time}Z");
+    assert_eq!(jobs.number(&at("00:58:59")), None);
+    assert_exit(&jobs.run(&at("00:59:00"), "false"), 0, "pass --force");
+    for expectation in ["26h", "never"] {
+        assert_eq!(jobs.number(&format!("{} --expect-next {expectation}", at("09:00:00"))), None);
+    }
+}
+
+#[test]
 fn a_job_that_shares_its_key_with_a_more_frequent_one_warns() {
     let jobs = Jobs::start(&[]);
     // The frequent job's due time follows the clock, so the rare one's next occurrence must be far from now.

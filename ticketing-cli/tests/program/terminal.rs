@@ -471,3 +471,17 @@ fn checkpoints_list_shows_states_on_a_terminal() {
     let screen = Session::start(&command, &fixture.server).end();
     assert!(screen.starts_with("STATE") && screen.contains("\noverdue "), "{screen}");
 }
+
+#[test]
+fn a_skipped_run_says_so_on_a_terminal_even_if_it_is_not_late() {
+    let files = Evidence::new();
+    let fixture = AdminServer::start(&["--state-dir", &files.text("state")]);
+    let export =
+        files.write("export", r#"{"checkpoints":[{"key":"k","number":1772409600,"time":1772409600}]}"#);
+    assert!(fixture.run(&["checkpoints", "import", &export]).status.success());
+    for options in ["--at 2026-03-02T00:12:00Z", "--at 2026-03-02T09:00:00Z --expect-next 26h"] {
+        let script = format!("run --schedule @daily --zone UTC {options} k -- false");
+        let screen = Session::script(&script, &fixture.server).end();
+        assert!(screen.contains("is already done") && screen.contains("pass --force"), "{screen}");
+    }
+}

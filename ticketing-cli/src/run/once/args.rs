@@ -16,8 +16,11 @@ use crate::run::schedule::Schedule;
 
 /// The least time that a scheduled run gets to succeed (`JB-9`).
 const MIN_ALLOWANCE: Duration = Duration::from_secs(3600);
-/// A punctual trigger comes within this time of its occurrence, and so of another host's record (`JB-5`).
-const MAX_LATENESS: Duration = Duration::from_secs(600);
+/// A trigger this long after its occurrence is late (`JB-5`). That allows for a random delay, but not for a zone that
+/// is wrong by an hour.
+const LATE_AFTER: Duration = Duration::from_secs(59 * 60);
+/// A trigger within this time of a record is another host's copy of the same run (`JB-5`).
+const LATEST_REPEAT: Duration = Duration::from_secs(600);
 
 /// The options that run the command one time across all hosts.
 #[derive(Args, Debug)]
@@ -70,6 +73,8 @@ pub(crate) struct OnceArgs {
     /// A duration such as 26h, or `never`. It counts from the moment at which a run is recorded. The default is
     /// `never`, except with --schedule: the next occurrence, plus --wait, plus the longest of an hour, --max-hold and
     /// twice this run's duration.
+    ///
+    /// It also silences the warnings about a trigger that comes 59 minutes or more after its occurrence.
     #[arg(long, value_name = "DURATION", value_parser = expectation, requires = "job", help_heading = "Once")]
     expect_next: Option<Expectation>,
 
@@ -84,7 +89,7 @@ pub(crate) struct OnceArgs {
     /// Unix seconds, or RFC 3339 such as 2026-12-01T03:00:00Z. With --schedule or --once-per, it keeps a run that
     /// starts late from counting as the next one.
     #[arg(long, value_name = "TIME", value_parser = time, requires = "timed", conflicts_with = "once", help_heading = "Once")]
-    at: Option<SystemTime>,
+    pub(super) at: Option<SystemTime>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -153,7 +158,6 @@ impl OnceArgs {
                 schedule: schedule.clone(),
                 zone,
                 time,
-                is_time_given: self.at.is_some(),
                 sets_due_time: self.expect_next.is_none(),
             });
             number.ok_or(InvalidJob::ScheduledTime).and_then(|number| Job::scheduled(number, &options))
@@ -212,8 +216,6 @@ struct Trigger {
     schedule: Schedule,
     zone: TimeZone,
     time: SystemTime,
-    /// The time is that of `--at`.
-    is_time_given: bool,
     /// The schedule gives the due time, because `--expect-next` does not.
     sets_due_time: bool,
 }
@@ -223,16 +225,16 @@ impl PlannedJob {
         self.job.number()
     }
 
-    /// Returns whether a schedule's trigger came too long after this Unix time to belong to it.
+    /// Returns whether a schedule's trigger came too long after a record at this Unix time to be another host's copy.
     pub(super) fn is_triggered_long_after(&self, time: u64) -> bool {
-        let latest = UNIX_EPOCH + Duration::from_secs(time) + MAX_LATENESS;
+        let latest = UNIX_EPOCH + Duration::from_secs(time) + LATEST_REPEAT;
         time > 0 && self.trigger.as_ref().is_some_and(|trigger| trigger.time > latest)
     }
 
-    /// Returns whether the trigger came long after its occurrence, and no option shows that this is expected.
+    /// Returns whether the trigger came long after its occurrence, and `--expect-next` does not allow for that.
     pub(super) fn is_unexpectedly_late(&self) -> bool {
-        let is_unexpected = |trigger: &Trigger| trigger.sets_due_time && !trigger.is_time_given;
-        self.trigger.as_ref().is_some_and(is_unexpected) && self.is_triggered_long_after(self.number())
+        let late_from = UNIX_EPOCH + Duration::from_secs(self.number()) + LATE_AFTER;
+        self.trigger.as_ref().is_some_and(|trigger| trigger.sets_due_time && trigger.time >= late_from)
     }
 
     /// Returns whether a run of this schedule cannot have stored this due time with this run's number.
@@ -284,7 +286,6 @@ mod tests {
             schedule: "@daily".parse().unwrap(),
             zone: TimeZone::UTC,
             time: UNIX_EPOCH + Duration::from_secs(MIDNIGHT),
-            is_time_given: false,
             sets_due_time: true,
         };
         let job = PlannedJob { job, trigger: Some(trigger) };
