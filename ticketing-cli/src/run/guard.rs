@@ -25,6 +25,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use nix::unistd::{Pid, dup2_stderr, dup2_stdin, dup2_stdout, getpgrp, getpid, setpgid};
 use rustix::process::WaitIdOptions;
+use ticketing_proto::checkpoint::Report;
 use ticketing_tokio::{Instant, now};
 
 pub(super) use self::handle::{Guard, State};
@@ -33,7 +34,7 @@ use self::witness::Witness;
 use super::lease::{Deadlines, StopSchedule, StopSignal};
 use super::processes::{GUARD_NAME, mask};
 use super::reaper::Change;
-use super::release::{ReleaseRequest, take};
+use super::release::{ReleaseRequest, failure, success, take};
 use super::target::{Scope, Target};
 use super::terminal::Terminal;
 use super::{pipe, reaper, start};
@@ -102,10 +103,11 @@ fn guard(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
         has_signalled: false,
         is_childless: false,
         job: None,
+        next_due: None,
     };
     supervisor.report(Event::Ready(command));
     if supervisor.supervise(&mut lock.until) {
-        lock.release(supervisor.failed_job());
+        lock.release(supervisor.job_result());
     }
     Some(())
 }
@@ -156,6 +158,8 @@ struct Supervisor {
     is_childless: bool,
     /// The number of the job that the command runs, unless that is a forced repeat.
     job: Option<u64>,
+    /// The due time to record, once `run` has seen the job succeed.
+    next_due: Option<u64>,
 }
 
 impl Supervisor {
@@ -188,10 +192,13 @@ impl Supervisor {
         }
     }
 
-    /// Returns the job's number, unless its command succeeded by itself (`JB-6`). The server ignores this failure if
-    /// `run` has recorded a result (`JB-15`).
-    fn failed_job(&self) -> Option<u64> {
-        self.job.filter(|_| self.target.scope == Scope::All)
+    /// Returns the job's result, if it is known (`JB-6`). The server ignores it if `run` has recorded one (`JB-15`).
+    fn job_result(&self) -> Option<Report> {
+        let number = self.job?;
+        match self.target.scope {
+            Scope::All => Some(failure(number)),
+            Scope::Group => self.next_due.map(|due| success(number, due)),
+        }
     }
 
     /// Applies the waiting orders. Returns `false` if the guard is to exit.
@@ -208,6 +215,7 @@ impl Supervisor {
                 Ok(Some(Instruction::Requests(signals))) => self.target.note_requests(signals),
                 Ok(Some(Instruction::Terminated)) => self.target.note_terminated(),
                 Ok(Some(Instruction::Job(number))) => self.job = Some(number),
+                Ok(Some(Instruction::Succeeded(due))) => self.next_due = Some(due),
                 Ok(Some(Instruction::Interrupted)) => self.was_interrupted = true,
                 Ok(Some(Instruction::Hangup)) if self.status.is_some() => self.was_interrupted = true,
                 Ok(Some(Instruction::Hangup)) => self.hangup.record(now),

@@ -31,7 +31,7 @@
 //! # If `run` is killed
 //!
 //! The guard sees EOF on its pipe and terminates the command and its descendants. Once they are dead, it
-//! records a job's failure and releases the lock ([`release`]), retrying during a leader election. Addresses,
+//! records a job's result and releases the lock ([`release`]), retrying during a leader election. Addresses,
 //! secret, request ID and TLS options reach the guard through the pipe, never through arguments or the
 //! environment, and its core dumps are disabled.
 //!
@@ -297,9 +297,12 @@ impl Run<'_> {
         work.follow_renewal();
         // This fails only if the process has been killed, which `finish` then reports.
         drop(start::launch(launch, &self.command, &info, self.deadlines(held.valid_until()), foreground));
-        work.finish(self.args.grace.unwrap_or(CLEAN_UP), signals, lease_stop, &|text| self.warn(text))
-            .await
-            .map_err(|error| Failure::internal(format_args!("cannot wait for the command: {error}")))
+        let on_success = |guard: &Guard| self.share_success(held, guard);
+        work.finish(self.args.grace.unwrap_or(CLEAN_UP), signals, lease_stop, on_success, &|text| {
+            self.warn(text)
+        })
+        .await
+        .map_err(|error| Failure::internal(format_args!("cannot wait for the command: {error}")))
     }
 
     /// Prints a warning about the lock, even while the command has the terminal.

@@ -1,4 +1,4 @@
-//! Lets the guard record a job's failure and release the lock if `run` is killed.
+//! Lets the guard record a job's result and release the lock if `run` is killed.
 //!
 //! The data is sent through the guard's pipe, because other users could read arguments or environment
 //! variables.
@@ -35,14 +35,13 @@ pub(crate) struct ReleaseRequest {
 }
 
 impl ReleaseRequest {
-    /// Releases the lock, blocking until that is confirmed or the client gives up. First records the failure of
-    /// the job with the number `failed_job`.
-    pub(crate) fn release(self, failed_job: Option<u64>) {
+    /// Releases the lock, blocking until that is confirmed or the client gives up. First records a job's `result`.
+    pub(crate) fn release(self, result: Option<Report>) {
         // The guard has no stderr, and an unconfirmed release ends with the lease.
         drop(block_on(async {
             let client = Client::new(&self.destination, self.base_protocol)?;
-            if let Some((number, request_id)) = failed_job.zip(self.request_id) {
-                client.report(&self.key, self.token, request_id, failure(number)).await;
+            if let Some((report, request_id)) = result.zip(self.request_id) {
+                client.report(&self.key, self.token, request_id, report).await;
             }
             client.release_with_retries(&self.key, self.token, self.until).await;
             Ok(())
@@ -112,9 +111,17 @@ impl ReleaseRequest {
 }
 
 /// Returns the report of a job's failure. It needs no due time, because the read before the work stored one (`JB-9`).
-fn failure(number: u64) -> Report {
-    let time = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    Report::new(RunResult::Failure(Label::truncated(KILLED)), number, time, 0)
+pub(super) fn failure(number: u64) -> Report {
+    Report::new(RunResult::Failure(Label::truncated(KILLED)), number, unix_time(), 0)
+}
+
+/// Returns the report of a job's success.
+pub(super) fn success(number: u64, due: u64) -> Report {
+    Report::new(RunResult::Success, number, unix_time(), due)
+}
+
+fn unix_time() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
 }
 
 /// Appends a length-prefixed field.

@@ -13,6 +13,7 @@ use nix::unistd::{Pid, getpgrp, getpid};
 use rustix::process::WaitIdOptions;
 use ticketing_tokio::{Instant, now};
 use tokio::sync::Notify;
+use tokio::task::yield_now;
 use tokio::time::sleep;
 
 use super::guard::{Guard, State};
@@ -156,12 +157,13 @@ impl<'a> Work<'a> {
 
     /// Waits until the command and the processes that must exit with it have exited. Notifies `lease_stop` as soon as
     /// the command has been signalled because of the lease. After a requested stop, the processes that the command
-    /// leaves have `clean_up` to exit.
+    /// leaves have `clean_up` to exit. Calls `on_success` before waiting for them if the command succeeded by itself.
     pub(crate) async fn finish(
         mut self,
         clean_up: Duration,
         signals: &mut Signals,
         lease_stop: &Notify,
+        on_success: impl FnOnce(&Guard),
         warn: &impl Fn(&str),
     ) -> io::Result<End> {
         let (status, lease_over) = match self.wait(signals, lease_stop, warn).await {
@@ -186,6 +188,16 @@ impl<'a> Work<'a> {
         let foreground = self.terminal.as_ref().and_then(Terminal::foreground_group);
         self.take_terminal_back(foreground, status);
         signals.restore_job_control();
+        if self.target.scope == Scope::Group {
+            // A service manager signals the command too, which can exit before `run` has read its own signal. A later
+            // signal does not undo the success (`SC-9`).
+            yield_now().await;
+            signals.note_pending().await;
+            self.was_interrupted = signals.has_exit_request;
+            if !self.was_interrupted {
+                on_success(self.guard);
+            }
+        }
         let others = self.sweep(signals, warn).await;
         if self.target.scope == Scope::All {
             // A descendant's job may have had the terminal.

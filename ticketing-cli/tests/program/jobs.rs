@@ -16,7 +16,7 @@ use ticketing_testkit::job_server::{Answer, JobServer};
 
 use crate::input::assert_exit;
 use crate::operate::AdminServer;
-use crate::support::{Evidence, Running, eventually, stderr, stdout, ticketing};
+use crate::support::{Evidence, Running, eventually, reset_signals, stderr, stdout, ticketing};
 
 /// A server with a state directory, whose jobs use the key `k`.
 struct Jobs(AdminServer);
@@ -85,6 +85,21 @@ impl Jobs {
 
     fn wait_for_the_release(&self) {
         eventually("the release", || self.0.get("/api/locks/k").0 == 404);
+    }
+
+    /// Signals `run` while it waits for a process that a successful command has left. Returns its exit code.
+    fn signal_after_success(&self, options: &str, signal: Signal) -> Option<i32> {
+        let files = Evidence::new();
+        files.write("helper", "trap 'echo > swept' TERM; echo > up; while [ -e helper ]; do sleep 0.1; done");
+        let script = "sh helper & until [ -e up ]; do sleep 0.1; done";
+        reset_signals();
+        let mut command = self.command(&format!("{options} --lease 120 --grace 60"));
+        let mut run = Running::spawn_piped(command.args(["sh", "-c", script]).current_dir(files.path("")));
+        files.line("swept");
+        run.signal(signal);
+        fs::remove_file(files.path("helper")).unwrap();
+        self.wait_for_the_release();
+        run.code()
     }
 
     /// Starts a job that exits with 0 on SIGTERM.
@@ -387,6 +402,36 @@ fn the_guard_records_the_failure_of_a_killed_run_before_it_releases() {
         jobs.wait_for_the_release();
         assert_eq!(jobs.summary(), json!(["failed", number, 1, "ticketing run was killed"]));
     }
+}
+
+#[test]
+fn a_signal_after_the_command_has_succeeded_does_not_undo_the_job() {
+    let jobs = Jobs::start(&[]);
+    for (number, signal) in (1..).zip([Signal::SIGTERM, Signal::SIGQUIT, Signal::SIGHUP]) {
+        assert_eq!(jobs.signal_after_success(&format!("--once {number}"), signal), Some(0), "{signal}");
+        assert_eq!(jobs.summary(), json!(["ok", number, null, null]));
+    }
+    // The exit code after SIGINT depends on whether the tests have a terminal.
+    jobs.signal_after_success("--once 4 --at-most-once", Signal::SIGINT);
+    assert_eq!(jobs.summary(), json!(["ok", 4, null, null]));
+}
+
+#[test]
+fn the_guard_records_the_success_of_a_killed_run_with_its_due_time() {
+    let jobs = Jobs::start(&[]);
+    let before = Timestamp::now().as_second();
+    jobs.signal_after_success("--once 1 --expect-next 1h", Signal::SIGKILL);
+    assert_eq!(jobs.summary(), json!(["ok", 1, null, null]));
+    let counted_from = jobs.entry()["due"].as_i64().unwrap() - 3600;
+    assert!((before..=Timestamp::now().as_second()).contains(&counted_from));
+
+    jobs.signal_after_success("--once 2 --at-most-once", Signal::SIGKILL);
+    assert_eq!(jobs.summary(), json!(["ok", 2, null, null]));
+    assert_eq!(jobs.entry()["due"], Value::Null);
+
+    jobs.signal_after_success("--schedule @daily --at 1772409600", Signal::SIGKILL);
+    assert_eq!(jobs.summary(), json!(["ok", 1_772_409_600, null, null]));
+    assert_eq!(jobs.entry()["due"].as_i64().unwrap() % 86_400, 3600);
 }
 
 #[test]

@@ -200,9 +200,14 @@ impl Guard {
         drop(Instruction::Terminated.write(&self.instructions));
     }
 
-    /// Reports that the command is a job that is due, whose failure the guard will record if `run` dies.
+    /// Reports that the command is a job that is due, whose result the guard will record if `run` dies.
     pub(in crate::run) fn note_job(&self, number: u64) {
         drop(Instruction::Job(number).write(&self.instructions));
+    }
+
+    /// Reports that the job has succeeded, with the due time to record.
+    pub(in crate::run) fn note_success(&self, due: u64) {
+        drop(Instruction::Succeeded(due).write(&self.instructions));
     }
 
     /// Reports that `run` is about to ask the command to exit.

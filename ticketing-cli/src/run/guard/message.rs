@@ -31,6 +31,8 @@ pub(super) enum Instruction {
     Terminated,
     /// The command is the run of a job that is due, with this number.
     Job(u64),
+    /// The job has succeeded, and its record stores this due time.
+    Succeeded(u64),
     /// `run` is about to ask the command to exit, so it may leave no daemons whatever its exit code.
     Interrupted,
     /// `run` is about to forward SIGHUP.
@@ -95,6 +97,7 @@ impl Message for Instruction {
             Self::Requests(signals) => (7, signals.cast_signed()),
             Self::Terminated => (8, 0),
             Self::Job(number) => (9, number.cast_signed()),
+            Self::Succeeded(due) => (10, due.cast_signed()),
         }
     }
 
@@ -110,6 +113,7 @@ impl Message for Instruction {
             7 => Self::Requests(value.cast_unsigned()),
             8 => Self::Terminated,
             9 => Self::Job(value.cast_unsigned()),
+            10 => Self::Succeeded(value.cast_unsigned()),
             _ => return None,
         })
     }

@@ -154,12 +154,7 @@ impl OnceArgs {
             let zone = zone::find(self.zone.as_deref())?;
             let time = self.at.unwrap_or_else(SystemTime::now);
             let number = occurrence(schedule, &zone, time);
-            trigger = Some(Trigger {
-                schedule: schedule.clone(),
-                zone,
-                time,
-                sets_due_time: self.expect_next.is_none(),
-            });
+            trigger = Some(Trigger { schedule: schedule.clone(), zone, time });
             number.ok_or(InvalidJob::ScheduledTime).and_then(|number| Job::scheduled(number, &options))
         } else if let Some(period) = self.once_per {
             Job::periodic(period, &options)
@@ -167,7 +162,7 @@ impl OnceArgs {
             Job::numbered(self.once.expect("a job has one of three options"), &options)
         };
         match job {
-            Ok(job) => Ok(Some(PlannedJob { job, trigger })),
+            Ok(job) => Ok(Some(PlannedJob { job, trigger, expect_next: self.expect_next })),
             Err(error @ InvalidJob::ExpectNext(_)) => {
                 Err(Failure::usage(format_args!("--expect-next: {error}")))
             }
@@ -208,6 +203,7 @@ pub(crate) struct PlannedJob {
     pub(super) job: Job,
     /// Only with `--schedule`.
     trigger: Option<Trigger>,
+    expect_next: Option<Expectation>,
 }
 
 /// The trigger of a scheduled run.
@@ -216,8 +212,6 @@ struct Trigger {
     schedule: Schedule,
     zone: TimeZone,
     time: SystemTime,
-    /// The schedule gives the due time, because `--expect-next` does not.
-    sets_due_time: bool,
 }
 
 impl PlannedJob {
@@ -234,7 +228,7 @@ impl PlannedJob {
     /// Returns whether the trigger came long after its occurrence, and `--expect-next` does not allow for that.
     pub(super) fn is_unexpectedly_late(&self) -> bool {
         let late_from = UNIX_EPOCH + Duration::from_secs(self.number()) + LATE_AFTER;
-        self.trigger.as_ref().is_some_and(|trigger| trigger.sets_due_time && trigger.time >= late_from)
+        self.expect_next.is_none() && self.trigger.as_ref().is_some_and(|trigger| trigger.time >= late_from)
     }
 
     /// Returns whether a run of this schedule cannot have stored this due time with this run's number.
@@ -253,6 +247,15 @@ impl PlannedJob {
         self.due(now, duration, plan).map_or_else(|| self.job.clone(), |due| self.job.due_at(due))
     }
 
+    /// Returns the due time that such a report stores, in Unix seconds, or 0 if there is none.
+    pub(super) fn stored_due_time(&self, now: Timestamp, duration: Duration, plan: Plan) -> u64 {
+        if let Some(Expectation::Within(delay)) = self.expect_next {
+            return now.as_second().cast_unsigned() + delay.as_secs();
+        }
+        let due = self.due(now, duration, plan).unwrap_or(UNIX_EPOCH);
+        due.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+    }
+
     fn due(&self, now: Timestamp, duration: Duration, plan: Plan) -> Option<SystemTime> {
         // A run that was triggered early can finish before its own occurrence.
         let next = self.next_expected(now.max(self.occurrence()?))?;
@@ -262,7 +265,10 @@ impl PlannedJob {
 
     /// Returns the first occurrence after `time`, if the schedule sets the due time.
     fn next_expected(&self, time: Timestamp) -> Option<Timestamp> {
-        let trigger = self.trigger.as_ref().filter(|trigger| trigger.sets_due_time)?;
+        if self.expect_next.is_some() {
+            return None;
+        }
+        let trigger = self.trigger.as_ref()?;
         trigger.schedule.next_expected(&trigger.zone, time)
     }
 
@@ -286,9 +292,8 @@ mod tests {
             schedule: "@daily".parse().unwrap(),
             zone: TimeZone::UTC,
             time: UNIX_EPOCH + Duration::from_secs(MIDNIGHT),
-            sets_due_time: true,
         };
-        let job = PlannedJob { job, trigger: Some(trigger) };
+        let job = PlannedJob { job, trigger: Some(trigger), expect_next: None };
         let plan =
             Plan::renewed(Duration::from_secs(wait), None, None, None, max_hold.map(Duration::from_secs));
         let now = Timestamp::from_second(MIDNIGHT as i64 + reported).unwrap();

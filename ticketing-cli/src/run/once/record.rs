@@ -11,7 +11,6 @@ use nix::sys::signal::Signal;
 use ticketing_proto::client::{Scope, ScopeAction, ScopeInput, ScopeOutcome};
 use ticketing_tokio::{CallError, now};
 use tokio::sync::Notify;
-use tokio::task::yield_now;
 use tokio::time::sleep;
 
 use super::args::PlannedJob;
@@ -19,6 +18,7 @@ use crate::clock::sleep_interval;
 use crate::lock::client::Held;
 use crate::lock::report::{JobResult, ReportFields};
 use crate::lock::signals::Signals;
+use crate::run::guard::Guard;
 use crate::run::{Run, work};
 
 /// How long the record of a finished command is attempted in spite of a signal.
@@ -32,6 +32,13 @@ pub(in crate::run) struct JobRun<'a> {
 }
 
 impl Run<'_> {
+    /// Lets the guard record a job's success if `run` is killed before it has done so.
+    pub(in crate::run) fn share_success(&self, held: &Held, guard: &Guard) {
+        let Some(planned) = &self.job else { return };
+        let duration = now().saturating_since(held.since);
+        guard.note_success(planned.stored_due_time(Timestamp::now(), duration, self.plan));
+    }
+
     /// Records how a job's command ended, and stores the result in `fields`. Returns whether the server confirmed the
     /// number after the command.
     pub(in crate::run) async fn record_job(
@@ -44,16 +51,13 @@ impl Run<'_> {
     ) -> bool {
         let Some(mut job) = job else { return false };
         let number = job.planned.number();
-        // A service manager signals the command too, which can exit before `run` has read its own signal.
-        yield_now().await;
-        signals.note_pending().await;
         let failure =
             if end.lease_over { Some(self.lease_reason(held).to_owned()) } else { failure(end.status) };
         if let Some(reason) = failure {
             self.record_failure(held, &mut job, &reason).await;
             return false;
         }
-        let was_asked_to_stop = end.was_interrupted || signals.has_exit_request;
+        let was_asked_to_stop = end.was_interrupted;
         if was_asked_to_stop {
             if !self.args.once.at_most_once {
                 self.warn(&format!("number {number} stays due, because the command was asked to stop"));
