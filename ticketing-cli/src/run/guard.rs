@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use std::env;
 use std::ffi::OsString;
 use std::fs::File;
-use std::io;
+use std::io::{self, Read as _};
 use std::mem;
 use std::os::fd::AsFd as _;
 use std::os::unix::process::CommandExt as _;
@@ -32,7 +32,7 @@ pub(super) use self::handle::{Guard, State};
 use self::message::{Event, Instruction, Message as _};
 use self::witness::Witness;
 use super::lease::{Deadlines, StopSchedule, StopSignal};
-use super::processes::{GUARD_NAME, mask};
+use super::processes::GUARD_NAME;
 use super::reaper::Change;
 use super::release::{ReleaseRequest, failure, success, take};
 use super::target::{Scope, Target};
@@ -133,7 +133,7 @@ fn detach() -> io::Result<()> {
 
 /// Runs an idle process, which waits until the guard kills it or exits.
 pub(crate) fn idle() -> u8 {
-    drop(io::copy(&mut io::stdin(), &mut io::sink()));
+    io::stdin().lock().bytes().map_while(Result::ok).for_each(witness::discard);
     0
 }
 
@@ -174,6 +174,9 @@ impl Supervisor {
             if !self.read_instructions(now, until) {
                 return false;
             }
+            if let Some(witness) = &mut self.witness {
+                witness.poll();
+            }
             self.relay_signals();
             self.reap();
             let act = self.watch.act(now);
@@ -212,7 +215,7 @@ impl Supervisor {
                 }
                 Ok(Some(Instruction::Stop)) => self.watch.stop_now(now),
                 Ok(Some(Instruction::WindDown(clean_up))) => self.watch.wind_down(now, clean_up),
-                Ok(Some(Instruction::Requests(signals))) => self.target.note_requests(signals),
+                Ok(Some(Instruction::Request(request))) => self.target.requests.record(request),
                 Ok(Some(Instruction::Terminated)) => self.target.note_terminated(),
                 Ok(Some(Instruction::Job(number))) => self.job = Some(number),
                 Ok(Some(Instruction::Succeeded(due))) => self.next_due = Some(due),
@@ -275,14 +278,16 @@ impl Supervisor {
 
     fn note_exit(&mut self, status: ExitStatus) {
         // The witness goes first, so that `run` does not take it for a leftover process.
-        let mut interrupts = self.witness.take().map_or(0, Witness::finish);
-        if self.hangup.explains_exit(now()) {
-            interrupts |= mask(Signal::SIGHUP as i32);
-        }
-        if interrupts != 0 {
+        let requests = self.witness.take().map(Witness::finish).unwrap_or_default();
+        if !requests.is_empty() || self.hangup.explains_exit(now()) {
             self.was_interrupted = true;
-            self.report(Event::Interrupted(interrupts));
+            self.report(Event::Interrupted);
         }
+        for request in requests {
+            self.target.requests.record(request);
+            self.report(Event::Request(request));
+        }
+        self.target.requests.note_command_exit();
         self.status = Some(status);
         self.report(Event::Exited(status));
     }

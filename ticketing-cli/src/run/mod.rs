@@ -56,6 +56,7 @@ mod pipe;
 mod processes;
 mod reaper;
 mod release;
+mod requests;
 mod schedule;
 mod search;
 pub(crate) mod start;

@@ -7,11 +7,17 @@ use std::path::Path;
 
 use nix::unistd::{Pid, getpid};
 use rustix::process::{Signal, kill_process};
+use ticketing_tokio::now;
 
 use crate::system::{Handle, TRACKS_DESCENDANTS};
 
 /// The kernel's flag in `/proc/PID/stat` for a process that has begun to exit.
 const PF_EXITING: u32 = 0x4;
+
+/// The unit of times in `/proc` (`USER_HZ`), on every architecture that Rust supports.
+const TICK_MILLIS: u64 = 10;
+/// The size of the highest pid (`PID_MAX_LIMIT`).
+const PID_BITS: u32 = 22;
 
 /// The name of a guard process. It must not match `pkill -f ticketing`, which would kill both supervisors.
 pub(super) const GUARD_NAME: &CStr = c"lock-guard";
@@ -29,6 +35,25 @@ pub(super) fn pending_signals(process: Pid) -> Option<SignalMask> {
     ProcessTable::open()?;
     let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
     u64::from_str_radix(status.lines().find_map(|line| line.strip_prefix("ShdPnd:"))?.trim(), 16).ok()
+}
+
+/// A point in the order in which processes start: the clock tick since boot, and within that the pid.
+///
+/// The tick alone is too coarse, because a signal handler can start a process within a millisecond.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Moment(pub(super) u64);
+
+impl Moment {
+    pub(super) fn now() -> Self {
+        let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
+        let last_pid = load.split_ascii_whitespace().nth(4).and_then(|pid| pid.parse().ok());
+        let tick = now().since_origin().as_millis() as u64 / TICK_MILLIS;
+        Self::new(tick, last_pid.unwrap_or(0))
+    }
+
+    fn new(tick: u64, pid: u32) -> Self {
+        Self((tick << PID_BITS) | u64::from(pid))
+    }
 }
 
 /// A snapshot of one process.
@@ -71,6 +96,10 @@ impl Process {
             ignored: fields.get(30).and_then(|ignored| ignored.parse().ok()).unwrap_or(0),
             start_time: start_time.parse().ok()?,
         })
+    }
+
+    pub(super) fn started(&self) -> Moment {
+        Moment::new(self.start_time, self.pid.as_raw().cast_unsigned())
     }
 
     /// Returns whether the pid still belongs to this process.
@@ -174,6 +203,16 @@ mod tests {
         waitid(Id::Pid(process), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT).expect("it exits");
         assert!(Process::read(process).expect("a zombie").is_exiting);
         child.wait().expect("it has exited");
+    }
+
+    #[test]
+    fn a_process_starts_between_the_moments_around_it() {
+        let before = Moment::now();
+        let mut child = Command::new("true").spawn().expect("true");
+        let after = Moment::now();
+        let started = Process::read(pid(&child)).expect("it exists").started();
+        child.wait().expect("it exits");
+        assert!(before < started && started <= after, "{before:?} {started:?} {after:?}");
     }
 
     #[test]

@@ -1,15 +1,17 @@
 //! The processes that `run` and its guard signal.
 
+use std::collections::HashSet;
 use std::mem;
 use std::process::ExitStatus;
 
 use nix::errno::Errno;
-use nix::sys::signal::{SIGKILL, SIGTERM, kill, killpg};
+use nix::sys::signal::{SIGKILL, kill, killpg};
 use nix::unistd::{Pid, getpgid, getpid};
 use rustix::process::{Signal, kill_process_group};
 
 use super::lease::StopSignal;
-use super::processes::{Process, ProcessTable, SignalMask, mask};
+use super::processes::{Process, ProcessTable};
+use super::requests::ExitRequests;
 use crate::system::Handle;
 
 /// Which processes must exit before the lock is released.
@@ -40,8 +42,7 @@ pub(super) struct Target {
     root: Pid,
     /// The pids and process groups of children of `root` that the command did not start.
     unrelated: Vec<Pid>,
-    /// The signals that have asked the command and its process group to exit.
-    requests: SignalMask,
+    pub(super) requests: ExitRequests,
     /// One of the supervisors has sent its SIGTERM.
     is_terminated: bool,
     pub(super) scope: Scope,
@@ -57,7 +58,7 @@ impl Target {
             handle,
             root: guard,
             unrelated: Vec::new(),
-            requests: 0,
+            requests: ExitRequests::default(),
             is_terminated: false,
             scope: Scope::All,
         }
@@ -93,11 +94,6 @@ impl Target {
         _ = kill_process_group(group, signal);
     }
 
-    /// Records that the command and its process group have been asked to exit by `signals`.
-    pub(super) const fn note_requests(&mut self, signals: SignalMask) {
-        self.requests |= signals;
-    }
-
     /// Records that the other supervisor has sent the one SIGTERM.
     pub(super) const fn note_terminated(&mut self) {
         self.is_terminated = true;
@@ -114,29 +110,42 @@ impl Target {
     /// Sends SIGTERM to every process in scope that has not been asked to exit, because many programs abandon their
     /// clean-up at a second request. Resumes stopped processes so that they can handle the signal.
     fn term(&self) {
-        let has_term = self.requests & mask(SIGTERM as i32) != 0;
-        // A shell's background processes ignore SIGINT and SIGQUIT. Only the process table shows which ones do.
-        let is_group_asked = has_term || (self.requests != 0 && ProcessTable::open().is_some());
-        let has_ignored_request =
-            |process: &Process| is_group_asked && !has_term && self.requests & !process.ignored == 0;
         // Collect first, so that the processes which signal handlers start for cleanup are not hit.
-        let mut others = Vec::new();
-        self.visit_descendants(|process| {
-            // A nested `run` passes its own signal on to everything below its guard.
-            if process.is_guard {
-                return false;
-            }
-            if !self.is_reached_by_send(process) || has_ignored_request(process) {
-                others.push(*process);
-            }
-            true
-        });
-        if !is_group_asked {
+        let mut others = self.unasked_descendants();
+        if !self.is_group_asked() {
+            others.retain(|process| !self.is_reached_by_send(process));
             self.send(Signal::TERM);
         }
         others.iter().for_each(|other| other.send(Signal::TERM));
         self.send(Signal::CONT);
         others.iter().for_each(|other| other.send(Signal::CONT));
+    }
+
+    /// Returns whether SIGTERM must not go to the whole process group. Only the process table shows which members
+    /// have ignored another request.
+    fn is_group_asked(&self) -> bool {
+        self.requests.has_sigterm() || (!self.requests.is_empty() && ProcessTable::open().is_some())
+    }
+
+    /// Returns the descendants in scope that no request to exit covers.
+    fn unasked_descendants(&self) -> Vec<Process> {
+        let mut covered = HashSet::new();
+        let mut unasked = Vec::new();
+        self.visit_descendants(|process| {
+            // A nested `run` passes its own signal on to everything below its guard.
+            if process.is_guard {
+                return false;
+            }
+            if self.is_reached_by_send(process)
+                && self.requests.cover(process, covered.contains(&process.parent))
+            {
+                covered.insert(process.pid);
+            } else {
+                unasked.push(*process);
+            }
+            true
+        });
+        unasked
     }
 
     fn is_reached_by_send(&self, process: &Process) -> bool {

@@ -18,8 +18,9 @@ use tokio::time::sleep;
 
 use super::guard::{Guard, State};
 use super::lease::{StopSchedule, StopSignal};
-use super::processes::{Process, SignalMask, mask};
+use super::processes::{Moment, Process};
 use super::reaper::{Change, Reaper, change};
+use super::requests::ExitRequest;
 use super::target::{Scope, Target, is_gone};
 use super::terminal::Terminal;
 use crate::dispositions::suspend;
@@ -95,8 +96,8 @@ pub(crate) struct Work<'a> {
     is_stop_forwarded: bool,
     /// The command was asked to exit.
     was_interrupted: bool,
-    /// The forwarded signals that asked for that.
-    requests: SignalMask,
+    /// A forwarded signal or the terminal asked for that.
+    is_stop_requested: bool,
     hangup: Hangup,
     /// The server no longer has the lock.
     is_lost: bool,
@@ -148,7 +149,7 @@ impl<'a> Work<'a> {
             out_of_reach: false,
             is_stop_forwarded: false,
             was_interrupted: false,
-            requests: 0,
+            is_stop_requested: false,
             hangup: Hangup::default(),
             is_lost: false,
             finished: false,
@@ -178,11 +179,12 @@ impl<'a> Work<'a> {
         // Any earlier SIGINT was meant for the command.
         signals.has_interrupt = false;
         let interrupted = self.interrupt(status);
-        self.requests |= self.guard.observed.interrupts;
-        if self.hangup.explains_exit(seen_at) {
-            self.requests |= mask(Signal::SIGHUP as i32);
+        for &request in &self.guard.observed.requests {
+            self.target.requests.record(request);
         }
-        self.was_interrupted |= self.requests != 0;
+        self.target.requests.note_command_exit();
+        self.is_stop_requested |= self.guard.observed.was_interrupted || self.hangup.explains_exit(seen_at);
+        self.was_interrupted |= self.is_stop_requested;
         self.target.scope = Scope::after(status, self.was_interrupted || lease_over);
         self.wind_down(clean_up);
         let foreground = self.terminal.as_ref().and_then(Terminal::foreground_group);
@@ -343,10 +345,13 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// Tells both supervisors which signals have asked the command's process group to exit.
-    fn share_requests(&mut self, signals: SignalMask) {
-        self.target.note_requests(signals);
-        self.guard.note_requests(signals);
+    /// Tells both supervisors that `signal` is about to ask the command's process group to exit.
+    fn note_request(&mut self, signal: Signal) {
+        self.is_stop_requested = true;
+        self.note_interrupt();
+        let request = ExitRequest { signal, at: Moment::now() };
+        self.target.requests.record(request);
+        self.guard.note_request(request);
     }
 
     /// Makes both supervisors stop the work now.
@@ -358,11 +363,7 @@ impl<'a> Work<'a> {
     /// Makes both supervisors stop the processes that the command has left. With `hidepid`, only the guard can list
     /// its children.
     fn wind_down(&mut self, clean_up: Duration) {
-        let is_requested = self.requests != 0;
-        if is_requested {
-            self.share_requests(self.requests);
-        }
-        let clean_up = is_requested.then_some(clean_up);
+        let clean_up = self.is_stop_requested.then_some(clean_up);
         self.watch.wind_down(now(), clean_up);
         self.guard.wind_down(clean_up);
     }
@@ -379,13 +380,10 @@ impl<'a> Work<'a> {
         if signal == signals::Signal::INT {
             self.int = Some(self.origin());
         }
-        // A command can outlive SIGINT or SIGQUIT for hours, so they count only once it has exited.
-        if signal == Signal::SIGTERM.into() {
-            self.share_requests(mask(signal.number()));
-        }
-        if signal.is_exit_request() {
-            self.requests |= mask(signal.number());
-            self.note_interrupt();
+        if signal.is_exit_request()
+            && let Ok(name) = Signal::try_from(signal.number())
+        {
+            self.note_request(name);
         } else if signal == signals::Signal::HUP {
             self.hangup.record(now());
             self.guard.note_hangup();
@@ -542,7 +540,7 @@ impl<'a> Work<'a> {
             }
             // A clean-up can be long, and a second request may cut it short. Otherwise signals are only recorded.
             if let Some(SignalEvent::Forward(signal)) = self.next_signal(signals, now).await
-                && self.requests != 0
+                && self.is_stop_requested
             {
                 self.forward(signal);
             }

@@ -8,7 +8,7 @@ use nix::unistd::Pid;
 use crate::support::{Evidence, Running, Server, Wire, eventually, process_state, program, reset_signals};
 
 /// Logs the signals that it gets, and exits when the test says so. It forks nothing, which a signal could kill.
-const TOOL: &str = r#"
+pub(crate) const TOOL: &str = r#"
 for signal in TERM INT QUIT HUP; do trap "echo $signal >> signals" $signal; done
 mkfifo idle; exec 3<> idle
 echo $$ > tool.pid
@@ -17,7 +17,7 @@ echo clean >> signals
 "#;
 
 /// Leaves the command's group, so its SIGTERM shows that the supervisor has signalled the leftovers.
-const SENTINEL: &str =
+pub(crate) const SENTINEL: &str =
     "trap 'echo term > swept; exit' TERM; echo > sentinel.up; while [ -e sentinel ]; do sleep 0.2; done";
 
 /// A script that dies of any signal while its tool runs. Unlike a shell, `env` lets a background process handle SIGINT.
@@ -37,6 +37,12 @@ struct Stop {
 impl Stop {
     /// Runs `script` with `options`. `$0` is the program, and `$1` the server.
     fn start(options: &[&str], script: &str) -> Self {
+        let stop = Self::start_without_tool(options, script);
+        stop.evidence.line("tool.pid");
+        stop
+    }
+
+    fn start_without_tool(options: &[&str], script: &str) -> Self {
         let server = Server::start();
         let evidence = Evidence::new();
         for (name, text) in [("tool", TOOL), ("sentinel", SENTINEL), ("script", SCRIPT)] {
@@ -47,7 +53,7 @@ impl Stop {
         let mut command = Command::new("setsid");
         command.arg(run.get_program()).args(run.get_args()).arg(program()).arg(server.address());
         let run = Running::spawn_piped(command.current_dir(evidence.path("")));
-        for name in ["tool.pid", "sentinel.up", "script.pid"] {
+        for name in ["sentinel.up", "script.pid"] {
             evidence.line(name);
         }
         Self { run, server, evidence }
@@ -84,7 +90,7 @@ impl Stop {
 
 #[test]
 fn a_forwarded_request_to_exit_is_the_only_signal() {
-    let others = [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP].into_iter().filter(|_| !cfg!(portable));
+    let others = [Signal::SIGINT, Signal::SIGQUIT].into_iter().filter(|_| !cfg!(portable));
     for signal in [Signal::SIGTERM].into_iter().chain(others) {
         let mut stop = Stop::start(&[], SCRIPT);
         stop.run.signal(signal);
@@ -171,6 +177,66 @@ fn a_background_process_that_ignores_the_request_gets_sigterm() {
     stop.wait_for_the_sweep();
     assert_eq!(stop.finish(), "TERM\nclean\n");
     assert_eq!(stop.run.code(), Some(130));
+}
+
+#[test]
+fn a_process_that_reloads_at_sighup_gets_sigterm() {
+    let mut stop = Stop::start(&[], SCRIPT);
+    stop.run.signal(Signal::SIGHUP);
+    eventually("SIGTERM", || stop.evidence.read("signals").contains("TERM"));
+    assert_eq!(stop.finish(), "HUP\nTERM\nclean\n");
+    assert_eq!(stop.run.code(), Some(129));
+}
+
+/// Survives a signal, and then starts the tool.
+const SURVIVOR: &str = "
+setsid sh sentinel &
+trap 'signalled=1' TERM INT QUIT HUP
+ulimit -c 0
+echo $$ > script.pid
+until [ $signalled ]; do sleep 0.1; done
+env --default-signal sh tool &
+until [ -e tool.pid ]; do sleep 0.1; done";
+
+#[test]
+fn a_process_that_starts_after_the_request_gets_sigterm() {
+    let term = (!cfg!(portable)).then_some(Signal::SIGTERM);
+    for signal in [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP].into_iter().chain(term) {
+        let mut stop = Stop::start_without_tool(&[], SURVIVOR);
+        stop.run.signal(signal);
+        stop.wait_for_the_sweep();
+        assert_eq!(stop.finish(), "TERM\nclean\n", "{signal}");
+        assert_eq!(stop.run.code(), Some(0));
+    }
+}
+
+#[test]
+#[cfg(not(portable))]
+fn one_supervisor_alone_terminates_a_process_that_starts_after_the_request() {
+    for kills_guard in [false, true] {
+        let stop = Stop::start_without_tool(&["--grace", "60"], SURVIVOR);
+        let run = &stop.run.0;
+        let supervisor = if kills_guard { crate::support::guard_of(run) } else { crate::support::pid(run) };
+        stop.run.signal(Signal::SIGTERM);
+        eventually("the script exits", || !stop.is_alive("script"));
+        nix::sys::signal::kill(supervisor, Signal::SIGKILL).expect("it exists");
+        stop.wait_for_the_sweep();
+        assert_eq!(stop.finish(), "TERM\nclean\n");
+    }
+}
+
+#[test]
+#[cfg(not(portable))]
+fn a_process_that_cleans_up_for_its_parent_gets_no_signal() {
+    const PARENT: &str = r#"
+setsid sh sentinel &
+sh -c 'trap "sh tool; exit" TERM; echo $PPID > script.pid; while :; do sleep 0.1; done' &
+exec sleep 600"#;
+    let mut stop = Stop::start_without_tool(&[], PARENT);
+    stop.run.signal(Signal::SIGTERM);
+    stop.evidence.line("swept");
+    assert_eq!(stop.finish(), "clean\n");
+    assert_eq!(stop.run.code(), Some(143));
 }
 
 #[test]

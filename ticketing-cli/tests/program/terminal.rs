@@ -204,6 +204,54 @@ fn a_command_that_succeeds_on_a_terminal_or_under_nohup_may_leave_a_daemon() {
     }));
 }
 
+/// Lets `end` end a command that started a tool after it had survived Ctrl-C. Returns the tool's log.
+#[cfg(not(portable))]
+fn log_of_a_late_tool(end: impl FnOnce(&mut Session, &Evidence)) -> String {
+    // The guard polls the witness whenever it relays a signal, so `sync` waits until it has done so.
+    const JOB: &str = r#"
+await() { until [ -e "$1" ]; do sleep 0.05; done; }
+sync() { for _ in 1 2; do rm -f relayed; kill -WINCH $PPID; await relayed; done; }
+trap 'echo > relayed' WINCH
+trap 'echo > interrupted' INT
+setsid sh sentinel &
+await sentinel.up
+echo started
+await interrupted
+env --default-signal sh tool &
+await tool.pid
+for child in $(cat /proc/$PPID/task/*/children); do
+    until grep -q 'ShdPnd.*0$' /proc/$child/status; do sleep 0.05; done
+done
+sync
+trap - INT
+echo ready
+await finish"#;
+    let server = Server::start();
+    let evidence = Evidence::new();
+    evidence.write("job", JOB);
+    evidence.write("tool", crate::leftovers::TOOL);
+    evidence.write("sentinel", crate::leftovers::SENTINEL);
+    let script = format!("cd '{}'; run k -- sh job; :", evidence.text(""));
+    let mut session = Session::script(&script, &server);
+    session.wait_for("started");
+    session.type_in("\x03");
+    session.wait_for("ready");
+    end(&mut session, &evidence);
+    evidence.line("swept");
+    evidence.line("signals");
+    evidence.write("idle", "exit\n");
+    eventually("the tool exits", || evidence.read("signals").ends_with("clean\n"));
+    evidence.read("signals")
+}
+
+#[test]
+#[cfg(not(portable))]
+fn a_process_gets_sigterm_unless_the_terminal_asked_it_to_exit() {
+    assert_eq!(log_of_a_late_tool(|_, evidence| drop(evidence.write("finish", ""))), "TERM\nclean\n");
+    assert_eq!(log_of_a_late_tool(|session, _| session.type_in("\x03")), "INT\nclean\n");
+    assert_eq!(log_of_a_late_tool(|session, _| hang_up(session)), "HUP\nclean\n");
+}
+
 #[test]
 fn an_interrupt_ends_the_wait_and_the_script() {
     let server = Server::start();

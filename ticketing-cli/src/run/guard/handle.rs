@@ -25,9 +25,10 @@ use crate::clock::to_argument;
 use crate::dispositions::set_mask;
 use crate::run::lease::Deadlines;
 use crate::run::pipe;
-use crate::run::processes::{GUARD_NAME, SignalMask};
+use crate::run::processes::GUARD_NAME;
 use crate::run::reaper::{self, Change};
 use crate::run::release::{ReleaseRequest, put};
+use crate::run::requests::ExitRequest;
 use crate::system;
 
 /// How long the guard may take to get ready once it knows of the lock.
@@ -50,8 +51,10 @@ pub(in crate::run) struct Observed {
     pub(in crate::run) was_terminated: bool,
     /// The guard has sent the one SIGTERM, before or after the command exited.
     pub(in crate::run) has_sent_term: bool,
-    /// The hangup, or the interrupts from the terminal, after which the command exited.
-    pub(in crate::run) interrupts: SignalMask,
+    /// The command exited after a hangup, or an interrupt from the terminal.
+    pub(in crate::run) was_interrupted: bool,
+    /// The terminal's requests to exit.
+    pub(in crate::run) requests: Vec<ExitRequest>,
     /// The signal that has stopped the command.
     pub(in crate::run) suspended: Option<Signal>,
     pub(in crate::run) status: Option<ExitStatus>,
@@ -136,7 +139,8 @@ impl Guard {
             match Event::read(events) {
                 Ok(Some(Event::Terminating)) => self.observed.was_terminated = true,
                 Ok(Some(Event::Terminated)) => self.observed.has_sent_term = true,
-                Ok(Some(Event::Interrupted(signals))) => self.observed.interrupts = signals,
+                Ok(Some(Event::Interrupted)) => self.observed.was_interrupted = true,
+                Ok(Some(Event::Request(request))) => self.observed.requests.push(request),
                 Ok(Some(Event::Suspended(signal))) => self.observed.suspended = signal,
                 Ok(Some(Event::Signalled(signal))) => signals.push(signal),
                 Ok(Some(Event::Exited(status))) => self.observed.status = Some(status),
@@ -190,9 +194,9 @@ impl Guard {
         drop(Instruction::WindDown(clean_up).write(&self.instructions));
     }
 
-    /// Reports the signals that ask the command's process group to exit.
-    pub(in crate::run) fn note_requests(&self, signals: SignalMask) {
-        drop(Instruction::Requests(signals).write(&self.instructions));
+    /// Reports that `run` is about to forward a request to exit.
+    pub(in crate::run) fn note_request(&self, request: ExitRequest) {
+        drop(Instruction::Request(request).write(&self.instructions));
     }
 
     /// Reports that `run` is about to send the one SIGTERM.

@@ -14,7 +14,11 @@ use nix::sys::signal::Signal;
 use nix::unistd::{Pid, read};
 use ticketing_tokio::Instant;
 
-use crate::run::processes::SignalMask;
+use crate::run::processes::Moment;
+use crate::run::requests::ExitRequest;
+
+/// The signals that request an exit have numbers below this one.
+const SIGNAL_LIMIT: i64 = 16;
 
 /// A message from `run` to the guard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,8 +29,8 @@ pub(super) enum Instruction {
     Stop,
     /// The command has exited. If it was asked to, the processes that it left have this long to clean up.
     WindDown(Option<Duration>),
-    /// These signals ask the command's process group to exit.
-    Requests(SignalMask),
+    /// `run` is about to forward this request.
+    Request(ExitRequest),
     /// `run` is about to send the one SIGTERM in the guard's place.
     Terminated,
     /// The command is the run of a job that is due, with this number.
@@ -54,8 +58,10 @@ pub(super) enum Event {
     Suspended(Option<Signal>),
     /// The guard received this signal.
     Signalled(i32),
-    /// The exit that is reported next follows these signals: a hangup, or an interrupt from the terminal.
-    Interrupted(SignalMask),
+    /// The exit that is reported next follows a hangup, or an interrupt from the terminal.
+    Interrupted,
+    /// The command's process group has received this request from the terminal.
+    Request(ExitRequest),
     Exited(ExitStatus),
     /// The command and all its descendants have exited.
     Childless,
@@ -94,7 +100,7 @@ impl Message for Instruction {
             Self::Hangup => (4, 0),
             Self::WindDown(None) => (5, 0),
             Self::WindDown(Some(time)) => (6, i64::try_from(time.as_nanos()).unwrap_or_default()),
-            Self::Requests(signals) => (7, signals.cast_signed()),
+            Self::Request(request) => (7, encode_request(request)),
             Self::Terminated => (8, 0),
             Self::Job(number) => (9, number.cast_signed()),
             Self::Succeeded(due) => (10, due.cast_signed()),
@@ -110,7 +116,7 @@ impl Message for Instruction {
             4 => Self::Hangup,
             5 => Self::WindDown(None),
             6 => Self::WindDown(Some(Duration::from_nanos(value.try_into().ok()?))),
-            7 => Self::Requests(value.cast_unsigned()),
+            7 => Self::Request(decode_request(value)?),
             8 => Self::Terminated,
             9 => Self::Job(value.cast_unsigned()),
             10 => Self::Succeeded(value.cast_unsigned()),
@@ -128,24 +134,35 @@ impl Message for Event {
             Self::Signalled(signal) => (3, signal),
             Self::Exited(status) => (4, status.into_raw()),
             Self::Childless => (5, 0),
-            Self::Interrupted(signals) => return (6, signals.cast_signed()),
+            Self::Interrupted => (6, 0),
             Self::Terminated => (7, 0),
+            Self::Request(request) => return (8, encode_request(request)),
         };
         (tag, value.into())
     }
 
     fn decode(tag: u8, value: i64) -> Option<Self> {
-        let value = i32::try_from(value).ok()?;
+        let number = i32::try_from(value).ok();
         Some(match tag {
-            0 => Self::Ready(Pid::from_raw(value)),
+            0 => Self::Ready(Pid::from_raw(number?)),
             1 => Self::Terminating,
-            2 => Self::Suspended(Signal::try_from(value).ok()),
-            3 => Self::Signalled(value),
-            4 => Self::Exited(ExitStatus::from_raw(value)),
+            2 => Self::Suspended(Signal::try_from(number?).ok()),
+            3 => Self::Signalled(number?),
+            4 => Self::Exited(ExitStatus::from_raw(number?)),
             5 => Self::Childless,
-            6 => Self::Interrupted(value.try_into().ok()?),
+            6 => Self::Interrupted,
             7 => Self::Terminated,
+            8 => Self::Request(decode_request(value)?),
             _ => return None,
         })
     }
+}
+
+const fn encode_request(request: ExitRequest) -> i64 {
+    request.at.0.cast_signed() * SIGNAL_LIMIT + request.signal as i64
+}
+
+fn decode_request(value: i64) -> Option<ExitRequest> {
+    let signal = Signal::try_from((value % SIGNAL_LIMIT) as i32).ok()?;
+    Some(ExitRequest { signal, at: Moment((value / SIGNAL_LIMIT).cast_unsigned()) })
 }
