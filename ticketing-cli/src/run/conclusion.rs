@@ -1,9 +1,11 @@
 //! The steps after the command has exited: the minimum hold, the release, and the messages and exit code.
 
+use std::collections::BTreeSet;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 
 use nix::sys::signal::Signal;
+use ticketing_program::Escaped;
 use ticketing_tokio::now;
 
 use super::guard::Guard;
@@ -19,6 +21,8 @@ use crate::lock::signals::Signals;
 
 /// The consequence of a minimum hold that ended early.
 const RERUN: &str = "another host may run the job again";
+/// The most process names in one warning.
+const MAX_NAMES: usize = 10;
 
 impl Run<'_> {
     /// Completes the minimum hold, releases the lock and determines the exit code.
@@ -56,11 +60,15 @@ impl Run<'_> {
             }
             self.hold_and_release(held, end, guard, signals, fields).await
         };
-        if end.others == Leftovers::Ended && end.status.success() {
-            self.warn("the command left processes running, which were stopped; it must wait for its work");
-        } else if end.others == Leftovers::Ended {
-            self.verbosity.detail(format_args!(
-                "the command left processes in its group or below it; they have now exited"
+        // The end of the lease has its own message, and another remedy.
+        if let Some(names) = &end.stopped
+            && end.others == Leftovers::None
+            && !end.lease_over
+        {
+            self.warn(&format!(
+                "the command left processes running, which were stopped{}; it must wait for its work, and \
+                 helpers that other jobs share must start outside `ticketing run`",
+                list(names)
             ));
         }
         stop_message.inspect(|message| self.warn(message));
@@ -207,6 +215,16 @@ impl Run<'_> {
         };
         format!("{cause} and {became} ({}){advice}", end.status)
     }
+}
+
+/// Returns process names in parentheses after a space, if there are any.
+fn list(names: &BTreeSet<String>) -> String {
+    if names.is_empty() {
+        return String::new();
+    }
+    let shown: Vec<_> = names.iter().take(MAX_NAMES).map(|name| Escaped(name).to_string()).collect();
+    let rest = if names.len() > MAX_NAMES { " and others" } else { "" };
+    format!(" ({}{rest})", shown.join(", "))
 }
 
 /// Converts an exit status to an exit code as shells do.

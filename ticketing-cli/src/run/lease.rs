@@ -110,9 +110,9 @@ impl StopSchedule {
         self.is_final || self.early.is_some()
     }
 
-    /// Returns whether a signal has been due.
-    pub(crate) const fn has_acted(&self) -> bool {
-        self.has_acted
+    /// Returns the next signal that [`act`](Self::act) will return.
+    pub(crate) fn next_signal(&self) -> StopSignal {
+        if self.next() < self.kill_at() { StopSignal::Term } else { StopSignal::Kill }
     }
 
     /// Returns whether killed processes have had enough time to exit.
@@ -204,7 +204,7 @@ mod tests {
     fn leftovers_linger_and_then_get_the_grace_period() {
         let mut watch = StopSchedule::new(deadlines());
         watch.wind_down(at(1000), None);
-        assert_eq!((watch.act(at(2999)), watch.has_acted()), (None, false));
+        assert_eq!((watch.act(at(2999)), watch.next_signal()), (None, StopSignal::Term));
         assert_eq!((watch.act(at(3000)), watch.next()), (Some(StopSignal::Term), at(5000)));
     }
 

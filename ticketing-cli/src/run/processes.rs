@@ -98,6 +98,12 @@ impl Process {
         })
     }
 
+    /// Returns the first word of the kernel's name for the process. Some programs append their arguments to that.
+    pub(super) fn name(&self) -> Option<String> {
+        let name = fs::read(format!("/proc/{}/comm", self.pid)).ok()?;
+        String::from_utf8_lossy(&name).split_whitespace().next().map(str::to_owned)
+    }
+
     pub(super) fn started(&self) -> Moment {
         Moment::new(self.start_time, self.pid.as_raw().cast_unsigned())
     }

@@ -1,6 +1,6 @@
 //! The processes that `run` and its guard signal.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::mem;
 use std::process::ExitStatus;
 
@@ -204,8 +204,22 @@ impl Target {
         processes.any(|process| process.is_alive && kill(process.pid, None) == Err(Errno::EPERM))
     }
 
+    /// Returns the names of the processes that `act` would reach, or `None` if there are none. The set is empty if
+    /// the process table does not show them.
+    pub(super) fn names_reached_by(&self, act: StopSignal) -> Option<BTreeSet<String>> {
+        let processes = match (self.scope, act) {
+            (Scope::Group, _) => self.members(),
+            (Scope::All, StopSignal::Term) => self.unasked_descendants(),
+            (Scope::All, StopSignal::Kill) => self.descendants(),
+        };
+        let names: BTreeSet<_> =
+            processes.iter().filter(|process| process.is_alive).filter_map(Process::name).collect();
+        let reaches_group = act == StopSignal::Kill || !self.is_group_asked();
+        (!names.is_empty() || (reaches_group && !self.is_group_empty())).then_some(names)
+    }
+
     /// Returns the live descendants in scope.
-    pub(super) fn descendants(&self) -> Vec<Process> {
+    fn descendants(&self) -> Vec<Process> {
         let mut found = Vec::new();
         self.visit_descendants(|process| {
             found.push(*process);

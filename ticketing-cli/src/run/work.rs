@@ -1,6 +1,7 @@
 //! Supervises the running command: waits for its exit, forwards signals, and enforces the lease if the guard
 //! cannot.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::mem;
 use std::os::unix::process::ExitStatusExt as _;
@@ -49,6 +50,8 @@ pub(crate) struct End {
     /// The time at which `run` noticed the exit.
     pub(crate) seen_at: Instant,
     pub(crate) others: Leftovers,
+    /// The known names of the leftover processes that had to be signalled, if there were any.
+    pub(crate) stopped: Option<BTreeSet<String>>,
     /// The command ran as another user, so it could not be signalled.
     pub(crate) out_of_reach: bool,
 }
@@ -56,10 +59,8 @@ pub(crate) struct End {
 /// The outcome for the other processes that had to exit with the command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Leftovers {
-    /// There were no such processes, or they exited before a signal was due.
+    /// There were no such processes, or they have exited.
     None,
-    /// They were stopped.
-    Ended,
     /// They belong to another user and were still running when the lease expired.
     StillRunning,
     /// They were killed, but had not exited when the lease expired.
@@ -101,6 +102,8 @@ pub(crate) struct Work<'a> {
     hangup: Hangup,
     /// The server no longer has the lock.
     is_lost: bool,
+    /// See [`End::stopped`].
+    stopped: Option<BTreeSet<String>>,
     /// No work is left.
     finished: bool,
 }
@@ -152,6 +155,7 @@ impl<'a> Work<'a> {
             is_stop_requested: false,
             hangup: Hangup::default(),
             is_lost: false,
+            stopped: None,
             finished: false,
         }
     }
@@ -208,7 +212,8 @@ impl<'a> Work<'a> {
         let lease_over = lease_over || others == Leftovers::StillRunning;
         self.finished = true;
         let Self { was_interrupted, out_of_reach, .. } = self;
-        Ok(End { status, lease_over, interrupted, was_interrupted, seen_at, others, out_of_reach })
+        let stopped = self.stopped.take();
+        Ok(End { status, lease_over, interrupted, was_interrupted, seen_at, others, stopped, out_of_reach })
     }
 
     /// Waits for the command. Returns its status, and whether it was signalled because of the lease.
@@ -509,7 +514,8 @@ impl<'a> Work<'a> {
     /// Terminates the remaining processes in scope. Waits until they have exited or the lease has expired,
     /// because a killed process can take time to die.
     async fn sweep(&mut self, signals: &mut Signals, warn: &impl Fn(&str)) -> Leftovers {
-        let has_others = !self.target.is_group_empty() || !self.target.descendants().is_empty();
+        // The guard's signal can end a process before `run` wakes up, so read the names ahead of each deadline.
+        let mut upcoming = None;
         let mut has_warned = false;
         loop {
             let state = self.observe(signals);
@@ -518,10 +524,17 @@ impl<'a> Work<'a> {
             }
             let is_finished = self.target.confirm_finished(self.guard.observed.is_childless);
             self.follow_lock();
+            let current =
+                if is_finished { None } else { self.target.names_reached_by(self.watch.next_signal()) };
             let now = now();
             let act = self.watch.act(now);
+            if act.is_none() {
+                upcoming = current;
+            } else if let Some(names) = upcoming.take().or(current) {
+                self.stopped.get_or_insert_default().extend(names);
+            }
             if is_finished {
-                return if has_others && self.watch.has_acted() { Leftovers::Ended } else { Leftovers::None };
+                return Leftovers::None;
             }
             if let Some(act) = act.filter(|&act| act == StopSignal::Kill || state == State::Dead) {
                 self.apply(act);

@@ -5,6 +5,7 @@ use std::process::Command;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 
+use crate::input::assert_exit;
 use crate::support::{Evidence, Running, Server, Wire, eventually, process_state, program, reset_signals};
 
 /// Logs the signals that it gets, and exits when the test says so. It forks nothing, which a signal could kill.
@@ -249,5 +250,47 @@ fn a_script_keeps_the_end_of_its_log() {
         assert_eq!((output.status.code(), &output.stdout[..]), (Some(code), &b"last\n"[..]));
         // Without a process table, the logger counts as running until init has reaped it.
         assert!(cfg!(portable) || output.stderr.is_empty(), "{output:?}");
+    }
+}
+
+#[test]
+fn the_warning_names_the_stopped_processes_after_a_success_or_a_failure() {
+    let server = Server::start();
+    let names = if cfg!(portable) { "" } else { " (sleep, tail)" };
+    for code in [0, 3] {
+        let script = format!("sleep 600 & sleep 601 & tail -f /dev/null & exit {code}");
+        let output = server.run_to_end(&["k", "--", "sh", "-c", &script]);
+        assert_exit(&output, code, &format!("which were stopped{names}; it must wait for its work"));
+        assert_exit(&output, code, "must start outside `ticketing run`");
+    }
+}
+
+#[test]
+#[cfg(not(portable))]
+fn the_name_of_a_daemon_has_no_arguments_or_control_characters() {
+    const DAEMON: &str = r"printf 'db\033 -p secret' > /proc/self/comm; echo > up; read line <> idle";
+    let server = Server::start();
+    let evidence = Evidence::new();
+    evidence.write("daemon", DAEMON);
+    let script = "mkfifo up idle; setsid sh daemon secret & read line < up; exit 3";
+    let mut run = server.run(&["k", "--", "sh", "-c", script]);
+    let output = run.current_dir(evidence.path("")).output().expect("the program");
+    assert_exit(&output, 3, r"which were stopped (db\u{1b}); ");
+}
+
+#[test]
+#[cfg(not(portable))]
+fn a_process_that_was_asked_to_exit_is_named_only_if_it_is_killed() {
+    let script = SCRIPT.replace("sh tool", "bash tool");
+    for (grace, is_killed) in [("60", false), ("4", true)] {
+        let mut stop = Stop::start(&["--grace", grace], &script);
+        stop.run.signal(Signal::SIGTERM);
+        stop.wait_for_the_sweep();
+        if !is_killed {
+            stop.finish();
+        }
+        assert_eq!(stop.run.code(), Some(143));
+        let stderr = stop.run.stderr();
+        assert!(stderr.contains(if is_killed { "stopped (bash, sh" } else { "stopped (sh" }), "{stderr}");
     }
 }

@@ -380,10 +380,10 @@ fn leftover_processes_are_terminated_before_the_release() {
     let evidence = Evidence::new();
     let mark = format!("{}.5", 30_000 + std::process::id());
     let script = format!("sleep {mark} & echo up > '{}'; exit 7", evidence.text("up"));
-    let output = server.run_to_end(&["-v", "k", "--", "sh", "-c", &script]);
+    let output = server.run_to_end(&["k", "--", "sh", "-c", &script]);
     assert_eq!(output.status.code(), Some(7));
     assert!(crate::support::alive(&format!("sleep {mark}")).is_empty());
-    assert!(stderr(&output).contains("left processes in its group"), "{}", stderr(&output));
+    assert!(stderr(&output).contains("left processes running"), "{}", stderr(&output));
 
     // Otherwise a forgotten `wait` would pass for a success.
     let output = server.run_to_end(&["k", "--", "sh", "-c", &format!("sleep {mark} &")]);
