@@ -47,7 +47,7 @@ var (
 	// ErrNoStateDir means that the server has nowhere to store checkpoints.
 	ErrNoStateDir = fmt.Errorf("%w: checkpoints need a server with --state-dir", ErrRejected)
 	// ErrTooManyCheckpoints means that the key is new, and the server is at its limit of checkpoints.
-	ErrTooManyCheckpoints = fmt.Errorf("%w: forget unused checkpoints or raise --max-checkpoints", ErrRejected)
+	ErrTooManyCheckpoints = fmt.Errorf("%w: forget unused checkpoints, or raise --max-checkpoints or the memory", ErrRejected)
 )
 
 // Reasons for the end of a ticket, as returned by [Ticket.Err].

@@ -42,7 +42,8 @@ const NOT_SERVING: &str = "no server is granting locks: a restarted server may b
  may have no leader, or the leader may be missing from --server; check with `ticketing ping`";
 
 /// The error message for a leader at its connection limit.
-const FULL: &str = "the leader has reached --max-connections or is short of memory, and lets new clients only renew and release";
+const FULL: &str = "the leader has reached --max-connections or is short of memory, and lets new \
+ clients only renew and release";
 
 /// A lock client, with the context that its error messages need.
 pub(crate) struct Client {

@@ -351,7 +351,8 @@ pub enum CallError {
     NoStateDir,
     /// The key has no checkpoint, and the server is at its limit (`CP-5`).
     #[error(
-        "the server has reached --max-checkpoints or is short of memory; raise that limit, or remove unused ones with `ticketing checkpoints forget`"
+        "the server has reached --max-checkpoints or is short of memory; raise that limit, or remove unused \
+         ones with `ticketing checkpoints forget`"
     )]
     TooManyCheckpoints,
     /// A cancel found no waiter or hold, and was not recorded, because the credential finishes too many request

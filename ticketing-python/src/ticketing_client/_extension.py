@@ -112,7 +112,8 @@ class Extension:
         elif is_redirect:
             self._redirect(now, sent, frame)
         elif frame.op == "E" and frame.payload == b"too_many_connections":  # XC-2
-            self.retry(now, sent, f"{link.address}: the leader has reached --max-connections", may_have_run=False)
+            cause = f"{link.address}: the leader has reached --max-connections or is short of memory"
+            self.retry(now, sent, cause, may_have_run=False)
         elif frame.op == "E":
             self._reject(now, sent, frame.payload.decode())
         else:

@@ -340,7 +340,7 @@ class TooManyCheckpoints(Rejected):
 
     def __init__(self) -> None:
         super().__init__("too_many_checkpoints")
-        advice = "raise --max-checkpoints, or remove unused ones with `ticketing checkpoints forget`"
+        advice = "raise --max-checkpoints or its memory, or remove unused ones with `ticketing checkpoints forget`"
         self.args = (f"the server has too many checkpoints to add one; {advice}",)
 
 

@@ -106,7 +106,7 @@ public abstract class TicketingException extends RuntimeException {
     public static final class TooManyCheckpoints extends TicketingException {
         TooManyCheckpoints() {
             super("too_many_checkpoints: the server is at its limit; forget unused checkpoints, or raise "
-                    + "--max-checkpoints");
+                    + "--max-checkpoints or its memory");
         }
     }
 
