@@ -154,7 +154,7 @@ def cluster_256_mib(servers, users):
     fill(servers, users, connections=100, locks=30_000, jobs=10_000)
 
 
-@scenario()
+@scenario(in_turn=True)
 def serve_upgrade_64_mib(servers, users):
     servers.use_release("0.1.5")
     servers.standalone(mib=64)
