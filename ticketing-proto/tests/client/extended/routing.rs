@@ -175,7 +175,10 @@ fn a_full_leader_is_named_and_retried_on_the_same_connection() {
     let full = |copy: &Frame| Some(Reply::Error { id: copy.id, reason: Reason::TooManyConnections });
     assert!(rig.serve(leader, secs(6), full).len() > 1);
     let error = rig.claim(id).unwrap().unwrap_err();
-    assert_eq!(error.to_string(), "timed out: the leader has reached --max-connections; nothing is held");
+    assert_eq!(
+        error.to_string(),
+        "timed out: the leader has reached --max-connections or is short of memory; nothing is held"
+    );
     assert_eq!(rig.broker.last_failure(), Some(Failure::TooManyConnections));
     rig.hold(leader, &options(1), 7);
     assert_eq!(rig.broker.last_failure(), None);
