@@ -225,7 +225,11 @@ impl Supervisor {
                 Ok(Some(Instruction::Exit)) => return false,
                 Err(_) => {
                     self.instructions = None;
-                    self.watch.stop_now(now);
+                    match self.next_due {
+                        // The job will be recorded, so its leftover processes keep their time to finish.
+                        Some(_) => self.watch.wind_down(now, None),
+                        None => self.watch.stop_now(now),
+                    }
                 }
             }
         }
