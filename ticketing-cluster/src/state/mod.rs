@@ -44,6 +44,9 @@ type RaftSnapshot = SnapshotOf<TypeConfig, Bytes>;
 /// While applying a backlog, the state machine yields to other tasks after this many bytes.
 const YIELD_AFTER: usize = 16 << 10;
 
+/// The bytes of log between snapshots on a node that uses over half of its little memory.
+const SHORT_INTERVAL: usize = 1 << 20;
+
 /// The most held keys and checkpoints that the Raft thread encodes for a snapshot.
 const MAX_ENCODED_KEYS: usize = 8192;
 /// This many finished request ids count as one key.
@@ -195,8 +198,12 @@ impl StateView {
     /// A restarted node applies its log only once it has a leader, so it takes its level from the snapshot.
     pub(crate) fn wants_snapshot(&self) -> bool {
         let progress = self.progress();
-        progress.level > progress.snapshot_level
-            || progress.since_snapshot >= self.environment.snapshot_after.max(2 * progress.snapshot_len)
+        // A small entry takes several times its size in memory, and only a snapshot frees that.
+        let interval = match memory::is_half_used() {
+            true => SHORT_INTERVAL.max(progress.snapshot_len / 4),
+            false => self.environment.snapshot_after.max(2 * progress.snapshot_len),
+        };
+        progress.level > progress.snapshot_level || progress.since_snapshot >= interval
     }
 
     /// Returns the index of the last applied entry, or 0.

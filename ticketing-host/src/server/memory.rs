@@ -91,7 +91,7 @@ fn has_room(work: Work) -> bool {
     GATE.get().is_none_or(|gate| gate.has_room(work, used(), Instant::now))
 }
 
-/// Returns whether more than half of the budget is in use, so that a copy of the state may not fit.
+/// Returns whether more than half of the budget is in use, so that a longer Raft log or a copy of the state may not fit.
 #[must_use]
 pub fn is_half_used() -> bool {
     GATE.get().is_some_and(|gate| used() > gate.budget.bytes / 2)
