@@ -15,6 +15,8 @@ pub(crate) struct ExtraSettings {
     pub(crate) max_watchers: u32,
     pub(crate) max_checkpoints: u32,
     pub(crate) footprint: Footprint,
+    /// Describes the bound on the memory, if that is low.
+    pub(crate) memory_note: Option<String>,
     /// The names of the options that were set explicitly.
     pub(crate) given: Vec<&'static str>,
 }
@@ -26,6 +28,7 @@ impl Default for ExtraSettings {
             max_watchers: DEFAULT_MAX_WATCHERS,
             max_checkpoints: DEFAULT_MAX_CHECKPOINTS,
             footprint: Footprint::default(),
+            memory_note: None,
             given: Vec::new(),
         }
     }

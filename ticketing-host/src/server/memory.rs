@@ -192,7 +192,7 @@ impl Gate {
         let refused = kinds.into_iter().filter(|&(work, _)| self.refuses(work, used));
         let names = Vec::from_iter(refused.map(|(_, name)| name)).join(", ");
         let cause = &self.budget.cause;
-        (!names.is_empty()).then(|| format!("memory is short ({cause}), so new work is refused: {names}"))
+        (!names.is_empty()).then(|| format!("memory is short ({cause}), so new work may be refused: {names}"))
     }
 }
 
@@ -249,7 +249,7 @@ mod tests {
         assert!(!gate.has_room(Work::Waiter, 2000, Instant::now));
         assert_eq!(
             gate.shortage(2000, 0, Instant::now()).unwrap(),
-            "memory is short (the cap is 1 MiB), so new work is refused: waiters, watchers, connections"
+            "memory is short (the cap is 1 MiB), so new work may be refused: waiters, watchers, connections"
         );
         assert_eq!(gate.shortage(0, 2000, Instant::now()), None);
     }

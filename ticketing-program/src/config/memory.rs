@@ -47,6 +47,7 @@ impl Settings {
             allocator::use_one_arena();
         }
         let budget = self.budget(memory, http.as_deref());
+        self.credentials.extra_settings.memory_note = Some(note(&budget));
         let items = |each: u64| (memory.reported / each).max(1) as u32;
         let footprint = &mut self.credentials.extra_settings.footprint;
         footprint.memory = budget.install();
@@ -79,6 +80,12 @@ impl Settings {
             trim: allocator::trim,
         }
     }
+}
+
+fn note(budget: &Budget) -> String {
+    let exception =
+        if budget.exempt.is_empty() { "" } else { ", except the kinds that have an explicit limit" };
+    format!("{}; new work is refused when that is nearly used{exception}", budget.cause)
 }
 
 #[cfg(test)]

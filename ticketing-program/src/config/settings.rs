@@ -212,7 +212,9 @@ impl Settings {
             drop(writeln!(io::stderr(), "{program}: warning: {warning}"));
         }
         checks(self)?;
-        for line in &self.credentials.access().listing {
+        for line in
+            self.credentials.access().listing.iter().chain(&self.credentials.extra_settings.memory_note)
+        {
             output(format_args!("{program}: {line}\n"))?;
         }
         output(format_args!("{program}: the configuration is good\n"))
@@ -244,6 +246,9 @@ impl Settings {
         }
         for warning in self.warnings() {
             warn!("{warning}");
+        }
+        if let Some(note) = &self.credentials.extra_settings.memory_note {
+            info!("{note}");
         }
         if !self.has_authentication() {
             info!("no secret is set; clients are not authenticated");

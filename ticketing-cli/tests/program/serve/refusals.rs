@@ -41,6 +41,7 @@ fn a_shortage_of_memory_is_reported() {
     // The stack of each thread counts towards the limit.
     command.env_clear().env("TOKIO_WORKER_THREADS", "1");
     let fixture = AdminServer::spawn(command, Evidence::new(), &[]);
+    assert!(fixture.evidence.read("log").contains("is 48 MiB; new work is refused when"));
     let mut wire = Wire::connect(&fixture.server.address(), b"");
     let mut held = Vec::new();
     let mut is_refused = false;
