@@ -49,6 +49,11 @@ impl Capacity {
         }
     }
 
+    /// Returns whether a waiting acquire or watch would be refused.
+    pub(crate) fn is_full(&self) -> bool {
+        [&self.waiting, &self.watches].iter().any(|slots| slots.used() >= slots.limit)
+    }
+
     /// Lowers the limit on batched operations in proportion to `connections`.
     pub(crate) fn fit_batches(&mut self, connections: u32) {
         let fitting = (connections as usize).saturating_mul(BATCHED_PER_CONNECTION);

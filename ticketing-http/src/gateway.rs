@@ -103,6 +103,14 @@ impl Gateway {
         self.state.in_use.recent(clock::now())
     }
 
+    /// Returns whether the connection limit delays a connection, or refuses requests that would wait.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_at_limit(&self) -> bool {
+        let State { connections, capacity, .. } = &*self.state;
+        capacity.is_full() || connections.is_contended() && connections.used() == connections.limit()
+    }
+
     /// Appends the gateway's Prometheus metrics to `page`.
     pub fn write_metrics(&self, page: &mut MetricsPage) {
         let State { connections, capacity, metrics, .. } = &*self.state;

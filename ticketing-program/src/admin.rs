@@ -114,6 +114,7 @@ struct State {
     followers: OnceLock<LockService>,
     files: OnceLock<Arc<FileHealth>>,
     storage: OnceLock<Arc<StorageHealth>>,
+    is_at_http_limit: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     more_metrics: Mutex<Vec<MetricsSource>>,
     /// Admits one import at a time, which bounds their memory and their share of the log.
     import_lock: Arc<tokio::sync::Mutex<()>>,
@@ -243,6 +244,12 @@ impl Admin {
             Arc::new(Credentials::new(loaded, access));
     }
 
+    /// Makes the status and the metrics report when the HTTP API is at its connection limit.
+    #[doc(hidden)]
+    pub fn report_http_limit(&self, is_reached: impl Fn() -> bool + Send + Sync + 'static) {
+        self.state.is_at_http_limit.get_or_init(|| Box::new(is_reached));
+    }
+
     /// Calls `write` on every scrape to append metrics.
     pub fn add_metrics(&self, write: impl Fn(&mut MetricsPage) + Send + 'static) {
         self.state.more_metrics.lock().unwrap_or_else(PoisonError::into_inner).push(Box::new(write));
@@ -274,6 +281,7 @@ impl State {
             followers: OnceLock::new(),
             files: OnceLock::new(),
             storage: OnceLock::new(),
+            is_at_http_limit: OnceLock::new(),
             more_metrics: Mutex::default(),
             import_lock: Arc::default(),
         }
@@ -311,6 +319,7 @@ impl State {
         let node = self.node.as_ref().and_then(|node| node.look());
         let known = node.as_ref().map_or(0, |node| node.status.last_token);
         overview.last_token = overview.last_token.max(known);
+        overview.is_at_http_limit = self.is_at_http_limit.get().is_some_and(|is_reached| is_reached());
         (overview, node)
     }
 

@@ -86,6 +86,9 @@ impl Hooks {
             admin.share_history(service);
         }
         admin.report_files(Arc::clone(&self.files));
+        if let Some(gateway) = self.gateway.get().cloned() {
+            admin.report_http_limit(move || gateway.is_at_limit());
+        }
         self.metrics.drain(..).for_each(|write| admin.add_metrics(write));
         let reloaded = admin.clone();
         self.on_credentials(move |loaded, access| reloaded.reload_with(loaded, access));

@@ -279,6 +279,9 @@ pub struct Overview {
     /// Whether the connection limit refuses or restricts new connections.
     #[doc(hidden)]
     pub is_at_connection_limit: bool,
+    /// Whether the connection limit of the HTTP API refuses or delays requests. The admin API sets it.
+    #[doc(hidden)]
+    pub is_at_http_limit: bool,
     /// Describes the work that is refused for lack of memory, if any is.
     #[doc(hidden)]
     pub memory_shortage: Option<String>,
@@ -302,6 +305,7 @@ impl Overview {
             tokens_left: hub.tokens_left(),
             statistics: hub.statistics(),
             is_at_connection_limit: hub.is_at_connection_limit(),
+            is_at_http_limit: false,
             memory_shortage: shortage(hub.locks().checkpoints().map_or(0, Checkpoints::size)),
         }
     }

@@ -229,6 +229,9 @@ pub(super) fn readiness(overview: &Overview, node: Option<&NodeView>) -> (bool, 
             None => "max-connections is reached, so new connections are refused".to_owned(),
         });
     }
+    if overview.is_at_http_limit {
+        reasons.push("http-max-connections is reached, so HTTP requests are delayed or refused".to_owned());
+    }
     reasons.extend(overview.memory_shortage.clone());
     (is_served, (!reasons.is_empty()).then(|| reasons.join("; ")))
 }

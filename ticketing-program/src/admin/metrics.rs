@@ -39,7 +39,7 @@ pub(super) fn render(
     );
     let causes = [
         ("memory", u8::from(overview.memory_shortage.is_some())),
-        ("connections", u8::from(overview.is_at_connection_limit)),
+        ("connections", u8::from(overview.is_at_connection_limit || overview.is_at_http_limit)),
     ];
     let help = "Whether this server refuses new work because memory is short, or at its connection limit.";
     page.gauges("ticketing_refusing", help, "cause", causes);

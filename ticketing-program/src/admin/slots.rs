@@ -259,6 +259,7 @@ impl Drop for Slot {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
     use tokio::task::JoinHandle;
 
     use super::*;
@@ -322,5 +323,23 @@ mod tests {
         slot.set_receiving();
         slot.evicted().await;
         assert_eq!(start.elapsed(), Activity::Receiving.grace());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_waits_until_there_is_memory() {
+        thread_local!(static HAS_ROOM: Cell<bool> = const { Cell::new(false) });
+        let memory = MemoryGate { has_room: Some(|_| HAS_ROOM.get()), ..MemoryGate::OPEN };
+        let slots = ConnectionSlots::with_memory(10_000, memory);
+        let mut busy = Vec::new();
+        while busy.len() < MemoryGate::ALWAYS_ADMITTED {
+            let slot = slots.admit().await;
+            slot.set_busy();
+            busy.push(slot);
+        }
+        let mut next = Box::pin(slots.admit());
+        let later = || Instant::now() + Duration::from_secs(60);
+        assert!(timeout_at(later(), &mut next).await.is_err());
+        HAS_ROOM.set(true);
+        assert!(timeout_at(later(), &mut next).await.is_ok());
     }
 }

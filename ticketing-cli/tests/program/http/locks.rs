@@ -198,6 +198,8 @@ fn waiters_bypass_the_limit_per_connection_but_leave_connections_for_the_holder(
     let holder = api.take("k");
     let _waiting: Vec<_> = (0..8).map(|_| api.queue(None)).collect();
     api.await_waiters(8);
+    api.await_metric(r#"ticketing_refusing{cause="connections"} 1"#);
+    assert!(api.admin("/readyz").text().contains("ready: http-max-connections is reached"));
     api.queue(None).problem(503, "unavailable");
     assert!(api.release("k", &holder));
 }
