@@ -2,9 +2,21 @@
 
 use std::process::Command;
 
+use super::single_node;
+use crate::frames::{Frames, field};
 use crate::input::assert_exit;
 use crate::operate::AdminServer;
-use crate::support::{Evidence, Wire, eventually, program, stdout, ticketing};
+use crate::support::{Evidence, Server, Wire, eventually, stdout, ticketing};
+
+/// Wraps a command so that it runs with a data size limit.
+fn limited(mib: usize, inner: &Command) -> Command {
+    let mut command = Command::new("sh");
+    command.args(["-c", &format!("ulimit -d {}; exec \"$0\" \"$@\"", mib << 10)]);
+    command.arg(inner.get_program()).args(inner.get_args());
+    // The stack of each thread counts towards the limit.
+    command.env_clear().env("TOKIO_WORKER_THREADS", "1");
+    command
+}
 
 fn is_refusing(fixture: &AdminServer, cause: &str) -> bool {
     fixture.get("/metrics").1.contains(&format!("\nticketing_refusing{{cause=\"{cause}\"}} 1\n"))
@@ -36,11 +48,7 @@ fn the_connection_limit_is_reported() {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "the limit covers the heap only on Linux")]
 fn a_shortage_of_memory_is_reported() {
-    let mut command = Command::new("sh");
-    command.args(["-c", "ulimit -d 49152; exec \"$0\" serve \"$@\""]).arg(program());
-    // The stack of each thread counts towards the limit.
-    command.env_clear().env("TOKIO_WORKER_THREADS", "1");
-    let fixture = AdminServer::spawn(command, Evidence::new(), &[]);
+    let fixture = AdminServer::spawn(limited(48, &ticketing("serve")), Evidence::new(), &[]);
     assert!(fixture.evidence.read("log").contains("is 48 MiB; new work is refused when"));
     let mut wire = Wire::connect(&fixture.server.address(), b"");
     let mut held = Vec::new();
@@ -65,4 +73,21 @@ fn a_shortage_of_memory_is_reported() {
         batch.iter().for_each(|(_, key)| assert_eq!(wire.released(key), b'R'));
     }
     eventually("the shortage is no longer reported", || !is_refusing(&fixture, "memory"));
+}
+
+#[test]
+#[ignore = "commits 60,000 entries: .ci/full slow-tests"]
+fn the_raft_log_does_not_fill_a_small_node() {
+    let cluster = single_node();
+    let server = Server::spawn(limited(84, &cluster.command(1)));
+    let status = || ticketing("status").args(["--admin", &cluster.endpoint(1)]).output().expect("it starts");
+    eventually("a renewable lock", || server.run_to_end(&["--renew", "k", "--", "true"]).status.success());
+    let mut client = Frames::extended(server.address().parse().expect("an address"), "");
+    for request in 1..=30_000_u128 {
+        let (op, fields) = client.acquire(&request.to_be_bytes(), 0, "", &["k"]);
+        assert_eq!(op, b'A');
+        assert_eq!(client.call(b'R', &[&fields[..8], &field("k")]).0, b'R');
+    }
+    let status = status();
+    assert!(status.status.success() && !stdout(&status).contains("memory"), "{status:?}");
 }
