@@ -1,5 +1,6 @@
 //! Clusters on slow networks and disks, in simulated time.
 
+mod elections;
 mod latency;
 #[path = "../../tests/cluster/network.rs"]
 #[expect(dead_code, reason = "shared with the integration tests")]
@@ -10,8 +11,8 @@ mod retention;
 mod seeds;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ticketing_proto::checkpoint::Checkpoint;
@@ -38,7 +39,7 @@ const SECOND: Duration = Duration::from_secs(1);
 struct Cluster {
     network: TestNetwork,
     nodes: BTreeMap<u64, Node>,
-    fsync: Duration,
+    fsync: Arc<Mutex<Duration>>,
     /// Whether the disk of node 4 hangs.
     is_hung: Arc<AtomicBool>,
     environment: Environment,
@@ -95,7 +96,7 @@ impl Cluster {
         let mut cluster = Self {
             network,
             nodes: BTreeMap::new(),
-            fsync,
+            fsync: Arc::new(Mutex::new(fsync)),
             is_hung: Arc::default(),
             environment,
             election_timeout,
@@ -118,8 +119,10 @@ impl Cluster {
         config.network = Arc::new(self.network.host(peer(id)));
         config.environment = Environment { random: Arc::new(NoJitter), ..self.environment.clone() };
         config.checkpoints = Arc::new(std::mem::take(&mut self.seed));
-        let (fsync, is_hung) = (self.fsync, Arc::clone(&self.is_hung));
+        let fsync = Arc::clone(&self.fsync);
+        let is_hung = Arc::clone(&self.is_hung);
         let journal = Scripted::new(move |durable| {
+            let fsync = *fsync.lock().unwrap();
             let is_hung = Arc::clone(&is_hung);
             tokio::spawn(async move {
                 sleep(fsync).await;

@@ -393,7 +393,7 @@ fn raft_config(cluster_name: String, timing: Timing, environment: &Environment) 
     let lease = u64::try_from(timing.lease().as_millis()).expect("the election timeout is bounded");
     Config {
         cluster_name,
-        // `timers` triggers heartbeats and elections, so these three are only the heartbeat timeout, the vote
+        // `timers` triggers heartbeats and elections, so these three are only the heartbeat timeout, the pre-vote
         // timeout and the leader lease. openraft requires them to increase.
         heartbeat_interval: lease - 2,
         election_timeout_min: lease - 1,

@@ -70,7 +70,7 @@ impl Timing {
         })
     }
 
-    /// A vote takes one round trip and one fsync, and times out with the lease.
+    /// Under load, a commit takes a round trip and up to two fsyncs, and times out after two election timeouts.
     pub(super) fn disk_warning(self, sync: Duration, round_trip: Duration) -> Option<String> {
         (sync >= SLOW_SYNC).then(|| {
             let setting = self.0.as_secs_f64();
@@ -103,6 +103,7 @@ pub(super) async fn run(
     let started = Instant::now();
     let mut jitter = draw_jitter();
     let mut attempted: Option<Instant> = None;
+    let mut reported_term = 0;
     let mut server = ServerChanges::new(&raft);
     let me = *raft.node_id();
     loop {
@@ -152,6 +153,15 @@ pub(super) async fn run(
                 attempted.map_or(Duration::ZERO, |at| (period / 2 + turn).saturating_sub(at.elapsed()));
             let remaining = (allowed + deference).saturating_sub(silence).max(retry);
             if remaining.is_zero() {
+                let sync = log.sync_latency();
+                if role == ServerState::Candidate
+                    && sync > period
+                    && reported_term != vote.leader_id.term
+                    && let Some(cause) = timing.disk_warning(sync, connector.longest_round_trip())
+                {
+                    reported_term = vote.leader_id.term;
+                    tracing::warn!("the election timed out; {cause}");
+                }
                 // Raft ignores the trigger on a node that may not campaign.
                 drop(raft.trigger().elect(!is_alone).await);
                 attempted = Some(Instant::now());

@@ -15,6 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::link::{CONNECT_ROUND_TRIPS, PeerConnector};
 use super::message::{Request, Response};
+use crate::log::Log;
 use crate::raft_types::TypeConfig;
 use crate::record::Place;
 use crate::state::StateMachine;
@@ -65,6 +66,7 @@ pub(super) async fn handle_disconnect(
     raft: &Raft<TypeConfig, StateMachine>,
     connector: &Arc<PeerConnector>,
     callers: &IncomingPeers,
+    log: &Log,
     leader: u64,
 ) {
     let seen = raft.server_metrics().borrow_watched().clone();
@@ -74,12 +76,16 @@ pub(super) async fn handle_disconnect(
     };
     let members = seen.membership_config.membership();
     let voters: Vec<u64> = members.voter_ids().filter(|&id| id != leader).collect();
-    let Some(turn) = voters.iter().position(|&id| id == seen.id).filter(|_| is_leader_lost()) else { return };
-    let turn = turn + if connector.resignation.is_recent() { voters.len() } else { 0 };
+    let Some(rank) = voters.iter().position(|&id| id == seen.id).filter(|_| is_leader_lost()) else { return };
+    let rank = rank + if connector.resignation.is_recent() { voters.len() } else { 0 };
+    let rank = u32::try_from(rank).unwrap_or(u32::MAX - 1);
     // A leader that is still running needs time to reconnect.
     let round_trip = connector.longest_round_trip();
-    let turn = (TURN + CONNECT_ROUND_TRIPS * round_trip) * (1 + u32::try_from(turn).unwrap_or(u32::MAX - 1));
-    let mut pause = turn;
+    let turn = (TURN + CONNECT_ROUND_TRIPS * round_trip) * (1 + rank);
+    // An earlier candidate requests votes only after it has synced its own, which may wait for another fsync. Half a
+    // turn covers that on a fast disk. The election timer still runs, and so bounds the delay.
+    let disk_delay = (2 * log.sync_latency()).saturating_sub(TURN / 2);
+    let mut pause = turn + rank * disk_delay;
     for round in 1..=ROUNDS {
         sleep(pause).await;
         pause = 10 * turn;

@@ -26,6 +26,10 @@ use super::replication::{Outcome, heartbeat, pipeline, send_snapshot, unexpected
 use crate::raft_types::{RaftVote, TypeConfig};
 use crate::record::{Member, Place};
 
+/// Extends openraft's timeout, which is below the leader lease, for a vote. The voter must sync it, and a cluster
+/// commits with fsyncs of up to two election timeouts.
+const VOTE_TIMEOUT_FACTOR: u32 = 3;
+
 /// Creates openraft's client for each peer.
 pub(crate) struct Remotes {
     connector: Arc<PeerConnector>,
@@ -81,8 +85,8 @@ async fn within<T>(
 }
 
 impl Remote {
-    async fn call(&self, request: Request, option: RPCOption) -> Result<Response, RPCError<TypeConfig>> {
-        within(option.hard_ttl(), async { self.link.call(request).await.map_err(unreachable) }).await
+    async fn call(&self, request: Request, limit: Duration) -> Result<Response, RPCError<TypeConfig>> {
+        within(limit, async { self.link.call(request).await.map_err(unreachable) }).await
     }
 
     async fn request_vote(
@@ -95,7 +99,8 @@ impl Remote {
         let last = last_log_id.map(Place::from);
         let request =
             Request::Vote { ballot, last, is_transfer: leadership_transfer_from.is_some(), is_pre_vote };
-        match self.call(request, option).await? {
+        let limit = option.hard_ttl() * if is_pre_vote { 1 } else { VOTE_TIMEOUT_FACTOR };
+        match self.call(request, limit).await? {
             Response::Vote { ballot, last, is_granted } => {
                 Ok(VoteResponse::new(RaftVote::from(ballot), last.map(Into::into), is_granted))
             }
@@ -187,7 +192,7 @@ impl RaftNetworkV2<TypeConfig> for Remote {
         let last = request.last_log_id().copied().map(Place::from);
         let request =
             Request::Transfer { ballot: (*request.from_leader()).into(), to: *request.to_node_id(), last };
-        match self.call(request, option).await? {
+        match self.call(request, option.hard_ttl()).await? {
             Response::Transfer(why_not) => Ok(why_not.map_or(Ok(()), |why_not| Err(why_not.into()))),
             other => Err(unexpected(other)),
         }

@@ -266,7 +266,7 @@ impl Service {
                 drop(self.connector.tunnels.serve(frames, number, purpose).await);
             }
         });
-        tokio::join!(tunnel, handle_disconnect(&self.raft, &self.connector, callers, peer.id));
+        tokio::join!(tunnel, handle_disconnect(&self.raft, &self.connector, callers, &self.log, peer.id));
     }
 
     /// Starts requests in the order of their arrival, and responds to each as it completes.
