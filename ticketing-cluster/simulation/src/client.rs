@@ -301,6 +301,11 @@ impl Client {
                 State::Flooding(flood) => flood.claim(self.number, id, &mut self.broker, self.service.clock),
                 _ => self.claim(id),
             },
+            Event::RenewEnded(id) if matches!(self.state, State::Flooding(_)) => {
+                if let Some(Ok(_)) = self.broker.claim_renew(id) {
+                    oracle::with(|oracle| oracle.confirmed.push(self.service.clock.time()));
+                }
+            }
             Event::ReleaseEnded(id) => self.claim_release(id),
             Event::AdvanceEnded(id) => self.claim_advance(id),
             Event::QueryEnded(id) => {

@@ -7,6 +7,8 @@ use std::time::Duration;
 pub(crate) const ACQUIRE_LEASE: u16 = 5;
 /// The lease of each hold that a load keeps, in seconds.
 pub(crate) const HOLD_LEASE: u16 = 10;
+/// The lease of the holds that a load renews at its own rate, in seconds.
+pub(crate) const RENEWED_LEASE: u16 = 60;
 /// The number of holds that are acquired together, and of operations in each HTTP batch.
 pub(crate) const BATCH_LEN: u32 = 20;
 
@@ -37,6 +39,8 @@ pub enum Kind {
     Holds {
         through: Option<u64>,
     },
+    /// Manual renewals of one hold, by a client that knows all nodes.
+    Renewals,
     /// Holds through a node's gateway, which are renewed in batches.
     HttpHolds {
         node: u64,

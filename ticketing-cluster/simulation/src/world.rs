@@ -241,7 +241,7 @@ impl World {
                 Kind::HttpAcquires { node } => tasks.push(runtime.spawn(caller(node).run_acquires(load))),
                 Kind::HttpRenewals { node } => tasks.push(runtime.spawn(caller(node).run_renewals(load))),
                 Kind::HttpHolds { node } => tasks.push(runtime.spawn(caller(node).run_holds(load))),
-                Kind::BaseAcquires => {
+                Kind::BaseAcquires | Kind::Renewals => {
                     runtime.spawn(flood(load, service.clone()));
                 }
                 Kind::ExtendedAcquires { through } | Kind::Holds { through } => {

@@ -18,17 +18,14 @@ const ORDINARY: Settings = Settings {
     resting: RESTING,
     shared_allowance: Some(24),
     queue_delay: Duration::from_millis(250),
-    is_for_holds: false,
 };
 /// A gateway sends the acquires of many callers.
 const FOR_MANY_CALLERS: Settings = Settings { shared_allowance: None, ..ORDINARY };
-/// Renewals and releases are the last to yield.
+/// The window for renewals and releases stays at or above its resting limit. A wrong guess would cost locks.
 const FOR_HOLDS: Settings =
-    Settings { floor: 8, queue_delay: Duration::from_millis(400), is_for_holds: true, ..FOR_MANY_CALLERS };
+    Settings { floor: RESTING, queue_delay: Duration::from_millis(400), ..FOR_MANY_CALLERS };
 /// An application can repeat its renewals without limit, as it can its acquires.
 const FOR_MANUAL_RENEWALS: Settings = Settings { shared_allowance: ORDINARY.shared_allowance, ..FOR_HOLDS };
-/// The window for requests that keep many holds: automatic renewals, and those of a gateway.
-const FOR_MANY_HOLDS: Settings = Settings { floor: 128, ..FOR_HOLDS };
 
 /// A request, identified by the value that its reply carries.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -103,14 +100,12 @@ pub(super) struct Lanes {
 impl Lanes {
     /// Enables the windows. The base protocol cannot have them, because it does not acknowledge a waiter.
     pub(super) fn enable_windows(&mut self, is_gateway: bool) {
-        let releases = if is_gateway { FOR_MANY_HOLDS } else { FOR_HOLDS };
-        let renewals = if is_gateway { FOR_MANY_HOLDS } else { FOR_MANUAL_RENEWALS };
+        let renewals = if is_gateway { FOR_HOLDS } else { FOR_MANUAL_RENEWALS };
         let ordinary = if is_gateway { FOR_MANY_CALLERS } else { ORDINARY };
         for lane in Lane::ALL {
             self.queues[lane as usize].window = match lane {
-                Lane::AutoRenewals => Some(Window::new(FOR_MANY_HOLDS)),
+                Lane::AutoRenewals | Lane::Releases => Some(Window::new(FOR_HOLDS)),
                 Lane::Renewals => Some(Window::new(renewals)),
-                Lane::Releases => Some(Window::new(releases)),
                 Lane::Calls | Lane::Resumes | Lane::Acquires => Some(Window::new(ordinary)),
                 Lane::Queries => None,
             };
@@ -199,22 +194,6 @@ impl Lanes {
                 .handle_replies(now, Replies { sent_at, count: 1, in_flight: queue.in_flight, has_backlog });
         }
         self.discount(lane);
-    }
-
-    /// Records that a node did not serve a request. Such a prompt reply must not open the window.
-    pub(super) fn handle_refusal(&mut self, lane: Lane) {
-        self.discount(lane);
-        self.restart_windows();
-    }
-
-    /// Makes a backlog start slowly after a failure, when other clients repeat theirs too. The leader paces acquires
-    /// itself, and waiters must resume promptly (`XA-7`).
-    pub(super) fn restart_windows(&mut self) {
-        for lane in [Lane::AutoRenewals, Lane::Renewals, Lane::Releases, Lane::Calls] {
-            if let Some(window) = &mut self.queues[lane as usize].window {
-                window.restart();
-            }
-        }
     }
 
     fn find(&self, item: Item) -> Option<(Lane, usize)> {

@@ -8,11 +8,8 @@ use tokio::time::sleep;
 use super::{FINAL_ERRORS, RETRY_PAUSE, forward, promised_deadline, share};
 use crate::client::Service;
 use crate::job::{Job, Timeline};
-use crate::load::{ACQUIRE_LEASE, BATCH_LEN, HOLD_LEASE, Load};
+use crate::load::{ACQUIRE_LEASE, BATCH_LEN, HOLD_LEASE, Load, RENEWED_LEASE};
 use crate::oracle;
-
-/// The lease of the holds that a load renews, in seconds.
-const RENEWED_LEASE: u16 = 60;
 
 #[derive(Clone)]
 pub(crate) struct Steady {

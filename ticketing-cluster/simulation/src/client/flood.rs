@@ -1,13 +1,14 @@
-//! An application that acquires new keys at a fixed rate.
+//! An application that acquires new keys, or renews one hold, at a fixed rate.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ticketing_proto::client::{AcquireError, AcquireId, Broker, Grant, LockOptions};
+use ticketing_proto::id::RequestId;
 
 use super::Service;
 use crate::clock::Clock;
-use crate::load::{ACQUIRE_LEASE, BATCH_LEN, HOLD_LEASE, Kind, Load};
+use crate::load::{ACQUIRE_LEASE, BATCH_LEN, HOLD_LEASE, Kind, Load, RENEWED_LEASE};
 use crate::model::Share;
 use crate::oracle;
 
@@ -30,10 +31,10 @@ impl Flood {
     }
 
     const fn keeps_holds(&self) -> bool {
-        matches!(self.load.kind, Kind::Holds { .. })
+        matches!(self.load.kind, Kind::Holds { .. } | Kind::Renewals)
     }
 
-    fn next_acquire(&self) -> Option<Duration> {
+    fn next_operation(&self) -> Option<Duration> {
         let in_batch = if self.keeps_holds() { self.started % BATCH_LEN } else { 0 };
         let at = self.load.during.start + Duration::from_secs(1) * (self.started - in_batch) / self.load.rate;
         self.load.during.contains(&at).then_some(at)
@@ -41,25 +42,40 @@ impl Flood {
 
     /// Returns when to call [`act`](Self::act).
     pub(super) fn next_step(&self, calm_from: Duration) -> Option<Duration> {
-        self.next_acquire().or_else(|| (!self.holds.is_empty()).then_some(calm_from))
+        self.next_operation().or_else(|| (!self.holds.is_empty()).then_some(calm_from))
     }
 
-    /// Starts the acquires that are due, and releases the holds once the faults have ended.
+    /// Starts the operations that are due, and releases the holds once the faults have ended.
     pub(super) fn act(&mut self, client: u64, broker: &mut Broker, service: &Service) {
         let clock = service.clock;
         if service.calm_from <= clock.time() {
             self.holds.drain(..).for_each(|grant| discard(grant, broker, clock));
         }
-        let lease = if self.keeps_holds() { HOLD_LEASE } else { ACQUIRE_LEASE };
-        while self.next_acquire().is_some_and(|at| at <= clock.time()) {
+        let lease = match self.load.kind {
+            Kind::Holds { .. } => HOLD_LEASE,
+            Kind::Renewals => RENEWED_LEASE,
+            _ => ACQUIRE_LEASE,
+        };
+        let request = RequestId::from_bytes((!u128::from(client)).to_le_bytes()).expect("the id is not 0");
+        while self.next_operation().is_some_and(|at| at <= clock.time()) {
             let key = self.load.key(client, self.started.into());
             self.started += 1;
+            if self.load.kind == Kind::Renewals && self.started > 1 {
+                if let Some(Grant { key, token, .. }) = self.holds.first() {
+                    broker.renew_by_id(clock.now(), key, *token, request, Duration::from_secs(lease.into()));
+                }
+                continue;
+            }
             let acquire = oracle::with(|oracle| oracle.start_acquire(client, &key, lease));
             let options = LockOptions::new(Duration::ZERO)
                 .wait(self.load.wait)
                 .lease(Duration::from_secs(lease.into()))
                 .label_if_supported(acquire.to_string());
-            let options = if self.keeps_holds() { options.auto_renew() } else { options };
+            let options = match self.load.kind {
+                Kind::Holds { .. } => options.auto_renew(),
+                Kind::Renewals => options.renewable().request_id(request),
+                _ => options,
+            };
             let id = broker.acquire_with(clock.now(), &[&key], &options).expect("the options are valid");
             self.pending.insert(id, acquire);
         }

@@ -7,7 +7,7 @@ use ticketing_simulation::load::{Kind, Load};
 use ticketing_simulation::plan::{Fault, Plan};
 use ticketing_simulation::world::{Report, run};
 
-use crate::{job, ms};
+use crate::{job, ms, number};
 
 const BYTES_PER_SECOND: u64 = 125_000;
 /// The seconds in which the load runs.
@@ -22,6 +22,7 @@ fn load(kind: Kind, rate: u32, key_len: usize) -> Load {
 fn run_beside_quiet_holders(lease: u64, loads: Vec<Load>, faults: Vec<Fault>) -> Report {
     let holder = |key| Job { key, ..job(2000, lease, 1000 * LOADED.end - 2000) };
     let plan = Plan {
+        seed: number("SIM_SEED").unwrap_or(0),
         jobs: vec![holder("forwarded"), holder("direct")],
         forwarded_clients: 1,
         http_jobs: vec![holder("http")],
@@ -58,6 +59,18 @@ fn batched_renewals_recover_within_5_s_of_a_stall() {
     let bytes_per_renewal = report.bytes_sent_to[&1] as f64 / report.tally.renewals as f64;
     let utilization = f64::from(RATE) * bytes_per_renewal / BYTES_PER_SECOND as f64;
     assert!((0.75..0.85).contains(&utilization), "the load uses {utilization} of the link; adjust its rate");
+}
+
+#[test]
+fn manual_renewals_of_many_clients_recover_within_5_s_of_a_stall() {
+    const CALLERS: u32 = 16;
+    const RATE: u32 = 150;
+    let links = [(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)];
+    let stall = links.map(|(from, to)| Fault::Cut { from, to, lasts: ms(3000) });
+    let report =
+        run_beside_quiet_holders(10, vec![load(Kind::Renewals, RATE, 16); CALLERS as usize], stall.into());
+    let recovered = confirmed_from(&report, 13);
+    assert!(recovered.iter().all(|&count| count >= CALLERS * RATE * 9 / 10), "{:?}", report.confirmed);
 }
 
 #[test]
@@ -101,6 +114,6 @@ fn quiet_holders_keep_their_locks_when_an_overload_builds_up_gradually() {
         load.during.start += ms(200 * caller);
         load
     });
-    let report = run_beside_quiet_holders(5, loads.collect(), Vec::new());
+    let report = run_beside_quiet_holders(10, loads.collect(), Vec::new());
     assert!(!report.failures.is_empty(), "the load was within the capacity");
 }

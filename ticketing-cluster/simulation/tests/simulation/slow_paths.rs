@@ -1,4 +1,4 @@
-//! Disks and links that become slower under a load that they can carry. Node 1 is the leader throughout.
+//! Disks and links that become slower under a load that they can carry. Node 1 is the first leader.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -83,6 +83,31 @@ fn holds_are_kept_when_fsync_slows_to_600_ms() {
 }
 
 #[test]
+fn holds_are_kept_through_a_failover_at_300_ms_per_fsync() {
+    for kind in [Kind::HttpHolds { node: 3 }, Kind::Holds { through: None }] {
+        let load = try_locks(kind, 1000, ms(2000)..ms(4500));
+        let mut faults = slow_disks(ms(5000), &(ms(300)..=ms(300)), FOREVER);
+        faults.push((ms(8000), Fault::Crash { node: 1, has_power: true, lasts: FOREVER }));
+        let report = run(&plan(vec![load], faults, ms(20_000)), false);
+        assert_eq!(report.violation, None);
+        assert_eq!(report.tally.grants, 2500);
+        assert_eq!(report.failures, BTreeMap::new(), "{kind:?}");
+    }
+}
+
+#[test]
+fn try_locks_recover_within_5_s_of_a_stall_of_a_slow_disk() {
+    const RATE: u32 = 200;
+    let load = try_locks(Kind::HttpAcquires { node: 1 }, RATE, ms(3000)..ms(18_000));
+    let changes = [(4000, 250), (7000, 1500), (7700, 250)];
+    let faults = changes.map(|(at, sync_time)| slow_disks(ms(at), &(ms(sync_time)..=ms(sync_time)), FOREVER));
+    let report = run(&plan(vec![load], faults.concat(), ms(18_000)), false);
+    assert_eq!(report.violation, None);
+    let confirmed: u32 = report.confirmed[13..18].iter().sum();
+    assert!(confirmed >= 5 * RATE * 9 / 10, "{:?}", report.confirmed);
+}
+
+#[test]
 fn try_locks_succeed_when_fsync_slows_to_250_ms() {
     assert_granted(1000, Duration::ZERO, &slow_disks(CHANGE, &(ms(250)..=ms(250)), FOREVER));
 }
@@ -106,7 +131,7 @@ fn try_locks_succeed_when_fsync_varies_up_to_600_ms() {
 #[test]
 fn short_waits_succeed_when_fsync_slows_to_600_ms() {
     // A commit may wait for the previous one, and the wait must cover both (`CA-1`).
-    assert_granted(500, ms(2000), &slow_disks(CHANGE, &(ms(600)..=ms(600)), FOREVER));
+    assert_granted(1000, ms(2000), &slow_disks(CHANGE, &(ms(600)..=ms(600)), FOREVER));
 }
 
 #[test]

@@ -213,7 +213,7 @@ fn abandoned_requests_are_dropped_but_occupy_the_window_until_they_are_answered(
 }
 
 #[test]
-fn a_backlog_starts_slowly_after_a_failure() {
+fn a_backlog_of_renewals_is_resent_together_after_a_failure() {
     for is_connection_lost in [false, true] {
         let (mut rig, mut a) = Rig::standalone();
         (1..=1000).for_each(|number| _ = renew(&mut rig, number));
@@ -225,7 +225,7 @@ fn a_backlog_starts_slowly_after_a_failure() {
             sent.iter().for_each(|frame| rig.answer(a, Reply::Unknown { id: frame.id }));
         }
         rig.pass(millis(100));
-        assert_eq!(rig.frames(a).len(), 8);
+        assert_eq!(rig.frames(a).len(), 1000);
     }
 }
 
