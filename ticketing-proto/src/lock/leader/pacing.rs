@@ -160,8 +160,8 @@ impl Leader {
         let acquire = postponed.remainder(now);
         let caller = Caller { account: terms.account, ..Caller::new(acquire.connection, acquire.id) };
         let mut copy = terms.to_copy(acquire, postponed.key_set());
-        // A gateway or the CLI outlasts a short wait (`XA-3`), but a plain acquire does not. In an overload, every grant to
-        // such a client would come just too late.
+        // A gateway outlasts a short wait (`XA-3`). Any other copy may be a plain acquire, which does not, so in an
+        // overload every grant to it would come just too late.
         let is_patient = copy.is_shared() || !self.backlog.is_overloaded();
         copy.is_over_limit = postponed.is_expired(now, is_patient);
         let may_be_finished = terms.mark < self.table.horizon().floor;
