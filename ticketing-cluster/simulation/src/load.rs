@@ -23,6 +23,8 @@ pub struct Load {
     pub key_len: usize,
     /// The wait of each acquire over TCP. Those over HTTP have none.
     pub wait: Duration,
+    /// Whether a short wait allows 5 s for its first reply, as in the CLI.
+    pub awaits_first_reply: bool,
 }
 
 /// The operations of a [`Load`]. Each acquire has a key of its own.

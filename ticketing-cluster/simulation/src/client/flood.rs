@@ -67,7 +67,9 @@ impl Flood {
                 continue;
             }
             let acquire = oracle::with(|oracle| oracle.start_acquire(client, &key, lease));
-            let options = LockOptions::new(Duration::ZERO)
+            let options = LockOptions::new(Duration::ZERO);
+            let options = if self.load.awaits_first_reply { options.await_first_reply() } else { options };
+            let options = options
                 .wait(self.load.wait)
                 .lease(Duration::from_secs(lease.into()))
                 .label_if_supported(acquire.to_string());

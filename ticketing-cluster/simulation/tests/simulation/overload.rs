@@ -14,7 +14,8 @@ const BYTES_PER_SECOND: u64 = 125_000;
 const LOADED: Range<u64> = 3..17;
 
 fn load(kind: Kind, rate: u32, key_len: usize) -> Load {
-    Load { kind, rate, during: ms(1000 * LOADED.start)..ms(1000 * LOADED.end), key_len, wait: ms(2000) }
+    let during = ms(1000 * LOADED.start)..ms(1000 * LOADED.end);
+    Load { kind, rate, during, key_len, wait: ms(2000), awaits_first_reply: false }
 }
 
 /// Runs the loads beside three quiet holders with leases of `lease` seconds, and checks that each keeps its lock. One

@@ -24,7 +24,7 @@ const ROUTES: [Kind; 4] = [
 ];
 
 fn try_locks(kind: Kind, rate: u32, during: Range<Duration>) -> Load {
-    Load { kind, rate, during, key_len: 16, wait: Duration::ZERO }
+    Load { kind, rate, during, key_len: 16, wait: Duration::ZERO, awaits_first_reply: false }
 }
 
 fn slow_disks(at: Duration, sync_time: &RangeInclusive<Duration>, lasts: Duration) -> Vec<(Duration, Fault)> {
@@ -58,7 +58,7 @@ fn assert_granted(rate: u32, wait: Duration, faults: &[(Duration, Fault)]) {
         // As in the overload benchmark, TCP loads come from many clients. One client has at most 1,024 acquires in
         // flight, and a forwarded connection carries 16 KiB in each round trip.
         let callers = if matches!(kind, Kind::ExtendedAcquires { .. }) { 20 } else { 1 };
-        let load = Load { wait, ..try_locks(kind, rate / callers, LOADED) };
+        let load = Load { wait, awaits_first_reply: true, ..try_locks(kind, rate / callers, LOADED) };
         let loads = vec![load; callers as usize];
         let report = run_without_failures(&plan(loads, faults.to_vec(), LOADED.end + ms(3000)));
         let offered = u64::from(rate) * (LOADED.end - LOADED.start).as_secs();
@@ -130,8 +130,7 @@ fn try_locks_succeed_when_fsync_varies_up_to_600_ms() {
 
 #[test]
 fn short_waits_succeed_when_fsync_slows_to_600_ms() {
-    // A commit may wait for the previous one, and the wait must cover both (`CA-1`).
-    assert_granted(1000, ms(2000), &slow_disks(CHANGE, &(ms(600)..=ms(600)), FOREVER));
+    assert_granted(1000, ms(1000), &slow_disks(CHANGE, &(ms(600)..=ms(600)), FOREVER));
 }
 
 #[test]
