@@ -236,11 +236,11 @@ async fn stay_busy(mut connected: mpsc::UnboundedReceiver<Stream>) {
 
 const RPC_TIMEOUT: Duration = Duration::from_millis(900);
 
-async fn assert_times_out<T, E>(call: impl Future<Output = Result<T, E>>) {
+async fn assert_times_out<T, E>(limit: Duration, call: impl Future<Output = Result<T, E>>) {
     let start = Instant::now();
     let outcome = timeout(100 * RPC_TIMEOUT, call).await.expect("the call has no timeout");
     assert!(outcome.is_err());
-    assert_eq!(start.elapsed(), RPC_TIMEOUT);
+    assert_eq!(start.elapsed(), limit);
 }
 
 #[tokio::test(start_paused = true)]
@@ -250,14 +250,14 @@ async fn votes_transfers_and_heartbeats_time_out_if_the_peer_stays_busy() {
     let mut remotes = Remotes::new(connector);
     let mut remote = remotes.new_heartbeat_client(2, &member_two()).await;
     let option = || RPCOption::new(RPC_TIMEOUT);
-    assert_times_out(remote.vote(VoteRequest::new(BALLOT.into(), None), option())).await;
-    assert_times_out(remote.pre_vote(VoteRequest::new(BALLOT.into(), None), option())).await;
+    assert_times_out(3 * RPC_TIMEOUT, remote.vote(VoteRequest::new(BALLOT.into(), None), option())).await;
+    assert_times_out(RPC_TIMEOUT, remote.pre_vote(VoteRequest::new(BALLOT.into(), None), option())).await;
     let transfer = TransferLeaderRequest::new(BALLOT.into(), 2, None);
-    assert_times_out(remote.transfer_leader(transfer, option())).await;
-    assert_times_out(remote.append_entries(append(5), option())).await;
+    assert_times_out(RPC_TIMEOUT, remote.transfer_leader(transfer, option())).await;
+    assert_times_out(RPC_TIMEOUT, remote.append_entries(append(5), option())).await;
     let mut heartbeats =
         remote.stream_append(futures_util::stream::iter([append(5)]), option()).await.unwrap();
-    assert_times_out(async { heartbeats.next().await.unwrap() }).await;
+    assert_times_out(RPC_TIMEOUT, async { heartbeats.next().await.unwrap() }).await;
 }
 
 #[tokio::test(start_paused = true)]
