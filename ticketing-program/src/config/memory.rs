@@ -40,6 +40,7 @@ impl Settings {
     /// `stacks` is the size of the caller's thread stacks beyond those of `ticketing-mio`, `copies` is the number of
     /// times that it stores each finished id, and `http` is its HTTP API if that is enabled.
     #[doc(hidden)]
+    #[expect(clippy::needless_pass_by_value, reason = "the signature is released")]
     pub fn fit_to_memory(&mut self, stacks: u64, copies: u64, http: Option<&mut HttpSettings>) {
         let bounds = Vec::from_iter(available::bounds(stacks).filter(|memory| memory.reported < AMPLE));
         let Some(&memory) = bounds.iter().min_by_key(|memory| memory.usable) else { return };
