@@ -6,6 +6,7 @@ mod archive;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
 mod replica;
+mod reserve;
 mod snapshot;
 mod snapshots;
 mod witness;
@@ -30,6 +31,7 @@ pub(crate) use self::ages::AgeReport;
 pub use self::ages::Ages;
 pub use self::archive::Archive;
 use self::replica::Replica;
+use self::reserve::Reserve;
 use self::snapshot::Header;
 pub use self::snapshots::Snapshots;
 pub(crate) use self::snapshots::{SnapshotFile, SnapshotInMemory};
@@ -76,6 +78,7 @@ struct Progress {
     /// The bytes of log applied since the latest snapshot, and the size of that snapshot.
     since_snapshot: usize,
     snapshot_len: usize,
+    reserve: Reserve,
 }
 
 /// A shared handle for reading the applied state.
@@ -265,8 +268,9 @@ impl StateView {
         let level = state.replica.level();
         self.ages().mark(last_given);
         let has_epoch = state.replica.leadership() > 0;
-        drop(state);
         let mut progress = self.progress();
+        progress.reserve.update(state.replica.holds(), record.content.len());
+        drop(state);
         if (progress.level, progress.has_epoch) != (level, has_epoch) {
             progress.level = level;
             progress.has_epoch = has_epoch;
@@ -362,6 +366,7 @@ impl Progress {
             has_epoch: replica.leadership() > 0,
             since_snapshot: 0,
             snapshot_len,
+            reserve: Reserve::new(replica.holds(), snapshot_len),
         }
     }
 }

@@ -1,6 +1,13 @@
 //! A server that refuses work names the cause, and stays ready.
 
+use std::iter::repeat_with;
 use std::process::Command;
+use std::thread::sleep;
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+use ticketing_proto::wire::auth::Secret;
+use ticketing_testkit::peer::{Peer, Received};
 
 use super::single_node;
 use crate::frames::{Frames, field};
@@ -90,4 +97,37 @@ fn the_raft_log_does_not_fill_a_small_node() {
     }
     let status = status();
     assert!(status.status.success() && !stdout(&status).contains("memory"), "{status:?}");
+}
+
+#[test]
+#[ignore = "waits for a flood's leases: .ci/full slow-tests"]
+fn a_small_node_survives_the_expiry_of_a_flood() {
+    let cluster = single_node();
+    let server = Server::spawn(limited(128, &cluster.command(1)));
+    eventually("a leader", || server.run_to_end(&["k", "--", "true"]).status.success());
+    let mut peer = Peer::authenticated(server.address().parse().expect("an address"), &Secret::default());
+    let key = |number: u64| format!("{number:0128}");
+    let mut granted = 0;
+    let mut sent = 0;
+    while granted == sent {
+        (sent..sent + 250).for_each(|number| peer.send_acquire(0, 25, number + 1, &key(number)));
+        sent += 250;
+        let replies = repeat_with(|| peer.receive())
+            .filter(|it| !matches!(it, Received::Reply(Reply::LeaderChanged { .. })));
+        granted +=
+            replies.take(250).filter(|it| matches!(it, Received::Reply(Reply::Acquired { .. }))).count()
+                as u64;
+        assert!(sent < 1_000_000, "the flood is never refused");
+    }
+    assert!(granted > 30_000, "{granted}");
+
+    // The leases expire during a pause, so that they all end together.
+    server.signal(Signal::SIGSTOP);
+    sleep(Duration::from_secs(26));
+    server.signal(Signal::SIGCONT);
+    eventually("the last key", || server.run_to_end(&[&key(sent - 251), "--", "true"]).status.success());
+    eventually("an empty table", || {
+        let status = ticketing("status").args(["--admin", &cluster.endpoint(1)]).output().expect("it starts");
+        stdout(&status).contains(", ready\n") && stdout(&status).contains("locks        0 of")
+    });
 }
