@@ -87,7 +87,9 @@ impl Budget {
     }
 }
 
-fn has_room(work: Work) -> bool {
+/// Returns whether the gate admits `work`.
+#[must_use]
+pub fn has_room(work: Work) -> bool {
     GATE.get().is_none_or(|gate| gate.has_room(work, used(), Instant::now))
 }
 

@@ -15,7 +15,7 @@ use super::settings::Settings;
 /// With this much memory, nothing changes. A host with a nominal 1 GB reports a little more.
 const AMPLE: u64 = 900_000_000;
 /// The part of hyper's two buffers that a connection with ordinary requests never touches.
-const UNTOUCHED_HTTP: i16 = 4096;
+const UNTOUCHED_HTTP: i16 = 6144;
 /// The bytes of memory for each finished request id beyond [`MAX_FINISHED`].
 const MEMORY_PER_FINISHED: u64 = 2 << 10;
 /// The bytes of memory for each event of the history.

@@ -2,14 +2,15 @@
 
 use std::net::SocketAddr;
 
+use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
-use ticketing_host::server::Overseen;
+use ticketing_host::server::{Overseen, memory};
 use ticketing_proto::key::KeyRef;
-use ticketing_proto::lock::{CheckpointError, Checkpoints, Receipt};
+use ticketing_proto::lock::{CheckpointError, Checkpoints, Receipt, Work};
 use tracing::warn;
 
 use super::{Entry, call, check_holders_known, refusal};
-use crate::admin::error::{Result, bad_request};
+use crate::admin::error::{ApiError, Result, bad_request};
 use crate::admin::schema::truncated;
 use crate::escape::EscapedKey;
 
@@ -126,6 +127,10 @@ pub(in crate::admin) fn import(
 ) -> Result<(Imported, Receipt)> {
     let checkpoints = what.validate().map_err(|why| bad_request(&why))?;
     check_holders_known(server)?;
+    if is_page && !memory::has_room(Work::Checkpoint) {
+        let why = "the server is short of memory; import fewer checkpoints at a time, or add memory";
+        return Err(ApiError(StatusCode::CONFLICT, why.to_owned()));
+    }
     let (imported, receipt) = call(server, |now, locks| {
         let (changed, receipt) = locks.import_checkpoints(now, &checkpoints)?;
         Ok((Imported { changed, stores_results: locks.stores_results() }, receipt))
