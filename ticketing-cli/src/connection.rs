@@ -26,6 +26,8 @@ pub(crate) const NOT_FORWARDED: &str = "the follower could not forward the conne
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Step {
     Connect,
+    /// The server's admission of the connection, which its challenge confirms.
+    Admit,
     Tls,
     /// The verification of the server's certificate, within the TLS handshake.
     #[cfg(feature = "tls")]
@@ -45,7 +47,7 @@ impl Step {
             Self::Connect | Self::Tls => exit::NO_SERVER,
             #[cfg(feature = "tls")]
             Self::Certificate => exit::AUTH,
-            Self::Authenticate | Self::Authorize => exit::AUTH,
+            Self::Admit | Self::Authenticate | Self::Authorize => exit::AUTH,
             Self::Persist => exit::STORAGE_FAILED,
             Self::Acquire => exit::NOT_ACQUIRED,
             Self::Release => exit::UNKNOWN,
@@ -56,7 +58,7 @@ impl Step {
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Connect => "connect",
+            Self::Connect | Self::Admit => "connect",
             Self::Tls => "tls",
             #[cfg(feature = "tls")]
             Self::Certificate => "tls",
@@ -73,7 +75,7 @@ pub(crate) struct Failed(pub(crate) Step, pub(crate) String);
 impl Failed {
     /// Returns the failure of a handshake. A refused connection does not count against the secret.
     pub(crate) fn in_handshake(why: String) -> Self {
-        Self(if why == REFUSED { Step::Connect } else { Step::Authenticate }, why)
+        Self(if why == REFUSED { Step::Admit } else { Step::Authenticate }, why)
     }
 }
 

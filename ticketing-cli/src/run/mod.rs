@@ -300,7 +300,7 @@ impl Run<'_> {
         drop(start::launch(launch, &self.command, &info, self.deadlines(held.valid_until()), foreground));
         let on_success = |guard: &Guard| self.share_success(held, guard);
         work.finish(self.args.grace.unwrap_or(CLEAN_UP), signals, lease_stop, on_success, &|text| {
-            self.warn(text)
+            self.warn(text);
         })
         .await
         .map_err(|error| Failure::internal(format_args!("cannot wait for the command: {error}")))

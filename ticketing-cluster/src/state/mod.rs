@@ -412,7 +412,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<RaftLogId>, RaftMembership)> {
-        Ok((self.view.progress().applied.map(Into::into), self.view.state().members.clone()))
+        let applied = self.view.progress().applied;
+        Ok((applied.map(Into::into), self.view.state().members.clone()))
     }
 
     async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>

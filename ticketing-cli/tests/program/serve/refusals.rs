@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use ticketing_proto::wire::auth::Secret;
-use ticketing_testkit::peer::{Peer, Received};
+use ticketing_testkit::peer::{Peer, Received, Reply};
 
 use super::single_node;
 use crate::frames::{Frames, field};
 use crate::input::assert_exit;
 use crate::operate::AdminServer;
-use crate::support::{Evidence, Server, Wire, eventually, stdout, ticketing};
+use crate::support::{Evidence, Server, Wire, eventually, stderr, stdout, ticketing};
 
 /// Wraps a command so that it runs with a data size limit.
 fn limited(mib: usize, inner: &Command) -> Command {
@@ -45,7 +45,8 @@ fn the_connection_limit_is_reported() {
     assert!(is_refusing(&fixture, "connections") && !is_refusing(&fixture, "memory"));
     for subcommand in ["ping", "bench"] {
         let output = ticketing(subcommand).args(["-s", &address]).output().expect("it starts");
-        assert_exit(&output, 69, "--max-connections");
+        assert_exit(&output, 77, "--max-connections");
+        assert!(!stderr(&output).contains("authenticate"), "{output:?}");
     }
 
     drop(open);

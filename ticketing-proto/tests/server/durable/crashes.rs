@@ -129,7 +129,7 @@ impl World {
                 self.rig.change(|hub| hub.quarantine(now, now + span));
             }
             Step::ExtendTokens(count) => {
-                self.rig.change(|hub| hub.extend_tokens(token(self.highest + count)))
+                self.rig.change(|hub| hub.extend_tokens(token(self.highest + count)));
             }
             Step::Write { is_written, is_synced } => self.write(is_written, is_synced),
             Step::Restart { is_clean, is_written } => self.restart(is_clean, is_written),
