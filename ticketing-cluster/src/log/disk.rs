@@ -10,6 +10,7 @@ use raft_log::api::raft_log_writer::RaftLogWriter as _;
 use raft_log::chunked_wal::{ChunkedWal, WalLock};
 use raft_log::codeq::Span as _;
 use raft_log::{Config, RaftLog, RaftWalTypes, Segment};
+use ticketing_host::server::memory;
 
 use super::format::{LogHeader, LogTypes, OnDurable};
 use super::journal::{Durable, Journal};
@@ -18,6 +19,10 @@ use crate::record::{Ballot, Change, Content, Place, Record, check_level};
 
 /// The size of a log segment in bytes. The open segment is also cached in memory.
 const SEGMENT_LEN: usize = 16 << 20;
+/// With little memory, a segment has one record for this many bytes of it. A cached record takes about 270 bytes.
+const MEMORY_PER_RECORD: usize = 4 << 10;
+/// Every record has a checksum of this size.
+const MIN_RECORD_LEN: u64 = 8;
 
 /// A log in segment files with checksummed records. See [`recovery`](super::recovery) for crash handling.
 pub(crate) struct Disk {
@@ -25,7 +30,9 @@ pub(crate) struct Disk {
     directory: Arc<Path>,
     /// The offset of the end of the last record.
     end: u64,
-    /// The offset at which the open segment is full, and the log creates the next.
+    /// The offset of the last segment that was given its owner.
+    segment_start: Option<u64>,
+    /// The lowest offset at which the open segment can be full, and the log creates the next.
     segment_end: u64,
 }
 
@@ -37,8 +44,8 @@ impl Disk {
         let log: RaftLog<LogTypes> =
             RaftLog::open(Arc::new(Self::config(directory)?)).map_err(at(directory))?;
         let end = log.stat().open_chunk.global_end;
-        let mut disk = Self { log, directory: directory.into(), end, segment_end: 0 };
-        disk.handle_new_segment()?;
+        let mut disk = Self { log, directory: directory.into(), end, segment_start: None, segment_end: 0 };
+        disk.check_for_new_segment()?;
         let instance = disk.log.log_state().user_data.as_ref().unwrap_or(&header).instance;
         match &disk.log.log_state().user_data {
             Some(stored) => stored.check(directory, &header.cluster, header.id)?,
@@ -51,14 +58,22 @@ impl Disk {
     fn write(&mut self, write: impl FnOnce(&mut RaftLog<LogTypes>) -> io::Result<Segment>) -> io::Result<()> {
         self.end = write(&mut self.log).map_err(at(&self.directory))?.end().0;
         if self.end >= self.segment_end {
-            self.handle_new_segment()?;
+            self.check_for_new_segment()?;
         }
         Ok(())
     }
 
-    fn handle_new_segment(&mut self) -> io::Result<()> {
-        self.segment_end = self.log.stat().open_chunk.global_start + SEGMENT_LEN as u64;
-        inherit_owners(&self.directory)
+    fn check_for_new_segment(&mut self) -> io::Result<()> {
+        let open = self.log.stat().open_chunk;
+        let records_left =
+            (self.log.config().wal.chunk_max_records() as u64).saturating_sub(open.records_count);
+        self.segment_end =
+            (open.global_start + SEGMENT_LEN as u64).min(self.end + records_left * MIN_RECORD_LEN);
+        if self.segment_start != Some(open.global_start) {
+            inherit_owners(&self.directory)?;
+            self.segment_start = Some(open.global_start);
+        }
+        Ok(())
     }
 
     /// Takes the lock that an open log holds on its directory.
@@ -80,6 +95,7 @@ impl Disk {
         let mut config = Config::new(name);
         config.wal.read_buffer_size = Some(1 << 20);
         config.wal.chunk_max_size = Some(SEGMENT_LEN);
+        config.wal.chunk_max_records = memory::budget().map(|bytes| bytes / MEMORY_PER_RECORD);
         // Each fsync already covers a batch of writes. Waiting for more would only add latency.
         config.wal.flush_batch_wait = Some(Duration::ZERO);
         config.log_cache_capacity = Some(SEGMENT_LEN);

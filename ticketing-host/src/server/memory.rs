@@ -93,10 +93,16 @@ pub fn has_room(work: Work) -> bool {
     GATE.get().is_none_or(|gate| gate.has_room(work, used(), Instant::now))
 }
 
+/// Returns the bytes of the budget, if the process has little memory.
+#[must_use]
+pub fn budget() -> Option<usize> {
+    GATE.get().map(|gate| gate.budget.bytes)
+}
+
 /// Returns whether more than half of the budget is in use, so that a longer Raft log or a copy of the state may not fit.
 #[must_use]
 pub fn is_half_used() -> bool {
-    GATE.get().is_some_and(|gate| used() > gate.budget.bytes / 2)
+    budget().is_some_and(|bytes| used() > bytes / 2)
 }
 
 /// Describes what the server refuses for lack of memory, if anything.

@@ -104,7 +104,7 @@ fn the_raft_log_does_not_fill_a_small_node() {
 #[ignore = "waits for a flood's leases: .ci/full slow-tests"]
 fn a_small_node_survives_the_expiry_of_a_flood() {
     let cluster = single_node();
-    let server = Server::spawn(limited(128, &cluster.command(1)));
+    let server = Server::spawn(limited(128, cluster.command(1).arg("--log-level=error")));
     eventually("a leader", || server.run_to_end(&["k", "--", "true"]).status.success());
     let mut peer = Peer::authenticated(server.address().parse().expect("an address"), &Secret::default());
     let key = |number: u64| format!("{number:0128}");
