@@ -48,6 +48,9 @@ pub(crate) struct Settings {
     pub(crate) shared_allowance: Option<u32>,
     /// How long requests may queue during a congestion.
     pub(crate) queue_delay: Duration,
+    /// Whether the requests keep or end holds. A wrong guess must not delay those, so only a failure starts a
+    /// congestion, and any doubt ends it.
+    pub(crate) is_for_holds: bool,
 }
 
 /// Replies to requests that were sent together, and the state of their sender.
@@ -94,14 +97,17 @@ enum Path {
     Slow {
         until: Instant,
     },
+    /// Requests have failed, and no reply has arrived since.
+    Restarted,
     Congested(Congestion),
 }
 
 /// A period in which the delay is attributed to a queue.
 ///
 /// It starts when no reply for a while is as fast as a working path, which is the test of CoDel (RFC 8289). It is
-/// also expected when the load multiplies while replies are still prompt. It ends with the backlog, or when sending
-/// less fails to lower the latency, which shows that the path is slow.
+/// also expected after a failure, when all clients repeat their requests, and when the load multiplies while replies
+/// are still prompt. It ends with the backlog, or when sending less fails to lower the latency, which shows that the
+/// path is slow.
 #[derive(Clone, Copy, Debug)]
 struct Congestion {
     /// Whether a queue was observed, or the backlog has lasted for [`CONFIRMATION_TIME`].
@@ -152,6 +158,12 @@ impl Window {
         congestion.is_confirmed || congestion.since + RECENT <= congestion.backlog_at
     }
 
+    /// Starts again from the floor.
+    pub(crate) const fn restart(&mut self) {
+        self.limit = self.floor();
+        self.path = Path::Restarted;
+    }
+
     /// Treats a silence like a delayed reply. Requests have been unanswered since `busy_since`.
     #[inline]
     pub(crate) fn check_silence(&mut self, now: Instant, busy_since: Instant) {
@@ -168,6 +180,11 @@ impl Window {
         match self.path {
             Path::Fast if is_light && self.latency <= PROMPT && self.limit == self.resting() => {}
             Path::Congested(congestion) => self.adjust_in_congestion(now, replies, congestion),
+            Path::Restarted => {
+                let congestion = self.reduce(now, self.target_for(self.latency), self.limit);
+                self.path = Path::Congested(congestion);
+                self.adjust_in_congestion(now, replies, congestion);
+            }
             Path::Fast | Path::Slow { .. } => self.adjust(now, replies),
         }
     }
@@ -201,9 +218,9 @@ impl Window {
         (u64::from(allowance) + scaled(self.recent, MAX_OWN_LATENCY, RECENT)) as usize
     }
 
-    /// Returns the target behind a standing queue. A commit may wait for the previous one.
-    fn queue_target(&self) -> Duration {
-        MAX_LATENCY.min(2 * self.lowest_latency + self.settings.queue_delay)
+    /// Returns the target of a congestion on a path with this latency. A commit may wait for the previous one.
+    fn target_for(&self, own_latency: Duration) -> Duration {
+        MAX_LATENCY.min(2 * own_latency.min(MAX_LATENCY) + self.settings.queue_delay)
     }
 
     /// Returns since when every reply has taken longer than `bound`.
@@ -214,11 +231,11 @@ impl Window {
 
     fn adjust(&mut self, now: Instant, replies: Replies) {
         let used = replies.in_flight as u64 * SCALE;
-        let target = self.queue_target();
+        let target = self.target_for(self.lowest_latency);
         let exceeded_since = self.exceeds_since(now, MAX_OWN_LATENCY.max(target));
         let is_standing =
             used > self.floor() && exceeded_since.is_some_and(|since| since + STANDING_INTERVAL <= now);
-        if is_standing {
+        if is_standing && !self.settings.is_for_holds {
             let limit = scaled(used, self.settings.queue_delay, self.latency);
             self.path = Path::Congested(Congestion { is_confirmed: true, ..self.reduce(now, target, limit) });
         } else if self.is_surge(replies.in_flight) {
@@ -232,7 +249,7 @@ impl Window {
     fn is_surge(&self, in_flight: usize) -> bool {
         let is_multiplied = in_flight >= MIN_SURGE && 4 * in_flight as u64 > self.recent;
         let is_fast = matches!(self.path, Path::Fast) && self.latency <= PROMPT;
-        is_multiplied && is_fast
+        is_multiplied && is_fast && !self.settings.is_for_holds
     }
 
     /// Notes whether the path is slow, and restores the resting limit once it is fast or idle.
@@ -288,7 +305,7 @@ impl Window {
         let far_above_since = self.exceeds_since(now, 2 * congestion.target);
         let is_small = self.limit <= self.floor().max(congestion.first_limit / 4);
         let has_collapsed = is_small && self.latency > congestion.target;
-        if !congestion.is_confirmed {
+        if !congestion.is_confirmed || self.settings.is_for_holds {
             return far_above_since.is_some() || has_collapsed;
         }
         // The releases and withdrawals of earlier grants take the place of a standing queue for a while.

@@ -182,6 +182,12 @@ impl Acquire {
         self.deadline <= now
     }
 
+    /// Returns the most time that a backlog leaves for the reply. If short waits failed without queueing, their window
+    /// would see no backlog, and open in the middle of an overload.
+    pub(super) fn max_reply_time(&self) -> Duration {
+        self.deadline.saturating_since(self.called_at) / 7 * 6
+    }
+
     /// Returns the deadline for the reply to a sent acquire (`CA-12`).
     pub(super) fn answer_by(&self) -> Instant {
         (self.wait_ends_at + self.terms.grace).max(self.deadline + self.terms.grace.min(EXTENDED_GRACE))

@@ -18,14 +18,20 @@ const ORDINARY: Settings = Settings {
     resting: RESTING,
     shared_allowance: Some(24),
     queue_delay: Duration::from_millis(250),
+    is_for_holds: false,
 };
 /// A gateway sends the acquires of many callers.
 const FOR_MANY_CALLERS: Settings = Settings { shared_allowance: None, ..ORDINARY };
 /// The window for renewals and releases stays at or above its resting limit. A wrong guess would cost locks.
-const FOR_HOLDS: Settings =
-    Settings { floor: RESTING, queue_delay: Duration::from_millis(400), ..FOR_MANY_CALLERS };
-/// An application can repeat its renewals without limit, as it can its acquires.
-const FOR_MANUAL_RENEWALS: Settings = Settings { shared_allowance: ORDINARY.shared_allowance, ..FOR_HOLDS };
+const FOR_HOLDS: Settings = Settings {
+    floor: RESTING,
+    queue_delay: Duration::from_millis(400),
+    is_for_holds: true,
+    ..FOR_MANY_CALLERS
+};
+/// An application can repeat its renewals without limit, and after a failure they would crowd out the automatic ones.
+const FOR_MANUAL_RENEWALS: Settings =
+    Settings { floor: 8, shared_allowance: ORDINARY.shared_allowance, ..FOR_HOLDS };
 
 /// A request, identified by the value that its reply carries.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -194,6 +200,22 @@ impl Lanes {
                 .handle_replies(now, Replies { sent_at, count: 1, in_flight: queue.in_flight, has_backlog });
         }
         self.discount(lane);
+    }
+
+    /// Records that a node did not serve a request. Such a prompt reply must not open the window.
+    pub(super) fn handle_refusal(&mut self, lane: Lane) {
+        self.discount(lane);
+        self.restart_windows();
+    }
+
+    /// Makes a backlog start slowly after a failure, when other clients repeat theirs too. The leader paces acquires
+    /// itself, and waiters must resume promptly (`XA-7`).
+    pub(super) fn restart_windows(&mut self) {
+        for lane in [Lane::Renewals, Lane::Calls] {
+            if let Some(window) = &mut self.queues[lane as usize].window {
+                window.restart();
+            }
+        }
     }
 
     fn find(&self, item: Item) -> Option<(Lane, usize)> {

@@ -75,6 +75,8 @@ pub(super) struct Links {
     /// Whether connections select the extension when it is offered.
     pub(super) allows_extension: bool,
     was_extension_offered: bool,
+    /// Whether an extended session has ended, so that a new one may start with a backlog.
+    was_interrupted: bool,
     /// The union of all offers so far.
     pub(super) offers: Features,
     have_routes_changed: bool,
@@ -116,6 +118,7 @@ impl Links {
             is_stopping: false,
             allows_extension: false,
             was_extension_offered: false,
+            was_interrupted: false,
             offers: Features::NONE,
             have_routes_changed: false,
             renegotiated_at: None,
@@ -379,6 +382,7 @@ impl Links {
             self.lift_restriction(link);
         }
         let pending = self.take_requests(link);
+        self.was_interrupted |= self.links[link].is_extended && failure != Failure::Replaced;
         let is_failed = self.links[link].counts_as_failed(now, failure);
         let state = &mut self.links[link];
         state.reader = None;

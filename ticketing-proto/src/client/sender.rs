@@ -125,8 +125,7 @@ impl Sender {
             (self.offered_at, offered.lane.take())
         };
         match lane {
-            // A prompt refusal must not open the window.
-            Some(lane) if SendOutcome::of(*reply).is_some() => self.lanes.discount(lane),
+            Some(lane) if SendOutcome::of(*reply).is_some() => self.lanes.handle_refusal(lane),
             Some(lane) => self.lanes.handle_reply(now, lane, sent_at),
             None => {}
         }

@@ -5,8 +5,13 @@ use core::ops::RangeInclusive;
 
 use super::*;
 
-const SETTINGS: Settings =
-    Settings { floor: 8, resting: 1024, shared_allowance: None, queue_delay: Duration::from_millis(250) };
+const SETTINGS: Settings = Settings {
+    floor: 8,
+    resting: 1024,
+    shared_allowance: None,
+    queue_delay: Duration::from_millis(250),
+    is_for_holds: false,
+};
 
 /// A sender with a window, in front of a link, a disk that syncs in groups, and a delay. Times are in milliseconds.
 struct Rig {
@@ -224,4 +229,19 @@ fn delayed_replies_bound_a_client_until_it_is_idle() {
     rig.offered = 0;
     rig.run(1);
     assert_eq!(rig.window.limit(), 1024);
+}
+
+#[test]
+fn a_backlog_after_a_failure_keeps_the_queue_short_on_any_path() {
+    for (capacity, delay, longest_latency) in [(1250, 0, 400), (1_000_000, 300, 400), (1_000_000, 1000, 1100)]
+    {
+        let mut rig = Rig::new(1000, 1_000_000);
+        rig.run(1);
+        rig.window.restart();
+        rig.unsent.extend([rig.now; 1000]);
+        rig.capacity = capacity;
+        rig.delay = delay;
+        assert!(rig.run(15).longest_latency <= longest_latency, "{capacity}, {delay}");
+        assert_eq!(rig.run(5).longest_hold_back, 0, "{capacity}, {delay}");
+    }
 }

@@ -18,7 +18,7 @@ impl Acquires {
                 && let Some(&owner) = self.index.copies.get(&number)
                 && let Some(acquire) = self.requests.get(&owner)
                 && acquire.stage == Stage::CopySent(number)
-                && acquire.is_late(cx.now + latency)
+                && acquire.is_late(cx.now + latency.min(acquire.max_reply_time()))
             {
                 self.shed(owner, cx);
             }

@@ -1,4 +1,4 @@
-//! Keeps a client from adding to an overload (`XO-1`, `XO-2`).
+//! Keeps a client from adding to an overload, when it hedges and when it changes connections (`XO-1`, `XO-2`).
 
 use core::time::Duration;
 
@@ -8,7 +8,11 @@ use crate::time::Instant;
 
 impl Links {
     pub(super) fn enable_windows(&mut self, link: usize) {
-        self.links[link].sender.lanes.enable_windows(self.is_sticky);
+        let lanes = &mut self.links[link].sender.lanes;
+        lanes.enable_windows(self.is_sticky);
+        if self.was_interrupted {
+            lanes.restart_windows();
+        }
     }
 
     /// Returns when to consider again whether a request that is unanswered on `link` should also take another

@@ -30,7 +30,13 @@ pub(super) struct Backlog {
 impl Backlog {
     pub(super) const fn enable(&mut self, floor: u32) {
         let resting = floor.saturating_mul(floor);
-        let settings = Settings { floor, resting, shared_allowance: None, queue_delay: QUEUE_DELAY };
+        let settings = Settings {
+            floor,
+            resting,
+            shared_allowance: None,
+            queue_delay: QUEUE_DELAY,
+            is_for_holds: false,
+        };
         self.window = Some(Window::new(settings));
     }
 

@@ -130,6 +130,22 @@ fn an_acquire_that_cannot_be_answered_in_time_is_busy_and_never_sent() {
 }
 
 #[test]
+fn a_short_plain_wait_stays_in_the_backlog_for_part_of_its_time() {
+    let (mut rig, a, _) = gateway();
+    flood_with_acquires(&mut rig, 1);
+    let sent = rig.frames(a);
+    rig.serve(a, secs(5), |_| None);
+    for _ in 0..FLOOD {
+        rig.lock(&options(2));
+    }
+    // After so slow a reply, the expected latency exceeds the whole wait.
+    for copy in &sent {
+        rig.answer(a, Reply::TimedOut { id: copy.id });
+    }
+    assert!(rig.ops(a).matches('A').count() > 100);
+}
+
+#[test]
 fn an_acquire_that_a_stall_keeps_unsent_does_not_claim_that_the_key_is_held() {
     let (mut rig, a, _) = gateway();
     let acquires = flood_with_acquires(&mut rig, 1);
@@ -213,7 +229,7 @@ fn abandoned_requests_are_dropped_but_occupy_the_window_until_they_are_answered(
 }
 
 #[test]
-fn a_backlog_of_renewals_is_resent_together_after_a_failure() {
+fn a_backlog_starts_slowly_after_a_failure() {
     for is_connection_lost in [false, true] {
         let (mut rig, mut a) = Rig::standalone();
         (1..=1000).for_each(|number| _ = renew(&mut rig, number));
@@ -225,7 +241,7 @@ fn a_backlog_of_renewals_is_resent_together_after_a_failure() {
             sent.iter().for_each(|frame| rig.answer(a, Reply::Unknown { id: frame.id }));
         }
         rig.pass(millis(100));
-        assert_eq!(rig.frames(a).len(), 1000);
+        assert_eq!(rig.frames(a).len(), 8);
     }
 }
 
