@@ -321,7 +321,10 @@ function toRefusal(reply: Reply): TicketingError {
     case "no_state_dir":
       return new TicketingError(code, "the server cannot store checkpoints; start it with --state-dir");
     case "too_many_checkpoints":
-      return new TicketingError(code, "too many checkpoints; forget unused ones, or raise --max-checkpoints or memory");
+      return new TicketingError(
+        code,
+        "too many checkpoints; forget some, or raise --max-checkpoints or memory",
+      );
     default:
       return toError(reply);
   }
