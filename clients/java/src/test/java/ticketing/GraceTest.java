@@ -73,7 +73,18 @@ class GraceTest extends Fixture {
 
     private void stopAndRelease() throws Exception {
         mayStop.release();
-        confirmRelease();
+        confirmReleaseAfterRenewals();
+    }
+
+    /** A jump of the clock can repeat an unanswered renewal before the client notices the end. */
+    private void confirmReleaseAfterRenewals() throws Exception {
+        var request = server.next();
+        while (request.operation().equals("renew")) {
+            request.respondIfOpen(429, "{'code': 'busy', 'definite': true}");
+            request = server.next();
+        }
+        assertEquals("release", request.operation());
+        request.respond(200, "{'released': true}");
     }
 
     private void answerAdvance(long number) throws Exception {
@@ -182,12 +193,7 @@ class GraceTest extends Fixture {
         server.expect("acquire").grant("7", 2);
         server.expect("renew");
         clock.set(975);
-        var request = server.next();
-        while (request.operation().equals("renew")) {
-            request.respondIfOpen(429, "{'code': 'busy', 'definite': true}");
-            request = server.next();
-        }
-        request.respond(200, "{'released': true}");
+        confirmReleaseAfterRenewals();
         failure(TicketingException.Lost.class, pending);
         assertFalse(working.isDone());
     }
