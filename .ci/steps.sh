@@ -141,5 +141,10 @@ run_tests() {
 # Builds `ticketing`, `ticketing-mio` and `ticketing-conformance` into $CARGO_TARGET_DIR/debug.
 build_programs() {
     # Selecting an example enables dev-dependency features, so this shares artifacts with `cargo test`.
-    cargo build --locked --workspace --bins --example=soak
+    cargo build --locked --workspace --bins --example=shim
+}
+
+# build_tools NAME...: also builds these examples of the testkit, into $CARGO_TARGET_DIR/debug/examples.
+build_tools() {
+    cargo build --locked --workspace --bins --features ticketing-testkit/tools "${@/#/--example=}"
 }

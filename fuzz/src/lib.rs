@@ -1,12 +1,15 @@
 //! The harness of the fuzz targets for parsers outside the core. See `docs/fuzzing.md`.
 
-#[path = "../../ticketing-proto/tests/support/counting.rs"]
-#[expect(dead_code, reason = "shared with the core's tests")]
-mod counting;
 
 use std::fs::File;
 use std::io::{Seek as _, Write as _};
 use std::sync::LazyLock;
+
+
+use ticketing_test_support::counting::{self, Counting};
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
 
 /// One parser of a target.
 pub struct Parser {

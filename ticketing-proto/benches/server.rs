@@ -3,13 +3,10 @@
 //! Measures the time per request for decoding a batch, executing it and polling the replies. This is
 //! everything that an adapter does except for system calls.
 
-#[path = "support/in_memory.rs"]
-mod in_memory;
-
 use std::time::{Duration, Instant as Clock};
 
-use in_memory::InMemoryServer;
 use ticketing_proto::wire::extended::Features;
+use ticketing_test_support::in_memory::{self, InMemoryServer};
 
 /// The number of keys acquired and released per round.
 const KEYS: usize = 4096;

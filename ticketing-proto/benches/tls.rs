@@ -9,15 +9,9 @@ use std::time::{Duration, Instant};
 use ticketing_proto::tls::rustls::SupportedProtocolVersion;
 use ticketing_proto::tls::rustls::crypto::ring::default_provider;
 use ticketing_proto::tls::rustls::version::{TLS12, TLS13};
-
-#[path = "../tests/support/certificates.rs"]
-#[expect(dead_code, unreachable_pub, reason = "shared with the tests")]
-mod certificates;
-#[path = "../tests/tls/rig.rs"]
-#[expect(dead_code, reason = "shared with the tests")]
-mod rig;
-
-use rig::{Peer, START, World, acquire, connect, exchange, release, server};
+use ticketing_test_support::tls::{
+    Peer, START, World, acquire, connect, exchange, release, response_to, server,
+};
 
 const BATCHES: [usize; 3] = [1, 16, 64];
 const REQUESTS: usize = 64 * 1000;
@@ -31,7 +25,7 @@ fn request(world: &World, versions: &[&'static SupportedProtocolVersion], batch:
         let mut challenge = Vec::new();
         assert!(server.poll_transmit(id, &mut challenge));
         server.handle_transmitted(START, id, challenge.len());
-        server.handle_data(START, id, &rig::response_to(&challenge));
+        server.handle_data(START, id, &response_to(&challenge));
         (id, None)
     } else {
         let config = world.client_config_with(default_provider(), versions);

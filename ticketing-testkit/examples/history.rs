@@ -1,7 +1,7 @@
 //! Checks a recorded client history for violations (see `ticketing_testkit::history`).
 //!
 //! ```console
-//! $ cargo run -p ticketing-testkit --example history -- [--pictures DIR] FILE...
+//! $ cargo run -p ticketing-testkit -F tools --example history -- [--pictures DIR] FILE...
 //! ```
 
 use std::collections::BTreeMap;

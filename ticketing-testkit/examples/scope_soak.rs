@@ -4,10 +4,6 @@
 //! $ clients/soak.py -- target/debug/examples/scope_soak tokio|async-std|mio
 //! ```
 
-#[path = "../../ticketing-proto/tests/support/counting.rs"]
-#[expect(dead_code, reason = "shared with the core's tests")]
-mod counting;
-
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -15,8 +11,12 @@ use std::time::{Duration, Instant};
 use std::{env, fs, io, thread};
 
 use async_io::Timer;
+use ticketing_test_support::counting::{self, Counting};
 use ticketing_testkit::adapter::Adapter;
 use ticketing_tokio::{AcquireError, Client, LockError, LockOptions};
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
 
 const TASKS: usize = 32;
 const KEYS: u8 = 16;

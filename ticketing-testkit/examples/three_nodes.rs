@@ -4,7 +4,7 @@
 //! contains all requests received since the previous one. Use `ticketing bench` to generate load.
 //!
 //! ```console
-//! $ cargo run --release -p ticketing-testkit --example three_nodes -- 127.0.0.1:5225 DIRECTORY
+//! $ cargo run --release -p ticketing-testkit -F tools --example three_nodes -- 127.0.0.1:5225 DIRECTORY
 //! ```
 
 use std::collections::HashMap;

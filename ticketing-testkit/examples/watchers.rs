@@ -1,7 +1,7 @@
 //! Measures how long many watchers of one key take to learn of a change, on a local three-node cluster.
 //!
 //! ```console
-//! $ cargo run --release -p ticketing-testkit --example watchers -- target/release/ticketing
+//! $ cargo run --release -p ticketing-testkit -F tools --example watchers -- target/release/ticketing
 //! ```
 
 use std::error::Error;

@@ -4,8 +4,6 @@
 #![expect(missing_docs, reason = "used only by this workspace's tests")]
 
 pub mod adapter;
-#[path = "../../ticketing-proto/tests/support/certificates.rs"]
-pub mod certificates;
 pub mod client;
 #[cfg(unix)]
 pub mod cluster;
@@ -20,5 +18,8 @@ pub mod process;
 #[cfg(unix)]
 pub mod programs;
 pub mod relay;
+pub mod scoped;
 pub mod server;
 pub mod shim;
+
+pub use ticketing_test_support::certificates;

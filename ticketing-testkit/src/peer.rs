@@ -12,6 +12,11 @@ pub use ticketing_conformance::wire::{Reply, Request, acquire, release};
 /// The timeout for events that a test expects.
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Awaits `what`, and panics after [`TEST_TIMEOUT`].
+pub async fn soon<T>(what: impl Future<Output = T>) -> T {
+    tokio::time::timeout(TEST_TIMEOUT, what).await.expect("completion before the timeout")
+}
+
 /// A reply or the end of the connection, as received from a server.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Received {

@@ -65,7 +65,7 @@ fn build() -> Vec<Value> {
     let profile = if profile == "debug" { "dev" } else { profile };
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["build", "--quiet", "--message-format=json", "--profile", profile]);
-    cargo.args(["--workspace", "--bins", "--example=soak"]);
+    cargo.args(["--workspace", "--bins", "--example=shim"]);
     // Inheriting these variables would make Cargo rerun build scripts.
     for (name, _) in env::vars_os() {
         if name

@@ -21,7 +21,7 @@ use super::network::{CLIENTS, Net};
 use super::pipe::Pipe;
 use super::random::Random;
 use super::{gateway, oracle};
-use crate::history::{Operation, Outcome};
+use ticketing_conformance::history::{Operation, Outcome};
 
 /// The time after which the caller and its proxy stop waiting for a response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);

@@ -15,6 +15,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
+use ticketing_conformance::history::{Operation, Outcome};
 use ticketing_proto::client::{
     AcquireError, AcquireId, Broker, BrokerConfig, Event, LockOptions, ReleaseId, Released,
 };
@@ -32,7 +33,6 @@ use super::network::{CLIENTS, Net};
 use super::oracle;
 use super::pipe::Pipe;
 use super::random::Random;
-use crate::history::{Operation, Outcome};
 
 /// The connect timeout for each address (`CC-4`).
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

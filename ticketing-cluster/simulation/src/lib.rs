@@ -12,9 +12,6 @@ mod clock;
 mod disk;
 mod frontend;
 mod gateway;
-// Included by path so that the mutation tests need not rebuild the testkit and every adapter.
-#[path = "../../../ticketing-testkit/src/history/mod.rs"]
-pub mod history;
 mod host;
 pub mod job;
 mod link;
@@ -27,8 +24,6 @@ mod oracle;
 mod pipe;
 pub mod plan;
 mod random;
-#[path = "../../../ticketing-proto/tests/support/scopes/mod.rs"]
-mod scopes;
 mod server;
 pub mod tally;
 pub mod world;

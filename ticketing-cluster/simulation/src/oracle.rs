@@ -12,16 +12,16 @@ use std::fmt;
 use std::time::Duration;
 
 use ticketing_cluster::inject::{Change, Content, Place, Probe, Record};
+use ticketing_conformance::history::Operation;
 use ticketing_proto::client::AcquireError;
 use ticketing_proto::lock::Holds;
+use ticketing_test_support::scopes::Ledger;
 
 use self::sharing::Watch;
 use super::clock::Clock;
 use super::job::Timeline;
 use super::model::{Effect, Hold, Model, Share};
-use super::scopes::Ledger;
 use super::tally::Tally;
-use crate::history::Operation;
 
 /// The longest time from the end of a lease to the next waiter's grant in a fault-free period. It covers
 /// committing the expiry and redirecting clients. The lease is timed from when the last node learned of the

@@ -1,14 +1,9 @@
 //! Random numbers derived from the run's seed.
 
-#[path = "../../../ticketing-proto/tests/support/random.rs"]
-#[expect(dead_code, reason = "shared with the core's simulation")]
-mod generator;
-
 use std::cell::RefCell;
 
 use ticketing_cluster::inject::Randomness;
-
-pub(crate) use self::generator::Random;
+pub(crate) use ticketing_test_support::random::Random;
 
 thread_local! {
     /// The generator that replaces OS randomness in this thread's run.

@@ -123,7 +123,7 @@ pub fn run(plan: &Plan, is_traced: bool) -> Report {
     };
     world.run();
     oracle::with(|oracle| {
-        if let Err(violation) = crate::history::check(&oracle.history) {
+        if let Err(violation) = ticketing_conformance::history::check(&oracle.history) {
             oracle.violation.get_or_insert_with(|| violation.to_string());
         }
         let mut confirmed = vec![0; world.now.as_secs() as usize + 1];

@@ -1,8 +1,5 @@
 //! Tests of peer authentication and connections.
 
-#[path = "../../../ticketing-proto/tests/support/certificates.rs"]
-#[expect(dead_code, unreachable_pub, reason = "shared with other tests")]
-mod certificates;
 mod released;
 
 use std::io;
@@ -17,11 +14,11 @@ use openraft::entry::RaftEntry as _;
 use openraft::network::{RPCOption, RaftNetworkFactory as _, RaftNetworkV2 as _};
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use ticketing_proto::wire::auth::Secret;
+use ticketing_test_support::certificates::Authority;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::certificates::Authority;
 use super::handshake::{
     Expected, Frames, HandshakeContext, HandshakeError, Identity, NOT_A_PEER, WRONG_SECRET,
 };

@@ -1,8 +1,5 @@
 //! Tests of elections, commits, failures and restarts, with all nodes in one process.
 
-#[path = "../../../ticketing-proto/tests/support/certificates.rs"]
-#[expect(dead_code, unreachable_pub, reason = "shared with other test binaries")]
-mod certificates;
 mod checkpoints;
 mod members;
 #[expect(dead_code, reason = "shared with the unit tests")]
@@ -11,9 +8,9 @@ mod world;
 
 use std::time::Duration;
 
-use certificates::Authority;
 use ticketing_cluster::network::{Listener, Network, Stream};
 use ticketing_cluster::{Proposal, Role};
+use ticketing_test_support::certificates::Authority;
 use tokio::time::timeout;
 use world::{World, client, grant, peer};
 

@@ -15,9 +15,9 @@ use ticketing_proto::key::KeyRef;
 use ticketing_proto::limits::LeaseSecs;
 use ticketing_proto::lock::{Command, Keys};
 use ticketing_proto::wire::auth::Secret;
+use ticketing_test_support::certificates::Authority;
 use tokio::time::{sleep, timeout};
 
-use crate::certificates::Authority;
 use crate::network::TestNetwork;
 
 /// The timeout that detects a hung test.

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use ticketing_proto::sharing::Version;
 use ticketing_proto::wire::extended::{Reason, Reply};
+use ticketing_test_support::messages;
 
-use crate::extended;
 use crate::peer::{Holder, Peer, fresh, long_key};
 
 pub(crate) type Flood = fn(&mut Peer) -> usize;
@@ -69,7 +69,7 @@ pub(crate) fn small_locks(peer: &mut Peer, count: usize) -> Vec<Vec<u8>> {
         peer.call(&acquires, BATCH, |reply| {
             is_any |= is_refusal(reply);
             if let Reply::Acquired { id, token, .. } = reply {
-                releases.push(extended::release(id, token.value(), &key(id)));
+                releases.push(messages::release(id, token.value(), &key(id)));
             }
         });
     }
@@ -94,18 +94,18 @@ fn waiters(peer: &mut Peer) -> usize {
 }
 
 fn watchers(peer: &mut Peer) -> usize {
-    let watch = |_: &Peer, number| extended::query(number, &long_key(number), Some(Version::default()), 600);
+    let watch = |_: &Peer, number| messages::query(number, &long_key(number), Some(Version::default()), 600);
     until_refused(|numbers| is_refused(peer, numbers, 0, watch))
 }
 
 fn cancels(peer: &mut Peer) -> usize {
-    until_refused(|numbers| is_refused(peer, numbers, 1, |_, it| extended::cancel(it, it)))
+    until_refused(|numbers| is_refused(peer, numbers, 1, |_, it| messages::cancel(it, it)))
 }
 
 /// The cancel of a hold is never throttled, so this reaches the limit on finished ids.
 fn cancelled_holds(peer: &mut Peer) -> usize {
     let pair =
-        |peer: &Peer, it| [peer.acquire(it, "cancelled", 1, 0), extended::cancel(fresh(), it)].concat();
+        |peer: &Peer, it| [peer.acquire(it, "cancelled", 1, 0), messages::cancel(fresh(), it)].concat();
     until_refused(|numbers| is_refused(peer, numbers, 2, pair))
 }
 
@@ -118,8 +118,8 @@ pub(crate) fn checkpoints(peer: &mut Peer) -> usize {
         peer.call(&acquires, BATCH, |reply| {
             is_any |= is_refusal(reply);
             if let Reply::Acquired { id, token, .. } = reply {
-                requests.extend(extended::advance(id, id, token.value(), &long_key(id), 1));
-                requests.extend(extended::release(fresh(), token.value(), &long_key(id)));
+                requests.extend(messages::advance(id, id, token.value(), &long_key(id), 1));
+                requests.extend(messages::release(fresh(), token.value(), &long_key(id)));
                 held += 1;
             }
         });
@@ -132,7 +132,7 @@ pub(crate) fn checkpoints(peer: &mut Peer) -> usize {
 /// for the shortest replies, which need the most bookkeeping, and half for long ones.
 pub(crate) fn slow_readers(address: &str) -> Vec<Peer> {
     let mut peers = idle_connections(address);
-    let requests = [extended::ping(1), extended::query(1, &long_key(u64::MAX - 1), None, 0)];
+    let requests = [messages::ping(1), messages::query(1, &long_key(u64::MAX - 1), None, 0)];
     thread::scope(|scope| {
         for (Peer { stream, .. }, request) in peers.iter_mut().zip(requests.iter().cycle()) {
             scope.spawn(move || {

@@ -2,9 +2,6 @@
 #![cfg(target_os = "linux")]
 
 mod capped;
-#[path = "../../../ticketing-proto/tests/support/extended.rs"]
-#[expect(dead_code, reason = "shared with other test binaries")]
-mod extended;
 mod floods;
 mod peer;
 

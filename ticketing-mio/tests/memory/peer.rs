@@ -9,8 +9,7 @@ use ticketing_proto::label::Label;
 use ticketing_proto::limits::Lease;
 use ticketing_proto::wire::FromServer;
 use ticketing_proto::wire::extended::{Acquire, Decoder, Features, Reply, encode_selection};
-
-use crate::extended;
+use ticketing_test_support::messages;
 
 const FEATURES: Features = Features::SHARING.union(Features::JOBS);
 /// The frame id of the ping that ends a batch.
@@ -63,7 +62,7 @@ impl Peer {
         wait: u16,
         label: &str,
     ) -> Vec<u8> {
-        extended::acquire_limited(number, number, keys, limit, |copy: &mut Acquire<'_>| {
+        messages::acquire_limited(number, number, keys, limit, |copy: &mut Acquire<'_>| {
             copy.stamp = self.stamp;
             copy.wait = wait;
             copy.lease = Lease::from_secs(250).expect("a lease");
@@ -73,7 +72,7 @@ impl Peer {
 
     /// Sends `requests`, and passes on replies until `expected` have arrived and a ping after them is answered.
     pub(crate) fn call(&mut self, requests: &[u8], expected: usize, mut each: impl FnMut(Reply<'_>)) {
-        self.stream.write_all(&[requests, &extended::ping(SENTINEL)].concat()).expect("the server is alive");
+        self.stream.write_all(&[requests, &messages::ping(SENTINEL)].concat()).expect("the server is alive");
         let mut received = 0;
         let mut has_pong = false;
         let mut buffer = [0; 16 * 1024];
@@ -121,7 +120,7 @@ impl Holder {
     }
 
     pub(crate) fn renew(&mut self) {
-        let renewal = extended::renew(1, self.request, self.token, &long_key(u64::MAX - 1));
+        let renewal = messages::renew(1, self.request, self.token, &long_key(u64::MAX - 1));
         self.peer.call(&renewal, 1, |reply| assert_eq!(reply, Reply::Renewed { id: 1 }));
     }
 }

@@ -6,11 +6,6 @@
 
 mod baseline;
 mod client;
-#[path = "../../tests/support/counting.rs"]
-#[expect(dead_code, reason = "shared with the tests")]
-mod counting;
-#[path = "../../benches/support/in_memory.rs"]
-mod in_memory;
 mod meter;
 mod paths;
 
@@ -19,6 +14,10 @@ use std::process::ExitCode;
 
 use baseline::{Baseline, Change};
 use meter::{Cost, Meter};
+use ticketing_test_support::counting::Counting;
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
 
 /// The path of the baseline.
 const BASELINE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/baseline.txt");

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::fs;
 use std::process::Command;
 
-use crate::counting::allocations;
+use ticketing_test_support::counting::allocations;
 
 /// The cost of one operation of a path.
 #[derive(Clone, PartialEq, Debug)]

@@ -14,8 +14,8 @@ use ticketing_proto::lock::{
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::extended::{self, Features};
 use ticketing_proto::wire::{self, Decoder, FromClient, FromServer, Reply, Request};
+use ticketing_test_support::in_memory::{self, InMemoryServer};
 
-use crate::in_memory::{self, InMemoryServer};
 use crate::meter::Meter;
 
 const NOW: Instant = Instant::ORIGIN;

@@ -5,6 +5,8 @@ extern crate ticketing_planted as ticketing_proto;
 #[path = "../../tests/sim/engine/mod.rs"]
 #[expect(dead_code, unused_imports, reason = "the tests of the core use all of it")]
 mod engine;
+#[path = "../../test-support/src/scopes/mod.rs"]
+mod scopes;
 
 use std::ops::ControlFlow;
 use std::panic;

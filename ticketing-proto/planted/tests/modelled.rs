@@ -2,11 +2,11 @@
 
 extern crate ticketing_planted as ticketing_proto;
 
-#[path = "../../tests/lock_model/extended.rs"]
+#[path = "../../test-support/src/lock_model/extended.rs"]
 mod extended;
-#[path = "../../tests/lock_model/extended_naive.rs"]
+#[path = "../../test-support/src/lock_model/extended_naive.rs"]
 mod extended_naive;
-#[path = "../../tests/lock_model/history.rs"]
+#[path = "../../test-support/src/lock_model/history.rs"]
 mod history;
 
 use std::panic;

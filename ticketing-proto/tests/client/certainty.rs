@@ -8,7 +8,7 @@ use ticketing_proto::client::{
 use ticketing_proto::id::Owner;
 use ticketing_proto::wire::{Reason, Reply};
 
-use crate::rig::{CHALLENGE, Rig, Seen, key, millis, secs, token, wait};
+use crate::client::rig::{CHALLENGE, Rig, Seen, key, millis, secs, token, wait};
 
 /// C06: a reset or EOF after the send makes the acquire indeterminate.
 #[test]

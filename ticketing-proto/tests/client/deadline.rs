@@ -7,7 +7,7 @@ use ticketing_proto::limits::{DurationField, UnsupportedDuration};
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::{Reason, Reply};
 
-use crate::rig::{Rig, key, millis, secs, token, wait};
+use crate::client::rig::{Rig, key, millis, secs, token, wait};
 
 /// T03: the remaining wait is rounded up when the request is sent.
 #[test]
@@ -176,7 +176,7 @@ fn unsent_requests_move_off_a_half_closed_connection() {
     rig.pass(secs(2));
     rig.takes = usize::MAX;
     rig.pump();
-    let owners: Vec<_> = rig.peer(second).seen.iter().map(crate::rig::Seen::owner).collect();
+    let owners: Vec<_> = rig.peer(second).seen.iter().map(crate::client::rig::Seen::owner).collect();
     assert_eq!(owners.len(), 4);
     assert!(ids.iter().all(|id| owners.contains(&id.owner())));
 }
@@ -373,7 +373,7 @@ fn a_retry_after_a_redirect_carries_the_remaining_wait() {
     // Sent with about 2.0, 1.6, 1.05 and 0.5 s left.
     assert_eq!(waits, [2, 2, 2, 1]);
     assert_eq!(rig.error(id), AcquireError::Indeterminate, "a sent frame is unanswered");
-    let owners: Vec<_> = rig.seen().iter().map(crate::rig::Seen::owner).collect();
+    let owners: Vec<_> = rig.seen().iter().map(crate::client::rig::Seen::owner).collect();
     assert!(owners.iter().all(|&owner| owner == id.owner()), "a retry keeps its owner");
 }
 

@@ -4,7 +4,7 @@ use ticketing_proto::client::{AcquireError, AcquireId, Failure};
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::wire::{Reason, Reply};
 
-use crate::rig::*;
+use crate::client::rig::*;
 
 fn announce(rig: &mut Rig, connection: ConnectionId, leader: &str) {
     rig.reply(connection, Reply::LeaderChanged { leader: Some(leader) });

@@ -6,7 +6,7 @@ use ticketing_proto::time::Instant;
 use ticketing_proto::wire::auth::{BadChallenge, Secret};
 use ticketing_proto::wire::{Reason, Reply};
 
-use crate::rig::{CHALLENGE, Rig, key, millis, secs, token, wait};
+use crate::client::rig::{CHALLENGE, Rig, key, millis, secs, token, wait};
 
 /// AU-2, A05: the control for the invalid challenges below.
 #[test]

@@ -4,7 +4,7 @@ use ticketing_proto::client::{AcquireError, Grant, MAX_COMPENSATIONS, ReleaseErr
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::wire::{Reason, Reply};
 
-use crate::rig::{Rig, Seen, key, millis, secs, wait};
+use crate::client::rig::{Rig, Seen, key, millis, secs, wait};
 
 fn granted(rig: &mut Rig, on: ConnectionId, name: &str, token: u64) -> Grant {
     let (id, request) = rig.acquire_on(on, name, wait(secs(20)));
@@ -157,7 +157,7 @@ fn a_release_sent_near_its_deadline_keeps_the_connection_open() {
     rig.reply(third, released(7, "k"));
     rig.pass(secs(10));
     rig.grant(third, &request, 8);
-    assert_eq!(rig.claim(other).expect("completed").expect("granted").token, crate::rig::token(8));
+    assert_eq!(rig.claim(other).expect("completed").expect("granted").token, crate::client::rig::token(8));
 }
 
 /// CR-3: a release that reuses a pending token with another key fails immediately. Forgetting it must not
@@ -167,15 +167,15 @@ fn a_duplicate_token_uses_one_compensation_slot() {
     let mut rig = Rig::new(&["a:1"]);
     let (one, other) = (key("one").to_key(), key("other").to_key());
     for _ in 0..=MAX_COMPENSATIONS {
-        rig.broker.discard(rig.now, one.clone(), crate::rig::token(7));
-        let id = rig.broker.release(rig.now, &other, crate::rig::token(7));
+        rig.broker.discard(rig.now, one.clone(), crate::client::rig::token(7));
+        let id = rig.broker.release(rig.now, &other, crate::client::rig::token(7));
         assert_eq!(rig.claim_release(id), Some(Err(ReleaseError::Unconfirmed)));
-        let id = rig.broker.release(rig.now, &other, crate::rig::token(7));
+        let id = rig.broker.release(rig.now, &other, crate::client::rig::token(7));
         rig.broker.forget_release(rig.now, id);
     }
     // All but one of these fit.
     for value in 0..MAX_COMPENSATIONS as u64 {
-        rig.broker.discard(rig.now, one.clone(), crate::rig::token(100 + value));
+        rig.broker.discard(rig.now, one.clone(), crate::client::rig::token(100 + value));
     }
     assert_eq!(rig.broker.stats().compensations_overflowed, 1);
 }
@@ -291,7 +291,7 @@ fn a_forgotten_release_is_still_sent() {
     let mut rig = Rig::new(&["a:1"]);
     let first = rig.peers[0].id;
     let name = key("k").to_key();
-    let id = rig.broker.release(rig.now, &name, crate::rig::token(7));
+    let id = rig.broker.release(rig.now, &name, crate::client::rig::token(7));
     rig.broker.forget_release(rig.now, id);
     rig.greet(first);
     assert_eq!(rig.releases_of(7), 1);

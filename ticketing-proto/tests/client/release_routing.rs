@@ -5,7 +5,7 @@ use ticketing_proto::client::{Grant, Released};
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::wire::Reply;
 
-use crate::rig::{Rig, Seen, key, millis, secs, wait};
+use crate::client::rig::{Rig, Seen, key, millis, secs, wait};
 
 fn not_held(token: u64) -> Reply<'static> {
     Reply::NotHeld { token, key: key("k") }

@@ -13,8 +13,7 @@ use ticketing_proto::lock::{
 };
 use ticketing_proto::sharing::Version;
 use ticketing_proto::time::Instant;
-
-use super::counting::{allocations, assert_as_recorded, live_bytes};
+use ticketing_test_support::counting::{allocations, assert_as_recorded, live_bytes};
 
 const MILLION: u64 = 1_000_000;
 const CONNECTIONS: u64 = 64;

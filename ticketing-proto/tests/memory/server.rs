@@ -13,9 +13,8 @@ use ticketing_proto::time::Instant;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_proto::wire::extended::{Features, encode_selection};
 use ticketing_proto::wire::{Acquire, Release, Request};
-
-use super::counting::{allocations, assert_as_recorded, live_bytes};
-use super::extended;
+use ticketing_test_support::counting::{allocations, assert_as_recorded, live_bytes};
+use ticketing_test_support::messages;
 
 const NOW: Instant = Instant::from_origin(Duration::from_secs(1));
 
@@ -140,7 +139,7 @@ fn one_lock_and_one_waiter_take_under_32_kb_with_small_limits() {
     let owner = Owner::new(1).expect("an owner");
     Request::Acquire(Acquire { wait: Wait::from_secs(60), lease: Lease::DEFAULT, owner, key })
         .encode(&mut base);
-    let labeled = |id| extended::acquire_with(id, id, &name, |copy| copy.label = Label::truncated(&name));
+    let labeled = |id| messages::acquire_with(id, id, &name, |copy| copy.label = Label::truncated(&name));
     let protocols = [
         ("base", connect as fn(&mut Server) -> ConnectionId, [base.clone(), base]),
         ("extended", connect_extended, [labeled(1), labeled(2)]),
@@ -189,7 +188,7 @@ fn small_buffers_bound_a_peer_that_reads_no_long_replies() {
     let mut server = server();
     server.change(NOW, |hub| hub.use_small_buffers(true));
     let holder = connect_extended(&mut server);
-    let share = |id| extended::acquire_limited(id, id, "k", 1000, |_| {});
+    let share = |id| messages::acquire_limited(id, id, "k", 1000, |_| {});
     for id in 1..=200 {
         server.handle_data(NOW, holder, &share(id));
         drain(&mut server, &mut Vec::new());
@@ -199,12 +198,12 @@ fn small_buffers_bound_a_peer_that_reads_no_long_replies() {
     for (version, is_own_change) in [(None, false), (Some(version), false), (Some(version), true)] {
         let peer = connect_extended(&mut server);
         drain(&mut server, &mut Vec::new());
-        let requests: Vec<_> = (1..=100).flat_map(|id| extended::query(id, "k", version, 60)).collect();
+        let requests: Vec<_> = (1..=100).flat_map(|id| messages::query(id, "k", version, 60)).collect();
         server.handle_data(NOW, peer, &requests);
         let changer = if is_own_change { peer } else { holder };
         let before = server.hub().tokens_left();
         server.handle_data(NOW, changer, &share(before));
-        server.handle_data(NOW, changer, &extended::release(201, u64::MAX - before + 1, "k"));
+        server.handle_data(NOW, changer, &messages::release(201, u64::MAX - before + 1, "k"));
         server.handle_timeout(NOW);
         assert!(!server.wants_read(peer));
         assert!(server.owed(peer) < 40_000, "{} bytes", server.owed(peer));
@@ -214,7 +213,7 @@ fn small_buffers_bound_a_peer_that_reads_no_long_replies() {
             server.handle_transmitted(NOW, peer, out.len());
             replies.append(&mut out);
         }
-        let replies = extended::replies(&replies);
+        let replies = messages::replies(&replies);
         let count = |kind| replies.iter().filter(|reply| reply.starts_with(kind)).count();
         assert_eq!((count("holders"), count("busy")), (15, 85));
     }

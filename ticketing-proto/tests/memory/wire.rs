@@ -3,8 +3,7 @@
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::wire::auth::{LineDecoder, Secret, judge, nonce_text, respond};
 use ticketing_proto::wire::{Decoder, FromClient, FromServer, Reply, Request};
-
-use super::counting;
+use ticketing_test_support::counting;
 
 /// Returns the number of allocations that `act` makes on this thread.
 fn allocations(act: impl FnOnce()) -> usize {

@@ -12,7 +12,7 @@ use ticketing_proto::server::{Server, ServerConfig};
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::auth::Secret;
 
-use crate::{NUMBER, at_least_once, at_most_once, options, secs};
+use crate::scope::{NUMBER, at_least_once, at_most_once, options, secs};
 
 const TICK: Duration = Duration::from_millis(10);
 

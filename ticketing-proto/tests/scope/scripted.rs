@@ -11,7 +11,7 @@ use ticketing_proto::id::Token;
 use ticketing_proto::label::Label;
 use ticketing_proto::time::Instant;
 
-use crate::{NUMBER, at_least_once, at_most_once, options, secs};
+use crate::scope::{NUMBER, at_least_once, at_most_once, options, secs};
 
 const TOKEN: Token = Token::new(7).unwrap();
 const TIMEOUT: AcquireError = AcquireError::Timeout { unreached: None };

@@ -4,7 +4,7 @@ use ticketing_proto::limits::{Limits, MAX_BATCH, MAX_OWED, READ_BUFFER_LEN};
 use ticketing_proto::server::CloseReason;
 use ticketing_proto::wire::Reason;
 
-use crate::rig::*;
+use crate::server::rig::*;
 
 /// Returns `count` releases of an unheld key and their replies, which have the same length.
 fn releases(count: u64) -> (Vec<u8>, Vec<u8>) {

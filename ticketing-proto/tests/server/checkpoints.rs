@@ -12,10 +12,10 @@ use ticketing_proto::lock::{
 };
 use ticketing_proto::server::{Credential, Credentials};
 use ticketing_proto::wire::auth::Secret;
+use ticketing_test_support::messages::*;
 
-use crate::extended_leader::{commit, lead, step_down};
-use crate::messages::*;
-use crate::rig::{Id, Rig, START, config, secs, token};
+use crate::server::extended_leader::{commit, lead, step_down};
+use crate::server::rig::{Id, Rig, START, config, secs, token};
 
 const NEVER: &str = "number=0 token=0 time=0 label=";
 

@@ -7,7 +7,7 @@ use ticketing_proto::limits::{Lease, LeaseSecs, Limits};
 use ticketing_proto::lock::{self, Holds, MalformedHolds, NotGranted, Table, TokenRange, Verdict};
 use ticketing_proto::server::{CloseReason, Hub, Server, ServerConfig, ServerEvent, ServerTimeoutReason};
 
-use crate::rig::*;
+use crate::server::rig::*;
 
 fn login() -> Vec<u8> {
     [&[b'x'; 43][..], b"\n"].concat()

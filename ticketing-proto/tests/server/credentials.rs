@@ -3,9 +3,9 @@
 use ticketing_proto::server::{CloseReason, Credential, Credentials, InvalidCredential, Keyring, Wire};
 use ticketing_proto::wire::Reason;
 use ticketing_proto::wire::auth::Secret;
+use ticketing_test_support::messages::*;
 
-use crate::messages::*;
-use crate::rig::{self as base, Rig};
+use crate::server::rig::{self as base, Rig};
 
 fn secret(text: &str) -> Secret {
     Secret::new(text.as_bytes())

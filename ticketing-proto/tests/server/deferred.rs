@@ -12,7 +12,7 @@ use ticketing_proto::server::{CloseReason, Connection, Hub, NotReady, Role, Time
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::Reason;
 
-use crate::rig::*;
+use crate::server::rig::*;
 
 /// A lock backend that defers every request. Tests supply the replies.
 #[derive(Debug, Default)]

@@ -4,7 +4,7 @@ use ticketing_proto::limits::Limits;
 use ticketing_proto::server::{CloseReason, Wire};
 use ticketing_proto::wire::Reason;
 
-use crate::rig::*;
+use crate::server::rig::*;
 
 #[test]
 fn f20_request_before_half_close_gets_its_reply() {
@@ -123,9 +123,9 @@ fn op_7_unreported_write_keeps_its_grants_in_every_protocol() {
     type Encode = fn(u64, &str) -> Vec<u8>;
     let protocols: [(Option<Wire>, Encode); 4] = [
         (Some(Wire::Text), |id, key| acquire(0, 60, id, key)),
-        (Some(Wire::T2), |id, key| crate::t2::acquire(1, 60, id, key)),
-        (Some(Wire::V3), |id, key| crate::v3::acquire(id, 0, key)),
-        (None, |id, key| crate::messages::acquire(id, id, key)),
+        (Some(Wire::T2), |id, key| crate::server::t2::acquire(1, 60, id, key)),
+        (Some(Wire::V3), |id, key| crate::server::v3::acquire(id, 0, key)),
+        (None, |id, key| ticketing_test_support::messages::acquire(id, id, key)),
     ];
     for (wire, encode) in protocols {
         let mut rig = Rig::new().extended();

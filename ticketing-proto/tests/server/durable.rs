@@ -5,9 +5,9 @@ mod crashes;
 use ticketing_proto::limits::{Lease, Limits};
 use ticketing_proto::lock::{Checkpoints, Holds, Malformed, TokenRange};
 use ticketing_proto::server::{Hub, NotReady, Role, ServerConfig, Store, StoreResult, Stored};
+use ticketing_test_support::messages::*;
 
-use crate::messages::*;
-use crate::rig::{Id, Rig, START, config, millis, secs, token};
+use crate::server::rig::{Id, Rig, START, config, millis, secs, token};
 
 const BLOCK: u64 = 1 << 20;
 

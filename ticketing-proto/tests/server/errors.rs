@@ -3,7 +3,7 @@
 use ticketing_proto::server::CloseReason;
 use ticketing_proto::wire::{DecodeError, Reason};
 
-use crate::rig::*;
+use crate::server::rig::*;
 
 const OWNER_1: &[u8] = b"\0\0\0\0\0\0\0\x01";
 

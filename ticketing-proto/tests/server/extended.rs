@@ -5,11 +5,11 @@ use ticketing_proto::lock::Locks;
 use ticketing_proto::server::{Hub, Wire};
 use ticketing_proto::wire::Reason;
 use ticketing_proto::wire::auth::Secret;
+use ticketing_test_support::messages::*;
 
-use crate::deferred::Node;
-use crate::forwarding::output;
-use crate::messages::*;
-use crate::rig::{self as base, Id, Rig, START, config, millis, secs};
+use crate::server::deferred::Node;
+use crate::server::forwarding::output;
+use crate::server::rig::{self as base, Id, Rig, START, config, millis, secs};
 
 impl<L: Locks> Rig<L> {
     pub(crate) fn change<R>(&mut self, change: impl FnOnce(&mut Hub<L>) -> R) -> R {

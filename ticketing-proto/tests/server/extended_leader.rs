@@ -3,9 +3,9 @@
 use ticketing_proto::limits::Limits;
 use ticketing_proto::lock::{Holds, Inheritance, Leader};
 use ticketing_proto::server::{Hub, Role};
+use ticketing_test_support::messages::*;
 
-use crate::messages::*;
-use crate::rig::{Id, Rig, START, config, secs, token};
+use crate::server::rig::{Id, Rig, START, config, secs, token};
 
 pub(crate) fn lead(hub: &mut Hub<Leader>) {
     let mut inheritance = Inheritance::new(START, &Holds::new(token(1), [1, 2]), |_| secs(0), [1, 2]);

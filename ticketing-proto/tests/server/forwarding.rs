@@ -3,9 +3,9 @@
 use ticketing_proto::limits::{Limits, READ_BUFFER_LEN};
 use ticketing_proto::server::{CloseReason, Connection, Credential, Credentials, Hub, Refused, Role};
 use ticketing_proto::wire::auth::{self, Secret};
+use ticketing_test_support::messages::{acquire, replies};
 
-use crate::messages::{acquire, replies};
-use crate::rig::{START, config, secs};
+use crate::server::rig::{START, config, secs};
 
 pub(crate) const SECRET: &str = "secret";
 

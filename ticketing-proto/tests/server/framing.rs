@@ -3,7 +3,7 @@
 use ticketing_proto::server::{CloseReason, ServerTimeoutReason, TimeoutReason};
 use ticketing_proto::wire::Reason;
 
-use crate::rig::*;
+use crate::server::rig::*;
 
 /// Sends each piece in a separate call.
 fn send_pieces(rig: &mut Rig, peer: Id, pieces: &[&[u8]]) {

@@ -6,7 +6,7 @@ use ticketing_proto::limits::Limits;
 use ticketing_proto::server::{CloseReason, Refused};
 use ticketing_proto::wire::auth;
 
-use crate::rig::*;
+use crate::server::rig::*;
 
 const SECRET: &str = "a secret of some length";
 

@@ -5,7 +5,7 @@ use ticketing_proto::server::{Connection, Hub, Refused};
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::Reason;
 
-use crate::rig::*;
+use crate::server::rig::*;
 
 struct Tasks {
     hub: Hub,

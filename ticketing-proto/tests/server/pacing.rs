@@ -4,10 +4,10 @@ use ticketing_proto::id::Position;
 use ticketing_proto::limits::Limits;
 use ticketing_proto::lock::{Format, Leader, MAX_FINISHED};
 use ticketing_proto::server::Role;
+use ticketing_test_support::messages::*;
 
-use crate::extended_leader::{lead, step_down};
-use crate::messages::*;
-use crate::rig::{self as base, Id, Rig, START, config, millis, secs};
+use crate::server::extended_leader::{lead, step_down};
+use crate::server::rig::{self as base, Id, Rig, START, config, millis, secs};
 
 /// The number of acquires that a leader with a floor of 4 executes without a commit.
 const WINDOW: u64 = 16;

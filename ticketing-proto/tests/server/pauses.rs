@@ -5,7 +5,7 @@ use ticketing_proto::limits::READ_BUFFER_LEN;
 use ticketing_proto::server::{CloseReason, ServerEvent};
 use ticketing_proto::wire::Reason;
 
-use crate::rig::*;
+use crate::server::rig::*;
 
 #[test]
 fn fr_6_frame_completed_during_a_pause_is_executed() {

@@ -9,9 +9,9 @@ use ticketing_proto::limits::{Limits, READ_BUFFER_LEN};
 use ticketing_proto::server::{Server, ServerEvent};
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::{Decoder, FromServer, Reply};
+use ticketing_test_support::actions::{self, Action};
 
-use crate::actions::{self, Action};
-use crate::rig::*;
+use crate::server::rig::*;
 
 /// Generates a valid frame, a nearly valid one, or noise.
 fn piece() -> impl Strategy<Value = Vec<u8>> {

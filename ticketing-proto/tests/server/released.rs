@@ -2,9 +2,9 @@
 
 use ticketing_proto::checkpoint::Report;
 use ticketing_proto::server::{Hub, StoreResult, Stored};
+use ticketing_test_support::messages::*;
 
-use crate::messages::*;
-use crate::rig::{Id, Rig, START, millis, secs};
+use crate::server::rig::{Id, Rig, START, millis, secs};
 
 const CLEAN: &[u8] = include_bytes!("released/62f701d0-clean.snapshot");
 const CRASH: &[u8] = include_bytes!("released/62f701d0-crash.snapshot");

@@ -3,10 +3,10 @@
 use ticketing_proto::limits::Limits;
 use ticketing_proto::lock::Checkpoints;
 use ticketing_proto::server::{CloseReason, Connection, Hub, NotReady, Refused};
+use ticketing_test_support::messages::{acquire, advance, cancel, query, release, renew, replies};
 
-use crate::forwarding::{SECRET, output, respond};
-use crate::messages::{acquire, advance, cancel, query, release, renew, replies};
-use crate::rig::{self, START, config, millis, secs};
+use crate::server::forwarding::{SECRET, output, respond};
+use crate::server::rig::{self, START, config, millis, secs};
 
 /// The mask that selects sharing and the cause of a restriction.
 const INFORMED: &str = "AN";

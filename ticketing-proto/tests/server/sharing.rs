@@ -5,9 +5,9 @@ use std::time::Duration;
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::limits::{Lease, Limits};
 use ticketing_proto::lock::{Locks, Oversight as _};
+use ticketing_test_support::messages::*;
 
-use crate::messages::*;
-use crate::rig::{self as base, Id, Rig, millis, secs};
+use crate::server::rig::{self as base, Id, Rig, millis, secs};
 
 pub(crate) const SHARED: u16 = u16::MAX;
 

@@ -4,7 +4,7 @@ use ticketing_proto::limits::MAX_OWED;
 use ticketing_proto::server::{CloseReason, Refused};
 use ticketing_proto::wire::Reason;
 
-use crate::rig::*;
+use crate::server::rig::*;
 
 fn shut_down(rig: &mut Rig) {
     rig.server.shut_down(rig.now);

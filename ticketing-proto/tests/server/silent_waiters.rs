@@ -4,9 +4,9 @@ use ticketing_proto::limits::Lease;
 use ticketing_proto::server::Wire;
 use ticketing_proto::wire::FromServer;
 use ticketing_proto::wire::extended::{Decoder, Reply};
+use ticketing_test_support::messages::*;
 
-use crate::messages::*;
-use crate::rig::{self as base, Id, Rig, millis, secs};
+use crate::server::rig::{self as base, Id, Rig, millis, secs};
 
 /// Starts a server on which a base client holds `k` with token 1.
 fn start() -> (Rig, Id) {

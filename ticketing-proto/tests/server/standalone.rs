@@ -9,7 +9,7 @@ use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::server::{CloseReason, Connection, Farewell, TimeoutReason};
 use ticketing_proto::wire::{Reason, Reply, Request};
 
-use crate::rig::*;
+use crate::server::rig::*;
 
 /// Returns an authenticated connection whose challenge was transmitted.
 fn open() -> Connection {

@@ -5,7 +5,7 @@ use ticketing_proto::limits::Limits;
 use ticketing_proto::server::{HandshakeFailure, NotReady, Refused, Statistics, Wire};
 use ticketing_proto::wire::Reason;
 
-use crate::rig::{
+use crate::server::rig::{
     Id, Rig, acquire, acquired, busy, config, error, frame, millis, not_held, release, released, secs,
     timed_out,
 };
@@ -131,7 +131,7 @@ fn statistics_match_a_scripted_run() {
 #[test]
 fn readiness_requires_tokens_and_capacity() {
     let mut limited = config("", Limits { keys: 10, ..Limits::default() });
-    limited.tokens.last = crate::rig::token(12);
+    limited.tokens.last = crate::server::rig::token(12);
     let mut rig = Rig::with(limited);
     let id = rig.login();
     let hold = |rig: &mut Rig, owner: u64| rig.send(id, &acquire(0, 9, owner, &format!("k{owner}")));

@@ -4,7 +4,7 @@ use ticketing_proto::limits::{LeaseSecs, Limits};
 use ticketing_proto::server::{CloseReason, NodeNames, Nodes, Role, Wire, Wires};
 use ticketing_proto::wire::Reason;
 
-use crate::rig::{Rig, acquired, busy, config, error, not_held, release, released, secs, timed_out};
+use crate::server::rig::{Rig, acquired, busy, config, error, not_held, release, released, secs, timed_out};
 
 pub(crate) fn acquire(wait: u16, lease: u16, owner: u64, key: &str) -> Vec<u8> {
     let header = [&wait.to_be_bytes()[..], &lease.to_be_bytes(), &owner.to_be_bytes()].concat();
@@ -140,7 +140,7 @@ fn all_protocols_share_tokens_and_queues() {
     let mut rig = Rig::new();
     let [text, t2, v3] = [Wire::Text, Wire::T2, Wire::V3].map(|wire| rig.login_over(wire));
     rig.send(t2, &acquire(0, 30, 1, "k"));
-    rig.send(text, &crate::rig::acquire(9, 30, 1, "k"));
+    rig.send(text, &crate::server::rig::acquire(9, 30, 1, "k"));
     rig.send(t2, &acquire(0, 30, 2, "k"));
     assert_eq!(rig.take(t2), acquired(1, 1, "k"));
     let release_over_v3 = |id: u8, token: u8| {

@@ -8,8 +8,8 @@ use ticketing_proto::server::{CloseReason, Connection, NodeNames, Nodes, Role, W
 use ticketing_proto::wire::auth::Secret;
 use ticketing_proto::wire::v3::{Greeting, PROOF_LEN, Place};
 
-use crate::deferred::{Node, transmit};
-use crate::rig::{Id, Rig, START, config, millis, secs};
+use crate::server::deferred::{Node, transmit};
+use crate::server::rig::{Id, Rig, START, config, millis, secs};
 
 fn frame(op: u8, parts: &[&[u8]]) -> Vec<u8> {
     let body = parts.concat();

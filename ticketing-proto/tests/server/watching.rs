@@ -5,11 +5,11 @@ use ticketing_proto::lock::{Format, Leader, Locks};
 use ticketing_proto::server::{Credential, Credentials, Role};
 use ticketing_proto::sharing::Version;
 use ticketing_proto::wire::auth::Secret;
+use ticketing_test_support::messages::*;
 
-use crate::extended_leader::{commit, lead, step_down};
-use crate::messages::*;
-use crate::rig::{Id, Rig, START, config, millis, secs, token};
-use crate::sharing::{SHARED, share};
+use crate::server::extended_leader::{commit, lead, step_down};
+use crate::server::rig::{Id, Rig, START, config, millis, secs, token};
+use crate::server::sharing::{SHARED, share};
 
 const FREE: &str = "version=00000000000000000000000000000000 holds=0 waiters=0 needs= holders=";
 

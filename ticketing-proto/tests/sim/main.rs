@@ -9,18 +9,16 @@
 //! | `SIM_CLUSTER` | `chosen_seed` uses a clustered server |
 //! | `SIM_EXTENDED` | `chosen_seed` uses the extended protocol for most clients |
 
-#[path = "../support/certificates.rs"]
-#[expect(dead_code, unreachable_pub, reason = "shared with other test binaries")]
-mod certificates;
 mod engine;
 mod scenarios;
 
 use std::env;
 use std::time::SystemTime;
 
-use certificates::{Authority, Calendar};
 use engine::batch::{assert_coverage, run_all};
 use engine::{Plan, Transport, Watch, run};
+use ticketing_test_support::certificates::{Authority, Calendar};
+use ticketing_test_support::scopes;
 
 const FEW_SEEDS: u64 = 3;
 const FIXED_SEEDS: u64 = 500;

@@ -1,9 +1,8 @@
 use ticketing_proto::client::{Broker, BrokerConfig, ConfigError};
 use ticketing_proto::tls::rustls::pki_types::CertificateDer;
 use ticketing_proto::tls::{ClientTls, PemFault, PemInput, Roots, ServerTls, TlsConfigError};
-
-use crate::certificates::{Authority, Calendar, Identity};
-use crate::rig::{START, World};
+use ticketing_test_support::certificates::{Authority, Calendar, Identity};
+use ticketing_test_support::tls::{START, World};
 
 fn server(certificate: &str, key: &str) -> Result<ServerTls, TlsConfigError> {
     ServerTls::from_pem(certificate.as_bytes(), key.as_bytes(), Calendar::valid().provider())

@@ -6,8 +6,7 @@ use ticketing_proto::id::ConnectionId;
 use ticketing_proto::server::{CloseReason, Server, ServerEvent};
 use ticketing_proto::tls::rustls::crypto::ring::default_provider;
 use ticketing_proto::tls::{ServerTls, TlsError};
-
-use crate::rig::{
+use ticketing_test_support::tls::{
     Peer, START, World, acquire, close_reason, connect, exchange, millis, polled, release, replies, secs,
     server,
 };

@@ -4,8 +4,9 @@ use std::io::Write as _;
 
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::server::Server;
-
-use crate::rig::{Peer, START, World, connect, exchange, polled, replies, response_to, server};
+use ticketing_test_support::tls::{
+    Peer, START, World, connect, exchange, polled, replies, response_to, server,
+};
 
 /// Returns an acquire and a release for each key. The release uses token 1.
 fn frames() -> Vec<Vec<u8>> {

@@ -12,8 +12,7 @@ use ticketing_proto::tls::rustls::{
     CipherSuiteCommon, SupportedCipherSuite, Tls12CipherSuite, Tls13CipherSuite,
 };
 use ticketing_proto::tls::{ClientTls, ServerTls, TlsError};
-
-use crate::rig::{
+use ticketing_test_support::tls::{
     CHALLENGE, Peer, START, World, acquire, broker, carry, close_reason, connect, exchange, failure, offered,
     options, polled, replies, server, wanted,
 };

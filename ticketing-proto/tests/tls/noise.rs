@@ -7,8 +7,7 @@ use ticketing_proto::server::Server;
 use ticketing_proto::tls::rustls;
 use ticketing_proto::tls::rustls::crypto::ring::default_provider;
 use ticketing_proto::tls::rustls::version::{TLS12, TLS13};
-
-use crate::rig::{
+use ticketing_test_support::tls::{
     CHALLENGE, Peer, START, World, acquire, broker, carry, close_reason, connect, exchange, offered, options,
     polled, secs, server, wanted,
 };

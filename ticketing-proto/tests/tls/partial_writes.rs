@@ -9,8 +9,7 @@ use ticketing_proto::client::AcquireError;
 use ticketing_proto::tls::rustls::crypto::ring::default_provider;
 use ticketing_proto::tls::{ClientTls, ServerTls};
 use ticketing_proto::wire::{Decoder, FromClient, FromServer, Request};
-
-use crate::rig::{
+use ticketing_test_support::tls::{
     CHALLENGE, Peer, START, World, acquire, broker, carry, connect, exchange, offered, options, polled,
     replies, server, wanted,
 };

@@ -4,8 +4,7 @@ use ticketing_proto::id::ConnectionId;
 use ticketing_proto::server::Server;
 use ticketing_proto::tls::rustls::HandshakeKind;
 use ticketing_proto::wire::auth::{Secret, respond};
-
-use crate::rig::{
+use ticketing_test_support::tls::{
     Peer, START, World, acquire, broker, connect, exchange, release, replies, secs, server, wanted,
 };
 
@@ -48,7 +47,7 @@ fn our_client_resumes_its_session_when_it_reconnects() {
         let id = wanted(&mut client)[0];
         let mut peer = Peer::server(&config);
         client.handle_connected(now, id);
-        crate::rig::carry(&mut client, now, id, &mut peer);
+        ticketing_test_support::tls::carry(&mut client, now, id, &mut peer);
         kinds.push(peer.0.handshake_kind());
         client.handle_disconnected(now, id);
         now = now + secs(10);
@@ -92,7 +91,7 @@ fn new_secret_applies_only_to_new_connections() {
     server.change(START, |hub| hub.set_secret(Secret::new(*b"battery staple")));
     assert!(serves(&mut server, old, &mut old_peer, "k"));
     let challenge = exchange(&mut server, START, in_handshake, &mut peer_in_handshake);
-    let response = peer_in_handshake.seal(&crate::rig::response_to(&challenge));
+    let response = peer_in_handshake.seal(&ticketing_test_support::tls::response_to(&challenge));
     server.handle_data(START, in_handshake, &response);
     assert!(serves(&mut server, in_handshake, &mut peer_in_handshake, "k"), "it was accepted before");
     for (secret, is_right) in [(&b"correct horse"[..], false), (b"battery staple", true)] {
@@ -113,12 +112,12 @@ fn tls_can_be_enabled_and_disabled_at_runtime() {
     let world = World::new();
     let mut server = server(None);
     let plain = server.accept(START, [7; 32]).expect("enough capacity");
-    assert!(crate::rig::polled(&mut server, plain).starts_with(b"sha256 "));
+    assert!(ticketing_test_support::tls::polled(&mut server, plain).starts_with(b"sha256 "));
     server.change(START, |hub| hub.set_tls(Some(world.server_tls())));
     let (id, mut peer) = connect(&mut server, START, &world.client_config());
     assert!(serves(&mut server, id, &mut peer, "k"));
     server.change(START, |hub| hub.set_tls(None));
     let plain = server.accept(START, [8; 32]).expect("enough capacity");
-    assert!(crate::rig::polled(&mut server, plain).starts_with(b"sha256 "));
+    assert!(ticketing_test_support::tls::polled(&mut server, plain).starts_with(b"sha256 "));
     assert!(serves(&mut server, id, &mut peer, "k"));
 }

@@ -3,8 +3,7 @@
 use ticketing_proto::client::{AcquireError, Broker, Event};
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::wire::{Decoder, FromClient, Request};
-
-use crate::rig::{
+use ticketing_test_support::tls::{
     CHALLENGE, Peer, START, World, broker, carry, failure, millis, offered, options, ready, response_to,
     secs, wanted,
 };

@@ -5,9 +5,8 @@ use ticketing_proto::client::{AcquireError, Broker, Failure, ProtocolError};
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::server::{CloseReason, Server};
 use ticketing_proto::tls::{ClientTls, ServerTls, TlsError};
-
-use crate::certificates::{Authority, Calendar, Identity};
-use crate::rig::{
+use ticketing_test_support::certificates::{Authority, Calendar, Identity};
+use ticketing_test_support::tls::{
     START, World, broker, broker_of, close_reason, failure, offered, options, polled, secs, server, wanted,
 };
 

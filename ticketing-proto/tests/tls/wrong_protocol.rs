@@ -4,8 +4,7 @@ use ticketing_proto::client::{AcquireError, Failure, ProtocolError};
 use ticketing_proto::server::{CloseReason, ServerEvent, ServerTimeoutReason, TimeoutReason};
 use ticketing_proto::tls::TlsError;
 use ticketing_proto::wire::Reason;
-
-use crate::rig::{
+use ticketing_test_support::tls::{
     Peer, START, World, acquire, broker, close_reason, connect, exchange, failure, millis, offered, options,
     polled, secs, server, wanted,
 };

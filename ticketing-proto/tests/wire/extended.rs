@@ -13,9 +13,9 @@ use ticketing_proto::wire::extended::{
     self, Acquire, Decoder, Features, Malformed, Reason, Refused, Reply, Request,
 };
 use ticketing_proto::wire::{FromClient, FromServer};
+use ticketing_test_support::frames::hex;
+use ticketing_test_support::messages;
 
-use super::frames::hex;
-use super::messages;
 use super::text::{Case, cases};
 
 /// Returns the cases that have `field`, each with the features that its file assumes.

@@ -8,8 +8,7 @@ use ticketing_proto::key::{Key, MAX_KEY_LEN};
 use ticketing_proto::limits::{Lease, Wait};
 use ticketing_proto::wire::auth::{LineDecoder, Secret, Verdict, judge, parse_challenge, respond};
 use ticketing_proto::wire::{Acquire, Decoder, FromClient, FromServer, Reason, Release, Reply, Request};
-
-use super::frames::{End, Replies, Requests, Side, decode};
+use ticketing_test_support::frames::{End, Replies, Requests, Side, decode};
 
 /// Generates numbers biased towards boundaries and bytes that resemble ops or LFs.
 fn number() -> impl Strategy<Value = u64> {

@@ -9,8 +9,8 @@ use ticketing_proto::key::KeyRef;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_proto::wire::v3::{self, ErrorCode, Greeting, Malformed, Place, Refused};
 use ticketing_proto::wire::{Decoder, Release, t2};
+use ticketing_test_support::frames::{End, hex};
 
-use super::frames::{End, hex};
 use super::text::{Case, bytes, cases};
 
 /// The descriptions of a stream's frames, and the decoder's final state.

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use ticketing_proto::wire::auth::{LineDecoder, Secret, Verdict, judge, parse_challenge, respond};
+use ticketing_test_support::frames::{Decoded, End, Replies, Requests, Side, decode, hex};
 
-use super::frames::{Decoded, End, Replies, Requests, Side, decode, hex};
 use super::text::{Case, bytes, cases};
 
 const FRAME_FIELDS: &[&str] = &["frame", "end", "at"];

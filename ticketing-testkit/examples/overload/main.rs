@@ -2,7 +2,7 @@
 //! route and bottleneck, and fails if a target is missed. Linux only; needs `unshare`, `ip`, `tc` and `cc`.
 //!
 //! ```console
-//! $ cargo run --release -p ticketing-testkit --example overload -- target/release/ticketing
+//! $ cargo run --release -p ticketing-testkit -F tools --example overload -- target/release/ticketing
 //! ```
 //!
 //! Each combination runs in a network namespace of its own. See "Overload" in docs/internals/performance.md.

@@ -2,7 +2,7 @@
 //! memory, renewal margins and pauses as JSON. Linux only.
 //!
 //! ```console
-//! $ cargo run --release -p ticketing-testkit --example renewals -- target/release/ticketing
+//! $ cargo run --release -p ticketing-testkit -F tools --example renewals -- target/release/ticketing
 //! ```
 //!
 //! A hold counts as kept only if its ticket stayed valid and the cluster confirms its release at the end.

@@ -6,7 +6,7 @@
 //! It prints statistics every second and a final verdict, and exits with 0 on success or 1 on failure.
 //!
 //! ```sh
-//! cargo run --release --package ticketing-testkit --example soak -- --server mio --seconds 600 --clients 200
+//! cargo run --release --package ticketing-testkit -F tools --example soak -- --server mio --seconds 600 --clients 200
 //! ```
 //!
 //! The seed reproduces the random choices of the clients and the proxy, but not OS scheduling.

@@ -10,7 +10,7 @@
 //!
 //! The history must be complete for its keys. Omitting a release or an indeterminate acquire can make a
 //! correct service look wrong. Tokens must be unique and rise across all keys. A lease is in whole seconds, and
-//! a hold may outlast it. `cargo run -p ticketing-testkit --example history -- FILE` checks a file.
+//! a hold may outlast it. `cargo run -p ticketing-testkit -F tools --example history -- FILE` checks a file.
 //!
 //! A history can instead have [`events`]: the calls of client libraries, with key sets, limits and jobs, and what
 //! watches showed. [`check_events`] checks those.

@@ -11,9 +11,10 @@ use ticketing_proto::client::{AcquireOptions, Failure};
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::client::Client;
 use ticketing_testkit::on_each_adapter;
+use ticketing_testkit::peer::soon;
 
 use super::automatic::Automatic;
-use super::scripted::{Scripted, assert_took, soon};
+use super::scripted::{Scripted, assert_took};
 
 on_each_adapter! {
     async

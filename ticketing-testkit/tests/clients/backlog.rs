@@ -5,10 +5,10 @@ use std::time::Duration;
 use ticketing_proto::client::AcquireOptions;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::on_each_adapter;
+use ticketing_testkit::peer::soon;
 use tokio::runtime::Handle;
 
 use super::automatic::Automatic;
-use super::scripted::soon;
 
 on_each_adapter! {
     async

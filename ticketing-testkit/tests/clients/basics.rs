@@ -8,9 +8,10 @@ use ticketing_proto::wire::auth::Secret;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::client::Client;
 use ticketing_testkit::on_each_adapter;
+use ticketing_testkit::peer::soon;
 
 use super::automatic::Automatic;
-use super::scripted::{Scripted, assert_took, key_of, soon};
+use super::scripted::{Scripted, assert_took, key_of};
 
 on_each_adapter! {
     async

@@ -5,10 +5,11 @@ use std::time::Duration;
 use ticketing_proto::client::{AcquireError, AcquireOptions, Released};
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::on_each_adapter;
+use ticketing_testkit::peer::soon;
 use tokio::runtime::Handle;
 
 use super::automatic::Automatic;
-use super::scripted::{Scripted, soon};
+use super::scripted::Scripted;
 
 on_each_adapter! {
     async

@@ -13,9 +13,8 @@ use ticketing_host::runtime::Runtime;
 use ticketing_host::server::Server;
 use ticketing_proto::client::{AcquireError, AcquireOptions, BrokerConfig};
 use ticketing_proto::wire::auth::Secret;
+use ticketing_testkit::peer::soon;
 use ticketing_testkit::server::config;
-
-use super::scripted::soon;
 
 const OPTIONS: AcquireOptions = AcquireOptions::new(Duration::from_secs(1)).wait(Duration::from_secs(20));
 

@@ -9,8 +9,9 @@ use ticketing_proto::client::AcquireOptions;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::client::{Client, Ticket};
 use ticketing_testkit::on_each_adapter;
+use ticketing_testkit::peer::soon;
 
-use super::scripted::{Peer, Scripted, soon};
+use super::scripted::{Peer, Scripted};
 
 on_each_adapter! {
     async

@@ -12,12 +12,10 @@ use ticketing_proto::key::KeyRef;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::client::Client;
 use ticketing_testkit::on_each_adapter;
-use ticketing_testkit::peer::TEST_TIMEOUT;
+use ticketing_testkit::peer::{TEST_TIMEOUT, soon};
 use ticketing_testkit::port::Port;
 use ticketing_testkit::server::Running;
 use tokio::time::sleep;
-
-use super::scripted::soon;
 
 on_each_adapter! {
     async

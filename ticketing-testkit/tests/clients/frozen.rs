@@ -7,10 +7,11 @@ use ticketing_proto::client::{AcquireError, AcquireOptions};
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::client::Client;
 use ticketing_testkit::on_each_adapter;
+use ticketing_testkit::peer::soon;
 use tokio::time::sleep;
 
 use super::automatic::Automatic;
-use super::scripted::{Scripted, soon};
+use super::scripted::Scripted;
 
 on_each_adapter! {
     async

@@ -18,14 +18,12 @@ use ticketing_testkit::adapter::{Adapter, block_on};
 use ticketing_testkit::certificates::Authority;
 use ticketing_testkit::job_server::{Answer, JobServer};
 use ticketing_testkit::on_each_adapter;
-use ticketing_testkit::peer::TEST_TIMEOUT;
+use ticketing_testkit::peer::{TEST_TIMEOUT, soon};
 use ticketing_testkit::relay::Relay;
+use ticketing_testkit::scoped::{connect, options};
 use ticketing_testkit::server::{Running, config};
 use tokio::net::TcpSocket;
 use tokio::time::sleep;
-
-use super::scope::{connect, options};
-use super::scripted::soon;
 
 on_each_adapter! {
     async

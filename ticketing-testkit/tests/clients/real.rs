@@ -8,11 +8,10 @@ use ticketing_proto::client::{AcquireOptions, Released};
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::client::Client;
 use ticketing_testkit::on_each_adapter;
+use ticketing_testkit::peer::soon;
 use ticketing_testkit::server::Running;
 use tokio::runtime::Builder;
 use tokio::task::JoinSet;
-
-use super::scripted::soon;
 
 on_each_adapter! {
     a_cancelled_acquire_does_not_keep_its_lock,

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use ticketing_conformance::wire::{Decoder, Message as _, Reply, Request};
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::client::{Client, ClientBuilder};
+use ticketing_testkit::peer::soon;
 use ticketing_testkit::port::Port;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -15,11 +16,6 @@ use tokio::time::timeout;
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 const CHALLENGE: &[u8] = b"sha256 aB3dEf_gaB3dEf_gaB3dEf_gaB3dEf_gaB3dEf_gaB3\n";
-
-/// Awaits `what`, and panics after `TEST_TIMEOUT`.
-pub(crate) async fn soon<T>(what: impl Future<Output = T>) -> T {
-    timeout(TEST_TIMEOUT, what).await.expect("completion before the timeout")
-}
 
 /// Asserts that `wanted` has elapsed since `began`, with 10 s of slack for a busy machine.
 pub(crate) fn assert_took(began: Instant, wanted: Duration) {

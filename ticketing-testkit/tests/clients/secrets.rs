@@ -10,10 +10,9 @@ use ticketing_proto::wire::auth::Secret;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::client::Client;
 use ticketing_testkit::on_each_adapter;
+use ticketing_testkit::peer::soon;
 use ticketing_testkit::server::{Running, config};
 use tokio::time::sleep;
-
-use super::scripted::soon;
 
 on_each_adapter! {
     async

@@ -9,11 +9,10 @@ use std::time::Duration;
 use ticketing_proto::client::{AcquireOptions, CallError};
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::on_each_adapter;
+use ticketing_testkit::peer::soon;
 use ticketing_testkit::port::Port;
+use ticketing_testkit::scoped::{connect, options};
 use ticketing_testkit::server::{Running, config};
-
-use super::scope::{connect, options};
-use super::scripted::soon;
 
 on_each_adapter! {
     async

@@ -2,9 +2,6 @@
 //! so each test has its own.
 #![cfg(target_os = "linux")]
 
-#[path = "../../../ticketing-proto/tests/support/counting.rs"]
-#[expect(dead_code, reason = "shared with the core's tests")]
-mod counting;
 mod runtimes;
 
 use std::io::{self, Read as _, Write as _};
@@ -12,12 +9,16 @@ use std::net::{SocketAddr, TcpStream};
 use std::thread;
 use std::time::Duration;
 
-use counting::{peak_during, process_bytes};
 use ticketing_proto::wire::auth::Secret;
+use ticketing_test_support::counting::Counting;
+use ticketing_test_support::counting::{peak_during, process_bytes};
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::peer::{Peer, Received, response};
 use ticketing_testkit::server::{Running, config, limited};
 use ticketing_testkit::{on_each_adapter, process};
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
 
 on_each_adapter! {
     an_idle_connection_uses_at_most_1_kib_beyond_the_runtimes_overhead,

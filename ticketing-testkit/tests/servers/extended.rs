@@ -8,11 +8,10 @@ use ticketing_proto::key::KeyRef;
 use ticketing_proto::label::Label;
 use ticketing_proto::server::{Credential, Credentials};
 use ticketing_proto::wire::auth::{self, Secret};
+use ticketing_test_support::messages::*;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::on_each_adapter;
 use ticketing_testkit::server::{Running, ServerHandle, config, limited};
-
-use crate::messages::*;
 
 on_each_adapter! {
     a_hold_is_resumed_renewed_and_passed_on,

@@ -8,9 +8,6 @@ mod handle;
 mod lifecycle;
 mod locks;
 mod logs;
-#[expect(dead_code, reason = "shared with other test binaries")]
-#[path = "../../../ticketing-proto/tests/support/extended.rs"]
-mod messages;
 #[cfg(target_os = "linux")]
 mod pauses;
 #[cfg(target_os = "linux")]

@@ -4,13 +4,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use socket2::{SockFilter, SockRef};
+use ticketing_test_support::messages::acquire;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::on_each_adapter;
 use ticketing_testkit::peer::{Received, TEST_TIMEOUT};
 use ticketing_testkit::server::Running;
 
 use crate::extended::Client;
-use crate::messages::acquire;
 
 on_each_adapter! {
     dead_waiters_leave_and_a_quiet_base_waiter_is_granted,

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use ticketing_proto::client::Event;
 use ticketing_proto::id::Token;
+use ticketing_test_support::scopes::{Progress, Run, Script};
 
 use super::advance::number_at;
 use super::{Client, SHORTEST_LEASE, State};
 use crate::model::Share;
 use crate::oracle;
-use crate::scopes::{Progress, Run, Script};
 
 pub(super) struct ScopedCall {
     pub(super) run: Run,

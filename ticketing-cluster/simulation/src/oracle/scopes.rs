@@ -1,9 +1,9 @@
 //! The invariants of scoped calls and jobs, which the core's simulation checks with the same ledger.
 
 use ticketing_proto::checkpoint::Checkpoint;
+use ticketing_test_support::scopes::{Mark, Progress, Script, Servers};
 
 use super::Oracle;
-use crate::scopes::{Mark, Progress, Script, Servers};
 
 impl Oracle {
     fn committed(&self, key: &str) -> Checkpoint {

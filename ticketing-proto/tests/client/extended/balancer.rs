@@ -3,7 +3,7 @@
 use ticketing_proto::client::Failure;
 
 use super::*;
-use crate::rig::millis;
+use crate::client::rig::millis;
 
 const FOLLOWER: &[u8] = b"sha256 Tkt-Ext_AD0123456789abcdefghijklmnopqrstuvw\n";
 
@@ -87,7 +87,7 @@ fn a_follower_that_cannot_forward_gives_a_definite_timeout_and_a_backoff() {
     let mut rig = Rig::extended(&["balancer:1"]);
     let (id, mut refused) = (rig.lock(&options(5)), 0);
     for _ in 0..500 {
-        while let Some(&crate::rig::Peer { id, .. }) = rig.peers.get(refused) {
+        while let Some(&crate::client::rig::Peer { id, .. }) = rig.peers.get(refused) {
             rig.meet_follower(id);
             rig.data(id, b"Eno_leader\n");
             refused += 1;

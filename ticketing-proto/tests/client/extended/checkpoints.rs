@@ -5,7 +5,7 @@ use ticketing_proto::client::{CallError, CallId};
 use ticketing_proto::wire::extended::{Reason, encode_job};
 
 use super::*;
-use crate::rig::{key, millis};
+use crate::client::rig::{key, millis};
 
 const CHECKPOINTS_OFFER: &[u8] = b"sha256 Tkt-Ext_AV0123456789abcdefghijklmnopqrstuvw\n";
 const JOBS_OFFER: &[u8] = b"sha256 Tkt-Ext_CV0123456789abcdefghijklmnopqrstuvw\n";

@@ -4,7 +4,7 @@ use ticketing_proto::client::CallError;
 use ticketing_proto::wire::extended::Reason;
 
 use super::*;
-use crate::rig::{key, millis};
+use crate::client::rig::{key, millis};
 
 fn request() -> RequestId {
     RequestId::from_bytes([9; 16]).expect("not zero")

@@ -3,7 +3,7 @@
 use ticketing_proto::client::Deadlines;
 
 use super::*;
-use crate::rig::millis;
+use crate::client::rig::millis;
 
 fn scoped(lease: u64, budget: u64) -> LockOptions {
     LockOptions::new(secs(budget)).wait(secs(60)).lease(secs(lease)).scoped()

@@ -25,7 +25,7 @@ use ticketing_proto::sharing::Version;
 use ticketing_proto::wire::FromClient;
 use ticketing_proto::wire::extended::{Decoder, Features, Reply, Request};
 
-use crate::rig::{Rig, secs, token};
+use crate::client::rig::{Rig, secs, token};
 
 const OFFER: &[u8] = b"sha256 Tkt-Ext_AB0123456789abcdefghijklmnopqrstuvw\n";
 const SHARING_OFFER: &[u8] = b"sha256 Tkt-Ext_AF0123456789abcdefghijklmnopqrstuvw\n";

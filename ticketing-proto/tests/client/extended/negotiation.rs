@@ -4,7 +4,7 @@ use ticketing_proto::client::{CallError, Failure, ProtocolError, Released};
 use ticketing_proto::wire::{self, extended::Reason};
 
 use super::*;
-use crate::rig::{millis, wait};
+use crate::client::rig::{millis, wait};
 
 fn base_cluster() -> (Rig, [ConnectionId; 3]) {
     let mut rig = Rig::extended(&NODES);

@@ -5,7 +5,7 @@ use ticketing_proto::key::Key;
 use ticketing_proto::wire::extended::Reason;
 
 use super::*;
-use crate::rig::{key, millis};
+use crate::client::rig::{key, millis};
 
 /// More than an idle connection sends at once.
 const FLOOD: u64 = 3000;

@@ -3,7 +3,7 @@
 use ticketing_proto::client::Released;
 
 use super::*;
-use crate::rig::{key, millis};
+use crate::client::rig::{key, millis};
 
 fn tolerant() -> (Rig, ConnectionId) {
     let (mut rig, a) = Rig::standalone();

@@ -4,7 +4,7 @@ use ticketing_proto::client::CallError;
 use ticketing_proto::wire::extended::Reason;
 
 use super::*;
-use crate::rig::{key, millis, wait};
+use crate::client::rig::{key, millis, wait};
 
 fn auto() -> LockOptions {
     options(9).auto_renew()

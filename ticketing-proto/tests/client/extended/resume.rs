@@ -5,7 +5,7 @@ use ticketing_proto::lock::RESUME_PERIOD;
 use ticketing_proto::wire::extended::Reason;
 
 use super::*;
-use crate::rig::{millis, wait};
+use crate::client::rig::{millis, wait};
 
 /// Returns an acquire whose first copy was lost, and the connection that has its second copy.
 fn resumed() -> (Rig, ConnectionId, AcquireId, Frame) {

@@ -4,7 +4,7 @@ use ticketing_proto::client::{Failure, ReleaseError, Released};
 use ticketing_proto::wire::extended::Reason;
 
 use super::*;
-use crate::rig::millis;
+use crate::client::rig::millis;
 
 #[test]
 fn a_hint_moves_everything_away_from_a_frozen_leader_immediately() {

@@ -5,7 +5,7 @@ use ticketing_proto::wire::auth::Secret;
 use ticketing_proto::wire::extended::Reason;
 
 use super::*;
-use crate::rig::millis;
+use crate::client::rig::millis;
 
 const REFUSAL: Reply<'static> = Reply::Error { id: 0, reason: Reason::AuthFailed };
 

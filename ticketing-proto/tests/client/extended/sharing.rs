@@ -6,7 +6,7 @@ use ticketing_proto::sharing::{Blocker, Holder};
 use ticketing_proto::wire::extended::encode_blocked;
 
 use super::*;
-use crate::rig::{key, millis};
+use crate::client::rig::{key, millis};
 
 fn held(name: &str, value: u64, label: &str) -> Blocker {
     let (mut blocker, mut holder) = (Blocker::new(key(name).to_key()), Holder::new(token(value)));

@@ -5,7 +5,7 @@ use ticketing_proto::sharing::{Holder, KeyState};
 use ticketing_proto::wire::extended::{Reason, encode_holders};
 
 use super::*;
-use crate::rig::millis;
+use crate::client::rig::millis;
 
 fn held_by(value: u64) -> KeyState {
     let mut state = KeyState::default();

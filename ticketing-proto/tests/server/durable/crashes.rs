@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use ticketing_proto::server::{Store, StoreResult, Stored};
+use ticketing_proto::limits::Limits;
+use ticketing_test_support::messages::{acquire_with, advance, release, renew, replies};
+use ticketing_test_support::storage::{Outcome, Storage, Writes};
 
-use super::{lease, restore};
-use crate::messages::{acquire_with, advance, release, renew, replies};
-use crate::rig::{Id, Rig, millis, secs, token};
+use super::lease;
+use crate::server::rig::{Id, Rig, START, config, millis, secs, token};
 
 const KEYS: [&str; 2] = ["a", "b"];
 /// The lease that [`renew`] requests.
@@ -34,21 +35,21 @@ enum Step {
     Quarantine(Duration),
     /// Extends the token range this far beyond the highest token.
     ExtendTokens(u64),
-    /// Ends the write in flight, and starts the next one.
+    /// Ends a write in flight, and starts the next ones.
     Write {
-        is_written: bool,
-        is_synced: bool,
+        is_newest: bool,
+        outcome: Outcome,
     },
-    /// The last write may reach the disk without being reported.
+    /// The last writes may reach the disk without being reported.
     Restart {
         is_clean: bool,
-        is_written: bool,
+        outcome: Outcome,
     },
 }
 
 fn step() -> impl Strategy<Value = Step> {
     let key = || 0..KEYS.len();
-    let mostly = || proptest::bool::weighted(0.8);
+    let outcome = |durable| prop_oneof![durable => Just(Outcome::Durable), 1 => Just(Outcome::Failed), 1 => Just(Outcome::FailedButStored)];
     prop_oneof![
         8 => (key(), 1..60_u8).prop_map(|(key, lease)| Step::Acquire { key, lease }),
         2 => key().prop_map(|key| Step::Renew { key }),
@@ -57,8 +58,8 @@ fn step() -> impl Strategy<Value = Step> {
         4 => prop_oneof![4 => 0..3_000_u64, 3 => 0..40_000_u64, 1 => Just(650_000)].prop_map(|span| Step::Wait(millis(span))),
         1 => (0..3_000_u64).prop_map(|span| Step::Quarantine(millis(span))),
         2 => prop_oneof![1..10_u64, Just(1 << 40)].prop_map(Step::ExtendTokens),
-        12 => (mostly(), mostly()).prop_map(|(is_written, is_synced)| Step::Write { is_written, is_synced }),
-        2 => any::<(bool, bool)>().prop_map(|(is_clean, is_written)| Step::Restart { is_clean, is_written }),
+        12 => (any::<bool>(), outcome(4)).prop_map(|(is_newest, outcome)| Step::Write { is_newest, outcome }),
+        2 => (any::<bool>(), outcome(1)).prop_map(|(is_clean, outcome)| Step::Restart { is_clean, outcome }),
     ]
 }
 
@@ -74,8 +75,8 @@ struct Known {
 struct World {
     rig: Rig,
     connection: Id,
-    disk: Option<Vec<u8>>,
-    writing: Option<Store>,
+    storage: Storage,
+    writes: Writes,
     /// The time since the first start.
     now: Duration,
     /// The key of each request, and the end of the lease that it asks for.
@@ -86,14 +87,24 @@ struct World {
     highest_before: u64,
 }
 
+fn start(storage: &mut Storage) -> (Rig, Id) {
+    let mut config = config("", Limits::default());
+    let stored = storage.open(&mut config);
+    let mut rig = Rig::with(config);
+    rig.change(|hub| hub.restore(START, stored)).unwrap();
+    rig.change(|hub| hub.offer_extension(true));
+    let connection = rig.login_checkpoints();
+    (rig, connection)
+}
+
 impl World {
-    fn new() -> Self {
-        let (rig, connection) = restore(Stored::Nothing);
+    fn new(mut storage: Storage) -> Self {
+        let (rig, connection) = start(&mut storage);
         Self {
             rig,
             connection,
-            disk: None,
-            writing: None,
+            storage,
+            writes: Writes::default(),
             now: Duration::ZERO,
             requests: BTreeMap::new(),
             known: Default::default(),
@@ -129,10 +140,12 @@ impl World {
                 self.rig.change(|hub| hub.quarantine(now, now + span));
             }
             Step::ExtendTokens(count) => {
-                self.rig.change(|hub| hub.extend_tokens(token(self.highest + count)));
+                let last = token(self.highest + count);
+                self.storage.reserve_up_to(last);
+                self.rig.change(|hub| hub.extend_tokens(last));
             }
-            Step::Write { is_written, is_synced } => self.write(is_written, is_synced),
-            Step::Restart { is_clean, is_written } => self.restart(is_clean, is_written),
+            Step::Write { is_newest, outcome } => self.write(is_newest, outcome),
+            Step::Restart { is_clean, outcome } => self.restart(is_clean, outcome),
         }
         replies(&self.rig.take(self.connection)).iter().for_each(|reply| self.check(reply));
     }
@@ -144,27 +157,27 @@ impl World {
         self.rig.send(self.connection, &encode(id, known));
     }
 
-    fn write(&mut self, is_written: bool, is_synced: bool) {
-        if let Some(store) = self.writing.take() {
-            if is_written {
-                self.disk = Some(store.bytes().to_vec());
-            }
-            let result = if is_written && is_synced { StoreResult::Durable } else { StoreResult::Failed };
+    fn write(&mut self, is_newest: bool, outcome: Outcome) {
+        if let Some(store) = self.writes.take(is_newest) {
+            let result = self.storage.write(&store, outcome);
             self.rig.stored(store, result);
         }
-        self.writing = self.rig.poll_store();
+        self.rig.change(|hub| self.writes.poll(hub));
     }
 
-    fn restart(&mut self, is_clean: bool, is_written: bool) {
+    fn restart(&mut self, is_clean: bool, outcome: Outcome) {
         if is_clean {
             self.rig.drain(self.connection);
-            self.write(true, true);
+            self.write(false, Outcome::Durable);
         }
-        if let Some(store) = self.writing.take().filter(|_| is_written) {
-            self.disk = Some(store.bytes().to_vec());
+        while let Some(store) = self.writes.take(false) {
+            self.storage.write(&store, outcome);
         }
-        (self.rig, self.connection) = restore(self.disk.as_deref().map_or(Stored::Nothing, Stored::Snapshot));
-        self.writing = self.rig.poll_store();
+        if is_clean {
+            self.storage.close(self.rig.now, self.rig.server.hub(), outcome);
+        }
+        (self.rig, self.connection) = start(&mut self.storage);
+        self.rig.change(|hub| self.writes.poll(hub));
         self.highest_before = self.highest;
     }
 
@@ -197,7 +210,10 @@ impl World {
 proptest! {
     #[test]
     fn no_restart_gives_two_holders_or_repeats_a_token_or_a_job(steps in proptest::collection::vec(step(), 200)) {
-        let mut world = World::new();
-        steps.into_iter().for_each(|step| world.take(step));
+        // With blocks of two, a server runs out of tokens.
+        for storage in [Storage::Snapshot(None), Storage::parts(2)] {
+            let mut world = World::new(storage);
+            steps.iter().for_each(|&step| world.take(step));
+        }
     }
 }

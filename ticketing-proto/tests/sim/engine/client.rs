@@ -11,8 +11,8 @@ use super::extended::is_extended;
 use super::facts::{Event, LinkNo, ProcessNo};
 use super::link::{Piece, Remote};
 use super::plan::Impostor;
-use super::scoped::Run;
 use super::world::{Wake, World, piece_len};
+use crate::scopes::Run;
 
 /// The time to drain a connection (CA-5) and then release a late grant (CR-3).
 const SETTLE_TIME: Duration = Duration::from_secs(2 + 5);

@@ -5,10 +5,10 @@ use std::time::Duration;
 use ticketing_proto::client::{AcquireId, AcquireOptions, LockOptions, Loss};
 use ticketing_proto::lock::Status;
 use ticketing_proto::time::Instant;
+use ticketing_test_support::random::Random;
 
 use super::facts::{CallNo, Event};
 use super::plan::{AcquirePlan, Action, Ending, Plan};
-use super::random::Random;
 use super::world::{Wake, World};
 
 /// Situations that a batch of extended runs must reach.

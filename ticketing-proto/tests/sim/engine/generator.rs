@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use ticketing_proto::limits::Limits;
+use ticketing_test_support::random::Random;
 
 use super::clock::Time;
 use super::plan::{
     AcquirePlan, Action, ClientSetting, Ending, Fault, IDEAL, Impostor, MIN_CLIENTS, MIN_FAULTS,
     MIN_OPERATIONS, Network, Plan, SetEnding, SetPlan, Setting,
 };
-use super::random::Random;
 
 const GRID: Duration = Duration::from_millis(500);
 

@@ -1,11 +1,11 @@
 use std::collections::VecDeque;
 
 use ticketing_proto::id::ConnectionId;
+use ticketing_test_support::random::Random;
 
 use super::clock::Time;
 use super::facts::ProcessNo;
 use super::plan::Impostor;
-use super::random::Random;
 use super::wire::{Direction, Received, Sent};
 
 /// A simulated connection and its bytes in transit.

@@ -13,10 +13,10 @@ use ticketing_proto::lock::{
 };
 use ticketing_proto::server::Role;
 use ticketing_proto::time::Instant;
+use ticketing_test_support::random::Random;
 
 use super::clock::Time;
 use super::facts::{CallNo, Cause, Event};
-use super::random::Random;
 use super::sets;
 use super::world::{Wake, World};
 

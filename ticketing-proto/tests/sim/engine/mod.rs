@@ -17,11 +17,7 @@ mod locks;
 mod marks;
 mod oracle;
 mod plan;
-#[path = "../../support/random.rs"]
-mod random;
 mod run;
-#[path = "../../support/scopes/mod.rs"]
-mod scoped;
 pub(crate) mod scopes;
 mod server;
 mod sets;

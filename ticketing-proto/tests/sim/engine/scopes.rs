@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use ticketing_proto::id::Token;
+use ticketing_test_support::random::Random;
 
 use super::checkpoints::number_at;
 use super::extended::is_extended;
 use super::facts::{Event, ProcessNo};
 use super::plan::{Action, Plan};
-use super::random::Random;
-use super::scoped::{Mark, Progress, Run, Script, Servers};
 use super::world::{Wake, World};
+use crate::scopes::{Mark, Progress, Run, Script, Servers};
 
 /// Situations that a batch of extended runs must reach, and their names in the tally.
 pub(crate) const MARKS: [(Mark, &str); 16] = [

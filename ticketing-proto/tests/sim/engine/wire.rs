@@ -1,12 +1,9 @@
 //! The oracle's minimal frame decoder, which shares no code with the crate under test.
 
-#[path = "../../support/ops.rs"]
-mod ops;
-
 use std::rc::Rc;
 
-pub(crate) use self::ops::Direction;
-use self::ops::header_len;
+pub(crate) use ticketing_test_support::ops::Direction;
+use ticketing_test_support::ops::header_len;
 
 pub(crate) type Key = Rc<str>;
 

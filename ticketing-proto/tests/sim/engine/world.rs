@@ -12,6 +12,7 @@ use ticketing_proto::server::{Hub, ServerConfig};
 use ticketing_proto::time::Instant;
 use ticketing_proto::tls::{ClientTls, ServerTls};
 use ticketing_proto::wire::auth::Secret;
+use ticketing_test_support::random::Random;
 
 use super::clock::{Clock, Time};
 use super::extended::is_extended;
@@ -21,10 +22,9 @@ use super::locks::{Cluster, ServerLocks};
 use super::marks::mark;
 use super::oracle::{Oracle, Watch};
 use super::plan::{AcquirePlan, Action, ClientSetting, Impostor, Network, Setting};
-use super::random::Random;
-use super::scoped::{Ledger, Run};
 use super::scopes::ScopedCall;
 use super::sets::SetUser;
+use crate::scopes::{Ledger, Run};
 
 /// The maximum number of turns at one instant. More indicates a busy loop.
 const MAX_TURNS: usize = 10_000;

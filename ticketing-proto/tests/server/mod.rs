@@ -1,0 +1,30 @@
+//! Black-box tests of the server, using raw bytes and virtual time.
+
+mod back_pressure;
+mod checkpoints;
+mod compat;
+mod credentials;
+mod deferred;
+mod delivery;
+mod durable;
+mod errors;
+mod extended;
+mod extended_leader;
+mod forwarding;
+mod framing;
+mod handshake;
+mod hub;
+mod pacing;
+mod pauses;
+mod properties;
+mod released;
+mod reserve;
+mod rig;
+mod sharing;
+mod shutdown;
+mod silent_waiters;
+mod standalone;
+mod statistics;
+mod t2;
+mod v3;
+mod watching;
