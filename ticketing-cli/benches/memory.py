@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures the server's memory per connection, lock and waiter.
 
-    cargo build --release --bin ticketing && ticketing-cli/benches/memory.py target/release/ticketing
+    cargo build --release --locked -p ticketing-cli && ticketing-cli/benches/memory.py target/release/ticketing
 
 Requires a limit of at least 4100 open files (`ulimit -n`).
 """
