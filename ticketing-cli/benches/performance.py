@@ -1,10 +1,8 @@
 #!/usr/bin/env python3
 """Runs the benchmarks, and updates docs/internals/performance.md and the figures on the other pages.
 
-Builds the programs that it is not given. The comparisons need Go, a JDK, Node with tsc, the Python packages redis
-and hiredis, and these Debian packages: etcd-server, golang-etcd-server-dev, golang-github-gomodule-redigo-dev,
-libgoogle-gson-java, node-redis, postgresql and redis-server. The section `minimal` needs the tools in
-docs/minimal-hosts.md. A section that fails keeps its earlier results.
+Builds the programs that it is not given. "Regenerate the tables" on that page lists the prerequisites. A section that
+fails keeps its earlier results.
 """
 
 from __future__ import annotations
@@ -50,7 +48,7 @@ def main(words: list[str]) -> None:
         return
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     options.disk.mkdir(parents=True, exist_ok=True)
-    # This is the build that `cargo install` makes.
+    # This is the binary that we ship. A build of the workspace would add test features.
     program = options.program or built("--release", "--package=ticketing-cli", "--bin=ticketing")["ticketing"]
     lab = Lab(program, options.minimal, options.tools, options.disk, options.rounds, options.seconds)
     failed = []

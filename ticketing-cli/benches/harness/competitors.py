@@ -14,6 +14,8 @@ from pathlib import Path
 from .lab import HOST, Lab, free_port, output, retry
 from .rounds import Sample
 
+MIN_REDIS = 8
+
 
 def version(program: object) -> str:
     return str(re.findall(r"\d+\.[\d.]+", output(program, "--version"))[0])
@@ -46,6 +48,12 @@ def etcd(lab: Lab, round_trip_ms: int = 0) -> list[int]:
 
 def redis(lab: Lab) -> int:
     """Starts Redis without persistence and returns its port."""
+    found = version("redis-server") if shutil.which("redis-server") else None
+    if found is None or int(found.split(".")[0]) < MIN_REDIS:
+        raise FileNotFoundError(
+            f"the comparison needs Redis {MIN_REDIS} or later, and the PATH has {found or 'none'}; "
+            'see "Regenerate the tables" in docs/internals/performance.md'
+        )
     port = free_port()
     lab.start(lab.directory(None), "redis-server", "--bind", HOST, "--port", port, "--save", "")
     retry(lambda: output("redis-cli", "-h", HOST, "-p", port, "ping"))

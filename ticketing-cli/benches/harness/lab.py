@@ -91,7 +91,8 @@ class Lab:
         if self.tools:
             return self.tools / name
         examples = (f"--example={tool}" for tool in TOOLS)
-        return built("--release", "--workspace", "--features=ticketing-testkit/lock-load", *examples)[name]
+        # `--workspace` would add tokio's `test-util` to the load generators.
+        return built("--release", "--package=ticketing-testkit", "--features=lock-load", *examples)[name]
 
     def directory(self, parent: Path | None) -> Path:
         return Path(self.cleanup.enter_context(tempfile.TemporaryDirectory(prefix="bench-", dir=parent)))
