@@ -1,4 +1,4 @@
-//! Scenarios for the extended protocol. `tests/lock_model` covers random sequences.
+//! Scenarios for the extended protocol. `tests/lock_model.rs` covers random sequences.
 
 mod admin;
 mod checkpoints;
