@@ -43,7 +43,7 @@ pub use ticketing_host::client::{
 };
 pub use ticketing_host::clock::now;
 pub use ticketing_host::server::LocalStream;
-pub use ticketing_host::server::{Earlier, Record, ServerConfig, ServerHandle, fresh_tokens};
+pub use ticketing_host::server::{RecoveredHolds, ServerConfig, ServerHandle, StateStore, fresh_tokens};
 #[expect(deprecated, reason = "kept for compatibility")]
 pub use ticketing_host::server::{ReloadHandle, ShutdownHandle};
 pub use ticketing_proto::checkpoint::Checkpoint;
@@ -56,7 +56,7 @@ pub use ticketing_proto::id::{Owner, RequestId, Token};
 pub use ticketing_proto::key::{InvalidKey, Key};
 pub use ticketing_proto::label::Label;
 pub use ticketing_proto::limits::UnsupportedDuration;
-pub use ticketing_proto::lock::{GateUsage, Holds, Left, Usage};
+pub use ticketing_proto::lock::{GateUsage, Holds, ShutdownState, Usage};
 pub use ticketing_proto::server::{Credential, Credentials, InvalidCredential, Keyring};
 pub use ticketing_proto::server::{HandshakeFailure, NotReady, Statistics, Wire, Wires};
 pub use ticketing_proto::sharing::{Blocker, Holder, KeyState, Limit, Version};

@@ -7,7 +7,7 @@ mod window;
 use std::future::Future;
 use std::pin::Pin;
 
-use ticketing_host::server::LeadHandle;
+use ticketing_host::server::LeaderHandle;
 use ticketing_proto::server;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -31,7 +31,11 @@ const MAX_DRAIN_ENTRIES: u32 = 8;
 ///
 /// # Errors
 /// Returns the reason if the node stops.
-pub async fn drive(node: &Node, server: &LeadHandle, leaves: impl Future<Output = ()>) -> Result<(), String> {
+pub async fn drive(
+    node: &Node,
+    server: &LeaderHandle,
+    leaves: impl Future<Output = ()>,
+) -> Result<(), String> {
     drive_frontend(node, server, leaves).await
 }
 
@@ -55,7 +59,7 @@ pub async fn drive_frontend(
 ///
 /// [`drive`] keeps the offer up to date. Call this before the server starts, because it may accept a connection
 /// before `drive` first runs.
-pub fn offer_features(node: &Node, server: &LeadHandle) {
+pub fn offer_features(node: &Node, server: &LeaderHandle) {
     enable_features(node, server);
 }
 

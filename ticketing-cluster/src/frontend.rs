@@ -3,54 +3,54 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ticketing_host::server::LeadHandle;
+use ticketing_host::server::LeaderHandle;
 use ticketing_host::server::history::History;
 use ticketing_proto::id::Token;
 use ticketing_proto::lock::{Format, Holds, Inheritance};
 use ticketing_proto::server::Role;
 
-/// The operations of [`LeadHandle`], so that a server on a simulated clock can take its place.
+/// The operations of [`LeaderHandle`], so that a server on a simulated clock can take its place.
 pub trait Frontend: Clone + Send + Sync + 'static {
-    /// See [`LeadHandle::wait_for_entry`].
+    /// See [`LeaderHandle::wait_for_entry`].
     fn wait_for_entry(&self) -> impl Future<Output = ()> + Send;
 
-    /// See [`LeadHandle::take_entry`].
+    /// See [`LeaderHandle::take_entry`].
     fn take_entry(&self) -> Option<Vec<u8>>;
 
-    /// See [`LeadHandle::withheld_replies`]. Must not wake [`wait_for_entry`](Self::wait_for_entry).
+    /// See [`LeaderHandle::withheld_replies`]. Must not wake [`wait_for_entry`](Self::wait_for_entry).
     fn withheld_replies(&self) -> usize;
 
-    /// See [`LeadHandle::handle_committed`].
+    /// See [`LeaderHandle::handle_committed`].
     fn handle_committed(&self);
 
-    /// See [`LeadHandle::inherit`].
+    /// See [`LeaderHandle::inherit`].
     fn inherit(&self, holds: &Holds, age: impl Fn(Token) -> Duration) -> Inheritance;
 
-    /// See [`LeadHandle::offer_extension`].
+    /// See [`LeaderHandle::offer_extension`].
     fn offer_extension(&self, is_offered: bool);
 
-    /// See [`LeadHandle::allow_format`]. The default implementation keeps the server on its initial format.
+    /// See [`LeaderHandle::allow_format`]. The default implementation keeps the server on its initial format.
     fn allow_format(&self, format: Format) {
         let _ = format;
     }
 
-    /// See [`LeadHandle::lead`].
+    /// See [`LeaderHandle::lead`].
     fn lead(&self, with: Inheritance) -> Inheritance;
 
-    /// See [`LeadHandle::hand_over`].
+    /// See [`LeaderHandle::hand_over`].
     fn hand_over(&self, role: Role);
 
-    /// See [`LeadHandle::follow`].
+    /// See [`LeaderHandle::follow`].
     fn follow(&self, role: Role);
 
-    /// See [`LeadHandle::history`]. The default implementation has none.
+    /// See [`LeaderHandle::history`]. The default implementation has none.
     #[doc(hidden)]
     fn history(&self) -> Option<Arc<History>> {
         None
     }
 }
 
-impl Frontend for LeadHandle {
+impl Frontend for LeaderHandle {
     fn wait_for_entry(&self) -> impl Future<Output = ()> + Send {
         Self::wait_for_entry(self)
     }

@@ -5,7 +5,7 @@
 //! block other connections. Tasks yield after a few reads, and I/O buffers are thread-local, so idle
 //! connections hold none.
 //!
-//! One further task expires leases and waits. A thread persists state through a [`Record`] when the hub asks for
+//! One further task expires leases and waits. A thread persists state through a [`StateStore`] when the hub asks for
 //! it. Another saves checkpoints, so that neither write waits for the other.
 
 mod accept;
@@ -50,7 +50,7 @@ use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::{NONCE_LEN, Secret};
 
 pub use addresses::{Addresses, Via};
-pub use admin::{KeyView, Labeled, Overseen, Overview, Page, Selection, inspect_labeled, list_labeled};
+pub use admin::{KeyView, Labeled, Overview, Page, Selection, ServerAdmin, inspect_labeled, list_labeled};
 #[doc(hidden)]
 pub use checkpoints::CheckpointWriter;
 pub use compat::*;
@@ -59,10 +59,10 @@ pub use footprint::Footprint;
 pub use handle::ServerHandle;
 #[doc(hidden)]
 pub use in_use::InUse;
-pub use leader::LeadHandle;
+pub use leader::LeaderHandle;
 pub use listening::Listening;
 pub use log::{Limiter, Log};
-pub use record::{Record, Recorder};
+pub use record::{Recorder, StateStore};
 pub use rejections::{RejectedBy, Rejection};
 pub use serve::Server;
 pub use stream::LocalStream;
@@ -70,7 +70,7 @@ pub use stream::LocalStream;
 /// The recovered state of the holds granted before a restart (`FI-8`).
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "boxing the holds would break the public API")]
-pub enum Earlier {
+pub enum RecoveredHolds {
     /// The holds are unknown and may last for this duration. The server grants nothing until it has passed
     /// (the quarantine). Clients receive `Enot_active` and retry within their wait time.
     Unknown(Duration),
@@ -84,7 +84,7 @@ pub enum Earlier {
     },
 }
 
-impl From<Duration> for Earlier {
+impl From<Duration> for RecoveredHolds {
     fn from(longest: Duration) -> Self {
         Self::Unknown(longest)
     }
@@ -119,7 +119,7 @@ pub struct ServerConfig {
     pub listen: Vec<(Wire, SocketAddr)>,
     /// Settings for the additional protocols.
     pub wires: Wires,
-    /// Whether to track each hold's connection and client address for [`Overseen`]. Uses extra memory.
+    /// Whether to track each hold's connection and client address for [`ServerAdmin`]. Uses extra memory.
     pub is_overseen: bool,
     tokens: TokenRange,
     recorder: Option<Recorder>,
@@ -186,12 +186,12 @@ impl ServerConfig {
     #[must_use]
     pub fn with_record(
         mut self,
-        record: Arc<Mutex<impl Record + 'static>>,
-        earlier: impl Into<Earlier>,
+        record: Arc<Mutex<impl StateStore + 'static>>,
+        earlier: impl Into<RecoveredHolds>,
     ) -> Self {
         let (earlier, holds) = match earlier.into() {
-            Earlier::Unknown(longest) => (longest, None),
-            Earlier::Known { longest, holds } => (longest, Some(holds)),
+            RecoveredHolds::Unknown(longest) => (longest, None),
+            RecoveredHolds::Known { longest, holds } => (longest, Some(holds)),
         };
         self.recorder = Some(Recorder::new(Some(record), Some(earlier), holds));
         self

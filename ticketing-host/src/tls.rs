@@ -68,7 +68,7 @@ impl ServerFiles {
     ///
     /// # Errors
     /// Fails like [`read`](Self::read).
-    pub fn read_and_judge(&self) -> Result<Judged, TlsFileError> {
+    pub fn read_and_judge(&self) -> Result<CheckedTls, TlsFileError> {
         let (tls, text) = self.read_with_pem()?;
         let now = UnixTime::now();
         let faults = CertificateDer::pem_slice_iter(&text).flatten().enumerate();
@@ -77,7 +77,7 @@ impl ServerFiles {
         let fault = faults.next().flatten();
         let chain_faults =
             faults.enumerate().filter_map(|(index, fault)| Some((index + 2, fault?))).collect();
-        Ok(Judged { tls, end, fault, chain_faults })
+        Ok(CheckedTls { tls, end, fault, chain_faults })
     }
 
     fn read_with_pem(&self) -> Result<(ServerTls, Vec<u8>), TlsFileError> {
@@ -102,7 +102,7 @@ impl ServerFiles {
 
 /// A server's TLS configuration and the result of validating its certificates.
 #[derive(Debug)]
-pub struct Judged {
+pub struct CheckedTls {
     /// The loaded configuration.
     pub tls: ServerTls,
     /// The server certificate's expiry in Unix seconds, or `None` if none could be determined.

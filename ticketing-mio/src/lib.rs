@@ -42,7 +42,9 @@ pub use client::{
     Acquiring, Call, Client, ClientBuilder, EmbeddedClient, KeyWatch, Releasing, Stop, Ticket, now,
 };
 pub use compat::*;
-pub use server::{Earlier, EmbeddedServer, Record, Server, ServerConfig, ServerHandle, fresh_tokens};
+pub use server::{
+    EmbeddedServer, RecoveredHolds, Server, ServerConfig, ServerHandle, StateStore, fresh_tokens,
+};
 pub use ticketing_host::client::{ClientClosed, InvalidJob, LockError, OnceError, OnceOptions, OnceOutcome};
 pub use ticketing_proto::checkpoint::Checkpoint;
 pub use ticketing_proto::client::{
@@ -54,7 +56,7 @@ pub use ticketing_proto::id::{Owner, RequestId, Token};
 pub use ticketing_proto::key::{InvalidKey, Key};
 pub use ticketing_proto::label::Label;
 pub use ticketing_proto::limits::UnsupportedDuration;
-pub use ticketing_proto::lock::{GateUsage, Holds, Left, Usage};
+pub use ticketing_proto::lock::{GateUsage, Holds, ShutdownState, Usage};
 pub use ticketing_proto::server::{Credential, Credentials, InvalidCredential, Keyring};
 pub use ticketing_proto::server::{HandshakeFailure, NotReady, Statistics, Wire, Wires};
 pub use ticketing_proto::sharing::{Blocker, Holder, KeyState, Limit, Version};

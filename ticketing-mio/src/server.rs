@@ -22,7 +22,7 @@ use handle::Shared;
 
 pub use embedded::EmbeddedServer;
 pub use handle::ServerHandle;
-pub use ticketing_host::server::{Earlier, Record, ServerConfig, fresh_tokens};
+pub use ticketing_host::server::{RecoveredHolds, ServerConfig, StateStore, fresh_tokens};
 
 /// The maximum number of events per poll.
 const MAX_EVENTS: usize = 1024;

@@ -1,6 +1,6 @@
 //! The HTTP admin API and web UI: health checks, metrics, lock inspection and cluster management.
 //!
-//! [`Admin`] serves any server that implements [`Overseen`]. The other types define the JSON bodies, and the
+//! [`Admin`] serves any server that implements [`ServerAdmin`]. The other types define the JSON bodies, and the
 //! CLI parses responses with them. Durations are in seconds, and timestamps are RFC 3339 in UTC.
 //!
 //! # Isolation and limits
@@ -63,7 +63,7 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
-use ticketing_host::server::{Overseen, Overview};
+use ticketing_host::server::{Overview, ServerAdmin};
 use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::Secret;
 use tokio::runtime::{Builder, Runtime};
@@ -82,7 +82,7 @@ use self::metrics::{JobMetrics, LongWaits};
 
 #[doc(hidden)]
 pub use cluster::MemberReply;
-pub use cluster::{Asked, Change, Cluster, Clustered, Member, NodeStatus, NodeView, NotDone, Order};
+pub use cluster::{Change, Cluster, ClusterFuture, Clustered, Member, NodeStatus, NodeView, NotDone, Order};
 pub use diagnostics::{Diagnosed, Diagnostics, Finding};
 pub use labeled::{KeyDetails, Labeled, LabeledDetails, LabeledLocks, ReservedKey, Sharing};
 pub use locks::LockService;
@@ -105,7 +105,7 @@ pub struct Admin {
 
 /// State shared by all admin requests.
 struct State {
-    server: Arc<dyn Overseen>,
+    server: Arc<dyn ServerAdmin>,
     node: Option<Arc<dyn Clustered>>,
     locks: LockTable,
     credentials: RwLock<Arc<Credentials>>,
@@ -141,7 +141,7 @@ impl Admin {
     pub fn start(
         address: SocketAddr,
         loaded: &Loaded,
-        server: Arc<dyn Overseen>,
+        server: Arc<dyn ServerAdmin>,
         node: Option<Arc<dyn Clustered>>,
     ) -> Result<Self, Failure> {
         Self::start_with(address, loaded, &Access::default(), server, node)
@@ -155,7 +155,7 @@ impl Admin {
         address: SocketAddr,
         loaded: &Loaded,
         access: &Access,
-        server: Arc<dyn Overseen>,
+        server: Arc<dyn ServerAdmin>,
         node: Option<Arc<dyn Clustered>>,
     ) -> Result<Self, Failure> {
         record_start_time();
@@ -269,7 +269,7 @@ impl Credentials {
 }
 
 impl State {
-    fn new(server: Arc<dyn Overseen>, node: Option<Arc<dyn Clustered>>, credentials: Credentials) -> Self {
+    fn new(server: Arc<dyn ServerAdmin>, node: Option<Arc<dyn Clustered>>, credentials: Credentials) -> Self {
         let credentials = RwLock::new(Arc::new(credentials));
         let locks = LockTable { local: LockService::new(Arc::clone(&server)), node: node.clone() };
         Self {

@@ -69,10 +69,10 @@ use std::time::Duration;
 use rustix::fs::{Access, FlockOperation, access, flock};
 use rustix::io::Errno;
 use ticketing_host::owner::{inherit_owner, open, open_with};
-use ticketing_host::server::Record;
+use ticketing_host::server::StateStore;
 use ticketing_proto::id::Token;
 use ticketing_proto::limits::MAX_LEASE;
-use ticketing_proto::lock::{Holds, Left};
+use ticketing_proto::lock::{Holds, ShutdownState};
 use tracing::warn;
 
 use self::disk::{Disk, System};
@@ -240,7 +240,7 @@ impl StateDir {
     }
 
     /// Saves the leases and the rest of the holds at a clean shutdown. All later writes fail.
-    pub(crate) fn end(&mut self, left: &Left) -> io::Result<()> {
+    pub(crate) fn end(&mut self, left: &ShutdownState) -> io::Result<()> {
         let kept = left.holds.as_ref().map_or(Ok(()), |rest| {
             let file = self.write_holds(rest)?;
             self.disk.complete(&file, &self.path.join(TEMPORARY))?;
@@ -415,7 +415,7 @@ fn unusable(path: &Path, what: &str, error: &dyn fmt::Display) -> Failure {
     Failure::new(SYSTEM, format_args!("the state directory {} {what}: {error}", path.display()))
 }
 
-impl Record for StateDir {
+impl StateStore for StateDir {
     fn reserve_tokens(&mut self) -> io::Result<Token> {
         let next = self.state.map_or(0, |state| state.tokens).checked_add(1);
         let exhausted =

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use ticketing_cluster::NodeHandle;
 use ticketing_cluster::inject::Frontend;
 use ticketing_cluster::network::Stream;
-use ticketing_tokio::{LeadHandle, LocalStream, NotReady, ServerHandle};
+use ticketing_tokio::{LeaderHandle, LocalStream, NotReady, ServerHandle};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::wiring::LockServer;
@@ -35,7 +35,7 @@ impl Local {
 #[derive(Clone)]
 pub(crate) struct NodeServer {
     pub(crate) server: ServerHandle,
-    pub(crate) lead: LeadHandle,
+    pub(crate) lead: LeaderHandle,
 }
 
 impl LockServer for NodeServer {

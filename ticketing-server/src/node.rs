@@ -12,7 +12,7 @@ use std::time::Duration;
 use ticketing_cluster::{CertificateExpiry, Node, Role};
 use ticketing_program::admin::LockService;
 use ticketing_program::{Failure, HttpSettings, Loaded, NodeStart, SYSTEM, Settings};
-use ticketing_tokio::{ClusterServer, LeadHandle, Wire};
+use ticketing_tokio::{ClusterServer, LeaderHandle, Wire};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 use tracing::{error, info};
@@ -101,7 +101,7 @@ pub(crate) async fn start(
     Ok((server, StartedNode { node, server: node_server, runtime: runtime.clone(), start }))
 }
 
-async fn log_long_waits(lead: LeadHandle) {
+async fn log_long_waits(lead: LeaderHandle) {
     loop {
         sleep(LONG_WAIT_INTERVAL).await;
         lead.log_long_waits();

@@ -13,7 +13,7 @@ use tracing::{error, warn};
 /// How long shutdown waits for the Raft log to be flushed. A hung disk would otherwise block it forever.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The lock server of a node. The methods are those of `ServerHandle` and `LeadHandle`.
+/// The lock server of a node. The methods are those of `ServerHandle` and `LeaderHandle`.
 pub trait LockServer: Clone + Send + Sync + 'static {
     /// Returns the server's interface to the Raft log.
     fn frontend(&self) -> &impl Frontend;

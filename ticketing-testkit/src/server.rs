@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
 use mio::{Events, Poll, Token as MioToken, Waker};
-use ticketing_host::server::{Overseen, ServerConfig};
+use ticketing_host::server::{ServerAdmin, ServerConfig};
 use ticketing_proto::id::Token;
 use ticketing_proto::limits::Limits;
 use ticketing_proto::lock::{TokenRange, Usage};
@@ -165,7 +165,7 @@ impl ServerHandle {
         with_each!(self, handle => handle.readiness())
     }
 
-    pub fn overseen(&self) -> Arc<dyn Overseen> {
+    pub fn overseen(&self) -> Arc<dyn ServerAdmin> {
         with_each!(self, handle => handle.overseen())
     }
 }

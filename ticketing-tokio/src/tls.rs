@@ -19,7 +19,7 @@
 //! ```
 
 pub use ticketing_host::tls::{
-    CertificateFault, Judged, ServerFiles, TlsFileError, client_with_authorities,
+    CertificateFault, CheckedTls, ServerFiles, TlsFileError, client_with_authorities,
     client_with_system_authorities, system_time,
 };
 pub use ticketing_proto::tls::{

@@ -4,15 +4,15 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
 
 use ticketing_host::server::history::History;
-use ticketing_host::server::{Addresses, KeyView, Overseen, Overview, Page, Selection};
-use ticketing_program::admin::{Asked, Cluster, Clustered, NodeView, NotDone, Order};
+use ticketing_host::server::{Addresses, KeyView, Overview, Page, Selection, ServerAdmin};
+use ticketing_program::admin::{Cluster, ClusterFuture, Clustered, NodeView, NotDone, Order};
 use ticketing_proto::checkpoint::Checkpoint;
 use ticketing_proto::id::{ConnectionId, RequestId, Token};
 use ticketing_proto::key::{KeyRef, Keys};
 use ticketing_proto::label::Label;
 use ticketing_proto::limits::LeaseSecs;
 use ticketing_proto::lock::{
-    Caller, Checkpoints, HoldView, Locks as _, Operation, Oversight, Resumable, TokenRange, WaiterView,
+    Caller, Checkpoints, HoldView, LockAdmin, Locks as _, Operation, Resumable, TokenRange, WaiterView,
 };
 use ticketing_proto::server::{Hub, NotReady, ServerConfig};
 use ticketing_proto::sharing::Limit;
@@ -81,7 +81,7 @@ impl Server {
     }
 }
 
-impl Overseen for Server {
+impl ServerAdmin for Server {
     fn overview(&self) -> Overview {
         Overview::new(NOW, &self.hub(), Ok(()))
     }
@@ -114,7 +114,7 @@ impl Overseen for Server {
         Ok(self.hub().with(NOW, |table| table.break_hold(NOW, key, token)))
     }
 
-    fn with_locks(&self, act: &mut dyn FnMut(Instant, &mut dyn Oversight)) {
+    fn with_locks(&self, act: &mut dyn FnMut(Instant, &mut dyn LockAdmin)) {
         self.hub().with(NOW, |table| {
             act(NOW, table);
             if table.take_checkpoint_changes().is_some() {
@@ -140,11 +140,11 @@ impl Clustered for Node {
         None
     }
 
-    fn survey(&self) -> Asked<Cluster> {
+    fn survey(&self) -> ClusterFuture<Cluster> {
         Box::pin(async { Err(NotDone::Refused("there are no members".to_owned())) })
     }
 
-    fn change(&self, _: Order) -> Asked<()> {
+    fn change(&self, _: Order) -> ClusterFuture<()> {
         Box::pin(async { Ok(()) })
     }
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use ticketing_cluster::{ClusterConfig, Node, NodeConfig, Role, Storage, drive};
-use ticketing_tokio::{ClusterServer, LeadHandle, Secret, ServerConfig, Token, fresh_tokens};
+use ticketing_tokio::{ClusterServer, LeaderHandle, Secret, ServerConfig, Token, fresh_tokens};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 
@@ -27,7 +27,7 @@ fn config(cluster: &Cluster, id: u64) -> NodeConfig {
 }
 
 /// Binds a lock server for a node.
-fn bind(runtime: &Runtime) -> (ClusterServer, LeadHandle) {
+fn bind(runtime: &Runtime) -> (ClusterServer, LeaderHandle) {
     let clients = ServerConfig::new(Secret::new(SECRET), fresh_tokens().expect("a clock"));
     runtime.block_on(ClusterServer::bind_node("127.0.0.1:0", clients, "here:1")).expect("a port")
 }

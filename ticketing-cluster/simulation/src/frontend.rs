@@ -1,4 +1,4 @@
-//! The simulated counterpart of `ServerHandle` and `LeadHandle`.
+//! The simulated counterpart of `ServerHandle` and `LeaderHandle`.
 
 use std::io;
 use std::sync::Arc;

@@ -6,7 +6,7 @@ use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::label::Label;
 use ticketing_proto::lock::{
-    Checkpoints, HoldView, Locks, LostHold, Oversight, ReservedView, Usage, WaiterView,
+    Checkpoints, HoldView, LockAdmin, Locks, LostHold, ReservedView, Usage, WaiterView,
 };
 use ticketing_proto::server::{Hub, NotReady, Statistics};
 use ticketing_proto::sharing::{Holder, Limit};
@@ -24,15 +24,15 @@ pub type Labeled<T> = (T, Option<Label>);
 ///
 /// Each call does a bounded amount of work, regardless of the number of locks. Holder connections and client
 /// addresses are available only with [`ServerConfig::is_overseen`](super::ServerConfig::is_overseen).
-pub trait Overseen: Send + Sync {
+pub trait ServerAdmin: Send + Sync {
     /// Returns a status snapshot.
     fn overview(&self) -> Overview;
 
-    /// Appends one page of holds to `out` and returns the next cursor. See [`Oversight::list`].
+    /// Appends one page of holds to `out` and returns the next cursor. See [`LockAdmin::list`].
     #[must_use]
     fn list(&self, from: u32, prefix: &[u8], out: &mut Vec<HoldView>) -> Option<u32>;
 
-    /// Returns the hold on `key` and up to `at_most` of its waiters. See [`Oversight::inspect`].
+    /// Returns the hold on `key` and up to `at_most` of its waiters. See [`LockAdmin::inspect`].
     #[must_use]
     fn inspect(&self, key: KeyRef<'_>, at_most: usize) -> Option<(HoldView, Vec<WaiterView>)>;
 
@@ -87,11 +87,11 @@ pub trait Overseen: Send + Sync {
         })
     }
 
-    /// Returns the number of waiters for a key that is not held. See [`Oversight::kept_for`].
+    /// Returns the number of waiters for a key that is not held. See [`LockAdmin::kept_for`].
     #[must_use]
     fn kept_for(&self, key: KeyRef<'_>) -> u32;
 
-    /// Returns recent expiries and breaks. See [`Oversight::lost_holds`].
+    /// Returns recent expiries and breaks. See [`LockAdmin::lost_holds`].
     #[must_use]
     fn lost_holds(&self) -> Option<Vec<LostHold>> {
         None
@@ -104,7 +104,7 @@ pub trait Overseen: Send + Sync {
     }
 
     /// Revokes the hold on `key` if its token matches, and returns whether it did. See
-    /// [`Oversight::break_hold`].
+    /// [`LockAdmin::break_hold`].
     ///
     /// # Errors
     /// Returns [`NotReady::NotServing`] if the server is not running. Its holds may already be
@@ -114,7 +114,7 @@ pub trait Overseen: Send + Sync {
     /// Calls `act` with the lock table, under the server's mutex. Does nothing if the server is not running,
     /// and by default.
     #[doc(hidden)]
-    fn with_locks(&self, act: &mut dyn FnMut(Instant, &mut dyn Oversight)) {
+    fn with_locks(&self, act: &mut dyn FnMut(Instant, &mut dyn LockAdmin)) {
         let _ = act;
     }
 
@@ -126,9 +126,9 @@ pub trait Overseen: Send + Sync {
     fn addresses(&self) -> &Addresses;
 }
 
-/// Implements [`Overseen::list_labeled`], for adapters.
+/// Implements [`ServerAdmin::list_labeled`], for adapters.
 pub fn list_labeled(
-    locks: &impl Oversight,
+    locks: &impl LockAdmin,
     now: Instant,
     from: u32,
     prefix: &[u8],
@@ -140,9 +140,9 @@ pub fn list_labeled(
     next
 }
 
-/// Implements [`Overseen::inspect_labeled`], for adapters.
+/// Implements [`ServerAdmin::inspect_labeled`], for adapters.
 pub fn inspect_labeled(
-    locks: &impl Oversight,
+    locks: &impl LockAdmin,
     now: Instant,
     key: KeyRef<'_>,
     at_most: usize,
@@ -152,7 +152,7 @@ pub fn inspect_labeled(
     Some((labeled(locks, hold), waiters.into_iter().zip(labels).collect()))
 }
 
-fn labeled(locks: &impl Oversight, hold: HoldView) -> Labeled<HoldView> {
+fn labeled(locks: &impl LockAdmin, hold: HoldView) -> Labeled<HoldView> {
     let label = locks.hold_label(&hold);
     (hold, label)
 }
@@ -172,9 +172,9 @@ pub struct Page {
 }
 
 impl Page {
-    /// Implements [`Overseen::page`], for adapters.
+    /// Implements [`ServerAdmin::page`], for adapters.
     #[must_use]
-    pub fn new(locks: &impl Oversight, now: Instant, from: u32, prefix: &[u8]) -> Self {
+    pub fn new(locks: &impl LockAdmin, now: Instant, from: u32, prefix: &[u8]) -> Self {
         let mut holds = Vec::new();
         let mut reserved = Vec::new();
         let next = list_labeled(locks, now, from, prefix, &mut holds);
@@ -184,7 +184,7 @@ impl Page {
     }
 }
 
-/// The part of a key's state to [describe](Overseen::describe). The work is linear in both counts.
+/// The part of a key's state to [describe](ServerAdmin::describe). The work is linear in both counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Selection {
     /// Selects only holds with a higher token.
@@ -218,9 +218,9 @@ pub struct KeyView {
 }
 
 impl KeyView {
-    /// Implements [`Overseen::describe`], for adapters.
+    /// Implements [`ServerAdmin::describe`], for adapters.
     #[must_use]
-    pub fn new(locks: &impl Oversight, now: Instant, key: KeyRef<'_>, selection: Selection) -> Option<Self> {
+    pub fn new(locks: &impl LockAdmin, now: Instant, key: KeyRef<'_>, selection: Selection) -> Option<Self> {
         let (cause, waiters) = locks.queue(now, key, selection.waiters.max(1))?;
         let first_limit = waiters.first().map(|&(_, limit)| limit);
         let labels = locks.waiter_labels(key, selection.waiters).into_iter().chain(std::iter::repeat(None));
@@ -291,7 +291,7 @@ impl Overview {
     /// Takes a snapshot of `hub`. The adapter supplies `readiness`, because the hub does not know whether the
     /// server is running.
     #[must_use]
-    pub fn new<L: Locks + Oversight>(now: Instant, hub: &Hub<L>, readiness: Result<(), NotReady>) -> Self {
+    pub fn new<L: Locks + LockAdmin>(now: Instant, hub: &Hub<L>, readiness: Result<(), NotReady>) -> Self {
         Self {
             readiness,
             usage: hub.usage(),
@@ -311,15 +311,15 @@ impl Overview {
     }
 }
 
-impl<L: Locks + Oversight> Shared<L> {
+impl<L: Locks + LockAdmin> Shared<L> {
     /// Starts tracking the connection and client address of each new hold.
     pub(super) fn track_holders(&self) {
         self.addresses.remember();
-        self.call(|hub| hub.with(self.clock.now(), Oversight::remember_holders));
+        self.call(|hub| hub.with(self.clock.now(), LockAdmin::remember_holders));
     }
 }
 
-impl<L: Locks + Oversight + Send> Overseen for Shared<L> {
+impl<L: Locks + LockAdmin + Send> ServerAdmin for Shared<L> {
     fn overview(&self) -> Overview {
         let readiness = self.readiness();
         let now = self.clock.now();
@@ -381,7 +381,7 @@ impl<L: Locks + Oversight + Send> Overseen for Shared<L> {
         })
     }
 
-    fn with_locks(&self, act: &mut dyn FnMut(Instant, &mut dyn Oversight)) {
+    fn with_locks(&self, act: &mut dyn FnMut(Instant, &mut dyn LockAdmin)) {
         if self.is_serving() && !self.is_poisoned() {
             let now = self.clock.now();
             self.call(|hub| hub.with(now, |locks| act(now, locks)));

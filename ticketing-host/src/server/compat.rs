@@ -23,7 +23,7 @@ pub type ShutdownHandle = ServerHandle;
 pub type ReloadHandle = ServerHandle;
 
 /// A boxed callback for [`ServerConfig::with_reserve`](super::ServerConfig::with_reserve).
-#[deprecated(note = "pass a closure to `ServerConfig::with_reserve`, or implement `Record`")]
+#[deprecated(note = "pass a closure to `ServerConfig::with_reserve`, or implement `StateStore`")]
 pub type Reserve = Box<dyn FnMut() -> io::Result<Token> + Send>;
 
 impl<R: Runtime> Server<R> {
@@ -83,7 +83,7 @@ impl Recorder {
 }
 
 impl Recorded {
-    /// Creates the result to use after the [`Record`](super::Record) has panicked and its contents are unknown.
+    /// Creates the result to use after the [`StateStore`](super::StateStore) has panicked and its contents are unknown.
     #[must_use]
     pub fn ended(entry: Entry) -> Self {
         Self { entry, written: Written::panicked() }
@@ -138,7 +138,7 @@ mod tests {
     use ticketing_proto::server::NotReady;
     use ticketing_proto::wire::auth::Secret;
 
-    use super::super::Earlier;
+    use super::super::RecoveredHolds;
     use super::super::record::TokenStore;
     use super::*;
 
@@ -152,7 +152,7 @@ mod tests {
         holds.apply(&Command::Grant { keys: Keys::one(key), lease });
         let record = Arc::new(Mutex::new(TokenStore(|| Err(io::ErrorKind::StorageFull.into()))));
         let config = ServerConfig::new(Secret::default(), TokenRange { next: token(7), last: token(9) });
-        let earlier = Earlier::Known { longest: Duration::ZERO, holds };
+        let earlier = RecoveredHolds::Known { longest: Duration::ZERO, holds };
         let parts = config.with_record(record, earlier).into_parts().unwrap();
         let mut hub = Hub::new(now, parts.core).unwrap();
         let (mut recorder, log) = (parts.recorder.unwrap(), Log::new());

@@ -5,13 +5,13 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ticketing_proto::lock::{Left, Locks, Oversight, Usage};
+use ticketing_proto::lock::{LockAdmin, Locks, ShutdownState, Usage};
 use ticketing_proto::server::{Credentials, Hub, NotReady, Statistics};
 use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::Secret;
 
 use super::addresses::Via;
-use super::admin::Overseen;
+use super::admin::ServerAdmin;
 use super::local::Backlog;
 use super::rejections::{RejectedBy, Rejection};
 use super::shared::Shared;
@@ -29,7 +29,7 @@ pub struct ServerHandle {
 
 impl ServerHandle {
     pub(super) fn new(
-        shared: Arc<Shared<impl Locks + Oversight + Send + 'static>>,
+        shared: Arc<Shared<impl Locks + LockAdmin + Send + 'static>>,
         local: Arc<Backlog>,
     ) -> Self {
         Self { server: shared, local }
@@ -106,14 +106,14 @@ impl ServerHandle {
     ///
     /// Returns `None` while the server is running, because its holds can still change.
     #[must_use]
-    pub fn left(&self) -> Option<Left> {
+    pub fn left(&self) -> Option<ShutdownState> {
         self.server.left()
     }
 
     /// Like [`left`](Self::left), but passes the start of the holds to `spill` in chunks and returns only the rest.
     #[doc(hidden)]
     #[must_use]
-    pub fn spill_left(&self, spill: &mut dyn FnMut(&[u8])) -> Option<Left> {
+    pub fn spill_left(&self, spill: &mut dyn FnMut(&[u8])) -> Option<ShutdownState> {
         self.server.spill_left(spill)
     }
 
@@ -128,8 +128,8 @@ impl ServerHandle {
 
     /// Returns the server's admin interface.
     #[must_use]
-    pub fn overseen(&self) -> Arc<dyn Overseen> {
-        Arc::clone(&self.server) as Arc<dyn Overseen>
+    pub fn overseen(&self) -> Arc<dyn ServerAdmin> {
+        Arc::clone(&self.server) as Arc<dyn ServerAdmin>
     }
 }
 
@@ -140,7 +140,7 @@ impl fmt::Debug for ServerHandle {
 }
 
 /// The operations of [`ServerHandle`], with the lock backend's type erased.
-trait Control: Overseen {
+trait Control: ServerAdmin {
     fn shut_down(&self);
     fn reload(&self, tls: Option<ServerTls>, secret: Secret);
     fn reload_credentials(&self, tls: Option<ServerTls>, secret: Secret, named: Option<Credentials>);
@@ -149,17 +149,17 @@ trait Control: Overseen {
     fn connections(&self) -> usize;
     fn statistics(&self) -> Statistics;
     fn readiness(&self) -> Result<(), NotReady>;
-    fn left(&self) -> Option<Left>;
-    fn spill_left(&self, spill: &mut dyn FnMut(&[u8])) -> Option<Left>;
+    fn left(&self) -> Option<ShutdownState>;
+    fn spill_left(&self, spill: &mut dyn FnMut(&[u8])) -> Option<ShutdownState>;
 }
 
-impl<L: Locks + Oversight + Send> Control for Shared<L> {
-    fn left(&self) -> Option<Left> {
+impl<L: Locks + LockAdmin + Send> Control for Shared<L> {
+    fn left(&self) -> Option<ShutdownState> {
         let now = self.clock.now();
         (!self.is_serving()).then(|| self.read(|hub| hub.locks().left(now)))
     }
 
-    fn spill_left(&self, spill: &mut dyn FnMut(&[u8])) -> Option<Left> {
+    fn spill_left(&self, spill: &mut dyn FnMut(&[u8])) -> Option<ShutdownState> {
         let now = self.clock.now();
         (!self.is_serving()).then(|| self.read(|hub| hub.locks().spill_left(now, spill)))
     }

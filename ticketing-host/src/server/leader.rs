@@ -17,12 +17,12 @@ use super::stream::LocalStream;
 ///
 /// Calls take the mutex that the server's connections share.
 #[derive(Clone)]
-pub struct LeadHandle {
+pub struct LeaderHandle {
     shared: Arc<Shared<Leader>>,
     is_base_only: bool,
 }
 
-impl LeadHandle {
+impl LeaderHandle {
     pub(super) const fn new(shared: Arc<Shared<Leader>>, is_base_only: bool) -> Self {
         Self { shared, is_base_only }
     }
@@ -154,9 +154,9 @@ impl LeadHandle {
     }
 }
 
-impl fmt::Debug for LeadHandle {
+impl fmt::Debug for LeaderHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LeadHandle").finish_non_exhaustive()
+        f.debug_struct("LeaderHandle").finish_non_exhaustive()
     }
 }
 
@@ -167,6 +167,6 @@ mod tests {
     /// A released program may use the handle inside `catch_unwind`.
     const _: () = {
         const fn is_unwind_safe<T: UnwindSafe + RefUnwindSafe>() {}
-        is_unwind_safe::<super::LeadHandle>();
+        is_unwind_safe::<super::LeaderHandle>();
     };
 }

@@ -19,8 +19,8 @@ use super::{CheckpointWriter, Log};
 ///
 /// If the storage can be restored from a backup, start at the greater of the stored token and
 /// [`fresh_tokens`](super::fresh_tokens). After a restore, pass the longest possible lease as
-/// [`Earlier::Unknown`](super::Earlier::Unknown), because the saved holds lack all later grants.
-pub trait Record: Send {
+/// [`RecoveredHolds::Unknown`](super::RecoveredHolds::Unknown), because the saved holds lack all later grants.
+pub trait StateStore: Send {
     /// Durably reserves the block of tokens directly above the previous one and returns its last token
     /// (`FI-8`).
     ///
@@ -50,10 +50,10 @@ pub trait Record: Send {
     }
 }
 
-/// Adapts a token reservation callback to [`Record`]. It cannot persist lease durations.
+/// Adapts a token reservation callback to [`StateStore`]. It cannot persist lease durations.
 pub(super) struct TokenStore<F>(pub(super) F);
 
-impl<F: FnMut() -> io::Result<Token> + Send> Record for TokenStore<F> {
+impl<F: FnMut() -> io::Result<Token> + Send> StateStore for TokenStore<F> {
     fn reserve_tokens(&mut self) -> io::Result<Token> {
         self.0()
     }
@@ -66,7 +66,7 @@ impl<F: FnMut() -> io::Result<Token> + Send> Record for TokenStore<F> {
 /// Connects a server's storage to its hub, for adapters.
 #[derive(Clone)]
 pub struct Recorder {
-    pub(super) record: Option<Arc<Mutex<dyn Record>>>,
+    pub(super) record: Option<Arc<Mutex<dyn StateStore>>>,
     pub(super) checkpoints: Option<CheckpointWriter>,
     /// How long the previous run's holds may last, or `None` if the store does not persist lease durations.
     pub(super) earlier: Option<Duration>,
@@ -84,7 +84,7 @@ struct Loaded {
 
 impl Recorder {
     pub(super) fn new(
-        record: Option<Arc<Mutex<dyn Record>>>,
+        record: Option<Arc<Mutex<dyn StateStore>>>,
         earlier: Option<Duration>,
         holds: Option<Holds>,
     ) -> Self {

@@ -8,13 +8,13 @@ use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use ticketing_proto::limits::ZeroLimit;
-use ticketing_proto::lock::{Leader, Locks, Oversight, Table};
+use ticketing_proto::lock::{Leader, LockAdmin, Locks, Table};
 use ticketing_proto::server::{Credentials, Hub, Role, ServerConfig as CoreConfig, Wire};
 use ticketing_proto::time::Instant;
 
 use super::handle::ServerHandle;
 use super::history::History;
-use super::leader::LeadHandle;
+use super::leader::LeaderHandle;
 use super::local::{self, LocalListener};
 use super::shared::{Clock, Shared, StartWrites};
 use super::{Footprint, Listening, Parts, Recorder, ServerConfig, accept, background};
@@ -84,7 +84,7 @@ fn spawn_writers(recorder: Recorder, shared: Arc<Shared>) -> io::Result<StartWri
 impl<R: Runtime> Server<R, Leader> {
     /// Binds the server of a cluster node that clients reach at `address`.
     ///
-    /// The server rejects or redirects requests until [`LeadHandle::lead`] is called. The cluster issues the
+    /// The server rejects or redirects requests until [`LeaderHandle::lead`] is called. The cluster issues the
     /// fencing tokens, so the range in `config` is ignored. The node keeps a [reserve](Hub::enable_reserve) of
     /// connections for holders.
     ///
@@ -94,7 +94,7 @@ impl<R: Runtime> Server<R, Leader> {
         addresses: impl ToSocketAddrs,
         mut config: ServerConfig,
         address: &str,
-    ) -> io::Result<(Self, LeadHandle)> {
+    ) -> io::Result<(Self, LeaderHandle)> {
         let ServerConfig { is_base_only, max_watchers, max_checkpoints, footprint, .. } = config;
         let server = Self::listen(
             addresses,
@@ -116,12 +116,12 @@ impl<R: Runtime> Server<R, Leader> {
                 Ok(hub)
             },
         )?;
-        let lead = LeadHandle::new(Arc::clone(&server.shared), is_base_only);
+        let lead = LeaderHandle::new(Arc::clone(&server.shared), is_base_only);
         Ok((server, lead))
     }
 }
 
-impl<R: Runtime, L: Locks + Oversight + Send + 'static> Server<R, L> {
+impl<R: Runtime, L: Locks + LockAdmin + Send + 'static> Server<R, L> {
     fn listen(
         addresses: impl ToSocketAddrs,
         credentials: Option<Credentials>,

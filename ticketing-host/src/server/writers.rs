@@ -9,7 +9,7 @@ use ticketing_proto::lock::Locks as _;
 use ticketing_proto::server::{Hub, Store, StoreResult};
 use ticketing_proto::time::Instant;
 
-use super::{Log, Record, Recorder};
+use super::{Log, Recorder, StateStore};
 use crate::thread;
 
 /// A call on the hub, with the current time.
@@ -26,7 +26,7 @@ pub(super) struct Written {
 }
 
 impl Recorder {
-    /// Starts a thread for the [`Record`] and one for checkpoints. They report each result through `with_hub`.
+    /// Starts a thread for the [`StateStore`] and one for checkpoints. They report each result through `with_hub`.
     ///
     /// Returns a function that passes the hub's writes to them, without blocking. Call it after every change of
     /// the hub. The threads exit when it is dropped.
@@ -79,7 +79,7 @@ impl Recorder {
         })
     }
 
-    fn with_record(&self, write: impl FnOnce(&mut dyn Record) -> Written) -> Written {
+    fn with_record(&self, write: impl FnOnce(&mut dyn StateStore) -> Written) -> Written {
         // A panic poisons the mutex, so the record is never called again.
         let write = || Some(write(&mut *self.record.as_ref()?.lock().ok()?));
         catch_unwind(AssertUnwindSafe(write)).ok().flatten().unwrap_or_else(Written::panicked)
@@ -87,7 +87,7 @@ impl Recorder {
 }
 
 impl Written {
-    /// Returns the result after the [`Record`] has panicked and its contents are unknown.
+    /// Returns the result after the [`StateStore`] has panicked and its contents are unknown.
     pub(super) fn panicked() -> Self {
         let error = io::Error::other("the state writer panicked; restart the server");
         Self { result: StoreResult::FailedWith(Duration::ZERO), error: Some(error) }

@@ -8,11 +8,11 @@ use std::thread;
 use mio::Waker;
 use ticketing_host::server::history::History;
 use ticketing_host::server::{
-    Addresses, KeyView, Labeled, Overseen, Overview, Page, Selection, inspect_labeled, list_labeled,
+    Addresses, KeyView, Labeled, Overview, Page, Selection, ServerAdmin, inspect_labeled, list_labeled,
 };
 use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::KeyRef;
-use ticketing_proto::lock::{HoldView, Left, Locks as _, LostHold, Oversight, Usage, WaiterView};
+use ticketing_proto::lock::{HoldView, LockAdmin, Locks as _, LostHold, ShutdownState, Usage, WaiterView};
 use ticketing_proto::server::{Credentials, Hub, NotReady, Server as Core, Statistics};
 use ticketing_proto::time::Instant;
 use ticketing_proto::tls::ServerTls;
@@ -92,7 +92,7 @@ impl ServerHandle {
     ///
     /// Returns `None` while the server is running, because its holds can still change.
     #[must_use]
-    pub fn left(&self) -> Option<Left> {
+    pub fn left(&self) -> Option<ShutdownState> {
         let is_serving = self.shared.is_serving.load(Ordering::Acquire);
         (!is_serving).then(|| self.shared.with_core(|core| core.hub().locks().left(self.shared.clock.now())))
     }
@@ -100,7 +100,7 @@ impl ServerHandle {
     /// Like [`left`](Self::left), but passes the start of the holds to `spill` in chunks and returns only the rest.
     #[doc(hidden)]
     #[must_use]
-    pub fn spill_left(&self, spill: &mut dyn FnMut(&[u8])) -> Option<Left> {
+    pub fn spill_left(&self, spill: &mut dyn FnMut(&[u8])) -> Option<ShutdownState> {
         let is_serving = self.shared.is_serving.load(Ordering::Acquire);
         let now = self.shared.clock.now();
         (!is_serving).then(|| self.shared.with_core(|core| core.hub().locks().spill_left(now, spill)))
@@ -117,8 +117,8 @@ impl ServerHandle {
 
     /// Returns the server's admin interface.
     #[must_use]
-    pub fn overseen(&self) -> Arc<dyn Overseen> {
-        Arc::clone(&self.shared) as Arc<dyn Overseen>
+    pub fn overseen(&self) -> Arc<dyn ServerAdmin> {
+        Arc::clone(&self.shared) as Arc<dyn ServerAdmin>
     }
 }
 
@@ -167,7 +167,7 @@ impl Shared {
     /// Starts tracking the connection and client address of each new hold.
     pub(super) fn track_holders(&self) {
         self.addresses.remember();
-        self.change(|hub| hub.with(self.clock.now(), Oversight::remember_holders));
+        self.change(|hub| hub.with(self.clock.now(), LockAdmin::remember_holders));
     }
 
     /// Locks the core for a turn. First yields the thread a few times while `ServerHandle` calls are waiting
@@ -218,7 +218,7 @@ impl Shared {
     }
 }
 
-impl Overseen for Shared {
+impl ServerAdmin for Shared {
     fn overview(&self) -> Overview {
         let readiness = self.readiness();
         self.with_core(|core| Overview::new(self.clock.now(), core.hub(), readiness))
@@ -272,7 +272,7 @@ impl Overseen for Shared {
         })
     }
 
-    fn with_locks(&self, act: &mut dyn FnMut(Instant, &mut dyn Oversight)) {
+    fn with_locks(&self, act: &mut dyn FnMut(Instant, &mut dyn LockAdmin)) {
         if self.is_serving.load(Ordering::Acquire) {
             let now = self.clock.now();
             self.change(|hub| hub.with(now, |locks| act(now, locks)));

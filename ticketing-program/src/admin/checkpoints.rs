@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
-use ticketing_host::server::Overseen;
+use ticketing_host::server::ServerAdmin;
 use ticketing_proto::checkpoint::Checkpoint;
 use ticketing_proto::key::KeyRef;
-use ticketing_proto::lock::{CheckpointError, Durability, Oversight, Receipt};
+use ticketing_proto::lock::{CheckpointError, Durability, LockAdmin, Receipt};
 use ticketing_proto::server::NotReady;
 use ticketing_proto::time::Instant;
 use tokio::time::{sleep, timeout};
@@ -75,7 +75,7 @@ pub struct Forget {
 }
 
 /// Reads a page, which may be shown once its receipts are [confirmed](confirm). Blocks.
-pub(super) fn list(server: &dyn Overseen, search: &Search) -> Result<(Page, Vec<Receipt>)> {
+pub(super) fn list(server: &dyn ServerAdmin, search: &Search) -> Result<(Page, Vec<Receipt>)> {
     let after = search.after.as_ref().map(|after| KeyRef::new(after.as_bytes())).transpose();
     let after = after.map_err(|error| bad_request(&format!("after: {error}")))?;
     let mut page = Page::default();
@@ -119,7 +119,7 @@ fn listed(job: Job, stores_results: bool) -> Entry {
 }
 
 /// Waits until what a page shows is durable, which also confirms that this node is still the leader (`CP-3`).
-pub(super) async fn confirm(server: &dyn Overseen, receipts: Vec<Receipt>) -> Result<()> {
+pub(super) async fn confirm(server: &dyn ServerAdmin, receipts: Vec<Receipt>) -> Result<()> {
     let why = "this node cannot confirm that it is still the leader, so its checkpoints may be wrong; retry, or \
                check `ticketing cluster status`";
     for receipt in receipts {
@@ -128,23 +128,23 @@ pub(super) async fn confirm(server: &dyn Overseen, receipts: Vec<Receipt>) -> Re
     Ok(())
 }
 
-pub(super) async fn forget(server: &dyn Overseen, what: Forget, peer: SocketAddr) -> Result<Entry> {
+pub(super) async fn forget(server: &dyn ServerAdmin, what: Forget, peer: SocketAddr) -> Result<Entry> {
     change(server, what, peer, "forgotten", |now, locks, key| locks.forget_checkpoint(now, key)).await
 }
 
-pub(super) async fn clear(server: &dyn Overseen, what: Forget, peer: SocketAddr) -> Result<Entry> {
+pub(super) async fn clear(server: &dyn ServerAdmin, what: Forget, peer: SocketAddr) -> Result<Entry> {
     change(server, what, peer, "cleared", |now, locks, key| locks.clear_checkpoint(now, key)).await
 }
 
 /// Changes one checkpoint, logs that it was `done`, and returns it as it was.
 async fn change(
-    server: &dyn Overseen,
+    server: &dyn ServerAdmin,
     what: Forget,
     peer: SocketAddr,
     done: &str,
     act: impl Fn(
         Instant,
-        &mut dyn Oversight,
+        &mut dyn LockAdmin,
         KeyRef<'_>,
     ) -> std::result::Result<(Option<Checkpoint>, Receipt), CheckpointError>,
 ) -> Result<Entry> {
@@ -163,7 +163,7 @@ async fn change(
 }
 
 /// Waits until a change is synced or committed.
-pub(super) async fn durable(server: &dyn Overseen, receipt: Receipt) -> Result<()> {
+pub(super) async fn durable(server: &dyn ServerAdmin, receipt: Receipt) -> Result<()> {
     let settled = timeout(DURABILITY_TIMEOUT, async {
         loop {
             match call(server, |_, locks| Ok(locks.durability(receipt))) {
@@ -180,7 +180,7 @@ pub(super) async fn durable(server: &dyn Overseen, receipt: Receipt) -> Result<(
     Err(ApiError(StatusCode::GATEWAY_TIMEOUT, why.to_owned()))
 }
 
-fn check_holders_known(server: &dyn Overseen) -> Result<()> {
+fn check_holders_known(server: &dyn ServerAdmin) -> Result<()> {
     match server.overview().readiness {
         Err(why @ NotReady::Quarantined { .. }) => {
             Err(unavailable(&format!("the holders are unknown; the server is {why}")))
@@ -191,8 +191,8 @@ fn check_holders_known(server: &dyn Overseen) -> Result<()> {
 
 /// Calls the lock table under the server's mutex.
 fn call<T>(
-    server: &dyn Overseen,
-    mut act: impl FnMut(Instant, &mut dyn Oversight) -> std::result::Result<T, CheckpointError>,
+    server: &dyn ServerAdmin,
+    mut act: impl FnMut(Instant, &mut dyn LockAdmin) -> std::result::Result<T, CheckpointError>,
 ) -> Result<T> {
     let mut result = None;
     server.with_locks(&mut |now, locks| result = Some(act(now, locks)));

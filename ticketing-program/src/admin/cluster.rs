@@ -17,10 +17,10 @@ pub trait Clustered: Send + Sync {
     fn look(&self) -> Option<NodeView>;
 
     /// Queries the status of all members, through the leader if it is reachable.
-    fn survey(&self) -> Asked<Cluster>;
+    fn survey(&self) -> ClusterFuture<Cluster>;
 
     /// Requests a membership change or leadership transfer from the leader.
-    fn change(&self, order: Order) -> Asked<()>;
+    fn change(&self, order: Order) -> ClusterFuture<()>;
 
     /// Returns the node's warnings and feature levels. The default implementation returns `None`.
     fn diagnostics(&self) -> Option<Diagnostics> {
@@ -34,7 +34,7 @@ pub trait Clustered: Send + Sync {
 
     /// Sends a request from this follower to the leader's [`LockService::answer`](super::LockService::answer), and
     /// returns its response. The default implementation returns `None`, so that only the leader lists locks.
-    fn ask_leader(&self, request: Vec<u8>) -> Option<Asked<Vec<u8>>> {
+    fn ask_leader(&self, request: Vec<u8>) -> Option<ClusterFuture<Vec<u8>>> {
         drop(request);
         None
     }
@@ -42,20 +42,20 @@ pub trait Clustered: Send + Sync {
     /// Sends a request to the [`LockService::answer`](super::LockService::answer) of every other member, and returns
     /// their replies. The default implementation knows no members.
     #[doc(hidden)]
-    fn ask_members(&self, request: Vec<u8>) -> Asked<Vec<MemberReply>> {
+    fn ask_members(&self, request: Vec<u8>) -> ClusterFuture<Vec<MemberReply>> {
         drop(request);
         Box::pin(async { Ok(Vec::new()) })
     }
 
     /// Like [`survey`](Self::survey), with each member's diagnostics. The default implementation adds none.
-    fn survey_with_diagnostics(&self) -> Asked<Diagnosed<Cluster>> {
+    fn survey_with_diagnostics(&self) -> ClusterFuture<Diagnosed<Cluster>> {
         let survey = self.survey();
         Box::pin(async move { Ok(Diagnosed::new(survey.await?, Vec::new())) })
     }
 }
 
 /// The future result of a cluster request.
-pub type Asked<T> = Pin<Box<dyn Future<Output = Result<T, NotDone>> + Send>>;
+pub type ClusterFuture<T> = Pin<Box<dyn Future<Output = Result<T, NotDone>> + Send>>;
 
 /// A member's id, and its response or the reason for none.
 #[doc(hidden)]

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use ticketing_host::server::Overseen;
+use ticketing_host::server::ServerAdmin;
 use ticketing_proto::wire::auth::Secret;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -16,7 +16,7 @@ use super::{Credentials, State};
 /// Serves one request on `stream`, with an admin token and a read-only token.
 pub async fn serve_admin(
     stream: impl AsyncRead + AsyncWrite + Unpin,
-    server: Arc<dyn Overseen>,
+    server: Arc<dyn ServerAdmin>,
     node: Arc<dyn Clustered>,
     [token, read_token]: [Secret; 2],
 ) {

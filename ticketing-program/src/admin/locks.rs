@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
-use ticketing_host::server::{Overseen, Selection};
+use ticketing_host::server::{Selection, ServerAdmin};
 use ticketing_proto::id::Token;
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::server::NotReady;
@@ -106,7 +106,7 @@ pub(super) type Reply = std::result::Result<String, (u16, String)>;
 /// Answers the lock requests of admin APIs, including those that followers forward.
 #[derive(Clone)]
 pub struct LockService {
-    server: Arc<dyn Overseen>,
+    server: Arc<dyn ServerAdmin>,
     scans: Arc<Semaphore>,
     /// The latest summary of this server's admin API, for followers.
     pub(super) recent: watch::Sender<Option<Recent>>,
@@ -115,7 +115,7 @@ pub struct LockService {
 impl LockService {
     /// Creates the service for `server`, which need not have an admin API of its own.
     #[must_use]
-    pub fn new(server: Arc<dyn Overseen>) -> Self {
+    pub fn new(server: Arc<dyn ServerAdmin>) -> Self {
         Self { server, scans: Arc::new(Semaphore::new(MAX_SCANS)), recent: watch::Sender::default() }
     }
 
@@ -194,7 +194,7 @@ impl LockService {
         }
     }
 
-    /// Returns whether the server keeps a history. A custom [`Overseen`] has none.
+    /// Returns whether the server keeps a history. A custom [`ServerAdmin`] has none.
     pub(super) fn has_history(&self) -> bool {
         self.server.history().is_some()
     }
@@ -207,7 +207,7 @@ impl LockService {
     /// Runs blocking work on the table off the admin API's thread.
     pub(super) async fn scan<T: Send + 'static>(
         &self,
-        scan: impl FnOnce(&dyn Overseen) -> T + Send + 'static,
+        scan: impl FnOnce(&dyn ServerAdmin) -> T + Send + 'static,
     ) -> Result<T> {
         let permit = Arc::clone(&self.scans).acquire_owned().await;
         let server = Arc::clone(&self.server);
@@ -225,7 +225,7 @@ impl fmt::Debug for LockService {
     }
 }
 
-fn list(server: &dyn Overseen, Listing { filter, order, after, from, limit }: &Listing) -> LabeledLocks {
+fn list(server: &dyn ServerAdmin, Listing { filter, order, after, from, limit }: &Listing) -> LabeledLocks {
     let (found, next, rest) = match *order {
         Some(order) => {
             let found = scan::first(server, filter, order, after.as_deref(), *limit);
@@ -261,7 +261,7 @@ fn list(server: &dyn Overseen, Listing { filter, order, after, from, limit }: &L
     page
 }
 
-fn longest_queues(server: &dyn Overseen) -> Vec<KeyDetails> {
+fn longest_queues(server: &dyn ServerAdmin) -> Vec<KeyDetails> {
     let all = Filter::new(String::new(), "", true);
     let found = scan::first(server, &all, Order::Queue, None, SUMMARY_QUEUES).entries;
     let selection = Selection { after: 0, holds: 0, waiters: SUMMARY_WAITERS };
@@ -269,7 +269,7 @@ fn longest_queues(server: &dyn Overseen) -> Vec<KeyDetails> {
     queued.filter_map(|entry| view::details(server, entry.key().as_key_ref(), selection)).collect()
 }
 
-fn break_hold(server: &dyn Overseen, key: String, what: Break, peer: SocketAddr) -> Result<Broken> {
+fn break_hold(server: &dyn ServerAdmin, key: String, what: Break, peer: SocketAddr) -> Result<Broken> {
     let Break { token, by, reason } = what;
     let seen = Token::new(token).ok_or_else(|| bad_request("token must not be 0"))?;
     let name = parse_key(&key)?;
@@ -299,7 +299,7 @@ fn break_hold(server: &dyn Overseen, key: String, what: Break, peer: SocketAddr)
     Ok(Broken { key, token, others })
 }
 
-fn is_held_by(server: &dyn Overseen, key: KeyRef<'_>, token: Token) -> bool {
+fn is_held_by(server: &dyn ServerAdmin, key: KeyRef<'_>, token: Token) -> bool {
     let found = server.describe(key, Selection { after: token.value() - 1, holds: 1, waiters: 0 });
     found.is_some_and(|key| key.holds.iter().any(|(hold, _)| hold.token == token))
 }
@@ -308,7 +308,7 @@ pub(super) fn parse_key(key: &str) -> Result<KeyRef<'_>> {
     KeyRef::new(key.as_bytes()).map_err(|error| bad_request(&error))
 }
 
-fn not_held(server: &dyn Overseen, name: KeyRef<'_>) -> ApiError {
+fn not_held(server: &dyn ServerAdmin, name: KeyRef<'_>) -> ApiError {
     let key = EscapedKey(name.as_str());
     let why = match server.kept_for(name) {
         0 => format!("{key} is not held"),

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use super::cluster::{Asked, NotDone};
+use super::cluster::{ClusterFuture, NotDone};
 use super::error::{Result, unavailable};
 use super::forward::LockTable;
 use super::history;
@@ -36,7 +36,7 @@ impl LockTable {
     }
 }
 
-async fn replies<T>(asked: Option<Asked<Vec<T>>>) -> Result<Vec<T>> {
+async fn replies<T>(asked: Option<ClusterFuture<Vec<T>>>) -> Result<Vec<T>> {
     let Some(asked) = asked else { return Ok(Vec::new()) };
     asked.await.map_err(|(NotDone::Refused(why) | NotDone::Unknown(why))| unavailable(&why))
 }

@@ -16,7 +16,7 @@ use hyper::{Method, Request, Response, StatusCode};
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use ticketing_host::server::Overseen;
+use ticketing_host::server::ServerAdmin;
 use ticketing_proto::id::ConnectionId;
 use tracing::warn;
 
@@ -200,7 +200,7 @@ fn showing(path: &str, query: Query<'_>) -> Result<Showing> {
     Ok(Showing { key, has_all: query.has_all()?, after, limit: query.limit()? })
 }
 
-fn connections(server: &dyn Overseen, query: Query<'_>) -> Result<Connections> {
+fn connections(server: &dyn ServerAdmin, query: Query<'_>) -> Result<Connections> {
     let behind = query.value("from")?.map(ConnectionId::new);
     let limit = query.limit()?;
     let found = server.connections_behind(behind, limit);

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use ticketing_host::server::{KeyView, Labeled, Overseen, Selection};
+use ticketing_host::server::{KeyView, Labeled, Selection, ServerAdmin};
 use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::label::Label;
 use ticketing_proto::lock::{HoldView, ReservedView};
@@ -129,7 +129,7 @@ impl Order {
 /// Returns up to `limit` locks that match `filter`, from the cursor `from`, and the next cursor.
 /// Blocks.
 pub(super) fn page(
-    server: &dyn Overseen,
+    server: &dyn ServerAdmin,
     filter: &Filter,
     from: u32,
     limit: usize,
@@ -159,7 +159,7 @@ pub(super) struct Found {
 /// Returns the first `limit` locks in `order` that match `filter` and whose keys are greater than `after`.
 /// Blocks while it scans the whole table.
 pub(super) fn first(
-    server: &dyn Overseen,
+    server: &dyn ServerAdmin,
     filter: &Filter,
     order: Order,
     after: Option<&str>,
@@ -193,7 +193,7 @@ impl Found {
 
 /// Appends one batch of locks from the cursor `from`, and returns the next cursor. Blocks.
 pub(super) fn read_batch(
-    server: &dyn Overseen,
+    server: &dyn ServerAdmin,
     filter: &Filter,
     from: u32,
     found: &mut Vec<Entry>,
@@ -219,7 +219,7 @@ pub(super) fn read_batch(
 
 /// Describes `key` with its oldest `at_most` holds that match `filter`. Blocks while it searches them.
 pub(super) fn holds_of(
-    server: &dyn Overseen,
+    server: &dyn ServerAdmin,
     filter: &Filter,
     key: KeyRef<'_>,
     at_most: usize,

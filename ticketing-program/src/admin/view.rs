@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ticketing_host::calendar::Second;
-use ticketing_host::server::{KeyView, Overseen, Overview, Selection, Via};
+use ticketing_host::server::{KeyView, Overview, Selection, ServerAdmin, Via};
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::label::Label;
@@ -18,7 +18,7 @@ pub(super) fn names(keys: &[Key]) -> Vec<String> {
     keys.iter().map(|key| key.as_str().to_owned()).collect()
 }
 
-pub(super) fn lock_view(server: &dyn Overseen, hold: &HoldView, label: Option<&Label>) -> Labeled<Lock> {
+pub(super) fn lock_view(server: &dyn ServerAdmin, hold: &HoldView, label: Option<&Label>) -> Labeled<Lock> {
     let lock = Lock {
         key: hold.key.as_str().to_owned(),
         token: hold.token.value(),
@@ -43,7 +43,11 @@ pub(super) fn label_text(label: Option<&Label>) -> Option<String> {
 }
 
 /// Converts one of the holds of `key`.
-fn shared_view(server: &dyn Overseen, key: &KeyView, (hold, holder): &(HoldView, Holder)) -> Labeled<Lock> {
+fn shared_view(
+    server: &dyn ServerAdmin,
+    key: &KeyView,
+    (hold, holder): &(HoldView, Holder),
+) -> Labeled<Lock> {
     let sharing = Sharing {
         slot: holder.slot,
         limit: holder.limit.get(),
@@ -56,7 +60,7 @@ fn shared_view(server: &dyn Overseen, key: &KeyView, (hold, holder): &(HoldView,
 }
 
 /// Converts the first `at_most` selected holds of `key`, and marks the last one if more were selected.
-pub(super) fn holds(server: &dyn Overseen, key: &KeyView, at_most: usize) -> Vec<Labeled<Lock>> {
+pub(super) fn holds(server: &dyn ServerAdmin, key: &KeyView, at_most: usize) -> Vec<Labeled<Lock>> {
     let mut holds: Vec<_> = key.holds.iter().take(at_most).map(|it| shared_view(server, key, it)).collect();
     if let Some(sharing) = holds.last_mut().and_then(|last| last.sharing.as_mut()) {
         sharing.has_more = key.holds.len() > at_most;
@@ -65,7 +69,7 @@ pub(super) fn holds(server: &dyn Overseen, key: &KeyView, at_most: usize) -> Vec
 }
 
 /// Returns the selected holds and waiters of `key`, or `None` if it has neither.
-pub(super) fn details(server: &dyn Overseen, key: KeyRef<'_>, selection: Selection) -> Option<KeyDetails> {
+pub(super) fn details(server: &dyn ServerAdmin, key: KeyRef<'_>, selection: Selection) -> Option<KeyDetails> {
     let found = server.describe(key, Selection { holds: selection.holds + 1, ..selection })?;
     let queue: Vec<_> = (found.waiters.iter())
         .map(|((waiter, label), limit)| Labeled {
@@ -92,7 +96,7 @@ pub(super) fn details(server: &dyn Overseen, key: KeyRef<'_>, selection: Selecti
     })))
 }
 
-fn waiter_view(server: &dyn Overseen, waiter: &WaiterView) -> Waiter {
+fn waiter_view(server: &dyn ServerAdmin, waiter: &WaiterView) -> Waiter {
     Waiter {
         connection: waiter.connection.value(),
         peer: peer_of(server, waiter.connection),
@@ -162,11 +166,11 @@ pub(super) fn status(overview: &Overview, node: Option<NodeView>, certificate_en
     }
 }
 
-pub(super) fn peer_of(server: &dyn Overseen, id: ConnectionId) -> Option<String> {
+pub(super) fn peer_of(server: &dyn ServerAdmin, id: ConnectionId) -> Option<String> {
     server.addresses().of(id).map(|address| address.to_string())
 }
 
-fn via_of(server: &dyn Overseen, id: ConnectionId) -> Option<String> {
+fn via_of(server: &dyn ServerAdmin, id: ConnectionId) -> Option<String> {
     let name = match server.addresses().via(id)? {
         Via::Gateway => "http",
         Via::Follower => "follower",

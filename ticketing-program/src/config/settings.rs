@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use ticketing_host::server::{Earlier, ServerConfig};
+use ticketing_host::server::{RecoveredHolds, ServerConfig};
 use ticketing_proto::id::Token;
 use ticketing_proto::limits::{DEFAULT_PORT, Limits, MAX_LEASE};
-use ticketing_proto::lock::{Checkpoints, Left, TokenRange};
+use ticketing_proto::lock::{Checkpoints, ShutdownState, TokenRange};
 use ticketing_proto::server::{Wire, Wires};
 use tracing::{Level, error, info, warn};
 
@@ -381,8 +381,8 @@ impl Settings {
                 }
                 let longest = dir.earlier_leases();
                 let earlier = match dir.holds() {
-                    Some(holds) => Earlier::Known { longest, holds },
-                    None => Earlier::Unknown(longest),
+                    Some(holds) => RecoveredHolds::Known { longest, holds },
+                    None => RecoveredHolds::Unknown(longest),
                 };
                 let last = dir.reserve(first).map_err(|error| {
                     Failure::new(SYSTEM, format_args!("failed to reserve tokens: {error}"))
@@ -442,7 +442,7 @@ impl Life {
     }
 
     /// Like [`finish`](Self::finish), but logs the error instead of returning it.
-    pub fn end(self, left: impl FnOnce() -> Option<Left>) {
+    pub fn end(self, left: impl FnOnce() -> Option<ShutdownState>) {
         if let Err(failure) = self.finish(left) {
             error!("{}", failure.message);
         }
@@ -453,7 +453,7 @@ impl Life {
     /// # Errors
     /// Fails with [`SYSTEM`] if the state directory cannot be written. Also fails if `left` returns `None`
     /// because the server is still running. The next start is safe in both cases, but may have to wait.
-    pub fn finish(self, left: impl FnOnce() -> Option<Left>) -> Result<(), Failure> {
+    pub fn finish(self, left: impl FnOnce() -> Option<ShutdownState>) -> Result<(), Failure> {
         self.finish_with(|_| left())
     }
 
@@ -461,7 +461,7 @@ impl Life {
     #[doc(hidden)]
     pub fn finish_with(
         self,
-        left: impl FnOnce(&mut dyn FnMut(&[u8])) -> Option<Left>,
+        left: impl FnOnce(&mut dyn FnMut(&[u8])) -> Option<ShutdownState>,
     ) -> Result<(), Failure> {
         const FAILED: &str = "failed to persist the state at shutdown";
         let Some(dir) = self.0 else { return Ok(()) };

@@ -43,7 +43,7 @@ fn quarantine_survives_crashes_and_shrinks_at_a_clean_shutdown() {
     drop(state);
     let mut state = StateDir::open(dir.path()).expect("reopened after a crash during the quarantine");
     assert_eq!(state.earlier_leases(), secs(30));
-    state.end(&Left { longest: Duration::from_millis(2001), holds: None }).expect("recorded");
+    state.end(&ShutdownState { longest: Duration::from_millis(2001), holds: None }).expect("recorded");
     // A late write, such as one from the token reservation thread, must not change the state.
     assert!(state.reserve_tokens().is_err() && state.record_leases(secs(1)).is_err());
     drop(state);
@@ -61,7 +61,7 @@ fn saved_holds_are_restored_only_by_the_next_run() {
     Holds::new(Token::new(7).expect("not 0"), [1, 2]).write(&mut written);
     let mut state = open();
     state.reserve(1).expect("reserved");
-    state.end(&Left { longest: secs(9), holds: Some(written) }).expect("recorded");
+    state.end(&ShutdownState { longest: secs(9), holds: Some(written) }).expect("recorded");
     drop(state);
     assert_eq!(open().holds().map(|holds| holds.last_given()), Some(6));
     let mut state = open();
@@ -92,7 +92,7 @@ fn extended_holds_are_saved_in_a_private_file() {
     let mut state = StateDir::open(dir.path()).expect("opened");
     state.reserve(1).expect("reserved");
     fs::write(dir.path().join(TEMPORARY), "left by a failed write").expect("written");
-    state.end(&Left { longest: secs(9), holds: Some(saved.clone()) }).expect("recorded");
+    state.end(&ShutdownState { longest: secs(9), holds: Some(saved.clone()) }).expect("recorded");
     drop(state);
     assert_eq!(fs::metadata(dir.path().join(HOLDS)).expect("saved").mode() & 0o077, 0);
     StateDir::open(dir.path()).expect("opened").holds().expect("saved holds").write(&mut restored);
@@ -320,7 +320,7 @@ fn no_write_fault_repeats_a_token_or_forgets_a_lease() {
 fn write_errors_propagate_through_the_record_trait() {
     let dir = tempfile::tempdir().expect("a directory");
     let state = Arc::new(Mutex::new(StateDir::open(dir.path()).expect("a fresh directory")));
-    let record: Arc<Mutex<dyn Record>> = state;
+    let record: Arc<Mutex<dyn StateStore>> = state;
     fs::create_dir(dir.path().join(TEMPORARY)).expect("something in the way");
     assert!(record.lock().expect("no panic").reserve_tokens().is_err());
 }

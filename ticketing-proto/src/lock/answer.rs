@@ -64,7 +64,7 @@ pub enum Outcome {
 
 /// The kind of request that an [`Answer`] completes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Asked {
+pub enum RequestKind {
     /// An acquire that did not queue.
     Acquire,
     /// An acquire that was queued.
@@ -79,7 +79,7 @@ pub struct Answer {
     /// The requesting connection.
     pub connection: ConnectionId,
     /// The kind of request.
-    pub asked: Asked,
+    pub asked: RequestKind,
     /// The request's id.
     pub id: u64,
     /// The request's key, or the first key of a set.

@@ -20,8 +20,8 @@ use super::operation::{Caller, Cancelled, Completion, Detail, Operation, Operati
 use super::results::{Pending, Reply, Results};
 use super::table::{LockStatistics, Table, TableConfig, Usage};
 use super::{
-    Acquire, Answer, Asked, CheckpointError, Checkpoints, Durability, GateUsage, Grant, HoldView, Keys,
-    Listing, LostHold, Notice, Outcome, Oversight, Receipt, Release, ReservedView, WaiterView,
+    Acquire, Answer, CheckpointError, Checkpoints, Durability, GateUsage, Grant, HoldView, Keys, Listing,
+    LockAdmin, LostHold, Notice, Outcome, Receipt, Release, RequestKind, ReservedView, WaiterView,
 };
 use crate::checkpoint::Checkpoint;
 use crate::id::{ConnectionId, Token};
@@ -270,14 +270,14 @@ impl Leader {
         &mut self,
         now: Instant,
         (connection, id): (ConnectionId, u64),
-        asked: Asked,
+        asked: RequestKind,
         (key, is_set): (KeyRef<'_>, bool),
         outcome: Outcome,
     ) -> Option<Outcome> {
         if !answer_needs_commit(asked, outcome) {
             return Some(outcome);
         }
-        if asked == Asked::Acquire {
+        if asked == RequestKind::Acquire {
             self.backlog.count(now, self.entry);
         }
         self.collect();
@@ -287,8 +287,8 @@ impl Leader {
 }
 
 /// Like [`needs_commit`], for the base protocols.
-const fn answer_needs_commit(asked: Asked, outcome: Outcome) -> bool {
-    matches!(asked, Asked::Release) || matches!(outcome, Outcome::Granted(_))
+const fn answer_needs_commit(asked: RequestKind, outcome: Outcome) -> bool {
+    matches!(asked, RequestKind::Release) || matches!(outcome, Outcome::Granted(_))
 }
 
 /// Returns whether a result states that a hold does or does not exist, which only a current leader can know.
@@ -332,7 +332,13 @@ impl Locks for Leader {
             return None;
         }
         let outcome = self.table.acquire(now, acquire, key)?;
-        self.withhold_if_needed(now, (acquire.connection, acquire.id), Asked::Acquire, (key, false), outcome)
+        self.withhold_if_needed(
+            now,
+            (acquire.connection, acquire.id),
+            RequestKind::Acquire,
+            (key, false),
+            outcome,
+        )
     }
 
     /// Releases `key`. Even `NotHeld` is withheld until leadership is confirmed (`CL-12`).
@@ -341,7 +347,13 @@ impl Locks for Leader {
             self.resume_before_release(now, release.connection, &[key]);
         }
         let outcome = self.table.release(now, release, key)?;
-        self.withhold_if_needed(now, (release.connection, release.id), Asked::Release, (key, false), outcome)
+        self.withhold_if_needed(
+            now,
+            (release.connection, release.id),
+            RequestKind::Release,
+            (key, false),
+            outcome,
+        )
     }
 
     fn acquire_set(&mut self, now: Instant, acquire: Acquire, keys: &Keys<'_>) -> Option<Outcome> {
@@ -353,7 +365,7 @@ impl Locks for Leader {
         self.withhold_if_needed(
             now,
             (acquire.connection, acquire.id),
-            Asked::Acquire,
+            RequestKind::Acquire,
             (keys.as_slice()[0], true),
             outcome,
         )
@@ -367,7 +379,7 @@ impl Locks for Leader {
         self.withhold_if_needed(
             now,
             (release.connection, release.id),
-            Asked::Release,
+            RequestKind::Release,
             (keys.as_slice()[0], true),
             outcome,
         )
@@ -379,7 +391,13 @@ impl Locks for Leader {
             return None;
         }
         let outcome = self.table.acquire_once(now, acquire, key)?;
-        self.withhold_if_needed(now, (acquire.connection, acquire.id), Asked::Acquire, (key, false), outcome)
+        self.withhold_if_needed(
+            now,
+            (acquire.connection, acquire.id),
+            RequestKind::Acquire,
+            (key, false),
+            outcome,
+        )
     }
 
     fn supports_extension(&self) -> bool {
@@ -558,7 +576,7 @@ impl Locks for Leader {
 }
 
 /// Views and breaks run ahead of the log. A node that is not the leader reports no holds.
-impl Oversight for Leader {
+impl LockAdmin for Leader {
     fn remember_holders(&mut self) {
         self.table.remember_holders();
     }

@@ -14,7 +14,7 @@ use crate::time::Instant;
 
 /// The lock state to persist when a server stops (`FI-8`).
 #[derive(Clone, PartialEq, Eq)]
-pub struct Left {
+pub struct ShutdownState {
     /// The longest remaining lease.
     pub longest: Duration,
     /// The [encoded](super::Holds::write) holds, with their remaining leases rounded up to whole seconds.
@@ -24,10 +24,13 @@ pub struct Left {
     pub holds: Option<Vec<u8>>,
 }
 
-impl Debug for Left {
+impl Debug for ShutdownState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let holds_len = self.holds.as_ref().map(Vec::len);
-        f.debug_struct("Left").field("longest", &self.longest).field("holds_len", &holds_len).finish()
+        f.debug_struct("ShutdownState")
+            .field("longest", &self.longest)
+            .field("holds_len", &holds_len)
+            .finish()
     }
 }
 
@@ -237,16 +240,16 @@ pub trait Locks: Debug {
     ///
     /// An in-memory table reports all live holds, in linear time. The default implementation reports none.
     #[must_use]
-    fn left(&self, now: Instant) -> Left {
+    fn left(&self, now: Instant) -> ShutdownState {
         let _ = now;
-        Left { longest: Duration::ZERO, holds: None }
+        ShutdownState { longest: Duration::ZERO, holds: None }
     }
 
     /// Like [`left`](Self::left), but passes the start of the holds to `spill` in chunks and returns only the
     /// rest, so that they are never in memory as a whole.
     #[doc(hidden)]
     #[must_use]
-    fn spill_left(&self, now: Instant, spill: &mut dyn FnMut(&[u8])) -> Left {
+    fn spill_left(&self, now: Instant, spill: &mut dyn FnMut(&[u8])) -> ShutdownState {
         let _ = spill;
         self.left(now)
     }

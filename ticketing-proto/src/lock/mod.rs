@@ -1,6 +1,6 @@
 //! The lock table: holds, wait queues, expiry and admission limits (`OP`, `EX`, `AD`).
 //!
-//! Servers use it through [`Locks`], and the admin API through [`Oversight`]. It is independent of the
+//! Servers use it through [`Locks`], and the admin API through [`LockAdmin`]. It is independent of the
 //! protocol encoding and refers to connections only by ID.
 //!
 //! # Layers
@@ -94,6 +94,7 @@
 //! only when every earlier change is durable (`CP-3`). A [`Leader`] waits for the next commit, and a standalone
 //! [`Table`] until its host has [stored](crate::server::Hub::poll_store) the changes.
 
+mod admin;
 mod admission;
 mod answer;
 mod apply;
@@ -119,7 +120,6 @@ mod locks;
 mod memory;
 mod notice;
 mod operation;
-mod oversight;
 mod record;
 mod request;
 mod results;
@@ -135,8 +135,11 @@ mod waiting;
 mod watchers;
 
 pub use crate::key::{InvalidKeys, Keys, MAX_KEYS};
+pub use admin::{
+    CheckpointError, Durability, HoldView, Listing, LockAdmin, LostHold, Receipt, ReservedView, WaiterView,
+};
 pub use admission::GateUsage;
-pub use answer::{Acquire, Answer, Asked, Grant, Outcome, Release};
+pub use answer::{Acquire, Answer, Grant, Outcome, Release, RequestKind};
 pub use change::Change;
 pub use checkpoints::{Checkpoints, DEFAULT_MAX_CHECKPOINTS};
 pub use command::{Command, Effect};
@@ -148,14 +151,11 @@ pub use holds::{Hold, Holds};
 pub use journal::Journal;
 pub use leader::Leader;
 pub use leases::Inheritance;
-pub use locks::{Left, Locks};
+pub use locks::{Locks, ShutdownState};
 #[doc(hidden)]
 pub use memory::{MemoryGate, Work};
 pub use notice::{Event, Notice};
 pub use operation::{Caller, Cancelled, Completion, Detail, Operation, OperationKind, Resumable, Status};
-pub use oversight::{
-    CheckpointError, Durability, HoldView, Listing, LostHold, Oversight, Receipt, ReservedView, WaiterView,
-};
 pub use table::{LockStatistics, RESUME_PERIOD, Table, TableConfig, Usage};
 pub use tokens::TokenRange;
 pub use tombstones::{FINISHED_RETENTION, MAX_REPLICATED_FINISHED};

@@ -32,7 +32,7 @@ use super::history::{Ending, Notable};
 use super::index::HashHints;
 use super::journal::Journal;
 use super::leases::{Inheritance, Leases};
-use super::locks::{Left, Locks, unavailable};
+use super::locks::{Locks, ShutdownState, unavailable};
 use super::memory::MemoryGate;
 use super::operation::{Caller, Completion, Detail, Operation, Status};
 use super::record::KeyId;
@@ -141,7 +141,7 @@ pub struct Table<J = ()> {
 pub struct LockStatistics {
     /// Holds whose lease expired.
     pub expired: u64,
-    /// Holds that an operator has [broken](super::Oversight::break_hold).
+    /// Holds that an operator has [broken](super::LockAdmin::break_hold).
     pub broken: u64,
     /// Wait times of acquires that queued and were granted.
     pub waits: Histogram,
@@ -526,11 +526,11 @@ impl<J: Journal> Locks for Table<J> {
         core::mem::take(&mut self.history.events)
     }
 
-    fn left(&self, now: Instant) -> Left {
+    fn left(&self, now: Instant) -> ShutdownState {
         self.remaining(now, None)
     }
 
-    fn spill_left(&self, now: Instant, spill: &mut dyn FnMut(&[u8])) -> Left {
+    fn spill_left(&self, now: Instant, spill: &mut dyn FnMut(&[u8])) -> ShutdownState {
         self.remaining(now, Some(spill))
     }
 

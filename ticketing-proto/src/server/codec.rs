@@ -12,7 +12,7 @@ use super::extended::{self, Session};
 use super::peers::Deferred;
 use super::wires::{Wire, Wires};
 use super::{t2, text, v3};
-use crate::lock::Asked;
+use crate::lock::RequestKind;
 use crate::wire::auth::NONCE_LEN;
 use crate::wire::extended::{Decoder, Features, Reason};
 use crate::wire::v3::{Place, WELCOME};
@@ -184,7 +184,7 @@ impl Protocol {
         let why = wire_role.refusal().unwrap_or(Refusal::NoLeader);
         match self {
             Self::Text | Self::T2 => {}
-            Self::V3 => v3::Requests::refuse(&Refused { why, asked: Asked::Waiter, id, key: &[] }, out),
+            Self::V3 => v3::Requests::refuse(&Refused { why, asked: RequestKind::Waiter, id, key: &[] }, out),
             Self::Extended => extended::redirect(id, wire_role).encode(out),
         }
     }

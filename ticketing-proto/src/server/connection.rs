@@ -13,7 +13,7 @@ use super::stats::Refusals;
 use super::wires::{Wire, Wires};
 use crate::id::ConnectionId;
 use crate::limits::{HANDSHAKE_TIMEOUT, LeaseSecs, WRITE_STALL_TIMEOUT};
-use crate::lock::{Answer, Asked, Outcome};
+use crate::lock::{Answer, Outcome, RequestKind};
 use crate::time::Instant;
 use crate::tls::{Channel, End, Opening, ServerTls};
 
@@ -442,7 +442,7 @@ impl Connection {
         if grant.is_some() {
             self.liveness.stop_withholding();
         }
-        let is_waiters_grant = asked == Asked::Waiter && grant.is_some();
+        let is_waiters_grant = asked == RequestKind::Waiter && grant.is_some();
         let is_answering = match &self.phase {
             Phase::Flushing { answering, .. } => *answering && !(is_waiters_grant && self.peer_ended),
             _ => false,

@@ -10,7 +10,7 @@ use super::extended::Session;
 use super::outbox::{FrameWriter, Kind, Outbox, Withdrawn};
 use super::peers::Deferred;
 use crate::limits::{MAX_OWED, SMALL_MAX_OWED};
-use crate::lock::{Asked, Grant};
+use crate::lock::{Grant, RequestKind};
 
 /// A connection's outbox, with counts of unanswered requests and undelivered replies.
 #[derive(Default, Debug)]
@@ -45,9 +45,9 @@ impl Delivery {
     }
 
     /// Counts a request whose reply is deferred.
-    pub(super) const fn defer(&mut self, asked: Asked) {
+    pub(super) const fn defer(&mut self, asked: RequestKind) {
         self.unanswered = self.unanswered.saturating_add(1);
-        if matches!(asked, Asked::Release) {
+        if matches!(asked, RequestKind::Release) {
             self.releases = self.releases.saturating_add(1);
         }
     }
@@ -61,9 +61,9 @@ impl Delivery {
     }
 
     /// Begins the reply to a deferred request. The caller appends the bytes.
-    pub(super) fn begin_answer(&mut self, asked: Asked, grant: Option<Grant>) -> FrameWriter<'_> {
+    pub(super) fn begin_answer(&mut self, asked: RequestKind, grant: Option<Grant>) -> FrameWriter<'_> {
         self.unanswered = self.unanswered.saturating_sub(1);
-        self.releases = self.releases.saturating_sub(u32::from(asked == Asked::Release));
+        self.releases = self.releases.saturating_sub(u32::from(asked == RequestKind::Release));
         self.begin_immediate_answer(asked, grant)
     }
 
@@ -72,7 +72,7 @@ impl Delivery {
     pub(super) fn begin_deferred(
         &mut self,
         result: &Deferred,
-        asked: Asked,
+        asked: RequestKind,
         grant: Option<Grant>,
     ) -> FrameWriter<'_> {
         if result.is_counted() {
@@ -84,21 +84,25 @@ impl Delivery {
 
     /// Begins an immediate reply.
     #[inline]
-    pub(super) fn begin_immediate_answer(&mut self, asked: Asked, grant: Option<Grant>) -> FrameWriter<'_> {
+    pub(super) fn begin_immediate_answer(
+        &mut self,
+        asked: RequestKind,
+        grant: Option<Grant>,
+    ) -> FrameWriter<'_> {
         let kind = match asked {
-            Asked::Acquire => Kind::Acquire,
-            Asked::Waiter => Kind::Waiter,
-            Asked::Release => Kind::Other,
+            RequestKind::Acquire => Kind::Acquire,
+            RequestKind::Waiter => Kind::Waiter,
+            RequestKind::Release => Kind::Other,
         };
         self.outbox.begin(kind, grant)
     }
 
     /// Accounts for a reply that cannot be delivered.
-    pub(super) fn drop_answer(&mut self, asked: Asked, grant: Option<Grant>) {
+    pub(super) fn drop_answer(&mut self, asked: RequestKind, grant: Option<Grant>) {
         self.unanswered = self.unanswered.saturating_sub(1);
-        self.releases = self.releases.saturating_sub(u32::from(asked == Asked::Release));
+        self.releases = self.releases.saturating_sub(u32::from(asked == RequestKind::Release));
         self.undelivered.extend(grant);
-        self.finish(u32::from(asked != Asked::Release));
+        self.finish(u32::from(asked != RequestKind::Release));
     }
 
     /// Accounts for `count` removed waiters, which get no reply.
@@ -252,7 +256,7 @@ impl<'a, C: Codec> Answers<'a, C> {
     }
 
     /// Defers the reply to the current request.
-    pub(super) const fn defer(&mut self, asked: Asked) {
+    pub(super) const fn defer(&mut self, asked: RequestKind) {
         self.delivery.defer(asked);
     }
 
@@ -264,7 +268,7 @@ impl<'a, C: Codec> Answers<'a, C> {
     }
 
     /// Rejects the current request.
-    pub(super) fn refuse(&mut self, asked: Asked, id: u64, key: &[u8], why: Refusal) {
+    pub(super) fn refuse(&mut self, asked: RequestKind, id: u64, key: &[u8], why: Refusal) {
         self.delivery.push_frame(|out| C::refuse(&Refused { why, asked, id, key }, out));
     }
 

@@ -8,7 +8,7 @@ use super::close::CloseReason;
 use super::role::Role;
 use crate::key::KeyRef;
 use crate::limits::LeaseSecs;
-use crate::lock::{Answer, Asked, Grant, Keys, Outcome};
+use crate::lock::{Answer, Grant, Keys, Outcome, RequestKind};
 use crate::wire::{Reason, is_address};
 
 /// Decodes the requests and encodes the replies of one protocol variant.
@@ -100,7 +100,7 @@ pub(super) enum Request<'a, S> {
 /// The result of a request.
 #[derive(Clone, Copy)]
 pub(super) struct Answered<'a> {
-    pub(super) asked: Asked,
+    pub(super) asked: RequestKind,
     pub(super) id: u64,
     /// The key, or the first key of a set.
     pub(super) key: KeyRef<'a>,
@@ -125,7 +125,7 @@ pub(super) const fn revocable(outcome: Outcome) -> Option<Grant> {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Refused<'a> {
     pub(super) why: Refusal,
-    pub(super) asked: Asked,
+    pub(super) asked: RequestKind,
     pub(super) id: u64,
     /// The key bytes as received, which may be invalid.
     pub(super) key: &'a [u8],

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::credentials::Credential;
 use super::exchange::{Notice, WireRole};
 use crate::checkpoint::Checkpoint;
-use crate::lock::{self, Asked, Detail, Grant, Horizon, OperationKind, Status};
+use crate::lock::{self, Detail, Grant, Horizon, OperationKind, RequestKind, Status};
 use crate::sharing::KeyState;
 use crate::wire::extended::{Cancelled, Decoder, Reason, Reply, encode_blocked, encode_holders, encode_job};
 use crate::wire::{self, FromClient, is_address};
@@ -57,11 +57,11 @@ impl Stamp {
 
 /// Returns how delivery accounts for an operation. Renewals and cancels share the back-pressure of releases.
 #[inline]
-pub(super) const fn asked(kind: OperationKind) -> Asked {
+pub(super) const fn asked(kind: OperationKind) -> RequestKind {
     match kind {
-        OperationKind::Acquire => Asked::Acquire,
-        OperationKind::Waiter => Asked::Waiter,
-        _ => Asked::Release,
+        OperationKind::Acquire => RequestKind::Acquire,
+        OperationKind::Waiter => RequestKind::Waiter,
+        _ => RequestKind::Release,
     }
 }
 

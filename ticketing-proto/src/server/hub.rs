@@ -23,7 +23,7 @@ use crate::id::{ConnectionId, Token};
 use crate::label::Label;
 use crate::limits::{Limits, ZeroLimit};
 use crate::lock::history::Notable;
-use crate::lock::{Asked, Completion, Locks, MemoryGate, Notice, Table};
+use crate::lock::{Completion, Locks, MemoryGate, Notice, RequestKind, Table};
 use crate::time::Instant;
 use crate::tls::ServerTls;
 use crate::wire::auth::NONCE_LEN;
@@ -686,7 +686,7 @@ fn store_reply<L: Locks>(
             statistics.grants_taken_back += 1;
             locks.take_back(now, grant);
         }
-        locks.answered(usize::from(asked != Asked::Release));
+        locks.answered(usize::from(asked != RequestKind::Release));
     }
 }
 

@@ -6,7 +6,7 @@ use core::ops::Bound;
 
 use super::{exchange, extended};
 use crate::id::ConnectionId;
-use crate::lock::{Answer, Asked, Completion, Detail, Grant, Locks, OperationKind, Status};
+use crate::lock::{Answer, Completion, Detail, Grant, Locks, OperationKind, RequestKind, Status};
 
 /// The deferred result of a request.
 #[derive(PartialEq, Eq, Debug)]
@@ -63,10 +63,10 @@ impl Deferred {
 
     /// Returns the kind of request, and the grant to revoke if the reply is not delivered.
     #[inline]
-    pub(super) const fn accounting(&self) -> (Asked, Option<Grant>) {
+    pub(super) const fn accounting(&self) -> (RequestKind, Option<Grant>) {
         match self {
             Self::Base(answer) => (answer.asked, exchange::revocable(answer.outcome)),
-            Self::Extended(Completion { status: Status::Queued(_), .. }, _) => (Asked::Release, None),
+            Self::Extended(Completion { status: Status::Queued(_), .. }, _) => (RequestKind::Release, None),
             Self::Extended(completion, _) => {
                 (extended::asked(completion.kind), extended::revocable(&completion.status))
             }
@@ -288,13 +288,13 @@ impl ReplySlab {
 mod tests {
     use super::*;
     use crate::key::Key;
-    use crate::lock::{Asked, Outcome};
+    use crate::lock::{Outcome, RequestKind};
     use alloc::vec;
 
     fn answer(connection: u64, id: u64) -> Deferred {
         Deferred::Base(Answer {
             connection: ConnectionId::new(connection),
-            asked: Asked::Waiter,
+            asked: RequestKind::Waiter,
             id,
             key: Key::new(b"k").unwrap(),
             is_set: false,

@@ -6,7 +6,7 @@ use super::exchange::Refusal;
 use super::wires::Wire;
 use crate::histogram::Histogram;
 use crate::limits::LeaseSecs;
-use crate::lock::{Asked, Cancelled, LockStatistics, OperationKind, Outcome, Status};
+use crate::lock::{Cancelled, LockStatistics, OperationKind, Outcome, RequestKind, Status};
 use crate::wire::{Reason, extended};
 
 /// Cumulative server statistics.
@@ -36,7 +36,7 @@ pub struct Statistics {
     pub grants_taken_back: u64,
     /// Holds whose lease expired. The count can lag by a few seconds (`EX-2`).
     pub expired: u64,
-    /// Holds that an operator has [broken](crate::lock::Oversight::break_hold).
+    /// Holds that an operator has [broken](crate::lock::LockAdmin::break_hold).
     pub broken: u64,
     /// Wait times of acquires that queued and were granted.
     pub waits: Histogram,
@@ -251,9 +251,9 @@ impl Statistics {
 
     /// Counts the result of a base-protocol request.
     #[inline]
-    pub(super) const fn count(&mut self, asked: Asked, outcome: Outcome) {
+    pub(super) const fn count(&mut self, asked: RequestKind, outcome: Outcome) {
         let count = match (outcome, asked) {
-            (Outcome::Granted(_), Asked::Waiter) => &mut self.granted_waiters,
+            (Outcome::Granted(_), RequestKind::Waiter) => &mut self.granted_waiters,
             (Outcome::Granted(_), _) => &mut self.granted_at_once,
             (Outcome::TimedOut, _) => &mut self.timed_out,
             (Outcome::Busy, _) => &mut self.busy,

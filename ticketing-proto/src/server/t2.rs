@@ -19,7 +19,7 @@ use super::close::CloseReason;
 use super::exchange::{Answered, Codec, Notice, Refusal, Refused, Request};
 use super::text;
 use crate::limits::LeaseSecs;
-use crate::lock::Asked;
+use crate::lock::RequestKind;
 use crate::wire::t2::{self, FromClient};
 use crate::wire::{self, Decoder, Reason};
 
@@ -51,7 +51,7 @@ impl Codec for Requests {
             Ok(t2::Request::Acquire(t2::Acquire { lease, owner: id, key, .. })) if lease > self.max_lease => {
                 let why = Refusal::LongLease(lease);
                 let key = key.as_bytes();
-                Request::Refused(Refused { why, asked: Asked::Acquire, id, key })
+                Request::Refused(Refused { why, asked: RequestKind::Acquire, id, key })
             }
             Ok(t2::Request::Acquire(t2::Acquire { wait, lease, owner: id, key })) => {
                 let wait = (wait > 0).then(|| Duration::from_secs(wait.into()));
@@ -62,7 +62,7 @@ impl Codec for Requests {
             }
             Err(t2::Refused { is_acquire, id, key, fault }) => {
                 let why = if fault.is_some() { Refusal::BadKey } else { Refusal::BadLease };
-                let asked = if is_acquire { Asked::Acquire } else { Asked::Release };
+                let asked = if is_acquire { RequestKind::Acquire } else { RequestKind::Release };
                 Request::Refused(Refused { why, asked, id, key })
             }
         }))
@@ -84,8 +84,8 @@ impl Codec for Requests {
     fn refuse(refused: &Refused<'_>, out: &mut Vec<u8>) {
         let &Refused { asked, id, key, .. } = refused;
         match asked {
-            Asked::Release => wire::not_held(id, key, out),
-            Asked::Acquire | Asked::Waiter => wire::timed_out(id, key, out),
+            RequestKind::Release => wire::not_held(id, key, out),
+            RequestKind::Acquire | RequestKind::Waiter => wire::timed_out(id, key, out),
         }
     }
 }

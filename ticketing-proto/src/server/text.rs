@@ -6,7 +6,7 @@ use core::convert::Infallible;
 use super::close::CloseReason;
 use super::credentials::{Credential, Keyring};
 use super::exchange::{Answered, Codec, Notice, Refusal, Refused, Request};
-use crate::lock::{Asked, Outcome};
+use crate::lock::{Outcome, RequestKind};
 use crate::wire::auth::{self, LineDecoder, NONCE_LEN, TEXT_LEN, Verdict};
 use crate::wire::extended::{self, Features};
 use crate::wire::{self, Decoder, FromClient, Reason, Reply};
@@ -69,7 +69,7 @@ impl Handshake {
         }
         self.selected = selected;
         let credential =
-            keyring.select(&mut |secret| auth::judge(secret, &self.nonce, response) == Verdict::Accepted);
+            keyring.select(&mut |secret| auth::verify(secret, &self.nonce, response) == Verdict::Accepted);
         credential.cloned().map(Some).ok_or(CloseReason::AuthFailed)
     }
 }
@@ -111,7 +111,7 @@ impl Codec for Requests {
                     wire::RequestError::BadKey(_) => Refusal::BadKey,
                 };
                 // The `E` reply identifies no request, so these fields are placeholders.
-                Ok(Some(Request::Refused(Refused { why, asked: Asked::Acquire, id: 0, key: &[] })))
+                Ok(Some(Request::Refused(Refused { why, asked: RequestKind::Acquire, id: 0, key: &[] })))
             }
         }
     }
@@ -142,8 +142,8 @@ impl Codec for Requests {
         if refused.why == Refusal::Forbidden {
             // An `E` names no request, so a client would report all its pending acquires as indeterminate.
             match refused.asked {
-                Asked::Release => wire::not_held(refused.id, refused.key, out),
-                Asked::Acquire | Asked::Waiter => wire::busy(refused.id, refused.key, out),
+                RequestKind::Release => wire::not_held(refused.id, refused.key, out),
+                RequestKind::Acquire | RequestKind::Waiter => wire::busy(refused.id, refused.key, out),
             }
         } else if let Some(reason) = refused.why.reason() {
             Reply::Error(reason).encode(out);

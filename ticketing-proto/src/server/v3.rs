@@ -20,7 +20,7 @@ use super::credentials::{Credential, Keyring};
 use super::exchange::{Answered, Codec, Notice, Refusal, Refused, Request};
 use super::text::TLS_HANDSHAKE;
 use crate::limits::Wait;
-use crate::lock::{Asked, Keys, Outcome};
+use crate::lock::{Keys, Outcome, RequestKind};
 use crate::wire::Reason;
 use crate::wire::auth::NONCE_LEN;
 use crate::wire::v3::{self, Decoder, ErrorCode, Greeting, NO_SLOT, PROOF_LEN, Place, REJECTION, Reply};
@@ -168,7 +168,7 @@ impl Codec for Requests {
 
 /// Builds a rejection. A V3 error needs only the request ID.
 const fn refused<'a>(id: u64, why: Refusal) -> Request<'a, Keys<'a>> {
-    Request::Refused(Refused { why, asked: Asked::Acquire, id, key: &[] })
+    Request::Refused(Refused { why, asked: RequestKind::Acquire, id, key: &[] })
 }
 
 /// Returns whether V3 sends `notice` as a final frame.

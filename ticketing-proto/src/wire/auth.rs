@@ -100,7 +100,7 @@ pub enum Verdict {
 
 /// Verifies a response line, without its LF, in constant time (`AU-4`, `AU-5`).
 #[must_use]
-pub fn judge(secret: &Secret, nonce_text: &[u8], line: &[u8]) -> Verdict {
+pub fn verify(secret: &Secret, nonce_text: &[u8], line: &[u8]) -> Verdict {
     if !is_response(line) {
         Verdict::Malformed
     } else if secret.is_empty() || bool::from(respond(secret, nonce_text).as_slice().ct_eq(line)) {

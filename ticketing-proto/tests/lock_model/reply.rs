@@ -2,7 +2,7 @@
 
 use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::Key;
-use ticketing_proto::lock::{self, Acquire, Asked, Outcome};
+use ticketing_proto::lock::{self, Acquire, Outcome, RequestKind};
 
 /// The `Locks` method that an acquire uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -55,7 +55,7 @@ impl Answer {
 
     pub(crate) fn of(answer: lock::Answer) -> Self {
         let lock::Answer { connection, asked, id, key, is_set, outcome } = answer;
-        assert_eq!(asked, Asked::Waiter);
+        assert_eq!(asked, RequestKind::Waiter);
         Self { connection, id, key, is_set, reply: Reply::of(Some(outcome)) }
     }
 }

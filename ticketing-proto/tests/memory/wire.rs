@@ -1,7 +1,7 @@
 //! Checks that encoding and decoding frames does not allocate.
 
 use ticketing_proto::key::KeyRef;
-use ticketing_proto::wire::auth::{LineDecoder, Secret, judge, nonce_text, respond};
+use ticketing_proto::wire::auth::{LineDecoder, Secret, nonce_text, respond, verify};
 use ticketing_proto::wire::{Decoder, FromClient, FromServer, Reply, Request};
 
 use super::counting;
@@ -72,7 +72,7 @@ fn a_handshake_is_verified_without_an_allocation() {
         let mut decoder = LineDecoder::new();
         for mut piece in response.chunks(5).chain([&b"\n"[..]]) {
             if let Ok(Some(line)) = decoder.next(&mut piece) {
-                std::hint::black_box(judge(&secret, &nonce, line));
+                std::hint::black_box(verify(&secret, &nonce, line));
             }
         }
     });

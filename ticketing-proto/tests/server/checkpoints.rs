@@ -7,7 +7,7 @@ use ticketing_proto::key::KeyRef;
 use ticketing_proto::label::Label;
 use ticketing_proto::limits::Limits;
 use ticketing_proto::lock::{
-    CheckpointError, Checkpoints, Durability, Format, Holds, Inheritance, Leader, Listing, Locks, Oversight,
+    CheckpointError, Checkpoints, Durability, Format, Holds, Inheritance, Leader, Listing, LockAdmin, Locks,
     Table,
 };
 use ticketing_proto::server::{Credential, Credentials};
@@ -310,7 +310,7 @@ fn a_cluster_below_the_feature_level_logs_no_checkpoint() {
     assert!(rig.take(b).starts_with(b"sha256 Tkt-Ext_BF"));
 }
 
-fn listed<L: Locks + Oversight>(rig: &mut Rig<L>, after: Option<&str>, at_most: usize) -> (String, Listing) {
+fn listed<L: Locks + LockAdmin>(rig: &mut Rig<L>, after: Option<&str>, at_most: usize) -> (String, Listing) {
     let listing = rig.locks(|locks| locks.list_checkpoints(b"", after.map(key), at_most)).unwrap();
     let entries = listing.checkpoints.iter().map(|(key, it)| format!("{}={}", key.as_str(), it.number));
     (Vec::from_iter(entries).join(" "), listing)

@@ -6,7 +6,7 @@ use ticketing_proto::id::ConnectionId;
 use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::limits::Limits;
 use ticketing_proto::lock::{
-    Acquire, Answer, Asked, GateUsage, Grant, Keys, LockStatistics, Locks, Outcome, Release, Usage,
+    Acquire, Answer, GateUsage, Grant, Keys, LockStatistics, Locks, Outcome, Release, RequestKind, Usage,
 };
 use ticketing_proto::server::{CloseReason, Connection, Hub, NotReady, Role, TimeoutReason};
 use ticketing_proto::time::Instant;
@@ -134,7 +134,7 @@ impl Node {
         self.hub.locks().asked.len()
     }
 
-    pub(crate) fn answer(&mut self, peer: &mut Connection, asked: Asked, id: u64, outcome: Outcome) {
+    pub(crate) fn answer(&mut self, peer: &mut Connection, asked: RequestKind, id: u64, outcome: Outcome) {
         let key = Key::new(b"k").expect("a key");
         let answer = Answer { connection: peer.id(), asked, id, key, is_set: false, outcome };
         self.hub.with(START, |locks| locks.answers.push_back(answer));
@@ -197,9 +197,9 @@ fn deferred_replies_may_arrive_in_any_order() {
     node.receive(&mut peer, &[acquire(0, 5, 1, "k"), release(7, "k"), acquire(9, 5, 2, "k")].concat());
     assert_eq!(node.hub.locks().asked, [1, 7, 2].map(|id| (peer.id(), id)));
     assert_eq!(transmit(&mut peer), b"");
-    node.answer(&mut peer, Asked::Waiter, 2, granted(2));
-    node.answer(&mut peer, Asked::Release, 7, Outcome::Released);
-    node.answer(&mut peer, Asked::Acquire, 1, Outcome::TimedOut);
+    node.answer(&mut peer, RequestKind::Waiter, 2, granted(2));
+    node.answer(&mut peer, RequestKind::Release, 7, Outcome::Released);
+    node.answer(&mut peer, RequestKind::Acquire, 1, Outcome::TimedOut);
     assert_eq!(transmit(&mut peer), [acquired(2, 2, "k"), released(7, "k"), timed_out(1, "k")].concat());
     assert_eq!(node.revoked([peer]), [], "it was delivered");
 }
@@ -210,11 +210,11 @@ fn tr_10_deferred_replies_are_sent_after_eof() {
     let mut peer = node.login();
     node.receive(&mut peer, &[acquire(0, 5, 1, "k"), release(7, "k")].concat());
     node.hub.receive_eof(START, &mut peer);
-    node.answer(&mut peer, Asked::Acquire, 1, granted(1));
+    node.answer(&mut peer, RequestKind::Acquire, 1, granted(1));
     assert_eq!(transmit(&mut peer), acquired(1, 1, "k"));
     assert!(!peer.is_closed(), "the release is not answered");
     assert_eq!(peer.poll_timeout(), Some(START + secs(5)));
-    node.answer(&mut peer, Asked::Release, 7, Outcome::NotHeld);
+    node.answer(&mut peer, RequestKind::Release, 7, Outcome::NotHeld);
     assert_eq!(transmit(&mut peer), not_held(7, "k"));
     assert!(peer.is_closed());
     assert_eq!(node.revoked([peer]), []);
@@ -228,7 +228,7 @@ fn tr_10_flush_after_eof_waits_5_s_for_deferred_replies() {
     node.hub.receive_eof(START, &mut peer);
     node.hub.handle_connection_timeout(START + secs(5), &mut peer);
     assert!(peer.is_closed());
-    node.answer(&mut peer, Asked::Acquire, 1, granted(1));
+    node.answer(&mut peer, RequestKind::Acquire, 1, granted(1));
     assert_eq!(peer.close_reason(), Some(CloseReason::Ended));
     assert_eq!(node.revoked([peer]), [1]);
 }
@@ -241,7 +241,7 @@ fn tr_10_eof_removes_waiters_and_revokes_their_late_grants() {
     node.queue(&peer);
     node.hub.receive_eof(START, &mut peer);
     assert!(!peer.is_closed(), "one grant is still deferred");
-    node.answer(&mut peer, Asked::Waiter, 1, granted(1));
+    node.answer(&mut peer, RequestKind::Waiter, 1, granted(1));
     assert!(peer.is_closed());
     assert_eq!(transmit(&mut peer), b"");
     assert_eq!(node.revoked([peer]), [1]);
@@ -256,8 +256,8 @@ fn fr_9_deferred_replies_precede_a_fatal_error() {
         node.queue(&peer);
         node.receive(&mut peer, &[&requests[..], b"?"].concat());
         assert_eq!(transmit(&mut peer), b"", "the E is the last frame");
-        node.answer(&mut peer, Asked::Release, 7, Outcome::NotHeld);
-        node.answer(&mut peer, Asked::Acquire, 1, outcome);
+        node.answer(&mut peer, RequestKind::Release, 7, Outcome::NotHeld);
+        node.answer(&mut peer, RequestKind::Acquire, 1, outcome);
         let granted = if outcome == Outcome::Unknown { Vec::new() } else { acquired(1, 1, "k") };
         assert_eq!(transmit(&mut peer), [not_held(7, "k"), granted, error(Reason::BadOp)].concat());
         assert_eq!(node.revoked([peer]), []);
@@ -270,7 +270,7 @@ fn late_grant_for_a_failed_connection_is_revoked() {
     let mut peer = node.login();
     node.receive(&mut peer, &[&acquire(9, 5, 1, "k")[..], b"?"].concat());
     node.hub.handle_connection_timeout(START + secs(5), &mut peer);
-    node.answer(&mut peer, Asked::Acquire, 1, granted(1));
+    node.answer(&mut peer, RequestKind::Acquire, 1, granted(1));
     assert_eq!(node.revoked([peer]), [1]);
 }
 
@@ -280,10 +280,10 @@ fn cl_10_indeterminate_result_closes_the_connection_silently() {
     let [mut peer, mut waiter] = [(); 2].map(|()| node.login());
     node.receive(&mut peer, &[acquire(0, 5, 1, "k"), release(3, "k"), acquire(0, 5, 2, "k")].concat());
     node.receive(&mut waiter, &acquire(9, 5, 3, "k"));
-    node.answer(&mut peer, Asked::Release, 3, Outcome::Released);
-    node.answer(&mut peer, Asked::Acquire, 1, Outcome::Unknown);
+    node.answer(&mut peer, RequestKind::Release, 3, Outcome::Released);
+    node.answer(&mut peer, RequestKind::Acquire, 1, Outcome::Unknown);
     assert_eq!(peer.close_reason(), Some(CloseReason::Unanswered));
-    node.answer(&mut peer, Asked::Acquire, 2, granted(9));
+    node.answer(&mut peer, RequestKind::Acquire, 2, granted(9));
     node.queue(&waiter);
     node.set_role(moved("db-1:5225"), &mut [&mut peer, &mut waiter]);
     assert_eq!(transmit(&mut peer), released(3, "k"), "earlier definite replies are sent");
@@ -303,7 +303,7 @@ fn rd_1_role_change_redirects_clients_with_pending_requests() {
         let mut node = Node::new();
         let mut peer = node.login();
         node.receive(&mut peer, &[acquire(9, 5, 1, "k"), release(3, "k")].concat());
-        node.answer(&mut peer, Asked::Release, 3, Outcome::NotHeld);
+        node.answer(&mut peer, RequestKind::Release, 3, Outcome::NotHeld);
         node.queue(&peer);
         node.set_role(role, &mut [&mut peer]);
         node.receive(&mut peer, &release(4, "k"));
@@ -329,11 +329,11 @@ fn cl_11_in_flight_requests_are_answered_before_the_redirect() {
     node.queue(&peer);
     node.set_role(moved("db-1:5225"), &mut [&mut peer, &mut late]);
     assert_eq!(transmit(&mut peer), b"");
-    node.answer(&mut peer, Asked::Acquire, 1, granted(1));
+    node.answer(&mut peer, RequestKind::Acquire, 1, granted(1));
     assert_eq!(transmit(&mut peer), acquired(1, 1, "k"));
-    node.answer(&mut peer, Asked::Release, 3, Outcome::Released);
+    node.answer(&mut peer, RequestKind::Release, 3, Outcome::Released);
     assert_eq!(transmit(&mut peer), [&released(3, "k")[..], b"Mdb-1:5225\n"].concat());
-    node.answer(&mut late, Asked::Waiter, 4, Outcome::Unknown);
+    node.answer(&mut late, RequestKind::Waiter, 4, Outcome::Unknown);
     assert_eq!(transmit(&mut late), b"", "a redirect would imply that nothing was executed");
     assert_eq!(
         (peer.close_reason(), late.close_reason()),
@@ -363,7 +363,7 @@ fn ad_5_unanswered_releases_pause_reading() {
     }
     assert_eq!(node.asked(), 1024);
     for _ in 0..600 {
-        node.answer(&mut peer, Asked::Release, 1, Outcome::NotHeld);
+        node.answer(&mut peer, RequestKind::Release, 1, Outcome::NotHeld);
     }
     assert!(peer.wants_read());
     assert_eq!(transmit(&mut peer), not_held(1, "k").repeat(600));
@@ -437,7 +437,7 @@ fn node_rejects_requests_until_quarantine_ends() {
     node.update_woken(&mut [&mut early, &mut idle]);
     node.receive(&mut idle, &acquire(0, 5, 2, "k"));
     assert_eq!(node.hub.locks().asked, [(idle.id(), 2)]);
-    node.answer(&mut idle, Asked::Acquire, 2, Outcome::Busy);
+    node.answer(&mut idle, RequestKind::Acquire, 2, Outcome::Busy);
     assert_eq!(transmit(&mut idle), busy(2, "k"));
     assert_eq!(node.revoked([early, idle]), []);
 }

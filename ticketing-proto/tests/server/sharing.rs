@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::limits::{Lease, Limits};
-use ticketing_proto::lock::{Locks, Oversight as _};
+use ticketing_proto::lock::{LockAdmin as _, Locks};
 
 use crate::messages::*;
 use crate::rig::{self as base, Id, Rig, millis, secs};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ticketing_proto::limits::Limits;
-use ticketing_proto::lock::{Asked, Outcome};
+use ticketing_proto::lock::{Outcome, RequestKind};
 use ticketing_proto::server::{CloseReason, Connection, NodeNames, Nodes, Role, Wire, Wires};
 use ticketing_proto::wire::auth::Secret;
 use ticketing_proto::wire::v3::{Greeting, PROOF_LEN, Place};
@@ -201,7 +201,7 @@ fn w3_5_leader_change_keeps_connections_open() {
     node.queue(&peer);
     node.set_role(Role::Moved { leader: "node-3:5225".into() }, &mut [&mut peer]);
     assert_eq!(transmit(&mut peer), [reply(b'M', 2, &[2]), frame(b'L', &[&[2]])].concat());
-    node.answer(&mut peer, Asked::Acquire, 1, Outcome::Unknown);
+    node.answer(&mut peer, RequestKind::Acquire, 1, Outcome::Unknown);
     assert_eq!(transmit(&mut peer), reply(b'I', 1, &[]));
     node.receive(&mut peer, &[acquire(3, 0, "k"), release(4, 1, "k")].concat());
     assert_eq!(transmit(&mut peer), [reply(b'M', 3, &[2]), reply(b'M', 4, &[2])].concat());

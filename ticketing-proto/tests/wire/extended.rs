@@ -185,7 +185,7 @@ fn selections_match_the_vectors() {
         let (stream, nonce) = (case.stream(), case.field("nonce").unwrap().as_bytes());
         let (response, selected) =
             extended::split_selection(stream.strip_suffix(b"\n").unwrap(), extended::offered(nonce));
-        let verdict = match auth::judge(&Secret::new(case.secret()), nonce, response) {
+        let verdict = match auth::verify(&Secret::new(case.secret()), nonce, response) {
             Verdict::Accepted => "accepted",
             Verdict::Wrong => "auth_failed",
             Verdict::Malformed => "bad_request",

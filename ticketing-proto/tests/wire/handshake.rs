@@ -1,8 +1,8 @@
 //! Handshake lines, secrets and challenge validation.
 
 use ticketing_proto::wire::auth::{
-    BadChallenge, LineDecoder, LineTooLong, NONCE_LEN, Secret, TEXT_LEN, Verdict, encode_challenge, judge,
-    nonce_text, parse_challenge, respond,
+    BadChallenge, LineDecoder, LineTooLong, NONCE_LEN, Secret, TEXT_LEN, Verdict, encode_challenge,
+    nonce_text, parse_challenge, respond, verify,
 };
 
 fn feed(decoder: &mut LineDecoder, mut piece: &[u8]) -> Result<Option<Vec<u8>>, LineTooLong> {
@@ -64,7 +64,7 @@ fn challenge_round_trips_and_its_response_is_accepted() {
         assert_eq!(line.pop(), Some(b'\n'));
         assert_eq!(parse_challenge(&line), Ok(&text[..]), "the nonce is unchanged");
         let secret = Secret::new(*b"secret");
-        assert_eq!(judge(&secret, &text, &respond(&secret, &text)), Verdict::Accepted);
+        assert_eq!(verify(&secret, &text, &respond(&secret, &text)), Verdict::Accepted);
     }
 }
 
@@ -72,7 +72,7 @@ fn challenge_round_trips_and_its_response_is_accepted() {
 fn response_is_valid_only_for_its_nonce() {
     let secret = Secret::new(*b"secret");
     let (one, other) = (nonce_text(&[1; NONCE_LEN]), nonce_text(&[2; NONCE_LEN]));
-    assert_eq!(judge(&secret, &other, &respond(&secret, &one)), Verdict::Wrong);
+    assert_eq!(verify(&secret, &other, &respond(&secret, &one)), Verdict::Wrong);
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn every_character_of_a_response_is_checked() {
             let mut wrong = right;
             wrong[at] = other;
             let expected = if wrong == right { Verdict::Accepted } else { Verdict::Wrong };
-            assert_eq!(judge(&secret, &nonce, &wrong), expected, "{} at {at}", char::from(other));
+            assert_eq!(verify(&secret, &nonce, &wrong), expected, "{} at {at}", char::from(other));
         }
     }
 }
@@ -99,10 +99,10 @@ fn a_response_has_43_base64url_characters_with_a_secret_and_without() {
             let mut line = right;
             line[20] = byte;
             let well_formed = byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-            assert_eq!(judge(&secret, &nonce, &line) != Verdict::Malformed, well_formed, "{byte:#04x}");
+            assert_eq!(verify(&secret, &nonce, &line) != Verdict::Malformed, well_formed, "{byte:#04x}");
         }
         for len in [0, 1, 42, 44, 192] {
-            assert_eq!(judge(&secret, &nonce, &vec![b'A'; len]), Verdict::Malformed, "{len} characters");
+            assert_eq!(verify(&secret, &nonce, &vec![b'A'; len]), Verdict::Malformed, "{len} characters");
         }
     }
 }

@@ -6,7 +6,7 @@ use proptest::sample::{Index, select};
 use ticketing_proto::id::{Owner, Token};
 use ticketing_proto::key::{Key, MAX_KEY_LEN};
 use ticketing_proto::limits::{Lease, Wait};
-use ticketing_proto::wire::auth::{LineDecoder, Secret, Verdict, judge, parse_challenge, respond};
+use ticketing_proto::wire::auth::{LineDecoder, Secret, Verdict, parse_challenge, respond, verify};
 use ticketing_proto::wire::{Acquire, Decoder, FromClient, FromServer, Reason, Release, Reply, Request};
 
 use super::frames::{End, Replies, Requests, Side, decode};
@@ -224,8 +224,8 @@ proptest! {
             let nonce = parse_challenge(&line).unwrap_or(b"aB3dEf_g");
             let well_formed =
                 line.len() == 43 && line.iter().all(|&byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'));
-            prop_assert_eq!(judge(&token, nonce, &line) != Verdict::Malformed, well_formed);
-            prop_assert_eq!(judge(&token, nonce, &respond(&token, nonce)), Verdict::Accepted);
+            prop_assert_eq!(verify(&token, nonce, &line) != Verdict::Malformed, well_formed);
+            prop_assert_eq!(verify(&token, nonce, &respond(&token, nonce)), Verdict::Accepted);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ticketing_proto::wire::auth::{LineDecoder, Secret, Verdict, judge, parse_challenge, respond};
+use ticketing_proto::wire::auth::{LineDecoder, Secret, Verdict, parse_challenge, respond, verify};
 
 use super::frames::{Decoded, End, Replies, Requests, Side, decode, hex};
 use super::text::{Case, bytes, cases};
@@ -106,7 +106,7 @@ fn client_answer(secret: &Secret, line: Result<Option<Vec<u8>>, ()>) -> String {
 fn server_verdict(secret: &Secret, nonce: &str, line: Result<Option<Vec<u8>>, ()>) -> String {
     let verdict = match line {
         Ok(None) => "nothing yet",
-        Ok(Some(line)) => match judge(secret, nonce.as_bytes(), &line) {
+        Ok(Some(line)) => match verify(secret, nonce.as_bytes(), &line) {
             Verdict::Accepted => "accepted",
             Verdict::Wrong => "auth_failed",
             Verdict::Malformed => "bad_request",

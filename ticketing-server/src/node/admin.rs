@@ -5,7 +5,7 @@ use std::time::UNIX_EPOCH;
 
 use ticketing_cluster::{MembersError, NodeHandle, Role, Status, Survey, Surveyed};
 use ticketing_program::admin::{
-    Asked, Cluster, Clustered, Diagnosed, Diagnostics, LockService, Member, MemberReply, NodeStatus,
+    Cluster, ClusterFuture, Clustered, Diagnosed, Diagnostics, LockService, Member, MemberReply, NodeStatus,
     NodeView, NotDone, Order,
 };
 use ticketing_program::run_blocking;
@@ -78,7 +78,7 @@ impl AdminView {
         &self,
         limit: &Arc<Semaphore>,
         question: impl Future<Output = Result<T, NotDone>> + Send + 'static,
-    ) -> Asked<T> {
+    ) -> ClusterFuture<T> {
         let runtime = self.runtime.clone();
         let requests = Arc::clone(limit);
         Box::pin(async move {
@@ -115,12 +115,12 @@ impl Clustered for AdminView {
         self.node.status().is_some_and(|status| status.is_joint)
     }
 
-    fn survey(&self) -> Asked<Cluster> {
+    fn survey(&self) -> ClusterFuture<Cluster> {
         let survey = self.survey_with_diagnostics();
         Box::pin(async move { Ok(survey.await?.inner) })
     }
 
-    fn survey_with_diagnostics(&self) -> Asked<Diagnosed<Cluster>> {
+    fn survey_with_diagnostics(&self) -> ClusterFuture<Diagnosed<Cluster>> {
         let node = self.node.clone();
         let health = Arc::clone(&self.health);
         let v3_fingerprint = self.v3_fingerprint.clone();
@@ -150,7 +150,7 @@ impl Clustered for AdminView {
         })
     }
 
-    fn change(&self, order: Order) -> Asked<()> {
+    fn change(&self, order: Order) -> ClusterFuture<()> {
         let order = match order {
             Order::Add { id, peer } => ticketing_cluster::Order::Add { id, peer },
             Order::Promote { id } => ticketing_cluster::Order::Promote { id },
@@ -162,12 +162,12 @@ impl Clustered for AdminView {
         self.ask(&self.requests, async move { node.order(order).await.map_err(not_done) })
     }
 
-    fn ask_members(&self, request: Vec<u8>) -> Asked<Vec<MemberReply>> {
+    fn ask_members(&self, request: Vec<u8>) -> ClusterFuture<Vec<MemberReply>> {
         let node = self.node.clone();
         self.ask(&self.history_requests, async move { Ok(health::ask_members(&node, &request).await) })
     }
 
-    fn ask_leader(&self, request: Vec<u8>) -> Option<Asked<Vec<u8>>> {
+    fn ask_leader(&self, request: Vec<u8>) -> Option<ClusterFuture<Vec<u8>>> {
         let node = self.node.clone();
         Some(self.ask(&self.lock_requests, async move { node.ask_leader(request).await.map_err(not_done) }))
     }

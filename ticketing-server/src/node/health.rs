@@ -14,7 +14,7 @@ use ticketing_http::Gateway;
 use ticketing_program::admin::{Diagnostics, MemberReply, MetricsPage};
 use ticketing_program::run_blocking;
 use ticketing_program::{FileHealth, FileReport};
-use ticketing_tokio::LeadHandle;
+use ticketing_tokio::LeaderHandle;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
@@ -75,7 +75,7 @@ pub(super) struct Comparison {
 
 pub(super) struct Health {
     node: NodeHandle,
-    lead: LeadHandle,
+    lead: LeaderHandle,
     gateway: Arc<OnceLock<Gateway>>,
     files: Arc<FileHealth>,
     next_accepted: NextAccepted,
@@ -84,7 +84,7 @@ pub(super) struct Health {
 }
 
 impl Health {
-    pub(super) fn new(node: NodeHandle, lead: LeadHandle, hooks: &Hooks, accepted: Accepted) -> Self {
+    pub(super) fn new(node: NodeHandle, lead: LeaderHandle, hooks: &Hooks, accepted: Accepted) -> Self {
         Self {
             node,
             lead,

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use ticketing_conformance::wire::Reply;
-use ticketing_host::server::Record;
+use ticketing_host::server::StateStore;
 use ticketing_mio::{EmbeddedServer, Server};
 use ticketing_proto::id::Token;
 use ticketing_proto::wire::auth::Secret;
@@ -73,7 +73,7 @@ fn a_token_range_too_small_for_the_limits_is_rejected() {
 /// A state directory on a full disk.
 struct Full;
 
-impl Record for Full {
+impl StateStore for Full {
     fn reserve_tokens(&mut self) -> io::Result<Token> {
         Err(io::ErrorKind::StorageFull.into())
     }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
-use ticketing_host::server::{Overseen, memory};
+use ticketing_host::server::{ServerAdmin, memory};
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::lock::{CheckpointError, Checkpoints, Receipt, Work};
 use tracing::warn;
@@ -104,7 +104,7 @@ impl Capacity {
 }
 
 /// Fails if one of these keys is held. Changes nothing.
-pub(in crate::admin) fn check_import(server: &dyn Overseen, keys: &[String]) -> Result<Capacity> {
+pub(in crate::admin) fn check_import(server: &dyn ServerAdmin, keys: &[String]) -> Result<Capacity> {
     let keys = keys.iter().map(|key| KeyRef::new(key.as_bytes()).map_err(|error| bad_request(&error)));
     let keys = keys.collect::<Result<Vec<_>>>()?;
     check_holders_known(server)?;
@@ -120,7 +120,7 @@ pub(in crate::admin) fn check_import(server: &dyn Overseen, keys: &[String]) -> 
 
 /// Applies an import or one of its pages, which is not durable yet. Blocks.
 pub(in crate::admin) fn import(
-    server: &dyn Overseen,
+    server: &dyn ServerAdmin,
     what: Import,
     peer: SocketAddr,
     is_page: bool,

@@ -4,11 +4,11 @@ use std::ops::ControlFlow;
 use std::thread;
 use std::time::UNIX_EPOCH;
 
-use ticketing_host::server::Overseen;
+use ticketing_host::server::ServerAdmin;
 use ticketing_proto::checkpoint::Checkpoint;
 use ticketing_proto::id::Token;
 use ticketing_proto::key::{Key, KeyRef};
-use ticketing_proto::lock::{CheckpointError, Oversight};
+use ticketing_proto::lock::{CheckpointError, LockAdmin};
 
 use super::call;
 use crate::admin::error::Result;
@@ -70,10 +70,10 @@ impl Job {
 /// Visits the jobs that follow `after` in key order, and blocks. `read` returns the [`BATCH`] of checkpoints after a
 /// key. The server's mutex is held for one batch at a time.
 pub(in crate::admin) fn visit_jobs(
-    server: &dyn Overseen,
+    server: &dyn ServerAdmin,
     mut after: Option<Key>,
     mut read: impl FnMut(
-        &mut dyn Oversight,
+        &mut dyn LockAdmin,
         Option<KeyRef<'_>>,
     ) -> std::result::Result<Vec<(Key, Checkpoint)>, CheckpointError>,
     mut visit: impl FnMut(Job) -> ControlFlow<()>,

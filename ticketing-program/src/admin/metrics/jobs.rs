@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use ticketing_host::server::Overseen;
+use ticketing_host::server::ServerAdmin;
 
 use super::key_label;
 use crate::admin::checkpoints::jobs::{Job, State, visit_jobs};
@@ -24,7 +24,7 @@ pub(in crate::admin) struct JobMetrics {
 
 impl JobMetrics {
     /// Reads all jobs, and blocks. Returns `None` if this server is not the leader or stores no results.
-    pub(in crate::admin) fn read(server: &dyn Overseen) -> Option<Self> {
+    pub(in crate::admin) fn read(server: &dyn ServerAdmin) -> Option<Self> {
         let mut stores_results = false;
         let mut metrics = Self::default();
         let visited = visit_jobs(

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ticketing_host::server::Overseen;
+use ticketing_host::server::ServerAdmin;
 use ticketing_proto::key::Key;
 
 use super::key_label;
@@ -20,7 +20,7 @@ pub(in crate::admin) struct LongWaits(Vec<(Key, Duration)>);
 
 impl LongWaits {
     /// Reads the long waits. If there are any, it blocks while it scans the table.
-    pub(in crate::admin) fn read(server: &dyn Overseen) -> Self {
+    pub(in crate::admin) fn read(server: &dyn ServerAdmin) -> Self {
         let all = Filter::new(String::new(), "", true);
         let mut waits = Self::default();
         let mut batch = Vec::new();

@@ -1,6 +1,6 @@
 use std::net::SocketAddr;
 
-use ticketing_host::server::{Addresses, Overseen, Overview};
+use ticketing_host::server::{Addresses, Overview, ServerAdmin};
 use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::lock::{HoldView, WaiterView};
@@ -24,7 +24,7 @@ const LIVE: &[u8] = b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n";
 /// A stub server for requests that do not access server state.
 struct StubServer;
 
-impl Overseen for StubServer {
+impl ServerAdmin for StubServer {
     fn overview(&self) -> Overview {
         unreachable!("not called by these tests")
     }

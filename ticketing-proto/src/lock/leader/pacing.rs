@@ -8,8 +8,8 @@ use crate::id::{ConnectionId, RequestId};
 use crate::key::KeyRef;
 use crate::lock::results::{Pending, Reply};
 use crate::lock::{
-    Acquire, Answer, Asked, Caller, Completion, Locks as _, Operation, OperationKind, Outcome, Resumable,
-    Status,
+    Acquire, Answer, Caller, Completion, Locks as _, Operation, OperationKind, Outcome, RequestKind,
+    Resumable, Status,
 };
 use crate::time::Instant;
 
@@ -140,7 +140,7 @@ impl Leader {
             _ => self.table.acquire(now, acquire, key),
         };
         let Some(outcome) = outcome else { return };
-        if answer_needs_commit(Asked::Acquire, outcome) {
+        if answer_needs_commit(RequestKind::Acquire, outcome) {
             self.backlog.count(now, self.entry);
         }
         self.collect();
@@ -148,7 +148,7 @@ impl Leader {
         let is_set = matches!(postponed.kind, Kind::Set);
         self.route(Reply::Base(Answer {
             connection,
-            asked: Asked::Acquire,
+            asked: RequestKind::Acquire,
             id,
             key: key.to_key(),
             is_set,

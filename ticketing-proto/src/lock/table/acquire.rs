@@ -16,7 +16,7 @@ use crate::lock::record::{KeyId, Record, Terms};
 use crate::lock::request::{Kind, Request};
 use crate::lock::results::{Reply, outcome_of};
 use crate::lock::{
-    Acquire, Answer, Asked, Caller, Grant, Journal, Locks as _, Outcome, Resumable, Status, Work,
+    Acquire, Answer, Caller, Grant, Journal, Locks as _, Outcome, RequestKind, Resumable, Status, Work,
 };
 use crate::time::Instant;
 
@@ -31,7 +31,7 @@ impl<J: Journal> Table<J> {
         }
         let key = request.keys[0].to_key();
         let is_set = matches!(request.kind, Kind::Set);
-        let answer = Answer { connection, asked: Asked::Acquire, id, key, is_set, outcome };
+        let answer = Answer { connection, asked: RequestKind::Acquire, id, key, is_set, outcome };
         self.bound.withhold(lease, Reply::Base(answer));
         None
     }

@@ -12,8 +12,8 @@ use crate::key::{Key, KeyRef};
 use crate::label::Label;
 use crate::lock::record::{KeyId, Record};
 use crate::lock::{
-    CheckpointError, Checkpoints, Durability, Grant, HoldView, Journal, Listing, Locks as _, LostHold,
-    Oversight, Receipt, ReservedView, WaiterView,
+    CheckpointError, Checkpoints, Durability, Grant, HoldView, Journal, Listing, LockAdmin, Locks as _,
+    LostHold, Receipt, ReservedView, WaiterView,
 };
 use crate::sharing::{Blocker, Holder, Limit};
 use crate::time::Instant;
@@ -80,7 +80,7 @@ impl<J: Journal> Table<J> {
     }
 }
 
-impl<J: Journal> Oversight for Table<J> {
+impl<J: Journal> LockAdmin for Table<J> {
     fn remember_holders(&mut self) {
         self.connections.get_or_insert_default();
         self.lost.get_or_insert_default();

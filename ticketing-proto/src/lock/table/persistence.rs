@@ -7,7 +7,7 @@ use super::{BUDGET, Table};
 use crate::limits::LeaseSecs;
 use crate::lock::results::{Pending, Reply};
 use crate::lock::stream::Spill;
-use crate::lock::{Answer, Completion, Inheritance, Journal, Left, Locks as _, Outcome, Status};
+use crate::lock::{Answer, Completion, Inheritance, Journal, Locks as _, Outcome, ShutdownState, Status};
 use crate::time::Instant;
 
 impl<J: Journal> Table<J> {
@@ -78,9 +78,9 @@ impl<J: Journal> Table<J> {
     }
 
     /// Returns the state to persist if the server stops at `now`.
-    pub(super) fn remaining(&self, now: Instant, spill: Option<Spill<'_>>) -> Left {
+    pub(super) fn remaining(&self, now: Instant, spill: Option<Spill<'_>>) -> ShutdownState {
         let are_known = self.bound.earlier_until <= now;
-        Left {
+        ShutdownState {
             longest: self.longest_remaining(now),
             holds: are_known.then(|| self.leases.snapshot(now, spill)),
         }

@@ -16,7 +16,7 @@ use crate::lock::record::{HoldId, KeyId};
 use crate::lock::request::{Kind, Request};
 use crate::lock::results::{Pending, Reply, outcome_of};
 use crate::lock::waiting::{QueuedCopy, Recipient};
-use crate::lock::{Answer, Asked, Completion, Journal, Locks as _, OperationKind, Status, Work};
+use crate::lock::{Answer, Completion, Journal, Locks as _, OperationKind, RequestKind, Status, Work};
 use crate::sharing::Limit;
 use crate::time::Instant;
 
@@ -213,7 +213,7 @@ impl<J: Journal> Table<J> {
         let Some(request) = request else {
             let key = self.leases.holds.key(key).clone();
             let outcome = outcome_of(status).expect("the status is final");
-            return Reply::Base(Answer { connection, asked: Asked::Waiter, id, key, is_set, outcome });
+            return Reply::Base(Answer { connection, asked: RequestKind::Waiter, id, key, is_set, outcome });
         };
         if matches!(status, Status::TimedOut) {
             self.explain_timeout(waiter);

@@ -1,7 +1,7 @@
 //! The persisted lease bound, and holds across a restart.
 
 use super::*;
-use crate::lock::{Left, Oversight as _};
+use crate::lock::{LockAdmin as _, ShutdownState};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -121,7 +121,7 @@ fn the_longest_remaining_lease_is_reported() {
 }
 
 /// Returns a server that restarts with the saved holds.
-fn restarted(Left { longest, holds }: Left) -> Fixture {
+fn restarted(ShutdownState { longest, holds }: ShutdownState) -> Fixture {
     let mut next = with_bound(longest.as_secs() + 1);
     let read = || {
         let mut holds = Holds::read(holds.as_ref().expect("all are known"), [5, 6]).unwrap();

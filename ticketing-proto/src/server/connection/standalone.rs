@@ -10,7 +10,7 @@ use super::{Connection, Opened};
 use crate::id::{ConnectionId, Owner, Token};
 use crate::key::Key;
 use crate::limits::{Lease, MAX_BATCH, Wait};
-use crate::lock::{Asked, Grant};
+use crate::lock::{Grant, RequestKind};
 use crate::server::codec::Handshake;
 use crate::server::delivery::{Answers, Delivery, Service};
 use crate::server::exchange::{self, Codec, Leader, Notice};
@@ -52,12 +52,12 @@ pub struct Replies<'a> {
 impl Replies<'_> {
     /// Queues the reply to a request that did not wait for its key.
     pub fn reply(&mut self, reply: Reply<'_>) {
-        self.push(reply, Asked::Acquire, true);
+        self.push(reply, RequestKind::Acquire, true);
     }
 
     /// Queues the reply to a waiter.
     pub fn reply_to_waiter(&mut self, reply: Reply<'_>) {
-        self.push(reply, Asked::Waiter, true);
+        self.push(reply, RequestKind::Waiter, true);
     }
 
     /// Returns the number of acquires in flight on this connection, including the current one.
@@ -66,7 +66,7 @@ impl Replies<'_> {
         self.delivery.in_flight()
     }
 
-    fn push(&mut self, reply: Reply<'_>, acquire: Asked, is_deliverable: bool) {
+    fn push(&mut self, reply: Reply<'_>, acquire: RequestKind, is_deliverable: bool) {
         let (asked, grant) = match reply {
             Reply::Acquired { token, key, .. } => {
                 self.forget_delivered_keys();
@@ -74,7 +74,7 @@ impl Replies<'_> {
                 (acquire, Some(Grant { token, place: 0 }))
             }
             Reply::TimedOut { .. } | Reply::Busy { .. } => (acquire, None),
-            _ => (Asked::Release, None),
+            _ => (RequestKind::Release, None),
         };
         if is_deliverable {
             let frame = self.delivery.begin_answer(asked, grant);
@@ -120,9 +120,9 @@ impl<F: FnMut(Request<'_>, &mut Replies<'_>)> Service for Callback<'_, F> {
         let request = text_request(&request).expect("the connection uses the text protocol");
         if let Request::Acquire(_) = request {
             answers.delivery.acquire_received();
-            answers.defer(Asked::Acquire);
+            answers.defer(RequestKind::Acquire);
         } else {
-            answers.defer(Asked::Release);
+            answers.defer(RequestKind::Release);
         }
         (self.serve)(request, &mut Replies { delivery: answers.delivery, keys: self.keys });
     }
@@ -195,18 +195,18 @@ impl Connection {
     /// Queues the reply to an earlier request that did not wait for its key.
     #[deprecated(note = "return the answer from `Locks::poll_answer`")]
     pub fn reply(&mut self, now: Instant, reply: Reply<'_>) {
-        self.reply_as(now, reply, Asked::Acquire);
+        self.reply_as(now, reply, RequestKind::Acquire);
     }
 
     /// Queues the reply to a waiter. An unsent grant is withdrawn when the client's stream ends (`TR-10`).
     #[deprecated(note = "return the answer from `Locks::poll_answer`")]
     pub fn reply_to_waiter(&mut self, now: Instant, reply: Reply<'_>) {
-        self.reply_as(now, reply, Asked::Waiter);
+        self.reply_as(now, reply, RequestKind::Waiter);
     }
 
-    fn reply_as(&mut self, now: Instant, reply: Reply<'_>, acquire: Asked) {
+    fn reply_as(&mut self, now: Instant, reply: Reply<'_>, acquire: RequestKind) {
         let now = self.advance_clock(now);
-        let grants_to_waiter = acquire == Asked::Waiter && matches!(reply, Reply::Acquired { .. });
+        let grants_to_waiter = acquire == RequestKind::Waiter && matches!(reply, Reply::Acquired { .. });
         let is_answering = matches!(self.phase, Phase::Flushing { answering: true, .. });
         let is_deliverable = self.is_open() || (is_answering && !grants_to_waiter);
         let keys = &mut self.extras.get_or_insert_default().grant_keys;

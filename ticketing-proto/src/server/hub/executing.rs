@@ -6,7 +6,7 @@ use super::serving::Serving;
 use super::store_reply;
 use crate::id::Token;
 use crate::key::KeyRef;
-use crate::lock::{Asked, Caller, Completion, Locks, Operation, OperationKind, Resumable, Status};
+use crate::lock::{Caller, Completion, Locks, Operation, OperationKind, RequestKind, Resumable, Status};
 use crate::server::close::CloseReason;
 use crate::server::credentials::Credential;
 use crate::server::delivery::Delivery;
@@ -262,7 +262,7 @@ impl<L: Locks> Serving<'_, L> {
             None if self.locks.watchers() > watchers => {}
             None => delivery.defer(extended::asked(kind)),
             Some(status @ Status::Queued(_)) => {
-                delivery.defer(Asked::Waiter);
+                delivery.defer(RequestKind::Waiter);
                 delivery.push_frame(|out| extended::encode(id, &status, None, scope, out));
             }
             Some(status) => {

@@ -4,7 +4,7 @@ use super::store_reply;
 use crate::id::ConnectionId;
 use crate::key::KeyRef;
 use crate::limits::Limits;
-use crate::lock::{Acquire, Answer, Asked, Locks, Outcome, Release};
+use crate::lock::{Acquire, Answer, Locks, Outcome, Release, RequestKind};
 use crate::server::close::CloseReason;
 use crate::server::credentials::Credential;
 use crate::server::delivery::{Answers, Delivery, Service};
@@ -66,17 +66,17 @@ impl<L: Locks> Service for Serving<'_, L> {
             Request::Acquire { id, .. } | Request::AcquireSet { id, .. }
                 if !is_active || self.is_shutting_down || self.is_restricted =>
             {
-                self.reject_inactive(Asked::Acquire, id, answers);
+                self.reject_inactive(RequestKind::Acquire, id, answers);
             }
             Request::Release { id, .. } | Request::ReleaseSet { id, .. } if !is_active => {
-                self.reject_inactive(Asked::Release, id, answers);
+                self.reject_inactive(RequestKind::Release, id, answers);
             }
             Request::Acquire { id, key, .. } if forbids(answers, key) => {
-                self.forbid(Asked::Acquire, id, key, answers);
+                self.forbid(RequestKind::Acquire, id, key, answers);
             }
             // Token 0 is the leader probe, and releases nothing (`CC-7`).
             Request::Release { id, token, key } if forbids(answers, key) && token != 0 => {
-                self.forbid(Asked::Release, id, key, answers);
+                self.forbid(RequestKind::Release, id, key, answers);
             }
             Request::Acquire { id, wait, lease, key } => {
                 answers.delivery.acquire_received();
@@ -87,33 +87,33 @@ impl<L: Locks> Service for Serving<'_, L> {
                         false => self.locks.acquire(self.now, acquire, key),
                     }
                 });
-                self.answer(answers, Asked::Acquire, id, key, false, outcome);
+                self.answer(answers, RequestKind::Acquire, id, key, false, outcome);
             }
             Request::Release { id, token, key } => {
                 let release = Release { connection: self.connection, id, token };
                 let outcome = self.locks.release(self.now, release, key);
-                self.answer(answers, Asked::Release, id, key, false, outcome);
+                self.answer(answers, RequestKind::Release, id, key, false, outcome);
             }
             Request::AcquireSet { id, wait, lease, keys } => {
                 let keys = keys.as_keys();
                 if let Some(&key) = keys.as_slice().iter().find(|&&key| forbids(answers, key)) {
-                    return self.forbid(Asked::Acquire, id, key, answers);
+                    return self.forbid(RequestKind::Acquire, id, key, answers);
                 }
                 answers.delivery.acquire_received();
                 let outcome = self.admit(answers).unwrap_or_else(|| {
                     let acquire = Acquire { connection: self.connection, id, wait, lease };
                     self.locks.acquire_set(self.now, acquire, keys)
                 });
-                self.answer(answers, Asked::Acquire, id, keys.as_slice()[0], true, outcome);
+                self.answer(answers, RequestKind::Acquire, id, keys.as_slice()[0], true, outcome);
             }
             Request::ReleaseSet { id, token, keys } => {
                 let keys = keys.as_keys();
                 if let Some(&key) = keys.as_slice().iter().find(|&&key| forbids(answers, key)) {
-                    return self.forbid(Asked::Release, id, key, answers);
+                    return self.forbid(RequestKind::Release, id, key, answers);
                 }
                 let release = Release { connection: self.connection, id, token };
                 let outcome = self.locks.release_set(self.now, release, keys);
-                self.answer(answers, Asked::Release, id, keys.as_slice()[0], true, outcome);
+                self.answer(answers, RequestKind::Release, id, keys.as_slice()[0], true, outcome);
             }
             Request::Refused(_) => {}
         }
@@ -130,7 +130,13 @@ fn forbids<C>(answers: &Answers<'_, C>, key: KeyRef<'_>) -> bool {
 
 impl<L: Locks> Serving<'_, L> {
     #[cold]
-    fn forbid<C: Codec>(&mut self, asked: Asked, id: u64, key: KeyRef<'_>, answers: &mut Answers<'_, C>) {
+    fn forbid<C: Codec>(
+        &mut self,
+        asked: RequestKind,
+        id: u64,
+        key: KeyRef<'_>,
+        answers: &mut Answers<'_, C>,
+    ) {
         self.statistics.forbidden += 1;
         answers.refuse(asked, id, key.as_bytes(), Refusal::Forbidden);
     }
@@ -164,7 +170,7 @@ impl<L: Locks> Serving<'_, L> {
     fn answer<C: Codec>(
         &mut self,
         answers: &mut Answers<'_, C>,
-        asked: Asked,
+        asked: RequestKind,
         id: u64,
         key: KeyRef<'_>,
         is_set: bool,
@@ -174,10 +180,10 @@ impl<L: Locks> Serving<'_, L> {
         match (asked, outcome) {
             (_, None) => answers.defer(asked),
             // The common outcomes get their own arms, so that inlining removes later matches on them.
-            (Asked::Acquire, Some(Outcome::Granted(grant))) => {
+            (RequestKind::Acquire, Some(Outcome::Granted(grant))) => {
                 self.reply_now(answers, &answered(Outcome::Granted(grant)));
             }
-            (Asked::Release, Some(Outcome::Released)) => {
+            (RequestKind::Release, Some(Outcome::Released)) => {
                 self.reply_now(answers, &answered(Outcome::Released));
             }
             (_, Some(outcome)) => self.reply_uncommon(answers, &answered(outcome)),
@@ -198,7 +204,7 @@ impl<L: Locks> Serving<'_, L> {
     /// Rejects a request that an inactive node, a shutdown or a restriction excludes. The client gets an individual
     /// rejection or a final frame, which promises that the request was not executed (`RD-1`).
     #[cold]
-    fn reject_inactive<C: Codec>(&mut self, asked: Asked, id: u64, answers: &mut Answers<'_, C>) {
+    fn reject_inactive<C: Codec>(&mut self, asked: RequestKind, id: u64, answers: &mut Answers<'_, C>) {
         let why = self.wire_role.refusal();
         if C::REJECTS_PER_REQUEST {
             let why = why.unwrap_or(Refusal::NotActive);

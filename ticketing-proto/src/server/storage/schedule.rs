@@ -11,7 +11,7 @@ use core::time::Duration;
 use super::snapshot::{Checksum, Snapshot};
 use super::{Store, StoreResult, Stored};
 use crate::id::Token;
-use crate::lock::{Left, Locks as _, Malformed, Table};
+use crate::lock::{Locks as _, Malformed, ShutdownState, Table};
 use crate::time::Instant;
 
 /// More tokens are reserved when fewer than this remain.
@@ -226,7 +226,7 @@ impl Snapshots {
             table.withdraw_tokens();
             table.left(now)
         } else {
-            Left { longest: leases.unwrap_or_else(|| table.persisted_lease()), holds: None }
+            ShutdownState { longest: leases.unwrap_or_else(|| table.persisted_lease()), holds: None }
         };
         let last_token = tokens.map_or(self.reserved, Token::value);
         let holds: Vec<u8> = left.holds.unwrap_or_default();

@@ -97,7 +97,7 @@ pub fn encode_selection(features: Features, out: &mut Vec<u8>) {
 /// Splits a response line, without its LF, into the base response and the selected features (`XN-2`).
 ///
 /// A line without a valid selection is returned whole with [`Features::NONE`], so that
-/// [`judge`](crate::wire::auth::judge) reports an invalid selection as malformed.
+/// [`verify`](crate::wire::auth::verify) reports an invalid selection as malformed.
 #[must_use]
 pub fn split_selection(line: &[u8], offered: Features) -> (&[u8], Features) {
     if let Some((response, &[b' ', high, low])) = line.split_at_checked(TEXT_LEN)

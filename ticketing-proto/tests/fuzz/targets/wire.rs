@@ -3,7 +3,7 @@
 use arbitrary::{Arbitrary as _, Result, Unstructured};
 use ticketing_proto::limits::MAX_FRAME_LEN;
 use ticketing_proto::wire::auth::{
-    LineDecoder, LineTooLong, Secret, Verdict, judge, parse_challenge, respond,
+    LineDecoder, LineTooLong, Secret, Verdict, parse_challenge, respond, verify,
 };
 use ticketing_proto::wire::{Decoder, FromClient, FromServer, Reply, Request};
 
@@ -18,9 +18,9 @@ pub(crate) fn decode(data: &[u8]) {
     if let Ok(nonce) = parse_challenge(data) {
         assert!((8..=128).contains(&nonce.len()), "AU-7");
         let response = respond(&Secret::new(*b"secret"), nonce);
-        assert_eq!(judge(&Secret::new(*b"secret"), nonce, &response), Verdict::Accepted);
+        assert_eq!(verify(&Secret::new(*b"secret"), nonce, &response), Verdict::Accepted);
     }
-    let is_accepted = judge(&Secret::new(*b"another"), b"aB3dEf_g", data) == Verdict::Accepted;
+    let is_accepted = verify(&Secret::new(*b"another"), b"aB3dEf_g", data) == Verdict::Accepted;
     assert_eq!(is_accepted, data == respond(&Secret::new(*b"another"), b"aB3dEf_g"), "AU-4");
 }
 

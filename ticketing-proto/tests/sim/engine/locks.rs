@@ -7,9 +7,9 @@ use std::time::Duration;
 use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::lock::{
-    Acquire, Answer, Asked, Caller, Change, Checkpoints, Completion, Detail, Format, Grant, Holds, Horizon,
-    Inheritance, Keys, Leader, LockStatistics, Locks, Operation, Outcome, Oversight, Release, Status, Table,
-    TableConfig, Usage,
+    Acquire, Answer, Caller, Change, Checkpoints, Completion, Detail, Format, Grant, Holds, Horizon,
+    Inheritance, Keys, Leader, LockAdmin, LockStatistics, Locks, Operation, Outcome, Release, RequestKind,
+    Status, Table, TableConfig, Usage,
 };
 use ticketing_proto::server::Role;
 use ticketing_proto::time::Instant;
@@ -245,7 +245,7 @@ impl ServerLocks {
     pub(super) fn tell(
         &mut self,
         connection: ConnectionId,
-        asked: Asked,
+        asked: RequestKind,
         id: u64,
         key: &str,
         outcome: Outcome,
@@ -256,7 +256,7 @@ impl ServerLocks {
 
     /// Takes the replies to multi-key users, and reports them to the table as delivered.
     pub(super) fn take_answers(&mut self) -> Vec<Answer> {
-        let acquires = self.for_sets.iter().filter(|answer| answer.asked != Asked::Release).count();
+        let acquires = self.for_sets.iter().filter(|answer| answer.asked != RequestKind::Release).count();
         self.answered(acquires);
         std::mem::take(&mut self.for_sets)
     }

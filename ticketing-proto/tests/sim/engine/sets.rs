@@ -5,7 +5,7 @@ use std::time::Duration;
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::limits::LeaseSecs;
-use ticketing_proto::lock::{Acquire, Answer, Asked, Keys, Locks as _, Outcome, Release};
+use ticketing_proto::lock::{Acquire, Answer, Keys, Locks as _, Outcome, Release, RequestKind};
 use ticketing_proto::time::Instant;
 
 use super::clock::Time;
@@ -92,7 +92,7 @@ impl World {
             let lease = lease.expect("not 0");
             let acquire = Acquire { connection: connection_of(user), id: owner, wait, lease };
             if let Some(outcome) = locks.acquire_set(now, acquire, &set(&keys)) {
-                locks.tell(connection_of(user), Asked::Acquire, owner, &keys[0], outcome);
+                locks.tell(connection_of(user), RequestKind::Acquire, owner, &keys[0], outcome);
             }
         });
     }
@@ -123,7 +123,7 @@ impl World {
         self.ask_locks(Cause::Due, Vec::new(), vec![(link_of(user), frame)], |locks, now| {
             let release = Release { connection: connection_of(user), id: token, token };
             if let Some(outcome) = locks.release_set(now, release, &set(&keys)) {
-                locks.tell(connection_of(user), Asked::Release, token, &keys[0], outcome);
+                locks.tell(connection_of(user), RequestKind::Release, token, &keys[0], outcome);
             }
         });
     }
@@ -177,7 +177,7 @@ impl World {
                 Outcome::Unknown | Outcome::TakenOver => continue,
             };
             turn.shown.push((link, frame.clone()));
-            if asked != Asked::Release {
+            if asked != RequestKind::Release {
                 turn.delivered.push((link, frame));
             }
         }

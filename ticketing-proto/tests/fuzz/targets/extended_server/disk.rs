@@ -3,7 +3,7 @@
 use ticketing_proto::checkpoint::Checkpoint;
 use ticketing_proto::id::Token;
 use ticketing_proto::key::KeyRef;
-use ticketing_proto::lock::{Oversight as _, TokenRange};
+use ticketing_proto::lock::{LockAdmin as _, TokenRange};
 use ticketing_proto::server::{Hub, Server, ServerConfig, Store, StoreResult, Stored};
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::auth::Secret;

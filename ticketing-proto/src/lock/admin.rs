@@ -29,7 +29,7 @@ pub struct HoldView {
     pub waiters: u32,
     /// How long the first waiter has waited.
     pub oldest_wait: Option<Duration>,
-    /// The connection that acquired or last renewed the lock, if [tracked](Oversight::remember_holders). It
+    /// The connection that acquired or last renewed the lock, if [tracked](LockAdmin::remember_holders). It
     /// may have closed since.
     pub connection: Option<ConnectionId>,
 }
@@ -109,17 +109,17 @@ pub enum CheckpointError {
     NoMemory,
 }
 
-/// Identifies an operator's change of checkpoints, for [`Oversight::durability`].
+/// Identifies an operator's change of checkpoints, for [`LockAdmin::durability`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Receipt(pub(super) u64);
 
-/// A page of checkpoints, from [`Oversight::list_checkpoints`].
+/// A page of checkpoints, from [`LockAdmin::list_checkpoints`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Listing {
     /// The checkpoints, in key order.
     pub checkpoints: Vec<(Key, Checkpoint)>,
-    /// The page may be shown once this is [durable](Oversight::durability).
+    /// The page may be shown once this is [durable](LockAdmin::durability).
     pub receipt: Receipt,
     /// Whether the last sync failed. The server is still trying to save changes that the page does not show.
     pub is_failing: bool,
@@ -137,7 +137,7 @@ pub enum Durability {
 }
 
 /// The admin interface for inspecting and breaking locks. Inspection does not affect holds or leases.
-pub trait Oversight {
+pub trait LockAdmin {
     /// Starts tracking the connection that acquires each lock, at a cost of 16 bytes per lock.
     fn remember_holders(&mut self);
 
