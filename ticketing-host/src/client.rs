@@ -25,7 +25,6 @@ mod models;
 mod once;
 mod outgoing;
 mod reload;
-mod scope;
 mod scoped;
 mod shared;
 mod ticket;
@@ -34,6 +33,7 @@ mod wakers;
 mod warnings;
 mod watch;
 mod watchers;
+mod with_lock;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
@@ -47,9 +47,9 @@ pub use handle::{Client, ClientBuilder};
 pub use key_watch::KeyWatch;
 pub use loss::LossWatch;
 pub use once::{InvalidJob, OnceError, OnceOptions, OnceOutcome};
-pub use scope::LockError;
 pub use ticket::{Acquiring, Releasing, Ticket};
 pub use watch::ClientClosed;
+pub use with_lock::LockError;
 
 use crate::clock;
 
@@ -67,10 +67,10 @@ pub mod internal {
     pub use super::once::{Job, once_blocking, scheduler_zone};
     pub use super::outgoing::{Connections, Outgoing, READS_PER_TURN, WRITES_PER_TURN};
     pub use super::reload::SecretLoader;
-    pub use super::scope::with_lock_blocking;
     pub use super::scoped::{end_work, watch_signal};
     pub use super::shared::Shared;
     pub use super::transport::{Connecting, Connector, Transport};
+    pub use super::with_lock::with_lock_blocking;
     pub use super::{start, start_extended};
     use crate::runtime::Runtime;
 

@@ -6,8 +6,8 @@ mod embedded;
 mod key_watch;
 mod lookup;
 mod once;
-mod scope;
 mod ticket;
+mod with_lock;
 
 use std::fmt;
 use std::io;
@@ -37,9 +37,9 @@ use lookup::Resolver;
 
 pub use embedded::EmbeddedClient;
 pub use key_watch::KeyWatch;
-pub use scope::Stop;
 pub use ticket::{Acquiring, Call, Releasing, Ticket};
 pub use ticketing_host::clock::now;
+pub use with_lock::Stop;
 
 /// The maximum number of events per poll.
 const MAX_EVENTS: usize = 64;

@@ -35,7 +35,7 @@ use super::lease::{Deadlines, StopSchedule, StopSignal};
 use super::processes::GUARD_NAME;
 use super::reaper::Change;
 use super::release::{ReleaseRequest, failure, success, take};
-use super::target::{Scope, Target};
+use super::target::{KillMode, Target};
 use super::terminal::Terminal;
 use super::{pipe, reaper, start};
 use crate::clock::from_argument;
@@ -198,9 +198,9 @@ impl Supervisor {
     /// Returns the job's result, if it is known (`JB-6`). The server ignores it if `run` has recorded one (`JB-15`).
     fn job_result(&self) -> Option<Report> {
         let number = self.job?;
-        match self.target.scope {
-            Scope::All => Some(failure(number)),
-            Scope::Group => self.next_due.map(|due| success(number, due)),
+        match self.target.kill_mode {
+            KillMode::All => Some(failure(number)),
+            KillMode::Group => self.next_due.map(|due| success(number, due)),
         }
     }
 
@@ -276,7 +276,7 @@ impl Supervisor {
             }
         }
         if let Some(status) = self.status {
-            self.target.scope = Scope::after(status, self.was_interrupted || self.has_signalled);
+            self.target.kill_mode = KillMode::after(status, self.was_interrupted || self.has_signalled);
         }
     }
 

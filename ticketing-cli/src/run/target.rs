@@ -16,15 +16,15 @@ use crate::system::Handle;
 
 /// Which processes must exit before the lock is released.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Scope {
+pub(super) enum KillMode {
     /// The command's process group and every descendant.
     All,
     /// Only the process group. A command that succeeds may leave daemons behind.
     Group,
 }
 
-impl Scope {
-    /// Returns the scope once the command has exited. One that was asked to exit has not succeeded.
+impl KillMode {
+    /// Returns the mode once the command has exited. One that was asked to exit has not succeeded.
     pub(super) fn after(status: ExitStatus, was_interrupted: bool) -> Self {
         if status.success() && !was_interrupted { Self::Group } else { Self::All }
     }
@@ -45,7 +45,7 @@ pub(super) struct Target {
     pub(super) requests: ExitRequests,
     /// One of the supervisors has sent its SIGTERM.
     is_terminated: bool,
-    pub(super) scope: Scope,
+    pub(super) kill_mode: KillMode,
 }
 
 impl Target {
@@ -60,7 +60,7 @@ impl Target {
             unrelated: Vec::new(),
             requests: ExitRequests::default(),
             is_terminated: false,
-            scope: Scope::All,
+            kill_mode: KillMode::All,
         }
     }
 
@@ -162,7 +162,7 @@ impl Target {
         });
         // With `hidepid`, the walk misses processes such as `ssh-agent`. They end up as children of the root,
         // which alone can be sure that their pids have not been reused.
-        if self.scope == Scope::All && self.root == getpid() {
+        if self.kill_mode == KillMode::All && self.root == getpid() {
             for child in self.children_of_root() {
                 _ = kill(child, SIGKILL);
             }
@@ -172,7 +172,7 @@ impl Target {
     /// Returns whether nothing in scope can run any more. `is_childless` means that every descendant has
     /// exited.
     pub(super) fn confirm_finished(&self, is_childless: bool) -> bool {
-        let is_finished = (is_childless || self.scope == Scope::Group) && self.is_group_empty();
+        let is_finished = (is_childless || self.kill_mode == KillMode::Group) && self.is_group_empty();
         if is_finished {
             // The check of the group can miss a member that forks.
             self.send(Signal::KILL);
@@ -207,10 +207,10 @@ impl Target {
     /// Returns the names of the processes that `act` would reach, or `None` if there are none. The set is empty if
     /// the process table does not show them.
     pub(super) fn names_reached_by(&self, act: StopSignal) -> Option<BTreeSet<String>> {
-        let processes = match (self.scope, act) {
-            (Scope::Group, _) => self.members(),
-            (Scope::All, StopSignal::Term) => self.unasked_descendants(),
-            (Scope::All, StopSignal::Kill) => self.descendants(),
+        let processes = match (self.kill_mode, act) {
+            (KillMode::Group, _) => self.members(),
+            (KillMode::All, StopSignal::Term) => self.unasked_descendants(),
+            (KillMode::All, StopSignal::Kill) => self.descendants(),
         };
         let names: BTreeSet<_> =
             processes.iter().filter(|process| process.is_alive).filter_map(Process::name).collect();
@@ -231,7 +231,7 @@ impl Target {
     /// Visits parents before their children, so that a script cannot react to the death of its child. `visit`
     /// returns whether to visit the children of its process.
     fn visit_descendants(&self, mut visit: impl FnMut(&Process) -> bool) {
-        if self.scope == Scope::Group {
+        if self.kill_mode == KillMode::Group {
             return;
         }
         let Some(table) = ProcessTable::open() else { return };

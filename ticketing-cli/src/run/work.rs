@@ -22,7 +22,7 @@ use super::lease::{StopSchedule, StopSignal};
 use super::processes::{Moment, Process};
 use super::reaper::{Change, Reaper, change};
 use super::requests::ExitRequest;
-use super::target::{Scope, Target, is_gone};
+use super::target::{KillMode, Target, is_gone};
 use super::terminal::Terminal;
 use crate::dispositions::suspend;
 use crate::lock::client::Held;
@@ -189,12 +189,12 @@ impl<'a> Work<'a> {
         self.target.requests.note_command_exit();
         self.is_stop_requested |= self.guard.observed.was_interrupted || self.hangup.explains_exit(seen_at);
         self.was_interrupted |= self.is_stop_requested;
-        self.target.scope = Scope::after(status, self.was_interrupted || lease_over);
+        self.target.kill_mode = KillMode::after(status, self.was_interrupted || lease_over);
         self.wind_down(clean_up);
         let foreground = self.terminal.as_ref().and_then(Terminal::foreground_group);
         self.take_terminal_back(foreground, status);
         signals.restore_job_control();
-        if self.target.scope == Scope::Group {
+        if self.target.kill_mode == KillMode::Group {
             // A service manager signals the command too, which can exit before `run` has read its own signal. A later
             // signal does not undo the success (`SC-9`).
             yield_now().await;
@@ -205,7 +205,7 @@ impl<'a> Work<'a> {
             }
         }
         let others = self.sweep(signals, warn).await;
-        if self.target.scope == Scope::All {
+        if self.target.kill_mode == KillMode::All {
             // A descendant's job may have had the terminal.
             self.take_terminal_back(foreground, status);
         }

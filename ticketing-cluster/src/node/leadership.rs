@@ -18,7 +18,7 @@ use super::role::Role;
 use crate::peer::{HandshakeContext, LeaderContact};
 use crate::raft_types::TypeConfig;
 use crate::record::{Change, Member};
-use crate::state::{Sighting, StateMachine};
+use crate::state::{Observation, StateMachine};
 
 /// An idle leader appends an empty entry at this interval. Readiness depends on these commits (`CL-13`).
 pub(super) const IDLE_ENTRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -144,7 +144,7 @@ impl RoleTracker {
     fn inform_witness(&self, context: &NodeContext) {
         let vote = self.raft.server_metrics().borrow_watched().vote;
         let is_leading = matches!(*self.role.borrow(), Role::Leading { .. });
-        let sighting = Sighting {
+        let observation = Observation {
             member: *self.raft.node_id(),
             term: vote.leader_id.term,
             led_until: is_leading.then(|| context.state.applied_index()),
@@ -155,7 +155,7 @@ impl RoleTracker {
         if vote.committed {
             witness.set_leader(vote.leader_id.term, vote.leader_id.voted_for);
         }
-        witness.add(sighting);
+        witness.add(observation);
     }
 
     /// Commits the first entry of a leader epoch. Gives up if the term ends, so that clients learn of the

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::changes::ServerChanges;
 use super::context::NodeContext;
 use crate::peer::{Link, Request, Response};
-use crate::state::Sighting;
+use crate::state::Observation;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -83,7 +83,7 @@ impl NodeContext {
             // Only the peer itself knows that it has not been deposed.
             is_leader = matches!(&response, Ok(Ok(Response::Report(report))) if report.leader == Some(id));
             if let Ok(Ok(Response::Report(report))) = response {
-                self.state.witness().add(Sighting {
+                self.state.witness().add(Observation {
                     member: id,
                     term: report.term,
                     led_until: is_leader.then_some(report.applied),

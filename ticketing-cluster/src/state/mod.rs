@@ -36,7 +36,7 @@ use self::snapshot::Header;
 pub use self::snapshots::Snapshots;
 pub(crate) use self::snapshots::{SnapshotFile, SnapshotInMemory};
 use self::witness::Observer;
-pub(crate) use self::witness::{Sighting, Witness};
+pub(crate) use self::witness::{Observation, Witness};
 use crate::environment::Environment;
 use crate::raft_types::{RaftLogId, RaftMembership, TypeConfig, to_members, to_raft_membership};
 use crate::record::{Change, Content, Place, Record};

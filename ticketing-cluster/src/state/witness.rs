@@ -26,7 +26,7 @@ const MAX_TERMS: usize = 8;
 
 /// A recent observation of how far a member had got.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sighting {
+pub(crate) struct Observation {
     pub(crate) member: u64,
     pub(crate) term: u64,
     /// The member's last applied index, if it was serving as the leader.
@@ -36,7 +36,7 @@ pub(crate) struct Sighting {
     pub(crate) round_trip: Duration,
 }
 
-impl Sighting {
+impl Observation {
     fn is_fresh(&self, now: Instant) -> bool {
         now <= self.at + MAX_DELAY + 3 * self.round_trip
     }
@@ -51,7 +51,7 @@ impl Sighting {
 #[derive(Debug, Default)]
 pub(crate) struct Witness {
     history: Option<Arc<History>>,
-    sightings: Vec<Sighting>,
+    observations: Vec<Observation>,
     /// The leader of each recent term.
     leaders: BTreeMap<u64, u64>,
     /// The tokens that were issued at unknown times, in ascending order.
@@ -65,12 +65,12 @@ impl Witness {
         self.history = Some(history);
     }
 
-    pub(crate) fn add(&mut self, sighting: Sighting) {
+    pub(crate) fn add(&mut self, observation: Observation) {
         let now = Instant::now();
-        self.sightings.retain(|earlier| earlier.is_fresh(now));
+        self.observations.retain(|earlier| earlier.is_fresh(now));
         // A node that is starting may not have loaded its term.
-        if sighting.term > 0 {
-            self.sightings.push(sighting);
+        if observation.term > 0 {
+            self.observations.push(observation);
         }
     }
 
@@ -86,8 +86,8 @@ impl Witness {
         let history = Arc::clone(self.history.as_ref()?);
         let leader = *self.leaders.get(&entry.term)?;
         let now = Instant::now();
-        let mut of_leader = self.sightings.iter().filter(|sighting| sighting.member == leader);
-        if !of_leader.any(|sighting| sighting.is_fresh(now) && sighting.precedes(entry)) {
+        let mut of_leader = self.observations.iter().filter(|observation| observation.member == leader);
+        if !of_leader.any(|observation| observation.is_fresh(now) && observation.precedes(entry)) {
             return None;
         }
         let newest_old = ages.newest_older_than(MIN_DURATION, now);
@@ -174,8 +174,8 @@ mod tests {
         witness
     }
 
-    fn sighting(member: u64, term: u64, led_until: Option<u64>) -> Sighting {
-        Sighting { member, term, led_until, at: Instant::now(), round_trip: Duration::ZERO }
+    fn observation(member: u64, term: u64, led_until: Option<u64>) -> Observation {
+        Observation { member, term, led_until, at: Instant::now(), round_trip: Duration::ZERO }
     }
 
     fn records(witness: &mut Witness, term: u64, index: u64) -> bool {
@@ -185,7 +185,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_entries_that_the_leader_reached_just_now_are_recorded() {
         let mut witness = witness();
-        witness.add(sighting(1, 4, Some(100)));
+        witness.add(observation(1, 4, Some(100)));
         assert!(!records(&mut witness, 4, 100), "a replay");
         assert!(records(&mut witness, 4, 101));
         tokio::time::advance(2 * MAX_DELAY).await;
@@ -195,11 +195,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_follower_vouches_only_for_its_own_later_terms() {
         let mut witness = witness();
-        witness.add(sighting(3, 4, None));
-        witness.add(sighting(1, 4, None));
+        witness.add(observation(3, 4, None));
+        witness.add(observation(1, 4, None));
         assert!(!records(&mut witness, 4, 101), "its leader has restarted");
         assert!(!records(&mut witness, 5, 102), "both may be cut off from its leader");
-        witness.add(sighting(2, 4, None));
+        witness.add(observation(2, 4, None));
         assert!(records(&mut witness, 5, 102));
     }
 

@@ -6,7 +6,7 @@ use ticketing_host::client::internal::{Job, once_blocking};
 use ticketing_host::client::{OnceError, OnceOptions, OnceOutcome};
 
 use super::block::block_on;
-use super::scope::{Stop, lend};
+use super::with_lock::{Stop, lend};
 use super::{Client, Ticket};
 
 impl Client {

@@ -40,7 +40,7 @@ pub(super) const UNKNOWN_REQUEST: &str = "the leader does not support this reque
 #[serde(rename_all = "lowercase")]
 pub(super) enum LockRequest {
     List(Listing),
-    Show(Showing),
+    Show(ShowParams),
     Break {
         key: String,
         what: Break,
@@ -91,7 +91,7 @@ pub(super) struct Listing {
 
 /// The parameters of `GET /api/locks/KEY`.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Showing {
+pub(super) struct ShowParams {
     pub(super) key: String,
     /// Whether to describe a reserved key instead of reporting that it is not held.
     pub(super) has_all: bool,
@@ -165,7 +165,7 @@ impl LockService {
                 let recent = self.recent.borrow().clone();
                 Ok(to_json(&Usage { recent, ..view::usage(&server.overview()) }))
             }
-            LockRequest::Show(Showing { key, has_all, after, limit }) => {
+            LockRequest::Show(ShowParams { key, has_all, after, limit }) => {
                 let name = parse_key(&key)?;
                 let found =
                     view::details(server, name, Selection { after, holds: limit, waiters: MAX_WAITERS });

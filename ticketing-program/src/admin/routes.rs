@@ -29,7 +29,7 @@ use super::gate::{check_host, check_page, check_token};
 use super::history::{self, MAX_EVENTS};
 use super::importer::Importer;
 use super::live::MAX_STREAMS;
-use super::locks::{Listing, LockRequest, Showing, parse_key, to_json};
+use super::locks::{Listing, LockRequest, ShowParams, parse_key, to_json};
 use super::scan::{Filter, Order};
 use super::schema::{Connection, Connections, Fault, FullStatus, LeaderFigures, truncated};
 use super::view::{self, peer_of};
@@ -151,7 +151,7 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
         "/api/recent" => with_type(StatusCode::OK, "application/json", state.locks.recent().await? + "\n"),
         "/api/checkpoints" => ask(state, LockRequest::Checkpoints(search(query)?)).await?,
         "/api/connections" => json(StatusCode::OK, &connections(&*state.server, query)?),
-        _ => ask(state, LockRequest::Show(showing(path, query)?)).await?,
+        _ => ask(state, LockRequest::Show(show_params(path, query)?)).await?,
     })
 }
 
@@ -194,10 +194,10 @@ fn history_search(query: Query<'_>) -> Result<history::Search> {
     })
 }
 
-fn showing(path: &str, query: Query<'_>) -> Result<Showing> {
+fn show_params(path: &str, query: Query<'_>) -> Result<ShowParams> {
     let key = named_key(path, "", query)?;
     let after = query.value("after")?.unwrap_or(0);
-    Ok(Showing { key, has_all: query.has_all()?, after, limit: query.limit()? })
+    Ok(ShowParams { key, has_all: query.has_all()?, after, limit: query.limit()? })
 }
 
 fn connections(server: &dyn ServerAdmin, query: Query<'_>) -> Result<Connections> {

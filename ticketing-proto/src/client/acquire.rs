@@ -10,7 +10,7 @@ use super::frame_id::FrameId;
 use super::link::retry_delay;
 use super::links::Links;
 use super::terms::{Grant, Terms, less_drift};
-use super::timers::Excuse;
+use super::timers::PauseTolerance;
 use crate::id::{ConnectionId, Owner};
 use crate::key::{Key, Keys};
 use crate::limits::{Lease, Wait, whole_secs_up};
@@ -34,7 +34,7 @@ pub(super) struct Acquire {
     pub(super) terms: Terms,
     /// The deadline of the whole operation (`CA-1`).
     pub(super) deadline: Instant,
-    pub(super) excuse: Excuse,
+    pub(super) tolerance: PauseTolerance,
     /// The deadline before any [extension](Self::extend_deadline).
     pub(super) wait_ends_at: Instant,
     /// Whether the deadline is extended only until a server has queued the acquire.
@@ -136,11 +136,16 @@ impl Stage {
 }
 
 impl Acquire {
-    pub(super) fn new(now: Instant, terms: Terms, sessions_before: Option<u64>, excuse: Excuse) -> Self {
+    pub(super) fn new(
+        now: Instant,
+        terms: Terms,
+        sessions_before: Option<u64>,
+        tolerance: PauseTolerance,
+    ) -> Self {
         let wait = terms.extras.as_ref().map_or(terms.wait.duration(), |extras| extras.wait);
         let deadline = now + if terms.wait == Wait::NONE { IMMEDIATE_TIMEOUT } else { wait };
         Self {
-            excuse,
+            tolerance,
             deadline,
             wait_ends_at: deadline,
             is_deadline_provisional: false,

@@ -20,7 +20,7 @@ use super::links::Links;
 use super::request_ids::RequestIds;
 use super::terms::{Grant, Issued, Terms};
 use super::tickets::Tickets;
-use super::timers::Excuse;
+use super::timers::PauseTolerance;
 use crate::id::{ConnectionId, Owner, Token};
 use crate::key::Key;
 use crate::limits::Wait;
@@ -54,7 +54,7 @@ pub(super) struct Acquires {
     pub(super) index: Index,
     next_owner: Option<Owner>,
     max_in_flight: usize,
-    pub(super) excuse: Excuse,
+    pub(super) tolerance: PauseTolerance,
     /// Whether to emit [`Event::AcquireQueued`].
     pub(super) reports_queueing: bool,
     pub(super) request_ids: RequestIds,
@@ -126,7 +126,7 @@ impl Acquires {
         self.next_owner = owner.next();
         let sessions_before = Some(links.sessions).filter(|_| !links.is_any_ready());
         let must_wait = self.are_full() || !self.index.held_back.is_empty();
-        let mut acquire = Acquire::new(now, terms, sessions_before, self.excuse);
+        let mut acquire = Acquire::new(now, terms, sessions_before, self.tolerance);
         if must_wait {
             acquire.stage = Stage::HeldBack;
             if links.is_any_extended() {

@@ -18,7 +18,7 @@ use super::links::{Links, Route};
 use super::query::Query;
 use super::send_outcome::SendOutcome;
 use super::terms::less_drift;
-use super::timers::{Excuse, Timers};
+use super::timers::{PauseTolerance, Timers};
 use crate::checkpoint::{Checkpoint, Report, RunResult};
 use crate::id::{Owner, RequestId, Token};
 use crate::key::Key;
@@ -141,7 +141,7 @@ struct Call {
     op: Op,
     origin: Origin,
     deadline: Instant,
-    excuse: Excuse,
+    tolerance: PauseTolerance,
     /// The numbers of its unanswered frames, oldest first.
     attempts: SmallVec<[u64; 1]>,
     pauses: u32,
@@ -225,7 +225,7 @@ pub(super) struct Calls {
     abandoned: Vec<(u64, usize)>,
     ended: VecDeque<(CallId, Origin, Outcome)>,
     last_number: u64,
-    pub(super) excuse: Excuse,
+    pub(super) tolerance: PauseTolerance,
     pub(super) timers: Timers<CallId>,
 }
 
@@ -266,7 +266,7 @@ impl Calls {
             op,
             origin,
             deadline,
-            excuse: Excuse(self.excuse.0 && origin.is_awaited()),
+            tolerance: PauseTolerance(self.tolerance.0 && origin.is_awaited()),
             attempts: SmallVec::new(),
             pauses: 0,
             may_be_done: false,
@@ -386,7 +386,7 @@ impl Calls {
 
     pub(super) fn handle_timeout(&mut self, now: Instant, id: CallId, links: &mut Links) {
         let Some(call) = self.calls.get_mut(&id) else { return };
-        if let Some(deadline) = call.excuse.apply(now, call.deadline) {
+        if let Some(deadline) = call.tolerance.apply(now, call.deadline) {
             call.deadline = deadline;
             self.forget_unsent(id, links);
         }

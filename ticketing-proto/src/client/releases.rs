@@ -12,7 +12,7 @@ use super::event::{Event, ReleaseId};
 use super::lanes::{Item, Lane};
 use super::link::retry_delay;
 use super::links::Links;
-use super::timers::{Excuse, Timers};
+use super::timers::{PauseTolerance, Timers};
 use crate::id::{ConnectionId, Token};
 use crate::key::{Key, KeyRef};
 use crate::time::Instant;
@@ -36,14 +36,14 @@ pub(super) type Outcome = Result<Released, ReleaseError>;
 pub(super) struct Releases {
     requests: IdMap<Token, Release>,
     claims: Claims,
-    agenda: Agenda,
+    schedule: Schedule,
     compensations: usize,
     /// The number of pending releases of extended holds, which do not count as compensations.
     extended: usize,
     /// The token of each release that was given to an extended connection, by its number.
     numbers: IdMap<u64, Token>,
     latest_number: u64,
-    pub(super) excuse: Excuse,
+    pub(super) tolerance: PauseTolerance,
     /// Whether the client has closed, so that nothing more is sent (`CC-6`).
     is_closed: bool,
     /// The number of compensations dropped because too many were pending.
@@ -54,7 +54,7 @@ pub(super) struct Releases {
 
 /// The queue and the timers that follow from the states of the releases.
 #[derive(Default, Debug)]
-struct Agenda {
+struct Schedule {
     /// The releases that need a connection, oldest first.
     pending: RisingSet<(u64, Token)>,
     timers: Timers<Token>,
@@ -134,10 +134,10 @@ struct Caller {
     id: ReleaseId,
     /// `None` once it has passed. The release's timer covers it.
     deadline: Option<Instant>,
-    excuse: Excuse,
+    tolerance: PauseTolerance,
 }
 
-impl Agenda {
+impl Schedule {
     /// Sets a release's state. A completed release that has no unanswered attempt is left without a timer.
     fn enter(&mut self, token: Token, release: &mut Release, state: State) {
         release.state = state;
@@ -216,7 +216,7 @@ impl Releases {
     }
 
     pub(super) const fn timers(&self) -> &Timers<Token> {
-        &self.agenda.timers
+        &self.schedule.timers
     }
 
     /// Returns whether the release of `token` is still pending.
@@ -251,7 +251,7 @@ impl Releases {
     ) -> ReleaseId {
         let id = self.claim_for(token);
         let deadline = now + RELEASE_TIMEOUT;
-        let caller = Caller { id, deadline: Some(deadline), excuse: self.excuse };
+        let caller = Caller { id, deadline: Some(deadline), tolerance: self.tolerance };
         match self.requests.get_mut(&token) {
             Some(release) if release.key != *key => self.claims.complete(id, Err(ReleaseError::Unconfirmed)),
             Some(release) if !release.is_complete() => {
@@ -259,7 +259,7 @@ impl Releases {
                 release.callers.push(caller);
                 self.compensations -= usize::from(core::mem::take(&mut release.is_compensation));
                 if release.timer.is_none_or(|at| deadline < at) {
-                    self.agenda.timers.set(&mut release.timer, token, Some(deadline));
+                    self.schedule.timers.set(&mut release.timer, token, Some(deadline));
                 }
             }
             _ if self.is_closed => self.claims.complete(id, Err(ReleaseError::Unconfirmed)),
@@ -301,7 +301,7 @@ impl Releases {
         // A refused claim is not attached to the release, which may be for another lock with the same token.
         let Some(at) = release.callers.iter().position(|caller| caller.id == id) else { return };
         release.callers.remove(at);
-        self.agenda.enter(claim.token, release, release.state);
+        self.schedule.enter(claim.token, release, release.state);
         // At the compensation limit, the release continues uncounted. Its deadline still bounds it.
         if release.callers.is_empty() && !release.is_extended && has_capacity {
             release.is_compensation = true;
@@ -366,11 +366,11 @@ impl Releases {
             retries: 0,
         };
         // Dispatch normally follows and sets this same timer. If it cannot, the early wake-up is harmless.
-        self.agenda.timers.set(&mut release.timer, token, Some(now + HEDGE_DELAY));
+        self.schedule.timers.set(&mut release.timer, token, Some(now + HEDGE_DELAY));
         self.extended += usize::from(release.is_extended);
         self.compensations += usize::from(release.is_compensation);
         self.requests.insert(token, release);
-        self.agenda.pending.insert((order, token));
+        self.schedule.pending.insert((order, token));
     }
 
     const fn number(&mut self) -> u64 {
@@ -382,7 +382,7 @@ impl Releases {
     /// unanswered attempt.
     fn enter(&mut self, token: Token, state: State) {
         let Some(release) = self.requests.get_mut(&token) else { return };
-        self.agenda.enter(token, release, state);
+        self.schedule.enter(token, release, state);
         if release.timer.is_none() {
             self.numbers.remove(&release.number);
             self.requests.remove(&token);
@@ -424,20 +424,20 @@ impl Releases {
     /// Assigns pending releases to connections.
     #[inline]
     pub(super) fn dispatch(&mut self, now: Instant, links: &mut Links) {
-        if !self.agenda.pending.is_empty() {
+        if !self.schedule.pending.is_empty() {
             self.dispatch_pending(now, links);
         }
     }
 
     fn dispatch_pending(&mut self, now: Instant, links: &mut Links) {
-        while let Some((_, token)) = self.agenda.pending.first() {
+        while let Some((_, token)) = self.schedule.pending.first() {
             let Some(release) = self.requests.get_mut(&token) else { return };
             if let Some(link) = release.route(links) {
                 if links.is_extended(link) {
                     self.numbers.insert(release.number, token);
                 }
                 release.attempts.push(Attempt { link, overdue_at: now + REPLY_TIMEOUT });
-                self.agenda.enter(token, release, State::PendingFrom(now + HEDGE_DELAY));
+                self.schedule.enter(token, release, State::PendingFrom(now + HEDGE_DELAY));
                 links.sender(link).enqueue(Lane::Releases, Item::Release(token));
             } else if release.attempts.is_empty() && !release.is_extended {
                 // No connection is usable.
@@ -455,7 +455,7 @@ impl Releases {
         for caller in &mut release.callers {
             let Some(deadline) = caller.deadline.filter(|&at| at <= now) else { continue };
             // Only the release of an extended hold outlives its caller's deadline.
-            caller.deadline = if release.is_extended { caller.excuse.apply(now, deadline) } else { None };
+            caller.deadline = if release.is_extended { caller.tolerance.apply(now, deadline) } else { None };
             if caller.deadline.is_none() {
                 self.claims.complete(caller.id, outcome);
             }

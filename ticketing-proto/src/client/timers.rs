@@ -11,9 +11,9 @@ const RESUME_TIME: Duration = Duration::from_secs(1);
 /// Allows a request one new deadline, if the old one passed while the client was not running. The request may then
 /// be unsent, or its reply unread, through no fault of the server.
 #[derive(Clone, Copy, Default, Debug)]
-pub(super) struct Excuse(pub(super) bool);
+pub(super) struct PauseTolerance(pub(super) bool);
 
-impl Excuse {
+impl PauseTolerance {
     /// Returns the deadline that replaces `deadline`, if any.
     pub(super) fn apply(&mut self, now: Instant, deadline: Instant) -> Option<Instant> {
         let is_excused = self.0 && deadline + PAUSE <= now;

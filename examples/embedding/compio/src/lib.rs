@@ -96,16 +96,16 @@ pub async fn write(mut stream: &TcpStream, batch: Vec<u8>, over: impl Future) ->
     }
 }
 
-/// Yields so that pending input is read, up to a limit; `heard` counts the reads. The caller can then handle
+/// Yields so that pending input is read, up to a limit; `reads` counts the reads. The caller can then handle
 /// timeouts using a timestamp taken before this call (CA-7, FR-6, TR-8).
-pub async fn hear_out(heard: &Cell<u32>) {
-    let start = heard.get();
+pub async fn yield_for_input(reads: &Cell<u32>) {
+    let start = reads.get();
     let mut quiet_turns = 0;
-    while quiet_turns < TURNS_OF_A_READ && heard.get().wrapping_sub(start) < READS_OF_OVERDUE {
-        let before = heard.get();
+    while quiet_turns < TURNS_OF_A_READ && reads.get().wrapping_sub(start) < READS_OF_OVERDUE {
+        let before = reads.get();
         Runtime::with_current(|runtime| runtime.poll_with(Some(Duration::ZERO)));
         give_way().await;
-        quiet_turns = if heard.get() == before { quiet_turns + 1 } else { 0 };
+        quiet_turns = if reads.get() == before { quiet_turns + 1 } else { 0 };
     }
 }
 

@@ -6,7 +6,7 @@ use std::{error, fmt};
 use ticketing_proto::checkpoint::{Checkpoint, MAX_NUMBER};
 use ticketing_proto::client::CallError;
 
-use crate::client::scope::LockError;
+use crate::client::with_lock::LockError;
 
 /// The reason that a job was rejected before anything was sent.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

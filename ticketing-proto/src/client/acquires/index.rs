@@ -14,7 +14,7 @@ use crate::client::event::{AcquireId, Event};
 use crate::client::lanes::{Item, Lane};
 use crate::client::links::Links;
 use crate::client::terms::Grant;
-use crate::client::timers::{Excuse, Timers};
+use crate::client::timers::{PauseTolerance, Timers};
 use crate::id::{ConnectionId, Owner, RequestId};
 use crate::time::Instant;
 use crate::wire::extended::Features;
@@ -102,7 +102,7 @@ impl Index {
         acquire: &mut Acquire,
         grant: Grant,
         from: ConnectionId,
-        Excuse(is_tolerant): Excuse,
+        PauseTolerance(is_tolerant): PauseTolerance,
     ) {
         self.report(owner, acquire, Caller::Granted { grant, from });
         self.enter(owner, acquire, Stage::Granted);
@@ -118,7 +118,7 @@ impl Index {
         if !acquire.is_late(now) || !acquire.stage.is_active() || acquire.is_shared() {
             return false;
         }
-        let Some(deadline) = acquire.excuse.apply(now, acquire.deadline) else { return false };
+        let Some(deadline) = acquire.tolerance.apply(now, acquire.deadline) else { return false };
         self.update(owner, acquire, |acquire| acquire.move_deadline(deadline));
         true
     }

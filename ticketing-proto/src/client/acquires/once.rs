@@ -72,7 +72,7 @@ impl Acquires {
         let valid_until = sent_at + less_drift(acquire.terms.lease.duration());
         let grant = Grant { key: acquire.terms.key.clone(), token, valid_until };
         if let Some(acquire) = self.requests.get_mut(&owner).filter(|acquire| acquire.has_caller()) {
-            self.index.grant(owner, acquire, grant, from, self.excuse);
+            self.index.grant(owner, acquire, grant, from, self.tolerance);
         } else {
             self.reject(owner, grant, from, cx);
         }

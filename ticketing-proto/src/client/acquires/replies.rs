@@ -192,7 +192,7 @@ impl Acquires {
             return self.send_copy(owner, copy.link, cx.links);
         };
         let has_other_copies = !copies.sent.is_empty();
-        self.index.grant(owner, acquire, Grant { key, token, valid_until }, from, self.excuse);
+        self.index.grant(owner, acquire, Grant { key, token, valid_until }, from, self.tolerance);
         if has_other_copies {
             self.drop_unsent(owner, cx.links);
             self.withdraw_copies(owner, cx);

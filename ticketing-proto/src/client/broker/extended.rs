@@ -7,7 +7,7 @@ use super::Broker;
 use crate::client::calls::{Answer, CALL_TIMEOUT, MAX_BACKGROUND, Op, Origin};
 use crate::client::request_ids::RequestIds;
 use crate::client::state::BrokerState;
-use crate::client::timers::Excuse;
+use crate::client::timers::PauseTolerance;
 use crate::client::{
     AcquireError, AcquireId, BrokerConfig, CallError, CallId, Cancelled, ConfigError, Deadlines, Event,
     LockOptions,
@@ -46,9 +46,9 @@ impl Broker {
     /// can be claimed for 30 s after the deadline.
     #[doc(hidden)]
     pub const fn excuse_pauses(&mut self) {
-        self.state.acquires.excuse = Excuse(true);
-        self.state.calls.excuse = Excuse(true);
-        self.state.releases.excuse = Excuse(true);
+        self.state.acquires.tolerance = PauseTolerance(true);
+        self.state.calls.tolerance = PauseTolerance(true);
+        self.state.releases.tolerance = PauseTolerance(true);
     }
 
     /// Returns whether a usable connection has negotiated the extension.

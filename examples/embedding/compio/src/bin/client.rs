@@ -19,7 +19,7 @@ use compio::io::{AsyncRead, AsyncWrite};
 use compio::net::TcpStream;
 use compio::runtime::spawn;
 use embedding_common::{Application, NotImplemented, random};
-use embedding_compio::{Signal, connect, console, give_way, hear_out, now, runtime};
+use embedding_compio::{Signal, connect, console, give_way, now, runtime, yield_for_input};
 use futures_util::StreamExt as _;
 use futures_util::future::select;
 use ticketing_proto::client::{Broker, Event};
@@ -35,7 +35,7 @@ struct Client {
     /// Set when the broker's next timeout may have changed.
     timer: Signal,
     /// Number of completed reads.
-    heard: Cell<u32>,
+    reads: Cell<u32>,
 }
 
 /// Signals for a connection's task.
@@ -80,7 +80,7 @@ impl Client {
             let deadline = self.broker.borrow().poll_timeout();
             if self.timer.wait_until(deadline).await {
                 let due = now();
-                hear_out(&self.heard).await;
+                yield_for_input(&self.reads).await;
                 self.call(|broker, _| broker.handle_timeout(due));
             }
         }
@@ -115,7 +115,7 @@ impl Client {
                 Ok(len) => broker.handle_data(now, connection, &buffer[..len]),
                 Err(_) => broker.handle_disconnected(now, connection),
             });
-            self.heard.set(self.heard.get().wrapping_add(1));
+            self.reads.set(self.reads.get().wrapping_add(1));
             give_way().await;
         }
     }
@@ -159,7 +159,7 @@ async fn run() -> Result<(), NotImplemented> {
         application: RefCell::default(),
         links: RefCell::default(),
         timer: Signal::default(),
-        heard: Cell::default(),
+        reads: Cell::default(),
     });
     // A new broker already has connection requests pending.
     client.call(|_, _| ());

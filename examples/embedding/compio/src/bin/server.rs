@@ -17,7 +17,7 @@ use compio::io::{AsyncRead, AsyncWrite};
 use compio::net::{TcpListener, TcpStream};
 use compio::runtime::spawn;
 use embedding_common::{random, reset_at_close, server_arguments, server_config};
-use embedding_compio::{Signal, accept, console, give_way, hear_out, now, runtime, write};
+use embedding_compio::{Signal, accept, console, give_way, now, runtime, write, yield_for_input};
 use futures_util::StreamExt as _;
 use futures_util::future::select;
 use ticketing_proto::id::ConnectionId;
@@ -42,7 +42,7 @@ struct Peer {
     may_read: Signal,
     changed: Signal,
     /// Number of completed reads.
-    heard: Cell<u32>,
+    reads: Cell<u32>,
     /// Whether a read has failed.
     is_lost: Cell<bool>,
 }
@@ -89,8 +89,8 @@ impl Node {
                 let id = connection.id();
                 let connection = RefCell::new(connection);
                 let is_lost = Cell::new(false);
-                let (may_read, changed, heard) = Default::default();
-                let peer = Rc::new(Peer { connection, stream, may_read, changed, heard, is_lost });
+                let (may_read, changed, reads) = Default::default();
+                let peer = Rc::new(Peer { connection, stream, may_read, changed, reads, is_lost });
                 self.peers.borrow_mut().insert(id, Rc::clone(&peer));
                 spawn(Rc::clone(self).serve(peer)).detach();
             }
@@ -125,7 +125,7 @@ impl Node {
                 Ok(len) => hub.receive(now, &mut peer.connection.borrow_mut(), &buffer[..len]),
                 Err(_) => peer.is_lost.set(true),
             });
-            peer.heard.set(peer.heard.get().wrapping_add(1));
+            peer.reads.set(peer.reads.get().wrapping_add(1));
             peer.changed.set();
             give_way().await;
         }
@@ -170,7 +170,7 @@ impl Node {
         let due = now();
         if peer.connection.borrow().poll_timeout().is_some_and(|deadline| deadline <= due) {
             peer.may_read.set();
-            hear_out(&peer.heard).await;
+            yield_for_input(&peer.reads).await;
             self.call(|hub, _| hub.handle_connection_timeout(due, &mut peer.connection.borrow_mut()));
         }
         peer.may_read.set();
