@@ -63,6 +63,10 @@ pub use ticketing_proto::sharing::{Blocker, Holder, KeyState, Limit, Version};
 pub use ticketing_proto::time::Instant;
 pub use ticketing_proto::wire::auth::Secret;
 
+// The names of earlier releases.
+#[doc(hidden)]
+pub use self::{RecoveredHolds as Earlier, ShutdownState as Left, StateStore as Record};
+
 /// Builds a [`Client`] whose background task runs on the selected executor.
 pub type ClientBuilder = ticketing_host::client::ClientBuilder<AsyncIo>;
 /// A lock server on async-std or smol.

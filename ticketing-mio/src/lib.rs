@@ -62,3 +62,7 @@ pub use ticketing_proto::server::{HandshakeFailure, NotReady, Statistics, Wire, 
 pub use ticketing_proto::sharing::{Blocker, Holder, KeyState, Limit, Version};
 pub use ticketing_proto::time::Instant;
 pub use ticketing_proto::wire::auth::Secret;
+
+// The names of earlier releases.
+#[doc(hidden)]
+pub use self::{RecoveredHolds as Earlier, ShutdownState as Left, StateStore as Record};

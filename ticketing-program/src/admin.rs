@@ -94,6 +94,10 @@ pub use schema::{
 };
 pub use slots::{ConnectionSlots, Slot};
 
+// The name of earlier releases.
+#[doc(hidden)]
+pub use ClusterFuture as Asked;
+
 /// A handle to the admin API, which runs until [`shut_down`](Self::shut_down), even if all handles are dropped.
 #[derive(Clone, Debug)]
 pub struct Admin {

@@ -160,3 +160,7 @@ pub use table::{LockStatistics, RESUME_PERIOD, Table, TableConfig, Usage};
 pub use tokens::TokenRange;
 pub use tombstones::{FINISHED_RETENTION, MAX_REPLICATED_FINISHED};
 pub use watchers::DEFAULT_MAX_WATCHERS;
+
+// The names of earlier releases.
+#[doc(hidden)]
+pub use self::{LockAdmin as Oversight, RequestKind as Asked, ShutdownState as Left};
