@@ -6,6 +6,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use ticketing_proto::client::less_drift;
 use ticketing_proto::time::Instant;
 
 use crate::reply::Validity;
@@ -48,7 +49,7 @@ impl Arrival {
 ///
 /// Each part is rounded down, after deducting 0.1% for drift between the caller's clock and the gateway's (`CD-3`).
 fn validity(start: Instant, now: Instant, valid_until: Instant) -> Validity {
-    let seconds = |span: Duration| (span - span / 1000).as_millis() as f64 / 1000.0;
+    let seconds = |span: Duration| less_drift(span).as_millis() as f64 / 1000.0;
     Validity {
         waited: seconds(now.min(valid_until).saturating_since(start)),
         valid_for: seconds(valid_until.saturating_since(now)),

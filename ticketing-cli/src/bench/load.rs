@@ -9,6 +9,7 @@ mod extended;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
+use ticketing_proto::client::less_drift;
 use ticketing_proto::id::{Owner, Token};
 use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::wire::{Acquire, Reason, Release, Reply, Request};
@@ -382,8 +383,7 @@ impl Load {
         let lease = self.plan.lease.duration();
         slot.state = State::Acquiring(now);
         slot.begun = begun;
-        // Allow for clock drift (`CD-3`).
-        slot.until = now + (lease - lease / 1000);
+        slot.until = now + less_drift(lease);
         slot.highest = self.checker.highest();
         slot.is_resent = false;
         self.send(number);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ticketing_proto::client::{default_grace, less_drift, max_grace};
 use ticketing_proto::limits::{Lease, MAX_LEASE, UnsupportedDuration, Wait, WorkBudget};
 
 use super::args::LockArgs;
@@ -9,8 +10,6 @@ use crate::exit::Failure;
 
 /// The default `--budget`. Short leases reduce it.
 const DEFAULT_BUDGET: Duration = Duration::from_secs(10);
-/// The default `--grace`. Short leases reduce it.
-const DEFAULT_GRACE: Duration = Duration::from_secs(5);
 /// The longest wait with renewal (`XA-9`).
 const MAX_RENEWED_WAIT: Duration = Duration::from_secs(65_535);
 
@@ -68,10 +67,9 @@ impl Plan {
         let lease = lease.unwrap_or(Lease::DEFAULT.duration());
         let short_hold = max_hold.filter(|&max_hold| max_hold < lease);
         let budget = budget.or(short_hold.map(|hold| DEFAULT_BUDGET.min(hold / 2)));
-        let grace = grace.or(short_hold.map(|hold| DEFAULT_GRACE.min(hold / 10)));
+        let grace = grace.or(short_hold.map(default_grace));
         let plan = Self::of(Duration::ZERO, Some(lease), budget, grace)?;
-        // The first renewal starts after a third of the lease, and must be confirmed before SIGTERM is due.
-        if plan.grace > plan.lease / 2 {
+        if plan.grace > max_grace(plan.lease) {
             let grace = seconds(plan.grace);
             let lease = seconds(plan.lease);
             return Err(format!(
@@ -89,7 +87,7 @@ impl Plan {
     }
 
     pub(crate) fn held_at_least(self, hold_at_least: Duration) -> Result<Self, String> {
-        let usable = usable(self.lease);
+        let usable = less_drift(self.lease);
         if self.max_hold.is_some_and(|max_hold| hold_at_least > max_hold) {
             return Err("--hold-at-least is longer than --max-hold".to_owned());
         }
@@ -118,10 +116,10 @@ impl Plan {
             Some(lease) => Lease::new(lease).map_err(|error| out_of_range("--lease", 1, error))?.duration(),
             None => MAX_LEASE,
         };
-        let grace = grace.unwrap_or(DEFAULT_GRACE.min(lease / 10));
+        let grace = grace.unwrap_or(default_grace(lease));
         let needed_for_grace = grace.saturating_add(kill_ahead(lease));
         let budget = budget.unwrap_or(DEFAULT_BUDGET.min(lease / 2));
-        let usable = usable(lease);
+        let usable = less_drift(lease);
         for (name, needed) in [("budget", budget), ("grace", needed_for_grace)] {
             if needed > usable {
                 return Err(format!(
@@ -139,7 +137,7 @@ impl Plan {
 
     /// Returns whether a grant at the end of the wait would leave less of the lease than the budget.
     pub(crate) fn may_come_too_late(&self) -> bool {
-        !self.renews && self.wait + self.budget > usable(self.lease)
+        !self.renews && self.wait + self.budget > less_drift(self.lease)
     }
 }
 
@@ -157,11 +155,6 @@ pub(crate) fn suggest(flag: &str, args: &LockArgs, error: String) -> String {
 /// Formats the error for a duration outside the protocol's range.
 pub(crate) fn out_of_range(option: &str, min: u64, error: UnsupportedDuration) -> String {
     format!("{option} is {}; it must be {min} to {} s", seconds(error.given), error.max().as_secs())
-}
-
-/// Returns the part of a lease that the client relies on. It subtracts 0.1% for clock drift (`CD-3`).
-fn usable(lease: Duration) -> Duration {
-    lease - lease / 1000
 }
 
 /// Formats a duration in seconds with at most three decimals: `8.286 s`, `10 s`.

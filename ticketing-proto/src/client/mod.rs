@@ -138,9 +138,9 @@ pub use error::{
     AcquireError, CallError, Failure, InvalidLimit, Loss, ProtocolError, ReleaseError, Released, Unreached,
 };
 pub use event::{AcquireId, CallId, Event, ReleaseId, Stats};
-pub use options::LockOptions;
+pub use options::{LockOptions, default_grace, max_grace};
 pub use releases::MAX_COMPENSATIONS;
 pub use scope::{JobOptions, Scope, ScopeAction, ScopeInput, ScopeOutcome};
-pub use terms::{Grant, Issued};
+pub use terms::{Grant, Issued, less_drift};
 
 pub use crate::wire::extended::Cancelled;

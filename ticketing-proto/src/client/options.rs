@@ -13,10 +13,25 @@ use crate::label::Label;
 use crate::limits::{DurationField, MAX_LONG_WAIT, MAX_WAIT, UnsupportedDuration, whole_secs_up};
 use crate::sharing::Limit;
 
-/// The default grace of a scoped call is a tenth of the lease, up to this.
+/// The upper bound of [`default_grace`].
 const MAX_DEFAULT_GRACE: Duration = Duration::from_secs(5);
 /// The default response grace of a scoped call on a strict broker, where every timeout would be indeterminate (`SC-1`).
 const SCOPED_RESPONSE_GRACE: Duration = Duration::from_secs(1);
+
+/// Returns the default [grace](LockOptions::grace) of work under `lease` (`SC-3`).
+#[doc(hidden)]
+#[must_use]
+pub fn default_grace(lease: Duration) -> Duration {
+    MAX_DEFAULT_GRACE.min(lease / 10)
+}
+
+/// Returns the longest grace of work under a renewing `lease`. The first renewal starts after a third of the lease,
+/// and must be confirmed before the grace starts.
+#[doc(hidden)]
+#[must_use]
+pub fn max_grace(lease: Duration) -> Duration {
+    lease / 2
+}
 
 /// [`AcquireOptions`] plus the options of the extended protocol.
 ///
@@ -274,9 +289,9 @@ impl LockOptions {
         match self.grace {
             None if !self.is_scoped => Ok(None),
             Some(_) if !self.is_scoped => Err(AcquireError::UnusedGrace),
-            Some(grace) if grace > lease / 2 => Err(AcquireError::InvalidGrace { grace, lease }),
+            Some(grace) if grace > max_grace(lease) => Err(AcquireError::InvalidGrace { grace, lease }),
             Some(grace) => Ok(Some(grace)),
-            None => Ok(Some(MAX_DEFAULT_GRACE.min(lease / 10))),
+            None => Ok(Some(default_grace(lease))),
         }
     }
 

@@ -125,6 +125,9 @@ impl Terms {
 }
 
 /// Subtracts the clock drift allowance of 1000 ppm (`CD-3`).
-pub(super) fn less_drift(span: Duration) -> Duration {
+#[doc(hidden)]
+#[inline]
+#[must_use]
+pub fn less_drift(span: Duration) -> Duration {
     span - span / 1000
 }

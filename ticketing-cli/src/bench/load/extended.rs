@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ticketing_proto::client::less_drift;
 use ticketing_proto::wire::extended::{Reason, Reply};
 use ticketing_tokio::Instant;
 
@@ -22,7 +23,7 @@ impl Load {
                     let queued = Duration::from_millis(queued_ms.into());
                     let slot = &mut self.slots[number as usize];
                     // Waiting does not use up the lease (`XA-6`).
-                    slot.until = slot.until + (queued - queued / 1000);
+                    slot.until = slot.until + less_drift(queued);
                 }
                 (id, Answer::Acquired(token))
             }
