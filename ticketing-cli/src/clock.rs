@@ -1,9 +1,9 @@
 //! Helpers for the client's clock, which keeps running during suspend (`CD-5`) and is shared by all processes
 //! on the host.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use ticketing_tokio::Instant;
+use ticketing_tokio::{Instant, now};
 
 /// The longest sleep between two clock readings. Sleep timers stop during suspend, so a long sleep could
 /// overshoot.
@@ -17,6 +17,12 @@ pub(crate) fn before(at: Instant, span: Duration) -> Instant {
 /// Returns how long to sleep before checking the deadline `towards` again.
 pub(crate) fn sleep_interval(now: Instant, towards: Instant) -> Duration {
     towards.saturating_since(now).min(MAX_SLEEP)
+}
+
+/// Converts a future instant to Unix seconds, rounded down.
+pub(crate) fn wall_clock(at: Instant) -> u64 {
+    let at = SystemTime::now() + at.saturating_since(now());
+    at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
 /// Encodes an instant for another process on this host.
@@ -35,7 +41,7 @@ mod tests {
 
     #[test]
     fn an_instant_round_trips_through_an_argument() {
-        let now = ticketing_tokio::now();
+        let now = now();
         assert_eq!(from_argument(&to_argument(now)), Some(now));
         assert_eq!(from_argument("-1"), None);
         assert_eq!(from_argument(""), None);

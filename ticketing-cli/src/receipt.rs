@@ -13,8 +13,8 @@ use ticketing_tokio::{Instant, now};
 
 use self::line::Format;
 pub(crate) use self::line::Receipt;
+use crate::clock::wall_clock;
 use crate::exit::{self, Failure, say};
-use crate::run::wall_clock;
 
 /// The input limit in bytes, well above the longest receipt.
 const MAX_LEN: u64 = 65_536;

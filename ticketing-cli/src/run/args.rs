@@ -10,8 +10,8 @@ use clap::builder::ArgPredicate::IsPresent;
 use clap::{ArgGroup, Args};
 use ticketing_program::Escaped;
 
+use super::job::OnceArgs;
 use super::mistakes::{self, FORM};
-use super::once::OnceArgs;
 use super::search::find;
 use crate::exit::Failure;
 use crate::lock::args::LockArgs;

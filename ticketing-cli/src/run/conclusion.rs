@@ -8,11 +8,11 @@ use nix::sys::signal::Signal;
 use ticketing_program::Escaped;
 use ticketing_tokio::now;
 
+use super::context::{End, Run};
 use super::guard::Guard;
 use super::hold::{HoldEnd, MinimumHold};
 use super::once::JobRun;
 use super::work::{self, Leftovers};
-use super::{End, Run};
 use crate::exit;
 use crate::lock::client::{Held, Outcome};
 use crate::lock::plan::seconds;

@@ -17,22 +17,24 @@ use std::io::{self, Read as _};
 use std::mem;
 use std::os::fd::AsFd as _;
 use std::os::unix::process::CommandExt as _;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SigSet, SigmaskHow, Signal};
-use nix::unistd::{Pid, dup2_stderr, dup2_stdin, dup2_stdout, getpgrp, getpid, setpgid};
+use nix::unistd::{dup2_stderr, dup2_stdin, dup2_stdout, getpgrp, getpid, setpgid};
 use rustix::process::WaitIdOptions;
 use ticketing_proto::checkpoint::Report;
 use ticketing_tokio::{Instant, now};
 
+pub(crate) use self::handle::GUARD;
 pub(super) use self::handle::{Guard, State};
 use self::message::{Event, Instruction, Message as _};
+pub(crate) use self::witness::IDLE;
 use self::witness::Witness;
 use super::lease::{Deadlines, StopSchedule, StopSignal};
-use super::processes::GUARD_NAME;
+use super::processes::{GUARD_NAME, pid};
 use super::reaper::Change;
 use super::release::{ReleaseRequest, failure, success, take};
 use super::target::{KillMode, Target};
@@ -42,19 +44,8 @@ use crate::clock::from_argument;
 use crate::lock::signals::Hangup;
 use crate::system::{self, SignalQueue};
 
-/// The first argument that makes the program a guard.
-pub(crate) const GUARD: &str = "__guard";
-/// The first argument of an idle process: the one that creates a process group for the guard, or a
-/// [`Witness`].
-pub(crate) const IDLE: &str = "__refuge";
-
 /// The most children to reap between two checks of the deadline.
 const REAP_BATCH: usize = 1024;
-
-/// Returns a child's pid.
-pub(super) fn pid(child: &Child) -> Pid {
-    Pid::from_raw(i32::try_from(child.id()).expect("a pid is a positive i32"))
-}
 
 /// Runs the guard and returns its exit code.
 pub(crate) fn main(arguments: impl Iterator<Item = OsString>) -> u8 {
@@ -329,12 +320,6 @@ impl Supervisor {
     fn wait(&self, limit: Option<Duration>) {
         let sources = self.instructions.iter().map(File::as_fd).chain([self.signals.as_fd()]);
         let mut sources: Vec<_> = sources.map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
-        _ = poll(&mut sources, limit.map_or(PollTimeout::NONE, timeout));
+        _ = poll(&mut sources, limit.map_or(PollTimeout::NONE, pipe::poll_timeout));
     }
-}
-
-/// Rounds up, because a poll that returns early would spin.
-fn timeout(span: Duration) -> PollTimeout {
-    let millis = span.as_nanos().div_ceil(1_000_000);
-    PollTimeout::try_from(millis).unwrap_or(PollTimeout::MAX)
 }

@@ -46,9 +46,11 @@
 
 pub(crate) mod args;
 mod conclusion;
+mod context;
 mod executable;
 pub(crate) mod guard;
 mod hold;
+mod job;
 mod lease;
 mod mistakes;
 mod once;
@@ -63,37 +65,37 @@ pub(crate) mod start;
 mod target;
 mod terminal;
 mod work;
+mod zone;
 
-use std::ffi::OsString;
 use std::io::{self, PipeWriter};
 use std::ops::ControlFlow::{Break, Continue};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use nix::sys::signal::Signal;
 use nix::unistd::{Pid, getpgrp, getpid};
-use ticketing_program::Escaped;
-use ticketing_tokio::{Instant, now};
+use ticketing_tokio::Instant;
 use tokio::sync::Notify;
 
 use self::args::RunArgs;
+use self::context::{End, Run, end_after_signal, is_job_in_foreground};
 use self::guard::Guard;
 use self::hold::MinimumHold;
-use self::lease::{CLEAN_UP, Deadlines, StopSchedule};
-use self::once::{JobRun, PlannedJob};
+use self::job::PlannedJob;
+use self::lease::{CLEAN_UP, StopSchedule};
+use self::once::JobRun;
 use self::processes::ProcessTable;
 use self::reaper::Reaper;
 use self::release::ReleaseRequest;
 use self::start::LockInfo;
 use self::terminal::Terminal;
 use self::work::{Interrupt, Work};
+use crate::clock::wall_clock;
 use crate::destination::Destination;
 use crate::exit::{self, Failure};
 use crate::lock::acquire::{AcquireFailure, Acquisition, Verbosity};
 use crate::lock::client::{Client, Held, block_on};
-use crate::lock::plan::Plan;
 use crate::lock::report::{Report, ReportFields};
 use crate::lock::request::Request;
-use crate::lock::signals::{self, Signals};
+use crate::lock::signals::Signals;
 use crate::system;
 
 /// Runs the command and returns the exit code.
@@ -154,23 +156,6 @@ struct Processes<'a> {
     launch: PipeWriter,
     reaper: &'a Reaper,
     is_subreaper: bool,
-}
-
-/// The way in which `run` exits.
-enum End {
-    Code(u8),
-    /// Die by SIGINT after Ctrl-C, so that the calling shell aborts its script.
-    Interrupted(Interrupt),
-}
-
-struct Run<'a> {
-    args: &'a RunArgs,
-    request: Request,
-    job: Option<PlannedJob>,
-    command: Vec<OsString>,
-    plan: Plan,
-    verbosity: Verbosity,
-    destination: &'a Destination,
 }
 
 impl Run<'_> {
@@ -244,10 +229,6 @@ impl Run<'_> {
         }
     }
 
-    fn deadlines(&self, valid_until: Instant) -> Deadlines {
-        Deadlines::of(valid_until, self.plan.lease, self.plan.grace)
-    }
-
     fn release_request(&self, held: &Held) -> ReleaseRequest {
         ReleaseRequest {
             key: self.request.key().to_owned(),
@@ -305,37 +286,6 @@ impl Run<'_> {
         .await
         .map_err(|error| Failure::internal(format_args!("cannot wait for the command: {error}")))
     }
-
-    /// Prints a warning about the lock, even while the command has the terminal.
-    fn warn(&self, text: &str) {
-        terminal::with_sigttou_blocked(|| {
-            self.verbosity.warn(format_args!("{}: {text}", Escaped(self.request.key())));
-        });
-    }
-
-    fn detail(&self, text: &str) {
-        self.verbosity.detail(format_args!("{}: {text}", Escaped(self.request.key())));
-    }
-}
-
-/// Returns how `run` exits after a signal interrupted the acquire.
-fn end_after_signal(signal: signals::Signal) -> End {
-    if signal == signals::Signal::INT && is_job_in_foreground() {
-        End::Interrupted(Interrupt::OfJob)
-    } else {
-        End::Code(exit::by_signal(signal.number()))
-    }
-}
-
-/// Returns whether `run`'s process group is in the terminal's foreground.
-fn is_job_in_foreground() -> bool {
-    Terminal::open().is_some_and(|terminal| terminal.is_foreground(getpgrp()))
-}
-
-/// Converts a future instant to Unix seconds, rounded down.
-pub(crate) fn wall_clock(at: Instant) -> u64 {
-    let at = SystemTime::now() + at.saturating_since(now());
-    at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
 /// Terminates `run` by SIGINT, so that the calling shell aborts its script. If only the command received the

@@ -2,9 +2,7 @@
 //!
 //! `run` acquires and releases the lock itself, and its guard times the signals, as for any other command.
 
-mod args;
 mod record;
-mod zone;
 
 use std::convert::Infallible;
 use std::io::{self, IsTerminal as _};
@@ -17,11 +15,11 @@ use ticketing_proto::client::{Scope, ScopeAction, ScopeInput, ScopeOutcome};
 use ticketing_tokio::{CallError, Checkpoint, Instant, Loss, OnceError, now};
 use tokio::time::sleep;
 
-pub(super) use self::args::{OnceArgs, PlannedJob};
 pub(super) use self::record::JobRun;
+use super::context::{End, Run, end_after_signal};
 use super::executable::check_executable;
 use super::guard::Guard;
-use super::{End, Run, end_after_signal};
+use super::job::PlannedJob;
 use crate::exit;
 use crate::lock::client::Held;
 use crate::lock::report::{JobResult, ReportFields};

@@ -5,9 +5,11 @@ use std::fs::File;
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
+use std::time::Duration;
 
 use nix::fcntl::{FcntlArg, FdFlag, OFlag, fcntl};
 use nix::libc;
+use nix::poll::PollTimeout;
 
 /// Makes the child inherit `pipe`, and appends its number as an argument. Dropping `command` closes it here.
 #[expect(unsafe_code, reason = "the standard library passes only the three standard streams")]
@@ -33,4 +35,10 @@ pub(super) fn receive(argument: &OsStr) -> Option<File> {
 /// Makes reads and writes fail instead of blocking.
 pub(super) fn set_nonblocking(pipe: &File) -> nix::Result<()> {
     fcntl(pipe, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).map(drop)
+}
+
+/// Converts `span` to the timeout of a poll. Rounds up, because a poll that returns early would spin.
+pub(super) fn poll_timeout(span: Duration) -> PollTimeout {
+    let millis = span.as_nanos().div_ceil(1_000_000);
+    PollTimeout::try_from(millis).unwrap_or(PollTimeout::MAX)
 }

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::ffi::CStr;
 use std::fs;
 use std::path::Path;
+use std::process::Child;
 
 use nix::unistd::{Pid, getpid};
 use rustix::process::{Signal, kill_process};
@@ -175,6 +176,11 @@ fn all_processes() -> impl Iterator<Item = Process> {
     entries.filter_map(|entry| Process::read(Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)))
 }
 
+/// Returns a child's pid.
+pub(super) fn pid(child: &Child) -> Pid {
+    Pid::from_raw(i32::try_from(child.id()).expect("a pid is a positive i32"))
+}
+
 #[cfg(all(test, not(portable)))]
 mod tests {
     use std::io::{BufRead as _, BufReader};
@@ -184,7 +190,6 @@ mod tests {
     use nix::sys::wait::{Id, WaitPidFlag, waitid};
 
     use super::*;
-    use crate::run::guard::pid;
 
     #[test]
     fn children_are_found_with_and_without_kernel_lists_whatever_their_name() {

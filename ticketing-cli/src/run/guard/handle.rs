@@ -20,17 +20,18 @@ use ticketing_tokio::{Instant, now};
 use tokio::net::unix::pipe::Receiver;
 
 use super::message::{Event, Instruction, Message as _};
-use super::{GUARD, pid, timeout};
 use crate::clock::to_argument;
 use crate::dispositions::set_mask;
 use crate::run::lease::Deadlines;
 use crate::run::pipe;
-use crate::run::processes::GUARD_NAME;
+use crate::run::processes::{GUARD_NAME, pid};
 use crate::run::reaper::{self, Change};
 use crate::run::release::{ReleaseRequest, put};
 use crate::run::requests::ExitRequest;
 use crate::system;
 
+/// The first argument that makes the program a guard.
+pub(crate) const GUARD: &str = "__guard";
 /// How long the guard may take to get ready once it knows of the lock.
 const START: Duration = Duration::from_secs(5);
 /// How long `run` waits for a guard that has been told to exit.
@@ -126,7 +127,9 @@ impl Guard {
                 Ok(None) if left.is_zero() => {
                     return Err(io::Error::new(io::ErrorKind::TimedOut, "startup timed out"));
                 }
-                Ok(None) => _ = poll(&mut [PollFd::new(events.as_fd(), PollFlags::POLLIN)], timeout(left)),
+                Ok(None) => {
+                    _ = poll(&mut [PollFd::new(events.as_fd(), PollFlags::POLLIN)], pipe::poll_timeout(left));
+                }
                 Ok(Some(_)) | Err(_) => return Err(io::Error::other("it exited during startup")),
             }
         }

@@ -11,13 +11,16 @@ use std::process::{Child, Command};
 use nix::sys::signal::{SigSet, Signal};
 use nix::unistd::{Pid, getpid};
 
-use super::{IDLE, pid};
 use crate::dispositions::{set_mask, was_ignored};
 use crate::run::pipe;
-use crate::run::processes::{Moment, mask, pending_signals};
+use crate::run::processes::{Moment, mask, pending_signals, pid};
 use crate::run::requests::ExitRequest;
 use crate::run::terminal::Terminal;
 use crate::system;
+
+/// The first argument of an idle process: the one that creates a process group for the guard, or a
+/// [`Witness`].
+pub(crate) const IDLE: &str = "__refuge";
 
 const INTERRUPTS: [Signal; 3] = [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP];
 

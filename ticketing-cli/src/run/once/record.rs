@@ -13,13 +13,14 @@ use ticketing_tokio::{CallError, now};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::args::PlannedJob;
 use crate::clock::sleep_interval;
 use crate::lock::client::Held;
 use crate::lock::report::{JobResult, ReportFields};
 use crate::lock::signals::Signals;
+use crate::run::context::Run;
 use crate::run::guard::Guard;
-use crate::run::{Run, work};
+use crate::run::job::PlannedJob;
+use crate::run::work;
 
 /// How long the record of a finished command is attempted in spite of a signal.
 const RECORD_IN_ANY_CASE: Duration = Duration::from_secs(5);

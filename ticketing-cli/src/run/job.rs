@@ -7,12 +7,12 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 use ticketing_tokio::{InvalidJob, Job, OnceOptions};
 
+use super::schedule::Schedule;
 use super::zone;
 use crate::exit::Failure;
 use crate::lock::plan::Plan;
 use crate::lock::request::Request;
 use crate::options::value_parsers::seconds;
-use crate::run::schedule::Schedule;
 
 /// The least time that a scheduled run gets to succeed (`JB-9`).
 const MIN_ALLOWANCE: Duration = Duration::from_secs(3600);
