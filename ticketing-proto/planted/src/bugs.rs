@@ -29,7 +29,7 @@ pub const BUGS: &[Bug] = &[
         }",
             ),
             edit(
-                "lock/table.rs",
+                "lock/table/constructors.rs",
                 "let TableConfig { limits, tokens, hash_seed } = config;",
                 "let TableConfig { limits, tokens, hash_seed } = config;
         crate::planted::forget_timers();",

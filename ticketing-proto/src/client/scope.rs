@@ -1,5 +1,8 @@
 //! The scoped call and the job. See `conformance/SCOPES.md`.
 
+// Rustdoc lists methods in the order of these declarations.
+mod constructors;
+
 mod binding;
 mod interface;
 mod job;
@@ -14,7 +17,7 @@ use self::job::Job;
 use super::acquire::IMMEDIATE_TIMEOUT;
 use super::error::{AcquireError, CallError, Loss, Released};
 use super::options::LockOptions;
-use crate::checkpoint::{MAX_NUMBER, RunResult};
+use crate::checkpoint::RunResult;
 use crate::id::Token;
 use crate::label::Label;
 use crate::time::Instant;
@@ -167,44 +170,6 @@ struct Stop {
 }
 
 impl Scope {
-    /// Creates a scoped call on `keys`. Its wait starts at `now`, and its lock is always renewed.
-    ///
-    /// If neither `options` nor the broker has a [response grace](LockOptions::response_grace), the call uses 1 s, so
-    /// that a wait for a held lock ends with a definite result.
-    #[must_use]
-    pub fn new(now: Instant, keys: &[impl AsRef<str>], options: &LockOptions) -> Self {
-        Self {
-            now,
-            keys: keys.iter().map(|key| key.as_ref().into()).collect(),
-            options: options.clone().scoped(),
-            wait_ends_at: now + options.acquire_options().wait,
-            job: None,
-            step: Step::Acquire,
-            is_waiting: false,
-            token: None,
-            validity: Validity { signal_at: Instant::ORIGIN, until: Instant::ORIGIN, loss: Loss::Expired },
-            stop: None,
-            warning: None,
-            binding: Binding::default(),
-        }
-    }
-
-    /// Creates one run of a job: a scoped call whose work runs unless its number is recorded as done (`ON-1`).
-    ///
-    /// If the number is out of range or the lock is not exclusive, the outcome is [`ScopeOutcome::CheckFailed`], and
-    /// nothing is sent.
-    #[must_use]
-    pub fn job(now: Instant, key: &str, options: &LockOptions, job: JobOptions) -> Self {
-        let step = if !(1..=MAX_NUMBER).contains(&job.number) {
-            Step::Finish(ScopeOutcome::CheckFailed(CallError::BadNumber))
-        } else if !options.is_exclusive() {
-            Step::Finish(ScopeOutcome::CheckFailed(CallError::NotExclusive))
-        } else {
-            Step::Acquire
-        };
-        Self { job: Some(Job::new(job)), step, ..Self::new(now, &[key], &options.clone().explain_timeout()) }
-    }
-
     /// Supplies the ticket's validity, or the reply to a request from [`poll_action`](Self::poll_action).
     pub fn handle_input(&mut self, now: Instant, input: ScopeInput) {
         self.advance(now);

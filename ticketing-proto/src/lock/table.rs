@@ -1,5 +1,8 @@
 //! The lock table, and its implementation of [`Locks`] as adapters for the paths in the submodules.
 
+// Rustdoc lists methods in the order of these declarations.
+mod constructors;
+
 mod acquire;
 mod admin;
 mod bound;
@@ -29,7 +32,6 @@ use super::column::Column;
 use super::encoding::Format;
 use super::finished::{Finished, Horizon};
 use super::history::{Ending, Notable};
-use super::index::HashHints;
 use super::journal::Journal;
 use super::leases::{Inheritance, Leases};
 use super::locks::{Locks, ShutdownState, unavailable};
@@ -39,8 +41,8 @@ use super::record::KeyId;
 use super::request::{Kind, Request};
 use super::results::{Pending, Reply, Results, outcome_of};
 use super::waiting::Waiting;
-use super::watchers::{DEFAULT_MAX_WATCHERS, Watchers};
-use super::{Acquire, Answer, DEFAULT_MAX_CHECKPOINTS, Grant, Keys, Notice, Outcome, Release};
+use super::watchers::Watchers;
+use super::{Acquire, Answer, Grant, Keys, Notice, Outcome, Release};
 use crate::checkpoint::{MAX_NUMBER, Report, RunResult};
 use crate::histogram::Histogram;
 use crate::id::{ConnectionId, Token};
@@ -169,55 +171,7 @@ pub struct LockStatistics {
     pub postponed: u64,
 }
 
-impl Table {
-    /// Creates an empty table.
-    #[must_use]
-    pub fn new(now: Instant, config: TableConfig) -> Self {
-        Self { supports_extension: true, format: Format::LATEST, ..Self::with_journal(now, config, ()) }
-    }
-}
-
 impl<J: Journal> Table<J> {
-    /// Creates an empty table that reports changes to `journal`. The extended protocol is off until it is
-    /// [enabled](Self::enable_extension).
-    #[must_use]
-    pub fn with_journal(now: Instant, config: TableConfig, journal: J) -> Self {
-        let TableConfig { limits, tokens, hash_seed } = config;
-        let mut leases = Leases::new(now, tokens.next, hash_seed, journal);
-        leases.holds.hints = HashHints::new(limits.keys);
-        Self {
-            leases,
-            last_token: tokens.last.value(),
-            waiting: Waiting::new(tokens.next.value(), hash_seed),
-            unblocked: VecDeque::new(),
-            results: Results::default(),
-            acquires: Gate::new(limits.acquires),
-            keys: Gate::new(limits.keys),
-            waiters: Gate::new(limits.waiters),
-            waiters_per_key: limits.waiters_per_key,
-            memory: MemoryGate::OPEN,
-            is_draining: false,
-            sweep: Sweep::Off,
-            bound: LeaseBound::UNLIMITED,
-            events: None,
-            history: Collector::OFF,
-            statistics: LockStatistics::default(),
-            connections: None,
-            lost: None,
-            retrying: BTreeSet::new(),
-            supports_extension: false,
-            format: Format::Extended,
-            finished: Finished::new(hash_seed),
-            shares: Shares::default(),
-            reserved_until: None,
-            watchers: Watchers::default(),
-            max_watchers: DEFAULT_MAX_WATCHERS,
-            storage: Storage::None,
-            max_checkpoints: DEFAULT_MAX_CHECKPOINTS,
-            details: BTreeMap::new(),
-        }
-    }
-
     /// Enables or disables the extended protocol. Enable it only if every reader of the journal can decode a
     /// [`Change`](super::Change).
     pub const fn enable_extension(&mut self, is_enabled: bool) {

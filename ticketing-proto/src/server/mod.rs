@@ -231,20 +231,6 @@ impl<L: Locks> Server<L> {
         }
     }
 
-    /// Returns the hub.
-    #[must_use]
-    pub const fn hub(&self) -> &Hub<L> {
-        &self.hub
-    }
-
-    /// Runs `change` on the hub, for example to set the secret, certificate, tokens or role, and updates the
-    /// affected connections.
-    pub fn change<R>(&mut self, now: Instant, change: impl FnOnce(&mut Hub<L>) -> R) -> R {
-        let result = change(&mut self.hub);
-        self.update_woken(now);
-        result
-    }
-
     /// Accepts a text-protocol connection. See [`accept_over`](Self::accept_over).
     ///
     /// # Errors
@@ -290,11 +276,105 @@ impl<L: Locks> Server<L> {
         self.with(now, id, |_, connection| connection.handle_disconnected(now));
     }
 
+    /// Reports that the transport accepted the first `len` bytes of the last
+    /// [`poll_transmit`](Self::poll_transmit). Report zero too.
+    pub fn handle_transmitted(&mut self, now: Instant, id: ConnectionId, len: usize) {
+        self.with(now, id, |hub, connection| {
+            connection.handle_transmitted(now, len);
+            if connection.wants_update() {
+                hub.update(now, connection);
+            }
+        });
+    }
+
+    /// Reports the number of unacknowledged bytes (`AD-6`). See [`Connection::handle_unacknowledged`].
+    pub fn handle_unacknowledged(&mut self, now: Instant, id: ConnectionId, len: usize) {
+        self.with(now, id, |_, connection| connection.handle_unacknowledged(now, len));
+    }
+
     /// Applies the timeouts that were due when [`ServerEvent::Overdue`] was emitted. Call it after the final
     /// read and write.
     pub fn handle_overdue(&mut self, now: Instant, id: ConnectionId) {
         self.ignored.disable();
         self.time_out(now, id);
+    }
+
+    /// Handles a bounded batch of due timeouts, emitting [`ServerEvent::Overdue`] for connections. If more
+    /// remain, [`poll_timeout`](Self::poll_timeout) is due immediately.
+    pub fn handle_timeout(&mut self, now: Instant) {
+        self.hub.handle_timeout(now);
+        self.update_woken(now);
+        for _ in 0..TIMEOUTS_PER_CALL {
+            let Some(id) = self.ignored.pop_due(now) else { break };
+            self.time_out(now, id);
+        }
+        self.announce_overdue(now, TIMEOUTS_PER_CALL);
+    }
+
+    /// Starts a graceful shutdown (`TR-8`). [`is_drained`](Self::is_drained) becomes true after at most 5 s
+    /// of flushing and 1 s of lingering.
+    pub fn shut_down(&mut self, now: Instant) {
+        self.hub.shut_down(now);
+        self.update_woken(now);
+        self.announce_overdue(now, usize::MAX);
+    }
+
+    /// Returns the next event, if any.
+    #[must_use]
+    pub fn poll_event(&mut self) -> Option<ServerEvent> {
+        let event = self.events.pop_front()?;
+        if let ServerEvent::Overdue(id) = event
+            && let Some(raised_at) = self.peers.get(&id).and_then(|peer| peer.overdue)
+        {
+            self.ignored.push(raised_at, id);
+        }
+        Some(event)
+    }
+
+    /// Appends pending output to `out`, and returns whether there was any. See [`Connection::poll_transmit`].
+    #[must_use]
+    pub fn poll_transmit(&mut self, id: ConnectionId, out: &mut Vec<u8>) -> bool {
+        self.peers.get_mut(&id).is_some_and(|peer| peer.connection.poll_transmit(out))
+    }
+
+    /// Returns when to call [`handle_timeout`](Self::handle_timeout), or `None` if no timer is set.
+    #[must_use]
+    pub fn poll_timeout(&self) -> Option<Instant> {
+        let connections = self.first_deadline().map(|(deadline, _)| deadline);
+        self.hub.poll_timeout().into_iter().chain(connections).min()
+    }
+
+    /// Returns whether to read from the connection (`AD-5`).
+    #[must_use]
+    pub fn wants_read(&self, id: ConnectionId) -> bool {
+        self.peers.get(&id).is_some_and(|peer| peer.connection.wants_read())
+    }
+
+    /// Returns whether to call [`handle_unacknowledged`](Self::handle_unacknowledged) before the next write.
+    /// See [`Connection::wants_unacknowledged`].
+    #[must_use]
+    pub fn wants_unacknowledged(&self, now: Instant, id: ConnectionId) -> bool {
+        self.peers.get(&id).is_some_and(|peer| peer.connection.wants_unacknowledged(now))
+    }
+
+    /// Returns whether all connections have closed.
+    #[must_use]
+    pub fn is_drained(&self) -> bool {
+        self.peers.is_empty()
+    }
+
+    /// Returns the hub.
+    #[must_use]
+    pub const fn hub(&self) -> &Hub<L> {
+        &self.hub
+    }
+
+    /// Runs `change` on the hub, for example to set the secret, certificate, tokens or role, and updates the
+    /// affected connections.
+    pub fn change<R>(&mut self, now: Instant, change: impl FnOnce(&mut Hub<L>) -> R) -> R {
+        let result = change(&mut self.hub);
+        self.update_woken(now);
+        result
     }
 
     fn time_out(&mut self, now: Instant, id: ConnectionId) {
@@ -315,60 +395,6 @@ impl<L: Locks> Server<L> {
         self.peers.get(&id).map_or(0, |peer| peer.connection.owed())
     }
 
-    /// Appends pending output to `out`, and returns whether there was any. See [`Connection::poll_transmit`].
-    #[must_use]
-    pub fn poll_transmit(&mut self, id: ConnectionId, out: &mut Vec<u8>) -> bool {
-        self.peers.get_mut(&id).is_some_and(|peer| peer.connection.poll_transmit(out))
-    }
-
-    /// Reports that the transport accepted the first `len` bytes of the last
-    /// [`poll_transmit`](Self::poll_transmit). Report zero too.
-    pub fn handle_transmitted(&mut self, now: Instant, id: ConnectionId, len: usize) {
-        self.with(now, id, |hub, connection| {
-            connection.handle_transmitted(now, len);
-            if connection.wants_update() {
-                hub.update(now, connection);
-            }
-        });
-    }
-
-    /// Returns whether to call [`handle_unacknowledged`](Self::handle_unacknowledged) before the next write.
-    /// See [`Connection::wants_unacknowledged`].
-    #[must_use]
-    pub fn wants_unacknowledged(&self, now: Instant, id: ConnectionId) -> bool {
-        self.peers.get(&id).is_some_and(|peer| peer.connection.wants_unacknowledged(now))
-    }
-
-    /// Reports the number of unacknowledged bytes (`AD-6`). See [`Connection::handle_unacknowledged`].
-    pub fn handle_unacknowledged(&mut self, now: Instant, id: ConnectionId, len: usize) {
-        self.with(now, id, |_, connection| connection.handle_unacknowledged(now, len));
-    }
-
-    /// Returns whether to read from the connection (`AD-5`).
-    #[must_use]
-    pub fn wants_read(&self, id: ConnectionId) -> bool {
-        self.peers.get(&id).is_some_and(|peer| peer.connection.wants_read())
-    }
-
-    /// Returns the next event, if any.
-    #[must_use]
-    pub fn poll_event(&mut self) -> Option<ServerEvent> {
-        let event = self.events.pop_front()?;
-        if let ServerEvent::Overdue(id) = event
-            && let Some(raised_at) = self.peers.get(&id).and_then(|peer| peer.overdue)
-        {
-            self.ignored.push(raised_at, id);
-        }
-        Some(event)
-    }
-
-    /// Returns when to call [`handle_timeout`](Self::handle_timeout), or `None` if no timer is set.
-    #[must_use]
-    pub fn poll_timeout(&self) -> Option<Instant> {
-        let connections = self.first_deadline().map(|(deadline, _)| deadline);
-        self.hub.poll_timeout().into_iter().chain(connections).min()
-    }
-
     /// Returns the reason for the next [`poll_timeout`](Self::poll_timeout), for logging.
     #[must_use]
     pub fn timeout_reason(&self) -> Option<ServerTimeoutReason> {
@@ -384,34 +410,8 @@ impl<L: Locks> Server<L> {
         }
     }
 
-    /// Handles a bounded batch of due timeouts, emitting [`ServerEvent::Overdue`] for connections. If more
-    /// remain, [`poll_timeout`](Self::poll_timeout) is due immediately.
-    pub fn handle_timeout(&mut self, now: Instant) {
-        self.hub.handle_timeout(now);
-        self.update_woken(now);
-        for _ in 0..TIMEOUTS_PER_CALL {
-            let Some(id) = self.ignored.pop_due(now) else { break };
-            self.time_out(now, id);
-        }
-        self.announce_overdue(now, TIMEOUTS_PER_CALL);
-    }
-
     fn first_deadline(&self) -> Option<(Instant, ConnectionId)> {
         self.deadlines.first().copied().into_iter().chain(self.ignored.first()).min()
-    }
-
-    /// Starts a graceful shutdown (`TR-8`). [`is_drained`](Self::is_drained) becomes true after at most 5 s
-    /// of flushing and 1 s of lingering.
-    pub fn shut_down(&mut self, now: Instant) {
-        self.hub.shut_down(now);
-        self.update_woken(now);
-        self.announce_overdue(now, usize::MAX);
-    }
-
-    /// Returns whether all connections have closed.
-    #[must_use]
-    pub fn is_drained(&self) -> bool {
-        self.peers.is_empty()
     }
 
     /// Runs `act` on a connection, then emits events for it and for any connections it woke.

@@ -5,13 +5,9 @@ use core::time::Duration;
 
 use super::Broker;
 use crate::client::calls::{Answer, CALL_TIMEOUT, MAX_BACKGROUND, Op, Origin};
-use crate::client::request_ids::RequestIds;
 use crate::client::state::BrokerState;
 use crate::client::timers::PauseTolerance;
-use crate::client::{
-    AcquireError, AcquireId, BrokerConfig, CallError, CallId, Cancelled, ConfigError, Deadlines, Event,
-    LockOptions,
-};
+use crate::client::{AcquireId, CallError, CallId, Cancelled, Deadlines, Event};
 use crate::id::{Position, RequestId, Token};
 use crate::key::Key;
 use crate::limits::Lease;
@@ -23,21 +19,6 @@ impl Broker {
     #[must_use]
     pub fn deadlines(&self, key: &Key, token: Token) -> Option<Deadlines> {
         Some(self.state.tickets.find(key, token)?.1.deadlines())
-    }
-
-    /// Creates a client that uses the [extended protocol](crate::client#the-extended-protocol) when a server
-    /// offers it.
-    ///
-    /// Request IDs derive from `seed` and authorize renewal and cancellation. Take it from a cryptographic
-    /// random source, and never reuse it: two clients with one seed would share their holds.
-    ///
-    /// # Errors
-    /// Returns [`ConfigError`] if the configuration is invalid.
-    pub fn with_extension(now: Instant, config: BrokerConfig, seed: [u8; 32]) -> Result<Self, ConfigError> {
-        let mut broker = Self::new(now, config)?;
-        broker.state.links.allows_extension = true;
-        broker.state.acquires.request_ids = RequestIds::new(seed);
-        Ok(broker)
     }
 
     /// Stops blaming the server for time in which the client or its caller was not running.
@@ -61,29 +42,6 @@ impl Broker {
     #[must_use]
     pub fn unknown_leader(&self) -> Option<Arc<str>> {
         self.state.links.unknown_leader()
-    }
-
-    /// Like [`acquire`](Self::acquire), for 1 to 16 keys that are granted together (`XA-8`).
-    ///
-    /// The keys are sorted and deduplicated, and more than one requires the extension. The grant has the
-    /// first key in that order. Other calls accept any of the keys.
-    ///
-    /// # Errors
-    /// Returns `InvalidKeyCount`, `InvalidLabel`, `InvalidMaxHold`, `InvalidLimit`,
-    /// `Unsupported`, `ClientCapacity` or any
-    /// error of [`acquire`](Self::acquire) without sending anything.
-    pub fn acquire_with(
-        &mut self,
-        now: Instant,
-        keys: &[impl AsRef<str>],
-        options: &LockOptions,
-    ) -> Result<AcquireId, AcquireError> {
-        let now = self.advance(now);
-        let terms = options.terms(keys, self.response_grace)?;
-        if terms.requires_extension() && !self.state.links.allows_extension {
-            return Err(AcquireError::Unsupported);
-        }
-        self.admit(now, terms, options.fails_if_full)
     }
 
     /// Returns the queue position of a pending acquire, once a server has reported it (`XA-7`).
