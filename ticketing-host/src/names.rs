@@ -56,6 +56,7 @@ pub fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
 }
 
 /// Rotates `addresses` by the number of consecutive connection failures.
+#[doc(hidden)]
 #[deprecated(note = "use `Turns::put_in_turn`")]
 pub fn put_in_turn(addresses: &mut [SocketAddr], failures: usize) {
     addresses.rotate_left(failures % addresses.len().max(1));

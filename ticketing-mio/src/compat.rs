@@ -10,15 +10,18 @@ use crate::{
 };
 
 /// A former name of [`ServerHandle`].
+#[doc(hidden)]
 #[deprecated(note = "use `ServerHandle`")]
 pub type ShutdownHandle = ServerHandle;
 
 /// A former name of [`ServerHandle`].
+#[doc(hidden)]
 #[deprecated(note = "use `ServerHandle`")]
 pub type ReloadHandle = ServerHandle;
 
 impl Server {
     /// Calls [`handle`](Self::handle).
+    #[doc(hidden)]
     #[deprecated(note = "use `handle`")]
     #[must_use]
     pub fn shutdown_handle(&self) -> ServerHandle {
@@ -26,6 +29,7 @@ impl Server {
     }
 
     /// Calls [`handle`](Self::handle).
+    #[doc(hidden)]
     #[deprecated(note = "use `handle`")]
     #[must_use]
     pub fn reload_handle(&self) -> ServerHandle {
@@ -35,6 +39,7 @@ impl Server {
 
 impl EmbeddedServer {
     /// Calls [`ServerHandle::connections`].
+    #[doc(hidden)]
     #[deprecated(note = "use `handle().connections()`")]
     #[must_use]
     pub fn connections(&self) -> usize {
@@ -42,6 +47,7 @@ impl EmbeddedServer {
     }
 
     /// Calls [`ServerHandle::usage`].
+    #[doc(hidden)]
     #[deprecated(note = "use `handle().usage()`")]
     #[must_use]
     pub fn usage(&self) -> Usage {
@@ -51,12 +57,14 @@ impl EmbeddedServer {
 
 impl Client {
     /// Calls [`ClientBuilder::new`].
+    #[doc(hidden)]
     #[deprecated(note = "use `ClientBuilder::new`")]
     pub fn builder() -> ClientBuilder {
         ClientBuilder::new()
     }
 
     /// Calls [`acquire_unless_full`](Self::acquire_unless_full).
+    #[doc(hidden)]
     #[deprecated(note = "use `acquire_unless_full`")]
     pub fn try_acquire(&self, key: &str, options: AcquireOptions) -> Result<Ticket, AcquireError> {
         self.acquire_unless_full(key, options)
@@ -65,6 +73,7 @@ impl Client {
 
 impl ClientBuilder {
     /// Calls [`secret`](Self::secret).
+    #[doc(hidden)]
     #[deprecated(note = "use `secret`")]
     pub fn token(self, token: Secret) -> Self {
         self.secret(token)

@@ -20,6 +20,7 @@ impl Client {
     ///
     /// If the program uses both `ticketing-tokio` and `ticketing-async-std`, the compiler cannot infer `R`.
     /// Call the adapter's `ClientBuilder::new` instead.
+    #[doc(hidden)]
     #[deprecated(note = "use `ClientBuilder::new`")]
     pub fn builder<R: Runtime>() -> ClientBuilder<R>
     where
@@ -29,6 +30,7 @@ impl Client {
     }
 
     /// Calls [`acquire_unless_full`](Self::acquire_unless_full).
+    #[doc(hidden)]
     #[deprecated(note = "use `acquire_unless_full`")]
     pub fn try_acquire(&self, key: &str, options: AcquireOptions) -> Acquiring {
         self.acquire_unless_full(key, options)
@@ -45,6 +47,7 @@ impl Client {
 
 impl<R: Runtime> ClientBuilder<R> {
     /// Calls [`secret`](Self::secret).
+    #[doc(hidden)]
     #[deprecated(note = "use `secret`")]
     pub fn token(self, token: Secret) -> Self {
         self.secret(token)

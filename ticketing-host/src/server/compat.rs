@@ -15,19 +15,23 @@ use super::{CheckpointWriter, Log, Recorder, Server, ServerConfig, ServerHandle}
 use crate::runtime::Runtime;
 
 /// A former name of [`ServerHandle`].
+#[doc(hidden)]
 #[deprecated(note = "use `ServerHandle`")]
 pub type ShutdownHandle = ServerHandle;
 
 /// A former name of [`ServerHandle`].
+#[doc(hidden)]
 #[deprecated(note = "use `ServerHandle`")]
 pub type ReloadHandle = ServerHandle;
 
 /// A boxed callback for [`ServerConfig::with_reserve`](super::ServerConfig::with_reserve).
+#[doc(hidden)]
 #[deprecated(note = "pass a closure to `ServerConfig::with_reserve`, or implement `StateStore`")]
 pub type Reserve = Box<dyn FnMut() -> io::Result<Token> + Send>;
 
 impl<R: Runtime> Server<R> {
     /// Calls [`handle`](Self::handle).
+    #[doc(hidden)]
     #[deprecated(note = "use `handle`")]
     #[must_use]
     pub fn shutdown_handle(&self) -> ServerHandle {
@@ -35,6 +39,7 @@ impl<R: Runtime> Server<R> {
     }
 
     /// Calls [`handle`](Self::handle).
+    #[doc(hidden)]
     #[deprecated(note = "use `handle`")]
     #[must_use]
     pub fn reload_handle(&self) -> ServerHandle {
@@ -43,6 +48,7 @@ impl<R: Runtime> Server<R> {
 }
 
 /// An update to persist.
+#[doc(hidden)]
 #[deprecated(note = "use `Hub::poll_store`")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Entry {
@@ -53,6 +59,7 @@ pub enum Entry {
 }
 
 /// The result of persisting an [`Entry`].
+#[doc(hidden)]
 #[deprecated(note = "use `Hub::handle_stored`")]
 #[derive(Debug)]
 pub struct Recorded {
@@ -71,6 +78,7 @@ impl Entry {
 
 impl Recorder {
     /// Persists `entry`, blocking the current thread.
+    #[doc(hidden)]
     #[deprecated(note = "use `Hub::restore` and `Hub::poll_store`")]
     #[must_use]
     pub fn put(&self, entry: Entry) -> Recorded {
@@ -117,6 +125,7 @@ impl Recorded {
 
 impl CheckpointWriter {
     /// Saves one batch of changes and returns whether it is durable. Blocks, and paces the retries of a failure.
+    #[doc(hidden)]
     #[deprecated(note = "use `Hub::restore` and `Hub::poll_store`")]
     #[must_use]
     pub fn save(&self, changes: &[u8]) -> bool {

@@ -67,6 +67,7 @@ fn raise_limit(needed: u64) -> u64 {
 }
 
 /// Raises the open file limit to fit `connections`, and logs a warning if the OS does not allow that.
+#[doc(hidden)]
 #[deprecated(note = "use `Settings::reserve_descriptors`, which also enforces the reserve")]
 pub fn make_room(connections: u32) {
     let needed = u64::from(connections) + 64;

@@ -12,10 +12,12 @@ use crate::sharing::Limit;
 use crate::time::Instant;
 
 /// The former name of [`Malformed`].
+#[doc(hidden)]
 #[deprecated(note = "use `Malformed`")]
 pub type MalformedHolds = Malformed;
 
 /// The error returned by [`Holds::grant`].
+#[doc(hidden)]
 #[deprecated(note = "use `Effect`")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -32,6 +34,7 @@ pub enum NotGranted {
 }
 
 /// The result of a waiter's acquire.
+#[doc(hidden)]
 #[deprecated(note = "use `Outcome`")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
@@ -43,6 +46,7 @@ pub enum Verdict {
     Busy,
 }
 
+#[doc(hidden)]
 impl Answer {
     /// Returns the outcome as a [`Verdict`], or `None` for a release or an unknown outcome.
     #[deprecated(note = "use the `outcome` field")]
@@ -57,6 +61,7 @@ impl Answer {
     }
 }
 
+#[doc(hidden)]
 impl Holds {
     /// Grants a free key. The time is ignored, because `Holds` does not track deadlines.
     ///
@@ -114,6 +119,7 @@ impl Holds {
 
 // Methods that share a name with `Locks` are not deprecated: inherent methods take precedence, so callers of
 // the trait would get the warning too.
+#[doc(hidden)]
 impl Table {
     /// Processes the deadlines that are due at `now`.
     #[deprecated(note = "use `Locks::handle_deadlines`")]

@@ -7,6 +7,7 @@ use crate::time::Instant;
 use crate::tls::ServerTls;
 use crate::wire::auth::Secret;
 
+#[doc(hidden)]
 impl ServerTimeoutReason {
     /// The former name of [`Locks`](Self::Locks).
     #[deprecated(note = "use `ServerTimeoutReason::Locks`")]
@@ -14,6 +15,7 @@ impl ServerTimeoutReason {
     pub const Table: Self = Self::Locks;
 }
 
+#[doc(hidden)]
 impl Hub {
     /// Updates `connection` and handles its expired timeouts.
     #[deprecated(note = "use `update`, or `handle_connection_timeout` when a timeout is due")]
@@ -30,6 +32,7 @@ impl Hub {
     }
 }
 
+#[doc(hidden)]
 impl Server {
     /// Returns the number of connections.
     #[deprecated(note = "use `hub().connections()`")]

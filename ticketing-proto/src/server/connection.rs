@@ -151,6 +151,7 @@ impl Connection {
 
     /// Enables TLS on a connection without a hub (`TR-2`). Call it before any other method. The TLS handshake
     /// counts towards the 10 s authentication timeout (`TR-7`).
+    #[doc(hidden)]
     #[must_use]
     pub fn with_tls(self, tls: &ServerTls) -> Self {
         Self { channel: Channel::server(tls), ..self }
@@ -277,6 +278,7 @@ impl Connection {
     ///
     /// The connection flushes and closes (`TR-10`). It closes immediately during the handshake (`TR-7`), and
     /// sends `Ebad_request` after a partial frame (`FR-7`).
+    #[doc(hidden)]
     pub fn handle_eof(&mut self, now: Instant) {
         let now = self.advance_clock(now);
         if !self.peer_ended {
@@ -302,6 +304,7 @@ impl Connection {
     /// Reports a transport failure on a connection without a hub. Otherwise use
     /// [`Hub::disconnect`](super::Hub::disconnect). A write that was not reported counts as delivered, and all
     /// other pending output as undelivered (`OP-7`).
+    #[doc(hidden)]
     pub fn handle_disconnected(&mut self, now: Instant) {
         self.advance_clock(now);
         // Both lengths are clamped to the outstanding write, so this does nothing without one.
@@ -318,6 +321,7 @@ impl Connection {
     /// Handles the timeouts of a connection without a hub. Otherwise use
     /// [`Hub::handle_connection_timeout`](super::Hub::handle_connection_timeout), which describes how to
     /// choose `now`.
+    #[doc(hidden)]
     pub fn handle_timeout(&mut self, now: Instant) {
         self.advance_clock(now);
         self.expire(now);

@@ -68,6 +68,7 @@ impl Broker {
     ///
     /// # Errors
     /// See [`acquire_unless_full`](Self::acquire_unless_full).
+    #[doc(hidden)]
     #[deprecated(note = "use `acquire_unless_full`")]
     pub fn try_acquire(
         &mut self,

@@ -17,6 +17,7 @@ impl<J: Journal> Table<J> {
     ///
     /// **This does not start the quarantine.** Unless the holds are [restored](Self::go_on_with), the caller must
     /// also [quarantine](crate::server::Hub::quarantine) the server for `earlier`, or a key can get a second holder.
+    #[doc(hidden)]
     #[deprecated(note = "use `Hub::restore`, which also starts the quarantine")]
     pub fn keep_record(&mut self, now: Instant, earlier: Duration) {
         self.bound_leases(now, earlier);
@@ -24,6 +25,7 @@ impl<J: Journal> Table<J> {
 
     /// Restores the complete set of holds saved before a restart (`FI-8`), and swaps the previous state into
     /// `with`. Call it after [`keep_record`](Self::keep_record) and before serving requests.
+    #[doc(hidden)]
     #[deprecated(note = "use `Hub::restore`")]
     pub fn go_on_with(&mut self, now: Instant, with: &mut Inheritance) {
         self.inherit(now, with);

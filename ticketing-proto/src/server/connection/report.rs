@@ -38,6 +38,7 @@ impl Connection {
 
     /// Reports that `count` waiters left their queues and will get no reply. Only call this on a connection
     /// without a hub.
+    #[doc(hidden)]
     pub fn waiters_left(&mut self, now: Instant, count: usize) {
         let now = self.advance_clock(now);
         self.delivery.waiters_left(u32::try_from(count).unwrap_or(u32::MAX));

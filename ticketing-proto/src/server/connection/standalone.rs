@@ -21,6 +21,7 @@ use crate::wire::auth::{NONCE_LEN, Secret};
 use crate::wire::{self, Reason, Reply, Request, is_address};
 
 /// The final frame that [`Connection::finish`] sends (`RD-1`).
+#[doc(hidden)]
 #[deprecated(note = "use `Hub::set_role`")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Farewell<'a> {
@@ -42,6 +43,7 @@ pub enum Farewell<'a> {
 pub(super) struct GrantKeys(BTreeMap<Token, Key>);
 
 /// Queues replies from inside [`Connection::handle_data`].
+#[doc(hidden)]
 #[deprecated(note = "implement `lock::Locks` and use `Hub::with_locks`")]
 #[derive(Debug)]
 pub struct Replies<'a> {
@@ -142,6 +144,7 @@ fn text_request<'a, S>(request: &exchange::Request<'a, S>) -> Option<Request<'a>
 
 impl Connection {
     /// Creates a text-protocol connection without a hub. `nonce` must be fresh, secure random bytes (`AU-6`).
+    #[doc(hidden)]
     #[deprecated(note = "use `Hub::accept`")]
     #[must_use]
     pub fn new(now: Instant, id: ConnectionId, secret: Arc<Secret>, nonce: [u8; NONCE_LEN]) -> Self {
@@ -154,6 +157,7 @@ impl Connection {
     ///
     /// # Panics
     /// If the connection does not use [`Wire::Text`].
+    #[doc(hidden)]
     #[deprecated(note = "use `Hub::receive`")]
     pub fn handle_data(
         &mut self,
@@ -169,6 +173,7 @@ impl Connection {
     ///
     /// # Panics
     /// If the connection does not use [`Wire::Text`].
+    #[doc(hidden)]
     #[deprecated(note = "use `Hub::receive_opened`")]
     pub fn handle_opened(
         &mut self,
@@ -193,12 +198,14 @@ impl Connection {
     }
 
     /// Queues the reply to an earlier request that did not wait for its key.
+    #[doc(hidden)]
     #[deprecated(note = "return the answer from `Locks::poll_answer`")]
     pub fn reply(&mut self, now: Instant, reply: Reply<'_>) {
         self.reply_as(now, reply, RequestKind::Acquire);
     }
 
     /// Queues the reply to a waiter. An unsent grant is withdrawn when the client's stream ends (`TR-10`).
+    #[doc(hidden)]
     #[deprecated(note = "return the answer from `Locks::poll_answer`")]
     pub fn reply_to_waiter(&mut self, now: Instant, reply: Reply<'_>) {
         self.reply_as(now, reply, RequestKind::Waiter);
@@ -215,6 +222,7 @@ impl Connection {
     }
 
     /// Queues a leader notification if the connection is open (`RD-3`).
+    #[doc(hidden)]
     #[deprecated(note = "use `Hub::set_role`")]
     pub fn announce_leader(&mut self, now: Instant, leader: Option<&str>) {
         if self.is_open() {
@@ -223,6 +231,7 @@ impl Connection {
     }
 
     /// Closes the connection after sending the buffered replies and `farewell` (`RD-1`).
+    #[doc(hidden)]
     #[deprecated(note = "use `Hub::set_role` or `Hub::shut_down`")]
     pub fn finish(&mut self, now: Instant, farewell: Farewell<'_>) {
         self.handle_timeout(now);
@@ -249,6 +258,7 @@ impl Connection {
 
     /// Returns `true` once when the caller must remove this connection's waiters (`OP-7`) and then call
     /// [`waiters_left`](Self::waiters_left).
+    #[doc(hidden)]
     #[deprecated(note = "use `Hub::update`")]
     #[must_use]
     pub fn poll_departure(&mut self) -> bool {
@@ -256,6 +266,7 @@ impl Connection {
     }
 
     /// Returns the next undelivered grant, which the caller must release (`OP-7`).
+    #[doc(hidden)]
     #[deprecated(note = "use `Hub::update`")]
     #[must_use]
     pub fn poll_withdrawn(&mut self) -> Option<(Key, Token)> {
@@ -265,6 +276,7 @@ impl Connection {
     }
 
     /// Returns the number of acquire replies delivered or dropped since the last call (`AD-1`).
+    #[doc(hidden)]
     #[deprecated(note = "use `Hub::update`")]
     #[must_use]
     pub fn take_settled(&mut self) -> usize {
@@ -272,6 +284,7 @@ impl Connection {
     }
 
     /// Returns whether the connection needs an update.
+    #[doc(hidden)]
     #[deprecated(note = "use `wants_update`")]
     #[must_use]
     pub fn wants_attention(&self) -> bool {
