@@ -59,6 +59,7 @@ pub async fn drive_frontend(
 ///
 /// [`drive`] keeps the offer up to date. Call this before the server starts, because it may accept a connection
 /// before `drive` first runs.
+#[doc(hidden)]
 pub fn offer_features(node: &Node, server: &LeaderHandle) {
     enable_features(node, server);
 }

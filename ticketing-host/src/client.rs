@@ -101,6 +101,7 @@ const RESPONSE_GRACE: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// Returns [`ConfigError`] if the configuration is invalid.
+#[doc(hidden)]
 pub fn start(config: BrokerConfig) -> Result<Arc<shared::Shared>, ConfigError> {
     Ok(Arc::new(shared::Shared::new(Broker::new(clock::now(), with_defaults(config))?)))
 }
@@ -112,6 +113,7 @@ pub fn start(config: BrokerConfig) -> Result<Arc<shared::Shared>, ConfigError> {
 ///
 /// # Panics
 /// Panics if the OS provides no randomness, as the standard library's hash maps do.
+#[doc(hidden)]
 pub fn start_extended(config: BrokerConfig) -> Result<Arc<shared::Shared>, ConfigError> {
     let mut seed = [0; 32];
     getrandom::fill(&mut seed).expect("the OS provides randomness");

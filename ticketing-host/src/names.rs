@@ -33,6 +33,7 @@ const MAX_GREETING_TIMEOUT: Duration = Duration::from_secs(16);
 const UNREACHABLE_PENALTY: Duration = Duration::from_secs(30);
 /// The maximum number of concurrent lookups per name and client, so that hung lookups neither accumulate nor
 /// delay other names.
+#[doc(hidden)]
 pub const MAX_LOOKUPS: usize = 2;
 
 /// Resolves `host:port` with the system resolver.
@@ -66,6 +67,7 @@ pub fn put_in_turn(addresses: &mut [SocketAddr], failures: usize) {
 ///
 /// The order persists across attempts: one attempt is too short to try many dead addresses, and an address
 /// that accepts connections may still be unable to serve.
+#[doc(hidden)]
 #[derive(Clone, Default, Debug)]
 pub struct Turns {
     history: Arc<Mutex<History>>,
@@ -158,6 +160,7 @@ impl Turns {
 
 /// Tracks one connection to a resolved address. Dropping it without calling [`end`](Self::end) records a
 /// failure.
+#[doc(hidden)]
 #[derive(Debug)]
 pub struct Turn {
     turns: Turns,

@@ -246,6 +246,7 @@ impl ServerConfig {
     ///
     /// # Errors
     /// Fails if `credentials` was not taken, or the OS random source is unavailable.
+    #[doc(hidden)]
     pub fn into_parts(self) -> io::Result<Parts> {
         if self.credentials.is_some() {
             return Err(io::Error::other("this adapter does not support named credentials"));
@@ -263,7 +264,7 @@ fn hash_seed() -> io::Result<[u64; 2]> {
 }
 
 /// The contents of a [`ServerConfig`], for adapters.
-#[expect(missing_docs, reason = "the fields mirror `ServerConfig`")]
+#[doc(hidden)]
 #[derive(Debug)]
 pub struct Parts {
     pub core: ticketing_proto::server::ServerConfig,

@@ -26,10 +26,13 @@ const NOTSENT_LOWAT: usize = 4096;
 const LONGEST_REPLY: usize = 146 + 29;
 const _: () = assert!(NOTSENT_LOWAT + MAX_BATCH * LONGEST_REPLY <= MAX_UNSENT);
 /// The maximum number of reads from a connection before its timeout is handled.
+#[doc(hidden)]
 pub const READS_OF_OVERDUE: usize = MAX_OWED / READ_BUFFER_LEN;
 /// The maximum number of connections accepted before yielding.
+#[doc(hidden)]
 pub const ACCEPTS_PER_TURN: usize = 64;
 /// The delay before retrying a failed accept, such as when file descriptors or memory are exhausted.
+#[doc(hidden)]
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Enables `TCP_NODELAY` and dead-peer detection with TCP keepalive (`TR-1`, `TR-11`).

@@ -1,7 +1,7 @@
 //! The HTTP admin API and web UI: health checks, metrics, lock inspection and cluster management.
 //!
-//! [`Admin`] serves any server that implements [`ServerAdmin`]. The other types define the JSON bodies, and the
-//! CLI parses responses with them. Durations are in seconds, and timestamps are RFC 3339 in UTC.
+//! [`Admin`] serves any server that implements [`ServerAdmin`], and a cluster node also implements [`Clustered`].
+//! In the JSON bodies, durations are in seconds, and timestamps are RFC 3339 in UTC.
 //!
 //! # Isolation and limits
 //!
@@ -38,6 +38,7 @@ mod exchange;
 mod forward;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
+#[doc(hidden)]
 pub mod gate;
 #[doc(hidden)]
 pub mod history;
@@ -84,14 +85,17 @@ use self::metrics::{JobMetrics, LongWaits};
 pub use cluster::MemberReply;
 pub use cluster::{Change, Cluster, ClusterFuture, Clustered, Member, NodeStatus, NodeView, NotDone, Order};
 pub use diagnostics::{Diagnosed, Diagnostics, Finding};
+#[doc(hidden)]
 pub use labeled::{KeyDetails, Labeled, LabeledDetails, LabeledLocks, ReservedKey, Sharing};
 pub use locks::LockService;
 pub use page::Page as MetricsPage;
 pub(crate) use process::record_start_time;
+#[doc(hidden)]
 pub use schema::{
     Break, Broken, Connection, Connections, EndedHold, EndedHolds, Fault, Gate, Lock, LockDetails, Locks,
     Status, Totals, Waiter,
 };
+#[doc(hidden)]
 pub use slots::{ConnectionSlots, Slot};
 
 // The name of earlier releases.

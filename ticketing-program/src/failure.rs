@@ -11,6 +11,7 @@ pub const INTERNAL: u8 = 70;
 pub const SYSTEM: u8 = 71;
 
 /// Returns the shell's exit code for termination by `signal`: 128 plus the signal number.
+#[doc(hidden)]
 #[must_use]
 pub fn by_signal(signal: i32) -> u8 {
     u8::try_from(128 + signal).unwrap_or(u8::MAX)
@@ -46,6 +47,7 @@ impl Failure {
 ///
 /// # Errors
 /// Fails with [`SYSTEM`] if stdout cannot be written.
+#[doc(hidden)]
 pub fn report(text: fmt::Arguments<'_>) -> Result<(), Failure> {
     try_report(text).map_err(|error| unwritable(&error))
 }
@@ -54,6 +56,7 @@ pub fn report(text: fmt::Arguments<'_>) -> Result<(), Failure> {
 ///
 /// # Errors
 /// Fails with [`SYSTEM`] on any other error.
+#[doc(hidden)]
 pub fn output(text: fmt::Arguments<'_>) -> Result<(), Failure> {
     unless_closed(try_report(text)).map(drop)
 }
@@ -62,6 +65,7 @@ pub fn output(text: fmt::Arguments<'_>) -> Result<(), Failure> {
 ///
 /// # Errors
 /// Returns the I/O error, including a broken pipe.
+#[doc(hidden)]
 pub fn try_report(text: fmt::Arguments<'_>) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
     stdout.write_fmt(text).and_then(|()| stdout.flush())
@@ -71,6 +75,7 @@ pub fn try_report(text: fmt::Arguments<'_>) -> io::Result<()> {
 ///
 /// # Errors
 /// Fails with [`SYSTEM`] on any other error.
+#[doc(hidden)]
 pub fn unless_closed(written: io::Result<()>) -> Result<bool, Failure> {
     match written {
         Ok(()) => Ok(true),
@@ -84,6 +89,7 @@ fn unwritable(error: &io::Error) -> Failure {
 }
 
 /// Prints an informational line to stdout, ignoring write errors.
+#[doc(hidden)]
 pub fn print_line(text: fmt::Arguments<'_>) {
     drop(writeln!(io::stdout(), "{text}"));
 }

@@ -1,5 +1,6 @@
-//! Building blocks for Ticketing server binaries on Unix: options, credentials, the state directory, logging,
-//! service manager notifications and the admin API.
+//! The options, credentials and admin API of Ticketing's server binaries on Unix.
+//!
+//! To run a complete server with a state directory in your program, use the `ticketing-server` crate.
 //!
 //! `ticketing serve` and `ticketing-mio` are both built on this crate. They share one option table,
 //! [`OPTIONS`], from which each derives its flags and help. [`resolve`] applies the same precedence rules for
@@ -16,8 +17,6 @@
 //! // Flags override the environment, which overrides the file. Both are empty here.
 //! let settings = resolve(&arguments, |_| None, &Source::default()).map_err(|failure| failure.message)?;
 //! assert_eq!(settings.listen, ["127.0.0.1:7000".parse()?]);
-//! // Pass `config` to the server of any adapter, and call `life.finish` after a clean shutdown.
-//! let (config, life) = settings.server_config().map_err(|failure| failure.message)?;
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 #![cfg(unix)]

@@ -63,6 +63,7 @@ enum Job {
 ///
 /// A background thread writes the lines. New lines are dropped while 1024 are queued, and a later line has their
 /// count. Write errors are ignored, so a stalled or closed stderr never stops the server. Untrusted text is escaped.
+#[doc(hidden)]
 pub struct Log {
     format: LogFormat,
     /// The current level, as an index into `LEVELS`.
@@ -73,6 +74,7 @@ pub struct Log {
 }
 
 /// A handle for flushing a [`Log`] and changing its level.
+#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct LogHandle {
     queue: SyncSender<Job>,

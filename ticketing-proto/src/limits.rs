@@ -19,20 +19,28 @@ pub const MAX_WORK_BUDGET: Duration = Duration::from_secs(250);
 /// The maximum size of one server read, in bytes (`FR-11`).
 pub const READ_BUFFER_LEN: usize = 4096;
 /// The maximum number of replies in one server write (`FR-11`).
+#[doc(hidden)]
 pub const MAX_BATCH: usize = 64;
 /// The time allowed from a request's first byte to its LF (`FR-6`).
+#[doc(hidden)]
 pub const FRAME_PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval between sweeps for expired holds on a standalone server (`EX-1`).
+#[doc(hidden)]
 pub const EXPIRY_SWEEP: Duration = Duration::from_secs(5);
 /// The time allowed from accept until authentication completes (`TR-7`).
+#[doc(hidden)]
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time allowed for flushing replies before a close (`TR-8`, `TR-10`).
+#[doc(hidden)]
 pub const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a server discards input after shutting down its write half (`TR-9`).
+#[doc(hidden)]
 pub const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long pending output may make no progress before the server closes the connection (`AD-6`).
+#[doc(hidden)]
 pub const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long sent data may go unacknowledged before the server pauses writing (`AD-6`).
+#[doc(hidden)]
 pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a client may be silent before its waiters leave their queues (`XF-5`, `TR-11`).
 pub const SILENT_WAITER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,6 +48,7 @@ pub const SILENT_WAITER_TIMEOUT: Duration = Duration::from_secs(10);
 pub const MAX_UNSENT: usize = 16 * 1024;
 /// The pending output, in bytes, at which a server pauses reading. Reading resumes below half of this
 /// (`AD-5`).
+#[doc(hidden)]
 pub const MAX_OWED: usize = 64 * 1024;
 /// Replaces [`MAX_OWED`] with [small buffers](crate::server::Hub::use_small_buffers).
 pub(crate) const SMALL_MAX_OWED: usize = 8 * 1024;
@@ -180,6 +189,7 @@ impl From<Lease> for LeaseSecs {
 /// The lease time that a caller needs for its work (`CD-2`): 0 to 250 s, not rounded and never sent.
 ///
 /// It covers the critical section, expected pauses, and the database commit or rollback.
+#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct WorkBudget(Duration);
 

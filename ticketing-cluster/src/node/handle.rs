@@ -72,6 +72,7 @@ impl NodeHandle {
     /// Sets the handler for the requests that other nodes send with [`ask_leader`](Self::ask_leader).
     ///
     /// `handler` and its future must not block. This node may have lost leadership by the time a request arrives.
+    #[doc(hidden)]
     pub fn accept_requests<F>(&self, handler: impl Fn(Vec<u8>) -> F + Send + 'static)
     where
         F: Future<Output = Vec<u8>> + Send + 'static,
@@ -88,6 +89,7 @@ impl NodeHandle {
     /// # Errors
     /// Fails with [`Refused`](MembersError::Refused) if the handler did not get the request, and with
     /// [`Unknown`](MembersError::Unknown) if it may have.
+    #[doc(hidden)]
     pub async fn ask_leader(&self, request: Vec<u8>) -> Result<Vec<u8>, MembersError> {
         self.unless_stopped(async |admin| admin.ask_leader(request).await)
             .await
@@ -140,6 +142,7 @@ impl NodeHandle {
 
     /// Sets the expiry times that this node reports in a [survey](Self::survey). Without a `peer` time, the
     /// node reports that of the certificate in use.
+    #[doc(hidden)]
     pub fn set_certificate_expiry(&self, expiry: CertificateExpiry) {
         if let Some(context) = self.context() {
             context.certificates.send_replace(expiry);

@@ -25,6 +25,7 @@ impl Node {
     /// That requires feature level 3. A new node also offers it until it learns the cluster's level or meets
     /// an older peer, so that clients can wait for a bootstrap. [`drive`](crate::drive) keeps the server up
     /// to date.
+    #[doc(hidden)]
     #[must_use]
     pub fn offers_extension(&self) -> bool {
         self.expects_latest_level() || self.context.state.level() >= EXTENSION_LEVEL

@@ -57,6 +57,7 @@ pub(crate) fn check(config: &NodeConfig) -> io::Result<()> {
 ///
 /// # Errors
 /// Fails if the log or the snapshot is missing, unreadable or damaged.
+#[doc(hidden)]
 pub fn read_checkpoints(directory: &Path) -> io::Result<Option<Checkpoints>> {
     let log = directory.join(LOG);
     let scan = Scan::with_entries(&log)?;

@@ -32,11 +32,13 @@ struct Origins {
 
 impl Addresses {
     /// Enables tracking for connections accepted from now on.
+    #[doc(hidden)]
     pub fn remember(&self) {
         self.lock().get_or_insert_default();
     }
 
     /// Records a connection's remote address if tracking is enabled.
+    #[doc(hidden)]
     pub fn note(&self, id: ConnectionId, address: SocketAddr) {
         if let Some(origins) = &mut *self.lock() {
             origins.remote.insert(id, address);
@@ -51,6 +53,7 @@ impl Addresses {
     }
 
     /// Removes a closed connection.
+    #[doc(hidden)]
     pub fn forget(&self, id: ConnectionId) {
         let Some(origins) = &mut *self.lock() else { return };
         origins.remote.remove(&id);

@@ -127,6 +127,7 @@ pub trait ServerAdmin: Send + Sync {
 }
 
 /// Implements [`ServerAdmin::list_labeled`], for adapters.
+#[doc(hidden)]
 pub fn list_labeled(
     locks: &impl LockAdmin,
     now: Instant,
@@ -141,6 +142,7 @@ pub fn list_labeled(
 }
 
 /// Implements [`ServerAdmin::inspect_labeled`], for adapters.
+#[doc(hidden)]
 pub fn inspect_labeled(
     locks: &impl LockAdmin,
     now: Instant,

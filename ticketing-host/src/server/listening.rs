@@ -9,6 +9,7 @@ use super::Footprint;
 use crate::socket;
 
 /// A server's listening sockets, for adapters.
+#[doc(hidden)]
 #[derive(Debug)]
 pub struct Listening {
     /// Each socket and its protocol.

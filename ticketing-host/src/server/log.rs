@@ -27,6 +27,7 @@ const MAX_KEY_CHARS: usize = 64;
 /// Emits a server's `tracing` events and rate-limits those that clients can trigger.
 ///
 /// Secrets are never logged.
+#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Log {
     accept_failed: Limiter,

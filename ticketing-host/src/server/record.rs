@@ -64,6 +64,7 @@ impl<F: FnMut() -> io::Result<Token> + Send> StateStore for TokenStore<F> {
 }
 
 /// Connects a server's storage to its hub, for adapters.
+#[doc(hidden)]
 #[derive(Clone)]
 pub struct Recorder {
     pub(super) record: Option<Arc<Mutex<dyn StateStore>>>,

@@ -42,7 +42,7 @@ impl Diagnostics {
     }
 }
 
-/// A [`Status`](super::Status) or [`Cluster`](super::Cluster) response together with its `diagnostics` field.
+/// A status or [`Cluster`](super::Cluster) response together with its `diagnostics` field.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Diagnosed<T> {

@@ -40,6 +40,7 @@ pub struct ServerOption {
 }
 
 /// The type of an option's value.
+#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Form {
     /// A string.
@@ -454,6 +455,7 @@ impl ServerOption {
     }
 
     /// Returns the type of the option's value.
+    #[doc(hidden)]
     #[must_use]
     pub const fn form(&self) -> Form {
         match self.kind {

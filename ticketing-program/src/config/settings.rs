@@ -53,7 +53,7 @@ pub struct Settings {
     pub log_format: LogFormat,
     /// The minimum log level.
     pub log_level: Level,
-    /// Whether to [validate the configuration](Self::check_and_report) and exit.
+    /// Whether to validate the configuration and exit.
     pub is_check: bool,
 }
 
@@ -122,6 +122,7 @@ impl Settings {
     ///
     /// # Errors
     /// Fails on a non-loopback address unless there is a secret or `allow_no_secret` is set (`AU-9`).
+    #[doc(hidden)]
     pub fn check_open(&self, listen: &[SocketAddr]) -> Result<(), Failure> {
         let may_be_open = self.has_authentication() || self.allow_no_secret;
         let others = self.listen_over.iter().map(|(_, address)| address);
@@ -139,6 +140,7 @@ impl Settings {
     ///
     /// # Errors
     /// Fails with [`SYSTEM`], as binding would, if two addresses overlap.
+    #[doc(hidden)]
     pub fn check_distinct(&self, listen: &[SocketAddr]) -> Result<(), Failure> {
         let mut all = listen.to_vec();
         all.extend(self.listen_over.iter().map(|&(_, address)| address).chain(self.admin));
@@ -167,6 +169,7 @@ impl Settings {
     /// # Errors
     /// Fails if clients would reject the certificate, the system clock is wrong, the tokens are exhausted, or
     /// the state directory is unusable.
+    #[doc(hidden)]
     pub fn check_files(&self) -> Result<(), Failure> {
         self.check_certificate()?;
         self.check_distinct(&self.listen)?;
@@ -188,6 +191,7 @@ impl Settings {
     ///
     /// # Errors
     /// See [`check_files`](Self::check_files).
+    #[doc(hidden)]
     pub fn check_node_files(&self) -> Result<(), Failure> {
         self.check_certificate()?;
         let standalone = self.state_dir.as_deref().map_or(Ok(None), state::check_for_node)?;
@@ -202,6 +206,7 @@ impl Settings {
     ///
     /// # Errors
     /// Fails if `checks` fails or stdout cannot be written.
+    #[doc(hidden)]
     pub fn check_and_report(
         &self,
         program: &str,
@@ -230,6 +235,7 @@ impl Settings {
     ///
     /// # Errors
     /// Fails if a global subscriber is already installed or the log thread cannot be spawned.
+    #[doc(hidden)]
     pub fn start_log(&self) -> Result<LogHandle, Failure> {
         #[cfg(feature = "admin")]
         crate::admin::record_start_time();
@@ -240,6 +246,7 @@ impl Settings {
     }
 
     /// Logs the configuration warnings, for a program that installs its own logger.
+    #[doc(hidden)]
     pub fn log_warnings(&self) {
         if let Some(refusal) = &self.loaded.refusal {
             error!(error = %refusal, "clients will reject this server's certificate");
@@ -267,6 +274,7 @@ impl Settings {
     /// # Errors
     /// Fails if the system clock is wrong on the node's first start, the tokens are exhausted, or the state
     /// directory is unusable.
+    #[doc(hidden)]
     pub fn node_start(&self) -> Result<NodeStart, Failure> {
         let standalone = self.state_dir.as_deref().map_or(Ok(None), StandaloneState::open)?;
         let stored = self.stored_checkpoints()?;
@@ -331,6 +339,7 @@ impl Settings {
     ///
     /// # Errors
     /// Fails only on an internal error.
+    #[doc(hidden)]
     pub fn node_server_config(&self) -> Result<ServerConfig, Failure> {
         let tokens = TokenRange { next: token(1)?, last: token(u64::MAX)? };
         let mut config = ServerConfig::new(self.loaded.secret.clone(), tokens);
@@ -359,6 +368,7 @@ impl Settings {
     ///
     /// # Errors
     /// Fails if the system clock is wrong, the tokens are exhausted, or the state directory is unusable.
+    #[doc(hidden)]
     pub fn server_config(&self) -> Result<(ServerConfig, Life), Failure> {
         self.check_distinct(&self.listen)?;
         let secret = self.loaded.secret.clone();
@@ -408,6 +418,7 @@ impl Settings {
 }
 
 /// The token bounds and quarantine with which a cluster node starts.
+#[doc(hidden)]
 #[derive(Debug)]
 pub struct NodeStart {
     /// The first token of a new cluster. `None` if the clock is wrong, which prevents bootstrapping.
@@ -422,6 +433,7 @@ pub struct NodeStart {
 }
 
 /// Records in the state directory how this run of the server ends.
+#[doc(hidden)]
 #[must_use = "unless `finish` is called, the next start waits for the longest lease"]
 pub struct Life(Option<Arc<Mutex<StateDir>>>);
 
@@ -487,6 +499,7 @@ impl Life {
 }
 
 /// Formats the `ready on` line, which lists the server's listen addresses.
+#[doc(hidden)]
 #[must_use]
 pub fn ready_line(program: &str, addresses: &[SocketAddr], others: &[(Wire, SocketAddr)]) -> String {
     let others = others.iter().map(|(wire, address)| format!("{address} ({})", wire.as_str()));

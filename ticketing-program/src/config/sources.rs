@@ -28,7 +28,7 @@ struct Value {
 }
 
 impl Source {
-    /// Adds a value. It replaces an earlier value of the option, except that [lists](crate::Form::List)
+    /// Adds a value. It replaces an earlier value of the option, except that lists
     /// accumulate.
     ///
     /// `name` is the spelling to use in errors, such as `--max-keys` or `TICKETING_MAX_KEYS`.
@@ -132,6 +132,7 @@ fn override_warning(
 ///
 /// # Errors
 /// Fails if an effective value is invalid. The message names the source of the value.
+#[doc(hidden)]
 pub fn resolve_http(
     arguments: &Source,
     variable: impl Fn(&str) -> Option<OsString>,

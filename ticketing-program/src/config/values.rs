@@ -34,6 +34,7 @@ pub(crate) fn listen_addresses(text: &str) -> Result<Vec<SocketAddr>, String> {
 }
 
 /// The address of an HTTP server: a port on 127.0.0.1, `host:port`, or a URL without a path.
+#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct HttpAddress {
@@ -95,6 +96,7 @@ pub(crate) fn http_listen_address(text: &str) -> Result<(SocketAddr, bool), Stri
 ///
 /// # Errors
 /// Returns a message that names the invalid value.
+#[doc(hidden)]
 pub fn switch(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "1" | "yes" | "on" => Ok(true),

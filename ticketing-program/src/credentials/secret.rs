@@ -13,24 +13,30 @@ use super::permissions::permission_warning;
 use crate::failure::Failure;
 
 /// The environment variable that contains the secret.
+#[doc(hidden)]
 pub const SECRET_VARIABLE: &str = "TICKETING_SECRET";
 /// The environment variable that contains the path of the secret file.
+#[doc(hidden)]
 pub const SECRET_FILE_VARIABLE: &str = "TICKETING_SECRET_FILE";
 /// All environment variables that supply the secret: the two current names, then their former names.
 ///
 /// The former names apply only if neither current one is set. Remove all four from the environment before
 /// running a user's command.
+#[doc(hidden)]
 pub const SECRET_VARIABLES: [&str; 4] =
     [SECRET_VARIABLE, SECRET_FILE_VARIABLE, "TICKETING_TOKEN", "TICKETING_TOKEN_FILE"];
 /// The name of the client secret in error messages.
+#[doc(hidden)]
 pub const SECRET: &str = "secret";
 /// The name of the admin token in error messages.
+#[doc(hidden)]
 pub const ADMIN_TOKEN: &str = "admin token";
 
 /// The name and value of an environment variable that is set.
 type Variable = (&'static str, OsString);
 
 /// The values of the [`SECRET_VARIABLES`] that apply.
+#[doc(hidden)]
 #[derive(Default)]
 pub struct SecretVariables {
     secret: Option<Variable>,
@@ -139,6 +145,7 @@ impl SecretSource {
 ///
 /// # Errors
 /// Fails if there is no `flag` and a variable is empty or both variables are set.
+#[doc(hidden)]
 pub fn secret_source(
     flag: Option<&Path>,
     variables: SecretVariables,

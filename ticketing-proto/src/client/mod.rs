@@ -49,7 +49,7 @@
 //! # Releases
 //!
 //! The client releases every grant that is late, cancelled, unmatched, too short or dropped. Up to
-//! [`MAX_COMPENSATIONS`] of these run in the background, for 5 s each (`CR-3`). Beyond that limit, unwanted
+//! 512 of these run in the background, for 5 s each (`CR-3`). Beyond that limit, unwanted
 //! grants wait and count as in flight, while dropped tickets are left to expire and counted in [`Stats`].
 //!
 //! Releases are idempotent (`CR-2`). The client tries the granting connection first, and one more connection

@@ -27,6 +27,7 @@ const HEDGE_DELAY: Duration = Duration::from_secs(1);
 /// How long a sent release may stay unanswered before its connection is closed (`CR-2`).
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of pending background releases (`CR-3`).
+#[doc(hidden)]
 pub const MAX_COMPENSATIONS: usize = 512;
 
 pub(super) type Outcome = Result<Released, ReleaseError>;

@@ -6,6 +6,7 @@ use super::index::{Found, Index, RequestHasher};
 use crate::id::RequestId;
 
 /// The number of finished request ids that a table remembers.
+#[doc(hidden)]
 pub const MAX_FINISHED: usize = 1 << 16;
 
 /// The period for which a backend remembers all finished request ids (`XA-4`). Neither field ever decreases.

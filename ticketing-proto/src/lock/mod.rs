@@ -74,7 +74,7 @@
 //!   number, and an expiry names it, so neither can overlook a renewal (`XR-3`).
 //! - **Positions** sort all queues, including base-protocol waiters. A set that rejoins has the same position
 //!   in each of its queues, so resuming cannot cause a deadlock.
-//! - **Finished request ids** are kept in a ring of [`MAX_FINISHED`] entries. [`Horizon`] tells the server
+//! - **Finished request ids** are kept in a ring of 65,536 entries. [`Horizon`] tells the server
 //!   which requests may refer to an evicted id. Stamps cannot protect a cancel or a [shared
 //!   copy](Resumable::SHARED_ATTEMPT), so their ids are also [replicated](Change::Finish).
 //!
@@ -134,6 +134,7 @@ mod tombstones;
 mod waiting;
 mod watchers;
 
+#[doc(hidden)]
 pub use crate::key::{InvalidKeys, Keys, MAX_KEYS};
 pub use admin::{
     CheckpointError, Durability, HoldView, Listing, LockAdmin, LostHold, Receipt, ReservedView, WaiterView,

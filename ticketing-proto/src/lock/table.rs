@@ -413,8 +413,7 @@ impl<J: Journal> Locks for Table<J> {
     }
 
     /// Returns the next deadline. Lease deadlines are included only while there are waiters or watchers, or key
-    /// admission has stopped. Otherwise expired holds are swept every
-    /// [`EXPIRY_SWEEP`](crate::limits::EXPIRY_SWEEP) (`EX-1`, `EX-2`).
+    /// admission has stopped. Otherwise expired holds are swept every 5 s (`EX-1`, `EX-2`).
     fn poll_timeout(&self) -> Option<Instant> {
         if self.is_draining || !self.unblocked.is_empty() || self.leases.idle_len() > BUDGET {
             return Some(self.leases.now());

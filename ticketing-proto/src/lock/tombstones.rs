@@ -11,9 +11,11 @@ use crate::id::RequestId;
 use crate::time::Instant;
 
 /// The minimum time for which a replicated finished id is kept (`XA-4`).
+#[doc(hidden)]
 pub const FINISHED_RETENTION: Duration = Duration::from_secs(60);
 
 /// The maximum number of replicated finished ids (`XA-4`).
+#[doc(hidden)]
 pub const MAX_REPLICATED_FINISHED: usize = 1 << 21;
 
 /// Ages are rounded down to this, which bounds the number of marks.

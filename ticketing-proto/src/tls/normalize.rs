@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 /// to LF.
 ///
 /// A mark can start any line, because chains are made by concatenating files.
+#[doc(hidden)]
 #[must_use]
 pub fn normalize_pem(text: &[u8]) -> Vec<u8> {
     let mut normalized = Vec::with_capacity(text.len() + 1);

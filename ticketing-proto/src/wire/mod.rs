@@ -3,7 +3,7 @@
 //! [`Decoder`] splits a stream into frames. [`Request`] and [`Reply`] parse frames without copying, and
 //! encode messages into a buffer. See the [crate docs](crate#fuzzing) for how to fuzz the parser.
 //!
-//! This module implements the text protocol. [`extended`], [`t2`] and [`v3`] implement the others.
+//! This module implements the text protocol, [`auth`] its handshake, and [`extended`] its extension.
 #![warn(clippy::indexing_slicing, clippy::unwrap_used, clippy::arithmetic_side_effects)]
 
 pub mod auth;
@@ -13,7 +13,9 @@ mod prefixed;
 mod reason;
 mod reply;
 mod request;
+#[doc(hidden)]
 pub mod t2;
+#[doc(hidden)]
 pub mod v3;
 
 pub use frame::{DecodeError, Decoder, Direction, Frame, FromClient, FromServer};

@@ -52,6 +52,7 @@ impl Broker {
 
     /// Returns whether an acquire has an unclaimed grant that its waiter received. That is false if the
     /// acquire found the keys free, or found its own hold (`XA-2`).
+    #[doc(hidden)]
     #[must_use]
     pub fn is_granted_from_queue(&self, id: AcquireId) -> bool {
         self.state.acquires.is_granted_from_queue(id)
@@ -59,6 +60,7 @@ impl Broker {
 
     /// Returns when the copy that received an acquire's unclaimed grant was sent. The grant's validity counts
     /// from then (`XA-6`), and only this host's clock has measured the time before.
+    #[doc(hidden)]
     #[must_use]
     pub fn granted_copy_sent_at(&self, id: AcquireId) -> Option<Instant> {
         self.state.acquires.granted_copy_sent_at(id)
@@ -68,6 +70,7 @@ impl Broker {
     /// later, such a copy takes over its position (`XA-2`), unless its wait is about to end.
     ///
     /// A gateway uses this to bound a hold whose caller may have gone.
+    #[doc(hidden)]
     pub fn shorten_lease(&mut self, now: Instant, id: AcquireId, lease: Lease) {
         let now = self.advance(now);
         let (acquires, mut cx) = self.state.acquires(now);
@@ -80,6 +83,7 @@ impl Broker {
     /// repeat has taken it over (`XA-5`). No further copy is sent.
     ///
     /// The acquire is withdrawn immediately if more than half of `max_in_flight` is in use.
+    #[doc(hidden)]
     pub fn cancel_after(&mut self, now: Instant, id: AcquireId, delay: Duration) {
         let now = self.advance(now);
         let (acquires, mut cx) = self.state.acquires(now);
@@ -122,6 +126,7 @@ impl Broker {
     /// Revokes, in the background, a [detached](Self::detach) grant that a gateway could not deliver.
     ///
     /// The server keeps the hold if another request has found or renewed it (`XA-5`).
+    #[doc(hidden)]
     pub fn withdraw_grant(&mut self, now: Instant, request: RequestId, token: Token) {
         let now = self.advance(now);
         if self.state.calls.len() >= MAX_BACKGROUND {

@@ -32,12 +32,14 @@ impl<J: Journal> Table<J> {
     }
 
     /// Returns the maximum lease duration to persist next, in whole seconds, if it needs to change.
+    #[doc(hidden)]
     #[must_use]
     pub fn to_record(&self) -> Option<Duration> {
         self.bound.to_persist()
     }
 
     /// Reports that `longest` was durably persisted.
+    #[doc(hidden)]
     pub fn handle_recorded(&mut self, now: Instant, longest: Duration) {
         self.advance_clock(now);
         for (lease, reply) in self.bound.set_persisted(longest) {
@@ -52,6 +54,7 @@ impl<J: Journal> Table<J> {
     /// Reports that persisting failed and only `on_record` is durable. Requests with a longer lease fail
     /// until [`handle_recorded`](Self::handle_recorded) covers them: with [`Status::StorageFailed`], or with
     /// [`Outcome::Busy`] on the base protocols.
+    #[doc(hidden)]
     pub fn handle_not_recorded(&mut self, now: Instant, on_record: Duration) {
         self.handle_recorded(now, on_record);
         // A revoked key passes to a waiter whose lease may be too long as well. The next attempt refuses the
@@ -75,6 +78,7 @@ impl<J: Journal> Table<J> {
     /// Reports that no more tokens could be reserved. Once the remaining ones are used, requests fail as
     /// after [`handle_not_recorded`](Self::handle_not_recorded), until [`extend_tokens`](Self::extend_tokens)
     /// adds some.
+    #[doc(hidden)]
     pub const fn handle_not_reserved(&mut self) {
         self.bound.is_unreserved = true;
     }

@@ -15,6 +15,7 @@ use crate::sharing::Limit;
 use crate::time::Instant;
 
 /// How long a new leader or a restarted server reserves the keys of inherited extended holds (`XA-7`).
+#[doc(hidden)]
 pub const RESUME_PERIOD: Duration = Duration::from_secs(1);
 
 impl<J: Journal> Table<J> {

@@ -81,8 +81,7 @@ impl Connection {
         self.silence.wants_check(self.now.max(now)) && self.has_output()
     }
 
-    /// Appends up to [`MAX_BATCH`](crate::limits::MAX_BATCH) frames to `out` (`FR-11`), and returns whether
-    /// it appended anything.
+    /// Appends up to 64 frames to `out` (`FR-11`), and returns whether it appended anything.
     ///
     /// The same bytes are returned until [`handle_transmitted`](Self::handle_transmitted) is called. If the
     /// connection is dropped first, they count as delivered (`OP-7`). So report every write, and a failed one as
