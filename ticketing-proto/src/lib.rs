@@ -4,21 +4,25 @@
 //! provides sockets, clocks, randomness and threads, or uses an adapter such as `ticketing-tokio`. The crate
 //! is `no_std` with `alloc`. Clause IDs such as `FR-5` refer to `conformance/SPEC.md` in the repository.
 //!
-//! # Overview
+//! # Getting started
 //!
-//! | Task | API |
-//! | --- | --- |
-//! | Serve from one event loop | [`server::Server`] |
-//! | Serve from several threads | A [`server::Hub`] behind a mutex, and one [`server::Connection`] per socket |
-//! | Acquire and release locks | [`client::Broker`] |
-//! | Parse and encode frames | [`wire`] |
-//! | Use the lock table without a protocol | [`lock::Table`] |
-//! | Encrypt connections | [`tls`], with the `tls` feature |
+//! | To build | Start with | Program in `examples/embedding` |
+//! | --- | --- | --- |
+//! | A client | [`Broker`](client::Broker) and its [event loop](client#event-loop) | `embassy-client` |
+//! | A job that runs once per number | [`Scope::job`](client::Scope::job), driven on a broker | `std-job` |
+//! | A server | [`Server`](server::Server) | `embassy-server` |
+//! | A durable server | A `Server` and [`Hub::restore`](server::Hub::restore) | `std-server` |
+//! | A server with several threads or completion-based I/O | A [`Hub`](server::Hub), and one [`Connection`](server::Connection) per socket | `compio-server` |
+//!
+//! A broker acquires, renews and releases locks. A [`Scope`](client::Scope) runs your work under a lock, and signals it
+//! to stop before the lock can pass on. The [example](#example) below connects a client and a server.
+//!
+//! [`wire`] has the parser and the encoder, [`lock::Table`] is the lock table without a protocol, and [`tls`]
+//! encrypts connections with the `tls` feature.
 //!
 //! # Embedding
 //!
-//! `examples/embedding` in the repository builds a server and a client from this crate alone, on compio
-//! (completion-based I/O) and on Embassy (embedded devices). All state machines follow the same conventions:
+//! All state machines follow the same conventions:
 //!
 //! - `handle_*` methods take network and timer input, and `poll_*` methods return output. `None` means idle.
 //! - The first argument is the caller's current [`Instant`](time::Instant). Time that goes backwards is
@@ -50,12 +54,6 @@
 //! - **Storage,** if a server must be safe across restarts. See [`server::Hub::restore`].
 //! - **Fair scheduling.** Read at most [`READ_BUFFER_LEN`](limits::READ_BUFFER_LEN) bytes at a time, and
 //!   yield to other connections after a few reads.
-//!
-//! # Fuzzing
-//!
-//! To fuzz the parser, install `cargo-fuzz` and run `RUSTC_BOOTSTRAP=1 cargo fuzz run decode` in the
-//! repository's `ticketing-proto` directory. The `arbitrary` feature implements `Arbitrary` for messages,
-//! keys, durations and limits, for use in your own targets.
 //!
 //! # Example
 //!
@@ -137,6 +135,12 @@
 //! assert_eq!(grant.valid_until, start + Duration::from_millis(29_970));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+//! # Fuzzing
+//!
+//! To fuzz the parser, install `cargo-fuzz` and run `RUSTC_BOOTSTRAP=1 cargo fuzz run decode` in the
+//! repository's `ticketing-proto` directory. The `arbitrary` feature implements `Arbitrary` for messages,
+//! keys, durations and limits, for use in your own targets.
 #![no_std]
 #![forbid(unsafe_code)]
 

@@ -24,6 +24,9 @@ mod sharing;
 ///
 /// The caller supplies time, socket input and requests, and polls for events and output. See the [module
 /// docs](super) for the event loop.
+///
+/// Create a broker with [`with_extension`](Self::with_extension), which renewal, [`Scope`](super::Scope) and jobs
+/// require. Start a request with [`acquire`](Self::acquire), and take its result with [`claim`](Self::claim).
 #[derive(Debug)]
 pub struct Broker {
     now: Instant,

@@ -184,6 +184,9 @@ pub enum ServerTimeoutReason {
 /// polling again. Any call may close the connection. The grants in an unreported write then stay held, because
 /// the client may have received them. For completion-based I/O, a [`Hub`] lets you report the write after the close.
 ///
+/// A new server offers only the base protocol, and forgets its locks at a restart. Through [`change`](Self::change),
+/// call [`Hub::offer_extension`] for renewal, or [`Hub::restore`] for renewal, jobs and durability.
+///
 /// Unknown connection IDs are ignored. A `now` that goes backwards is clamped.
 #[derive(Debug)]
 pub struct Server<L = Table> {

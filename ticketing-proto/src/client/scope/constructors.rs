@@ -32,6 +32,9 @@ impl Scope {
 
     /// Creates one run of a job: a scoped call whose work runs unless its number is recorded as done (`ON-1`).
     ///
+    /// [`Scope`] describes how to drive it. The server must store checkpoints: a cluster does, and a standalone server
+    /// does once it is [restored](crate::server::Hub::restore).
+    ///
     /// If the number is out of range or the lock is not exclusive, the outcome is [`ScopeOutcome::CheckFailed`], and
     /// nothing is sent.
     #[must_use]
