@@ -32,8 +32,17 @@ mod spawn;
 /// TLS configuration for `ServerConfig::tls` and `ClientBuilder::tls` (`TR-2`).
 #[cfg(feature = "tls")]
 pub mod tls {
-    pub use ticketing_host::tls::*;
-    pub use ticketing_proto::tls::*;
+    pub use ticketing_host::tls::{
+        CertificateFault, CheckedTls, ServerFiles, TlsFileError, client_with_authorities,
+        client_with_system_authorities, system_time,
+    };
+    pub use ticketing_proto::tls::{
+        ClientTls, PemFault, PemInput, Roots, ServerTls, TlsConfigError, TlsError, crypto_provider, rustls,
+    };
+
+    // The names of earlier releases.
+    #[doc(hidden)]
+    pub use {CheckedTls as Judged, ticketing_proto::tls::normalize_pem};
 }
 
 use runtime::AsyncIo;
