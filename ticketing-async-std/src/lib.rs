@@ -32,8 +32,17 @@ mod spawn;
 /// TLS configuration for `ServerConfig::tls` and `ClientBuilder::tls` (`TR-2`).
 #[cfg(feature = "tls")]
 pub mod tls {
-    pub use ticketing_host::tls::*;
-    pub use ticketing_proto::tls::*;
+    pub use ticketing_host::tls::{
+        CertificateFault, CheckedTls, ServerFiles, TlsFileError, client_with_authorities,
+        client_with_system_authorities, system_time,
+    };
+    pub use ticketing_proto::tls::{
+        ClientTls, PemFault, PemInput, Roots, ServerTls, TlsConfigError, TlsError, crypto_provider, rustls,
+    };
+
+    // The names of earlier releases.
+    #[doc(hidden)]
+    pub use {CheckedTls as Judged, ticketing_proto::tls::normalize_pem};
 }
 
 use runtime::AsyncIo;
@@ -43,7 +52,7 @@ pub use ticketing_host::client::{
 };
 pub use ticketing_host::clock::now;
 pub use ticketing_host::server::LocalStream;
-pub use ticketing_host::server::{Earlier, Record, ServerConfig, ServerHandle, fresh_tokens};
+pub use ticketing_host::server::{RecoveredHolds, ServerConfig, ServerHandle, StateStore, fresh_tokens};
 #[expect(deprecated, reason = "kept for compatibility")]
 pub use ticketing_host::server::{ReloadHandle, ShutdownHandle};
 pub use ticketing_proto::checkpoint::Checkpoint;
@@ -56,12 +65,16 @@ pub use ticketing_proto::id::{Owner, RequestId, Token};
 pub use ticketing_proto::key::{InvalidKey, Key};
 pub use ticketing_proto::label::Label;
 pub use ticketing_proto::limits::UnsupportedDuration;
-pub use ticketing_proto::lock::{GateUsage, Holds, Left, Usage};
+pub use ticketing_proto::lock::{GateUsage, Holds, ShutdownState, Usage};
 pub use ticketing_proto::server::{Credential, Credentials, InvalidCredential, Keyring};
 pub use ticketing_proto::server::{HandshakeFailure, NotReady, Statistics, Wire, Wires};
 pub use ticketing_proto::sharing::{Blocker, Holder, KeyState, Limit, Version};
 pub use ticketing_proto::time::Instant;
 pub use ticketing_proto::wire::auth::Secret;
+
+// The names of earlier releases.
+#[doc(hidden)]
+pub use self::{RecoveredHolds as Earlier, ShutdownState as Left, StateStore as Record};
 
 /// Builds a [`Client`] whose background task runs on the selected executor.
 pub type ClientBuilder = ticketing_host::client::ClientBuilder<AsyncIo>;

@@ -19,9 +19,13 @@
 //! ```
 
 pub use ticketing_host::tls::{
-    CertificateFault, Judged, ServerFiles, TlsFileError, client_with_authorities,
+    CertificateFault, CheckedTls, ServerFiles, TlsFileError, client_with_authorities,
     client_with_system_authorities, system_time,
 };
 pub use ticketing_proto::tls::{
     ClientTls, PemFault, PemInput, Roots, ServerTls, TlsConfigError, TlsError, rustls,
 };
+
+// The name of earlier releases.
+#[doc(hidden)]
+pub use CheckedTls as Judged;

@@ -218,7 +218,9 @@ pub use ticketing_host::client::{
 };
 pub use ticketing_host::clock::now;
 pub use ticketing_host::server::LocalStream;
-pub use ticketing_host::server::{Earlier, LeadHandle, Record, ServerConfig, ServerHandle, fresh_tokens};
+pub use ticketing_host::server::{
+    LeaderHandle, RecoveredHolds, ServerConfig, ServerHandle, StateStore, fresh_tokens,
+};
 #[expect(deprecated, reason = "kept for compatibility")]
 pub use ticketing_host::server::{ReloadHandle, ShutdownHandle};
 pub use ticketing_proto::checkpoint::Checkpoint;
@@ -231,12 +233,18 @@ pub use ticketing_proto::id::{Owner, RequestId, Token};
 pub use ticketing_proto::key::{InvalidKey, Key};
 pub use ticketing_proto::label::Label;
 pub use ticketing_proto::limits::UnsupportedDuration;
-pub use ticketing_proto::lock::{GateUsage, Holds, Left, Usage};
+pub use ticketing_proto::lock::{GateUsage, Holds, ShutdownState, Usage};
 pub use ticketing_proto::server::{Credential, Credentials, InvalidCredential, Keyring};
 pub use ticketing_proto::server::{HandshakeFailure, NotReady, Statistics, Wire, Wires};
 pub use ticketing_proto::sharing::{Blocker, Holder, KeyState, Limit, Version};
 pub use ticketing_proto::time::Instant;
 pub use ticketing_proto::wire::auth::Secret;
+
+// The names of earlier releases.
+#[doc(hidden)]
+pub use self::{
+    LeaderHandle as LeadHandle, RecoveredHolds as Earlier, ShutdownState as Left, StateStore as Record,
+};
 
 /// Builds a [`Client`] whose background task runs on the current tokio runtime.
 pub type ClientBuilder = ticketing_host::client::ClientBuilder<Tokio>;

@@ -25,6 +25,7 @@ impl Settings {
     ///
     /// # Errors
     /// Fails if no descriptor would be left for clients.
+    #[doc(hidden)]
     pub fn reserve_descriptors(&mut self, extra: u64) -> Result<(), Failure> {
         let listeners = (self.listen.len() + self.listen_over.len()) as u64;
         let admin = if self.admin.is_some() { ADMIN } else { 0 };
@@ -67,6 +68,7 @@ fn raise_limit(needed: u64) -> u64 {
 }
 
 /// Raises the open file limit to fit `connections`, and logs a warning if the OS does not allow that.
+#[doc(hidden)]
 #[deprecated(note = "use `Settings::reserve_descriptors`, which also enforces the reserve")]
 pub fn make_room(connections: u32) {
     let needed = u64::from(connections) + 64;

@@ -49,7 +49,7 @@
 //! # Releases
 //!
 //! The client releases every grant that is late, cancelled, unmatched, too short or dropped. Up to
-//! [`MAX_COMPENSATIONS`] of these run in the background, for 5 s each (`CR-3`). Beyond that limit, unwanted
+//! 512 of these run in the background, for 5 s each (`CR-3`). Beyond that limit, unwanted
 //! grants wait and count as in flight, while dropped tickets are left to expire and counted in [`Stats`].
 //!
 //! Releases are idempotent (`CR-2`). The client tries the granting connection first, and one more connection
@@ -138,9 +138,9 @@ pub use error::{
     AcquireError, CallError, Failure, InvalidLimit, Loss, ProtocolError, ReleaseError, Released, Unreached,
 };
 pub use event::{AcquireId, CallId, Event, ReleaseId, Stats};
-pub use options::LockOptions;
+pub use options::{LockOptions, default_grace, max_grace};
 pub use releases::MAX_COMPENSATIONS;
 pub use scope::{JobOptions, Scope, ScopeAction, ScopeInput, ScopeOutcome};
-pub use terms::{Grant, Issued};
+pub use terms::{Grant, Issued, less_drift};
 
 pub use crate::wire::extended::Cancelled;

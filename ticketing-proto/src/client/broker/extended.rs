@@ -5,13 +5,9 @@ use core::time::Duration;
 
 use super::Broker;
 use crate::client::calls::{Answer, CALL_TIMEOUT, MAX_BACKGROUND, Op, Origin};
-use crate::client::request_ids::RequestIds;
 use crate::client::state::BrokerState;
-use crate::client::timers::Excuse;
-use crate::client::{
-    AcquireError, AcquireId, BrokerConfig, CallError, CallId, Cancelled, ConfigError, Deadlines, Event,
-    LockOptions,
-};
+use crate::client::timers::PauseTolerance;
+use crate::client::{AcquireId, CallError, CallId, Cancelled, Deadlines, Event};
 use crate::id::{Position, RequestId, Token};
 use crate::key::Key;
 use crate::limits::Lease;
@@ -25,30 +21,15 @@ impl Broker {
         Some(self.state.tickets.find(key, token)?.1.deadlines())
     }
 
-    /// Creates a client that uses the [extended protocol](crate::client#the-extended-protocol) when a server
-    /// offers it.
-    ///
-    /// Request IDs derive from `seed` and authorize renewal and cancellation. Take it from a cryptographic
-    /// random source, and never reuse it: two clients with one seed would share their holds.
-    ///
-    /// # Errors
-    /// Returns [`ConfigError`] if the configuration is invalid.
-    pub fn with_extension(now: Instant, config: BrokerConfig, seed: [u8; 32]) -> Result<Self, ConfigError> {
-        let mut broker = Self::new(now, config)?;
-        broker.state.links.allows_extension = true;
-        broker.state.acquires.request_ids = RequestIds::new(seed);
-        Ok(broker)
-    }
-
     /// Stops blaming the server for time in which the client or its caller was not running.
     ///
     /// A request whose deadline passes during such a pause gets 1 s more, once. An extended grant that arrived in time
     /// can be claimed for 30 s after the deadline.
     #[doc(hidden)]
     pub const fn excuse_pauses(&mut self) {
-        self.state.acquires.excuse = Excuse(true);
-        self.state.calls.excuse = Excuse(true);
-        self.state.releases.excuse = Excuse(true);
+        self.state.acquires.tolerance = PauseTolerance(true);
+        self.state.calls.tolerance = PauseTolerance(true);
+        self.state.releases.tolerance = PauseTolerance(true);
     }
 
     /// Returns whether a usable connection has negotiated the extension.
@@ -63,29 +44,6 @@ impl Broker {
         self.state.links.unknown_leader()
     }
 
-    /// Like [`acquire`](Self::acquire), for 1 to 16 keys that are granted together (`XA-8`).
-    ///
-    /// The keys are sorted and deduplicated, and more than one requires the extension. The grant has the
-    /// first key in that order. Other calls accept any of the keys.
-    ///
-    /// # Errors
-    /// Returns `InvalidKeyCount`, `InvalidLabel`, `InvalidMaxHold`, `InvalidLimit`,
-    /// `Unsupported`, `ClientCapacity` or any
-    /// error of [`acquire`](Self::acquire) without sending anything.
-    pub fn acquire_with(
-        &mut self,
-        now: Instant,
-        keys: &[impl AsRef<str>],
-        options: &LockOptions,
-    ) -> Result<AcquireId, AcquireError> {
-        let now = self.advance(now);
-        let terms = options.terms(keys, self.response_grace)?;
-        if terms.requires_extension() && !self.state.links.allows_extension {
-            return Err(AcquireError::Unsupported);
-        }
-        self.admit(now, terms, options.fails_if_full)
-    }
-
     /// Returns the queue position of a pending acquire, once a server has reported it (`XA-7`).
     #[must_use]
     pub fn position(&self, id: AcquireId) -> Option<Position> {
@@ -94,6 +52,7 @@ impl Broker {
 
     /// Returns whether an acquire has an unclaimed grant that its waiter received. That is false if the
     /// acquire found the keys free, or found its own hold (`XA-2`).
+    #[doc(hidden)]
     #[must_use]
     pub fn is_granted_from_queue(&self, id: AcquireId) -> bool {
         self.state.acquires.is_granted_from_queue(id)
@@ -101,6 +60,7 @@ impl Broker {
 
     /// Returns when the copy that received an acquire's unclaimed grant was sent. The grant's validity counts
     /// from then (`XA-6`), and only this host's clock has measured the time before.
+    #[doc(hidden)]
     #[must_use]
     pub fn granted_copy_sent_at(&self, id: AcquireId) -> Option<Instant> {
         self.state.acquires.granted_copy_sent_at(id)
@@ -110,6 +70,7 @@ impl Broker {
     /// later, such a copy takes over its position (`XA-2`), unless its wait is about to end.
     ///
     /// A gateway uses this to bound a hold whose caller may have gone.
+    #[doc(hidden)]
     pub fn shorten_lease(&mut self, now: Instant, id: AcquireId, lease: Lease) {
         let now = self.advance(now);
         let (acquires, mut cx) = self.state.acquires(now);
@@ -122,6 +83,7 @@ impl Broker {
     /// repeat has taken it over (`XA-5`). No further copy is sent.
     ///
     /// The acquire is withdrawn immediately if more than half of `max_in_flight` is in use.
+    #[doc(hidden)]
     pub fn cancel_after(&mut self, now: Instant, id: AcquireId, delay: Duration) {
         let now = self.advance(now);
         let (acquires, mut cx) = self.state.acquires(now);
@@ -164,6 +126,7 @@ impl Broker {
     /// Revokes, in the background, a [detached](Self::detach) grant that a gateway could not deliver.
     ///
     /// The server keeps the hold if another request has found or renewed it (`XA-5`).
+    #[doc(hidden)]
     pub fn withdraw_grant(&mut self, now: Instant, request: RequestId, token: Token) {
         let now = self.advance(now);
         if self.state.calls.len() >= MAX_BACKGROUND {

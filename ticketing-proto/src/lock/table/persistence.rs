@@ -7,7 +7,7 @@ use super::{BUDGET, Table};
 use crate::limits::LeaseSecs;
 use crate::lock::results::{Pending, Reply};
 use crate::lock::stream::Spill;
-use crate::lock::{Answer, Completion, Inheritance, Journal, Left, Locks as _, Outcome, Status};
+use crate::lock::{Answer, Completion, Inheritance, Journal, Locks as _, Outcome, ShutdownState, Status};
 use crate::time::Instant;
 
 impl<J: Journal> Table<J> {
@@ -17,6 +17,7 @@ impl<J: Journal> Table<J> {
     ///
     /// **This does not start the quarantine.** Unless the holds are [restored](Self::go_on_with), the caller must
     /// also [quarantine](crate::server::Hub::quarantine) the server for `earlier`, or a key can get a second holder.
+    #[doc(hidden)]
     #[deprecated(note = "use `Hub::restore`, which also starts the quarantine")]
     pub fn keep_record(&mut self, now: Instant, earlier: Duration) {
         self.bound_leases(now, earlier);
@@ -24,18 +25,21 @@ impl<J: Journal> Table<J> {
 
     /// Restores the complete set of holds saved before a restart (`FI-8`), and swaps the previous state into
     /// `with`. Call it after [`keep_record`](Self::keep_record) and before serving requests.
+    #[doc(hidden)]
     #[deprecated(note = "use `Hub::restore`")]
     pub fn go_on_with(&mut self, now: Instant, with: &mut Inheritance) {
         self.inherit(now, with);
     }
 
     /// Returns the maximum lease duration to persist next, in whole seconds, if it needs to change.
+    #[doc(hidden)]
     #[must_use]
     pub fn to_record(&self) -> Option<Duration> {
         self.bound.to_persist()
     }
 
     /// Reports that `longest` was durably persisted.
+    #[doc(hidden)]
     pub fn handle_recorded(&mut self, now: Instant, longest: Duration) {
         self.advance_clock(now);
         for (lease, reply) in self.bound.set_persisted(longest) {
@@ -50,6 +54,7 @@ impl<J: Journal> Table<J> {
     /// Reports that persisting failed and only `on_record` is durable. Requests with a longer lease fail
     /// until [`handle_recorded`](Self::handle_recorded) covers them: with [`Status::StorageFailed`], or with
     /// [`Outcome::Busy`] on the base protocols.
+    #[doc(hidden)]
     pub fn handle_not_recorded(&mut self, now: Instant, on_record: Duration) {
         self.handle_recorded(now, on_record);
         // A revoked key passes to a waiter whose lease may be too long as well. The next attempt refuses the
@@ -73,14 +78,15 @@ impl<J: Journal> Table<J> {
     /// Reports that no more tokens could be reserved. Once the remaining ones are used, requests fail as
     /// after [`handle_not_recorded`](Self::handle_not_recorded), until [`extend_tokens`](Self::extend_tokens)
     /// adds some.
+    #[doc(hidden)]
     pub const fn handle_not_reserved(&mut self) {
         self.bound.is_unreserved = true;
     }
 
     /// Returns the state to persist if the server stops at `now`.
-    pub(super) fn remaining(&self, now: Instant, spill: Option<Spill<'_>>) -> Left {
+    pub(super) fn remaining(&self, now: Instant, spill: Option<Spill<'_>>) -> ShutdownState {
         let are_known = self.bound.earlier_until <= now;
-        Left {
+        ShutdownState {
             longest: self.longest_remaining(now),
             holds: are_known.then(|| self.leases.snapshot(now, spill)),
         }

@@ -10,7 +10,7 @@ use super::{Connection, Opened};
 use crate::id::{ConnectionId, Owner, Token};
 use crate::key::Key;
 use crate::limits::{Lease, MAX_BATCH, Wait};
-use crate::lock::{Asked, Grant};
+use crate::lock::{Grant, RequestKind};
 use crate::server::codec::Handshake;
 use crate::server::delivery::{Answers, Delivery, Service};
 use crate::server::exchange::{self, Codec, Leader, Notice};
@@ -21,6 +21,7 @@ use crate::wire::auth::{NONCE_LEN, Secret};
 use crate::wire::{self, Reason, Reply, Request, is_address};
 
 /// The final frame that [`Connection::finish`] sends (`RD-1`).
+#[doc(hidden)]
 #[deprecated(note = "use `Hub::set_role`")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Farewell<'a> {
@@ -42,6 +43,7 @@ pub enum Farewell<'a> {
 pub(super) struct GrantKeys(BTreeMap<Token, Key>);
 
 /// Queues replies from inside [`Connection::handle_data`].
+#[doc(hidden)]
 #[deprecated(note = "implement `lock::Locks` and use `Hub::with_locks`")]
 #[derive(Debug)]
 pub struct Replies<'a> {
@@ -52,12 +54,12 @@ pub struct Replies<'a> {
 impl Replies<'_> {
     /// Queues the reply to a request that did not wait for its key.
     pub fn reply(&mut self, reply: Reply<'_>) {
-        self.push(reply, Asked::Acquire, true);
+        self.push(reply, RequestKind::Acquire, true);
     }
 
     /// Queues the reply to a waiter.
     pub fn reply_to_waiter(&mut self, reply: Reply<'_>) {
-        self.push(reply, Asked::Waiter, true);
+        self.push(reply, RequestKind::Waiter, true);
     }
 
     /// Returns the number of acquires in flight on this connection, including the current one.
@@ -66,7 +68,7 @@ impl Replies<'_> {
         self.delivery.in_flight()
     }
 
-    fn push(&mut self, reply: Reply<'_>, acquire: Asked, is_deliverable: bool) {
+    fn push(&mut self, reply: Reply<'_>, acquire: RequestKind, is_deliverable: bool) {
         let (asked, grant) = match reply {
             Reply::Acquired { token, key, .. } => {
                 self.forget_delivered_keys();
@@ -74,7 +76,7 @@ impl Replies<'_> {
                 (acquire, Some(Grant { token, place: 0 }))
             }
             Reply::TimedOut { .. } | Reply::Busy { .. } => (acquire, None),
-            _ => (Asked::Release, None),
+            _ => (RequestKind::Release, None),
         };
         if is_deliverable {
             let frame = self.delivery.begin_answer(asked, grant);
@@ -120,9 +122,9 @@ impl<F: FnMut(Request<'_>, &mut Replies<'_>)> Service for Callback<'_, F> {
         let request = text_request(&request).expect("the connection uses the text protocol");
         if let Request::Acquire(_) = request {
             answers.delivery.acquire_received();
-            answers.defer(Asked::Acquire);
+            answers.defer(RequestKind::Acquire);
         } else {
-            answers.defer(Asked::Release);
+            answers.defer(RequestKind::Release);
         }
         (self.serve)(request, &mut Replies { delivery: answers.delivery, keys: self.keys });
     }
@@ -142,6 +144,7 @@ fn text_request<'a, S>(request: &exchange::Request<'a, S>) -> Option<Request<'a>
 
 impl Connection {
     /// Creates a text-protocol connection without a hub. `nonce` must be fresh, secure random bytes (`AU-6`).
+    #[doc(hidden)]
     #[deprecated(note = "use `Hub::accept`")]
     #[must_use]
     pub fn new(now: Instant, id: ConnectionId, secret: Arc<Secret>, nonce: [u8; NONCE_LEN]) -> Self {
@@ -154,6 +157,7 @@ impl Connection {
     ///
     /// # Panics
     /// If the connection does not use [`Wire::Text`].
+    #[doc(hidden)]
     #[deprecated(note = "use `Hub::receive`")]
     pub fn handle_data(
         &mut self,
@@ -169,6 +173,7 @@ impl Connection {
     ///
     /// # Panics
     /// If the connection does not use [`Wire::Text`].
+    #[doc(hidden)]
     #[deprecated(note = "use `Hub::receive_opened`")]
     pub fn handle_opened(
         &mut self,
@@ -193,20 +198,22 @@ impl Connection {
     }
 
     /// Queues the reply to an earlier request that did not wait for its key.
+    #[doc(hidden)]
     #[deprecated(note = "return the answer from `Locks::poll_answer`")]
     pub fn reply(&mut self, now: Instant, reply: Reply<'_>) {
-        self.reply_as(now, reply, Asked::Acquire);
+        self.reply_as(now, reply, RequestKind::Acquire);
     }
 
     /// Queues the reply to a waiter. An unsent grant is withdrawn when the client's stream ends (`TR-10`).
+    #[doc(hidden)]
     #[deprecated(note = "return the answer from `Locks::poll_answer`")]
     pub fn reply_to_waiter(&mut self, now: Instant, reply: Reply<'_>) {
-        self.reply_as(now, reply, Asked::Waiter);
+        self.reply_as(now, reply, RequestKind::Waiter);
     }
 
-    fn reply_as(&mut self, now: Instant, reply: Reply<'_>, acquire: Asked) {
+    fn reply_as(&mut self, now: Instant, reply: Reply<'_>, acquire: RequestKind) {
         let now = self.advance_clock(now);
-        let grants_to_waiter = acquire == Asked::Waiter && matches!(reply, Reply::Acquired { .. });
+        let grants_to_waiter = acquire == RequestKind::Waiter && matches!(reply, Reply::Acquired { .. });
         let is_answering = matches!(self.phase, Phase::Flushing { answering: true, .. });
         let is_deliverable = self.is_open() || (is_answering && !grants_to_waiter);
         let keys = &mut self.extras.get_or_insert_default().grant_keys;
@@ -215,6 +222,7 @@ impl Connection {
     }
 
     /// Queues a leader notification if the connection is open (`RD-3`).
+    #[doc(hidden)]
     #[deprecated(note = "use `Hub::set_role`")]
     pub fn announce_leader(&mut self, now: Instant, leader: Option<&str>) {
         if self.is_open() {
@@ -223,6 +231,7 @@ impl Connection {
     }
 
     /// Closes the connection after sending the buffered replies and `farewell` (`RD-1`).
+    #[doc(hidden)]
     #[deprecated(note = "use `Hub::set_role` or `Hub::shut_down`")]
     pub fn finish(&mut self, now: Instant, farewell: Farewell<'_>) {
         self.handle_timeout(now);
@@ -249,6 +258,7 @@ impl Connection {
 
     /// Returns `true` once when the caller must remove this connection's waiters (`OP-7`) and then call
     /// [`waiters_left`](Self::waiters_left).
+    #[doc(hidden)]
     #[deprecated(note = "use `Hub::update`")]
     #[must_use]
     pub fn poll_departure(&mut self) -> bool {
@@ -256,6 +266,7 @@ impl Connection {
     }
 
     /// Returns the next undelivered grant, which the caller must release (`OP-7`).
+    #[doc(hidden)]
     #[deprecated(note = "use `Hub::update`")]
     #[must_use]
     pub fn poll_withdrawn(&mut self) -> Option<(Key, Token)> {
@@ -265,6 +276,7 @@ impl Connection {
     }
 
     /// Returns the number of acquire replies delivered or dropped since the last call (`AD-1`).
+    #[doc(hidden)]
     #[deprecated(note = "use `Hub::update`")]
     #[must_use]
     pub fn take_settled(&mut self) -> usize {
@@ -272,6 +284,7 @@ impl Connection {
     }
 
     /// Returns whether the connection needs an update.
+    #[doc(hidden)]
     #[deprecated(note = "use `wants_update`")]
     #[must_use]
     pub fn wants_attention(&self) -> bool {
