@@ -5,6 +5,10 @@
 //! feature both types exist but cannot be constructed, so enabling the feature breaks no code. Plaintext
 //! connections pay no allocation or copy for TLS support.
 //!
+//! The feature enables the `ring` provider of rustls. A program that also has rustls with its default features must
+//! call `rustls::crypto::aws_lc_rs::default_provider().install_default()` first, or its own `ClientConfig::builder()`
+//! panics.
+//!
 //! # Delivery
 //!
 //! - Frames are encrypted as late as possible: when the transport has accepted all earlier ciphertext, and on
