@@ -9,7 +9,7 @@ use ticketing_proto::sharing::Version;
 use ticketing_proto::wire::extended::{Reason, Reply};
 use ticketing_test_support::messages;
 
-use crate::peer::{Holder, Peer, fresh, long_key};
+use super::peer::{Holder, Peer, fresh, long_key};
 
 pub(crate) type Flood = fn(&mut Peer) -> usize;
 

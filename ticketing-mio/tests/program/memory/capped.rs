@@ -8,7 +8,7 @@ use std::process::{self, Child, Command, ExitStatus, Stdio};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::peer::{Peer, fresh};
+use super::peer::{Peer, fresh};
 
 pub(crate) enum Cap {
     Cgroup(PathBuf),

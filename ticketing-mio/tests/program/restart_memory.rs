@@ -1,5 +1,4 @@
 //! The peak memory of the `ticketing-mio` binary while it saves and loads its state.
-#![cfg(target_os = "linux")]
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;

@@ -1,5 +1,4 @@
 //! Floods a `ticketing-mio` process that has default limits and little memory.
-#![cfg(target_os = "linux")]
 
 mod capped;
 mod floods;

@@ -1,8 +1,11 @@
 //! End-to-end tests of the `ticketing-mio` binary.
 #![cfg(unix)]
 
-#[path = "program/host.rs"]
 mod host;
+#[cfg(target_os = "linux")]
+mod memory;
+#[cfg(target_os = "linux")]
+mod restart_memory;
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
