@@ -200,4 +200,21 @@ mod tests {
                 .all(|id| ids.contains(id))
         );
     }
+
+    #[test]
+    fn clauses_and_cases_are_consistent() {
+        let problems = problems();
+        assert!(problems.is_empty(), "{problems:#?}");
+    }
+
+    #[test]
+    fn coverage_tables_are_up_to_date() {
+        for text in DOCUMENTS {
+            let title = text.lines().next().unwrap();
+            assert!(
+                text == updated(text).expect("the document has table markers"),
+                "stale: run `cargo run -p ticketing-conformance -- table --update FILE` for \"{title}\""
+            );
+        }
+    }
 }

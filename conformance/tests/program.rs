@@ -1,11 +1,10 @@
 //! Tests of the binary's output and exit codes.
 
-#[path = "broken_servers/fault.rs"]
 #[expect(dead_code, reason = "shared with the broken_servers tests")]
-mod fault;
-#[path = "broken_servers/model/mod.rs"]
-#[expect(dead_code, reason = "shared with the broken_servers tests")]
-mod model;
+mod broken_servers {
+    pub(crate) mod fault;
+    pub(crate) mod model;
+}
 
 use std::io::Write as _;
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -15,8 +14,8 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use fault::Fault;
-use model::{Cluster, Running, SECRET};
+use broken_servers::fault::{self, Fault};
+use broken_servers::model::{Cluster, Running, SECRET};
 use socket2::{Domain, Socket, Type};
 use ticketing_conformance::server::Limits;
 
