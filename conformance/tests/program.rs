@@ -5,6 +5,8 @@ mod broken_servers {
     pub(crate) mod fault;
     pub(crate) mod model;
 }
+#[expect(dead_code, reason = "shared with the mutation tests")]
+mod support;
 
 use std::io::Write as _;
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -90,8 +92,14 @@ fn stdout(output: &Output) -> String {
 
 /// Runs the binary against `server` with the given secret file.
 fn run_against(server: &Running, secret: &File, arguments: &[&str]) -> Output {
-    let address = server.address.to_string();
-    program(&[&["server", &address, "--secret-file", secret.path()], arguments].concat())
+    run_server_cases(secret, &[&[&*server.address.to_string()], arguments].concat())
+}
+
+/// Runs the `server` subcommand with the tests' seed, and with a tolerance that only a hang exceeds.
+fn run_server_cases(secret: &File, arguments: &[&str]) -> Output {
+    let seed = support::seed().to_string();
+    let options = ["server", "--secret-file", secret.path(), "--seed", &seed, "--tolerance", "10"];
+    program(&[&options, arguments].concat())
 }
 
 fn expect_setup_error(output: &Output, reason: &str) {
@@ -190,19 +198,22 @@ fn correct_server_succeeds_in_every_report() {
 
 #[test]
 fn missing_feature_is_listed_and_fails_the_run_only_if_required() {
-    let server = Running::start(None, Limits::default());
     let secret = File::new("secret-of-base", SECRET);
-    let selection = ["--only", "locks/free-key", "--only", "XR-1"];
-    let output = run_against(&server, &secret, &selection);
+    let run = |options: &[&str]| {
+        let server = Running::start(None, Limits::default());
+        let selection = ["--only", "locks/free-key", "--only", "XR-1"];
+        run_against(&server, &secret, &[&selection, options].concat())
+    };
+    let output = run(&[]);
     let text = stdout(&output);
     assert_eq!(output.status.code(), Some(0), "{text}");
     assert!(text.contains("not run: extension/renewal-extends: requires a server that offers"), "{text}");
 
-    let output = run_against(&server, &secret, &[&selection[..], &["--require", "extension"]].concat());
+    let output = run(&["--require", "extension"]);
     let text = stdout(&output);
     assert_eq!(output.status.code(), Some(1), "{text}");
     assert!(text.contains("FAILED require/extension: the server does not offer `extension`"), "{text}");
-    assert_eq!(run_against(&server, &secret, &["--require", "renewal"]).status.code(), Some(2));
+    assert_eq!(run(&["--require", "renewal"]).status.code(), Some(2));
 }
 
 #[test]
@@ -212,8 +223,8 @@ fn cluster_is_tested_regardless_of_which_node_leads() {
     let secret = File::new("secret-of-cluster", SECRET);
     let [_, addresses @ ..] = &cluster.addresses[..] else { unreachable!("the cluster has three nodes") };
     let mut arguments: Vec<&str> = addresses.iter().map(String::as_str).collect();
-    arguments.extend(["--secret-file", secret.path(), "--only", "cluster/"]);
-    let output = program(&[&["server"][..], &arguments].concat());
+    arguments.extend(["--only", "cluster/"]);
+    let output = run_server_cases(&secret, &arguments);
     assert!(stdout(&output).contains(": 3 passed, 0 failed, 4 not run (seed "), "{}", stdout(&output));
 }
 
@@ -221,11 +232,13 @@ fn cluster_is_tested_regardless_of_which_node_leads() {
 #[test]
 fn mutant_fails_in_every_report_unless_it_is_a_known_gap() {
     const SELECTION: [&str; 4] = ["--only", "queue/one", "--only", "queue/closed"];
-    let server = Running::start(Some(Fault::ServesLastFirst), Limits::default());
     let secret = File::new("secret-of-broken", SECRET);
+    let run = |options: &[&str]| {
+        let server = Running::start(Some(Fault::ServesLastFirst), Limits::default());
+        run_against(&server, &secret, &[&SELECTION, options].concat())
+    };
     let junit = File::new("broken.xml", b"");
-    let reports = ["--json", "-", "--junit", junit.path()];
-    let output = run_against(&server, &secret, &[&SELECTION[..], &reports].concat());
+    let output = run(&["--json", "-", "--junit", junit.path()]);
     assert_eq!(output.status.code(), Some(1));
     let json = stdout(&output);
     assert!(json.contains(r#""success": false"#) && json.contains(r#""outcome": "failed""#), "{json}");
@@ -233,14 +246,14 @@ fn mutant_fails_in_every_report_unless_it_is_a_known_gap() {
     assert!(junit.contains(r#"tests="2" failures="1""#), "{junit}");
 
     let gaps = File::new("gaps", b"queue/one-* = we serve the last one first\n");
-    let output = run_against(&server, &secret, &[&SELECTION[..], &["--known-gaps", gaps.path()]].concat());
+    let output = run(&["--known-gaps", gaps.path()]);
     let text = stdout(&output);
     assert_eq!(output.status.code(), Some(0), "{text}");
     assert!(text.contains("known gap: queue/one-connection-in-order: we serve the last one first"), "{text}");
 
     let stale =
         File::new("stale", b"queue/one-* = we serve the last one first\nqueue/closed-* = already fixed\n");
-    let output = run_against(&server, &secret, &[&SELECTION[..], &["--known-gaps", stale.path()]].concat());
+    let output = run(&["--known-gaps", stale.path()]);
     assert_eq!(output.status.code(), Some(1));
     assert!(stdout(&output).contains("STALE known gap `queue/closed-*`"), "{}", stdout(&output));
 }
@@ -339,16 +352,7 @@ fn failing_hook_fails_its_case_with_the_cause() {
     let address = server.address.to_string();
     let secret = File::new("secret-of-hook", SECRET);
     let stop = "echo no process at $NODE >&2; exit 7";
-    let output = program(&[
-        "server",
-        &address,
-        "--secret-file",
-        secret.path(),
-        "--only",
-        "closing/shut-down",
-        "--stop",
-        stop,
-    ]);
+    let output = run_against(&server, &secret, &["--only", "closing/shut-down", "--stop", stop]);
     assert_eq!(output.status.code(), Some(1));
     assert!(
         stdout(&output).contains(&format!("exit status: 7: no process at {address}")),
@@ -365,10 +369,7 @@ fn paused_node_is_resumed_when_the_suite_is_killed() {
     let log = File::new("resumed", b"");
     let resume = format!("echo $NODE >'{}'", log.path());
     let hooks = ["--pause", "kill -KILL $PPID", "--resume", &resume];
-    let output = program(
-        &[&["server", &address, "--secret-file", secret.path(), "--only", "faults/pause"][..], &hooks]
-            .concat(),
-    );
+    let output = run_against(&server, &secret, &[&["--only", "faults/pause"][..], &hooks].concat());
     assert_eq!(output.status.code(), None, "{}", stdout(&output));
     let is_resumed = (0..600).any(|_| {
         thread::sleep(Duration::from_millis(50));

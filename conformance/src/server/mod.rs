@@ -244,8 +244,8 @@ impl Suite {
         self
     }
 
-    /// Sets the seed for keys, owners and generated sequences. Sequences and workloads always use fresh keys. Reuse
-    /// a seed only after the earlier run's leases have expired.
+    /// Sets the seed for keys, owners, sequences and workloads. Sequences and workloads always use fresh keys.
+    /// Reuse a seed only after the earlier run's leases have expired.
     #[must_use]
     pub const fn seed(mut self, seed: u64) -> Self {
         self.settings.seed = seed;

@@ -18,7 +18,7 @@ use std::time::Duration;
 use expected::{CLUSTERS, EXPECTED, HOOKS, LONG, PARTIAL, QUICK, RACES};
 use fault::{Fault, Unserved};
 use model::{Cluster, Running, SECRET};
-use support::{check_all, check_staggered};
+use support::{check_all, check_staggered, seed};
 use ticketing_conformance::case::Outcome;
 use ticketing_conformance::report::{CaseReport, Report};
 use ticketing_conformance::select::Selection;
@@ -40,6 +40,7 @@ fn run_suite(fault: Option<Fault>, selection: Selection) -> Report {
     Suite::new(move || tcp(address))
         .subject(format!("{fault:?}"))
         .secret(SECRET)
+        .seed(seed())
         .limits(LIMITS)
         .timeout(Duration::from_secs(10))
         .tolerance(Duration::from_secs(3))
@@ -66,7 +67,7 @@ fn plain_link_skips_half_close_and_reset_cases() {
     };
     let prefixes = ["handshake/end", "locks/", "queue/reset"].map(str::to_owned).to_vec();
     let selection = Selection { prefixes, ..Selection::default() };
-    let report = Suite::new(connect).secret(SECRET).select(selection).run();
+    let report = Suite::new(connect).secret(SECRET).seed(seed()).select(selection).run();
     assert!(report.is_success(), "{report}");
     let not_run = report.cases.iter().filter(|case| matches!(case.outcome, Outcome::NotRun(_)));
     let not_run: Vec<_> = not_run.map(|case| case.info.id).collect();
@@ -78,12 +79,12 @@ fn plain_link_skips_half_close_and_reset_cases() {
 fn concurrent_runs_do_not_interfere() {
     let server = Running::start(None, Limits::default());
     let address = server.address;
-    let run = || {
+    let run = |seed| {
         let selection = Selection { quick: true, ..Selection::default() };
-        Suite::new(move || tcp(address)).secret(SECRET).select(selection).run()
+        Suite::new(move || tcp(address)).secret(SECRET).seed(seed).select(selection).run()
     };
     thread::scope(|scope| {
-        for run in [scope.spawn(run), scope.spawn(run)] {
+        for run in [scope.spawn(|| run(seed())), scope.spawn(|| run(!seed()))] {
             let report = run.join().unwrap();
             assert!(report.is_success(), "{report}");
         }
@@ -114,7 +115,7 @@ fn network_latency_does_not_fail_a_correct_server() {
     };
     let prefixes = ["leases/", "locks/"].map(str::to_owned).to_vec();
     let selection = Selection { prefixes, ..Selection::default() };
-    let report = Suite::new(connect).secret(SECRET).select(selection).run();
+    let report = Suite::new(connect).secret(SECRET).seed(seed()).select(selection).run();
     assert!(report.is_success(), "{report}");
 }
 
@@ -172,7 +173,12 @@ fn assert_detected(mutants: &[(Fault, &str)]) {
         let server = Running::start(Some(fault), LIMITS);
         let address = server.address;
         let selection = Selection { prefixes: vec![case.to_owned()], ..Selection::default() };
-        let report = Suite::new(move || tcp(address)).secret(SECRET).limits(LIMITS).select(selection).run();
+        let report = Suite::new(move || tcp(address))
+            .secret(SECRET)
+            .seed(seed())
+            .limits(LIMITS)
+            .select(selection)
+            .run();
         (report.failed_ids() != [case]).then(|| describe_mismatch(fault, &[case], report))
     });
 }
@@ -185,7 +191,7 @@ fn slow_mutants_are_detected() {
         let server = Running::start(*fault, LIMITS);
         let address = server.address;
         let selection = Selection { prefixes: vec!["slow/".to_owned()], long: true, ..Selection::default() };
-        let report = Suite::new(move || tcp(address)).secret(SECRET).select(selection).run();
+        let report = Suite::new(move || tcp(address)).secret(SECRET).seed(seed()).select(selection).run();
         (report.failed_ids() != *expected)
             .then(|| format!("{fault:?} failed {:#?}\n{report}", report.failed_ids()))
     });
@@ -200,6 +206,7 @@ fn each_cluster_mutant_fails_exactly_its_cases() {
         let selection = Selection { prefixes: vec!["cluster/".to_owned()], skipped, ..Selection::default() };
         let suite = Suite::of_cluster(nodes(&cluster))
             .secret(SECRET)
+            .seed(seed())
             .select(selection)
             .timeout(Duration::from_secs(5));
         let report = suite.stop_node(move |address| cluster.stop(address)).run();
@@ -230,7 +237,7 @@ fn with_hooks(cluster: &Arc<Cluster>, prefix: &str) -> Suite {
     };
     let selection = Selection { prefixes: vec![prefix.to_owned()], ..Selection::default() };
     let suite = suite.start(hook(Cluster::restart)).pause(hook(Cluster::pause), hook(Cluster::resume));
-    suite.secret(SECRET).select(selection)
+    suite.secret(SECRET).seed(seed()).select(selection)
 }
 
 #[test]
@@ -288,7 +295,8 @@ fn closed_control_connection_is_retried_in_a_cluster() {
         Ok(Link::new(stream.try_clone()?.take(if is_cut { CHALLENGE_LEN } else { u64::MAX }), stream))
     };
     let selection = Selection { prefixes: vec!["fields/not-utf-8".to_owned()], ..Selection::default() };
-    let report = Suite::of_cluster([Node::new("node", connect)]).secret(SECRET).select(selection).run();
+    let report =
+        Suite::of_cluster([Node::new("node", connect)]).secret(SECRET).seed(seed()).select(selection).run();
     assert!(report.is_success(), "{report}");
     assert!(report.cases[0].retries().any(|retry| retry.contains("control connection")), "{report}");
 }
@@ -317,7 +325,7 @@ fn server_that_rejects_everything_passes_no_case() {
         let run_suite = || {
             let server = Running::start(Some(Fault::ServesOnlyTheFirst(unserved)), LIMITS);
             let address = server.address;
-            let suite = Suite::new(move || tcp(address)).secret(SECRET).limits(LIMITS);
+            let suite = Suite::new(move || tcp(address)).secret(SECRET).seed(seed()).limits(LIMITS);
             suite.timeout(Duration::from_secs(1)).run()
         };
         // Setup uses the first connection, which can miss the 1 s timeout on a busy machine.

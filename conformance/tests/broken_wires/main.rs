@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use fault::{EXPECTED, Fault};
 use server::{Running, SECRET};
-use support::{check_all, check_staggered};
+use support::{check_all, check_staggered, seed};
 use ticketing_conformance::case::Outcome;
 use ticketing_conformance::report::Report;
 use ticketing_conformance::select::Selection;
@@ -29,6 +29,7 @@ fn run_suite(fault: Option<Fault>, selection: Selection) -> Report {
         .also(Wire::T2, move || tcp(t2))
         .subject(format!("{fault:?}"))
         .secret(SECRET)
+        .seed(seed())
         .strict(true)
         .select(selection)
         .run()
@@ -78,7 +79,7 @@ fn sampled_mutants_fail_cases_that_a_correct_server_passes() {
 fn variant_cases_run_only_with_a_connector() {
     let server = Running::start(None);
     let [_, v3, _] = server.addresses;
-    let suite = || Suite::over(Wire::V3, move || tcp(v3)).secret(SECRET);
+    let suite = || Suite::over(Wire::V3, move || tcp(v3)).secret(SECRET).seed(seed());
     let report = suite().select(Selection { quick: true, ..Selection::default() }).run();
     assert!(report.is_success(), "{report}");
     assert!(report.cases.iter().all(|case| case.info.id.starts_with("v3/")), "{report}");

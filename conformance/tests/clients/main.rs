@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use expected::{FAULT_TABLE, FAULTS, IDLE, LEGAL, LONG, QUICK};
 use fault::Fault;
-use support::{check_all, check_staggered};
+use support::{check_all, check_staggered, seed};
 use ticketing_conformance::case::{Level, Outcome};
 use ticketing_conformance::client::Suite;
 use ticketing_conformance::report;
@@ -77,7 +77,7 @@ fn a_retry_does_not_erase_an_overstated_validity() {
     };
     let case = "client/durations/valid-from-the-send";
     let selection = Selection { prefixes: vec![case.to_owned()], ..Selection::default() };
-    let report = Suite::new(launch).select(selection).run();
+    let report = Suite::new(launch).seed(seed()).select(selection).run();
     assert_eq!(report.failed_ids(), [case], "{report}");
 }
 
@@ -157,7 +157,7 @@ fn a_client_that_does_nothing_passes_no_case() {
             0 => shim::launch(Fault::None),
             _ => shim::launch(fault),
         };
-        let report = Suite::new(launch).timeout(Duration::from_secs(1)).at_once(200).run();
+        let report = Suite::new(launch).seed(seed()).timeout(Duration::from_secs(1)).at_once(200).run();
         assert_eq!(report.setup_error, None, "{fault:?}: setup uses a correct client");
         let passed = report.cases.iter().filter(|case| case.outcome == Outcome::Passed);
         let passed: Vec<_> = passed.map(|case| case.info.id).collect();

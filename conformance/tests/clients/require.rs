@@ -10,11 +10,12 @@ use ticketing_conformance::select::Selection;
 
 use crate::fault::Fault;
 use crate::shim;
+use crate::support::seed;
 
 /// Returns a suite that runs one case.
 fn suite(case: &str, launch: impl Launch + 'static) -> Suite {
     let selection = Selection { prefixes: vec![case.to_owned()], ..Selection::default() };
-    Suite::new(launch).timeout(Duration::from_secs(1)).select(selection)
+    Suite::new(launch).seed(seed()).timeout(Duration::from_secs(1)).select(selection)
 }
 
 /// Returns a launcher whose client with this number has `fault`. The first client is for the setup.

@@ -1,8 +1,14 @@
-//! Runs the entries of a mutant matrix concurrently.
+//! The seed of the tests, and concurrent runs of a mutant matrix.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use std::{iter, thread};
+
+/// Returns the seed of a run: `CONFORMANCE_SEED` if it is set, and otherwise a fixed one.
+pub(crate) fn seed() -> u64 {
+    let given = std::env::var("CONFORMANCE_SEED");
+    given.map_or(1_234_567_890_123_456_789, |seed| seed.parse().expect("CONFORMANCE_SEED is a u64"))
+}
 
 /// Checks all entries concurrently and panics with every mismatch that `check` returns.
 pub(crate) fn check_all<T: Sync>(entries: &[T], check: impl Fn(&T) -> Option<String> + Sync) {

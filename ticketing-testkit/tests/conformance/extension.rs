@@ -21,6 +21,8 @@ use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::server::Running;
 use ticketing_testkit::shim;
 
+use crate::seed;
+
 const SECRET: &[u8] = b"the secret of this test";
 
 type Rewrite = fn(&mut Frame);
@@ -471,17 +473,20 @@ fn start_server(max_keys: Option<u32>) -> Running {
 
 fn suite(server: &Running, mutant: Mutant) -> Suite {
     let address = server.address();
-    Suite::new(move || connect(address, mutant)).secret(SECRET)
+    Suite::new(move || connect(address, mutant)).secret(SECRET).seed(seed())
 }
 
 fn check_servers(group: &str, mutants: &[(&str, Mutant)]) {
-    let server = start_server(None);
-    check_group(group, &cases(), mutants, |selection, mutant| suite(&server, mutant).select(selection).run());
+    check_group(group, &cases(), mutants, |selection, mutant| {
+        // Runs with one seed use the same keys, so each needs its own server.
+        let server = start_server(None);
+        suite(&server, mutant).select(selection).run()
+    });
 }
 
 fn check_clients(group: &str, mutants: &[(&str, Mutant)]) {
     check_group(group, &client::cases(), mutants, |selection, mutant| {
-        client::Suite::new(move || launch(mutant)).select(selection).run()
+        client::Suite::new(move || launch(mutant)).seed(seed()).select(selection).run()
     });
 }
 
@@ -538,9 +543,9 @@ fn follow(mut client: &TcpStream, leader: SocketAddr, checks_secret: bool) -> io
 
 #[test]
 fn the_forwarding_case_detects_a_follower_that_ignores_the_secret() {
-    let server = start_server(None);
-    let leader = server.address();
     for checks_secret in [true, false] {
+        let server = start_server(None);
+        let leader = server.address();
         let follower = move || {
             let listener = TcpListener::bind("127.0.0.1:0")?;
             let address = listener.local_addr()?;
@@ -549,7 +554,7 @@ fn the_forwarding_case_detects_a_follower_that_ignores_the_secret() {
         };
         let nodes = [Node::new("leader", move || tcp(leader)), Node::new("follower", follower)];
         let selection = Selection { prefixes: vec!["cluster/forwarding".to_owned()], ..Selection::default() };
-        let report = Suite::of_cluster(nodes).secret(SECRET).select(selection).run();
+        let report = Suite::of_cluster(nodes).secret(SECRET).seed(seed()).select(selection).run();
         assert_eq!(report.exit_code(), u8::from(!checks_secret), "{report}");
     }
 }
@@ -557,12 +562,12 @@ fn the_forwarding_case_detects_a_follower_that_ignores_the_secret() {
 #[test]
 #[ignore = "waits for leases to expire"]
 fn legal_choices_fail_only_should_cases() {
-    let server = start_server(None);
     for (mutant, prefix, recommendation) in [
         (NO_QUEUED_TIME, "extension/", "extension/queued-time-is-close"),
         (NO_EXPLANATION, "sharing/", "sharing/timeout-is-explained"),
         (ALWAYS_A_SLOT, "SH-12", "sharing/first-slot-gets-a"),
     ] {
+        let server = start_server(None);
         // The proxy cannot relay the base error that an invalid mask gets.
         let skipped = ["extension/invalid-mask", "sharing/negotiation"].map(str::to_owned).to_vec();
         let selection = Selection { prefixes: vec![prefix.to_owned()], skipped, quick: true, long: false };
@@ -608,7 +613,7 @@ fn the_audit_after_a_fault_detects_lost_state() {
                     let mutant = *current.lock().unwrap();
                     connect(address, mutant.ok_or(io::ErrorKind::ConnectionRefused)?)
                 });
-                let report = suite.secret(SECRET).pause(pause, resume).select(selection).run();
+                let report = suite.secret(SECRET).seed(seed()).pause(pause, resume).select(selection).run();
                 let outcome = &report.cases[0].outcome;
                 assert!(matches!(outcome, Outcome::Failed(it) if it.got.contains(violation)), "{report}");
             });

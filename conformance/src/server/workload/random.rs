@@ -94,7 +94,7 @@ impl<'a> Client<'a> {
         if let Some(cluster) = workload.settings.cluster.as_ref().filter(|_| workload.has_faults) {
             session.move_to(index % cluster.nodes.len());
         }
-        Self { workload, session, random: fastrand::Rng::new() }
+        Self { workload, session, random: fastrand::Rng::with_seed(workload.settings.seed ^ index as u64) }
     }
 
     fn run(mut self, clients: &Clients) -> Verdict {
