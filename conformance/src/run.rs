@@ -262,16 +262,18 @@ mod tests {
 
     #[test]
     fn only_the_last_cases_get_their_extra_time() {
-        let sleeper = |pace| {
-            let mut job = job("a/sleeps", |_, _| {
-                thread::sleep(Duration::from_secs(2));
+        let sleeper = |pace, duration| {
+            let mut job = job("a/sleeps", move |_, _| {
+                thread::sleep(duration);
                 Ok(())
             });
             job.info.pace = pace;
             job
         };
         let schedule = Schedule { limit: Duration::from_millis(10), ..SCHEDULE };
-        let reports = run(vec![sleeper(Pace::Quick), sleeper(Pace::Last)], schedule);
+        let jobs =
+            vec![sleeper(Pace::Quick, Duration::from_secs(30)), sleeper(Pace::Last, schedule.limit * 10)];
+        let reports = run(jobs, schedule);
         assert!(matches!(reports[0].outcome, Outcome::Failed(_)));
         assert_eq!(reports[1].outcome, Outcome::Passed);
     }

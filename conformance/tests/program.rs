@@ -153,7 +153,7 @@ fn trickling_challenge_times_out() {
             }
         });
     });
-    let output = program(&["server", &address.to_string(), "--timeout", "3"]);
+    let output = program(&["server", &address.to_string()]);
     expect_setup_error(&output, "nothing more than \"s");
 }
 
