@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Write as _};
 
-use super::{CaseReport, Report};
+use super::{CaseReport, NO_PASS, Report};
 use crate::case::{Failure, Outcome};
 
 /// Renders the report as one JUnit XML test suite, with case groups as class names and case ids as test
@@ -16,7 +16,7 @@ pub fn junit(report: &Report) -> String {
 }
 
 fn write(out: &mut String, report: &Report) -> fmt::Result {
-    let errors = usize::from(report.setup_error.is_some()) + report.stale_gaps.len();
+    let errors = usize::from(report.setup_error.is_some() || report.lacks_a_pass()) + report.stale_gaps.len();
     let failures = report.cases.iter().filter(|case| case.fails_run()).count();
     let skipped =
         report.cases.iter().filter(|case| !case.fails_run() && case.outcome != Outcome::Passed).count();
@@ -31,6 +31,9 @@ fn write(out: &mut String, report: &Report) -> fmt::Result {
     )?;
     if let Some(error) = &report.setup_error {
         write_error(out, "set-up", error)?;
+    }
+    if report.lacks_a_pass() {
+        write_error(out, "selection", NO_PASS)?;
     }
     for glob in &report.stale_gaps {
         write_error(out, &format!("known-gap {glob}"), "stale: no matching case failed; remove the entry")?;

@@ -14,6 +14,8 @@ pub use json::json;
 pub use junit::junit;
 pub use text::text;
 
+const NO_PASS: &str = "no case passed; select at least one case that can run";
+
 /// The results of a run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Report {
@@ -72,8 +74,14 @@ impl Report {
     pub fn is_success(&self) -> bool {
         self.setup_error.is_none()
             && self.stale_gaps.is_empty()
-            && self.cases.iter().any(|case| case.outcome == Outcome::Passed)
+            && !self.lacks_a_pass()
             && !self.cases.iter().any(CaseReport::fails_run)
+    }
+
+    /// Returns whether the run fails because no case passed, although none failed it either.
+    fn lacks_a_pass(&self) -> bool {
+        self.setup_error.is_none()
+            && !self.cases.iter().any(|case| case.outcome == Outcome::Passed || case.fails_run())
     }
 
     /// Returns the process exit code: 0 for success, 1 for failures or stale gaps, 3 for a setup error.

@@ -179,3 +179,15 @@ fn setup_error_appears_in_every_format() {
     );
     assert!(json(&report).contains(r#""setup_error": "connection refused""#));
 }
+
+#[test]
+fn run_without_a_pass_fails_in_every_format() {
+    let not_run = (Level::Must, Outcome::NotRun("no limits".to_owned()));
+    for outcomes in [&[][..], &[not_run], &[(Level::Should, Outcome::Failed(failure()))]] {
+        let report = report(outcomes);
+        let xml = junit(&report);
+        assert!(xml.contains(r#"errors="1""#) && xml.contains(r#"<error message="no case passed"#), "{xml}");
+        assert!(text(&report).contains("FAILED: no case passed"), "{report}");
+        assert!(json(&report).contains(r#""success": false"#));
+    }
+}

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::{CaseReport, Report};
+use super::{CaseReport, NO_PASS, Report};
 use crate::case::{Failure, Level, Outcome};
 use crate::transcript::Line;
 
@@ -171,6 +171,9 @@ fn write_others(out: &mut String, report: &Report) -> std::fmt::Result {
     }
     for glob in &report.stale_gaps {
         writeln!(out, "STALE known gap `{glob}`: no matching case failed; remove the entry")?;
+    }
+    if report.lacks_a_pass() {
+        writeln!(out, "FAILED: {NO_PASS}")?;
     }
     Ok(())
 }
