@@ -76,6 +76,32 @@ fn write_failure_is_an_error() {
 }
 
 #[test]
+fn report_in_a_missing_directory_is_refused_before_the_run() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("missing/report");
+    let path = path.to_str().unwrap();
+    let launched = File::new("launched", b"");
+    for option in ["--json", "--junit"] {
+        let output = program(&["client", option, path, "--", "sh", "-c", r#"echo >"$0""#, launched.path()]);
+        assert_eq!(output.status.code(), Some(2));
+        assert!(String::from_utf8_lossy(&output.stderr).contains(&format!("cannot write {path}")));
+        assert_eq!(std::fs::read(&launched.0).unwrap(), b"", "the shim was started");
+    }
+}
+
+#[test]
+fn failed_report_does_not_lose_the_others() {
+    let server = Running::start(None, Limits::default());
+    let secret = File::new("secret-of-full", SECRET);
+    let junit = File::new("kept.xml", b"");
+    let options = ["--only", "locks/free-key", "--json", "/dev/full", "--junit", junit.path()];
+    let output = run_against(&server, &secret, &options);
+    assert_eq!(output.status.code(), Some(2));
+    assert!(stdout(&output).contains(": 1 passed, 0 failed"), "{output:?}");
+    assert!(std::fs::read_to_string(&junit.0).unwrap().contains("locks/free-key"));
+}
+
+#[test]
 fn closed_pipe_is_not_an_error() {
     for arguments in [&["table"][..], &["server", "--list"], &["--help"]] {
         let (reader, writer) = std::io::pipe().unwrap();

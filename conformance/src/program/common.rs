@@ -84,11 +84,12 @@ impl RunOptions {
         }
     }
 
-    /// Validates the selection and the known gaps. With `--list`, prints the cases and returns the exit code.
+    /// Validates the selection, the known gaps and the reports' paths. With `--list`, prints the cases and returns the exit code.
     pub(crate) fn list(&self, cases: Vec<CaseInfo>) -> Result<Option<ExitCode>> {
         self.gaps()?.check(&cases)?;
         let cases = self.selection().apply(cases, |case| *case)?;
         if !self.list {
+            self.json.iter().chain(&self.junit).try_for_each(|path| check_creatable(path))?;
             return Ok(None);
         }
         let lines: String = cases.iter().map(listed).collect();
@@ -115,19 +116,17 @@ impl RunOptions {
         self.seed.unwrap_or_else(|| fastrand::u64(..))
     }
 
-    /// Writes the requested reports and returns the exit code.
+    /// Writes the requested reports and returns the exit code. If one cannot be written, the others still are.
     pub(crate) fn finish(&self, report: &Report) -> Result {
-        let outputs = [(&self.json, report::json(report)), (&self.junit, report::junit(report))];
-        let mut is_on_stdout = false;
-        for (path, text) in outputs {
-            if let Some(path) = path {
-                write(path, &text)?;
-                is_on_stdout |= path == Path::new("-");
-            }
+        let stdout = Path::new("-");
+        let mut outputs = Vec::new();
+        outputs.extend(self.json.as_deref().map(|path| (path, report::json(report))));
+        outputs.extend(self.junit.as_deref().map(|path| (path, report::junit(report))));
+        if outputs.iter().all(|(path, _)| *path != stdout) {
+            outputs.push((stdout, report::text(report)));
         }
-        if !is_on_stdout {
-            write(Path::new("-"), &report::text(report))?;
-        }
+        let results: Vec<_> = outputs.iter().map(|(path, text)| write(path, text)).collect();
+        results.into_iter().collect::<Result<()>>()?;
         Ok(report.exit_code().into())
     }
 }
@@ -143,6 +142,15 @@ fn listed(case: &CaseInfo) -> String {
         Pace::Quick | Pace::Alone | Pace::Last => "",
     };
     format!("{} ({level}, {}{pace})\n    {}\n", case.id, case.clauses.join(", "), case.requirement)
+}
+
+/// Checks that a new file can be created at `path`. An existing one is left alone, because it may be a pipe.
+fn check_creatable(path: &Path) -> Result<()> {
+    if path == Path::new("-") || path.symlink_metadata().is_ok() {
+        return Ok(());
+    }
+    let created = fs::File::create(path).and_then(|_| fs::remove_file(path));
+    created.map_err(|error| format!("cannot write {}: {error}", path.display()).into())
 }
 
 fn write(path: &Path, text: &str) -> Result<()> {
