@@ -232,7 +232,11 @@ const EXCLUSIVE_SERVERS: &[(&str, Mutant)] = &[
 /// Servers that lose confirmed state in a fault: the mutant before it, the mutant after it, and the violation.
 const FORGETFUL_SERVERS: &[(Mutant, Mutant, &str)] = &[
     // Only the renewals that have to outlast the fault ask for more than 3 s.
-    (Mutant::Request(b'K', |frame| frame.fields[24] = frame.fields[24].min(3)), Mutant::None, "ended early"),
+    (
+        Mutant::Request(b'K', |frame| frame.fields[24] = frame.fields[24].min(3)),
+        Mutant::None,
+        "while it was held",
+    ),
     (Mutant::None, Mutant::Request(b'A', |frame| frame.fields[4] ^= frame.fields[20]), "after it had failed"),
     (Mutant::None, Mutant::Reply(b'V', |frame| frame.fields = vec![0; 25]), "checkpoint"),
     (Mutant::None, Mutant::Reply(b'O', forget_slot), "describes a hold wrongly"),

@@ -48,6 +48,8 @@ pub(super) fn check(history: &[Record], is_steady: bool) -> Checked<'_> {
         check_limits(&holds)?;
         check_queue(&holds)?;
     }
+    // A second grant often displaces the first hold, so the rules above get the chance to name that cause.
+    index.holds.iter().try_for_each(check_duration)?;
     reads::check(history, &index)?;
     if is_steady { check_timeouts(history, &index) } else { Ok(()) }
 }
@@ -89,7 +91,14 @@ fn check_hold<'a>(hold: &Hold<'a>) -> Checked<'a> {
         let expected = "a hold that has ended stays ended (OP-5, OP-6, XA-3, XR-1)";
         return violation("a hold was confirmed after it had ended", expected, [hold.grant, gone, alive]);
     }
-    if gone.ended < hold.certain_until {
+    Ok(())
+}
+
+/// Checks that a hold lasted as long as the server had promised.
+fn check_duration<'a>(hold: &Hold<'a>) -> Checked<'a> {
+    if let Some(gone) = hold.gone
+        && gone.ended < hold.certain_until
+    {
         let expected = "a hold lasts until its release or the end of its lease (OP-6, XR-1, XR-2)";
         return violation("a hold ended early", expected, [hold.grant, hold.witness, gone]);
     }

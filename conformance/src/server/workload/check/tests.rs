@@ -142,6 +142,21 @@ fn valid_and_invalid_histories_are_distinguished() {
     }
 }
 
+#[test]
+fn grant_that_displaces_a_hold_is_reported_with_both_grants() {
+    for (rival, expected) in [("2", "while it was held"), ("7", "beyond its limit")] {
+        let text = format!(
+            "1 0..5 acquire = token 1, {rival} 6..9 acquire = token 2, 1 10..20 release 1 = not-held"
+        );
+        let history = history(&text);
+        let violation = check(&history, true).unwrap_err();
+        assert!(violation.what.contains(expected), "{}", violation.what);
+        let tokens: Vec<_> =
+            violation.evidence.iter().filter_map(|record| Some(record.ticket()?.token)).collect();
+        assert!(tokens.contains(&1) && tokens.contains(&2), "{tokens:?}");
+    }
+}
+
 /// A deposed leader may time out an acquire on what it last knew.
 #[test]
 fn timeouts_are_not_checked_under_faults() {
