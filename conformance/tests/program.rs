@@ -34,6 +34,14 @@ impl File {
     fn path(&self) -> &str {
         self.0.to_str().unwrap()
     }
+
+    /// Waits until another process has written `line`, and returns whether it did.
+    fn receives(&self, line: &str) -> bool {
+        (0..600).any(|_| {
+            thread::sleep(Duration::from_millis(50));
+            std::fs::read_to_string(&self.0).unwrap().trim() == line
+        })
+    }
 }
 
 impl Drop for File {
@@ -397,9 +405,26 @@ fn paused_node_is_resumed_when_the_suite_is_killed() {
     let hooks = ["--pause", "kill -KILL $PPID", "--resume", &resume];
     let output = run_against(&server, &secret, &[&["--only", "faults/pause"][..], &hooks].concat());
     assert_eq!(output.status.code(), None, "{}", stdout(&output));
-    let is_resumed = (0..600).any(|_| {
-        thread::sleep(Duration::from_millis(50));
-        std::fs::read_to_string(&log.0).unwrap().trim() == address
-    });
-    assert!(is_resumed);
+    assert!(log.receives(&address));
+}
+
+#[test]
+#[cfg(unix)]
+fn interrupt_spares_what_the_start_hook_launched() {
+    use std::os::unix::process::CommandExt as _;
+
+    let server = Running::start(None, Limits::default());
+    let secret = File::new("secret-of-start", SECRET);
+    let log = File::new("started", b"");
+    let stop = format!("echo stop >'{}'", log.path());
+    // Like Ctrl-C, the hook signals the process group that the suite leads. SIGINT may be ignored in a test run.
+    let start = format!("kill -s TERM -- -$PPID; echo survived >'{}'", log.path());
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ticketing-conformance"));
+    command.args(["server", &server.address.to_string(), "--secret-file", secret.path()]);
+    command.args(["--only", "faults/restart", "--stop", &stop, "--start", &start]);
+    let mut suite = command.process_group(0).spawn().unwrap();
+    assert!(log.receives("stop"));
+    drop(server);
+    assert_eq!(suite.wait().unwrap().code(), None);
+    assert!(log.receives("survived"));
 }

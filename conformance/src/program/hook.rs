@@ -12,9 +12,18 @@ const LIMIT: Duration = Duration::from_secs(40);
 
 /// Runs `command` with `node` in `$NODE`. A failure includes the last line that the command printed.
 pub(crate) fn run(command: &str, node: &str) -> io::Result<()> {
+    complete(shell(command, node), command)
+}
+
+/// Like [`run`], for a command that leaves a node running.
+pub(crate) fn launch(command: &str, node: &str) -> io::Result<()> {
+    complete(detached_shell(command, node), command)
+}
+
+fn complete(mut shell: Command, command: &str) -> io::Result<()> {
     // Unlike a pipe, a file needs no reader, so a server that the command leaves running can inherit it.
     let mut output = tempfile::Builder::new().append(true).tempfile()?.into_file();
-    let mut child = shell(command, node).stdout(output.try_clone()?).stderr(output.try_clone()?).spawn()?;
+    let mut child = shell.stdout(output.try_clone()?).stderr(output.try_clone()?).spawn()?;
     let deadline = Instant::now() + LIMIT;
     let cause = loop {
         match child.try_wait()? {
@@ -41,6 +50,20 @@ fn shell(script: &str, node: &str) -> Command {
     command
 }
 
+/// Returns a shell for work that must outlive the suite. Ctrl-C does not reach its process group, and it cannot
+/// prompt on the terminal.
+#[cfg(unix)]
+fn detached_shell(script: &str, node: &str) -> Command {
+    use std::os::unix::process::CommandExt as _;
+
+    let mut command = shell(script, node);
+    command.process_group(0);
+    command
+}
+
+#[cfg(not(unix))]
+use shell as detached_shell;
+
 fn end(mut child: Child) -> io::Result<()> {
     child.kill()?;
     child.wait().map(drop)
@@ -61,8 +84,11 @@ impl Pauser {
 
     pub(crate) fn pause(&self, node: &str) -> io::Result<()> {
         let script = format!("trap '' HUP INT QUIT TERM; read -r _\n{}", self.resume);
-        let guard =
-            shell(&script, node).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+        let guard = detached_shell(&script, node)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()?;
         self.guards.lock().unwrap_or_else(PoisonError::into_inner).insert(node.to_owned(), guard);
         run(&self.pause, node)
     }

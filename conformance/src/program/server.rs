@@ -116,16 +116,18 @@ impl Server {
         let standalone = self.addresses.first().cloned().unwrap_or_default();
         let node =
             move |address: &str| if address.is_empty() { standalone.clone() } else { address.to_owned() };
-        let shell = |command: String| {
+        let shell = |run: fn(&str, &str) -> io::Result<()>, command: &String| {
+            let command = command.clone();
             let node = node.clone();
-            move |address: &str| hook::run(&command, &node(address))
+            move |address: &str| run(&command, &node(address))
         };
-        if let Some(stop) = self.stop.clone().map(shell) {
+        if let Some(command) = &self.stop {
+            let stop = shell(hook::run, command);
             suite =
                 if self.addresses.len() > 1 { suite.stop_node(stop) } else { suite.stop(move || stop("")) };
         }
-        if let Some(start) = self.start.clone().map(shell) {
-            suite = suite.start(start);
+        if let Some(command) = &self.start {
+            suite = suite.start(shell(hook::launch, command));
         }
         if let Some((pause, resume)) = self.pause.clone().zip(self.resume.clone()) {
             let pauser = Arc::new(Pauser::new(pause, resume));
