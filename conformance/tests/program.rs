@@ -346,6 +346,19 @@ fn deprecated_case_ids_still_match() {
 }
 
 #[test]
+fn setup_error_shows_what_the_shim_printed() {
+    let shim = r"printf 'a banner \377\n'; printf 'caf\351\nno module named locks\n' >&2; exit 1";
+    for protocol in [&[][..], &["--http"]] {
+        let output = program(&[&["client"], protocol, &["--", "sh", "-c", shim]].concat());
+        let text = stdout(&output);
+        assert_eq!(output.status.code(), Some(3), "{text}");
+        for part in ["exited with code 1", "): a banner", "stderr: no module named locks"] {
+            assert!(text.contains(part), "no `{part}` in: {text}");
+        }
+    }
+}
+
+#[test]
 fn shims_receive_the_secret_under_both_names() {
     let file = File::new("open-command", b"");
     program(&["client", "--", "sh", "-c", r#"line=$(head -n 1); echo "$line" > "$0""#, file.path()]);

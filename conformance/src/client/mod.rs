@@ -185,14 +185,18 @@ impl Suite {
             settings.seed,
             cases.into_iter(),
             schedule,
-            || set_up(&mut harness(&Transcript::new())).map_err(set_up_error),
+            || {
+                let transcript = Transcript::new();
+                set_up(&mut harness(&transcript)).map_err(|stop| set_up_error(stop, &transcript))
+            },
             move |case, transcript, _| case.run(&mut for_cases(transcript)),
             |feature, _| {
+                let transcript = Transcript::new();
                 let probe = || {
-                    let mut harness = harness(&Transcript::new());
+                    let mut harness = harness(&transcript);
                     set_up(&mut harness).and_then(|()| harness.require(feature.name()))
                 };
-                retry_if_late(probe).map_err(set_up_error)
+                retry_if_late(probe).map_err(|stop| set_up_error(stop, &transcript))
             },
         )
     }
@@ -227,11 +231,13 @@ fn retry_if_late(probe: impl Fn() -> Verdict) -> Verdict {
     probe()
 }
 
-fn set_up_error(stop: Stop) -> String {
-    match stop {
+/// Describes a failure outside a case, whose transcript no report shows.
+fn set_up_error(stop: Stop, transcript: &Transcript) -> String {
+    let cause = match stop {
         Stop::Failed(failure) | Stop::Late(failure) | Stop::Disturbed(failure) => {
             format!("{}; expected: {}", failure.got, failure.right.join(" or "))
         }
         Stop::NotRun(reason) => reason,
-    }
+    };
+    cause + &shim::stray_output(transcript)
 }

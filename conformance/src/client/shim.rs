@@ -9,10 +9,16 @@ use std::time::{Duration, Instant};
 
 use super::protocol::ShimResponse;
 use super::timeline::{Event, Timeline};
+use crate::detached;
 use crate::transcript::Transcript;
 
 /// The exit code of a shim that does not support a command or option.
 pub(super) const NOT_IMPLEMENTED: i32 = 89;
+/// How long the last lines on stderr may take after the shim has exited. A child of the shim may keep the pipe open.
+const STDERR_GRACE: Duration = Duration::from_secs(1);
+/// The names of a shim's output streams in a transcript.
+const STDOUT: &str = "stdout";
+const STDERR: &str = "stderr";
 
 /// Starts a new shim for each case.
 pub trait Launch: Send + Sync {
@@ -132,20 +138,16 @@ pub(super) struct RunningShim {
 impl RunningShim {
     pub(super) fn new(shim: Shim, timeline: &Arc<Timeline>, transcript: &Transcript) -> Self {
         let Shim { commands, answers, stderr_pipe, child } = shim;
-        if let Some(stderr_pipe) = stderr_pipe {
+        let stderr_ended = stderr_pipe.map(|pipe| {
             let transcript = transcript.clone();
-            thread::spawn(move || {
-                for line in BufReader::new(stderr_pipe).lines().map_while(Result::ok) {
-                    transcript.event("stderr", line);
-                }
-            });
-        }
+            detached::spawn(move || lines(pipe).for_each(|line| transcript.event(STDERR, line)))
+        });
         let child = Arc::new(Mutex::new(child));
         let timeline = Arc::clone(timeline);
         let transcript = transcript.clone();
         let to_reap = Arc::clone(&child);
         thread::spawn(move || {
-            for line in BufReader::new(answers).lines().map_while(Result::ok) {
+            for line in lines(answers) {
                 let at = Instant::now();
                 match serde_json::from_str::<ShimResponse>(&line) {
                     Ok(answer) => {
@@ -153,11 +155,14 @@ impl RunningShim {
                         timeline.add(at, Event::Completed(ShimResponse { line, ..answer }));
                     }
                     Err(error) => {
-                        transcript.event("shim", format!("invalid response ({error}): {line}"));
+                        transcript.event(STDOUT, format!("invalid response ({error}): {line}"));
                     }
                 }
             }
             let code = reap(&to_reap);
+            if let Some(ended) = stderr_ended {
+                _ = ended.recv_timeout(STDERR_GRACE);
+            }
             transcript
                 .event("shim", code.map_or("exited".to_owned(), |code| format!("exited with code {code}")));
             timeline.add(Instant::now(), Event::Exited(code));
@@ -185,6 +190,21 @@ impl Drop for RunningShim {
             _ = child.kill();
         }
     }
+}
+
+/// Reads lines until the end of a pipe, even if they are not UTF-8.
+fn lines(pipe: impl Read) -> impl Iterator<Item = String> {
+    let lines = BufReader::new(pipe).split(b'\n').map_while(Result::ok);
+    lines.map(|line| String::from_utf8_lossy(&line).trim_end().to_owned())
+}
+
+/// Returns the last lines that a shim has printed besides its responses. Each starts with a newline.
+pub(super) fn stray_output(transcript: &Transcript) -> String {
+    const MAX_LINES: usize = 40;
+    let mut lines = transcript.lines();
+    lines.retain(|line| [STDOUT, STDERR].contains(&line.who.as_str()));
+    let shown = &lines[lines.len().saturating_sub(MAX_LINES)..];
+    shown.iter().map(|line| format!("\n    {}: {}", line.who, line.meaning)).collect()
 }
 
 /// Waits for a child that has closed its stdout, and returns its exit code.
