@@ -210,6 +210,16 @@ fn wrong_secret_is_a_setup_error() {
     expect_setup_error(&run_against(&server, &secret, &[]), "wrong secret");
 }
 
+#[test]
+fn setup_error_of_a_cluster_has_the_cause_at_each_node() {
+    let server = Running::start(None, Limits::default());
+    let (_port, closed) = closed_port();
+    let secret = File::new("wrong-for-cluster", b"another secret of 16 bytes\n");
+    let output = run_against(&server, &secret, &[&closed]);
+    expect_setup_error(&output, &format!("{}: authentication failed: wrong secret", server.address));
+    expect_setup_error(&output, "cannot connect");
+}
+
 /// U01, U05
 #[test]
 fn correct_server_succeeds_in_every_report() {

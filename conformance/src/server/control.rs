@@ -12,10 +12,6 @@ use crate::wire::{Reply, extended};
 
 /// Checks, before the first case, that the server completes the handshake and answers a request.
 pub(super) fn set_up(mut context: CaseContext, wire: Wire) -> Result<(), String> {
-    let reason = |stop: Stop| match stop {
-        Stop::Failed(failure) | Stop::Late(failure) | Stop::Disturbed(failure) => failure.got,
-        Stop::NotRun(reason) => reason,
-    };
     if wire == Wire::V3 {
         let served = context.v3().and_then(|mut peer| peer.sentinel(&context.key("k")));
         return served.map_err(|stop| format!("over V3: {}", reason(stop)));
@@ -24,21 +20,40 @@ pub(super) fn set_up(mut context: CaseContext, wire: Wire) -> Result<(), String>
         find_leader(&mut context).map_err(reason)?;
     }
     let mut peer = context.connect_over(wire).map_err(reason)?;
+    let features = check_service(&context, &mut peer)?;
+    if wire == Wire::Text {
+        context.settings().features.get_or_init(|| features);
+    }
+    Ok(())
+}
+
+/// Performs the handshake and one request. Returns the offered features, or why the server does not serve.
+fn check_service(context: &CaseContext, peer: &mut Peer) -> Result<u16, String> {
     let line = peer.challenge_line().map_err(|stop| {
-        format!("no valid challenge: {} (does --tls match the server's configuration?)", reason(stop))
+        let hint = match peer.ending() {
+            Some(Received::Reset(Some(_))) => "check --tls, --ca and --name",
+            _ => "does --tls match the server's configuration, and is the server below its connection limit?",
+        };
+        format!("no valid challenge: {} ({hint})", reason(stop))
     })?;
     let space = line.iter().position(|&byte| byte == b' ').map_or(line.len(), |space| space + 1);
-    if wire == Wire::Text {
-        context.settings().features.get_or_init(|| extended::offered(&line[space..]));
-    }
-    let response = peer.response(&line[space..]);
-    peer.send_described(&response, "the response").map_err(reason)?;
-    match probe(&context, &mut peer).map_err(reason)? {
+    let nonce = &line[space..];
+    let response = peer.response(nonce);
+    peer.send_redacted(&response, "the response").map_err(reason)?;
+    peer.authenticated();
+    match probe(context, peer).map_err(reason)? {
         Received::Reply(Reply::Error { reason }) if reason == b"auth_failed" => {
             Err("authentication failed: wrong secret (check --secret-file)".to_owned())
         }
-        received if is_executed_reply(&received) => Ok(()),
+        received if is_executed_reply(&received) => Ok(extended::offered(nonce)),
         other => Err(format!("{other} right after the handshake")),
+    }
+}
+
+fn reason(stop: Stop) -> String {
+    match stop {
+        Stop::Failed(failure) | Stop::Late(failure) | Stop::Disturbed(failure) => failure.got,
+        Stop::NotRun(reason) => reason,
     }
 }
 
@@ -75,15 +90,18 @@ pub(super) fn find_leader(context: &mut CaseContext) -> Verdict {
         // Skip stopped nodes, which may briefly keep serving. Try the last known leader first.
         let mut running = cluster.running();
         running.sort_by_key(|&node| node != cluster.leader());
+        let mut causes = Vec::new();
         for node in running {
-            let received = context.node(node).and_then(|mut peer| probe(context, &mut peer));
-            if received.is_ok_and(|received| is_executed_reply(&received)) {
+            let peer = context.connect_node(node).map_err(reason);
+            let Err(cause) = peer.and_then(|mut peer| check_service(context, &mut peer)) else {
                 cluster.set_leader(node);
                 return Ok(());
-            }
+            };
+            causes.push(format!("{}: {cause}", cluster.nodes[node].address));
         }
         if Instant::now() >= deadline {
-            return Err(Stop::late("no cluster node is serving requests", "a leader that serves requests"));
+            let got = format!("no cluster node is serving requests: {}", causes.join("; "));
+            return Err(Stop::late(got, "a leader that serves requests"));
         }
         thread::sleep(PAUSE);
     }
@@ -104,7 +122,7 @@ fn is_executed_reply(received: &Received) -> bool {
 /// Returns whether a node that has just lost its leadership may respond like this (`RD-1`).
 fn suggests_leader_change(received: &Received) -> bool {
     match received {
-        Received::Eof | Received::Reset | Received::Reply(Reply::Moved { .. }) => true,
+        Received::Eof | Received::Reset(_) | Received::Reply(Reply::Moved { .. }) => true,
         Received::Reply(Reply::Error { reason }) => reason == b"no_leader" || reason == b"not_active",
         Received::Reply(_) => false,
     }

@@ -25,8 +25,8 @@ pub(crate) enum Received {
     Reply(Reply),
     /// EOF.
     Eof,
-    /// The connection was reset.
-    Reset,
+    /// The connection was reset, or failed with this other error.
+    Reset(Option<String>),
 }
 
 impl std::fmt::Display for Received {
@@ -34,7 +34,8 @@ impl std::fmt::Display for Received {
         match self {
             Self::Reply(reply) => reply.fmt(f),
             Self::Eof => f.write_str("the end of the stream"),
-            Self::Reset => f.write_str("a reset"),
+            Self::Reset(None) => f.write_str("a reset"),
+            Self::Reset(Some(error)) => write!(f, "the error `{error}`"),
         }
     }
 }
@@ -321,6 +322,11 @@ impl Peer {
         self.closed.is_some()
     }
 
+    /// Returns how the stream ended, or `None` while it is open.
+    pub(crate) const fn ending(&self) -> Option<&Received> {
+        self.closed.as_ref()
+    }
+
     /// Checks that the next reply equals `reply`.
     pub(crate) fn expect(&mut self, reply: &Reply) -> Verdict {
         self.expect_within(self.timeout, reply)
@@ -343,7 +349,7 @@ impl Peer {
     /// Checks that the next event is EOF or a reset.
     pub(crate) fn expect_closed(&mut self) -> Verdict {
         match self.recv("the connection is closed")? {
-            Received::Eof | Received::Reset => Ok(()),
+            Received::Eof | Received::Reset(_) => Ok(()),
             Received::Reply(reply) => Err(Stop::failed(reply.to_string(), "the connection is closed")),
         }
     }
@@ -351,7 +357,7 @@ impl Peer {
     /// Discards replies until EOF or a reset.
     pub(crate) fn expect_closed_after_replies(&mut self) -> Verdict {
         loop {
-            if let Received::Eof | Received::Reset = self.recv("the connection is closed")? {
+            if let Received::Eof | Received::Reset(_) = self.recv("the connection is closed")? {
                 return Ok(());
             }
         }
@@ -490,7 +496,8 @@ impl Peer {
         let closed = match error {
             None => Received::Eof,
             Some(error) if error.kind() == io::ErrorKind::UnexpectedEof => Received::Eof,
-            Some(_) => Received::Reset,
+            Some(error) if error.kind() == io::ErrorKind::ConnectionReset => Received::Reset(None),
+            Some(error) => Received::Reset(Some(error.to_string())),
         };
         self.transcript.received(at, &self.name, &[], closed.to_string());
         self.closed = Some(closed);

@@ -33,7 +33,7 @@ impl Peer {
     pub(crate) fn hello(&mut self) -> Result<Hello, Stop> {
         const EXPECTED: &str = "`TCKCLI3`, 00, version 3, mode, slot and nonce";
         let Some(bytes) = self.stream.read_exact(HELLO_LEN, EXPECTED)? else {
-            return Err(Stop::failed("the end of the stream", EXPECTED));
+            return Err(Stop::failed(self.ending(), EXPECTED));
         };
         self.stream.record_received(&bytes, "the greeting");
         Hello::decode(&bytes).ok_or_else(|| Stop::failed(readable(&bytes), EXPECTED))
@@ -63,7 +63,7 @@ impl Peer {
                 return Ok(());
             }
             Some(bytes) => hex(&bytes),
-            None => "the end of the stream".to_owned(),
+            None => self.ending(),
         };
         Err(Stop::failed(got, expected))
     }
@@ -91,7 +91,7 @@ impl Peer {
     pub(crate) fn recv(&mut self, expected: &str) -> Result<Frame, Stop> {
         loop {
             let Some(mut bytes) = self.stream.read_exact(HEAD_LEN, expected)? else {
-                return Err(Stop::failed("the end of the stream", expected));
+                return Err(Stop::failed(self.ending(), expected));
             };
             let len = usize::from(u16::from_be_bytes([bytes[1], bytes[2]]));
             let Some(body) = self.stream.read_exact(len, expected)? else {
@@ -158,6 +158,11 @@ impl Peer {
             None => Ok(()),
             Some(byte) => Err(Stop::failed(hex(&byte), EXPECTED)),
         }
+    }
+
+    /// Describes how the stream has ended.
+    fn ending(&self) -> String {
+        self.stream.ending().unwrap_or(&peer::Received::Eof).to_string()
     }
 
     /// Returns the arrival time of the most recently read bytes.

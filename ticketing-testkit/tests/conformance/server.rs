@@ -167,3 +167,21 @@ fn the_server_passes_the_long_cases(adapter: Adapter) {
     let report = run_plain(adapter.flavours()[0], None, b"", selection);
     assert!(report.is_success(), "{report}");
 }
+
+#[test]
+fn rejected_certificate_is_a_setup_error_with_its_cause() {
+    let authority = Authority::new("a test CA");
+    let mut config = config(SECRET);
+    config.tls = Some(authority.identity(&["localhost"]).server(Arc::new(DefaultTimeProvider)));
+    let server = start(Adapter::Tokio.flavours()[0], config);
+    let other = Authority::new("another CA");
+    for (ca, name, cause) in
+        [(&other, "localhost", "UnknownIssuer"), (&authority, "other", "not valid for name")]
+    {
+        for wire in [server::Wire::Text, server::Wire::V3] {
+            let connector = TlsConnector::new(server.address(), name, Some(ca.pem().as_bytes())).unwrap();
+            let error = Suite::over(wire, connector).secret(SECRET).run().setup_error.unwrap();
+            assert!(error.contains("invalid peer certificate") && error.contains(cause), "{error}");
+        }
+    }
+}

@@ -274,7 +274,7 @@ fn observe_fail_over(
     stop_leader(context)?;
 
     match waiter.recv("M, Enot_active, Eno_leader, or the connection is closed")? {
-        Received::Reply(Reply::Moved { .. }) | Received::Eof | Received::Reset => {}
+        Received::Reply(Reply::Moved { .. }) | Received::Eof | Received::Reset(_) => {}
         Received::Reply(Reply::Error { reason })
             if [&b"not_active"[..], b"no_leader"].contains(&&reason[..]) => {}
         other => return Err(Stop::failed(other.to_string(), "no reply, because the key is held")),
@@ -345,7 +345,7 @@ fn no_leader(context: &mut CaseContext) -> Verdict {
             match peer.recv("E, error \"no_leader\"")? {
                 Received::Reply(Reply::Error { reason }) if reason == b"no_leader" => break,
                 // The node may briefly keep redirecting to the old leader.
-                Received::Reply(Reply::Moved { .. }) | Received::Eof | Received::Reset
+                Received::Reply(Reply::Moved { .. }) | Received::Eof | Received::Reset(_)
                     if Instant::now() < deadline => {}
                 other => return Err(Stop::failed(other.to_string(), "E, error \"no_leader\"")),
             }

@@ -344,7 +344,7 @@ fn slow_response(context: &mut CaseContext) -> Verdict {
 fn expect_timeout(context: &CaseContext, peer: &mut Peer, start: Instant) -> Verdict {
     let timeout = HANDSHAKE_TIMEOUT + context.settings().timeout;
     match peer.recv_within(timeout, "a silent close after 10 s")? {
-        Received::Eof | Received::Reset => {
+        Received::Eof | Received::Reset(_) => {
             context.expect_on_time("a close", start, HANDSHAKE_TIMEOUT, peer.received_at())
         }
         Received::Reply(reply) => Err(Stop::failed(reply.to_string(), "a silent close after 10 s")),

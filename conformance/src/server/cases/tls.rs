@@ -52,7 +52,9 @@ fn expect_disconnected(context: &CaseContext, peer: &mut Peer) -> Verdict {
     const ALERT: u8 = 0x15;
     const EXPECTED: &str = "a close, optionally preceded by a TLS alert";
     match peer.recv_raw(HANDSHAKE_TIMEOUT + context.settings().timeout, EXPECTED)? {
-        (bytes, Received::Eof | Received::Reset) if bytes.first().is_none_or(|&byte| byte == ALERT) => Ok(()),
+        (bytes, Received::Eof | Received::Reset(_)) if bytes.first().is_none_or(|&byte| byte == ALERT) => {
+            Ok(())
+        }
         (bytes, _) => Err(Stop::failed(crate::transcript::readable(&bytes), EXPECTED)),
     }
 }
