@@ -3,7 +3,8 @@
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -70,6 +71,9 @@ pub(crate) struct RunConfig {
     pub(crate) gaps: Gaps,
     pub(crate) required: Vec<Feature>,
     pub(crate) is_strict: bool,
+    /// A condition under which even a correct implementation fails cases. Once it is known, the next case that
+    /// fails the run ends it, and the report has this setup error in place of its cases.
+    pub(crate) obstacle: Arc<OnceLock<String>>,
 }
 
 impl RunConfig {
@@ -84,7 +88,7 @@ impl RunConfig {
         body: impl Fn(Case<C>, &Transcript, u64) -> Verdict + Send + Sync + 'static,
         check_feature: impl Fn(Feature, &[CaseReport]) -> Result<(), String>,
     ) -> Report {
-        let Self { subject, selection, gaps, required, is_strict } = self;
+        let Self { subject, selection, gaps, required, is_strict, obstacle } = self;
         let mut report =
             Report { subject, setup_error: None, cases: Vec::new(), stale_gaps: Vec::new(), seed };
         let selected = selection.apply(cases, Case::info).map_err(|error| error.to_string());
@@ -100,7 +104,11 @@ impl RunConfig {
                 body: Box::new(move |transcript, attempt| body(case, transcript, attempt)),
             }
         });
-        report.cases = run(jobs.collect(), schedule);
+        let is_last = |case: &CaseReport| obstacle.get().is_some() && fails_despite(&gaps, case);
+        let Some(cases) = run_until(jobs.collect(), schedule, is_last) else {
+            return Report { setup_error: obstacle.get().cloned(), ..report };
+        };
+        report.cases = cases;
         report.stale_gaps = gaps.apply(&mut report.cases);
         for feature in required {
             if let Err(reason) = check_feature(feature, &report.cases) {
@@ -111,8 +119,21 @@ impl RunConfig {
     }
 }
 
-/// Runs all jobs and returns their reports in the same order.
-fn run(jobs: Vec<Job>, schedule: Schedule) -> Vec<CaseReport> {
+/// Returns whether a case fails the run, and is not a known gap.
+fn fails_despite(gaps: &Gaps, case: &CaseReport) -> bool {
+    let mut cases = [case.clone()];
+    _ = gaps.apply(&mut cases);
+    cases[0].fails_run()
+}
+
+/// Runs all jobs and returns their reports in the same order. After a report that `is_last`, it starts no further
+/// job and returns `None`.
+fn run_until(
+    jobs: Vec<Job>,
+    schedule: Schedule,
+    is_last: impl Fn(&CaseReport) -> bool + Sync,
+) -> Option<Vec<CaseReport>> {
+    let has_ended = AtomicBool::new(false);
     let monitor = LagMonitor::start();
     let mut jobs: Vec<_> = jobs.into_iter().enumerate().collect();
     let mut of = |pace| jobs.extract_if(.., |(_, job)| job.info.pace == pace).collect::<Vec<_>>();
@@ -121,7 +142,11 @@ fn run(jobs: Vec<Job>, schedule: Schedule) -> Vec<CaseReport> {
     let quick = Mutex::new(quick.into_iter());
     let reports = Mutex::new(Vec::new());
     let run_one = |(index, job): (usize, Job)| {
+        if has_ended.load(Ordering::Relaxed) {
+            return;
+        }
         let report = run_job(job, schedule, &monitor);
+        has_ended.fetch_or(is_last(&report), Ordering::Relaxed);
         reports.lock().unwrap_or_else(PoisonError::into_inner).push((index, report));
     };
     alone.into_iter().for_each(run_one);
@@ -142,9 +167,12 @@ fn run(jobs: Vec<Job>, schedule: Schedule) -> Vec<CaseReport> {
         }
     });
     last.into_iter().for_each(run_one);
+    if has_ended.into_inner() {
+        return None;
+    }
     let mut reports = reports.into_inner().unwrap_or_else(PoisonError::into_inner);
     reports.sort_by_key(|&(index, _)| index);
-    reports.into_iter().map(|(_, report)| report).collect()
+    Some(reports.into_iter().map(|(_, report)| report).collect())
 }
 
 /// Runs a case. Only a late or disturbed attempt is retried, so no later attempt can erase a failure.
@@ -211,7 +239,7 @@ fn panic_text(panic: &(dyn Any + Send)) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::sync::atomic::AtomicU64;
 
     use super::*;
     use crate::case::Case;
@@ -222,6 +250,10 @@ mod tests {
         last_case_extra: Duration::from_secs(60),
         tolerance: Duration::from_secs(1),
     };
+
+    fn run(jobs: Vec<Job>, schedule: Schedule) -> Vec<CaseReport> {
+        run_until(jobs, schedule, |_| false).unwrap()
+    }
 
     fn job(id: &'static str, body: impl Fn(&Transcript, u64) -> Verdict + Send + Sync + 'static) -> Job {
         Job { info: Case::<()>::new(id, &["FR-1"], "", |()| Ok(())).info(), body: Box::new(body) }
@@ -359,6 +391,24 @@ mod tests {
     fn should_failure_fails_only_a_strict_run() {
         assert_eq!(run_with(RunConfig::default()).exit_code(), 0);
         assert_eq!(run_with(RunConfig { is_strict: true, ..RunConfig::default() }).exit_code(), 1);
+    }
+
+    #[test]
+    fn obstacle_replaces_only_the_results_of_a_failed_run() {
+        let obstructed = |is_strict, gaps| {
+            let obstacle = Arc::new(OnceLock::from("full".to_owned()));
+            run_with(RunConfig {
+                is_strict,
+                gaps: Gaps::parse(gaps).unwrap(),
+                obstacle,
+                ..RunConfig::default()
+            })
+        };
+        assert_eq!(obstructed(false, "").exit_code(), 0);
+        assert_eq!(obstructed(true, "a/tuning = later").exit_code(), 0);
+        let report = obstructed(true, "");
+        assert_eq!(report.setup_error.as_deref(), Some("full"));
+        assert_eq!(report.cases, []);
     }
 
     #[test]

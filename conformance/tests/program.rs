@@ -16,7 +16,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use broken_servers::fault::{self, Fault};
+use broken_servers::fault::{self, Fault, Unserved};
 use broken_servers::model::{Cluster, Running, SECRET};
 use socket2::{Domain, Socket, Type};
 use ticketing_conformance::server::Limits;
@@ -208,6 +208,24 @@ fn wrong_secret_is_a_setup_error() {
     let server = Running::start(None, Limits::default());
     let secret = File::new("wrong", b"another secret of 16 bytes\n");
     expect_setup_error(&run_against(&server, &secret, &[]), "wrong secret");
+}
+
+#[test]
+fn low_connection_limit_is_a_setup_error_only_if_a_case_exceeds_it() {
+    let server = Running::start(None, Limits { connections: Some(8), ..Limits::default() });
+    let secret = File::new("secret-of-small", SECRET);
+    let output = run_against(&server, &secret, &["--only", "locks/free-key"]);
+    assert_eq!(output.status.code(), Some(0), "{}", stdout(&output));
+    let output = run_against(&server, &secret, &["--only", "queue/long"]);
+    expect_setup_error(&output, "raise its connection limit");
+}
+
+#[test]
+fn server_that_refuses_every_connection_fails_its_case() {
+    let server = Running::start(Some(Fault::ServesOnlyTheFirst(Unserved::Close)), Limits::default());
+    let secret = File::new("secret-of-closing", SECRET);
+    let output = run_against(&server, &secret, &["--only", "locks/free-key"]);
+    assert_eq!(output.status.code(), Some(1), "{}", stdout(&output));
 }
 
 #[test]

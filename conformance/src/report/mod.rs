@@ -21,7 +21,7 @@ const NO_PASS: &str = "no case passed; select at least one case that can run";
 pub struct Report {
     /// The display name of the implementation under test, such as an address or a command.
     pub subject: String,
-    /// The reason the run could not start. If set, no case ran.
+    /// The reason the implementation could not be tested. If set, there are no cases.
     pub setup_error: Option<String>,
     /// The result of each selected case.
     pub cases: Vec<CaseReport>,
@@ -62,7 +62,7 @@ impl CaseReport {
         self.transcript.iter().filter(|line| line.is_retry()).map(|line| line.meaning.as_str())
     }
 
-    fn fails_run(&self) -> bool {
+    pub(crate) fn fails_run(&self) -> bool {
         self.is_failed() && (self.info.level == Level::Must || self.info.is_strict)
     }
 }

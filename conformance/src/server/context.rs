@@ -7,6 +7,7 @@ use super::Settings;
 use super::cluster::Cluster;
 use super::connector::{Connector, Link};
 use super::hooks::Verb;
+use super::obstacles::Admissions;
 use super::peer::{Peer, Received};
 use super::wires::{Connectors, Wire};
 use super::{extended, v3};
@@ -18,6 +19,7 @@ use crate::wire::extended::{EXTENSION, SHARING};
 pub(crate) struct CaseContext {
     connectors: Connectors,
     settings: Arc<Settings>,
+    admissions: Admissions,
     transcript: Transcript,
     random: fastrand::Rng,
     /// The prefix of all keys, unique to this case, attempt and run.
@@ -29,6 +31,7 @@ impl CaseContext {
     pub(super) fn new(
         connectors: Connectors,
         settings: Arc<Settings>,
+        admissions: Admissions,
         transcript: Transcript,
         case_id: &str,
         attempt: u64,
@@ -37,7 +40,7 @@ impl CaseContext {
         // earlier attempt's locks may still be held.
         let mut random = fastrand::Rng::with_seed(settings.seed ^ fnv(case_id) ^ attempt);
         let prefix = format!("c{:012x}-", random.u64(..1 << 48));
-        Self { connectors, settings, transcript, random, prefix, peers: 0 }
+        Self { connectors, settings, admissions, transcript, random, prefix, peers: 0 }
     }
 
     pub(crate) fn settings(&self) -> &Settings {
@@ -49,6 +52,7 @@ impl CaseContext {
         Self::new(
             self.connectors.clone(),
             Arc::clone(&self.settings),
+            self.admissions.clone(),
             Transcript::new(),
             "",
             fastrand::u64(..),
@@ -207,6 +211,7 @@ impl CaseContext {
                 self.transcript.clone(),
                 &self.settings.secret,
                 self.settings.timeout,
+                self.admissions.clone(),
             )),
             Err(error) => Err(Stop::failed(
                 format!("{name} cannot connect: {error}"),

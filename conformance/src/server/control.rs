@@ -1,17 +1,24 @@
 //! Control checks that the server serves a well-behaved client. Without them, a server that rejects
 //! everything would pass the cases that expect a rejection.
 
+use std::sync::OnceLock;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use super::context::CaseContext;
+use super::obstacles;
 use super::peer::{Peer, Received};
 use super::wires::Wire;
 use crate::case::{Failure, Stop, Verdict};
 use crate::wire::{Reply, extended};
 
-/// Checks, before the first case, that the server completes the handshake and answers a request.
-pub(super) fn set_up(mut context: CaseContext, wire: Wire) -> Result<(), String> {
+/// Checks, before the first case, that the server completes the handshake and answers a request. Sets
+/// `obstacle` if it refuses a lock, which only some cases need.
+pub(super) fn set_up(
+    mut context: CaseContext,
+    wire: Wire,
+    obstacle: &OnceLock<String>,
+) -> Result<(), String> {
     if wire == Wire::V3 {
         let served = context.v3().and_then(|mut peer| peer.sentinel(&context.key("k")));
         return served.map_err(|stop| format!("over V3: {}", reason(stop)));
@@ -23,6 +30,9 @@ pub(super) fn set_up(mut context: CaseContext, wire: Wire) -> Result<(), String>
     let features = check_service(&context, &mut peer)?;
     if wire == Wire::Text {
         context.settings().features.get_or_init(|| features);
+        if let Some(cause) = obstacles::refused_lock(&context, &mut peer) {
+            obstacle.get_or_init(|| cause);
+        }
     }
     Ok(())
 }

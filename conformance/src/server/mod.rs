@@ -9,6 +9,7 @@ mod control;
 mod extended;
 mod hooks;
 mod limits;
+mod obstacles;
 mod peer;
 mod sequences;
 #[cfg(feature = "tls")]
@@ -21,7 +22,7 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use crate::case::{CaseInfo, Outcome, Stop, Verdict};
+use crate::case::{CaseInfo, Outcome, Pace, Stop, Verdict};
 use crate::feature::Feature;
 use crate::gaps::Gaps;
 use crate::report::{CaseReport, Report};
@@ -35,6 +36,7 @@ pub use connector::{Connector, Link, tcp};
 use context::CaseContext;
 use hooks::Hooks;
 pub use limits::{Limits, LimitsError};
+use obstacles::Admissions;
 #[cfg(feature = "tls")]
 pub use tls::TlsConnector;
 use wires::Connectors;
@@ -304,27 +306,49 @@ impl Suite {
             tolerance: settings.tolerance,
         };
         let shared = Arc::clone(&settings);
-        let context = move |transcript: &Transcript, id, attempt| {
-            CaseContext::new(connectors.clone(), Arc::clone(&shared), transcript.clone(), id, attempt)
+        let context = move |admissions, transcript: &Transcript, id, attempt| {
+            CaseContext::new(
+                connectors.clone(),
+                Arc::clone(&shared),
+                admissions,
+                transcript.clone(),
+                id,
+                attempt,
+            )
         };
         let for_cases = context.clone();
+        let admissions = Admissions::default();
+        let obstacle = Arc::clone(&config.obstacle);
+        let obstacle_of_cases = Arc::clone(&obstacle);
         config.run(
             seed,
             cases.into_iter(),
             schedule,
             || {
                 settings.validate_hooks()?;
-                wires
-                    .known()
-                    .try_for_each(|wire| control::set_up(context(&Transcript::new(), "set-up", 0), wire))
+                wires.known().try_for_each(|wire| {
+                    let context = context(Admissions::default(), &Transcript::new(), "set-up", 0);
+                    control::set_up(context, wire, &obstacle)
+                })
             },
             move |case, transcript, attempt| {
-                let wire = Wire::of(case.info().id);
-                let mut control = for_cases(transcript, "control", attempt);
-                control.settings().require_group(case.info().id)?;
-                control::expect_served(&mut control, wire)?;
-                transcript.clear();
-                case.run(&mut for_cases(transcript, case.info().id, attempt))
+                let CaseInfo { id, pace, .. } = case.info();
+                let wire = Wire::of(id);
+                let admissions = admissions.for_attempt();
+                let mut control = for_cases(admissions.clone(), transcript, "control", attempt);
+                control.settings().require_group(id)?;
+                let verdict = control::expect_served(&mut control, wire).and_then(|()| {
+                    transcript.clear();
+                    case.run(&mut for_cases(admissions.clone(), transcript, id, attempt))
+                });
+                // The cases that run on their own fill or stop the server on purpose.
+                if verdict.is_err()
+                    && !matches!(pace, Pace::Alone | Pace::Last)
+                    && let Some(cause) = admissions.obstacle(&control, wire)
+                {
+                    obstacle_of_cases.get_or_init(|| cause);
+                }
+                verdict
             },
             |feature, cases| settings.check_feature(feature, cases),
         )

@@ -11,9 +11,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::connector::{CloseHooks, Link};
+use super::obstacles::{Admission, Admissions};
 use crate::case::{Stop, Verdict};
 use crate::detached;
 use crate::transcript::{Transcript, readable};
+use crate::wire::extended::{RESTRICTED, offered};
 use crate::wire::{self, Decoder, Reply, describe};
 
 /// The number of reads buffered ahead of the case. When the buffer is full, the reader thread stops reading.
@@ -59,6 +61,9 @@ pub(crate) struct Peer {
     last_at: Instant,
     threads: [Receiver<Infallible>; 2],
     hooks: CloseHooks,
+    admissions: Admissions,
+    /// Counts this connection as open, once the server has greeted it.
+    admission: Option<Admission>,
 }
 
 struct Chunk {
@@ -73,6 +78,7 @@ impl Peer {
         transcript: Transcript,
         secret: &[u8],
         timeout: Duration,
+        admissions: Admissions,
     ) -> Self {
         let Link { reader, writer, hooks } = link;
         let (to_writer, queue) = mpsc::channel();
@@ -98,6 +104,8 @@ impl Peer {
             last_at: Instant::now(),
             threads,
             hooks,
+            admissions,
+            admission: None,
         }
     }
 
@@ -125,14 +133,32 @@ impl Peer {
                 Some(Ok(line)) => {
                     let bytes = [&line[..], b"\n"].concat();
                     self.transcript.received(self.last_at, &self.name, &bytes, readable(&line));
+                    self.note_greeting(&line);
                     return Ok(line);
                 }
                 Some(Err(malformed)) => return Err(self.malformed_input(&malformed.to_string(), EXPECTED)),
                 None => self.read(deadline, EXPECTED)?,
             }
             if let Some(closed) = &self.closed {
-                return Err(Stop::failed(format!("{closed} instead of a challenge"), EXPECTED));
+                let stop = Stop::failed(format!("{closed} instead of a challenge"), EXPECTED);
+                self.note_missing_greeting();
+                return Err(stop);
             }
+        }
+    }
+
+    /// Notes that the server has admitted this connection, unless its `greeting` restricts it.
+    pub(super) fn note_greeting(&mut self, greeting: &[u8]) {
+        match greeting.strip_prefix(b"sha256 ").map_or(0, offered) & RESTRICTED {
+            0 => self.admission = Some(self.admissions.admit()),
+            _ => self.admissions.refuse(),
+        }
+    }
+
+    /// Notes that the stream has ended before a greeting. That is a refusal if the server has never sent anything.
+    pub(super) fn note_missing_greeting(&self) {
+        if self.admission.is_none() && self.decoder.rest().is_empty() {
+            self.admissions.refuse();
         }
     }
 

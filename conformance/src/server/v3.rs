@@ -33,8 +33,10 @@ impl Peer {
     pub(crate) fn hello(&mut self) -> Result<Hello, Stop> {
         const EXPECTED: &str = "`TCKCLI3`, 00, version 3, mode, slot and nonce";
         let Some(bytes) = self.stream.read_exact(HELLO_LEN, EXPECTED)? else {
+            self.stream.note_missing_greeting();
             return Err(Stop::failed(self.ending(), EXPECTED));
         };
+        self.stream.note_greeting(&bytes);
         self.stream.record_received(&bytes, "the greeting");
         Hello::decode(&bytes).ok_or_else(|| Stop::failed(readable(&bytes), EXPECTED))
     }

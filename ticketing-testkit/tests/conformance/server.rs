@@ -14,7 +14,7 @@ use ticketing_conformance::server::{self, Limits, Suite, TlsConnector};
 use ticketing_host::server::{ServerConfig, fresh_tokens};
 use ticketing_proto::limits;
 use ticketing_proto::lock::Checkpoints;
-use ticketing_proto::server::Wire;
+use ticketing_proto::server::{Credential, Credentials, Wire};
 use ticketing_proto::tls::rustls::time_provider::DefaultTimeProvider;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_testkit::adapter::Adapter;
@@ -184,4 +184,25 @@ fn rejected_certificate_is_a_setup_error_with_its_cause() {
             assert!(error.contains("invalid peer certificate") && error.contains(cause), "{error}");
         }
     }
+}
+
+#[test]
+fn scoped_credential_is_a_setup_error_only_if_a_case_needs_a_lock() {
+    let run = |config: ServerConfig, prefix: &str| {
+        let credential = Credential::new("team", Secret::new(SECRET), ["team/"]).unwrap();
+        let config = config.with_credentials(Credentials::new(vec![credential]).unwrap());
+        let server = start(Adapter::Tokio.flavours()[0], config);
+        let address = server.address();
+        let selection = Selection { prefixes: vec![prefix.to_owned()], ..Selection::default() };
+        Suite::new(move || server::tcp(address)).secret(SECRET).select(selection).run()
+    };
+    let report = run(config(b""), "handshake/challenge");
+    assert!(report.is_success(), "{report}");
+    let report = run(config(b""), "");
+    assert!(report.setup_error.as_ref().is_some_and(|it| it.contains("does not cover")), "{report}");
+    let report = run(config(b"").base_protocol(), "");
+    assert!(
+        report.setup_error.as_ref().is_some_and(|it| it.contains("the secret covers all keys")),
+        "{report}"
+    );
 }
