@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::show::Show;
+
 /// The RFC 2119 requirement level of a case.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -180,10 +182,10 @@ impl Stop {
 }
 
 /// Checks that the observed value of `what` is the expected one.
-pub(crate) fn expect_eq<T: PartialEq + fmt::Debug>(what: &str, got: &T, right: &T) -> Verdict {
+pub(crate) fn expect_eq<T: PartialEq + Show>(what: &str, got: &T, right: &T) -> Verdict {
     match got == right {
         true => Ok(()),
-        false => Err(Stop::failed(format!("{what}: {got:?}"), format!("{right:?}"))),
+        false => Err(Stop::failed(format!("{what}: {}", got.show()), right.show())),
     }
 }
 
@@ -215,4 +217,17 @@ pub enum Outcome {
         /// The observed failure.
         failure: Failure,
     },
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mismatch_shows_text_bytes_and_missing_values() {
+        let got = (Some(*b"op"), vec![b"k".to_vec()], Some(7_u8));
+        let right = (Some([0, 255]), Vec::new(), None);
+        let expected = Stop::failed(r#"the fields: ("op", ["k"], 7)"#, "(00 ff, [], none)");
+        assert_eq!(expect_eq("the fields", &got, &right), Err(expected));
+    }
 }

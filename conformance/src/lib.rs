@@ -30,6 +30,7 @@ pub mod report;
 mod run;
 pub mod select;
 pub mod server;
+mod show;
 mod tcp;
 #[cfg(feature = "tls")]
 mod tls;

@@ -198,26 +198,6 @@ pub fn readable(bytes: &[u8]) -> String {
     format!("\"{}\"{more}", shown.escape_ascii())
 }
 
-/// A key or label whose `Debug` output is text instead of a list of numbers.
-#[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Text(Vec<u8>);
-
-impl fmt::Debug for Text {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&readable(&self.0))
-    }
-}
-
-/// Wraps a key or label for a comparison whose failure message shows it.
-pub(crate) fn text(bytes: impl AsRef<[u8]>) -> Text {
-    Text(bytes.as_ref().to_vec())
-}
-
-/// Like [`text`], for several keys.
-pub(crate) fn texts(keys: &[impl AsRef<[u8]>]) -> Vec<Text> {
-    keys.iter().map(text).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -243,11 +223,6 @@ mod tests {
         (0..=MAX_LINES).for_each(|n| transcript.event("C1", n.to_string()));
         let lines = transcript.lines();
         assert_eq!((lines.len(), lines[0].meaning.as_str()), (MAX_LINES, "1"));
-    }
-
-    #[test]
-    fn keys_are_shown_as_text() {
-        assert_eq!(format!("{:?}", texts(&[b"k"])), r#"["k"]"#);
     }
 
     #[test]

@@ -22,7 +22,7 @@ use super::servers::{Greeting, Servers};
 use super::shim::{Launch, NOT_IMPLEMENTED, RunningShim, StartPermit};
 use super::socket::Security;
 use super::timeline::{AcquireFrame, Event, Peer, ReleaseFrame, Timeline, WaitError};
-use crate::case::{Stop, Verdict};
+use crate::case::{Stop, Verdict, expect_eq};
 use crate::transcript::{Transcript, readable};
 use crate::wire::Reply;
 
@@ -420,10 +420,8 @@ impl Harness {
     /// Checks that an acquire returns a ticket with this token.
     pub(super) fn expect_ticket(&self, call: &Call, token: u64) -> Result<CallResult, Stop> {
         let outcome = self.expect(call, "ticket")?;
-        match outcome.answer.token {
-            Some(given) if given == token => Ok(outcome),
-            given => Err(Stop::failed(format!("a ticket with token {given:?}"), format!("token {token}"))),
-        }
+        expect_eq("the ticket's token", &outcome.answer.token, &Some(token))?;
+        Ok(outcome)
     }
 
     /// Returns an unused token.

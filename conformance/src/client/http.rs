@@ -5,6 +5,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value, json};
 
 use super::protocol::number_or_text;
+use crate::show::Show;
 
 /// The maximum size of a request's head and body together.
 const MAX_REQUEST: usize = 32 * 1024;
@@ -56,6 +57,12 @@ impl Route {
             Self::Watch => &["key", "version", "wait"],
             Self::Advance => &["key", "token", "request_id", "number", "time", "result", "due", "reason"],
         }
+    }
+}
+
+impl Show for Route {
+    fn show(&self) -> String {
+        format!("{self:?}").to_lowercase()
     }
 }
 

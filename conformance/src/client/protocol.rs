@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::show::Show;
+
 /// A command to the shim.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 #[serde(tag = "do", rename_all = "snake_case")]
@@ -179,6 +181,13 @@ pub(super) struct Holder {
     pub(super) slot: u16,
     pub(super) limit: u16,
     pub(super) label: String,
+}
+
+impl Show for Holder {
+    fn show(&self) -> String {
+        let Self { token, slot, limit, label } = self;
+        format!("(token {}, slot {slot}, limit {limit}, label {})", token.show(), label.show())
+    }
 }
 
 /// Reads a token from a number or a decimal string.

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use super::http::Request;
 use super::protocol::ShimResponse;
+use crate::show::Show;
 use crate::wire::extended;
 use crate::wire::v3::Frame;
 
@@ -18,6 +19,12 @@ pub(super) struct Peer {
 impl std::fmt::Display for Peer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "node {} #{}", self.node, self.number)
+    }
+}
+
+impl Show for Peer {
+    fn show(&self) -> String {
+        self.to_string()
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::super::harness::{AcquireArgs, Harness, millis, secs};
 use super::super::servers::Greeting;
-use crate::case::{Case, Level, Stop, Verdict};
+use crate::case::{Case, Level, Stop, Verdict, expect_eq};
 
 pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
@@ -137,12 +137,11 @@ fn refused(harness: &mut Harness, args: &AcquireArgs, field: &str, max_ms: u64) 
     harness.open_ready()?;
     let call = harness.acquire(args)?;
     let answer = harness.expect(&call, "unsupported_duration")?.answer;
-    if answer.field.as_deref() != Some(field) || answer.max_ms != Some(max_ms) {
-        return Err(Stop::failed(
-            format!("field {:?}, max_ms {:?}", answer.field, answer.max_ms),
-            format!("field {field:?}, max_ms {max_ms}"),
-        ));
-    }
+    expect_eq(
+        "`field` and `max_ms`",
+        &(answer.field.as_deref(), answer.max_ms),
+        &(Some(field), Some(max_ms)),
+    )?;
     harness.sentinel()?;
     harness.expect_no_acquire("k")
 }

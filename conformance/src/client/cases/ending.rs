@@ -3,7 +3,7 @@
 use super::super::harness::{AcquireArgs, Call, CallResult, Harness, millis, secs};
 use super::super::servers::Greeting;
 use super::super::timeline::AcquireFrame;
-use crate::case::{Case, Stop, Verdict};
+use crate::case::{Case, Stop, Verdict, expect_eq};
 
 pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
@@ -236,11 +236,5 @@ fn uncertain(harness: &mut Harness) -> Verdict {
 }
 
 fn expect_certainty(outcome: &CallResult, certain: bool) -> Verdict {
-    match outcome.answer.certain {
-        Some(reported) if reported == certain => Ok(()),
-        reported => Err(Stop::failed(
-            format!("{} with certain: {reported:?}", outcome.answer.result),
-            format!("certain: {certain}"),
-        )),
-    }
+    expect_eq(&format!("`certain` of {}", outcome.answer.result), &outcome.answer.certain, &Some(certain))
 }

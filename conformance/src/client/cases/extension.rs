@@ -8,7 +8,6 @@ use super::super::harness::{
 use super::super::servers::Greeting;
 use super::super::timeline::ExtendedFrame;
 use crate::case::{Case, Level, Stop, Verdict, expect_eq};
-use crate::transcript::{text, texts};
 use crate::wire::extended::EXTENSION;
 use crate::wire::v3::Frame;
 
@@ -163,9 +162,9 @@ fn negotiation(harness: &mut Harness) -> Verdict {
     harness.expect_selection(EXTENSION)?;
     let (ticket, set, token) =
         harness.hold_extended(&waiting_args("").keys(["é", "b", "a"]).label("job é"))?;
-    expect_eq("the keys", &texts(&set.keys), &texts(&["a", "b", "é"]))?;
-    let fields = (set.op, set.stamp, set.attempt, set.lease, text(&set.label));
-    expect_eq("the op, stamp, attempt, lease and label", &fields, &(b'A', 0, 0, 60, text("job é")))?;
+    expect_eq("the keys", &set.keys, &["a", "b", "é"].map(Vec::from).to_vec())?;
+    let fields = (char::from(set.op), set.stamp, set.attempt, set.lease, &set.label[..]);
+    expect_eq("the op, stamp, attempt, lease and label", &fields, &('A', 0, 0, 60, "job é".as_bytes()))?;
     let (_, next, _) = harness.hold_extended(&waiting_args("k"))?;
     if [next.request_id, [0; 16]].contains(&set.request_id) {
         return Err(Stop::failed("a request id that is 0 or was used before", "a new random request id"));

@@ -1,7 +1,7 @@
 //! `CK`: keys are checked before anything is sent.
 
 use super::super::harness::{AcquireArgs, Harness, secs};
-use crate::case::{Case, Stop, Verdict};
+use crate::case::{Case, Verdict, expect_eq};
 
 pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
@@ -47,11 +47,9 @@ fn refused(harness: &mut Harness, key: &str, rule: &str) -> Verdict {
     harness.open_ready()?;
     let call = harness.acquire(&AcquireArgs::new(key).wait(secs(30)))?;
     let answer = harness.expect(&call, "invalid_key")?.answer;
-    if answer.rule.as_deref() != Some(rule) {
-        return Err(Stop::failed(format!("rule {:?}", answer.rule), format!("rule {rule:?}")));
-    }
-    if rule == "too_long" && answer.bytes != Some(key.len() as u64) {
-        return Err(Stop::failed(format!("bytes {:?}", answer.bytes), format!("bytes {}", key.len())));
+    expect_eq("`rule`", &answer.rule.as_deref(), &Some(rule))?;
+    if rule == "too_long" {
+        expect_eq("`bytes`", &answer.bytes, &Some(key.len() as u64))?;
     }
     harness.sentinel()?;
     harness.expect_no_acquire(key)

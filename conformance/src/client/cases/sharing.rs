@@ -7,7 +7,6 @@ use super::super::protocol;
 use super::super::servers::Greeting;
 use super::super::timeline::ExtendedFrame;
 use crate::case::{Case, Stop, Verdict, expect_eq};
-use crate::transcript::{text, texts};
 use crate::wire::extended::{Blocker, EXTENSION, Holder, KeyState, SHARING};
 
 pub(super) const CASES: &[Case<Harness>] = &[
@@ -82,7 +81,7 @@ fn limits(harness: &mut Harness) -> Verdict {
 /// Checks that an exclusive acquire works, and that no other acquire or query was sent.
 fn expect_nothing_sent(harness: &mut Harness) -> Verdict {
     let (_, request, _) = harness.hold_extended(&waiting_args("sentinel"))?;
-    expect_eq("the keys of the first acquire", &texts(&request.keys), &texts(&["sentinel"]))?;
+    expect_eq("the keys of the first acquire", &request.keys, &vec![b"sentinel".to_vec()])?;
     harness.expect_no_frame(b"AGO")
 }
 
@@ -145,7 +144,7 @@ fn start(harness: &mut Harness) -> Result<Call, Stop> {
     open(harness)?;
     let watch = harness.watch("k")?;
     let query = harness.next_frame(b"O")?;
-    expect_eq("the key and the version", &(text(&query.keys[0]), query.version), &(text("k"), None))?;
+    expect_eq("the key and the version", &(&query.keys[0][..], query.version), &(b"k", None))?;
     report(harness, &watch, &query, &state(9, &[], 0)).map(|()| watch)
 }
 

@@ -1,6 +1,5 @@
 //! The steps of the cases for the extended protocol.
 
-use std::fmt::Debug;
 use std::time::Duration;
 
 use super::super::protocol::Command;
@@ -9,7 +8,7 @@ use super::super::timeline::{Event, ExtendedFrame};
 use super::args::AcquireArgs;
 use super::{Call, Harness, secs};
 use crate::case::{Level, Stop, Verdict, expect_eq};
-use crate::transcript::{text, texts};
+use crate::show::Show;
 use crate::wire::extended::mask;
 use crate::wire::layout::EXTENDED_REPLIES;
 use crate::wire::v3::Frame;
@@ -23,7 +22,7 @@ pub(in crate::client) fn waiting_args(key: &str) -> AcquireArgs {
 }
 
 /// Checks that a copy presents the `latest` position. At level MUST, it may also present none (`XA-7`).
-pub(in crate::client) fn expect_position<T: PartialEq + Debug>(
+pub(in crate::client) fn expect_position<T: PartialEq + Show>(
     level: Level,
     got: Option<T>,
     latest: T,
@@ -37,7 +36,7 @@ pub(in crate::client) fn expect_position<T: PartialEq + Debug>(
 impl ExtendedFrame {
     /// Checks that this acquire is a later copy of `earlier` (`XA-2`).
     pub(in crate::client) fn expect_copy_of(&self, earlier: &Self) -> Verdict {
-        let terms = |it: &Self| (it.request_id, texts(&it.keys), it.lease, text(&it.label), it.limit);
+        let terms = |it: &Self| (it.request_id, it.keys.clone(), it.lease, it.label.clone(), it.limit);
         expect_eq("the request id, keys, lease, label and limit", &terms(self), &terms(earlier))?;
         match self.attempt > earlier.attempt {
             true => Ok(()),

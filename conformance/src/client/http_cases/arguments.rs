@@ -7,6 +7,7 @@ use serde_json::json;
 use super::super::harness::{AcquireArgs, HTTP_LEASE, Harness, http_args, millis, secs};
 use super::super::http::{Response, Route};
 use crate::case::{Case, Stop, Verdict, expect_eq};
+use crate::show::Show as _;
 
 pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
@@ -98,7 +99,7 @@ fn largest(harness: &mut Harness) -> Verdict {
     harness.expect_http_wait(&first, &call, secs(65_535), call.at)?;
     expect_eq("`limit` and `shared` of an exclusive acquire", &(body.limit, body.shared), &(None, None))?;
     if !body.poll.is_some_and(|poll| (1..=20).contains(&poll)) {
-        return Err(Stop::failed(format!("a `poll` of {:?}", body.poll), "1 to 20 s"));
+        return Err(Stop::failed(format!("a `poll` of {}", body.poll.show()), "1 to 20 s"));
     }
 
     let keys = numbered_keys(16);
@@ -109,7 +110,9 @@ fn largest(harness: &mut Harness) -> Verdict {
     harness.expect_http_wait(&second, &call, secs(10), call.at)?;
     match (&body.request_id, &second.body.request_id) {
         (Some(first), Some(second)) if first != second => Ok(()),
-        ids => Err(Stop::failed(format!("the request ids {ids:?}"), "a new request id for each acquire")),
+        ids => {
+            Err(Stop::failed(format!("the request ids {}", ids.show()), "a new request id for each acquire"))
+        }
     }
 }
 

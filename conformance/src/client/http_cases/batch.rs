@@ -134,7 +134,7 @@ fn own_results(harness: &mut Harness) -> Verdict {
         let copy = next_copy(harness, first.body.keys()[0])?;
         copy.expect_copy_of(first)?;
         if code == "still_waiting" {
-            expect_eq("the batch of the long poll", &copy.part, &None)?;
+            expect_eq("whether the long poll is in a batch", &copy.part.is_some(), &false)?;
             expect_position(Level::Must, copy.body.position.as_deref(), "position")?;
         }
         harness.respond(&copy, &copy.grant(token, HTTP_LEASE));

@@ -108,7 +108,10 @@ fn tls(harness: &mut Harness) -> Verdict {
     loop {
         let request = harness.next_http_for(&call, Route::Acquire)?;
         let certificate = CERTIFICATES[request.peer.node];
-        expect_eq("the certificate of a node that got a request", &certificate, &Certificate::Valid)?;
+        if certificate != Certificate::Valid {
+            let got = format!("a request to the node whose certificate is {certificate:?}");
+            return Err(Stop::failed(got, "requests only to the node with a valid certificate"));
+        }
         let tried = harness.seen(|event| match event {
             Event::Connected(peer) => Some(peer.node),
             _ => None,

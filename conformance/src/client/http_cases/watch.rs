@@ -9,6 +9,7 @@ use super::super::http::{Response, Route};
 use super::super::protocol::Holder;
 use super::super::timeline::HttpRequest;
 use crate::case::{Case, Stop, Verdict, expect_eq};
+use crate::show::Show as _;
 
 pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
@@ -56,7 +57,7 @@ fn next_poll(harness: &Harness, version: &str) -> Result<HttpRequest, Stop> {
     expect_eq("the version", &poll.body.version.as_deref(), &Some(version))?;
     match poll.body.wait {
         Some(1..=20) => Ok(poll),
-        wait => Err(Stop::failed(format!("a `wait` of {wait:?}"), "1 to 20 s")),
+        wait => Err(Stop::failed(format!("a `wait` of {}", wait.show()), "1 to 20 s")),
     }
 }
 

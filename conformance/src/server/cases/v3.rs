@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::super::context::CaseContext;
 use super::super::v3::Peer;
 use super::super::wires::Wire;
-use crate::case::{Case, Stop, Verdict};
+use crate::case::{Case, Stop, Verdict, expect_eq};
 use crate::wire::v3::{Frame, acquire, release, set};
 use crate::wire::{self, Reply};
 
@@ -361,12 +361,9 @@ fn sets_end_as_a_whole(context: &mut CaseContext) -> Verdict {
     holder.expect_grant(b'S', id)?;
     let ids = [peer.send_request(b'A', acquire(60, 60, &b))?, peer.send_request(b'A', acquire(60, 60, &a))?];
     let mut received =
-        [peer.recv("two grants")?, peer.recv("another grant")?].map(|frame| (frame.op, frame.id));
+        [peer.recv("two grants")?, peer.recv("another grant")?].map(|frame| (char::from(frame.op), frame.id));
     received.sort_unstable();
-    match received == ids.map(|id| (b'A', Some(id))) {
-        true => Ok(()),
-        false => Err(Stop::failed(format!("{received:?}"), "a grant of each key")),
-    }
+    expect_eq("the op and id of each reply", &received, &ids.map(|id| ('A', Some(id))))
 }
 
 fn token_is_good_elsewhere(context: &mut CaseContext) -> Verdict {

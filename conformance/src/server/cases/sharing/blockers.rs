@@ -4,7 +4,6 @@ use super::steps::{enter, limited, release_all};
 use crate::case::{Case, Verdict, expect_eq};
 use crate::server::context::CaseContext;
 use crate::server::extended::{Acquire, Reply};
-use crate::transcript::text;
 
 pub(in super::super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
@@ -33,7 +32,7 @@ pub(in super::super) const CASES: &[Case<CaseContext>] = &[
 /// Checks that `reply` is a `T`, or a `D` with this key, these holds, waiters and flags, and this holder.
 fn expect_cause(reply: &Reply, key: &[u8], counts: (u16, u32, u8), token: Option<u64>) -> Verdict {
     let Some(blocker) = reply.timeout()? else { return Ok(()) };
-    expect_eq("the key", &text(&blocker.key), &text(key))?;
+    expect_eq("the key", &&blocker.key[..], &key)?;
     expect_eq("the holds, waiters and flags", &(blocker.holds, blocker.waiters, blocker.flags), &counts)?;
     expect_eq("the holder's token", &blocker.holder.map(|holder| holder.token), &token)
 }
@@ -58,8 +57,8 @@ fn blocker(context: &mut CaseContext) -> Verdict {
     for (reply, waiters) in [(tried, 1), (expired, 1), (peer.reply(id)?, 0)] {
         expect_cause(&reply, &key, (3, waiters, 0), Some(strict))?;
         if let Some(holder) = reply.timeout()?.and_then(|blocker| blocker.holder) {
-            let got = (holder.slot, holder.limit, holder.flags, text(holder.label));
-            expect_eq("the slot, limit, flags and label", &got, &(2, 3, 0, text("strict")))?;
+            let got = (holder.slot, holder.limit, holder.flags, holder.label);
+            expect_eq("the slot, limit, flags and label", &got, &(2, 3, 0, b"strict".to_vec()))?;
         }
     }
     release_all(context, &mut peer, &[oldest, newer, strict])

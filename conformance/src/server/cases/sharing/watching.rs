@@ -7,7 +7,6 @@ use super::steps::{SHARED, enter, expect_holds, limited, queue, release_all};
 use crate::case::{Case, Stop, Verdict, expect_eq};
 use crate::server::context::CaseContext;
 use crate::server::extended::{Acquire, Peer};
-use crate::transcript::{text, texts};
 use crate::wire::extended::with_length;
 
 pub(in super::super) const CASES: &[Case<CaseContext>] = &[
@@ -106,13 +105,9 @@ fn query(context: &mut CaseContext) -> Verdict {
     let newer = enter(context, &mut peer, SHARED, 0)?;
     let waiter = queue(context, &mut peer, 1)?;
     let state = peer.query(&key)?;
-    expect_eq(
-        "the holds, waiters and needs",
-        &(state.holds, state.waiters, texts(&state.needs)),
-        &(2, 1, vec![]),
-    )?;
-    let holders = state.holders.iter().map(|it| (it.token, it.slot, it.limit, it.flags, text(&it.label)));
-    let expected = vec![(older, 1, 2, 1, text("é")), (newer, 0, SHARED, 0, text(""))];
+    expect_eq("the holds, waiters and needs", &(state.holds, state.waiters, &state.needs), &(2, 1, &vec![]))?;
+    let holders = state.holders.iter().map(|it| (it.token, it.slot, it.limit, it.flags, &it.label[..]));
+    let expected = vec![(older, 1, 2, 1, "é".as_bytes()), (newer, 0, SHARED, 0, "".as_bytes())];
     expect_eq("each token, slot, limit, flags and label", &holders.collect(), &expected)?;
     let age = Duration::from_millis(state.holders[0].age_ms);
     if !(PAUSE - CLOCK_RESOLUTION..=start.elapsed() + CLOCK_RESOLUTION).contains(&age) {
@@ -147,8 +142,8 @@ fn needs(context: &mut CaseContext) -> Verdict {
         [("a", 0, 1, &keys[2..]), ("b", 0, 2, &keys[2..]), ("c", 0, 1, &keys[1..]), ("k", 1, 2, &[])]
     {
         let state = peer.query(&context.key(name))?;
-        let got = (state.holds, state.waiters, texts(&state.needs));
-        expect_eq("the holds, waiters and needs", &got, &(holds, waiters, texts(needs)))?;
+        let got = (state.holds, state.waiters, &state.needs[..]);
+        expect_eq("the holds, waiters and needs", &got, &(holds, waiters, needs))?;
     }
     peer.cancel(&second)?.is(b'C', &[1])?;
     peer.cancel(&set)?.is(b'C', &[1])?;
@@ -268,13 +263,13 @@ fn query_of_other_holds(context: &mut CaseContext) -> Verdict {
     base.acquire(60, 60, 2, &key)?;
     base.sentinel(&context.key("queued"))?;
     for (key, waiters, holder) in [
-        (&key, 1, (token, 0, 1, 0, text(""))),
-        (&set.keys[0], 0, (set_token, 0, 1, 1, text("set"))),
-        (&set.keys[1], 0, (set_token, 0, 1, 1, text("set"))),
+        (&key, 1, (token, 0, 1, 0, "".as_bytes())),
+        (&set.keys[0], 0, (set_token, 0, 1, 1, "set".as_bytes())),
+        (&set.keys[1], 0, (set_token, 0, 1, 1, "set".as_bytes())),
     ] {
         let state = peer.query(key)?;
         expect_eq("the holds and waiters", &(state.holds, state.waiters), &(1, waiters))?;
-        let holders = state.holders.iter().map(|it| (it.token, it.slot, it.limit, it.flags, text(&it.label)));
+        let holders = state.holders.iter().map(|it| (it.token, it.slot, it.limit, it.flags, &it.label[..]));
         expect_eq("each token, slot, limit, flags and label", &holders.collect(), &vec![holder])?;
     }
     thread::sleep(Duration::from_millis(1200));
@@ -298,8 +293,12 @@ fn query_after_a_hand_over(context: &mut CaseContext) -> Verdict {
     peer.release(token, first.key())?;
     let token = peer.reply(waiter)?.token_in(0)?;
     let state = peer.query(first.key())?;
-    let holders = state.holders.iter().map(|it| (it.token, it.limit, it.flags, text(&it.label)));
-    expect_eq("each token, limit, flags and label", &holders.collect(), &vec![(token, 2, 0, text(label))])?;
+    let holders = state.holders.iter().map(|it| (it.token, it.limit, it.flags, &it.label[..]));
+    expect_eq(
+        "each token, limit, flags and label",
+        &holders.collect(),
+        &vec![(token, 2, 0, label.as_bytes())],
+    )?;
     let age = Duration::from_millis(state.holders[0].age_ms);
     if age > released.elapsed() + CLOCK_RESOLUTION {
         return Err(Stop::failed(format!("an age of {age:?}"), "the time since the grant"));
