@@ -21,11 +21,7 @@ pub(super) fn clear_job(context: &CaseContext, key: &[u8]) {
 fn succeed(context: &mut CaseContext, key: &[u8]) -> Verdict {
     let request = Acquire { keys: vec![key.to_vec()], ..context.request("", WAIT) };
     let mut peer = context.selecting(EXTENSION | CHECKPOINTS)?;
-    let mut reply = peer.acquire(&request)?;
-    if let Ok((id, _)) = reply.queued() {
-        reply = peer.reply(id)?;
-    }
-    let token = reply.token()?;
+    let token = peer.acquire_waiting(&request)?.token()?;
     let reply = peer.advance(&request, token, MAX_NUMBER, 0)?;
     peer.release(token, key)?;
     let numbers = [MAX_NUMBER, token, 0].map(u64::to_be_bytes);

@@ -218,6 +218,20 @@ impl Peer {
         Ok(reply)
     }
 
+    /// Like [`acquire`](Self::acquire), but returns the final reply.
+    pub(crate) fn acquire_waiting(&mut self, acquire: &Acquire) -> Result<Reply, Stop> {
+        let first = self.acquire(acquire)?;
+        self.final_reply(first)
+    }
+
+    /// Returns the final reply to an acquire, given its `first`. With a wait, even a free key may get `Q` (`XA-7`).
+    pub(crate) fn final_reply(&mut self, first: Reply) -> Result<Reply, Stop> {
+        match first.queued() {
+            Ok((id, _)) => self.reply(id),
+            Err(_) => Ok(first),
+        }
+    }
+
     /// Checks that a copy gets `F`, or `S` if the server has forgotten the request id (`XA-4`). The connection
     /// must have received its latest stamp before that id was finished.
     pub(crate) fn expect_finished(&mut self, acquire: &Acquire) -> Verdict {

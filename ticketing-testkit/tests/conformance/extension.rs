@@ -1,9 +1,10 @@
 //! Mutation tests of the extension, sharing, checkpoint and job cases. A mutant is a real server or client whose frames are
 //! rewritten in transit.
 
+use std::collections::BTreeSet;
 use std::io::{self, BufRead as _, BufReader, Read, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::Duration;
 
@@ -43,6 +44,8 @@ enum Mutant {
     Repeats(u8),
     /// Responds to the shim's `drop` commands, but keeps the tickets.
     KeepsTickets,
+    /// Sends `Q` before the immediate grant of an acquire with a wait. That is legal.
+    QueuesFirst,
 }
 
 // Choices that the specification allows, but does not recommend.
@@ -303,25 +306,71 @@ const SHARING_CLIENTS: &[(&str, Mutant)] = &[
     ("watch-stops", Mutant::Request(b'X', |frame| frame.fields[0] ^= 1)),
 ];
 
-/// Copies a stream to its end, applying `rewrite` to the frames with its op and writing them `copies` times.
-fn relay(
-    mut from: impl Read,
-    mut to: &TcpStream,
-    rewrite: Option<(u8, Rewrite)>,
-    copies: usize,
-) -> io::Result<()> {
-    let Some((op, rewrite)) = rewrite else { return io::copy(&mut from, &mut to).map(drop) };
+/// Replaces a frame with any number of frames.
+type Edit = Box<dyn FnMut(Frame) -> Vec<Frame> + Send>;
+
+impl Mutant {
+    /// Returns the edits of one connection's requests and replies.
+    fn edits(self) -> (Option<Edit>, Option<Edit>) {
+        let rewriting = |op, rewrite: Rewrite| -> Edit {
+            Box::new(move |mut frame| {
+                if frame.op == op {
+                    rewrite(&mut frame);
+                }
+                vec![frame]
+            })
+        };
+        match self {
+            Self::Request(op, rewrite) => (Some(rewriting(op, rewrite)), None),
+            Self::Reply(op, rewrite) => (None, Some(rewriting(op, rewrite))),
+            Self::Repeats(op) => {
+                let repeat = move |frame: Frame| if frame.op == op { vec![frame; 2] } else { vec![frame] };
+                (Some(Box::new(repeat)), None)
+            }
+            Self::QueuesFirst => queue_first(),
+            Self::None | Self::AnyMask | Self::OffersNoSecret | Self::Ignores(_) | Self::KeepsTickets => {
+                (None, None)
+            }
+        }
+    }
+}
+
+/// Inserts a `Q` if the first reply to an acquire with a wait is a new grant.
+fn queue_first() -> (Option<Edit>, Option<Edit>) {
+    static TOKENS: Mutex<BTreeSet<Vec<u8>>> = Mutex::new(BTreeSet::new());
+    let (sender, receiver) = mpsc::channel();
+    let on_request = move |frame: Frame| {
+        let wait = if frame.op == b'G' { 24..26 } else { 22..24 };
+        if b"AG".contains(&frame.op) && frame.fields.get(wait) != Some(&[0, 0]) {
+            _ = sender.send(frame.id);
+        }
+        vec![frame]
+    };
+    let mut unanswered = BTreeSet::new();
+    let on_reply = move |frame: Frame| {
+        unanswered.extend(receiver.try_iter());
+        let is_first = unanswered.remove(&frame.id);
+        let is_new_grant =
+            b"AG".contains(&frame.op) && TOKENS.lock().unwrap().insert(frame.fields[..8].to_vec());
+        if is_first && is_new_grant {
+            vec![Frame { op: b'Q', id: frame.id, fields: vec![0; 16] }, frame]
+        } else {
+            vec![frame]
+        }
+    };
+    (Some(Box::new(on_request)), Some(Box::new(on_reply)))
+}
+
+/// Copies a stream to its end, applying `edit` to its frames.
+fn relay(mut from: impl Read, mut to: &TcpStream, edit: Option<Edit>) -> io::Result<()> {
+    let Some(mut edit) = edit else { return io::copy(&mut from, &mut to).map(drop) };
     loop {
         let mut bytes = vec![0; 3];
         from.read_exact(&mut bytes)?;
         bytes.resize(3 + usize::from(u16::from_be_bytes([bytes[1], bytes[2]])), 0);
         from.read_exact(&mut bytes[3..])?;
-        let (mut frame, _) = Frame::decode(&bytes).unwrap();
-        if frame.op == op {
-            rewrite(&mut frame);
-            to.write_all(&frame.encode().repeat(copies - 1))?;
-        }
-        to.write_all(&frame.encode())?;
+        let (frame, _) = Frame::decode(&bytes).unwrap();
+        edit(frame).iter().try_for_each(|frame| to.write_all(&frame.encode()))?;
     }
 }
 
@@ -355,24 +404,15 @@ fn proxy(mut client: &TcpStream, mut server: &TcpStream, mutant: Mutant) -> io::
     let [received, expected] = [&offer, &challenge]
         .map(|line| wire::response(SECRET, line.trim_start_matches("sha256 ").trim_end().as_bytes()));
     response = response.replace(&received, &expected);
-    let (on_request, on_reply) = match (response.find(' '), mutant) {
-        (None, _)
-        | (_, Mutant::None | Mutant::OffersNoSecret | Mutant::Ignores(_) | Mutant::KeepsTickets) => {
-            (None, None)
-        }
-        (Some(_), Mutant::Request(op, rewrite)) => (Some((op, rewrite)), None),
-        (Some(_), Mutant::Reply(op, rewrite)) => (None, Some((op, rewrite))),
-        (Some(_), Mutant::Repeats(op)) => (Some((op, (|_| ()) as Rewrite)), None),
-        (Some(space), Mutant::AnyMask) => {
-            response.replace_range(space.., " AB\n");
-            (None, None)
-        }
-    };
+    let space = response.find(' ');
+    if let (Some(space), Mutant::AnyMask) = (space, mutant) {
+        response.replace_range(space.., " AB\n");
+    }
+    let (on_request, on_reply) = if space.is_some() { mutant.edits() } else { (None, None) };
     server.write_all(response.as_bytes())?;
-    let copies = if matches!(mutant, Mutant::Repeats(_)) { 2 } else { 1 };
     thread::scope(|scope| {
-        scope.spawn(|| relay(requests, server, on_request, copies).and(server.shutdown(Shutdown::Write)));
-        relay(replies, client, on_reply, 1).and(client.shutdown(Shutdown::Write))
+        scope.spawn(|| relay(requests, server, on_request).and(server.shutdown(Shutdown::Write)));
+        relay(replies, client, on_reply).and(client.shutdown(Shutdown::Write))
     })
 }
 
@@ -579,6 +619,25 @@ fn legal_choices_fail_only_should_cases() {
         assert!(report.is_success(), "{report}");
         assert_eq!(report.failed_ids(), [recommendation], "{report}");
     }
+}
+
+#[test]
+#[ignore = "waits for leases to expire"]
+fn position_before_an_immediate_grant_fails_no_case() {
+    let server = start_server(None);
+    let prefixes = ["extension/", "sharing/", "checkpoints/", "jobs/"].map(str::to_owned).to_vec();
+    // The proxy relays neither malformed frames nor the base error that an invalid mask gets.
+    let skipped = [
+        "XF-3",
+        "extension/invalid-mask",
+        "sharing/negotiation",
+        "checkpoints/negotiation",
+        "jobs/negotiation",
+    ];
+    let selection =
+        Selection { prefixes, skipped: skipped.map(str::to_owned).to_vec(), ..Selection::default() };
+    let report = suite(&server, Mutant::QueuesFirst).strict(true).select(selection).run();
+    assert!(report.is_success(), "{report}");
 }
 
 #[test]

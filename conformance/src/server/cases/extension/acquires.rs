@@ -176,7 +176,7 @@ fn withdraw(context: &mut CaseContext) -> Verdict {
     let token = peer.reply(waiter)?.token()?;
     peer.withdraw(&request, waiter, token)?.is(b'C', &[2])?;
     context.expect_free(held.key(), "the grant was revoked")?;
-    let next = peer.acquire(&request.resumed().resumed())?.token()?;
+    let next = peer.acquire_waiting(&request.resumed().resumed())?.token()?;
     if next <= token {
         return Err(Stop::failed(format!("token {next} after {token}"), "a new grant with a greater token"));
     }
@@ -241,7 +241,7 @@ fn queued_time(context: &mut CaseContext) -> Verdict {
     let mut peer = context.extended()?;
     for history in ["none", "replaced", "withdrawn"] {
         let sent = Instant::now();
-        let (token, queued) = peer.acquire(&context.request("k", 60))?.grant()?;
+        let (token, queued) = peer.acquire_waiting(&context.request("k", 60))?.grant()?;
         expect_lower_bound(queued, peer.frames.received_at() - sent)?;
         let mut request = context.request("k", 60);
         if history != "none" {

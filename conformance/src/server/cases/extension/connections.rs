@@ -125,7 +125,7 @@ fn closed_connection(context: &mut CaseContext) -> Verdict {
         }
         other.release(token, held.key())?;
         context.expect_free(held.key(), "the waiter has left the queue")?;
-        let token = other.acquire(&waiting.resumed())?.token()?;
+        let token = other.acquire_waiting(&waiting.resumed())?.token()?;
         other.release(token, held.key())?;
     }
     context.expect_free(late.key(), "an incomplete frame, or one after an unknown op, is not executed")

@@ -115,7 +115,8 @@ fn largest_acquire(context: &mut CaseContext) -> Verdict {
         peer.frames.stream.send_described(piece, "part of an acquire")?;
     }
     let reply = peer.reply(u64::MAX)?;
-    let token = if reply.stamp().is_ok() { peer.acquire(&request)? } else { reply }.token()?;
+    let first = if reply.stamp().is_ok() { peer.acquire(&request)? } else { reply };
+    let token = peer.final_reply(first)?.token()?;
     peer.release(token, request.key())
 }
 
