@@ -114,6 +114,13 @@ impl Servers {
         self.shared.lock().greetings[node] = greeting;
     }
 
+    /// Like [`set_greeting`](Self::set_greeting), and returns the connections that got an earlier greeting.
+    pub(super) fn switch_greeting(&self, node: usize, greeting: Greeting) -> Vec<Peer> {
+        let mut state = self.shared.lock();
+        state.greetings[node] = greeting;
+        state.connections.iter().map(|connection| connection.peer).filter(|peer| peer.node == node).collect()
+    }
+
     /// Sends the challenge on a connection that got [`Greeting::Silence`].
     pub(super) fn greet(&self, peer: Peer) {
         challenge(&self.shared, peer, "");

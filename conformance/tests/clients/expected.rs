@@ -231,10 +231,12 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
     ),
     (Fault::ForgivesShortSessions, &["client/connections/short-sessions-are-failures"]),
     (Fault::RetriesAuthFailureQuickly, &["client/handshake/refused-is-not-retried-fast"]),
+    (Fault::KeepsPartialFrames, &["client/connections/nothing-carries-over"]),
     (Fault::WaitsForSilentServers, &["client/connections/silent-server"]),
     (
         Fault::WrongResponse,
         &[
+            "client/connections/nothing-carries-over",
             "client/handshake/longest-nonce",
             "client/handshake/response",
             "client/handshake/response-without-a-secret",
@@ -382,6 +384,7 @@ pub(crate) const QUICK: &[(Fault, &str)] = &[
     (Fault::AnotherOwnerForRetries, "client/redirects/moved"),
     (Fault::IgnoresTheLeader, "client/redirects/leader-changed"),
     (Fault::AcquiresFirst, "client/release/before-acquires"),
+    (Fault::KeepsPartialFrames, "client/connections/nothing-carries-over"),
     (Fault::WrongResponse, "client/handshake/shortest-nonce"),
     (Fault::OneOwnerForAll, "client/owners/distinct"),
     (Fault::SendsCancelled, "client/cancel/unsent"),

@@ -87,6 +87,8 @@ pub(crate) enum Fault {
     RetriesAuthFailureQuickly,
     /// Has no handshake timeout (`CC-4`).
     WaitsForSilentServers,
+    /// Starts a connection with the partial frame at which the server closed the previous one (`CC-9`).
+    KeepsPartialFrames,
     /// The response does not depend on the nonce (`AU-2`).
     WrongResponse,
     /// Responds to invalid challenges (`AU-7`).

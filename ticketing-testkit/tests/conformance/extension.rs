@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::io::{self, BufRead as _, BufReader, Read, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::Duration;
@@ -252,12 +253,20 @@ fn forget_slot(state: &mut Frame) {
     }
 }
 
+/// Gives an acquire the highest stamp of any connection.
+fn keep_stamp(acquire: &mut Frame) {
+    static HIGHEST: AtomicU8 = AtomicU8::new(0);
+    HIGHEST.fetch_max(acquire.fields[3], Ordering::Relaxed);
+    acquire.fields[3] = HIGHEST.load(Ordering::Relaxed);
+}
+
 const EXTENSION_CLIENTS: &[(&str, Mutant)] = &[
     ("negotiation", Mutant::Ignores("label")),
     ("base-server", Mutant::Ignores("auto_renew")),
     ("resume", Mutant::Request(b'A', forget_request_id)),
     ("frozen-connection", Mutant::Request(b'A', |frame| frame.fields[21] = 0)),
     ("stale-stamp", Mutant::Request(b'A', |frame| frame.fields[..4].fill(0))),
+    ("nothing-carries-over", Mutant::Request(b'A', keep_stamp)),
     ("finished", Mutant::Request(b'A', |frame| frame.fields[4..20].fill(1))),
     ("cancel", Mutant::Request(b'C', |frame| frame.fields[0] ^= 1)),
     ("give-up", Mutant::Reply(b'C', |frame| *frame = Frame { op: b'I', id: frame.id, fields: Vec::new() })),

@@ -11,6 +11,7 @@ mod grace;
 mod handshake;
 mod keys;
 mod owners;
+mod reconnects;
 mod redirects;
 mod release;
 mod renewal;
@@ -32,6 +33,7 @@ pub(super) fn all() -> impl Iterator<Item = Case<Harness>> {
         redirects::CASES,
         release::CASES,
         connections::CASES,
+        reconnects::CASES,
         handshake::CASES,
         frames::CASES,
         owners::CASES,

@@ -54,7 +54,9 @@ impl Client {
             Some(stream) => {
                 state.phase = Phase::Greeting;
                 state.stream = Some(stream);
-                state.input = Decoder::default();
+                if self.fault != Fault::KeepsPartialFrames || state.failure != "lost" {
+                    state.input = Decoder::default();
+                }
             }
             None => self.end_session(link, "lost"),
         }
