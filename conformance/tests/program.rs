@@ -1,11 +1,12 @@
 //! Tests of the binary's output and exit codes.
 
-#[path = "broken_servers/fault.rs"]
 #[expect(dead_code, reason = "shared with the broken_servers tests")]
-mod fault;
-#[path = "broken_servers/model/mod.rs"]
-#[expect(dead_code, reason = "shared with the broken_servers tests")]
-mod model;
+mod broken_servers {
+    pub(crate) mod fault;
+    pub(crate) mod model;
+}
+#[expect(dead_code, reason = "shared with the mutation tests")]
+mod support;
 
 use std::io::Write as _;
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -15,8 +16,8 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use fault::Fault;
-use model::{Cluster, Running, SECRET};
+use broken_servers::fault::{self, Fault, Unserved};
+use broken_servers::model::{Cluster, Running, SECRET};
 use socket2::{Domain, Socket, Type};
 use ticketing_conformance::server::Limits;
 
@@ -32,6 +33,14 @@ impl File {
 
     fn path(&self) -> &str {
         self.0.to_str().unwrap()
+    }
+
+    /// Waits until another process has written `line`, and returns whether it did.
+    fn receives(&self, line: &str) -> bool {
+        (0..600).any(|_| {
+            thread::sleep(Duration::from_millis(50));
+            std::fs::read_to_string(&self.0).unwrap().trim() == line
+        })
     }
 }
 
@@ -75,6 +84,32 @@ fn write_failure_is_an_error() {
 }
 
 #[test]
+fn report_in_a_missing_directory_is_refused_before_the_run() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("missing/report");
+    let path = path.to_str().unwrap();
+    let launched = File::new("launched", b"");
+    for option in ["--json", "--junit"] {
+        let output = program(&["client", option, path, "--", "sh", "-c", r#"echo >"$0""#, launched.path()]);
+        assert_eq!(output.status.code(), Some(2));
+        assert!(String::from_utf8_lossy(&output.stderr).contains(&format!("cannot write {path}")));
+        assert_eq!(std::fs::read(&launched.0).unwrap(), b"", "the shim was started");
+    }
+}
+
+#[test]
+fn failed_report_does_not_lose_the_others() {
+    let server = Running::start(None, Limits::default());
+    let secret = File::new("secret-of-full", SECRET);
+    let junit = File::new("kept.xml", b"");
+    let options = ["--only", "locks/free-key", "--json", "/dev/full", "--junit", junit.path()];
+    let output = run_against(&server, &secret, &options);
+    assert_eq!(output.status.code(), Some(2));
+    assert!(stdout(&output).contains(": 1 passed, 0 failed"), "{output:?}");
+    assert!(std::fs::read_to_string(&junit.0).unwrap().contains("locks/free-key"));
+}
+
+#[test]
 fn closed_pipe_is_not_an_error() {
     for arguments in [&["table"][..], &["server", "--list"], &["--help"]] {
         let (reader, writer) = std::io::pipe().unwrap();
@@ -91,8 +126,14 @@ fn stdout(output: &Output) -> String {
 
 /// Runs the binary against `server` with the given secret file.
 fn run_against(server: &Running, secret: &File, arguments: &[&str]) -> Output {
-    let address = server.address.to_string();
-    program(&[&["server", &address, "--secret-file", secret.path()], arguments].concat())
+    run_server_cases(secret, &[&[&*server.address.to_string()], arguments].concat())
+}
+
+/// Runs the `server` subcommand with the tests' seed, and with a tolerance that only a hang exceeds.
+fn run_server_cases(secret: &File, arguments: &[&str]) -> Output {
+    let seed = support::seed().to_string();
+    let options = ["server", "--secret-file", secret.path(), "--seed", &seed, "--tolerance", "10"];
+    program(&[&options, arguments].concat())
 }
 
 fn expect_setup_error(output: &Output, reason: &str) {
@@ -146,7 +187,7 @@ fn trickling_challenge_times_out() {
             }
         });
     });
-    let output = program(&["server", &address.to_string(), "--timeout", "3"]);
+    let output = program(&["server", &address.to_string()]);
     expect_setup_error(&output, "nothing more than \"s");
 }
 
@@ -167,6 +208,34 @@ fn wrong_secret_is_a_setup_error() {
     let server = Running::start(None, Limits::default());
     let secret = File::new("wrong", b"another secret of 16 bytes\n");
     expect_setup_error(&run_against(&server, &secret, &[]), "wrong secret");
+}
+
+#[test]
+fn low_connection_limit_is_a_setup_error_only_if_a_case_exceeds_it() {
+    let server = Running::start(None, Limits { connections: Some(8), ..Limits::default() });
+    let secret = File::new("secret-of-small", SECRET);
+    let output = run_against(&server, &secret, &["--only", "locks/free-key"]);
+    assert_eq!(output.status.code(), Some(0), "{}", stdout(&output));
+    let output = run_against(&server, &secret, &["--only", "queue/long"]);
+    expect_setup_error(&output, "raise its connection limit");
+}
+
+#[test]
+fn server_that_refuses_every_connection_fails_its_case() {
+    let server = Running::start(Some(Fault::ServesOnlyTheFirst(Unserved::Close)), Limits::default());
+    let secret = File::new("secret-of-closing", SECRET);
+    let output = run_against(&server, &secret, &["--only", "locks/free-key"]);
+    assert_eq!(output.status.code(), Some(1), "{}", stdout(&output));
+}
+
+#[test]
+fn setup_error_of_a_cluster_has_the_cause_at_each_node() {
+    let server = Running::start(None, Limits::default());
+    let (_port, closed) = closed_port();
+    let secret = File::new("wrong-for-cluster", b"another secret of 16 bytes\n");
+    let output = run_against(&server, &secret, &[&closed]);
+    expect_setup_error(&output, &format!("{}: authentication failed: wrong secret", server.address));
+    expect_setup_error(&output, "cannot connect");
 }
 
 /// U01, U05
@@ -191,19 +260,22 @@ fn correct_server_succeeds_in_every_report() {
 
 #[test]
 fn missing_feature_is_listed_and_fails_the_run_only_if_required() {
-    let server = Running::start(None, Limits::default());
     let secret = File::new("secret-of-base", SECRET);
-    let selection = ["--only", "locks/free-key", "--only", "XR-1"];
-    let output = run_against(&server, &secret, &selection);
+    let run = |options: &[&str]| {
+        let server = Running::start(None, Limits::default());
+        let selection = ["--only", "locks/free-key", "--only", "XR-1"];
+        run_against(&server, &secret, &[&selection, options].concat())
+    };
+    let output = run(&[]);
     let text = stdout(&output);
     assert_eq!(output.status.code(), Some(0), "{text}");
     assert!(text.contains("not run: extension/renewal-extends: requires a server that offers"), "{text}");
 
-    let output = run_against(&server, &secret, &[&selection[..], &["--require", "extension"]].concat());
+    let output = run(&["--require", "extension"]);
     let text = stdout(&output);
     assert_eq!(output.status.code(), Some(1), "{text}");
     assert!(text.contains("FAILED require/extension: the server does not offer `extension`"), "{text}");
-    assert_eq!(run_against(&server, &secret, &["--require", "renewal"]).status.code(), Some(2));
+    assert_eq!(run(&["--require", "renewal"]).status.code(), Some(2));
 }
 
 #[test]
@@ -213,8 +285,8 @@ fn cluster_is_tested_regardless_of_which_node_leads() {
     let secret = File::new("secret-of-cluster", SECRET);
     let [_, addresses @ ..] = &cluster.addresses[..] else { unreachable!("the cluster has three nodes") };
     let mut arguments: Vec<&str> = addresses.iter().map(String::as_str).collect();
-    arguments.extend(["--secret-file", secret.path(), "--only", "cluster/"]);
-    let output = program(&[&["server"][..], &arguments].concat());
+    arguments.extend(["--only", "cluster/"]);
+    let output = run_server_cases(&secret, &arguments);
     assert!(stdout(&output).contains(": 3 passed, 0 failed, 4 not run (seed "), "{}", stdout(&output));
 }
 
@@ -222,11 +294,13 @@ fn cluster_is_tested_regardless_of_which_node_leads() {
 #[test]
 fn mutant_fails_in_every_report_unless_it_is_a_known_gap() {
     const SELECTION: [&str; 4] = ["--only", "queue/one", "--only", "queue/closed"];
-    let server = Running::start(Some(Fault::ServesLastFirst), Limits::default());
     let secret = File::new("secret-of-broken", SECRET);
+    let run = |options: &[&str]| {
+        let server = Running::start(Some(Fault::ServesLastFirst), Limits::default());
+        run_against(&server, &secret, &[&SELECTION, options].concat())
+    };
     let junit = File::new("broken.xml", b"");
-    let reports = ["--json", "-", "--junit", junit.path()];
-    let output = run_against(&server, &secret, &[&SELECTION[..], &reports].concat());
+    let output = run(&["--json", "-", "--junit", junit.path()]);
     assert_eq!(output.status.code(), Some(1));
     let json = stdout(&output);
     assert!(json.contains(r#""success": false"#) && json.contains(r#""outcome": "failed""#), "{json}");
@@ -234,14 +308,14 @@ fn mutant_fails_in_every_report_unless_it_is_a_known_gap() {
     assert!(junit.contains(r#"tests="2" failures="1""#), "{junit}");
 
     let gaps = File::new("gaps", b"queue/one-* = we serve the last one first\n");
-    let output = run_against(&server, &secret, &[&SELECTION[..], &["--known-gaps", gaps.path()]].concat());
+    let output = run(&["--known-gaps", gaps.path()]);
     let text = stdout(&output);
     assert_eq!(output.status.code(), Some(0), "{text}");
     assert!(text.contains("known gap: queue/one-connection-in-order: we serve the last one first"), "{text}");
 
     let stale =
         File::new("stale", b"queue/one-* = we serve the last one first\nqueue/closed-* = already fixed\n");
-    let output = run_against(&server, &secret, &[&SELECTION[..], &["--known-gaps", stale.path()]].concat());
+    let output = run(&["--known-gaps", stale.path()]);
     assert_eq!(output.status.code(), Some(1));
     assert!(stdout(&output).contains("STALE known gap `queue/closed-*`"), "{}", stdout(&output));
 }
@@ -300,6 +374,19 @@ fn deprecated_case_ids_still_match() {
 }
 
 #[test]
+fn setup_error_shows_what_the_shim_printed() {
+    let shim = r"printf 'a banner \377\n'; printf 'caf\351\nno module named locks\n' >&2; exit 1";
+    for protocol in [&[][..], &["--http"]] {
+        let output = program(&[&["client"], protocol, &["--", "sh", "-c", shim]].concat());
+        let text = stdout(&output);
+        assert_eq!(output.status.code(), Some(3), "{text}");
+        for part in ["exited with code 1", "): a banner", "stderr: no module named locks"] {
+            assert!(text.contains(part), "no `{part}` in: {text}");
+        }
+    }
+}
+
+#[test]
 fn shims_receive_the_secret_under_both_names() {
     let file = File::new("open-command", b"");
     program(&["client", "--", "sh", "-c", r#"line=$(head -n 1); echo "$line" > "$0""#, file.path()]);
@@ -340,16 +427,7 @@ fn failing_hook_fails_its_case_with_the_cause() {
     let address = server.address.to_string();
     let secret = File::new("secret-of-hook", SECRET);
     let stop = "echo no process at $NODE >&2; exit 7";
-    let output = program(&[
-        "server",
-        &address,
-        "--secret-file",
-        secret.path(),
-        "--only",
-        "closing/shut-down",
-        "--stop",
-        stop,
-    ]);
+    let output = run_against(&server, &secret, &["--only", "closing/shut-down", "--stop", stop]);
     assert_eq!(output.status.code(), Some(1));
     assert!(
         stdout(&output).contains(&format!("exit status: 7: no process at {address}")),
@@ -366,14 +444,28 @@ fn paused_node_is_resumed_when_the_suite_is_killed() {
     let log = File::new("resumed", b"");
     let resume = format!("echo $NODE >'{}'", log.path());
     let hooks = ["--pause", "kill -KILL $PPID", "--resume", &resume];
-    let output = program(
-        &[&["server", &address, "--secret-file", secret.path(), "--only", "faults/pause"][..], &hooks]
-            .concat(),
-    );
+    let output = run_against(&server, &secret, &[&["--only", "faults/pause"][..], &hooks].concat());
     assert_eq!(output.status.code(), None, "{}", stdout(&output));
-    let is_resumed = (0..600).any(|_| {
-        thread::sleep(Duration::from_millis(50));
-        std::fs::read_to_string(&log.0).unwrap().trim() == address
-    });
-    assert!(is_resumed);
+    assert!(log.receives(&address));
+}
+
+#[test]
+#[cfg(unix)]
+fn interrupt_spares_what_the_start_hook_launched() {
+    use std::os::unix::process::CommandExt as _;
+
+    let server = Running::start(None, Limits::default());
+    let secret = File::new("secret-of-start", SECRET);
+    let log = File::new("started", b"");
+    let stop = format!("echo stop >'{}'", log.path());
+    // Like Ctrl-C, the hook signals the process group that the suite leads. SIGINT may be ignored in a test run.
+    let start = format!("kill -s TERM -- -$PPID; echo survived >'{}'", log.path());
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ticketing-conformance"));
+    command.args(["server", &server.address.to_string(), "--secret-file", secret.path()]);
+    command.args(["--only", "faults/restart", "--stop", &stop, "--start", &start]);
+    let mut suite = command.process_group(0).spawn().unwrap();
+    assert!(log.receives("stop"));
+    drop(server);
+    assert_eq!(suite.wait().unwrap().code(), None);
+    assert!(log.receives("survived"));
 }

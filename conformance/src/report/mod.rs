@@ -14,12 +14,14 @@ pub use json::json;
 pub use junit::junit;
 pub use text::text;
 
+const NO_PASS: &str = "no case passed; select at least one case that can run";
+
 /// The results of a run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Report {
     /// The display name of the implementation under test, such as an address or a command.
     pub subject: String,
-    /// The reason the run could not start. If set, no case ran.
+    /// The reason the implementation could not be tested. If set, there are no cases.
     pub setup_error: Option<String>,
     /// The result of each selected case.
     pub cases: Vec<CaseReport>,
@@ -60,7 +62,7 @@ impl CaseReport {
         self.transcript.iter().filter(|line| line.is_retry()).map(|line| line.meaning.as_str())
     }
 
-    fn fails_run(&self) -> bool {
+    pub(crate) fn fails_run(&self) -> bool {
         self.is_failed() && (self.info.level == Level::Must || self.info.is_strict)
     }
 }
@@ -72,8 +74,14 @@ impl Report {
     pub fn is_success(&self) -> bool {
         self.setup_error.is_none()
             && self.stale_gaps.is_empty()
-            && self.cases.iter().any(|case| case.outcome == Outcome::Passed)
+            && !self.lacks_a_pass()
             && !self.cases.iter().any(CaseReport::fails_run)
+    }
+
+    /// Returns whether the run fails because no case passed, although none failed it either.
+    fn lacks_a_pass(&self) -> bool {
+        self.setup_error.is_none()
+            && !self.cases.iter().any(|case| case.outcome == Outcome::Passed || case.fails_run())
     }
 
     /// Returns the process exit code: 0 for success, 1 for failures or stale gaps, 3 for a setup error.

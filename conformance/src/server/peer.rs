@@ -11,9 +11,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::connector::{CloseHooks, Link};
+use super::obstacles::{Admission, Admissions};
 use crate::case::{Stop, Verdict};
 use crate::detached;
 use crate::transcript::{Transcript, readable};
+use crate::wire::extended::{RESTRICTED, offered};
 use crate::wire::{self, Decoder, Reply, describe};
 
 /// The number of reads buffered ahead of the case. When the buffer is full, the reader thread stops reading.
@@ -25,8 +27,8 @@ pub(crate) enum Received {
     Reply(Reply),
     /// EOF.
     Eof,
-    /// The connection was reset.
-    Reset,
+    /// The connection was reset, or failed with this other error.
+    Reset(Option<String>),
 }
 
 impl std::fmt::Display for Received {
@@ -34,7 +36,8 @@ impl std::fmt::Display for Received {
         match self {
             Self::Reply(reply) => reply.fmt(f),
             Self::Eof => f.write_str("the end of the stream"),
-            Self::Reset => f.write_str("a reset"),
+            Self::Reset(None) => f.write_str("a reset"),
+            Self::Reset(Some(error)) => write!(f, "the error `{error}`"),
         }
     }
 }
@@ -58,6 +61,9 @@ pub(crate) struct Peer {
     last_at: Instant,
     threads: [Receiver<Infallible>; 2],
     hooks: CloseHooks,
+    admissions: Admissions,
+    /// Counts this connection as open, once the server has greeted it.
+    admission: Option<Admission>,
 }
 
 struct Chunk {
@@ -72,6 +78,7 @@ impl Peer {
         transcript: Transcript,
         secret: &[u8],
         timeout: Duration,
+        admissions: Admissions,
     ) -> Self {
         let Link { reader, writer, hooks } = link;
         let (to_writer, queue) = mpsc::channel();
@@ -97,6 +104,8 @@ impl Peer {
             last_at: Instant::now(),
             threads,
             hooks,
+            admissions,
+            admission: None,
         }
     }
 
@@ -124,14 +133,32 @@ impl Peer {
                 Some(Ok(line)) => {
                     let bytes = [&line[..], b"\n"].concat();
                     self.transcript.received(self.last_at, &self.name, &bytes, readable(&line));
+                    self.note_greeting(&line);
                     return Ok(line);
                 }
                 Some(Err(malformed)) => return Err(self.malformed_input(&malformed.to_string(), EXPECTED)),
                 None => self.read(deadline, EXPECTED)?,
             }
             if let Some(closed) = &self.closed {
-                return Err(Stop::failed(format!("{closed} instead of a challenge"), EXPECTED));
+                let stop = Stop::failed(format!("{closed} instead of a challenge"), EXPECTED);
+                self.note_missing_greeting();
+                return Err(stop);
             }
+        }
+    }
+
+    /// Notes that the server has admitted this connection, unless its `greeting` restricts it.
+    pub(super) fn note_greeting(&mut self, greeting: &[u8]) {
+        match greeting.strip_prefix(b"sha256 ").map_or(0, offered) & RESTRICTED {
+            0 => self.admission = Some(self.admissions.admit()),
+            _ => self.admissions.refuse(),
+        }
+    }
+
+    /// Notes that the stream has ended before a greeting. That is a refusal if the server has never sent anything.
+    pub(super) fn note_missing_greeting(&self) {
+        if self.admission.is_none() && self.decoder.rest().is_empty() {
+            self.admissions.refuse();
         }
     }
 
@@ -321,6 +348,11 @@ impl Peer {
         self.closed.is_some()
     }
 
+    /// Returns how the stream ended, or `None` while it is open.
+    pub(crate) const fn ending(&self) -> Option<&Received> {
+        self.closed.as_ref()
+    }
+
     /// Checks that the next reply equals `reply`.
     pub(crate) fn expect(&mut self, reply: &Reply) -> Verdict {
         self.expect_within(self.timeout, reply)
@@ -343,7 +375,7 @@ impl Peer {
     /// Checks that the next event is EOF or a reset.
     pub(crate) fn expect_closed(&mut self) -> Verdict {
         match self.recv("the connection is closed")? {
-            Received::Eof | Received::Reset => Ok(()),
+            Received::Eof | Received::Reset(_) => Ok(()),
             Received::Reply(reply) => Err(Stop::failed(reply.to_string(), "the connection is closed")),
         }
     }
@@ -351,7 +383,7 @@ impl Peer {
     /// Discards replies until EOF or a reset.
     pub(crate) fn expect_closed_after_replies(&mut self) -> Verdict {
         loop {
-            if let Received::Eof | Received::Reset = self.recv("the connection is closed")? {
+            if let Received::Eof | Received::Reset(_) = self.recv("the connection is closed")? {
                 return Ok(());
             }
         }
@@ -490,7 +522,8 @@ impl Peer {
         let closed = match error {
             None => Received::Eof,
             Some(error) if error.kind() == io::ErrorKind::UnexpectedEof => Received::Eof,
-            Some(_) => Received::Reset,
+            Some(error) if error.kind() == io::ErrorKind::ConnectionReset => Received::Reset(None),
+            Some(error) => Received::Reset(Some(error.to_string())),
         };
         self.transcript.received(at, &self.name, &[], closed.to_string());
         self.closed = Some(closed);

@@ -1,9 +1,11 @@
 //! Mutation tests of the extension, sharing, checkpoint and job cases. A mutant is a real server or client whose frames are
 //! rewritten in transit.
 
+use std::collections::BTreeSet;
 use std::io::{self, BufRead as _, BufReader, Read, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::Duration;
 
@@ -20,6 +22,8 @@ use ticketing_proto::wire::auth::Secret;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::server::Running;
 use ticketing_testkit::shim;
+
+use crate::seed;
 
 const SECRET: &[u8] = b"the secret of this test";
 
@@ -41,6 +45,8 @@ enum Mutant {
     Repeats(u8),
     /// Responds to the shim's `drop` commands, but keeps the tickets.
     KeepsTickets,
+    /// Sends `Q` before the immediate grant of an acquire with a wait. That is legal.
+    QueuesFirst,
 }
 
 // Choices that the specification allows, but does not recommend.
@@ -230,7 +236,11 @@ const EXCLUSIVE_SERVERS: &[(&str, Mutant)] = &[
 /// Servers that lose confirmed state in a fault: the mutant before it, the mutant after it, and the violation.
 const FORGETFUL_SERVERS: &[(Mutant, Mutant, &str)] = &[
     // Only the renewals that have to outlast the fault ask for more than 3 s.
-    (Mutant::Request(b'K', |frame| frame.fields[24] = frame.fields[24].min(3)), Mutant::None, "ended early"),
+    (
+        Mutant::Request(b'K', |frame| frame.fields[24] = frame.fields[24].min(3)),
+        Mutant::None,
+        "while it was held",
+    ),
     (Mutant::None, Mutant::Request(b'A', |frame| frame.fields[4] ^= frame.fields[20]), "after it had failed"),
     (Mutant::None, Mutant::Reply(b'V', |frame| frame.fields = vec![0; 25]), "checkpoint"),
     (Mutant::None, Mutant::Reply(b'O', forget_slot), "describes a hold wrongly"),
@@ -243,12 +253,20 @@ fn forget_slot(state: &mut Frame) {
     }
 }
 
+/// Gives an acquire the highest stamp of any connection.
+fn keep_stamp(acquire: &mut Frame) {
+    static HIGHEST: AtomicU8 = AtomicU8::new(0);
+    HIGHEST.fetch_max(acquire.fields[3], Ordering::Relaxed);
+    acquire.fields[3] = HIGHEST.load(Ordering::Relaxed);
+}
+
 const EXTENSION_CLIENTS: &[(&str, Mutant)] = &[
     ("negotiation", Mutant::Ignores("label")),
     ("base-server", Mutant::Ignores("auto_renew")),
     ("resume", Mutant::Request(b'A', forget_request_id)),
     ("frozen-connection", Mutant::Request(b'A', |frame| frame.fields[21] = 0)),
     ("stale-stamp", Mutant::Request(b'A', |frame| frame.fields[..4].fill(0))),
+    ("nothing-carries-over", Mutant::Request(b'A', keep_stamp)),
     ("finished", Mutant::Request(b'A', |frame| frame.fields[4..20].fill(1))),
     ("cancel", Mutant::Request(b'C', |frame| frame.fields[0] ^= 1)),
     ("give-up", Mutant::Reply(b'C', |frame| *frame = Frame { op: b'I', id: frame.id, fields: Vec::new() })),
@@ -297,25 +315,71 @@ const SHARING_CLIENTS: &[(&str, Mutant)] = &[
     ("watch-stops", Mutant::Request(b'X', |frame| frame.fields[0] ^= 1)),
 ];
 
-/// Copies a stream to its end, applying `rewrite` to the frames with its op and writing them `copies` times.
-fn relay(
-    mut from: impl Read,
-    mut to: &TcpStream,
-    rewrite: Option<(u8, Rewrite)>,
-    copies: usize,
-) -> io::Result<()> {
-    let Some((op, rewrite)) = rewrite else { return io::copy(&mut from, &mut to).map(drop) };
+/// Replaces a frame with any number of frames.
+type Edit = Box<dyn FnMut(Frame) -> Vec<Frame> + Send>;
+
+impl Mutant {
+    /// Returns the edits of one connection's requests and replies.
+    fn edits(self) -> (Option<Edit>, Option<Edit>) {
+        let rewriting = |op, rewrite: Rewrite| -> Edit {
+            Box::new(move |mut frame| {
+                if frame.op == op {
+                    rewrite(&mut frame);
+                }
+                vec![frame]
+            })
+        };
+        match self {
+            Self::Request(op, rewrite) => (Some(rewriting(op, rewrite)), None),
+            Self::Reply(op, rewrite) => (None, Some(rewriting(op, rewrite))),
+            Self::Repeats(op) => {
+                let repeat = move |frame: Frame| if frame.op == op { vec![frame; 2] } else { vec![frame] };
+                (Some(Box::new(repeat)), None)
+            }
+            Self::QueuesFirst => queue_first(),
+            Self::None | Self::AnyMask | Self::OffersNoSecret | Self::Ignores(_) | Self::KeepsTickets => {
+                (None, None)
+            }
+        }
+    }
+}
+
+/// Inserts a `Q` if the first reply to an acquire with a wait is a new grant.
+fn queue_first() -> (Option<Edit>, Option<Edit>) {
+    static TOKENS: Mutex<BTreeSet<Vec<u8>>> = Mutex::new(BTreeSet::new());
+    let (sender, receiver) = mpsc::channel();
+    let on_request = move |frame: Frame| {
+        let wait = if frame.op == b'G' { 24..26 } else { 22..24 };
+        if b"AG".contains(&frame.op) && frame.fields.get(wait) != Some(&[0, 0]) {
+            _ = sender.send(frame.id);
+        }
+        vec![frame]
+    };
+    let mut unanswered = BTreeSet::new();
+    let on_reply = move |frame: Frame| {
+        unanswered.extend(receiver.try_iter());
+        let is_first = unanswered.remove(&frame.id);
+        let is_new_grant =
+            b"AG".contains(&frame.op) && TOKENS.lock().unwrap().insert(frame.fields[..8].to_vec());
+        if is_first && is_new_grant {
+            vec![Frame { op: b'Q', id: frame.id, fields: vec![0; 16] }, frame]
+        } else {
+            vec![frame]
+        }
+    };
+    (Some(Box::new(on_request)), Some(Box::new(on_reply)))
+}
+
+/// Copies a stream to its end, applying `edit` to its frames.
+fn relay(mut from: impl Read, mut to: &TcpStream, edit: Option<Edit>) -> io::Result<()> {
+    let Some(mut edit) = edit else { return io::copy(&mut from, &mut to).map(drop) };
     loop {
         let mut bytes = vec![0; 3];
         from.read_exact(&mut bytes)?;
         bytes.resize(3 + usize::from(u16::from_be_bytes([bytes[1], bytes[2]])), 0);
         from.read_exact(&mut bytes[3..])?;
-        let (mut frame, _) = Frame::decode(&bytes).unwrap();
-        if frame.op == op {
-            rewrite(&mut frame);
-            to.write_all(&frame.encode().repeat(copies - 1))?;
-        }
-        to.write_all(&frame.encode())?;
+        let (frame, _) = Frame::decode(&bytes).unwrap();
+        edit(frame).iter().try_for_each(|frame| to.write_all(&frame.encode()))?;
     }
 }
 
@@ -349,24 +413,15 @@ fn proxy(mut client: &TcpStream, mut server: &TcpStream, mutant: Mutant) -> io::
     let [received, expected] = [&offer, &challenge]
         .map(|line| wire::response(SECRET, line.trim_start_matches("sha256 ").trim_end().as_bytes()));
     response = response.replace(&received, &expected);
-    let (on_request, on_reply) = match (response.find(' '), mutant) {
-        (None, _)
-        | (_, Mutant::None | Mutant::OffersNoSecret | Mutant::Ignores(_) | Mutant::KeepsTickets) => {
-            (None, None)
-        }
-        (Some(_), Mutant::Request(op, rewrite)) => (Some((op, rewrite)), None),
-        (Some(_), Mutant::Reply(op, rewrite)) => (None, Some((op, rewrite))),
-        (Some(_), Mutant::Repeats(op)) => (Some((op, (|_| ()) as Rewrite)), None),
-        (Some(space), Mutant::AnyMask) => {
-            response.replace_range(space.., " AB\n");
-            (None, None)
-        }
-    };
+    let space = response.find(' ');
+    if let (Some(space), Mutant::AnyMask) = (space, mutant) {
+        response.replace_range(space.., " AB\n");
+    }
+    let (on_request, on_reply) = if space.is_some() { mutant.edits() } else { (None, None) };
     server.write_all(response.as_bytes())?;
-    let copies = if matches!(mutant, Mutant::Repeats(_)) { 2 } else { 1 };
     thread::scope(|scope| {
-        scope.spawn(|| relay(requests, server, on_request, copies).and(server.shutdown(Shutdown::Write)));
-        relay(replies, client, on_reply, 1).and(client.shutdown(Shutdown::Write))
+        scope.spawn(|| relay(requests, server, on_request).and(server.shutdown(Shutdown::Write)));
+        relay(replies, client, on_reply).and(client.shutdown(Shutdown::Write))
     })
 }
 
@@ -471,17 +526,20 @@ fn start_server(max_keys: Option<u32>) -> Running {
 
 fn suite(server: &Running, mutant: Mutant) -> Suite {
     let address = server.address();
-    Suite::new(move || connect(address, mutant)).secret(SECRET)
+    Suite::new(move || connect(address, mutant)).secret(SECRET).seed(seed())
 }
 
 fn check_servers(group: &str, mutants: &[(&str, Mutant)]) {
-    let server = start_server(None);
-    check_group(group, &cases(), mutants, |selection, mutant| suite(&server, mutant).select(selection).run());
+    check_group(group, &cases(), mutants, |selection, mutant| {
+        // Runs with one seed use the same keys, so each needs its own server.
+        let server = start_server(None);
+        suite(&server, mutant).select(selection).run()
+    });
 }
 
 fn check_clients(group: &str, mutants: &[(&str, Mutant)]) {
     check_group(group, &client::cases(), mutants, |selection, mutant| {
-        client::Suite::new(move || launch(mutant)).select(selection).run()
+        client::Suite::new(move || launch(mutant)).seed(seed()).select(selection).run()
     });
 }
 
@@ -538,9 +596,9 @@ fn follow(mut client: &TcpStream, leader: SocketAddr, checks_secret: bool) -> io
 
 #[test]
 fn the_forwarding_case_detects_a_follower_that_ignores_the_secret() {
-    let server = start_server(None);
-    let leader = server.address();
     for checks_secret in [true, false] {
+        let server = start_server(None);
+        let leader = server.address();
         let follower = move || {
             let listener = TcpListener::bind("127.0.0.1:0")?;
             let address = listener.local_addr()?;
@@ -549,7 +607,7 @@ fn the_forwarding_case_detects_a_follower_that_ignores_the_secret() {
         };
         let nodes = [Node::new("leader", move || tcp(leader)), Node::new("follower", follower)];
         let selection = Selection { prefixes: vec!["cluster/forwarding".to_owned()], ..Selection::default() };
-        let report = Suite::of_cluster(nodes).secret(SECRET).select(selection).run();
+        let report = Suite::of_cluster(nodes).secret(SECRET).seed(seed()).select(selection).run();
         assert_eq!(report.exit_code(), u8::from(!checks_secret), "{report}");
     }
 }
@@ -557,12 +615,12 @@ fn the_forwarding_case_detects_a_follower_that_ignores_the_secret() {
 #[test]
 #[ignore = "waits for leases to expire"]
 fn legal_choices_fail_only_should_cases() {
-    let server = start_server(None);
     for (mutant, prefix, recommendation) in [
         (NO_QUEUED_TIME, "extension/", "extension/queued-time-is-close"),
         (NO_EXPLANATION, "sharing/", "sharing/timeout-is-explained"),
         (ALWAYS_A_SLOT, "SH-12", "sharing/first-slot-gets-a"),
     ] {
+        let server = start_server(None);
         // The proxy cannot relay the base error that an invalid mask gets.
         let skipped = ["extension/invalid-mask", "sharing/negotiation"].map(str::to_owned).to_vec();
         let selection = Selection { prefixes: vec![prefix.to_owned()], skipped, quick: true, long: false };
@@ -570,6 +628,25 @@ fn legal_choices_fail_only_should_cases() {
         assert!(report.is_success(), "{report}");
         assert_eq!(report.failed_ids(), [recommendation], "{report}");
     }
+}
+
+#[test]
+#[ignore = "waits for leases to expire"]
+fn position_before_an_immediate_grant_fails_no_case() {
+    let server = start_server(None);
+    let prefixes = ["extension/", "sharing/", "checkpoints/", "jobs/"].map(str::to_owned).to_vec();
+    // The proxy relays neither malformed frames nor the base error that an invalid mask gets.
+    let skipped = [
+        "XF-3",
+        "extension/invalid-mask",
+        "sharing/negotiation",
+        "checkpoints/negotiation",
+        "jobs/negotiation",
+    ];
+    let selection =
+        Selection { prefixes, skipped: skipped.map(str::to_owned).to_vec(), ..Selection::default() };
+    let report = suite(&server, Mutant::QueuesFirst).strict(true).select(selection).run();
+    assert!(report.is_success(), "{report}");
 }
 
 #[test]
@@ -608,7 +685,7 @@ fn the_audit_after_a_fault_detects_lost_state() {
                     let mutant = *current.lock().unwrap();
                     connect(address, mutant.ok_or(io::ErrorKind::ConnectionRefused)?)
                 });
-                let report = suite.secret(SECRET).pause(pause, resume).select(selection).run();
+                let report = suite.secret(SECRET).seed(seed()).pause(pause, resume).select(selection).run();
                 let outcome = &report.cases[0].outcome;
                 assert!(matches!(outcome, Outcome::Failed(it) if it.got.contains(violation)), "{report}");
             });
