@@ -20,7 +20,8 @@ const DOCUMENTS: [&str; 9] = [
 /// The lines that enclose each document's coverage table.
 const MARKERS: [&str; 2] = ["<!-- the table begins -->\n", "<!-- the table ends -->\n"];
 
-const ONCE: &str = "shims do not run a caller's work";
+const ONCE: &str = "the `http/once` cases check it as part of HC-1; the TCP shim has no jobs";
+const SCOPES: &str = "the TCP shim has no scoped calls";
 const SCHEDULES: &str = "specifies command-line behavior, not the protocol";
 const ADMINISTRATION: &str = "specifies administration, not the protocol";
 const INTERNAL: &str = "not observable by clients";
@@ -75,16 +76,16 @@ const EXEMPTIONS: &[(&str, &str)] = &[
     ("JB-10", ADMINISTRATION),
     ("JB-11", ADMINISTRATION),
     ("JB-12", ADMINISTRATION),
-    ("SC-1", ONCE),
-    ("SC-2", ONCE),
-    ("SC-3", ONCE),
-    ("SC-4", ONCE),
-    ("SC-5", ONCE),
-    ("SC-6", ONCE),
-    ("SC-7", ONCE),
-    ("SC-8", ONCE),
-    ("SC-9", ONCE),
-    ("SC-10", ONCE),
+    ("SC-1", SCOPES),
+    ("SC-2", SCOPES),
+    ("SC-3", SCOPES),
+    ("SC-4", SCOPES),
+    ("SC-5", SCOPES),
+    ("SC-6", SCOPES),
+    ("SC-7", SCOPES),
+    ("SC-8", SCOPES),
+    ("SC-9", SCOPES),
+    ("SC-10", SCOPES),
 ];
 
 /// Returns all clause ids of SPEC.md and its companion documents, in document order.

@@ -23,3 +23,9 @@ pub mod server;
 pub mod shim;
 
 pub use ticketing_test_support::certificates;
+
+/// Returns the seed of a conformance run: `CONFORMANCE_SEED` if it is set, and otherwise a fixed one.
+pub fn conformance_seed() -> u64 {
+    let given = std::env::var("CONFORMANCE_SEED");
+    given.map_or(1_234_567_890_123_456_789, |seed| seed.parse().expect("CONFORMANCE_SEED is a u64"))
+}

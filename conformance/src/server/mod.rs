@@ -164,6 +164,7 @@ impl Suite {
     }
 
     /// Declares that the server is a cluster leader and may therefore send `L` (`RD-3`).
+    #[doc(hidden)]
     #[deprecated(note = "use `Suite::of_cluster`, which also tests the followers")]
     #[must_use]
     pub const fn cluster(mut self) -> Self {

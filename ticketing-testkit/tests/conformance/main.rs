@@ -6,8 +6,4 @@ mod extension;
 mod pauses;
 mod server;
 
-/// Returns the seed of a run: `CONFORMANCE_SEED` if it is set, and otherwise a fixed one.
-fn seed() -> u64 {
-    let given = std::env::var("CONFORMANCE_SEED");
-    given.map_or(1_234_567_890_123_456_789, |seed| seed.parse().expect("CONFORMANCE_SEED is a u64"))
-}
+use ticketing_testkit::conformance_seed as seed;
