@@ -84,12 +84,12 @@ fn write_failure_is_an_error() {
 }
 
 #[test]
-fn report_in_a_missing_directory_is_refused_before_the_run() {
+fn unusable_report_path_is_refused_before_the_run() {
     let directory = tempfile::tempdir().unwrap();
-    let path = directory.path().join("missing/report");
-    let path = path.to_str().unwrap();
+    let missing = directory.path().join("missing/report");
     let launched = File::new("launched", b"");
-    for option in ["--json", "--junit"] {
+    for (option, path) in [("--json", &*missing), ("--junit", &missing), ("--junit", directory.path())] {
+        let path = path.to_str().unwrap();
         let output = program(&["client", option, path, "--", "sh", "-c", r#"echo >"$0""#, launched.path()]);
         assert_eq!(output.status.code(), Some(2));
         assert!(String::from_utf8_lossy(&output.stderr).contains(&format!("cannot write {path}")));
@@ -218,6 +218,15 @@ fn low_connection_limit_is_a_setup_error_only_if_a_case_exceeds_it() {
     assert_eq!(output.status.code(), Some(0), "{}", stdout(&output));
     let output = run_against(&server, &secret, &["--only", "queue/long"]);
     expect_setup_error(&output, "raise its connection limit");
+}
+
+#[test]
+fn dropped_connection_is_not_mistaken_for_a_limit() {
+    let server = Running::start(Some(Fault::DropsSomeConnections), Limits::default());
+    let secret = File::new("secret-of-dropping", SECRET);
+    let output = run_against(&server, &secret, &["--only", "queue/long"]);
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert!(stdout(&output).contains("instead of a challenge"), "{output:?}");
 }
 
 #[test]

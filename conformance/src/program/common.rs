@@ -146,6 +146,9 @@ fn listed(case: &CaseInfo) -> String {
 
 /// Checks that a new file can be created at `path`. An existing one is left alone, because it may be a pipe.
 fn check_creatable(path: &Path) -> Result<()> {
+    if path.is_dir() {
+        return Err(format!("cannot write {}: it is a directory", path.display()).into());
+    }
     if path == Path::new("-") || path.symlink_metadata().is_ok() {
         return Ok(());
     }

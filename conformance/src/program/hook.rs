@@ -12,15 +12,17 @@ const LIMIT: Duration = Duration::from_secs(40);
 
 /// Runs `command` with `node` in `$NODE`. A failure includes the last line that the command printed.
 pub(crate) fn run(command: &str, node: &str) -> io::Result<()> {
-    complete(shell(command, node), command)
+    complete(shell(command, node), command, "")
 }
 
 /// Like [`run`], for a command that leaves a node running.
 pub(crate) fn launch(command: &str, node: &str) -> io::Result<()> {
-    complete(detached_shell(command, node), command)
+    let advice = " (--start must leave the server in the background, and cannot prompt on the terminal)";
+    complete(detached_shell(command, node), command, advice)
 }
 
-fn complete(mut shell: Command, command: &str) -> io::Result<()> {
+/// `advice` follows the error of a command that does not exit.
+fn complete(mut shell: Command, command: &str, advice: &str) -> io::Result<()> {
     // Unlike a pipe, a file needs no reader, so a server that the command leaves running can inherit it.
     let mut output = tempfile::Builder::new().append(true).tempfile()?.into_file();
     let mut child = shell.stdout(output.try_clone()?).stderr(output.try_clone()?).spawn()?;
@@ -32,7 +34,7 @@ fn complete(mut shell: Command, command: &str) -> io::Result<()> {
             None if Instant::now() < deadline => thread::sleep(Duration::from_millis(2)),
             None => {
                 end(child)?;
-                break format!("still running after {LIMIT:?} (start a server in the background)");
+                break format!("still running after {LIMIT:?}{advice}");
             }
         }
     };

@@ -53,7 +53,7 @@ pub(crate) struct Server {
     /// Shell command that starts a stopped server again
     ///
     /// Enables the restart cases. The command must start the node in NODE with its old state, in the
-    /// background. The --stop command must then wait until the process has exited.
+    /// background, without prompting on the terminal. The --stop command must then wait until the process has exited.
     #[arg(long, value_name = "COMMAND", requires = "stop", help_heading = "Optional cases")]
     start: Option<String>,
     /// Shell command that freezes the server, like SIGSTOP

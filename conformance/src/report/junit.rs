@@ -21,7 +21,7 @@ fn write(out: &mut String, report: &Report) -> fmt::Result {
     let skipped =
         report.cases.iter().filter(|case| !case.fails_run() && case.outcome != Outcome::Passed).count();
     let tests = report.cases.len() + errors;
-    let time: f64 = report.cases.iter().map(|case| case.duration.as_secs_f64()).sum();
+    let time = report.cases.iter().map(|case| case.duration).sum::<std::time::Duration>().as_secs_f64();
     let name = Escaped(&report.subject);
     writeln!(out, r#"<?xml version="1.0" encoding="UTF-8"?>"#)?;
     writeln!(out, r#"<testsuites name="ticketing-conformance">"#)?;

@@ -49,10 +49,14 @@ impl CaseContext {
 
     /// Returns a context with its own transcript, and with keys that do not depend on the seed.
     pub(crate) fn fork(&self) -> Self {
+        self.fork_with(self.admissions.clone())
+    }
+
+    pub(super) fn fork_with(&self, admissions: Admissions) -> Self {
         Self::new(
             self.connectors.clone(),
             Arc::clone(&self.settings),
-            self.admissions.clone(),
+            admissions,
             Transcript::new(),
             "",
             fastrand::u64(..),

@@ -1,8 +1,9 @@
 //! Detects conditions under which a correct server fails cases: it grants the suite no locks, or too few
 //! connections.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::any::Any;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use super::context::CaseContext;
 use super::extended::Acquire;
@@ -14,19 +15,20 @@ use crate::wire::extended::EXTENSION;
 
 /// The connections that suffice for a run of all cases.
 const CONNECTIONS: usize = 200;
+/// The consecutive refusals that distinguish a limit from a server that drops an occasional connection.
+const REFUSALS_AT_A_LIMIT: usize = 3;
 
 /// Counts a run's open connections, and notes when the server refuses one of an attempt.
 #[derive(Clone, Default)]
 pub(super) struct Admissions {
     open: Arc<AtomicUsize>,
-    /// The number of open connections at the attempt's first refusal.
-    refusal: Arc<OnceLock<usize>>,
+    was_refused: Arc<AtomicBool>,
 }
 
 impl Admissions {
     /// Returns a value that shares the count, and has seen no refusal.
     pub(super) fn for_attempt(&self) -> Self {
-        Self { open: Arc::clone(&self.open), refusal: Arc::default() }
+        Self { open: Arc::clone(&self.open), was_refused: Arc::default() }
     }
 
     /// Counts a connection until the result is dropped.
@@ -37,21 +39,49 @@ impl Admissions {
 
     /// Notes that the server has closed a connection without a greeting (`AD-4`), or restricted it (`XC-1`).
     pub(super) fn refuse(&self) {
-        self.refusal.get_or_init(|| self.open.load(Ordering::Relaxed));
+        self.was_refused.store(true, Ordering::Relaxed);
     }
 
-    /// Describes the connection limit, if the attempt has reached it.
+    /// Describes the connection limit, if the attempt was refused a connection and the server has a low limit.
     pub(super) fn obstacle(&self, context: &CaseContext, wire: Wire) -> Option<String> {
-        let open = *self.refusal.get()?;
-        // A server that admits no connection, or that has crashed, is at fault.
-        if open == 0 || context.fork().connect_over(wire).is_err() {
+        if !self.was_refused.load(Ordering::Relaxed) {
             return None;
         }
+        let open = self.find_limit(context, wire)?;
         Some(format!(
-            "the server refused a connection while the suite had at least {open} open; raise its connection \
-             limit to {CONNECTIONS} more than its other clients use, or run fewer cases with --quick or --only"
+            "the server refuses connections while the suite has {open} open; raise its connection limit to \
+             {CONNECTIONS} more than its other clients use, or run fewer cases"
         ))
     }
+
+    /// Opens connections until the server refuses them, and returns how many the suite then has.
+    fn find_limit(&self, context: &CaseContext, wire: Wire) -> Option<usize> {
+        let mut peers = Vec::new();
+        let mut refusals = 0;
+        while refusals < REFUSALS_AT_A_LIMIT {
+            if self.open.load(Ordering::Relaxed) >= CONNECTIONS {
+                return None;
+            }
+            let probe = self.for_attempt();
+            let peer = log_in(&mut context.fork_with(probe.clone()), wire);
+            if probe.was_refused.load(Ordering::Relaxed) {
+                refusals += 1;
+            } else {
+                peers.push(peer.ok()?);
+                refusals = 0;
+            }
+        }
+        // A server that admits no connection is at fault.
+        Some(self.open.load(Ordering::Relaxed)).filter(|&open| open > 0)
+    }
+}
+
+fn log_in(context: &mut CaseContext, wire: Wire) -> Result<Box<dyn Any>, Stop> {
+    Ok(match wire {
+        Wire::Text => Box::new(context.peer()?),
+        Wire::T2 => Box::new(context.t2()?),
+        Wire::V3 => Box::new(context.v3()?),
+    })
 }
 
 /// One open connection in [`Admissions`].

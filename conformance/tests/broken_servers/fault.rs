@@ -123,6 +123,8 @@ pub(crate) enum Fault {
     SilentWithoutLeader,
     /// Serves only the first connection, and treats all others as specified.
     ServesOnlyTheFirst(Unserved),
+    /// Closes every sixth connection without a challenge.
+    DropsSomeConnections,
 }
 
 /// The treatment of a connection that is not served.

@@ -156,6 +156,7 @@ impl Model {
     fn unserved(&self, id: usize) -> Option<Unserved> {
         match self.config.fault {
             Some(Fault::ServesOnlyTheFirst(unserved)) if id > 1 => Some(unserved),
+            Some(Fault::DropsSomeConnections) if id.is_multiple_of(6) => Some(Unserved::Close),
             _ => None,
         }
     }
