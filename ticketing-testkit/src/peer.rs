@@ -198,6 +198,7 @@ impl Peer {
     }
 
     /// Resets the connection immediately, even if a forked child still has a copy of the socket.
+    #[cfg(target_os = "linux")]
     pub fn reset(self) {
         rustix::net::connect_unspec(&self.stream).unwrap();
     }

@@ -1,8 +1,7 @@
 //! Service manager notifications, and changing the log level by signal.
 
 use std::fs::File;
-use std::os::linux::net::SocketAddrExt as _;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::os::unix::net::UnixDatagram;
 
 use nix::sys::signal::Signal;
 
@@ -52,7 +51,11 @@ fn the_service_manager_is_notified_of_start_status_reload_and_stop() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn an_abstract_notify_socket_receives_notifications() {
+    use std::os::linux::net::SocketAddrExt as _;
+    use std::os::unix::net::SocketAddr;
+
     let name = format!("ticketing-test-{:x}", fastrand::u64(..));
     let address = SocketAddr::from_abstract_name(&name).expect("a short name");
     let socket = UnixDatagram::bind_addr(&address).expect("a socket");

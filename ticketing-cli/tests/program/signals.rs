@@ -18,8 +18,11 @@ fn forwarded() -> Vec<i32> {
         SIGHUP, SIGINT, SIGQUIT, SIGABRT, SIGUSR1, SIGUSR2, SIGALRM, SIGTERM, SIGURG, SIGXCPU, SIGXFSZ,
         SIGVTALRM, SIGPROF, SIGWINCH, SIGIO, SIGTSTP, SIGTTIN, SIGTTOU, SIGCONT,
     ];
+    #[cfg(not(portable))]
     let of_linux = [SIGPWR, SIGRTMIN(), SIGRTMIN() + 3, SIGRTMAX()];
-    [&named[..], if cfg!(portable) { &[] } else { &of_linux }].concat()
+    #[cfg(portable)]
+    let of_linux = [];
+    [&named[..], &of_linux].concat()
 }
 
 fn send(process: Pid, signal: i32) {
@@ -97,7 +100,12 @@ fn a_signal_from_elsewhere_to_the_parent_of_the_command_reaches_run() {
 
 #[test]
 fn only_terminating_signals_end_the_wait() {
-    for signal in [libc::SIGALRM, libc::SIGRTMIN() + 3].into_iter().filter(|it| forwarded().contains(it)) {
+    let terminating = [
+        libc::SIGALRM,
+        #[cfg(not(portable))]
+        (libc::SIGRTMIN() + 3),
+    ];
+    for signal in terminating {
         let server = Server::start();
         let mut holder = Wire::connect(&server.address(), b"");
         holder.acquire(0, 250, 1, "k");
