@@ -96,7 +96,7 @@ impl Drop for Process {
     }
 }
 
-#[cfg(target_os = "linux")]
+#[cfg(unix)]
 mod pause {
     use std::time::{Duration, Instant};
     use std::{fs, thread};
