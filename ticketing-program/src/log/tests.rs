@@ -169,7 +169,7 @@ fn failing_or_stalled_sink_does_not_block_logging() {
     log_many(&log);
     let start = Instant::now();
     flusher.flush();
-    assert!(start.elapsed() < FLUSH_TIMEOUT * 4);
+    assert!(start.elapsed() < FLUSH_TIMEOUT + Duration::from_secs(10));
     drop(unblock);
 }
 

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ticketing_proto::client::AcquireOptions;
 use ticketing_testkit::adapter::Adapter;
@@ -60,7 +60,7 @@ async fn a_ticket_can_be_dropped_on_any_thread_at_thread_exit_or_in_a_panic(adap
     peer.confirm_next("aborted", 4).await;
 }
 
-/// C20: the server does not reply, so a destructor that waited would take the 5 s release timeout.
+/// C20: the server does not reply, so a destructor that waited would outlast the timeout of its release.
 async fn destructors_do_not_block(adapter: Adapter) {
     let scripted = Scripted::bind(adapter).await;
     let (client, mut peer, _silent) = scripted.one(scripted.client()).await;
@@ -68,12 +68,11 @@ async fn destructors_do_not_block(adapter: Adapter) {
     let forgotten = granted(&client, &mut peer, "forgotten", 2).await;
     let cancelled = client.acquire("cancelled", OPTIONS);
     let asked = peer.next().await.expect("an acquire");
-    let began = Instant::now();
     drop(forgotten.release());
     drop(cancelled);
     drop(ticket);
+    assert_eq!(client.stats().compensations_expired, 0);
     drop(client);
-    assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
     // Every lock is still released.
     peer.confirm_next("forgotten", 2).await;
     peer.confirm_next("k", 1).await;

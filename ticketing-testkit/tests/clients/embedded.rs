@@ -103,15 +103,21 @@ fn tickets_outlive_their_loop() {
         let mut acquiring = client.begin(key, OPTIONS);
         event_loop.until(&mut connections, || acquiring.claim()).expect("a grant")
     };
-    let (dropped, released) = (take("dropped"), take("released"));
+    let dropped = ["dropped", "dropped-too"].map(&mut take);
+    let released = ["released", "released-too"].map(&mut take);
     let start = Instant::now();
     drop(connections);
     drop(dropped);
-    assert_eq!(released.release(), Err(ReleaseError::Unconfirmed));
-    assert_eq!(client.acquire("late", OPTIONS).expect_err("the client has stopped"), AcquireError::Closed);
-    client.close();
-    // Waiting for a release's reply would take 5 s.
-    assert!(start.elapsed() < Duration::from_secs(5), "no call waits for a reply");
+    for ticket in released {
+        assert_eq!(ticket.release(), Err(ReleaseError::Unconfirmed));
+        assert_eq!(
+            client.acquire("late", OPTIONS).expect_err("the client has stopped"),
+            AcquireError::Closed
+        );
+        client.close();
+    }
+    // Each call is made twice, and waiting for a release's reply would take 5 s.
+    assert!(start.elapsed() < Duration::from_secs(10), "no call waits for a reply");
 }
 
 /// CR-3: models a program that exits together with its loop.

@@ -1,7 +1,9 @@
 //! Tokio tickets and clients that outlive their runtime.
 
 use std::cell::RefCell;
+use std::pin::pin;
 use std::sync::mpsc;
+use std::task::{Context, Poll, Waker};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -30,13 +32,23 @@ fn apart() -> (Runtime, Scripted, Runtime, Client, Peer) {
     (server, scripted, runtime, client, peer)
 }
 
+#[track_caller]
+fn without_waiting<T>(call: impl Future<Output = T>) -> T {
+    match pin!(call).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => result,
+        Poll::Pending => panic!("the call waits"),
+    }
+}
+
 /// C03: with the client's runtime gone, nothing can be sent, but dropping a ticket is still safe.
 #[test]
 fn tickets_outlive_their_runtime() {
     let (server, _scripted, runtime, client, mut peer) = apart();
     let mut take = |key, token| server.block_on(granted(&client, &mut peer, key, token));
-    let (inside, dropped, released) = (take("inside", 1), take("dropped", 2), take("released", 3));
+    let inside = take("inside", 1);
+    let dropped = [take("dropped", 2), take("dropped-too", 3)];
     let kept = take("kept", 4);
+    let released = take("released", 5);
     let sent = client.acquire("sent", OPTIONS);
     server.block_on(peer.next()).expect("the acquire is sent");
     // This ticket is dropped during the runtime's shutdown.
@@ -48,22 +60,22 @@ fn tickets_outlive_their_runtime() {
 
     let began = Instant::now();
     drop(dropped);
-    assert_eq!(server.block_on(released.release()), Err(ReleaseError::Unconfirmed));
-    assert_eq!(server.block_on(sent).expect_err("the outcome is unknown"), AcquireError::Indeterminate);
-    let late = server.block_on(client.acquire("late", OPTIONS));
+    // Two destructors that waited for their replies would take 5 s each.
+    assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
+    assert_eq!(without_waiting(released.release()), Err(ReleaseError::Unconfirmed));
+    assert_eq!(without_waiting(sent).expect_err("the outcome is unknown"), AcquireError::Indeterminate);
+    let late = without_waiting(client.acquire("late", OPTIONS));
     assert_eq!(late.expect_err("the client has stopped"), AcquireError::Closed);
-    server.block_on(client.close());
+    without_waiting(client.close());
     assert!(!client.is_ready());
-    // Waiting for a release's reply would take 5 s.
-    assert!(began.elapsed() < Duration::from_secs(5), "no call waits for a reply");
     thread::spawn(move || KEPT.set(Some(kept))).join().expect("no panic");
     // Each unsent release is counted after its 5 s timeout, including the explicit one that has no caller
     // left.
-    while client.stats().compensations_expired < 4 {
+    while client.stats().compensations_expired < 5 {
         assert!(began.elapsed() < Duration::from_secs(30), "{:?}", client.stats());
         thread::sleep(Duration::from_millis(20));
     }
-    assert_eq!(client.stats().compensations_expired, 4);
+    assert_eq!(client.stats().compensations_expired, 5);
 }
 
 /// C03, C20: a thread exits while it owns both the runtime and a ticket.

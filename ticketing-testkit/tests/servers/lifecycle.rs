@@ -27,7 +27,7 @@ use ticketing_testkit::process::{self, Process};
 use ticketing_testkit::server::{Running, config, limited};
 
 on_each_adapter! {
-    ipv4_and_ipv6_can_be_bound_together_or_separately,
+    #[ignore = "needs IPv6"] ipv4_and_ipv6_can_be_bound_together_or_separately,
     a_port_can_be_reused_after_shutdown_but_not_shared,
     bind_rejects_an_invalid_configuration,
     three_thousand_concurrent_connects_are_all_served,
@@ -206,7 +206,7 @@ fn write_until_full(client: &mut Peer, bytes: &[u8]) {
 
 /// `TR-8`
 fn a_second_shutdown_closes_all_connections_immediately(adapter: Adapter) {
-    let tries = (0..3).map(|_| {
+    let shutdowns = (0..3).map(|_| {
         let server = Running::start(adapter);
         let mut stalled = server.peer();
         stalled.acquire(0, 250, 1, "hot");
@@ -217,8 +217,9 @@ fn a_second_shutdown_closes_all_connections_immediately(adapter: Adapter) {
         server.join().unwrap();
         start.elapsed()
     });
-    // With only the first call, the server would spend 5 s flushing unread output on every attempt.
-    assert!(tries.min() < Some(Duration::from_secs(5)));
+    // With only the first call, each server would spend 5 s flushing unread output.
+    let total: Duration = shutdowns.sum();
+    assert!(total < Duration::from_secs(15), "{total:?}");
 }
 
 /// `TR-8`
