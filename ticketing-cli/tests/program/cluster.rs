@@ -256,7 +256,8 @@ fn a_follower_shows_and_breaks_the_locks_of_the_leader() {
     assert_exit(&ask("locks break held --yes --token 1"), 75, "no longer holds the lock");
     assert_exit(&ask("locks break held --yes"), 0, "");
     assert!(stdout(&ask("locks recent")).contains(&token));
-    assert!(stdout(&ask("status")).contains(" 0 expired, 1 broken (leader)\n"));
+    // The status omits the figures of a leader that takes 2 s to report them.
+    eventually("the leader's totals", || stdout(&ask("status")).contains(" 0 expired, 1 broken (leader)\n"));
     let mut events = BufReader::new(TcpStream::connect(&endpoint).expect("connected"));
     events.get_mut().write_all(b"GET /api/events HTTP/1.0\r\nHost: localhost\r\n\r\n").expect("sent");
     let mut events = events

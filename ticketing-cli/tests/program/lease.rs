@@ -7,12 +7,12 @@ use std::process::Command;
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use nix::sys::prctl::set_child_subreaper;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 
 use crate::support::{
-    Evidence, Running, Server, Wire, alive, eventually, guard_of, pid, process_state, stderr, stop, ticketing,
+    Evidence, Reply, Running, Server, Wire, alive, eventually, guard_of, pid, process_state, stderr, stop,
+    ticketing,
 };
 
 /// Returns a script that ignores SIGTERM and writes a heartbeat every 10 ms.
@@ -83,7 +83,8 @@ fn lease_expiry_sends_sigterm_then_sigkill_and_exits_79() {
     let term = begun.elapsed().as_secs_f64();
     assert_eq!(run.code(), Some(79));
     let kill = begun.elapsed().as_secs_f64();
-    assert!((3.8..7.8).contains(&term) && kill >= 7.8, "TERM after {term} s, the end after {kill} s");
+    // The trap has run, so SIGTERM came before SIGKILL.
+    assert!(term >= 3.8 && kill >= 7.8, "TERM after {term} s, the end after {kill} s");
     assert_eq!(evidence.read("log"), "term\n", "once, although run and guard both watch");
     assert!(run.stderr().contains("the lease expired and the command was stopped"));
 }
@@ -394,12 +395,11 @@ fn descendants_in_the_group_end_with_the_lease_too() {
 fn the_lock_is_released_only_when_all_of_the_group_are_dead() {
     let server = Server::start();
     let evidence = Evidence::new();
-    // A process with a lot of memory is slow to exit. `tail` buffers all its input.
+    // A process with a lot of memory is slow to exit. `dd` fills its buffer before it writes a byte.
     let (up, hog) = (evidence.text("up"), evidence.text("hog"));
     let script = format!(
-        "{{ head -c 200000000 /dev/zero; echo up > '{up}'; sleep 60; }} | {{ \
-         sh -c 'echo $PPID > \"{hog}\"'; exec tail -c 200000000 > /dev/null; }} & \
-         while [ ! -e '{up}' ]; do sleep 0.01; done; exec sleep 60"
+        "sh -c 'echo $$ > \"{hog}\"; exec dd if=/dev/zero bs=200000000 count=1' | \
+         {{ head -c 1 > /dev/null; echo up > '{up}'; sleep 60; }} & exec sleep 60"
     );
     let mut run = Running::spawn(server.run(&["--lease", "100", "k", "--", "sh", "-c", &script]));
     evidence.line("up");
@@ -408,12 +408,12 @@ fn the_lock_is_released_only_when_all_of_the_group_are_dead() {
     waiter.acquire(60, 1, 1, "k");
     // Without its guard, `run` itself terminates the leftover processes.
     kill(guard_of(&run.0), Signal::SIGKILL).expect("the guard is there");
-    run.signal(Signal::SIGUSR1);
+    run.signal(Signal::SIGUSR2);
     assert_eq!(waiter.acquired("k").0, b'A');
     let state = process_state(hog);
     assert!(matches!(state, None | Some('Z' | 'X')), "{state:?} when the lock was free");
     // Only a subreaper inherits the command's status from a dead guard.
-    assert_eq!(run.code(), Some(if cfg!(portable) { 70 } else { 128 + Signal::SIGUSR1 as i32 }));
+    assert_eq!(run.code(), Some(if cfg!(portable) { 70 } else { 128 + Signal::SIGUSR2 as i32 }));
 }
 
 #[test]
@@ -456,22 +456,22 @@ fn a_server_suspended_past_a_lease_grants_the_waiter_immediately() {
     const LEASE: u8 = 6;
     let server = Server::start();
     let mut holder = Wire::connect(&server.address(), b"");
-    let before = Instant::now();
     holder.acquire(0, LEASE, 1, "k");
     let token = holder.acquired("k").1.expect("held");
+    holder.acquire(0, LEASE + 2, 2, "longer");
+    let longer = holder.acquired("longer").1.expect("held");
     let mut waiter = Wire::connect(&server.address(), b"");
     waiter.acquire(60, 60, 1, "k");
     // The sentinel's reply comes first, so the acquire is queued.
     waiter.acquire(0, 5, 2, "s");
     assert_eq!(waiter.acquired("s").0, b'A');
     stop(pid(&server.child));
-    let slept = Duration::from_secs(u64::from(LEASE) + 1);
-    sleep(slept);
+    sleep(Duration::from_secs(u64::from(LEASE) + 2));
     server.signal(Signal::SIGCONT);
     let next = waiter.acquired("k").1.expect("granted");
-    // If the server's clock had paused, the grant would be late by the length of the pause.
-    let elapsed = before.elapsed();
-    assert!(elapsed < Duration::from_secs(u64::from(LEASE)) + slept, "{elapsed:?}");
+    // If the server's clock had paused, this lease would outlast the grant by 2 s.
+    holder.release(longer, "longer");
+    assert_eq!(holder.released("longer"), b'N');
     assert!(next > token);
     holder.release(token, "k");
     assert_eq!(holder.released("k"), b'N', "the old hold has expired");
@@ -506,17 +506,57 @@ fn run_leaves_no_process_behind() {
     let mut run = Running::spawn(server.run(&["k", "--", "sh", "-c", &script]));
     evidence.line("up");
     let guard = guard_of(&run.0);
-    let told = Instant::now();
-    // Adopt anything that `run` fails to reap and leave it a zombie, as PID 1 of many containers does.
-    set_child_subreaper(true).expect("Linux");
     run.signal(Signal::SIGTERM);
     assert_eq!(run.code(), Some(143));
-    set_child_subreaper(false).expect("Linux");
-    // `run` waits at most one second for the guard.
-    let is_gone = !alive("__guard").iter().any(|(pid, _)| *pid == guard);
-    assert!(is_gone || told.elapsed() >= Duration::from_secs(1));
-    let is_reaped = process_state(guard) != Some('Z');
-    assert!(is_reaped || told.elapsed() >= Duration::from_secs(1), "a guard that is dead and never reaped");
+    eventually("the guard exits", || matches!(process_state(guard), None | Some('Z')));
+}
+
+#[test]
+fn run_waits_a_second_for_its_guard_to_exit() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = listener.local_addr().expect("an address").to_string();
+    let mut run = Running::spawn_piped(ticketing("run").args(["-s", &address, "-w", "60", "k", "true"]));
+    let (mut server, owner) = Wire::accept_acquire_of_k(&listener);
+    let guard = guard_of(&run.0);
+    server.grant_k(7, owner);
+    let token = server.read_release_of_k();
+    stop(guard);
+    let confirmed = Instant::now();
+    server.peer.send_reply(&Reply::Released { token, key: b"k".to_vec() });
+    let code = run.code();
+    let waited = confirmed.elapsed();
+    // The kernel may have resumed the orphan already.
+    _ = kill(guard, Signal::SIGCONT);
+    assert_eq!(code, Some(0));
+    assert!(waited >= Duration::from_secs(1), "{waited:?}");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn run_reaps_its_guard() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = listener.local_addr().expect("an address").to_string();
+    let evidence = Evidence::new();
+    let [run_file, guard_file] = ["run", "guard"].map(|name| evidence.text(name));
+    // Like PID 1 of many containers, `sleep` adopts orphans and never reaps them.
+    let mut init = ticketing_testkit::cluster::isolated_command("sh".as_ref());
+    init.args(["-c", &format!("\"$0\" \"$@\" & echo $! > '{run_file}'; exec sleep 600")]);
+    init.arg(crate::support::program()).args(["run", "-s", &address, "-w", "60", "k", "sh", "-c"]);
+    init.arg(format!("echo $PPID > '{guard_file}'"));
+    // SAFETY: `prctl` is async-signal-safe.
+    unsafe { init.pre_exec(|| Ok(nix::sys::prctl::set_child_subreaper(true)?)) };
+    let _init = Running::spawn(init);
+    let (mut server, owner) = Wire::accept_acquire_of_k(&listener);
+    server.grant_k(7, owner);
+    let token = server.read_release_of_k();
+    let [run, guard] =
+        ["run", "guard"].map(|name| Pid::from_raw(evidence.line(name).parse().expect("a pid")));
+    // A guard that is already dead cannot outlast the time for which `run` waits.
+    kill(guard, Signal::SIGKILL).expect("the guard exists");
+    eventually("the guard exits", || process_state(guard) == Some('Z'));
+    server.peer.send_reply(&Reply::Released { token, key: b"k".to_vec() });
+    eventually("run exits", || process_state(run) == Some('Z'));
+    assert_eq!(process_state(guard), None);
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! The exit codes, messages and reports of `ticketing run`.
 
-use std::io::Write as _;
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
@@ -10,7 +9,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use ticketing_conformance::wire::Message as _;
 
 use crate::support::{
     Evidence, Reply, Running, Server, Wire, eventually, forked, guard_of, reset_signals, stderr, stdout,
@@ -74,31 +72,52 @@ fn no_wait_gives_up_on_a_silent_server_after_5_s() {
     let (listener, address) = listen();
     let mut command = ticketing("run");
     command.args(["--server", &address, "-n", "k", "--", "true"]);
+    let start = Instant::now();
     let mut run = Running::spawn(command);
     let (_server, _) = Wire::accept_acquire_of_k(&listener);
-    let start = Instant::now();
     assert_eq!(run.code(), Some(76));
-    assert!(start.elapsed() < Duration::from_secs(10), "{:?}", start.elapsed());
+    assert!((5..15).contains(&start.elapsed().as_secs()), "{:?}", start.elapsed());
+}
+
+/// Starts `run` with a wait of 3 s, and suspends it so that it reads its grant `late` after the wait.
+fn grant_late(listener: &TcpListener, late: Duration) -> (Running, Wire) {
+    let address = listener.local_addr().expect("an address").to_string();
+    let run = Running::spawn_piped(ticketing("run").args(["-s", &address, "-w", "3", "k", "--", "true"]));
+    let (mut server, owner) = Wire::accept_acquire_of_k(listener);
+    run.stop();
+    server.grant_k(7, owner);
+    thread::sleep(Duration::from_secs(3) + late);
+    run.signal(Signal::SIGCONT);
+    (run, server)
+}
+
+#[test]
+fn the_release_of_a_late_grant_is_resent_within_5_s_after_the_wait() {
+    let (listener, _) = listen();
+    let (mut run, mut server) = grant_late(&listener, Duration::ZERO);
+    assert_eq!(server.read_release_of_k(), 7);
+    drop(server);
+    assert_eq!(Wire::accept_release_of_k(&listener), 7);
+    assert_eq!(run.code(), Some(76));
 }
 
 #[test]
 fn run_exits_5_s_after_the_wait_even_if_a_late_grant_cannot_be_released() {
-    let ends_in_time = || {
-        let (listener, address) = listen();
-        let mut command = ticketing("run");
-        command.args(["--server", &address, "-w", "3", "k", "--", "true"]);
-        let start = Instant::now();
-        let mut run = Running::spawn(command);
-        let (mut server, owner) = Wire::accept_acquire_of_k(&listener);
-        thread::sleep(Duration::from_millis(5500));
-        let grant = Reply::Acquired { token: 7, owner, key: b"k".to_vec() }.encode();
-        let is_released = server.peer.stream.write_all(&grant).is_ok() && server.peer.request().is_some();
-        assert_eq!(run.code(), Some(76));
-        // Waiting the full 5 s for the release would take 10.5 s in total.
-        is_released && start.elapsed() < Duration::from_millis(10_200)
-    };
-    // Retry, because a 2 s pause on a busy machine invalidates an attempt.
-    assert!((0..4).any(|_| ends_in_time()));
+    let (listener, _) = listen();
+    let (mut run, mut server) = grant_late(&listener, Duration::from_secs(5));
+    // `run` may exit before it sends the release.
+    server.peer.request();
+    drop(server);
+    let mut resent = 0;
+    eventually("run exits", || {
+        if Wire::try_greet(&listener).is_some_and(|mut next| next.peer.request().is_some()) {
+            resent += 1;
+        }
+        // Each of its two connections may complete a handshake before `run` polls its expired timer.
+        assert!(resent <= 2, "run is still trying to release the grant");
+        run.has_ended()
+    });
+    assert_eq!(run.code(), Some(76));
 }
 
 #[test]

@@ -1,18 +1,17 @@
 //! Helpers that start and inspect processes, and a raw protocol peer.
 
-use std::ffi::c_int;
-use std::fs;
+use std::ffi::{OsString, c_int};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::{Arc, Once};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{env, fs, thread};
 
 use nix::sys::signal::{SigHandler, Signal, kill, signal};
-use nix::unistd::Pid;
+use nix::unistd::{AccessFlags, Pid, access};
 use tempfile::TempDir;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_testkit::cluster::isolated_command;
@@ -26,9 +25,17 @@ pub(crate) fn program() -> &'static Path {
 /// Returns a `ticketing` command that inherits no `TICKETING_*` variables.
 pub(crate) fn ticketing(subcommand: &str) -> Command {
     let mut command = isolated_command(program());
-    command.arg(subcommand).stdin(Stdio::null());
+    command.arg(subcommand).stdin(Stdio::null()).env("PATH", searchable_path());
     reset_signals();
     command
+}
+
+/// Returns `PATH` without the directories that this user may not search, such as root's after `su`. They turn
+/// "not found" into "permission denied".
+fn searchable_path() -> OsString {
+    let path = env::var_os("PATH").expect("PATH is set");
+    let searchable = env::split_paths(&path).filter(|directory| access(directory, AccessFlags::X_OK).is_ok());
+    env::join_paths(searchable).expect("no directory contains a separator")
 }
 
 /// Makes children start with the default actions for SIGINT, SIGQUIT and SIGHUP. Tests that run in the
@@ -216,12 +223,29 @@ pub(crate) fn pid(child: &Child) -> Pid {
 }
 
 /// Polls until the condition holds. Panics on timeout.
-pub(crate) fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
+#[track_caller]
+pub(crate) fn eventually(what: &str, condition: impl FnMut() -> bool) {
+    eventually_within(TEST_TIMEOUT, what, condition);
+}
+
+#[track_caller]
+pub(crate) fn eventually_within(limit: Duration, what: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
     while !condition() {
-        assert!(start.elapsed() < TEST_TIMEOUT, "timed out waiting for: {what}");
-        thread::sleep(Duration::from_millis(10));
+        assert!(start.elapsed() < limit, "timed out waiting for: {what}");
+        // Many conditions start a process or scan `/proc`, so a long wait polls less often.
+        thread::sleep((start.elapsed() / 8).clamp(Duration::from_millis(10), Duration::from_millis(200)));
     }
+}
+
+/// Checks each case on its own thread, so that their waits overlap.
+pub(crate) fn concurrently<T: Send>(cases: impl IntoIterator<Item = T>, check: impl Fn(T) + Sync) {
+    let check = &check;
+    thread::scope(|scope| {
+        for case in cases {
+            scope.spawn(move || check(case));
+        }
+    });
 }
 
 pub(crate) fn stdout(output: &Output) -> String {
@@ -352,17 +376,22 @@ impl Wire {
 
     /// Accepts a client and performs the server's side of the handshake.
     pub(crate) fn greet(listener: &TcpListener) -> Self {
-        listener.set_nonblocking(true).expect("a socket");
-        let mut accepted = None;
+        let mut greeted = None;
         eventually("a peer", || {
-            accepted = listener.accept().ok();
-            accepted.is_some()
+            greeted = Self::try_greet(listener);
+            greeted.is_some()
         });
-        let mut peer = Peer::from_stream(accepted.expect("checked above").0);
+        greeted.expect("checked above")
+    }
+
+    /// Like [`greet`](Self::greet), but returns `None` if no client has connected.
+    pub(crate) fn try_greet(listener: &TcpListener) -> Option<Self> {
+        listener.set_nonblocking(true).expect("a socket");
+        let mut peer = Peer::from_stream(listener.accept().ok()?.0);
         peer.send_challenge();
         // Skip the response, which is missing if the client has closed the connection.
         peer.line();
-        Self { peer }
+        Some(Self { peer })
     }
 
     /// Sends a grant of `k`.

@@ -385,15 +385,16 @@ fn pending_tls_handshakes_do_not_delay_shutdown() {
     let tls = TlsFixture::new();
     tls.write(&tls.authority.identity(&["127.0.0.1"]));
     let mut server = tls.serve(&[]);
+    let began = Instant::now();
     let silent: Vec<_> = (0..10).map(|_| Wire::silent(&server.address())).collect();
     let mut half = Wire::silent(&server.address());
     half.peer.send(b"\x16\x03\x01\x02\x00\x01");
     // A successful ping shows that the earlier connections have been accepted.
     assert_eq!(tls.ping(&server.address(), &[]).status.code(), Some(0));
-    let began = Instant::now();
     server.signal(Signal::SIGTERM);
     assert_eq!(server.child.wait().expect("it ends").code(), Some(0));
-    assert!(began.elapsed() < Duration::from_secs(8), "{:?}", began.elapsed());
+    // The handshakes would time out 10 s after they began.
+    assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
     drop((silent, half));
 }
 
