@@ -10,7 +10,8 @@ use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 
 use crate::support::{
-    Evidence, Running, Server, Wire, eventually, guard_of, pid, process_state, reset_signals, stop,
+    Evidence, Running, Server, Wire, concurrently, eventually, guard_of, pid, process_state, reset_signals,
+    stop,
 };
 
 /// Runs as long as the test's directory exists. `$1` names the worker, and `$2` is its trap for SIGTERM.
@@ -172,16 +173,19 @@ fn max_hold_stops_all_descendants() {
 
 #[test]
 fn lease_expiry_stops_all_descendants_without_either_supervisor() {
-    let mut jobs = [(); 4].map(|()| Job::start(&["--lease", "12"]));
-    let [_, frozen_run, frozen_guard, killed_guard] = &jobs;
-    frozen_run.run.stop();
-    stop(frozen_guard.guard());
-    kill(killed_guard.guard(), Signal::SIGKILL).expect("the guard exists");
-    for job in &mut jobs {
+    let faults: [fn(&Job); 4] = [
+        |_| (),
+        |job| job.run.stop(),
+        |job| stop(job.guard()),
+        |job| kill(job.guard(), Signal::SIGKILL).expect("the guard exists"),
+    ];
+    concurrently(faults, |fault| {
+        let mut job = Job::start(&["--lease", "12"]);
+        fault(&job);
         eventually("the work stops", || !job.is_working());
         job.run.signal(Signal::SIGCONT);
         job.assert_exits(79);
-    }
+    });
 }
 
 #[test]
@@ -221,16 +225,19 @@ fn a_failed_command_leaves_nothing_after_its_guard_was_killed_or_stopped() {
 /// interval is short, hence the repetition.
 #[test]
 fn a_command_that_fails_while_its_guard_exits_leaves_nothing() {
-    let server = Server::start();
-    for _ in 0..50 {
-        let evidence = Evidence::new();
-        let script = "setsid sh -c 'echo up > up; exec sleep 60' & read line; exit 3";
-        let mut run = start_script(&server, &evidence, &[], script);
-        kill(guard_of(&run.0), Signal::SIGKILL).expect("the guard exists");
-        drop(run.0.stdin.take());
-        assert_eq!(run.code(), Some(3));
-        assert!(!is_working(&evidence), "the work outlived `run`");
-    }
+    // Each round takes the 2 s for which leftover processes may finish by themselves.
+    concurrently(0..5, |_| {
+        let server = Server::start();
+        for _ in 0..10 {
+            let evidence = Evidence::new();
+            let script = "setsid sh -c 'echo up > up; exec sleep 60' & read line; exit 3";
+            let mut run = start_script(&server, &evidence, &[], script);
+            kill(guard_of(&run.0), Signal::SIGKILL).expect("the guard exists");
+            drop(run.0.stdin.take());
+            assert_eq!(run.code(), Some(3));
+            assert!(!is_working(&evidence), "the work outlived `run`");
+        }
+    });
 }
 
 #[test]

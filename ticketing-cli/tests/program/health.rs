@@ -4,11 +4,14 @@ use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::{Command, Output};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use nix::fcntl::{OFlag, open};
 use nix::sys::signal::Signal;
 use nix::sys::stat::Mode;
+use serde_json::json;
 use ticketing_proto::server::{Credential, Credentials};
 use ticketing_testkit::peer::{Received, Reply};
 use ticketing_testkit::port::Port;
@@ -16,8 +19,9 @@ use ticketing_testkit::port::Port;
 use crate::cluster::Cluster;
 use crate::credentials::{NEW, OLD, reload, scoped};
 use crate::input::assert_exit;
+use crate::members::is_healthy;
 use crate::operate::AdminServer;
-use crate::support::{Evidence, Server, Wire, eventually, stdout, ticketing};
+use crate::support::{Evidence, Server, Wire, eventually, eventually_within, stdout, ticketing};
 
 const RANDOM: &str = "3f9c2a7be1d04c58a6b7f0e2d9c81a45";
 
@@ -25,6 +29,7 @@ const RANDOM: &str = "3f9c2a7be1d04c58a6b7f0e2d9c81a45";
 struct Fixture {
     cluster: Cluster,
     http: [Port; 3],
+    entries: AtomicU64,
 }
 
 impl Fixture {
@@ -44,14 +49,18 @@ impl Fixture {
     }
 
     fn configured(config: impl Fn(&Evidence, usize) -> String) -> Self {
-        let mut fixture = Self { cluster: Cluster::empty(3), http: [(); 3].map(|()| Port::reserve()) };
+        let mut fixture = Self {
+            cluster: Cluster::empty(3),
+            http: [(); 3].map(|()| Port::reserve()),
+            entries: AtomicU64::new(1),
+        };
         for id in 1..=3 {
             let files = &fixture.cluster.evidence;
             files.write(&format!("{id}.toml"), config(files, id));
             let node = fixture.spawn(id);
             fixture.cluster.nodes.push(Some(node));
         }
-        eventually("a healthy cluster", || fixture.status().status.success());
+        eventually("a healthy cluster", || is_healthy(&fixture.status()));
         fixture
     }
 
@@ -63,11 +72,26 @@ impl Fixture {
         Server::spawn(command)
     }
 
+    /// Runs `cluster status`, which waits up to 5 s for a new log entry. An idle leader appends one only every 2 s.
     fn status(&self) -> Output {
-        ticketing("cluster")
-            .args(["status", "--admin", &self.cluster.endpoint(1)])
-            .output()
-            .expect("it starts")
+        let mut command = ticketing("cluster");
+        command.args(["status", "--admin", &self.cluster.endpoint(1)]);
+        thread::scope(|scope| {
+            let status = scope.spawn(|| command.output().expect("it starts"));
+            while !status.is_finished() {
+                self.append_entry();
+                thread::sleep(Duration::from_millis(100));
+            }
+            status.join().expect("no panic")
+        })
+    }
+
+    /// Raises a checkpoint through the admin API. A client's write would count as a use of its credential.
+    fn append_entry(&self) {
+        let number = self.entries.fetch_add(1, Ordering::Relaxed);
+        let body = json!({"checkpoints": [{"key": "entries", "number": number}]}).to_string();
+        let headers = format!("Content-Type: application/json\r\nContent-Length: {}\r\n", body.len());
+        request(&self.cluster.endpoint(1), "POST /api/checkpoints/import", &headers, &body);
     }
 
     #[track_caller]
@@ -89,13 +113,14 @@ impl Fixture {
     }
 
     fn metrics(&self, id: usize) -> String {
-        request(&self.cluster.endpoint(id), "GET /metrics", "")
+        request(&self.cluster.endpoint(id), "GET /metrics", "", "")
     }
 }
 
-fn request(address: &str, line: &str, headers: &str) -> String {
+fn request(address: &str, line: &str, headers: &str, body: &str) -> String {
     let mut stream = TcpStream::connect(address).expect("it listens");
-    write!(stream, "{line} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n{headers}\r\n").expect("sent");
+    write!(stream, "{line} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n{headers}\r\n{body}")
+        .expect("sent");
     let mut response = String::new();
     stream.read_to_string(&mut response).expect("a response");
     response
@@ -140,7 +165,7 @@ fn a_client_that_has_left_counts_until_the_rotation_is_complete() {
     let secret = fixture.cluster.evidence.write("secret", OLD);
     assert_exit(&fixture.cluster.ask("run", &["--secret-file", &secret, "job", "--", "true"]), 0, "");
     let gateway = fixture.http[leader - 1].address().to_string();
-    request(&gateway, "POST /v1/watch", &format!("Authorization: Bearer {RANDOM}\r\n"));
+    request(&gateway, "POST /v1/watch", &format!("Authorization: Bearer {RANDOM}\r\n"), "");
 
     let rotated = format!("ci {NEW} *\n");
     fixture.reload(first, &rotated, "credentials reloaded");
@@ -268,7 +293,8 @@ fn a_rejected_reload_or_files_that_would_not_start_a_node_fail_the_status() {
     eventually("the fault", || stdout(&fixture.status()).contains(fault));
 
     files.write("2/snapshot", "junk");
-    eventually("the damage", || {
+    // A node repeats this check after 100 times its duration, which includes any time spent preempted.
+    eventually_within(Duration::from_secs(300), "the damage", || {
         stdout(&fixture.status()).contains("! Node 2 would not return from a restart")
     });
 }

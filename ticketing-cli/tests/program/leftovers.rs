@@ -6,7 +6,9 @@ use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 
 use crate::input::assert_exit;
-use crate::support::{Evidence, Running, Server, Wire, eventually, process_state, program, reset_signals};
+use crate::support::{
+    Evidence, Running, Server, Wire, concurrently, eventually, process_state, program, reset_signals,
+};
 
 /// Logs the signals that it gets, and exits when the test says so. It forks nothing, which a signal could kill.
 pub(crate) const TOOL: &str = r#"
@@ -122,7 +124,7 @@ fn one_supervisor_alone_sends_no_second_sigterm() {
 
 #[test]
 fn an_expiring_lease_sends_one_sigterm_and_ends_the_clean_up() {
-    for signal in [None, Some(Signal::SIGTERM)] {
+    concurrently([None, Some(Signal::SIGTERM)], |signal| {
         let grace: &[&str] = if signal.is_some() { &[] } else { &["--grace", "6"] };
         let mut stop = Stop::start(&[&["--lease", "14"], grace].concat(), SCRIPT);
         signal.inspect(|&signal| stop.run.signal(signal));
@@ -130,7 +132,7 @@ fn an_expiring_lease_sends_one_sigterm_and_ends_the_clean_up() {
         assert!(!stop.is_alive("tool"));
         assert_eq!(stop.evidence.read("signals"), "TERM\n");
         assert_eq!(stop.run.code(), Some(if signal.is_some() { 143 } else { 79 }));
-    }
+    });
 }
 
 #[test]

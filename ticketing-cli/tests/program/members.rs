@@ -11,10 +11,19 @@ use serde_json::Value;
 use ticketing_tokio::{AcquireOptions, ClientBuilder};
 
 use crate::cluster::Cluster;
+use crate::serve::single_node;
 use crate::support::{Running, Server, Wire, eventually, stderr, stdout, ticketing};
 
 /// Far longer than an election, even on a busy machine.
 const WAIT: Duration = Duration::from_secs(60);
+
+/// Returns whether `cluster status` succeeded. Otherwise prints its findings, which explain a timeout.
+pub(crate) fn is_healthy(status: &Output) -> bool {
+    if !status.status.success() {
+        eprintln!("{}{}", stdout(status), stderr(status));
+    }
+    status.status.success()
+}
 
 impl Cluster {
     /// Runs `ticketing cluster` against node `by`.
@@ -39,7 +48,7 @@ impl Cluster {
 
     /// Waits until the cluster is healthy, and returns the Raft term.
     pub(crate) fn wait_until_healthy(&self, by: usize) -> u64 {
-        eventually("the cluster is healthy", || self.operate(by, &["status"]).status.success());
+        eventually("the cluster is healthy", || is_healthy(&self.operate(by, &["status"])));
         let status = self.operate(by, &["status", "--json"]);
         let status: Value = serde_json::from_str(&stdout(&status)).expect("JSON");
         status["term"].as_u64().expect("a number")
@@ -277,7 +286,7 @@ fn status_says_which_nodes_a_new_cluster_is_waiting_for() {
 
 #[test]
 fn adding_a_node_by_another_port_names_the_mistake() {
-    let cluster = Cluster::empty(1);
+    let cluster = single_node();
     let _node = cluster.node(1);
     cluster.acquire("ready");
     for port in [cluster.address(1), cluster.endpoint(1)] {

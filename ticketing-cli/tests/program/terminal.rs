@@ -188,10 +188,13 @@ fn hang_up(session: &mut Session) {
 #[test]
 #[cfg(not(portable))]
 fn a_command_that_the_terminal_interrupts_leaves_no_daemon_even_if_it_exits_0() {
-    for key in ["\x03", "\x1c"] {
-        assert!(!daemon_survives(":", |session, _| session.type_in(key)), "{key:?}");
-    }
-    assert!(!daemon_survives(":", |session, _| hang_up(session)));
+    crate::support::concurrently([Some("\x03"), Some("\x1c"), None], |key| {
+        let end = |session: &mut Session, _: &Evidence| match key {
+            Some(key) => session.type_in(key),
+            None => hang_up(session),
+        };
+        assert!(!daemon_survives(":", end), "{key:?}");
+    });
 }
 
 #[test]
