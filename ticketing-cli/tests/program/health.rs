@@ -60,7 +60,7 @@ impl Fixture {
             let node = fixture.spawn(id);
             fixture.cluster.nodes.push(Some(node));
         }
-        eventually("a healthy cluster", || is_healthy(&fixture.status()));
+        eventually("a healthy cluster", || is_healthy(&fixture.status_with_writes()));
         fixture
     }
 
@@ -72,12 +72,17 @@ impl Fixture {
         Server::spawn(command)
     }
 
-    /// Runs `cluster status`, which waits up to 5 s for a new log entry. An idle leader appends one only every 2 s.
     fn status(&self) -> Output {
-        let mut command = ticketing("cluster");
-        command.args(["status", "--admin", &self.cluster.endpoint(1)]);
+        ticketing("cluster")
+            .args(["status", "--admin", &self.cluster.endpoint(1)])
+            .output()
+            .expect("it starts")
+    }
+
+    /// Without a fault, `cluster status` waits up to 5 s for a new log entry. An idle leader appends one only every 2 s.
+    fn status_with_writes(&self) -> Output {
         thread::scope(|scope| {
-            let status = scope.spawn(|| command.output().expect("it starts"));
+            let status = scope.spawn(|| self.status());
             while !status.is_finished() {
                 self.append_entry();
                 thread::sleep(Duration::from_millis(100));
@@ -96,7 +101,7 @@ impl Fixture {
 
     #[track_caller]
     fn assert_status(&self, code: i32, text: &str) -> String {
-        let output = self.status();
+        let output = if code == 0 { self.status_with_writes() } else { self.status() };
         assert!(output.status.code() == Some(code) && stdout(&output).contains(text), "{output:?}");
         stdout(&output)
     }
@@ -174,7 +179,7 @@ fn a_client_that_has_left_counts_until_the_rotation_is_complete() {
     for id in (1..=3).filter(|&id| id != first) {
         fixture.reload(id, &rotated, "credentials reloaded");
     }
-    eventually("no fault", || fixture.status().status.success());
+    eventually("no fault", || is_healthy(&fixture.status_with_writes()));
 }
 
 #[test]
@@ -218,7 +223,7 @@ fn an_open_cluster_gets_a_secret_one_node_at_a_time() {
         fixture.cluster.nodes[id - 1] = None;
         fixture.cluster.nodes[id - 1] = Some(fixture.spawn(id));
     }
-    eventually("no fault", || fixture.status().status.success());
+    eventually("no fault", || is_healthy(&fixture.status_with_writes()));
     run(&fixture);
 }
 
