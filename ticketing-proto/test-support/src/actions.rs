@@ -207,9 +207,7 @@ fn run_with(mut storage: Storage, limits: Limits, actions: Vec<Action>) {
         }
     }
     let usage = server.hub().usage();
-    assert_eq!((usage.waiters.used, server.hub().unauthenticated()), (0, 0));
-    // A server that has drained stores its holds, and no longer the lease for which a grant waits.
-    assert!(usage.acquires.used == 0 || (is_durable && server.hub().is_shutting_down()), "{usage:?}");
+    assert_eq!((usage.acquires.used, usage.waiters.used, server.hub().unauthenticated()), (0, 0, 0));
     assert!(server.is_drained());
     for _ in 0..400 {
         now = now + Duration::from_secs(1);

@@ -105,16 +105,17 @@ impl Storage {
         }
     }
 
-    /// Saves the holds of a drained server, and then their leases, as a host that stores parts does. A snapshot
-    /// gets both through `Hub::poll_store`.
+    /// Saves the holds of a drained server, and then their leases, as a host that stores parts does. With
+    /// `Failed` the holds are lost, and with `FailedButStored` the leases. A snapshot gets both through
+    /// `Hub::poll_store`.
     pub fn close(&mut self, now: Instant, hub: &Hub, outcome: Outcome) {
         let Self::Parts(parts) = self else { return };
         let left = hub.locks().left(now);
         if outcome != Outcome::Failed {
             parts.holds = left.holds;
         }
-        if outcome == Outcome::Durable {
-            parts.write_leases(left.longest, outcome);
+        if outcome != Outcome::FailedButStored {
+            parts.write_leases(left.longest, Outcome::Durable);
         }
     }
 }

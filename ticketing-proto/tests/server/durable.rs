@@ -174,6 +174,23 @@ fn a_clean_shutdown_keeps_holds_and_checkpoints_for_one_run() {
 }
 
 #[test]
+fn a_clean_shutdown_does_not_save_an_undelivered_grant() {
+    let (mut rig, id) = restore(Stored::Nothing);
+    let mut disk = rig.store();
+    assert_eq!(rig.call(id, &acquire(1, 1, "k")), "", "the lease is not stored yet");
+    rig.drain(id);
+    while let Some(store) = rig.poll_store() {
+        disk = store.bytes().to_vec();
+        rig.stored(store, StoreResult::Durable);
+    }
+    assert_eq!(rig.server.hub().usage().acquires.used, 0);
+    let (mut rig, _) = restore(Stored::Snapshot(&disk));
+    rig.store();
+    assert_eq!(rig.readiness(), Ok(()));
+    assert_eq!(rig.server.hub().usage().keys.used, 0);
+}
+
+#[test]
 fn holds_are_restored_beyond_the_admission_limits() {
     let (mut rig, id, _) = holding();
     for request in 2..=20 {
