@@ -70,6 +70,8 @@ pub struct Budget {
     pub socket: i16,
     /// The same for HTTP, less the part of its buffers that takes no memory.
     pub http_socket: i16,
+    /// How many times as much memory a checkpoint takes as on a standalone server.
+    pub checkpoint_cost: usize,
     /// Describes the bound on the memory, for messages.
     pub cause: String,
     /// The kinds that have an explicit limit.
@@ -139,9 +141,12 @@ impl Gate {
         }
     }
 
-    /// Checkpoints may take half of the budget. Their store, or a leader's replica, has a second copy.
+    /// Checkpoints may take half of the budget. A standalone server's store has a second copy.
     fn max_checkpoints_size(&self) -> usize {
-        if self.budget.exempt.contains(&Work::Checkpoint) { usize::MAX } else { self.budget.bytes / 4 }
+        if self.budget.exempt.contains(&Work::Checkpoint) {
+            return usize::MAX;
+        }
+        self.budget.bytes / 4 / self.budget.checkpoint_cost
     }
 
     fn has_room(&self, work: Work, used: usize, now: impl FnOnce() -> Instant) -> bool {
@@ -214,6 +219,7 @@ mod tests {
             bytes: 1000,
             socket: 0,
             http_socket: 0,
+            checkpoint_cost: 1,
             cause,
             exempt: exempt.to_vec(),
             trim: || {},

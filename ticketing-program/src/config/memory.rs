@@ -38,7 +38,7 @@ impl Settings {
     /// The program must use [`CountingAllocator`], and call this before it starts a thread.
     ///
     /// `stacks` is the size of the caller's thread stacks beyond those of `ticketing-mio`, `copies` is the number of
-    /// times that it stores each finished id, and `http` is its HTTP API if that is enabled.
+    /// times that it stores its state, and `http` is its HTTP API if that is enabled.
     #[doc(hidden)]
     #[expect(clippy::needless_pass_by_value, reason = "the signature is released")]
     pub fn fit_to_memory(&mut self, stacks: u64, copies: u64, http: Option<&mut HttpSettings>) {
@@ -47,7 +47,7 @@ impl Settings {
         if bounds.iter().any(|memory| memory.socket.is_none()) {
             allocator::use_one_arena();
         }
-        let budget = self.budget(memory, http.as_deref());
+        let budget = self.budget(memory, copies, http.as_deref());
         self.credentials.extra_settings.memory_note = Some(note(&budget));
         let items = |each: u64| (memory.reported / each).max(1) as u32;
         let footprint = &mut self.credentials.extra_settings.footprint;
@@ -65,7 +65,7 @@ impl Settings {
         self.credentials.extra_settings.footprint
     }
 
-    fn budget(&self, memory: Memory, http: Option<&HttpSettings>) -> Budget {
+    fn budget(&self, memory: Memory, copies: u64, http: Option<&HttpSettings>) -> Budget {
         let given =
             LIMITS.into_iter().filter(|(_, name)| self.credentials.extra_settings.given.contains(name));
         let mut exempt = Vec::from_iter(given.map(|(work, _)| work));
@@ -76,6 +76,7 @@ impl Settings {
             bytes: memory.usable as usize,
             socket: memory.socket.unwrap_or(0),
             http_socket: memory.socket.map_or(0, |socket| socket - UNTOUCHED_HTTP),
+            checkpoint_cost: copies as usize,
             cause: format!("{} is {} MiB", memory.source, memory.reported >> 20),
             exempt,
             trim: allocator::trim,
@@ -101,9 +102,9 @@ mod tests {
             let mut arguments = Source::default();
             arguments.add(ServerOption::find(name).expect("an option"), "10000", name);
             let settings = resolve(&arguments, |_| None, &Source::default()).expect("valid");
-            assert_eq!(settings.budget(memory, Some(&HttpSettings::default())).exempt, [work]);
+            assert_eq!(settings.budget(memory, 1, Some(&HttpSettings::default())).exempt, [work]);
         }
         let http = HttpSettings { is_limit_given: true, ..HttpSettings::default() };
-        assert_eq!(Settings::default().budget(memory, Some(&http)).exempt, [Work::HttpConnection]);
+        assert_eq!(Settings::default().budget(memory, 1, Some(&http)).exempt, [Work::HttpConnection]);
     }
 }

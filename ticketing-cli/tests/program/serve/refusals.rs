@@ -6,6 +6,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use serde_json::json;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_testkit::peer::{Peer, Received, Reply};
 
@@ -131,4 +132,26 @@ fn a_small_node_survives_the_expiry_of_a_flood() {
         let status = ticketing("status").args(["--admin", &cluster.endpoint(1)]).output().expect("it starts");
         stdout(&status).contains(", ready\n") && stdout(&status).contains("locks        0 of")
     });
+}
+
+#[test]
+#[ignore = "imports about 25,000 checkpoints: .ci/full slow-tests"]
+fn checkpoints_leave_room_for_locks_on_a_small_node() {
+    let cluster = single_node();
+    let server = Server::spawn(limited(128, cluster.command(1).arg("--log-level=error")));
+    eventually("a renewable lock", || server.run_to_end(&["--renew", "k", "--", "true"]).status.success());
+    let import = |page: u64| {
+        let entry = |number| json!({"key": format!("{number:0128}"), "number": 1, "time": 1, "label": "x".repeat(100)});
+        let checkpoints = Vec::from_iter((page * 200..).take(200).map(entry));
+        let file = cluster.evidence.write("page", json!({"checkpoints": checkpoints}).to_string());
+        let mut command = ticketing("checkpoints");
+        command.args(["import", "--admin", &cluster.endpoint(1), &file]).output().expect("it starts")
+    };
+    let refusal = (0..).map(import).find(|output| !output.status.success()).expect("an endless sequence");
+    assert_exit(&refusal, 75, "memory");
+
+    let mut client = Frames::extended(server.address().parse().expect("an address"), "");
+    for request in 1..=1000_u128 {
+        assert_eq!(client.acquire(&request.to_be_bytes(), 0, "", &[&request.to_string()]).0, b'A');
+    }
 }
