@@ -38,6 +38,11 @@ impl<J: Journal> Table<J> {
         self.bound.to_persist()
     }
 
+    /// Returns whether a reply is withheld until a longer lease is persisted.
+    pub(crate) fn awaits_lease_write(&self) -> bool {
+        self.bound.withheld_len() > 0
+    }
+
     /// Reports that `longest` was durably persisted.
     #[doc(hidden)]
     pub fn handle_recorded(&mut self, now: Instant, longest: Duration) {

@@ -212,6 +212,8 @@ impl Lane {
 
 impl Snapshots {
     fn poll(&mut self, now: Instant, table: &mut Table, is_drained: bool) -> Option<Store> {
+        // A withheld grant is revoked when its write ends, and must not be saved as a hold (`OP-7`).
+        let is_drained = is_drained && !table.awaits_lease_write();
         let stage = if is_drained { Stage::Drained } else { Stage::Serving };
         let is_low = table.tokens_left() < LOW_TOKENS && self.reserved < self.ceiling;
         let next_block = self.reserved.saturating_add(TOKEN_BLOCK).min(self.ceiling);
