@@ -39,7 +39,7 @@ fn passes(adapter: Adapter, selection: Selection) {
         })
     };
     let suite = Suite::new(launch).strict(true).require([Feature::Extension, Feature::Sharing]);
-    let report = suite.seed(crate::seed()).at_once(CONCURRENCY).select(selection).run();
+    let report = suite.seed(crate::conformance::seed()).at_once(CONCURRENCY).select(selection).run();
     assert!(report.is_success(), "{}", report::text(&report));
     let has_passed = |case: &CaseReport| match &case.outcome {
         Outcome::Passed => true,

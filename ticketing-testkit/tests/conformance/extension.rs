@@ -23,7 +23,7 @@ use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::server::Running;
 use ticketing_testkit::shim;
 
-use crate::seed;
+use crate::conformance::seed;
 
 const SECRET: &[u8] = b"the secret of this test";
 

@@ -71,7 +71,7 @@ fn run_suite(server: &Running, suite: Suite) -> Report {
         Ok(())
     };
     let features = [Feature::Extension, Feature::Sharing, Feature::Checkpoints, Feature::Jobs];
-    suite.seed(crate::seed()).strict(true).require(features).stop(stop).run()
+    suite.seed(crate::conformance::seed()).strict(true).require(features).stop(stop).run()
 }
 
 fn config(secret: &[u8]) -> ServerConfig {
