@@ -1,10 +1,8 @@
 //! The harness of the fuzz targets for parsers outside the core. See `docs/fuzzing.md`.
 
-
 use std::fs::File;
 use std::io::{Seek as _, Write as _};
 use std::sync::LazyLock;
-
 
 use ticketing_test_support::counting::{self, Counting};
 

@@ -1,4 +1,3 @@
 #![no_main]
 
-
 libfuzzer_sys::fuzz_target!(|data: &[u8]| ticketing_test_support::fuzz::decode(data));
