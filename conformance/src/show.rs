@@ -1,8 +1,28 @@
 //! Formats values for failure messages, whose readers need not know Rust.
 
+use std::fmt::Write as _;
 use std::time::Duration;
 
-use crate::transcript::{hex, readable};
+/// Formats bytes as pairs of hexadecimal digits.
+#[must_use]
+pub fn hex(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len() * 3);
+    for (index, byte) in bytes.iter().enumerate() {
+        let space = if index == 0 { "" } else { " " };
+        // Writing to a `String` never fails.
+        _ = write!(text, "{space}{byte:02x}");
+    }
+    text
+}
+
+/// Formats bytes for display. Escapes everything except printable ASCII and truncates long input.
+#[must_use]
+pub fn readable(bytes: &[u8]) -> String {
+    const MAX: usize = 64;
+    let shown = &bytes[..bytes.len().min(MAX)];
+    let more = if bytes.len() > MAX { format!("... ({} bytes)", bytes.len()) } else { String::new() };
+    format!("\"{}\"{more}", shown.escape_ascii())
+}
 
 /// A value that a failure message can show.
 pub(crate) trait Show {

@@ -1,12 +1,13 @@
 //! A timestamped, annotated log of a case's traffic.
 
 use std::collections::VecDeque;
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::case::Failure;
+pub use crate::show::{hex, readable};
 
 /// The [`Line::who`] of a line that records a retry.
 const RETRY: &str = "retry";
@@ -175,27 +176,6 @@ impl Default for Transcript {
     fn default() -> Self {
         Self::new()
     }
-}
-
-/// Formats bytes as pairs of hexadecimal digits.
-#[must_use]
-pub fn hex(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len() * 3);
-    for (index, byte) in bytes.iter().enumerate() {
-        let space = if index == 0 { "" } else { " " };
-        // Writing to a `String` never fails.
-        _ = write!(text, "{space}{byte:02x}");
-    }
-    text
-}
-
-/// Formats bytes for display. Escapes everything except printable ASCII and truncates long input.
-#[must_use]
-pub fn readable(bytes: &[u8]) -> String {
-    const MAX: usize = 64;
-    let shown = &bytes[..bytes.len().min(MAX)];
-    let more = if bytes.len() > MAX { format!("... ({} bytes)", bytes.len()) } else { String::new() };
-    format!("\"{}\"{more}", shown.escape_ascii())
 }
 
 #[cfg(test)]

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::Settings;
+use super::admissions::Admissions;
 use super::cluster::Cluster;
 use super::connector::{Connector, Link};
 use super::hooks::Verb;
-use super::obstacles::Admissions;
 use super::peer::{Peer, Received};
 use super::wires::{Connectors, Wire};
 use super::{extended, v3};

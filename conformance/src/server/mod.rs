@@ -1,5 +1,6 @@
 //! The conformance suite for servers.
 
+mod admissions;
 mod cases;
 mod clean_up;
 mod cluster;
@@ -30,13 +31,13 @@ use crate::run::{RunConfig, Schedule};
 use crate::select::Selection;
 use crate::transcript::Transcript;
 
+use admissions::Admissions;
 use cluster::Cluster;
 pub use cluster::Node;
 pub use connector::{Connector, Link, tcp};
 use context::CaseContext;
 use hooks::Hooks;
 pub use limits::{Limits, LimitsError};
-use obstacles::Admissions;
 #[cfg(feature = "tls")]
 pub use tls::TlsConnector;
 use wires::Connectors;
@@ -345,7 +346,7 @@ impl Suite {
                 // The cases that run on their own fill or stop the server on purpose.
                 if verdict.is_err()
                     && !matches!(pace, Pace::Alone | Pace::Last)
-                    && let Some(cause) = admissions.obstacle(&control, wire)
+                    && let Some(cause) = obstacles::connection_limit(&admissions, &control, wire)
                 {
                     obstacle_of_cases.get_or_init(|| cause);
                 }

@@ -10,8 +10,8 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::admissions::{Admission, Admissions};
 use super::connector::{CloseHooks, Link};
-use super::obstacles::{Admission, Admissions};
 use crate::case::{Stop, Verdict};
 use crate::detached;
 use crate::transcript::{Transcript, readable};
