@@ -10,10 +10,8 @@ use ticketing_testkit::peer::soon;
 use ticketing_testkit::port::Port;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::timeout;
 
 /// The timeout for events that a test expects.
-const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 const CHALLENGE: &[u8] = b"sha256 aB3dEf_gaB3dEf_gaB3dEf_gaB3dEf_gaB3dEf_gaB3\n";
 
