@@ -221,15 +221,6 @@ fn low_connection_limit_is_a_setup_error_only_if_a_case_exceeds_it() {
 }
 
 #[test]
-fn dropped_connection_is_not_mistaken_for_a_limit() {
-    let server = Running::start(Some(Fault::DropsSomeConnections), Limits::default());
-    let secret = File::new("secret-of-dropping", SECRET);
-    let output = run_against(&server, &secret, &["--only", "queue/long"]);
-    assert_eq!(output.status.code(), Some(1), "{output:?}");
-    assert!(stdout(&output).contains("instead of a challenge"), "{output:?}");
-}
-
-#[test]
 fn server_that_refuses_every_connection_fails_its_case() {
     let server = Running::start(Some(Fault::ServesOnlyTheFirst(Unserved::Close)), Limits::default());
     let secret = File::new("secret-of-closing", SECRET);

@@ -309,6 +309,16 @@ fn start_without_stop_is_a_setup_error() {
     assert!(report.setup_error.is_some_and(|error| error.starts_with("`start` requires `stop`")));
 }
 
+#[test]
+fn dropped_connection_is_not_mistaken_for_a_limit() {
+    let server = Running::start(Some(Fault::DropsSomeConnections), Limits::default());
+    let address = server.address;
+    let selection = Selection { prefixes: vec!["queue/long".to_owned()], ..Selection::default() };
+    let report = Suite::new(move || tcp(address)).secret(SECRET).seed(seed()).select(selection).run();
+    assert_eq!(report.setup_error, None);
+    assert_eq!(report.failed_ids(), ["queue/long"]);
+}
+
 /// Every case that expects a rejection must also check that a valid request is served.
 #[test]
 #[ignore = "waits for every case to time out"]

@@ -11,8 +11,6 @@ use ticketing_testkit::port::Port;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-/// The timeout for events that a test expects.
-
 const CHALLENGE: &[u8] = b"sha256 aB3dEf_gaB3dEf_gaB3dEf_gaB3dEf_gaB3dEf_gaB3\n";
 
 /// Asserts that `wanted` has elapsed since `began`, with 10 s of slack for a busy machine.
