@@ -316,7 +316,7 @@ fn dropped_connection_is_not_mistaken_for_a_limit() {
     let selection = Selection { prefixes: vec!["queue/long".to_owned()], ..Selection::default() };
     let report = Suite::new(move || tcp(address)).secret(SECRET).seed(seed()).select(selection).run();
     assert_eq!(report.setup_error, None);
-    assert_eq!(report.failed_ids(), ["queue/long"]);
+    assert_eq!(report.failed_ids(), ["queue/long-queue"]);
 }
 
 /// Every case that expects a rejection must also check that a valid request is served.
