@@ -30,6 +30,10 @@ pub mod runtime;
 mod spawn;
 
 /// TLS configuration for `ServerConfig::tls` and `ClientBuilder::tls` (`TR-2`).
+///
+/// The `tls` feature enables the `ring` provider of rustls. A program that also has rustls with its default features must
+/// call `rustls::crypto::aws_lc_rs::default_provider().install_default()` first, or its own `ClientConfig::builder()`
+/// panics.
 #[cfg(feature = "tls")]
 pub mod tls {
     pub use ticketing_host::tls::{

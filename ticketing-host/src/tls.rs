@@ -2,6 +2,10 @@
 //!
 //! TLS itself runs inside the sans-IO core, so adapters move the same opaque bytes with or without it. This
 //! module supplies the parts that need the OS: files, the system trust store and wall-clock time.
+//!
+//! The `tls` feature enables the `ring` provider of rustls. A program that also has rustls with its default features must
+//! call `rustls::crypto::aws_lc_rs::default_provider().install_default()` first, or its own `ClientConfig::builder()`
+//! panics.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,9 @@
 //! TLS configuration for `ServerConfig::tls` and `ClientBuilder::tls` (`TR-2`).
 //!
+//! The `tls` feature enables the `ring` provider of rustls. A program that also has rustls with its default features must
+//! call `rustls::crypto::aws_lc_rs::default_provider().install_default()` first, or its own `ClientConfig::builder()`
+//! panics.
+//!
 //! ```no_run
 //! use std::path::Path;
 //! use ticketing_mio::{ClientBuilder, Server, ServerConfig, Secret, fresh_tokens, tls};

@@ -27,6 +27,10 @@
 //! nothing, and logs through [`tracing`] without installing a subscriber. It does not raise the open file limit
 //! either, so keep `max-connections` and `http-max-connections` well below that limit. Nor does it refuse
 //! work when the process's memory is short.
+//!
+//! The crate enables the `ring` provider of rustls. A program that also has rustls with its default features must
+//! call `rustls::crypto::aws_lc_rs::default_provider().install_default()` first, or its own `ClientConfig::builder()`
+//! panics.
 #![cfg(unix)]
 #![forbid(unsafe_code)]
 
