@@ -650,6 +650,15 @@ fn position_before_an_immediate_grant_fails_no_case() {
 }
 
 #[test]
+#[ignore = "delays replies until the client repeats its query"]
+fn a_repeated_first_query_fails_no_watch_case() {
+    let late_reply = Mutant::Reply(b'O', |_| thread::sleep(Duration::from_millis(1500)));
+    let selection = Selection { prefixes: vec!["client/sharing/watch-".to_owned()], ..Selection::default() };
+    let report = client::Suite::new(move || launch(late_reply)).seed(seed()).select(selection).run();
+    assert!(report.is_success(), "{report}");
+}
+
+#[test]
 #[ignore = "some mutants are detected only by a timeout"]
 fn each_extension_case_for_clients_detects_its_mutant() {
     check_clients("client/extension/", EXTENSION_CLIENTS);

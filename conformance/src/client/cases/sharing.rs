@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::super::harness::{ACQUIRE, Call, Harness, waiting_args};
 use super::super::protocol;
 use super::super::servers::Greeting;
-use super::super::timeline::ExtendedFrame;
+use super::super::timeline::{Event, ExtendedFrame};
 use crate::case::{Case, Stop, Verdict, expect_eq};
 use crate::wire::extended::{Blocker, EXTENSION, Holder, KeyState, SHARING};
 
@@ -150,7 +150,11 @@ fn start(harness: &mut Harness) -> Result<Call, Stop> {
 
 /// Waits for the next query, and checks that it waits for a change from `version`.
 fn next_query(harness: &Harness, version: u8) -> Result<ExtendedFrame, Stop> {
-    let query = harness.next_frame(b"O")?;
+    let mut query = harness.next_frame(b"O")?;
+    // A client may repeat the first query if its reply is late (`WA-7`).
+    if query.version.is_none() && query.wait == 0 {
+        query = harness.next_frame(b"O")?;
+    }
     let got = (query.version, query.wait > 0);
     expect_eq("the version, and whether the query waits", &got, &(Some([version; 16]), true)).map(|()| query)
 }
@@ -179,7 +183,16 @@ fn watch_stops(harness: &mut Harness) -> Verdict {
     let watch = start(harness)?;
     let query = next_query(harness, 9)?;
     harness.cancel(&watch)?;
-    let stop = harness.next_frame(b"X")?;
+    let first_queries = harness.seen(|event| match event {
+        Event::Extended(frame) if frame.op == b'O' && frame.version.is_none() => Some((frame.peer, frame.id)),
+        _ => None,
+    });
+    let mut stop = harness.next_frame(b"X")?;
+    // A client that has repeated the first query may also stop the unanswered copy.
+    let target = (stop.peer, stop.target);
+    if target != (query.peer, query.id) && first_queries.iter().any(|(_, first)| *first == target) {
+        stop = harness.next_frame(b"X")?;
+    }
     expect_eq("the connection and id of the query", &(stop.peer, stop.target), &(query.peer, query.id))?;
     harness.reply_to(&query, b'T', &[]);
     harness.reply_to(&stop, b'C', &[1]);
