@@ -121,12 +121,10 @@ class ClientTest extends Fixture {
             var pending = call(() -> client.acquire("k", DEFAULTS));
             try (var connection = frozen.accept()) {
                 assertTrue(connection.getInputStream().read() >= 0);
-                while (!pending.isDone()) {
-                    clock.addAndGet(5000);
-                    Thread.sleep(10);
-                }
+                // In smaller steps, the deadline could pass while a retry computes its handshake.
+                clock.addAndGet(3_600_000);
                 String message = failure(TicketingException.Unavailable.class, pending).getMessage();
-                assertTrue(message.contains("listen-http"));
+                assertTrue(message.contains("listen-http"), message);
             }
         }
     }
