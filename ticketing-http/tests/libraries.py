@@ -10,8 +10,8 @@ from pathlib import Path
 from deployment import ROOT
 
 CLIENTS = ROOT / "clients"
-# The commits of releases 0.1.3 to 0.1.6.
-RELEASES = ("55d642a7", "685c890e", "cb68f27c", "62f701d0")
+# The commits of releases 0.1.3 to 0.1.7.
+RELEASES = ("55d642a7", "685c890e", "cb68f27c", "62f701d0", "fc3f059d")
 MAVEN = ["mvn", "--offline", "--batch-mode", "--quiet"]
 POM = """<project>
   <modelVersion>4.0.0</modelVersion>

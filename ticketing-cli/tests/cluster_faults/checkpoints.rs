@@ -137,6 +137,12 @@ fn a_62f701d0_cluster_keeps_its_results_through_an_upgrade_and_a_rollback() {
     upgrade_and_roll_back_a_cluster("62f701d0");
 }
 
+#[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn an_fc3f059d_cluster_keeps_its_results_through_an_upgrade_and_a_rollback() {
+    upgrade_and_roll_back_a_cluster("fc3f059d");
+}
+
 /// The feature level stays the same, so the rollback is possible after every node has been upgraded.
 fn upgrade_and_roll_back_a_cluster(release: &str) {
     let released = released(release);
@@ -189,6 +195,12 @@ fn a_standalone_server_keeps_its_results_and_holds_through_an_upgrade_from_cb68f
 #[ignore = "needs the released binary: .ci/full faults"]
 fn a_standalone_server_keeps_its_results_and_holds_through_an_upgrade_from_62f701d0_and_a_rollback() {
     upgrade_and_roll_back_a_standalone_server("62f701d0");
+}
+
+#[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn a_standalone_server_keeps_its_results_and_holds_through_an_upgrade_from_fc3f059d_and_a_rollback() {
+    upgrade_and_roll_back_a_standalone_server("fc3f059d");
 }
 
 fn upgrade_and_roll_back_a_standalone_server(release: &str) {

@@ -119,6 +119,12 @@ fn renewed_jobs_survive_an_upgrade_from_62f701d0_and_a_rollback() {
     renewed_jobs_survive_an_upgrade_and_a_rollback("62f701d0");
 }
 
+#[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn renewed_jobs_survive_an_upgrade_from_fc3f059d_and_a_rollback() {
+    renewed_jobs_survive_an_upgrade_and_a_rollback("fc3f059d");
+}
+
 fn renewed_jobs_survive_an_upgrade_and_a_rollback(release: &str) {
     let released = released(release);
     let mut cluster = Cluster::new("election-timeout = 3");
@@ -175,6 +181,12 @@ fn http_holders_and_forwarded_clients_survive_an_upgrade_from_cb68f27c() {
 #[ignore = "needs the released binary: .ci/full faults"]
 fn http_holders_and_forwarded_clients_survive_an_upgrade_from_62f701d0() {
     http_holders_and_forwarded_clients_survive_an_upgrade("62f701d0");
+}
+
+#[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn http_holders_and_forwarded_clients_survive_an_upgrade_from_fc3f059d() {
+    http_holders_and_forwarded_clients_survive_an_upgrade("fc3f059d");
 }
 
 fn http_holders_and_forwarded_clients_survive_an_upgrade(release: &str) {

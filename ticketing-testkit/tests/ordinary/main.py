@@ -1,4 +1,4 @@
-"""Runs healthy set-ups on this tree and on earlier releases, and fails if the tree does worse than the better one."""
+"""Runs healthy set-ups on this tree and on earlier releases, and fails if the tree does worse than the best one."""
 
 import argparse
 import contextlib

@@ -14,7 +14,7 @@ SLOW_FSYNC_MS = 250
 def scenario(right=None, expected=(), in_turn=False, **margins):
     """Registers a scenario.
 
-    `margins` is how far the tree may exceed the better release, by kind. Where releases conflict, the tree is compared
+    `margins` is how far the tree may exceed the best release, by kind. Where releases conflict, the tree is compared
     only with the one that is `right`. `expected` has the counts that are correct, if they are not 0. Subjects run
     together, or `in_turn` if their competition for the CPU would change the outcome.
     """
@@ -163,14 +163,14 @@ def serve_upgrade_64_mib(servers, users):
 
 @scenario()
 def mio_upgrade(servers, users):
-    servers.use_release("0.1.6")
+    servers.use_release("0.1.7")
     servers.mio()
     survive(users, servers.upgrade, jobs=10, holds=100)
 
 
 @scenario()
 def cluster_upgrade(servers, users):
-    servers.use_release("0.1.6")
+    servers.use_release("0.1.7")
     servers.cluster()
     survive(users, servers.upgrade, jobs=10, holds=100)
 
