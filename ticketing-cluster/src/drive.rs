@@ -89,7 +89,7 @@ async fn follow_role(
             Role::Leading { leadership } => {
                 // Copying a million holds is slow, and must not block the tasks that maintain leadership.
                 let frontend = server.clone();
-                let inheritance = node.inspect_blocking(move |holds, ages| {
+                let inheritance = node.copy_holds(move |holds, ages| {
                     // Measure all ages at one instant, before the server reads its clock, so that no lease
                     // ends early (`CL-8`).
                     let seen = Instant::now();

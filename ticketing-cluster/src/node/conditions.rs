@@ -1,5 +1,6 @@
 //! Clusters on slow networks and disks, in simulated time.
 
+mod copies;
 mod elections;
 mod latency;
 #[path = "../../tests/cluster/network.rs"]

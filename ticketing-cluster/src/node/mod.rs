@@ -368,12 +368,12 @@ impl Node {
         self.context.state.inspect(read)
     }
 
-    /// Like [`inspect`](Self::inspect), but on a blocking thread, for slow inspections.
-    pub(crate) async fn inspect_blocking<T: Send + 'static>(
+    /// Like [`inspect`](Self::inspect), but on a blocking thread, for a new leader's copy of the holds.
+    pub(crate) async fn copy_holds<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Holds, &Ages) -> T + Send + 'static,
     ) -> T {
-        self.context.state.inspect_blocking(read).await
+        self.context.state.copy_holds(read).await
     }
 
     /// Stops the node and waits for its log to close, after which it can be restarted. Pending proposals may

@@ -4,6 +4,9 @@
 //! a connection or to send a large message, or that gets its replies too late to count as a quorum. Such a
 //! leader resigns by falling silent for a few election timeouts. If no other node can win, the term does not
 //! change and replication continues afterwards, so a needless resignation costs little.
+//!
+//! A new leader also applies nothing while it copies the holds, and resigning discards the copy. A node that is slow
+//! to copy therefore resigns only once. If it is elected again before any other node has served, it finishes the copy.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -29,6 +32,18 @@ struct Stall {
     since_commit: Duration,
     /// How long the heartbeats have reached no quorum, without interruption.
     without_quorum: Duration,
+    /// Whether the log says that this node is finishing its copy of the holds.
+    has_logged_copy: bool,
+}
+
+impl Stall {
+    fn log_copy(&mut self) {
+        if !std::mem::replace(&mut self.has_logged_copy, true) {
+            tracing::warn!(
+                "no other node has served, so this node stays the leader until it has copied the holds"
+            );
+        }
+    }
 }
 
 impl NodeContext {
@@ -40,9 +55,13 @@ impl NodeContext {
         let mut silent_until = Instant::now();
         let mut last_applied = None;
         let mut epoch = (None, Instant::now());
+        // The last token at the time when this node resigned during a copy of the holds.
+        let mut copy_abandoned_at = None;
         loop {
             sleep(CHECK_INTERVAL).await;
             let Some(term) = self.replaceable_term() else {
+                // A later token shows that a leader can serve.
+                copy_abandoned_at.take_if(|token| *token != self.state.last_given());
                 stall = Stall::default();
                 continue;
             };
@@ -71,14 +90,31 @@ impl NodeContext {
                 }
             } else if silent_until <= Instant::now() {
                 stall.without_quorum = Duration::ZERO;
+                if has_committed {
+                    stall.since_commit = Duration::ZERO;
+                }
+                if copy_abandoned_at.is_some() && self.state.is_copying() {
+                    stall.log_copy();
+                    continue;
+                }
                 stall.duration += CHECK_INTERVAL;
-                stall.since_commit =
-                    if has_committed { Duration::ZERO } else { stall.since_commit + CHECK_INTERVAL };
+                if !has_committed {
+                    stall.since_commit += CHECK_INTERVAL;
+                }
             }
             if stall.since_commit.max(stall.duration / 2) >= limit {
                 self.connector.resignation.begin(term, self.timing.resignation());
                 silent_until = Instant::now() + self.timing.resignation();
-                self.explain_resignation(stall.duration).await;
+                if self.state.is_copying() {
+                    copy_abandoned_at = Some(self.state.last_given());
+                    tracing::warn!(
+                        "this node has not finished copying the holds after {} s; resigning as the leader, in case \
+                         another node is faster; give this node more CPU",
+                        stall.duration.as_secs()
+                    );
+                } else {
+                    self.explain_resignation(stall.duration).await;
+                }
                 stall = Stall::default();
             }
         }

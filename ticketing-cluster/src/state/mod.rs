@@ -13,6 +13,7 @@ mod witness;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -93,6 +94,7 @@ pub(crate) struct StateView {
     /// Held while entries are applied and during slow inspections, so that neither blocks a thread on
     /// `state`.
     apply_lock: Arc<tokio::sync::Mutex<()>>,
+    is_copying: Arc<AtomicBool>,
 }
 
 /// The state machine. It is the only writer of the state.
@@ -118,6 +120,7 @@ impl StateView {
             progress: Arc::new(Mutex::new(progress)),
             features_changed: Arc::default(),
             apply_lock: Arc::default(),
+            is_copying: Arc::default(),
         }
     }
 
@@ -170,18 +173,26 @@ impl StateView {
         is_needed.then(|| Change::Batch { leadership: 0, number: replica.batches(), commands })
     }
 
-    /// Like [`inspect`](Self::inspect), but on a blocking thread, for slow inspections.
-    pub(crate) async fn inspect_blocking<T: Send + 'static>(
+    /// Like [`inspect`](Self::inspect), but on a blocking thread, for a new leader's copy of the holds.
+    pub(crate) async fn copy_holds<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Holds, &Ages) -> T + Send + 'static,
     ) -> T {
         let guard = Arc::clone(&self.apply_lock).lock_owned().await;
+        self.is_copying.store(true, Ordering::Relaxed);
         let view = self.clone();
         let result = self.environment.unblock(move || {
             let _guard = guard;
-            Ok(view.inspect(read))
+            let copy = view.inspect(read);
+            view.is_copying.store(false, Ordering::Relaxed);
+            Ok(copy)
         });
-        result.await.expect("failed to inspect the holds")
+        result.await.expect("failed to copy the holds")
+    }
+
+    /// Returns whether [`copy_holds`](Self::copy_holds) keeps entries from being applied.
+    pub(crate) fn is_copying(&self) -> bool {
+        self.is_copying.load(Ordering::Relaxed)
     }
 
     /// Returns whether the last applied entry is from `term` and was applied at most `within` ago.
