@@ -1,5 +1,7 @@
 //! `ticketing top`.
 
+mod listing;
+
 use std::io::{self, IsTerminal as _, Write as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,6 +20,7 @@ use signal_hook::consts::{SIGHUP, SIGTERM};
 use ticketing_program::admin::{Labeled, LabeledLocks, Lock, ReservedKey, Totals};
 use ticketing_program::start_thread;
 
+use self::listing::Listing;
 use super::args::{Order, TopArgs};
 use super::endpoint::AdminClient;
 use super::screen::{RESERVED_ROWS, View, lines};
@@ -54,9 +57,10 @@ pub(crate) fn top(args: &TopArgs) -> Result<u8, Failure> {
     let mut order = args.order;
     let limit = || size().map(|(_, rows)| rows.saturating_sub(RESERVED_ROWS).clamp(1, 1000)).map_err(failed);
     // Fetch before switching screens, so that an initial error is printed normally.
-    let mut sample = fetch(&endpoint, (order, limit()?))?;
+    let mut listing = Listing::new();
+    let mut sample = fetch(&endpoint, (order, limit()?), &mut listing)?;
     let mut before: Option<(Instant, Totals)> = None;
-    let (queries, answers) = spawn_poller(endpoint)?;
+    let (queries, answers) = spawn_poller(endpoint, listing)?;
     let mut due = Instant::now() + PERIOD;
     let mut is_answered = true;
     let mut error = None;
@@ -125,12 +129,15 @@ pub(crate) fn top(args: &TopArgs) -> Result<u8, Failure> {
 }
 
 /// Runs queries on a background thread, so that the user can quit while the server hangs.
-fn spawn_poller(endpoint: AdminClient) -> Result<(Sender<Query>, Receiver<Answer>), Failure> {
+fn spawn_poller(
+    endpoint: AdminClient,
+    mut listing: Listing<LabeledLocks>,
+) -> Result<(Sender<Query>, Receiver<Answer>), Failure> {
     let (queries, asked) = channel();
     let (answer, answers) = channel();
     start_thread("poller", move || {
         for query in asked {
-            if answer.send(fetch(&endpoint, query)).is_err() {
+            if answer.send(fetch(&endpoint, query, &mut listing)).is_err() {
                 return;
             }
         }
@@ -138,11 +145,17 @@ fn spawn_poller(endpoint: AdminClient) -> Result<(Sender<Query>, Receiver<Answer
     Ok((queries, answers))
 }
 
-fn fetch(endpoint: &AdminClient, (order, limit): Query) -> Result<Sample, Failure> {
+fn fetch(
+    endpoint: &AdminClient,
+    query: Query,
+    listing: &mut Listing<LabeledLocks>,
+) -> Result<Sample, Failure> {
+    let start = Instant::now();
     let figures = Figures::parse(endpoint, &endpoint.get("/api/status")?)?;
     let at = Instant::now();
-    let LabeledLocks { locks, reserved, .. } =
-        endpoint.fetch(&format!("/api/locks?holds=all&limit={limit}&order={}", order.as_str()))?;
+    let (order, limit) = query;
+    let scan = || endpoint.fetch(&format!("/api/locks?holds=all&limit={limit}&order={}", order.as_str()));
+    let LabeledLocks { locks, reserved, .. } = listing.refresh(query, at - start, Instant::now, scan)?;
     Ok(Sample { at, figures, locks, reserved })
 }
 
