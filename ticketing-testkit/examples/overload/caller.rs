@@ -36,6 +36,21 @@ pub(crate) enum Route {
     FollowerGateway,
 }
 
+impl Route {
+    pub(crate) const fn is_http(self) -> bool {
+        matches!(self, Self::LeaderGateway | Self::FollowerGateway)
+    }
+}
+
+/// How long an acquire waits for a server that has not replied yet.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Acquire {
+    /// At least 5 s, as in scoped calls, the CLI and the HTTP API.
+    Scoped,
+    /// Only for its wait. The HTTP API has no such acquire.
+    Plain,
+}
+
 #[derive(Clone)]
 pub(crate) struct Hold {
     key: String,
@@ -145,7 +160,7 @@ impl Caller {
     }
 
     /// Acquires a group of new keys and releases them. Returns the number of confirmed operations.
-    pub(crate) async fn acquire_and_release(&self) -> usize {
+    pub(crate) async fn acquire_and_release(&self, acquire: Acquire) -> usize {
         let keys = (0..GROUP_LEN).map(|_| format!("{:016x}", fastrand::u64(..)));
         let Some(client) = self.any_client() else {
             let holds =
@@ -156,9 +171,13 @@ impl Caller {
             let release = |hold: &Hold| hold.operation("release", &format!(r#","token":{}"#, hold.token));
             return holds.len() + self.batch(holds.iter().map(release).collect()).await.len();
         };
+        let mut options = options(Duration::from_secs(LEASE_SECS));
+        if acquire == Acquire::Scoped {
+            options = options.await_first_reply();
+        }
         let mut operations = JoinSet::new();
         for key in keys {
-            let acquiring = client.acquire_with(&[key], &options(Duration::from_secs(LEASE_SECS)));
+            let acquiring = client.acquire_with(&[key], &options);
             operations.spawn(async {
                 let Ok(ticket) = acquiring.await else { return 0 };
                 1 + usize::from(ticket.release().await.is_ok())

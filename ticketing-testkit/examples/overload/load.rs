@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep};
 
-use crate::caller::{Caller, GROUP_LEN, Hold};
+use crate::caller::{Acquire, Caller, GROUP_LEN, Hold};
 
 /// The numbers of concurrent groups among which the capacity is the best result.
 const CONCURRENCIES: [usize; 2] = [8, 20];
@@ -21,7 +21,7 @@ const STEPS_PER_SAMPLE: usize = 8;
 
 #[derive(Clone)]
 pub(crate) enum Work {
-    Acquires,
+    Acquires(Acquire),
     Renewals(Arc<[Hold]>),
 }
 
@@ -49,7 +49,7 @@ pub(crate) async fn capacity(caller: &Caller, work: &Work) -> f64 {
 
 async fn run_group(caller: Caller, work: Work, confirmed: Arc<AtomicUsize>) {
     let count = match work {
-        Work::Acquires => caller.acquire_and_release().await,
+        Work::Acquires(acquire) => caller.acquire_and_release(acquire).await,
         Work::Renewals(holds) => caller.renew(&holds).await,
     };
     confirmed.fetch_add(count, Ordering::Relaxed);
@@ -57,7 +57,7 @@ async fn run_group(caller: Caller, work: Work, confirmed: Arc<AtomicUsize>) {
 
 impl Load {
     fn new(work: &Work) -> Self {
-        let unit = if matches!(work, Work::Acquires) { 2.0 } else { 1.0 };
+        let unit = if matches!(work, Work::Acquires(_)) { 2.0 } else { 1.0 };
         Self { confirmed: Arc::default(), unit, generators: JoinSet::new() }
     }
 

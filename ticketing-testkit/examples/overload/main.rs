@@ -25,7 +25,7 @@ use ticketing_testkit::cluster::IDS;
 use tokio::time::sleep;
 
 use bottleneck::Bottleneck;
-use caller::{Caller, Route};
+use caller::{Acquire, Caller, Route};
 use load::{Load, Work};
 use site::{Fault, Site};
 
@@ -66,19 +66,31 @@ struct Report {
     /// The seconds from the end of each fault until renewals stay normal, or `None` if they never do.
     recovery_s: Vec<(Fault, Option<f64>)>,
     acquires_per_s: u32,
-    /// The confirmed acquires and releases under overload, relative to their peak.
-    goodput: f64,
-    /// The quiet holder's lowest remaining lease, through the faults and under overload. 0 is a lost lock.
-    margin_s: [f64; 2],
+    /// The overload by scoped calls, the CLI or HTTP.
+    scoped: Overload,
+    /// The overload by plain acquires, whose goodput has no target.
+    plain: Option<Overload>,
+    /// The quiet holder's lowest remaining lease through the faults. 0 is a lost lock.
+    fault_margin_s: f64,
     peak_mb: f64,
+}
+
+#[derive(Serialize)]
+struct Overload {
+    /// The confirmed acquires and releases, relative to their peak.
+    goodput: f64,
+    /// The quiet holder's lowest remaining lease. 0 is a lost lock.
+    margin_s: f64,
 }
 
 impl Report {
     fn meets_targets(&self) -> bool {
         let is_prompt = |recovery: Option<f64>| recovery.is_some_and(|it| it <= MAX_RECOVERY.as_secs_f64());
         self.recovery_s.iter().all(|&(_, recovery)| is_prompt(recovery))
-            && self.goodput >= MIN_GOODPUT
-            && self.margin_s.iter().all(|&margin| margin > 0.0)
+            && self.scoped.goodput >= MIN_GOODPUT
+            && self.scoped.margin_s > 0.0
+            && self.plain.as_ref().is_none_or(|plain| plain.margin_s > 0.0)
+            && self.fault_margin_s > 0.0
             && self.peak_mb <= MAX_MEGABYTES
     }
 }
@@ -124,13 +136,12 @@ async fn run(args: &Args) -> Result<bool> {
 async fn measure(site: &mut Site, route: Route, bottleneck: Bottleneck) -> Result<Report> {
     let caller = Caller::new(route, site)?;
 
-    let acquires_per_s = load::capacity(&caller, &Work::Acquires).await;
-    let holder = caller.hold_quietly("quiet-under-overload").await?;
-    let load = Load::open(&caller, &Work::Acquires, ACQUIRE_LOAD * acquires_per_s);
-    sleep(WARM_UP).await;
-    let goodput = load.rate_over(OVERLOAD).await / acquires_per_s;
-    let overload_margin = holder.finish().await;
-    load.finish().await;
+    let acquires_per_s = load::capacity(&caller, &Work::Acquires(Acquire::Scoped)).await;
+    let scoped = overload(&caller, Acquire::Scoped, acquires_per_s, "quiet-among-scoped").await?;
+    let mut plain = None;
+    if !route.is_http() {
+        plain = Some(overload(&caller, Acquire::Plain, acquires_per_s, "quiet-among-plain").await?);
+    }
 
     let renewals = Work::Renewals(caller.acquire_holds().await?);
     let renewals_per_s = load::capacity(&caller, &renewals).await;
@@ -152,10 +163,22 @@ async fn measure(site: &mut Site, route: Route, bottleneck: Bottleneck) -> Resul
         renewals_per_s: renewals_per_s as u32,
         recovery_s,
         acquires_per_s: acquires_per_s as u32,
-        goodput: rounded(goodput),
-        margin_s: [fault_margin, overload_margin].map(|margin| rounded(margin.as_secs_f64())),
+        scoped,
+        plain,
+        fault_margin_s: rounded(fault_margin.as_secs_f64()),
         peak_mb: site.peak_megabytes()?.round(),
     })
+}
+
+/// Offers a multiple of `capacity` in acquires, while a quiet holder renews `key`.
+async fn overload(caller: &Caller, acquire: Acquire, capacity: f64, key: &str) -> Result<Overload> {
+    let holder = caller.hold_quietly(key).await?;
+    let load = Load::open(caller, &Work::Acquires(acquire), ACQUIRE_LOAD * capacity);
+    sleep(WARM_UP).await;
+    let goodput = load.rate_over(OVERLOAD).await / capacity;
+    let margin = holder.finish().await;
+    load.finish().await;
+    Ok(Overload { goodput: rounded(goodput), margin_s: rounded(margin.as_secs_f64()) })
 }
 
 fn rounded(value: f64) -> f64 {
