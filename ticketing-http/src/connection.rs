@@ -12,6 +12,7 @@ use std::time::Duration;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use ticketing_host::server::memory::Reservation;
 use ticketing_host::server::{RejectedBy, Rejection};
 use ticketing_host::socket::set_fast_keepalive;
 use ticketing_program::admin::Slot;
@@ -38,7 +39,25 @@ const HTTPS_REQUIRED: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\n\
     this port requires TLS; use https://\n";
 
-pub(crate) async fn serve(mut stream: TcpStream, peer: SocketAddr, slot: &Slot, state: &State) {
+/// The bytes that a connection allocates for its first request, most of them for hyper's buffers.
+const HTTP_MEMORY: isize = 22 << 10;
+/// The further bytes for TLS.
+const TLS_MEMORY: isize = 9 << 10;
+
+/// Counts the memory that a new connection will need. It allocates that only when its peer sends something, and cannot
+/// be refused then.
+pub(crate) fn reserve_memory(state: &State) -> Reservation {
+    let has_tls = state.access.borrow().tls.is_some();
+    Reservation::new(if has_tls { HTTP_MEMORY + TLS_MEMORY } else { HTTP_MEMORY })
+}
+
+pub(crate) async fn serve(
+    mut stream: TcpStream,
+    peer: SocketAddr,
+    slot: &Slot,
+    reservation: Reservation,
+    state: &State,
+) {
     let deadline = Instant::now() + READ_TIMEOUT;
     let (mut reader, mut writer) = stream.split();
     let socket = writer.as_ref();
@@ -60,6 +79,7 @@ pub(crate) async fn serve(mut stream: TcpStream, peer: SocketAddr, slot: &Slot, 
             if first[0] == TLS_HANDSHAKE {
                 reject(Rejection::UnexpectedTls);
             }
+            drop(reservation);
             return serve_http(&mut transport, peer, slot, state, deadline, &probe).await;
         };
         if first[0].is_ascii_uppercase() {
@@ -74,6 +94,7 @@ pub(crate) async fn serve(mut stream: TcpStream, peer: SocketAddr, slot: &Slot, 
                 reject(Rejection::Tls(error));
             }
         })?);
+        drop(reservation);
         serve_http(&mut transport, peer, slot, state, deadline, &probe).await
     };
     tokio::select! {

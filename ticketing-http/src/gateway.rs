@@ -149,9 +149,11 @@ impl fmt::Debug for Gateway {
 async fn accept(listener: TcpListener, state: &Arc<State>) {
     loop {
         let (stream, peer, slot) = state.connections.accept(&listener, "HTTP").await;
+        let reservation = connection::reserve_memory(state);
         let state = Arc::clone(state);
         // hyper wakes its own task when it passes a request's body on.
-        let (_, task) = Eager::new(async move { connection::serve(stream, peer, &slot, &state).await });
+        let (_, task) =
+            Eager::new(async move { connection::serve(stream, peer, &slot, reservation, &state).await });
         tokio::spawn(task);
     }
 }

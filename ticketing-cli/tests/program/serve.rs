@@ -1,5 +1,7 @@
 //! `ticketing serve`: configuration, startup and shutdown.
 
+#[cfg(target_os = "linux")]
+mod cgroups;
 mod check_config;
 mod descriptors;
 mod host;

@@ -32,32 +32,67 @@ fn used() -> usize {
     USED.load(Relaxed).max(0).cast_unsigned()
 }
 
-/// Adds a connection's constant to the count until it is dropped.
+/// The bytes that a connection takes beyond the heap that it has allocated.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct SocketCost {
+    /// What it takes while it is idle. This is part of the count.
+    pub idle: i16,
+    /// What it can take in addition, when it can no longer be refused. The budget must have this much left for every
+    /// connection.
+    pub headroom: i16,
+}
+
+/// Counts a connection's cost until it is dropped.
 #[derive(Debug)]
-pub struct SocketMemory(i16);
+pub struct SocketMemory(SocketCost);
 
 impl SocketMemory {
     /// Counts a connection to the lock protocol.
     #[must_use]
     pub fn tcp() -> Self {
-        Self::new(GATE.get().map_or(0, |gate| gate.budget.socket))
+        Self::new(|budget| budget.socket)
     }
 
-    /// Counts an HTTP connection.
+    /// Counts an HTTP connection that has its buffers, or a [`Reservation`] for them.
     #[must_use]
     pub fn http() -> Self {
-        Self::new(GATE.get().map_or(0, |gate| gate.budget.http_socket))
+        Self::new(|budget| budget.http_socket)
     }
 
-    fn new(bytes: i16) -> Self {
-        count(bytes.into());
-        Self(bytes)
+    fn new(select: fn(&Budget) -> SocketCost) -> Self {
+        let Some(gate) = GATE.get() else { return Self(SocketCost::default()) };
+        let cost = select(&gate.budget);
+        count(cost.idle.into());
+        gate.headroom.fetch_add(cost.headroom.into(), Relaxed);
+        Self(cost)
     }
 }
 
 impl Drop for SocketMemory {
     fn drop(&mut self) {
-        count((-self.0).into());
+        count((-self.0.idle).into());
+        if let Some(gate) = GATE.get() {
+            gate.headroom.fetch_sub(self.0.headroom.into(), Relaxed);
+        }
+    }
+}
+
+/// Counts memory that a connection has yet to allocate, until it is dropped.
+#[derive(Debug)]
+pub struct Reservation(isize);
+
+impl Reservation {
+    /// Adds `bytes` to the count.
+    #[must_use]
+    pub fn new(bytes: isize) -> Self {
+        count(bytes);
+        Self(bytes)
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        count(-self.0);
     }
 }
 
@@ -66,10 +101,10 @@ impl Drop for SocketMemory {
 pub struct Budget {
     /// The bytes for the heap and the sockets.
     pub bytes: usize,
-    /// The bytes that an idle socket takes from them.
-    pub socket: i16,
-    /// The same for HTTP, less the part of its buffers that takes no memory.
-    pub http_socket: i16,
+    /// What a socket takes from them.
+    pub socket: SocketCost,
+    /// The same for HTTP, whose buffers take less memory than their size at first.
+    pub http_socket: SocketCost,
     /// How many times as much memory a checkpoint takes as on a standalone server.
     pub checkpoint_cost: usize,
     /// Describes the bound on the memory, for messages.
@@ -118,9 +153,13 @@ struct Gate {
     opens_below: usize,
     /// Holders must be able to reconnect while the gate is closed.
     connections_stop_at: usize,
+    /// The sum of [`SocketCost::headroom`] over all connections.
+    headroom: AtomicIsize,
     is_closed: AtomicBool,
     /// When the use was last seen at the upper mark.
     full_at: Mutex<Option<Instant>>,
+    /// When work was last refused.
+    refused_at: Mutex<Option<Instant>>,
     /// The use at the last trim.
     trimmed_at: AtomicUsize,
 }
@@ -134,8 +173,10 @@ impl Gate {
             closes_at: limit / 10 * 9,
             opens_below: limit / 4 * 3,
             connections_stop_at: budget.bytes / 20 * 17,
+            headroom: AtomicIsize::new(0),
             is_closed: AtomicBool::new(false),
             full_at: Mutex::new(None),
+            refused_at: Mutex::new(None),
             trimmed_at: AtomicUsize::new(0),
             budget,
         }
@@ -149,17 +190,31 @@ impl Gate {
         self.budget.bytes / 4 / self.budget.checkpoint_cost
     }
 
-    fn has_room(&self, work: Work, used: usize, now: impl FnOnce() -> Instant) -> bool {
+    fn has_room(&self, work: Work, used: usize, now: impl Fn() -> Instant) -> bool {
         // The count omits free memory, but sockets and other threads cannot use that while the allocator keeps it.
         if used.abs_diff(self.trimmed_at.load(Relaxed)) > self.budget.bytes / 16 {
             self.trimmed_at.store(used, Relaxed);
             (self.budget.trim)();
         }
-        if used < self.closes_at && !self.is_closed.load(Relaxed) {
-            return true;
+        if used >= self.closes_at || self.is_closed.load(Relaxed) {
+            self.update(used, now());
         }
-        self.update(used, now());
-        !self.refuses(work, used)
+        let is_refused = self.refuses(work, used);
+        if is_refused {
+            self.log_refusal(used, now());
+        }
+        !is_refused
+    }
+
+    /// Warns at the first refusal of a shortage.
+    #[cold]
+    fn log_refusal(&self, used: usize, now: Instant) {
+        let previous = lock(&self.refused_at).replace(now);
+        if previous.is_none_or(|at| now >= at + MAX_HYSTERESIS)
+            && let Some(shortage) = self.describe(used)
+        {
+            warn!("{shortage}; reduce the load, or add memory and restart the server");
+        }
     }
 
     #[cold]
@@ -169,9 +224,6 @@ impl Gate {
         if used >= self.closes_at {
             *full_at = Some(now);
             self.is_closed.store(true, Relaxed);
-            if !was_full && let Some(shortage) = self.describe(used) {
-                warn!("{shortage}; add memory or reduce the load");
-            }
         } else if used < self.opens_below || !was_full {
             self.is_closed.store(false, Relaxed);
         }
@@ -180,7 +232,10 @@ impl Gate {
     fn refuses(&self, work: Work, used: usize) -> bool {
         match work {
             _ if self.budget.exempt.contains(&work) => false,
-            Work::Connection | Work::HttpConnection => used >= self.connections_stop_at,
+            Work::Connection | Work::HttpConnection => {
+                let headroom = self.headroom.load(Relaxed).cast_unsigned();
+                used >= self.connections_stop_at || used + headroom > self.budget.bytes
+            }
             _ => self.is_closed.load(Relaxed),
         }
     }
@@ -217,8 +272,8 @@ mod tests {
         let cause = "the cap is 1 MiB".to_owned();
         Gate::new(Budget {
             bytes: 1000,
-            socket: 0,
-            http_socket: 0,
+            socket: SocketCost::default(),
+            http_socket: SocketCost::default(),
             checkpoint_cost: 1,
             cause,
             exempt: exempt.to_vec(),
@@ -254,6 +309,17 @@ mod tests {
                 [true, false, true]
             );
         }
+    }
+
+    #[test]
+    fn connections_are_refused_if_their_headroom_would_exceed_the_budget() {
+        let gate = gate(&[]);
+        gate.headroom.store(400, Relaxed);
+        for work in [Work::Connection, Work::HttpConnection] {
+            assert_eq!([600, 601].map(|used| gate.has_room(work, used, Instant::now)), [true, false]);
+        }
+        assert!(gate.has_room(Work::Lock, 719, Instant::now), "the marks do not count headroom");
+        assert!(gate.shortage(601, 0, Instant::now()).unwrap().ends_with("refused: connections"));
     }
 
     #[test]

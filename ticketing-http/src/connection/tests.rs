@@ -107,7 +107,7 @@ async fn the_host_of_a_waiting_caller_is_probed_every_second() {
     let state = state();
     let slot = state.connections.admit().await;
     tokio::select! {
-        () = serve(stream, peer, &slot, &state) => panic!("the connection closed"),
+        () = serve(stream, peer, &slot, reserve_memory(&state), &state) => panic!("the connection closed"),
         due = timeout(Duration::from_secs(60), probed) => assert!(matches!(due, Ok(..=100)), "{due:?}"),
     }
 }

@@ -30,10 +30,34 @@ impl Activity {
             Self::Receiving => Duration::from_secs(1),
         }
     }
+
+    /// Returns how much longer a connection is safe before its first request, if only memory is short. A client that
+    /// opens thousands of connections together needs seconds to use them, and does not expect a new one to be closed.
+    const fn extra_grace(self) -> Duration {
+        match self {
+            Self::Idle => Duration::from_secs(3),
+            Self::Receiving => Duration::from_secs(9),
+        }
+    }
 }
 
 /// The end of a connection's grace period, and its id.
 type Position = (Instant, u64);
+
+/// The state of a connection that waits for its peer.
+#[derive(Clone, Copy, Debug)]
+struct Entry {
+    activity: Activity,
+    /// Whether its first request has yet to arrive.
+    is_new: bool,
+    grace_ends_at: Instant,
+}
+
+impl Entry {
+    fn begin(activity: Activity, is_new: bool) -> Self {
+        Self { activity, is_new, grace_ends_at: Instant::now() + activity.grace() }
+    }
+}
 
 /// Limits the connections of a listener. Clones share the limit.
 ///
@@ -55,8 +79,9 @@ struct Shared {
 struct Table {
     used: usize,
     next_id: u64,
-    /// The eviction signals of the connections that wait for their peers, indexed by [`Activity`].
-    evictable: [BTreeMap<Position, watch::Sender<bool>>; 2],
+    /// The eviction signals of the connections that wait for their peers, indexed by [`Activity`] and then by
+    /// whether they are new.
+    evictable: [[BTreeMap<Position, watch::Sender<bool>>; 2]; 2],
     /// The connection that has been told to close.
     evicting: Option<u64>,
     /// Whether a connection is waiting for a slot.
@@ -102,15 +127,18 @@ impl ConnectionSlots {
             let retry_at = {
                 let mut table = self.0.table();
                 let has_memory = self.0.memory.admits(Work::HttpConnection, table.used);
-                table.is_contended = table.used == self.0.limit || !has_memory;
+                let is_at_limit = table.used == self.0.limit;
+                table.is_contended = is_at_limit || !has_memory;
                 if !table.is_contended {
                     table.used += 1;
                     table.next_id += 1;
                     break table.next_id;
                 }
                 let now = Instant::now();
+                let grace_ends_at = table.evict(now, is_at_limit);
                 // Nothing signals that memory has become free.
-                table.evict(now).or_else(|| (!has_memory).then(|| now + ACCEPT_PAUSE))
+                let check_at = (!has_memory).then(|| now + ACCEPT_PAUSE);
+                grace_ends_at.into_iter().chain(check_at).min()
             };
             match retry_at {
                 Some(at) => drop(timeout_at(at, changed).await),
@@ -120,7 +148,7 @@ impl ConnectionSlots {
         let shared = Arc::clone(&self.0);
         let is_evicted = watch::Sender::new(false);
         let slot = Slot { shared, id, entry: Mutex::new(None), is_evicted, _memory: SocketMemory::http() };
-        slot.set_idle();
+        slot.set(Some(Entry::begin(Activity::Idle, true)));
         slot
     }
 
@@ -167,17 +195,27 @@ impl Shared {
 impl Table {
     /// Tells one connection to close, unless one is closing. If all are in their grace periods, returns when the
     /// first of those ends.
-    fn evict(&mut self, now: Instant) -> Option<Instant> {
+    fn evict(&mut self, now: Instant, is_at_limit: bool) -> Option<Instant> {
         if self.evicting.is_some() {
             return None;
         }
-        let oldest = self.evictable.iter().filter_map(BTreeMap::first_key_value);
-        let Some((&(_, id), is_evicted)) = oldest.clone().find(|((at, _), _)| *at <= now) else {
-            return oldest.map(|((at, _), _)| *at).min();
+        let oldest = [Activity::Idle, Activity::Receiving].into_iter().filter_map(|activity| {
+            let [used, new] = &self.evictable[activity as usize];
+            let extra = if is_at_limit { Duration::ZERO } else { activity.extra_grace() };
+            let used = used.first_key_value().map(|(&position, signal)| (position, signal));
+            let new = new.first_key_value().map(|(&(at, id), signal)| ((at + extra, id), signal));
+            used.into_iter().chain(new).min_by_key(|&(position, _)| position)
+        });
+        let Some(((_, id), is_evicted)) = oldest.clone().find(|((at, _), _)| *at <= now) else {
+            return oldest.map(|((at, _), _)| at).min();
         };
         is_evicted.send_replace(true);
         self.evicting = Some(id);
         None
+    }
+
+    fn evictable(&mut self, entry: Entry) -> &mut BTreeMap<Position, watch::Sender<bool>> {
+        &mut self.evictable[entry.activity as usize][usize::from(entry.is_new)]
     }
 }
 
@@ -189,7 +227,7 @@ pub struct Slot {
     shared: Arc<Shared>,
     id: u64,
     /// The connection's entry in [`Table::evictable`], or `None` while it serves a request.
-    entry: Mutex<Option<(Activity, Instant)>>,
+    entry: Mutex<Option<Entry>>,
     is_evicted: watch::Sender<bool>,
     _memory: SocketMemory,
 }
@@ -197,14 +235,15 @@ pub struct Slot {
 impl Slot {
     /// Records that the connection has no request in progress.
     pub fn set_idle(&self) {
-        self.set(Some(Activity::Idle));
+        self.set(Some(Entry::begin(Activity::Idle, false)));
     }
 
     /// Records that part of a request or handshake has arrived. Does nothing unless the connection is idle, so a
     /// trickle of bytes cannot extend the grace period.
     pub fn set_receiving(&self) {
-        if matches!(*self.entry(), Some((Activity::Idle, _))) {
-            self.set(Some(Activity::Receiving));
+        let entry = *self.entry();
+        if let Some(Entry { activity: Activity::Idle, is_new, .. }) = entry {
+            self.set(Some(Entry::begin(Activity::Receiving, is_new)));
         }
     }
 
@@ -219,16 +258,14 @@ impl Slot {
         let _ = self.is_evicted.subscribe().wait_for(|is_evicted| *is_evicted).await;
     }
 
-    fn set(&self, activity: Option<Activity>) {
+    fn set(&self, next: Option<Entry>) {
         let mut entry = self.entry();
         let mut table = self.shared.table();
-        if let Some((old, at)) = entry.take() {
-            table.evictable[old as usize].remove(&(at, self.id));
+        if let Some(old) = std::mem::replace(&mut *entry, next) {
+            table.evictable(old).remove(&(old.grace_ends_at, self.id));
         }
-        if let Some(activity) = activity {
-            let at = Instant::now() + activity.grace();
-            table.evictable[activity as usize].insert((at, self.id), self.is_evicted.clone());
-            *entry = Some((activity, at));
+        if let Some(next) = next {
+            table.evictable(next).insert((next.grace_ends_at, self.id), self.is_evicted.clone());
         }
         if table.evicting == Some(self.id) {
             table.evicting = None;
@@ -239,7 +276,7 @@ impl Slot {
         }
     }
 
-    fn entry(&self) -> MutexGuard<'_, Option<(Activity, Instant)>> {
+    fn entry(&self) -> MutexGuard<'_, Option<Entry>> {
         self.entry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -248,8 +285,8 @@ impl Drop for Slot {
     fn drop(&mut self) {
         let entry = *self.entry();
         let mut table = self.shared.table();
-        if let Some((activity, at)) = entry {
-            table.evictable[activity as usize].remove(&(at, self.id));
+        if let Some(entry) = entry {
+            table.evictable(entry).remove(&(entry.grace_ends_at, self.id));
         }
         table.evicting.take_if(|id| *id == self.id);
         table.used -= 1;
@@ -323,6 +360,36 @@ mod tests {
         slot.set_receiving();
         slot.evicted().await;
         assert_eq!(start.elapsed(), Activity::Receiving.grace());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_shortage_of_memory_gives_a_new_connection_longer_for_its_first_request() {
+        let memory = MemoryGate { has_room: Some(|_| false), ..MemoryGate::OPEN };
+        for (limit, silent_ms, receiving_ms) in
+            [(10_000, 3250, 10_000), (MemoryGate::ALWAYS_ADMITTED, 250, 1000)]
+        {
+            let slots = ConnectionSlots::with_memory(limit, memory);
+            let start = Instant::now();
+            let mut open = Vec::new();
+            while open.len() < MemoryGate::ALWAYS_ADMITTED {
+                open.push(slots.admit().await);
+            }
+            open[1..].iter().for_each(Slot::set_receiving);
+            let admitted = admit(&slots);
+            open[0].evicted().await;
+            assert_eq!(start.elapsed().as_millis(), silent_ms);
+
+            open[0].set_busy();
+            open[1].evicted().await;
+            assert_eq!(start.elapsed().as_millis(), receiving_ms);
+
+            open.iter().for_each(Slot::set_busy);
+            open[0].set_idle();
+            let answered_at = Instant::now();
+            open[0].evicted().await;
+            assert_eq!(answered_at.elapsed(), Activity::Idle.grace());
+            admitted.abort();
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -4,7 +4,7 @@ mod allocator;
 mod available;
 
 use ticketing_host::server::Footprint;
-use ticketing_host::server::memory::Budget;
+use ticketing_host::server::memory::{Budget, SocketCost};
 use ticketing_proto::lock::{MAX_FINISHED, Work};
 
 pub use self::allocator::CountingAllocator;
@@ -16,6 +16,9 @@ use super::settings::Settings;
 const AMPLE: u64 = 900_000_000;
 /// The part of hyper's two buffers that a connection with ordinary requests never touches.
 const UNTOUCHED_HTTP: i16 = 6144;
+/// That part is resident all the same if the buffers reuse the memory of closed connections. The rest is for a request,
+/// and for the gaps that closed connections leave in the heap.
+const HTTP_HEADROOM: i16 = 12 << 10;
 /// The bytes of memory for each finished request id beyond [`MAX_FINISHED`].
 const MEMORY_PER_FINISHED: u64 = 2 << 10;
 /// The bytes of memory for each event of the history.
@@ -42,11 +45,9 @@ impl Settings {
     #[doc(hidden)]
     #[expect(clippy::needless_pass_by_value, reason = "the signature is released")]
     pub fn fit_to_memory(&mut self, stacks: u64, copies: u64, http: Option<&mut HttpSettings>) {
-        let bounds = Vec::from_iter(available::bounds(stacks).filter(|memory| memory.reported < AMPLE));
-        let Some(&memory) = bounds.iter().min_by_key(|memory| memory.usable) else { return };
-        if bounds.iter().any(|memory| memory.socket.is_none()) {
-            allocator::use_one_arena();
-        }
+        let bounds = available::bounds(stacks).filter(|memory| memory.reported < AMPLE);
+        let Some(memory) = bounds.min_by_key(|memory| memory.usable) else { return };
+        allocator::use_one_arena();
         let budget = self.budget(memory, copies, http.as_deref());
         self.credentials.extra_settings.memory_note = Some(note(&budget));
         let items = |each: u64| (memory.reported / each).max(1) as u32;
@@ -74,14 +75,18 @@ impl Settings {
         }
         Budget {
             bytes: memory.usable as usize,
-            socket: memory.socket.unwrap_or(0),
-            http_socket: memory.socket.map_or(0, |socket| socket - UNTOUCHED_HTTP),
+            socket: memory.socket.unwrap_or_default(),
+            http_socket: memory.socket.map(with_http).unwrap_or_default(),
             checkpoint_cost: copies as usize,
             cause: format!("{} is {} MiB", memory.source, memory.reported >> 20),
             exempt,
             trim: allocator::trim,
         }
     }
+}
+
+const fn with_http(socket: SocketCost) -> SocketCost {
+    SocketCost { idle: socket.idle - UNTOUCHED_HTTP, headroom: socket.headroom + HTTP_HEADROOM }
 }
 
 fn note(budget: &Budget) -> String {

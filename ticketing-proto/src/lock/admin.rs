@@ -105,7 +105,9 @@ pub enum CheckpointError {
     },
     /// An import would leave too little memory for locks (`AD-4`).
     #[doc(hidden)]
-    #[error("checkpoints take half of the server's memory; add memory, or set --max-checkpoints")]
+    #[error(
+        "checkpoints take half of the server's memory; restart it with more memory, or with --max-checkpoints"
+    )]
     NoMemory,
 }
 

@@ -61,9 +61,10 @@ def run(scenario, subjects):
 
 def failure(scenario, subjects, counts):
     """Returns why the scenario fails, or None."""
-    if len(counts) < len(subjects):
+    compared = [subject.name for subject in subjects if subject.name == TREE or scenario.right in (None, subject.name)]
+    if any(name not in counts for name in compared):
         return "did not run"
-    releases = [counts[name] for name in counts if name != TREE and scenario.right in (None, name)]
+    releases = [counts[name] for name in compared if name != TREE]
     best = releases[0] if releases else scenario.expected
     for release in releases:
         best = best & release

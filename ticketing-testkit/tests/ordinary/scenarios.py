@@ -130,6 +130,15 @@ def serve_128_mib_http(servers, users):
     repeat(lambda: users.http_work(seconds=5), 500, per_second=100)
 
 
+@scenario(right="0.1.6", in_turn=True, refused=250)
+def serve_32_mib_http_burst(servers, users):
+    """Clients all connect before the first one sends, as with `asyncio.gather`. The margin is 5 % of them."""
+    servers.standalone(mib=32)
+    for _ in range(2):
+        users.http_burst(2500)
+    users.new_job()
+
+
 @scenario()
 def serve_256_mib(servers, users):
     servers.standalone(mib=256)

@@ -184,6 +184,22 @@ class Users(contextlib.ExitStack):
         elif "valid_for" not in renewal or "released" not in release:
             self.count("refused", [renewal, release])
 
+    def http_burst(self, count):
+        """Opens all connections, and then sends one acquire of the same key on each."""
+        connections = [self.servers.connect_http(1) for _ in range(count)]
+        for connection in connections:
+            connection.connect()
+        for connection in connections:
+            body = json.dumps({"key": "report", "wait": 3, "request_id": str(uuid.uuid4())})
+            with contextlib.suppress(OSError):
+                connection.request("POST", "/v1/acquire", body.encode())
+        for connection in connections:
+            try:
+                connection.getresponse().read()
+            except (OSError, http.client.HTTPException) as error:
+                self.count("refused", f"no response: {error!r}")
+            connection.close()
+
     def connect(self, node):
         """Returns an authenticated stream of the base protocol, or None."""
         try:

@@ -26,7 +26,7 @@ fn limited(mib: usize, inner: &Command) -> Command {
     command
 }
 
-fn is_refusing(fixture: &AdminServer, cause: &str) -> bool {
+pub(super) fn is_refusing(fixture: &AdminServer, cause: &str) -> bool {
     fixture.get("/metrics").1.contains(&format!("\nticketing_refusing{{cause=\"{cause}\"}} 1\n"))
 }
 
@@ -76,6 +76,7 @@ fn a_shortage_of_memory_is_reported() {
     assert_ready_with(&fixture, remark);
     assert!(is_refusing(&fixture, "memory") && !is_refusing(&fixture, "connections"));
     eventually("a warning", || fixture.evidence.read("log").contains(remark));
+    assert!(fixture.evidence.read("log").contains("add memory and restart the server"));
 
     for batch in held.chunks(100) {
         batch.iter().for_each(|(token, key)| wire.release(*token, key));

@@ -128,7 +128,8 @@ pub(in crate::admin) fn import(
     let checkpoints = what.validate().map_err(|why| bad_request(&why))?;
     check_holders_known(server)?;
     if is_page && !memory::has_room(Work::Checkpoint) {
-        let why = "the server is short of memory; import fewer checkpoints at a time, or add memory";
+        let why =
+            "the server is short of memory; import fewer checkpoints at a time, or add memory and restart it";
         return Err(ApiError(StatusCode::CONFLICT, why.to_owned()));
     }
     let (imported, receipt) = call(server, |now, locks| {

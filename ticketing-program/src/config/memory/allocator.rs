@@ -67,8 +67,8 @@ pub(super) fn trim() {
     }
 }
 
-/// Makes all threads share one of glibc's arenas, for a limit on mapped memory. Each further arena would reserve
-/// 64 MiB of addresses, and keep its free pages mapped.
+/// Makes all threads share one of glibc's arenas. Each further arena would keep free memory that the count omits and
+/// other threads cannot use, and would reserve 64 MiB of addresses.
 pub(super) fn use_one_arena() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     #[expect(unsafe_code, reason = "glibc reads its environment variable for this before the program starts")]

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use rustix::process::{Resource, getrlimit};
+use ticketing_host::server::memory::SocketCost;
 
 /// The memory for the code in use, the touched parts of the stacks, and the page tables.
 const RESIDENT: u64 = 2 << 20;
@@ -11,10 +12,12 @@ const RESIDENT: u64 = 2 << 20;
 const GAPS: u64 = 3 << 20;
 /// The size of the thread stacks of `ticketing-mio`.
 const STACKS: u64 = 10 << 20;
-/// The kernel's memory for an idle socket.
-const SOCKET: i16 = 4096;
+/// The kernel's memory for a socket.
+const SOCKET: SocketCost = SocketCost { idle: 4096, headroom: 0 };
 /// Version 1 of cgroups is charged for a socket's file, and not for its TCP state.
-const SOCKET_IN_CGROUP_1: i16 = 1536;
+const SOCKET_IN_CGROUP_1: SocketCost = SocketCost { idle: 1536, ..SOCKET };
+/// Version 2 is also charged at least a page for each socket that has anything queued, as when all clients exit.
+const SOCKET_IN_CGROUP_2: SocketCost = SocketCost { headroom: 4096, ..SOCKET };
 
 /// One bound on the process's memory.
 #[derive(Clone, Copy, Debug)]
@@ -25,8 +28,8 @@ pub(super) struct Memory {
     pub(super) reported: u64,
     /// The part of them that is left for the heap and the sockets.
     pub(super) usable: u64,
-    /// The cost of an idle socket. `None` for a bound on mapped memory, which counts untouched pages instead.
-    pub(super) socket: Option<i16>,
+    /// The cost of a socket. `None` for a bound on mapped memory, which counts untouched pages instead.
+    pub(super) socket: Option<SocketCost>,
 }
 
 /// Returns the bounds that can be read. Only the cgroup's needs `/proc` and `/sys`. `stacks` is added to [`STACKS`].
@@ -43,7 +46,7 @@ pub(super) fn bounds(stacks: u64) -> impl Iterator<Item = Memory> {
     };
     let membership = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let cgroup = cgroup_limit(&membership, Path::new("/sys/fs/cgroup"));
-    let charged = if membership.contains(":memory:") { SOCKET_IN_CGROUP_1 } else { SOCKET };
+    let charged = if membership.contains(":memory:") { SOCKET_IN_CGROUP_1 } else { SOCKET_IN_CGROUP_2 };
     [
         cgroup.map(|limit| bound("the cgroup's memory limit", limit, RESIDENT, Some(charged))),
         // The kernel and other programs need some.
@@ -84,18 +87,21 @@ fn cgroup_limit(membership: &str, root: &Path) -> Option<u64> {
     for line in membership.lines() {
         let mut fields = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else { continue };
-        let (mount, files): (_, &[_]) = match controllers {
+        // Each file is paired with the text that precedes the limit on its line.
+        let (mount, files) = match controllers {
             // Above `memory.high`, the kernel throttles a process that has nothing to reclaim almost to a halt.
-            "" => ("", &["memory.max", "memory.high"]),
+            "" => ("", [("memory.max", ""), ("memory.high", "")]),
+            // The second value includes the ancestors that a container cannot see.
             _ if controllers.split(',').any(|name| name == "memory") => {
-                (controllers, &["memory.limit_in_bytes"])
+                (controllers, [("memory.limit_in_bytes", ""), ("memory.stat", "hierarchical_memory_limit ")])
             }
             _ => continue,
         };
         for group in Path::new(group.trim_start_matches('/')).ancestors() {
-            for file in files {
+            for (file, name) in files {
                 let text = fs::read_to_string(root.join(mount).join(group).join(file)).unwrap_or_default();
-                lowest = lowest.min(text.trim_ascii().parse().unwrap_or(u64::MAX));
+                let limit = text.lines().find_map(|line| line.strip_prefix(name)?.parse().ok());
+                lowest = lowest.min(limit.unwrap_or(u64::MAX));
             }
         }
     }
@@ -133,6 +139,15 @@ mod tests {
     fn a_container_finds_its_limit_at_the_root() {
         assert_eq!(limit("0::/\n", &[("memory.max", "100")]), Some(100));
         assert_eq!(limit("4:memory:/docker/1f\n", &[("memory/memory.limit_in_bytes", "100")]), Some(100));
+    }
+
+    #[test]
+    fn version_1_reports_the_limit_of_a_hidden_parent() {
+        let files = [
+            ("memory/memory.limit_in_bytes", "9223372036854771712"),
+            ("memory/memory.stat", "rss 5\nhierarchical_memory_limit 512\nhierarchical_memsw_limit 1024"),
+        ];
+        assert_eq!(limit("4:memory:/ecs/task/container\n", &files), Some(512));
     }
 
     #[test]
