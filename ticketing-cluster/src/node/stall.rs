@@ -6,7 +6,8 @@
 //! change and replication continues afterwards, so a needless resignation costs little.
 //!
 //! A new leader also applies nothing while it copies the holds, and resigning discards the copy. A node that is slow
-//! to copy therefore resigns only once. If it is elected again before any other node has served, it finishes the copy.
+//! to copy therefore resigns only once. If it is elected again before another leader has issued a token, it
+//! finishes the copy.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -40,7 +41,7 @@ impl Stall {
     fn log_copy(&mut self) {
         if !std::mem::replace(&mut self.has_logged_copy, true) {
             tracing::warn!(
-                "no other node has served, so this node stays the leader until it has copied the holds"
+                "no other leader has issued a token, so this node stays the leader until it has copied the holds"
             );
         }
     }

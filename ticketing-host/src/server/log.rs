@@ -261,7 +261,7 @@ impl Log {
     /// Logs a connection that was accepted beyond the connection limit.
     pub(super) fn restricted(&self, peer: &dyn fmt::Display) {
         if let Some(suppressed) = self.restricted.admit(Instant::now()) {
-            warn!(%peer, suppressed, "memory is short or max-connections is reached, so this connection can only renew and release; raise the limit");
+            warn!(%peer, suppressed, "memory is short or max-connections is reached, so this connection can only renew and release; restart the server with more memory or a higher limit");
         }
     }
 

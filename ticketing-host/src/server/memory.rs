@@ -151,7 +151,7 @@ struct Gate {
     budget: Budget,
     closes_at: usize,
     opens_below: usize,
-    /// Holders must be able to reconnect while the gate is closed.
+    /// This is above `closes_at`, so that holders can reconnect while locks fill the memory.
     connections_stop_at: usize,
     /// The sum of [`SocketCost::headroom`] over all connections.
     headroom: AtomicIsize,
@@ -224,6 +224,10 @@ impl Gate {
         if used >= self.closes_at {
             *full_at = Some(now);
             self.is_closed.store(true, Relaxed);
+            if !was_full {
+                // The last warning may have named only connections.
+                *lock(&self.refused_at) = None;
+            }
         } else if used < self.opens_below || !was_full {
             self.is_closed.store(false, Relaxed);
         }
@@ -255,7 +259,11 @@ impl Gate {
             (Work::Waiter, "waiters"),
             (Work::Watcher, "watchers"),
             (Work::Checkpoint, "checkpoints"),
-            (Work::Connection, "connections"),
+            if self.budget.exempt.contains(&Work::Connection) {
+                (Work::HttpConnection, "HTTP connections")
+            } else {
+                (Work::Connection, "connections")
+            },
         ];
         let refused = kinds.into_iter().filter(|&(work, _)| self.refuses(work, used));
         let names = Vec::from_iter(refused.map(|(_, name)| name)).join(", ");
@@ -320,6 +328,13 @@ mod tests {
         }
         assert!(gate.has_room(Work::Lock, 719, Instant::now), "the marks do not count headroom");
         assert!(gate.shortage(601, 0, Instant::now()).unwrap().ends_with("refused: connections"));
+    }
+
+    #[test]
+    fn refused_http_connections_are_reported_although_the_others_are_exempt() {
+        let gate = gate(&[Work::Connection]);
+        gate.headroom.store(400, Relaxed);
+        assert!(gate.shortage(601, 0, Instant::now()).unwrap().ends_with("refused: HTTP connections"));
     }
 
     #[test]

@@ -62,7 +62,8 @@ impl Entry {
 /// Limits the connections of a listener. Clones share the limit.
 ///
 /// When a new connection finds no free slot, one that is waiting for its peer is evicted: after 250 ms without a
-/// request, or 1 s after an incomplete request began. A request that is being served is never evicted.
+/// request, or 1 s after an incomplete request began. A request that is being served is never evicted. If only
+/// memory is short, a connection gets longer for its first request.
 #[derive(Clone, Debug)]
 pub struct ConnectionSlots(Arc<Shared>);
 

@@ -48,8 +48,12 @@ impl Settings {
         let bounds = available::bounds(stacks).filter(|memory| memory.reported < AMPLE);
         let Some(memory) = bounds.min_by_key(|memory| memory.usable) else { return };
         allocator::use_one_arena();
-        let budget = self.budget(memory, copies, http.as_deref());
+        let mut budget = self.budget(memory, copies, http.as_deref());
         self.credentials.extra_settings.memory_note = Some(note(&budget));
+        if http.is_none() {
+            // A shortage must not be reported for an API that is off.
+            budget.exempt.push(Work::HttpConnection);
+        }
         let items = |each: u64| (memory.reported / each).max(1) as u32;
         let footprint = &mut self.credentials.extra_settings.footprint;
         footprint.memory = budget.install();

@@ -185,7 +185,10 @@ class Users(contextlib.ExitStack):
             self.count("refused", [renewal, release])
 
     def http_burst(self, count):
-        """Opens all connections, and then sends one acquire of the same key on each."""
+        """Opens all connections, and then sends one acquire of the same key on each.
+
+        Any response will do, because the waiters of such a burst need not all fit.
+        """
         connections = [self.servers.connect_http(1) for _ in range(count)]
         for connection in connections:
             connection.connect()
