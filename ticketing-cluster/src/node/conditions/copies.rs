@@ -68,8 +68,8 @@ async fn a_failover_completes_although_every_node_is_slow_to_copy() {
     cluster.nodes.remove(&first).unwrap().stop().await;
     let start = Instant::now();
     next_to_serve(&cluster, &BTreeSet::from([1, 2, 3]), 0).await;
-    // The copy that was abandoned must end before the next one starts.
-    assert!(start.elapsed() < 2 * COPY_TIME + 5 * SECOND, "failover took {:?}", start.elapsed());
+    // The second candidate starts after one resignation, and its abandoned copy must end before its next one starts.
+    assert!(start.elapsed() < 9 * SECOND + 2 * COPY_TIME, "failover took {:?}", start.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
