@@ -32,6 +32,9 @@ const FOR_HOLDS: Settings = Settings {
 /// An application can repeat its renewals without limit, and after a failure they would crowd out the automatic ones.
 const FOR_MANUAL_RENEWALS: Settings =
     Settings { floor: 8, shared_allowance: ORDINARY.shared_allowance, ..FOR_HOLDS };
+/// A lost packet can silence a connection that has hundreds of releases in flight. Their second copies start slowly, or
+/// they would fill the other connection just when a renewal needs it.
+const FOR_SECOND_RELEASES: Settings = Settings { floor: 8, resting: 8, ..ORDINARY };
 
 /// A request, identified by the value that its reply carries.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -51,6 +54,8 @@ pub(super) enum Lane {
     AutoRenewals,
     Renewals,
     Releases,
+    /// The releases that another connection may still answer.
+    SecondReleases,
     /// The calls that have no other lane.
     Calls,
     /// A query may wait for long, so its reply says nothing about the path.
@@ -61,10 +66,11 @@ pub(super) enum Lane {
 }
 
 impl Lane {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::AutoRenewals,
         Self::Renewals,
         Self::Releases,
+        Self::SecondReleases,
         Self::Calls,
         Self::Queries,
         Self::Resumes,
@@ -112,6 +118,7 @@ impl Lanes {
             self.queues[lane as usize].window = match lane {
                 Lane::AutoRenewals | Lane::Releases => Some(Window::new(FOR_HOLDS)),
                 Lane::Renewals => Some(Window::new(renewals)),
+                Lane::SecondReleases => Some(Window::new(FOR_SECOND_RELEASES)),
                 Lane::Calls | Lane::Resumes | Lane::Acquires => Some(Window::new(ordinary)),
                 Lane::Queries => None,
             };
@@ -225,7 +232,7 @@ impl Lanes {
         };
         let search = |lane: Lane| Some((lane, self.queues[lane as usize].unsent.binary_search(&item).ok()?));
         match item {
-            Item::Release(_) => scan(Lane::Releases),
+            Item::Release(_) => scan(Lane::Releases).or_else(|| scan(Lane::SecondReleases)),
             Item::Acquire(_) | Item::Copy(_) => scan(Lane::Resumes).or_else(|| scan(Lane::Acquires)),
             Item::Call(_) => {
                 [Lane::AutoRenewals, Lane::Renewals, Lane::Calls, Lane::Queries].into_iter().find_map(search)

@@ -437,9 +437,11 @@ impl Releases {
                 if links.is_extended(link) {
                     self.numbers.insert(release.number, token);
                 }
+                let is_second = release.attempts.iter().any(|attempt| !links.is_displaced(attempt.link));
+                let lane = if is_second { Lane::SecondReleases } else { Lane::Releases };
                 release.attempts.push(Attempt { link, overdue_at: now + REPLY_TIMEOUT });
                 self.schedule.enter(token, release, State::PendingFrom(now + HEDGE_DELAY));
-                links.sender(link).enqueue(Lane::Releases, Item::Release(token));
+                links.sender(link).enqueue(lane, Item::Release(token));
             } else if release.attempts.is_empty() && !release.is_extended {
                 // No connection is usable.
                 return;

@@ -70,6 +70,28 @@ fn requests_take_a_second_connection_only_when_the_first_is_silent() {
 }
 
 #[test]
+fn the_releases_of_a_silent_connection_take_the_other_one_only_as_fast_as_it_answers() {
+    const RELEASES: usize = 500;
+    let (mut rig, a, b) = two_connections(false);
+    for number in 1..=2 * RELEASES {
+        rig.broker.release(rig.now, &name(), token(number as u64));
+    }
+    assert_eq!(rig.frames(a).len(), RELEASES);
+    for frame in rig.frames(b) {
+        rig.answer(b, Reply::Released { id: frame.id });
+    }
+    rig.pass(secs(1));
+    let first = rig.frames(b);
+    assert!((1..=10).contains(&first.len()), "{} copies", first.len());
+
+    for frame in &first {
+        rig.answer(b, Reply::Released { id: frame.id });
+    }
+    let rest = rig.serve(b, millis(1), |frame| Some(Reply::Released { id: frame.id }));
+    assert_eq!(first.len() + rest.len(), RELEASES);
+}
+
+#[test]
 fn a_gateway_does_not_double_its_load_during_a_stall() {
     let (mut rig, a, b) = gateway();
     renew(&mut rig, 7);
