@@ -37,9 +37,10 @@ fn used() -> usize {
 pub struct SocketCost {
     /// What it takes while it is idle. This is part of the count.
     pub idle: i16,
-    /// What it can take in addition, when it can no longer be refused. The budget must have this much left for every
-    /// connection.
+    /// What it can take in addition at any time. A new connection is refused unless that fits for all of them.
     pub headroom: i16,
+    /// Further headroom that only limits HTTP connections, so that a pool of idle ones cannot keep other holders out.
+    pub http_headroom: i16,
 }
 
 /// Counts a connection's cost until it is dropped.
@@ -60,20 +61,22 @@ impl SocketMemory {
     }
 
     fn new(select: fn(&Budget) -> SocketCost) -> Self {
-        let Some(gate) = GATE.get() else { return Self(SocketCost::default()) };
-        let cost = select(&gate.budget);
-        count(cost.idle.into());
-        gate.headroom.fetch_add(cost.headroom.into(), Relaxed);
-        Self(cost)
+        let memory = Self(GATE.get().map(|gate| select(&gate.budget)).unwrap_or_default());
+        memory.count(1);
+        memory
+    }
+
+    fn count(&self, sign: isize) {
+        let Some(gate) = GATE.get() else { return };
+        count(sign * isize::from(self.0.idle));
+        gate.headroom.fetch_add(sign * isize::from(self.0.headroom), Relaxed);
+        gate.http_headroom.fetch_add(sign * isize::from(self.0.http_headroom), Relaxed);
     }
 }
 
 impl Drop for SocketMemory {
     fn drop(&mut self) {
-        count((-self.0.idle).into());
-        if let Some(gate) = GATE.get() {
-            gate.headroom.fetch_sub(self.0.headroom.into(), Relaxed);
-        }
+        self.count(-1);
     }
 }
 
@@ -155,6 +158,8 @@ struct Gate {
     connections_stop_at: usize,
     /// The sum of [`SocketCost::headroom`] over all connections.
     headroom: AtomicIsize,
+    /// The sum of [`SocketCost::http_headroom`].
+    http_headroom: AtomicIsize,
     is_closed: AtomicBool,
     /// When the use was last seen at the upper mark.
     full_at: Mutex<Option<Instant>>,
@@ -174,6 +179,7 @@ impl Gate {
             opens_below: limit / 4 * 3,
             connections_stop_at: budget.bytes / 20 * 17,
             headroom: AtomicIsize::new(0),
+            http_headroom: AtomicIsize::new(0),
             is_closed: AtomicBool::new(false),
             full_at: Mutex::new(None),
             refused_at: Mutex::new(None),
@@ -237,8 +243,11 @@ impl Gate {
         match work {
             _ if self.budget.exempt.contains(&work) => false,
             Work::Connection | Work::HttpConnection => {
-                let headroom = self.headroom.load(Relaxed).cast_unsigned();
-                used >= self.connections_stop_at || used + headroom > self.budget.bytes
+                let mut headroom = self.headroom.load(Relaxed);
+                if work == Work::HttpConnection {
+                    headroom += self.http_headroom.load(Relaxed);
+                }
+                used >= self.connections_stop_at || used + headroom.cast_unsigned() > self.budget.bytes
             }
             _ => self.is_closed.load(Relaxed),
         }
@@ -259,10 +268,10 @@ impl Gate {
             (Work::Waiter, "waiters"),
             (Work::Watcher, "watchers"),
             (Work::Checkpoint, "checkpoints"),
-            if self.budget.exempt.contains(&Work::Connection) {
-                (Work::HttpConnection, "HTTP connections")
-            } else {
+            if self.refuses(Work::Connection, used) {
                 (Work::Connection, "connections")
+            } else {
+                (Work::HttpConnection, "HTTP connections")
             },
         ];
         let refused = kinds.into_iter().filter(|&(work, _)| self.refuses(work, used));
@@ -328,6 +337,17 @@ mod tests {
         }
         assert!(gate.has_room(Work::Lock, 719, Instant::now), "the marks do not count headroom");
         assert!(gate.shortage(601, 0, Instant::now()).unwrap().ends_with("refused: connections"));
+    }
+
+    #[test]
+    fn the_headroom_of_http_connections_does_not_keep_others_out() {
+        let gate = gate(&[]);
+        gate.http_headroom.store(400, Relaxed);
+        assert_eq!(
+            [600, 601].map(|used| gate.has_room(Work::HttpConnection, used, Instant::now)),
+            [true, false]
+        );
+        assert!(gate.has_room(Work::Connection, 849, Instant::now));
     }
 
     #[test]

@@ -90,7 +90,7 @@ impl Settings {
 }
 
 const fn with_http(socket: SocketCost) -> SocketCost {
-    SocketCost { idle: socket.idle - UNTOUCHED_HTTP, headroom: socket.headroom + HTTP_HEADROOM }
+    SocketCost { idle: socket.idle - UNTOUCHED_HTTP, http_headroom: HTTP_HEADROOM, ..socket }
 }
 
 fn note(budget: &Budget) -> String {

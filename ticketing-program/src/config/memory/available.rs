@@ -13,7 +13,7 @@ const GAPS: u64 = 3 << 20;
 /// The size of the thread stacks of `ticketing-mio`.
 const STACKS: u64 = 10 << 20;
 /// The kernel's memory for a socket.
-const SOCKET: SocketCost = SocketCost { idle: 4096, headroom: 0 };
+const SOCKET: SocketCost = SocketCost { idle: 4096, headroom: 0, http_headroom: 0 };
 /// Version 1 of cgroups is charged for a socket's file, and not for its TCP state.
 const SOCKET_IN_CGROUP_1: SocketCost = SocketCost { idle: 1536, ..SOCKET };
 /// Version 2 is also charged at least a page for each socket that has anything queued, as when all clients exit.
