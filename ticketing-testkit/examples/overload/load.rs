@@ -13,8 +13,9 @@ use crate::caller::{Acquire, Caller, GROUP_LEN, Hold};
 const CONCURRENCIES: [usize; 2] = [8, 20];
 const SETTLING_TIME: Duration = Duration::from_secs(1);
 const MEASURING_TIME: Duration = Duration::from_secs(4);
-/// How long the requests of a load may still be answered after its end.
-const DRAINING_TIME: Duration = Duration::from_secs(4);
+/// How long the requests of a load may still be answered after its end. A scoped acquire can wait 5 s for its first
+/// reply, and its cancel or release follows.
+const DRAINING_TIME: Duration = Duration::from_secs(10);
 /// The resolution of a recovery time, and the number of such steps over which the rate is averaged.
 const STEP: Duration = Duration::from_millis(250);
 const STEPS_PER_SAMPLE: usize = 8;
