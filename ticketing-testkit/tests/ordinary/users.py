@@ -1,5 +1,6 @@
 """What users do with the CLI, Python, HTTP and plain connections, and a count of what goes wrong for them."""
 
+import asyncio
 import base64
 import contextlib
 import fcntl
@@ -19,7 +20,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 from deployment import HOST, eventually
-from servers import TIMEOUT, port
+from servers import HTTP, TIMEOUT, port
 
 # Shorter than the default, so that a hold that is not renewed ends within a scenario.
 LEASE = 15
@@ -189,19 +190,22 @@ class Users(contextlib.ExitStack):
 
         Any response will do, because the waiters of such a burst need not all fit.
         """
-        connections = [self.servers.connect_http(1) for _ in range(count)]
-        for connection in connections:
-            connection.connect()
-        for connection in connections:
+
+        async def acquire(reader, writer):
             body = json.dumps({"key": "report", "wait": 3, "request_id": str(uuid.uuid4())})
-            with contextlib.suppress(OSError):
-                connection.request("POST", "/v1/acquire", body.encode())
-        for connection in connections:
-            try:
-                connection.getresponse().read()
-            except (OSError, http.client.HTTPException) as error:
-                self.count("refused", f"no response: {error!r}")
-            connection.close()
+            request = f"POST /v1/acquire HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: {len(body)}\r\n\r\n{body}"
+            with contextlib.closing(writer):
+                writer.write(request.encode())
+                try:
+                    await reader.readuntil(b"\r\n\r\n")
+                except (OSError, EOFError) as error:
+                    self.count("refused", f"no response: {error!r}")
+
+        async def burst():
+            streams = await asyncio.gather(*(asyncio.open_connection(HOST, port(1, HTTP)) for _ in range(count)))
+            await asyncio.gather(*itertools.starmap(acquire, streams))
+
+        asyncio.run(burst())
 
     def connect(self, node):
         """Returns an authenticated stream of the base protocol, or None."""
