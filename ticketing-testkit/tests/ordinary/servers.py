@@ -106,6 +106,8 @@ class Servers(LocalNodes):
         output = self.dir / f"node{node}.out"
         output.write_text("")
         command = [*self.prefixes[node], Path(self.program).with_name(name), *arguments]
+        # A debug build has several times the code of a release. Cache it here, so that the node's cgroup is not charged.
+        Path(self.program).with_name(name).read_bytes()
         process = self.nodes[node] = self.spawn(f"node{node}", command)
         eventually(lambda: "ready on" in output.read_text() or process.poll() is not None)
         assert process.poll() is None, f"node {node} exited with {process.returncode} at its start"
