@@ -106,7 +106,7 @@ class Servers(LocalNodes):
         output = self.dir / f"node{node}.out"
         output.write_text("")
         command = [*self.prefixes[node], Path(self.program).with_name(name), *arguments]
-        # A debug build has several times the code of a release. Cache it here, so that the node's cgroup is not charged.
+        # A debug build has several times the code of a release. Caching it here keeps it out of the cgroup.
         Path(self.program).with_name(name).read_bytes()
         process = self.nodes[node] = self.spawn(f"node{node}", command)
         eventually(lambda: "ready on" in output.read_text() or process.poll() is not None)
