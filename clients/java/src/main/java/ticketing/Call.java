@@ -107,9 +107,9 @@ final class Call {
         lane = request.route() == Route.DIRECT ? null : own;
         start = loop.now() + delayMs;
         boolean isUrgent = lane == null || delayMs > 0 || deadline - start < Lane.STALL_TIMEOUT_MS;
-        Runnable firstStep = delayMs > 0 ? () -> sendAt(start) : this::sendNext;
+        timer = loop.unscheduled(start, delayMs > 0 ? () -> sendAt(start) : this::sendNext);
         try {
-            loop.execute(firstStep, wakeAt -> isUrgent || lane.announce());
+            loop.execute(timer, wakeAt -> isUrgent || lane.announce());
         } catch (TicketingException.Unavailable e) {
             result.completeExceptionally(e);
         }
@@ -134,7 +134,7 @@ final class Call {
     private void sendAt(long time) {
         due = time;
         // Most calls end before their first timer, so it is not moved to a later time.
-        if (timer == null || Math.min(due, deadline) < timer.time()) {
+        if (!timer.isWaiting() || Math.min(due, deadline) < timer.time) {
             Loop.Timer previous = timer;
             timer = loop.schedule(Math.min(due, deadline), this::handleTimer);
             loop.cancel(previous);
@@ -142,9 +142,7 @@ final class Call {
     }
 
     private void handleTimer() {
-        boolean isEarly = timer.time() < Math.min(due, deadline);
-        timer = null;
-        if (isEarly) {
+        if (timer.time < Math.min(due, deadline)) {
             sendAt(due);
         } else {
             sendNext();

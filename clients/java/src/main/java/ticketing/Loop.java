@@ -17,12 +17,51 @@ import java.util.function.LongPredicate;
  * therefore only add tasks to the {@link Inbox}, and share only atomic state with the loop.
  */
 final class Loop {
-    /** A pending task. */
-    record Timer(long time, long sequence, Runnable task) { }
+    /**
+     * A pending task. If the task throws, as when the heap is full, it runs again after a pause, until it
+     * returns or is cancelled. That needs no allocation.
+     */
+    final class Timer implements Runnable {
+        final long time;
+        private final Runnable task;
+        private long sequence;
+        /** Null unless the timer is waiting for its time. */
+        private TreeSet<Timer> queue;
+        private boolean isCancelled;
+        private boolean hasFailed;
+        private Timer nextFailed;
+
+        private Timer(long time, Runnable task) {
+            this.time = time;
+            this.task = task;
+        }
+
+        boolean isWaiting() {
+            return queue != null;
+        }
+
+        @Override
+        public void run() {
+            if (isCancelled) {
+                return;
+            }
+            try {
+                task.run();
+            } catch (RuntimeException | Error e) {
+                nextFailed = failed;
+                failed = this;
+                if (!hasFailed) {
+                    hasFailed = true;
+                    report(e);
+                }
+            }
+        }
+    }
 
     private static final long LINGER_MS = 60_000;
     /** A wait ignores a suspension of the host. */
     private static final long MAX_WAIT_MS = 1000;
+    private static final long RETRY_MS = 50;
     private static final LongPredicate URGENT = wakeAt -> true;
     private static final Comparator<Timer> ORDER = (first, second) -> first.time == second.time
             ? Long.compare(first.sequence, second.sequence) : Long.compare(first.time, second.time);
@@ -36,6 +75,9 @@ final class Loop {
     private final TreeSet<Timer> timers = new TreeSet<>(ORDER);
     private final TreeSet<Timer> alarms = new TreeSet<>(ORDER);
     private final ArrayDeque<Runnable> afterwards = new ArrayDeque<>();
+    /** The first in the list of timers whose tasks have thrown. */
+    private Timer failed;
+    private long retryAt = Long.MIN_VALUE;
     private long sequence;
     private long lingerUntil;
     private boolean isClosed;
@@ -70,6 +112,11 @@ final class Loop {
         if (!offer(task, isUrgent)) {
             unlessRunning(task, task);
         }
+    }
+
+    /** Returns a timer to {@link #execute}, so that the task which sets a first timer is retried too. */
+    Timer unscheduled(long time, Runnable task) {
+        return new Timer(time, task);
     }
 
     /** Runs a task that may block on another thread, even if the process cannot start one. */
@@ -114,8 +161,13 @@ final class Loop {
     }
 
     void cancel(Timer timer) {
-        if (timer != null && !timers.remove(timer)) {
-            alarms.remove(timer);
+        if (timer == null) {
+            return;
+        }
+        timer.isCancelled = true;
+        if (timer.isWaiting()) {
+            timer.queue.remove(timer);
+            timer.queue = null;
         }
     }
 
@@ -132,7 +184,9 @@ final class Loop {
     }
 
     private Timer add(TreeSet<Timer> queue, long time, Runnable task) {
-        var timer = new Timer(time, sequence, task);
+        var timer = new Timer(time, task);
+        timer.queue = queue;
+        timer.sequence = sequence;
         sequence++;
         queue.add(timer);
         return timer;
@@ -195,14 +249,19 @@ final class Loop {
     private boolean turn(Inbox own) throws IOException {
         boolean isWaking = wakeups.flush();
         long now = now();
-        if (isWaking || own.hasTasks() || !afterwards.isEmpty() || !timers.isEmpty() || !alarms.isEmpty()) {
+        retryFailed(now);
+        long next = Math.min(firstTime(timers), firstTime(alarms));
+        if (failed != null) {
+            next = Math.min(next, retryAt);
+        }
+        boolean hasTimers = failed != null || !timers.isEmpty() || !alarms.isEmpty();
+        if (isWaking || hasTimers || own.hasTasks() || !afterwards.isEmpty()) {
             lingerUntil = now + LINGER_MS;
         } else if ((isClosed || now >= lingerUntil) && own.refuseIfEmpty()) {
             return false;
         }
         long latest = now + (isWaking ? Wakeups.DELAY_MS : MAX_WAIT_MS);
-        long next = Math.min(latest, Math.min(firstTime(timers), firstTime(alarms)));
-        own.select(now, afterwards.isEmpty() ? next : now);
+        own.select(now, afterwards.isEmpty() ? Math.min(latest, next) : now);
         advanceConnections(own);
         do {
             soundAlarms();
@@ -212,6 +271,20 @@ final class Loop {
             afterwards.remove().run();
         }
         return true;
+    }
+
+    private void retryFailed(long now) {
+        if (failed == null || now < retryAt) {
+            return;
+        }
+        retryAt = now + RETRY_MS;
+        Timer next = failed;
+        failed = null;
+        while (next != null) {
+            Timer timer = next;
+            next = timer.nextFailed;
+            timer.run();
+        }
     }
 
     private void advanceConnections(Inbox own) {
@@ -226,13 +299,13 @@ final class Loop {
     private void report(Throwable failure) {
         try {
             callback(() -> Transport.LOG.log(System.Logger.Level.ERROR, "internal error", failure));
-        } catch (OutOfMemoryError e) {
-            // The heap is full, so the message is lost.
+        } catch (RuntimeException | Error e) {
+            // The heap is probably full, so the message is lost.
         }
     }
 
     private static long firstTime(TreeSet<Timer> queue) {
-        return queue.isEmpty() ? Call.NEVER : queue.first().time();
+        return queue.isEmpty() ? Call.NEVER : queue.first().time;
     }
 
     private void soundAlarms() {
@@ -246,7 +319,10 @@ final class Loop {
         if (firstTime(queue) > now) {
             return false;
         }
-        queue.pollFirst().task().run();
+        Timer timer = queue.first();
+        queue.remove(timer);
+        timer.queue = null;
+        timer.run();
         return true;
     }
 }

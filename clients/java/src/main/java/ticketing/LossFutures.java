@@ -33,9 +33,13 @@ final class LossFutures {
         return shared.get();
     }
 
-    /** Completes each future on the executor, once. The reason is null for a release. */
+    /**
+     * Completes each future on the executor, with the first reason, which is null for a release. A repeated
+     * loss completes the futures that an error has left.
+     */
     void end(Loss reason, Executor executor) {
-        if (!outcome.compareAndSet(null, Optional.ofNullable(reason))) {
+        boolean isFirst = outcome.compareAndSet(null, Optional.ofNullable(reason));
+        if (!isFirst && reason == null) {
             return;
         }
         own.forEach(future -> executor.execute(() -> complete(future)));

@@ -39,7 +39,9 @@ final class Overrun {
 
     private void check() {
         long now = session.loop.now();
+        Loop.Timer previous = timer;
         timer = session.loop.schedule(now + INTERVAL_MS, this::check);
+        session.loop.cancel(previous);
         if (!ticket.isOutlived()) {
             return;
         }

@@ -76,7 +76,8 @@ record Reporter(Session session, Ticket ticket, String key, long number, OnceOpt
     void exiting(boolean isCause) {
         // The shutdown hook of java.util.logging removes its handlers concurrently.
         System.err.println("ticketing: " + this + (isCause ? " called System.exit, which counts as a failure"
-                : " is still running while the JVM exits, so its success may not be recorded"));
+                : " is still running while the JVM shuts down; its result is recorded if a shutdown hook "
+                        + "waits for it"));
         if (isCause && hasResults) {
             send("System.exit");
         }

@@ -120,8 +120,8 @@ final class Scope implements AutoCloseable {
         if (mayInterrupt.getAndSet(false)) {
             wasInterrupted = worker.isInterrupted();
             isSignalled = true;
+            worker.interrupt(); // First, because it needs no memory.
             overrun = new Overrun(session, this, ticket);
-            worker.interrupt();
             overrun.start();
         }
     }
@@ -129,7 +129,9 @@ final class Scope implements AutoCloseable {
     /** Waits for the signal's interruption to be sent, and clears it. Returns true if it was pending. */
     private synchronized boolean clearSignal() {
         worker = null;
-        overrun.stop();
+        if (overrun != null) {
+            overrun.stop();
+        }
         return Thread.interrupted();
     }
 

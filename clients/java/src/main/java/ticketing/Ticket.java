@@ -40,6 +40,7 @@ public final class Ticket implements AutoCloseable {
     private volatile long budgetUntil;
     private volatile boolean hasWorkEnded;
     private volatile Runnable onSignal = () -> { };
+    private volatile boolean isSignalSent;
     private volatile Runnable removeOnClose = () -> { };
     private volatile Call advancing;
     /** After the start, only the loop uses it, like the fields below. */
@@ -139,7 +140,7 @@ public final class Ticket implements AutoCloseable {
         }
     }
 
-    /** Sets a task that must not block. Unlike with {@link #lost}, no callback can delay it. */
+    /** Sets an idempotent task that must not block. Unlike with {@link #lost}, no callback can delay it. */
     void onSignal(Runnable task) {
         onSignal = task;
     }
@@ -259,7 +260,8 @@ public final class Ticket implements AutoCloseable {
         renewAt = validUntil() - leaseMs * 2 / 3;
         long due = Math.min(renewAt, Math.min(signalAt(state.get()), holdUntil));
         session.transport.liveTickets.incrementAndGet();
-        session.loop.execute(this::tick, wakeAt -> due < wakeAt);
+        timer = session.loop.unscheduled(now, this::tick);
+        session.loop.execute(timer, wakeAt -> due < wakeAt);
         removeOnClose = session.onClose(() -> end(Loss.CLOSED));
         if (state.get().hasEnded()) {
             removeOnClose.run();
@@ -327,17 +329,28 @@ public final class Ticket implements AutoCloseable {
         if (!state.compareAndSet(before, after)) {
             return false;
         }
-        if (before.signal() == null && after.signal() != null) {
-            onSignal.run();
-            lost.end(after.signal(), session.loop::callback);
-        }
-        if (!before.hasEnded() && after.hasEnded()) {
+        boolean hasJustEnded = !before.hasEnded() && after.hasEnded();
+        if (hasJustEnded) {
             session.transport.liveTickets.decrementAndGet();
-            removeOnClose.run();
-            // Without a loss, a release or a report follows and wakes the loop.
-            session.loop.resume(this::stop, wakeAt -> after.loss() != null);
+        }
+        if (hasJustEnded || before.signal() != after.signal()) {
+            act(after);
         }
         return true;
+    }
+
+    /** Signals the work and stops the ticket, as the state requires. If this throws, the timer repeats it. */
+    private void act(HoldState seen) {
+        if (seen.signal() != null && !isSignalSent) {
+            onSignal.run();
+            lost.end(seen.signal(), session.loop::callback);
+            isSignalSent = true;
+        }
+        if (seen.hasEnded()) {
+            removeOnClose.run();
+            // Without a loss, a release or a report follows and wakes the loop.
+            session.loop.resume(this::stop, wakeAt -> seen.loss() != null);
+        }
     }
 
     /** Stops the calls and the timer of a ticket that has ended. It runs on the loop, like those below. */
@@ -351,16 +364,26 @@ public final class Ticket implements AutoCloseable {
         session.loop.cancel(timer);
     }
 
-    /** Sets the timer, and then starts a renewal if one is due. */
+    /** Does what is due, and sets the timer. After an error, the loop calls it again. */
     private void tick() {
         if (owner != null && !owner.isAlive() && end(Loss.EXPIRED)) {
             session.transport.log("thread \"" + owner.getName() + "\" exited without unlocking " + key);
         }
+        if (renewing != null && renewing.result.isDone()) {
+            renewed(renewing.result.join());
+            renewing = null;
+        }
         long now = session.loop.now();
         signal();
         HoldState seen = state.get();
+        act(seen);
         if (seen.hasEnded()) {
             return;
+        }
+        if (now >= renewAt && seen.validUntil() - seen.graceMs() < holdUntil) {
+            renewing = new Call(session.transport, renewal(), 0, Call.NEVER);
+            renewAt = Call.NEVER;
+            renewing.result.thenRun(this::tick);
         }
         long next = Math.min(seen.signal() == null ? signalAt(seen) : seen.validUntil(), holdUntil);
         next = Math.min(next, now + 1000); // The owner is checked every second.
@@ -370,11 +393,6 @@ public final class Ticket implements AutoCloseable {
         Loop.Timer previous = timer;
         timer = session.loop.alarm(next, this::tick);
         session.loop.cancel(previous);
-        if (now >= renewAt && seen.validUntil() - seen.graceMs() < holdUntil) {
-            renewing = new Call(session.transport, renewal(), 0, Call.NEVER);
-            renewAt = Call.NEVER;
-            renewing.result.thenAccept(this::renewed);
-        }
     }
 
     private void renewed(Reply reply) {
@@ -387,6 +405,5 @@ public final class Ticket implements AutoCloseable {
         }
         update(seen -> seen.hasEnded() ? seen : seen.renewed(reply.validUntil()));
         renewAt = Math.max(validUntil() - leaseMs * 2 / 3, session.loop.now() + Call.MIN_BACKOFF_MS);
-        tick();
     }
 }

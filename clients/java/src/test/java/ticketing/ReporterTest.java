@@ -18,8 +18,10 @@ import java.util.List;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
+import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.TimeUnit;
 import java.util.logging.Logger;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
@@ -51,6 +53,26 @@ class ReporterTest extends Fixture {
                 new Thread(() -> System.exit(0)).start();
                 return new CompletableFuture<>().get();
             });
+        }
+    }
+
+    /** Runs a job that finishes during the JVM's shutdown, with the hook that the README shows. */
+    static final class Draining {
+        public static void main(String[] args) {
+            var client = new Client(new Config().urls(args[0]));
+            var executor = Executors.newSingleThreadExecutor();
+            Runtime.getRuntime().addShutdownHook(new Thread(() -> {
+                try (client) {
+                    executor.shutdown();
+                    executor.awaitTermination(25, TimeUnit.SECONDS);
+                } catch (InterruptedException e) {
+                    Thread.currentThread().interrupt();
+                }
+            }));
+            executor.submit(() -> client.once("k", 5, new OnceOptions(), ticket -> {
+                System.out.println("working");
+                return System.in.read();
+            }));
         }
     }
 
@@ -252,6 +274,25 @@ class ReporterTest extends Fixture {
             var lines = process.errorReader().lines().toList();
             assertTrue(lines.stream().anyMatch(line -> line.contains("5 of k is still running")));
             expectSilence();
+        } finally {
+            process.destroyForcibly();
+        }
+    }
+
+    @Test
+    void jobThatAShutdownHookDrainsIsRecordedAndNotCalledDoubtful() throws Exception {
+        Process process = LocalZoneTest.java(Draining.class, List.of(), server.config().urls.get(0)).start();
+        try {
+            answerRead(DUE);
+            assertEquals("working", process.inputReader().readLine());
+            process.toHandle().destroy();
+            var notices = process.errorReader().lines().filter(line -> line.startsWith("ticketing:"));
+            String notice = notices.findFirst().orElseThrow();
+            assertTrue(notice.endsWith("its result is recorded if a shutdown hook waits for it"), notice);
+            process.getOutputStream().close();
+            expectReport(null, null, null).respond(200, RECORDED);
+            confirmRelease();
+            assertEquals(143, process.waitFor());
         } finally {
             process.destroyForcibly();
         }
