@@ -43,7 +43,7 @@ export class Scope {
   }
 
   #onGrace(): void {
-    this.loss = new LockLostError("expired");
+    this.loss ??= new LockLostError("expired");
     this.#stop.abort(this.loss);
   }
 

@@ -14,6 +14,8 @@ import { type Subscription, Trigger } from "./trigger.js";
 export type ReleaseResult = "released" | "not_held" | "unconfirmed";
 
 const MIN_RENEWAL_TIMEOUT_MS = 200;
+/** Before a timer that threw fires again. */
+const ERROR_PAUSE_MS = 50;
 
 const LAZY_SIGNAL = {
   enumerable: true,
@@ -165,15 +167,14 @@ export class Ticket implements AsyncDisposable {
   #signalIfDue(time: number): void {
     if (this.#remainingAt(time) === 0 || time < this.#signalAt()) return;
     this.#isSignalled = true;
-    const onGrace = this.#onGrace;
+    this.#onGrace?.();
     this.#onGrace = undefined;
-    onGrace?.();
   }
 
   #end(loss?: LossReason): void {
+    if (!this.ended.aborted) this.ended.abort(loss && new LockLostError(loss));
     this.#timer?.cancel();
     this.#subscription?.remove();
-    if (!this.ended.aborted) this.ended.abort(loss && new LockLostError(loss));
   }
 
   /** Does what is due at `time`, and sets the timer. */
@@ -185,16 +186,35 @@ export class Ticket implements AsyncDisposable {
       if (this.#signalAt() < this.#holdUntil) void this.#renew();
     }
     const dueAt = Math.min(this.#signalAt(), this.#holdUntil, this.#renewAt);
-    this.#timer?.cancel();
     // Timers stop while the host is suspended, so read the clock every second.
-    this.#timer = new Timer(Math.min(dueAt - time, 1000), () => this.#onTimer());
+    this.#setTimer(Math.min(dueAt - time, 1000));
+  }
+
+  #setTimer(ms: number): void {
+    const previous = this.#timer;
+    this.#timer = new Timer(ms, () => this.#retryOnError(() => this.#onTimer()));
+    previous?.cancel();
+  }
+
+  #retryOnError(step: () => void): void {
+    try {
+      step();
+    } catch (error) {
+      this.#onError(error);
+    }
+  }
+
+  /** Without a timer, the ticket would be neither renewed nor signalled. */
+  #onError(error: unknown): void {
+    if (!this.ended.aborted) this.#setTimer(ERROR_PAUSE_MS);
+    this.#session.transport.warnings.logOnce(`retrying the timer of a ticket: ${String(error)}`);
   }
 
   /** Timers run before I/O, so a renewal may have been confirmed while the event loop was blocked. */
   #onTimer(): void {
     const mayBeRenewed =
       this.#renewAt === Infinity && now() < Math.min(this.#renewableUntil, this.#holdUntil);
-    if (mayBeRenewed) defer(() => this.#tick(now()));
+    if (mayBeRenewed) defer(() => this.#retryOnError(() => this.#tick(now())));
     else this.#tick(now());
   }
 
@@ -225,9 +245,21 @@ export class Ticket implements AsyncDisposable {
   }
 
   async #renew(): Promise<void> {
-    const { reply } = await this.#session.transport.call(this.#renewal(), this.ended);
+    try {
+      const { reply } = await this.#session.transport.call(this.#renewal(), this.ended);
+      this.#onRenewed(reply);
+    } catch (error) {
+      this.#renewAt = this.#renewalDueAt();
+      this.#onError(error);
+    }
+  }
+
+  #onRenewed(reply: Reply | undefined): void {
     if (!reply || this.ended.aborted) return;
-    if (reply.code) return this.#end("not_held");
+    if (reply.code) {
+      this.#end("not_held");
+      return;
+    }
     this.#validUntil = Math.max(this.#validUntil, validUntil(reply));
     this.#renewAt = Math.max(this.#renewalDueAt(), now() + MIN_BACKOFF_MS);
     this.#tick(now());

@@ -20,10 +20,23 @@ export function replaceFakeTimers(): void {
   if (deferred.length > 0) platform.setImmediate.call(undefined, runDeferred);
 }
 
+/** Leaves an error to the runtime, as a timer of its own would, without skipping the callbacks that follow. */
+function throwLater(error: unknown): void {
+  platform.setImmediate.call(undefined, () => {
+    throw error;
+  });
+}
+
 function runDeferred(): void {
   const callbacks = deferred;
   deferred = [];
-  for (const callback of callbacks) callback();
+  for (const callback of callbacks) {
+    try {
+      callback();
+    } catch (error) {
+      throwLater(error);
+    }
+  }
 }
 
 /** Calls `callback` once the event loop has polled for I/O. */
@@ -82,7 +95,13 @@ class Slot {
 
   #fire(): void {
     if (!this.#close()) return;
-    for (const timer of this.#timers) timer.fire();
+    for (const timer of this.#timers) {
+      try {
+        timer.fire();
+      } catch (error) {
+        throwLater(error);
+      }
+    }
   }
 }
 
