@@ -46,7 +46,7 @@ class Network:
         self.broker = Broker(0, Config([(f"{host}:1", host, 1) for host in hosts]), chance=lambda: 0)
         self.now, self.base, self.sharing, self.frozen = 0.0, base, sharing, ""
         self.checkpoints = checkpoints
-        self.dropped: tuple[Link, int] | None = None
+        self.dropped: list[tuple[Link, int]] = []  # the sessions that have died silently
         self.links: dict[str, Link] = {}
         self.requests: list[Request] = []
         self.base_frames: list[bytes] = []
@@ -87,7 +87,7 @@ class Network:
     def _receive(self, link: Link, data: bytes) -> None:
         if not link.is_extended:
             self.base_frames.append(data)
-        while data and link.is_extended and link.host not in self.frozen and (link, link.session) != self.dropped:
+        while data and link.is_extended and link.host not in self.frozen and (link, link.session) not in self.dropped:
             op, length, number = struct.unpack_from(">cHQ", data)
             request, data = Request(link, op.decode(), number, data[11 : 3 + length]), data[3 + length :]
             if op == b"P":
@@ -315,7 +315,7 @@ class Renewing(unittest.TestCase):
         for lease in (2, 5, 7, 30):
             net = Network()
             net.hold(lease=lease)
-            net.dropped = net.links["a"], net.links["a"].session
+            net.dropped = [(net.links["a"], net.links["a"].session)]
             net.serve = lambda request, net=net: net.reply(
                 request, *(["K"] if request.link.host == "a" else ["M", b"a:1"])
             )

@@ -186,8 +186,8 @@ class Processes(ServerTest):
             client.close()
             driver._waker, peer = socket.socketpair()  # as when the thread stops just before a caller wakes it
             peer.close()
-            with driver._waker, mock.patch.object(driver, "_is_over", False):
-                driver.order(lambda *_: None)
+            with driver._waker:
+                driver.wake()
         """
         self.run_program(self.serve(), program)
         self.run_program(

@@ -57,8 +57,11 @@ def _has_finished(owner: Any) -> bool:
     return task is None or task.done()
 
 
-def _promise(raises: bool = True) -> tuple[asyncio.Future[Any], Tell[Any]]:
-    """Returns a future and a thread-safe function that completes it. Unless it `raises`, an error is its result."""
+def _promise(raises: bool = True, driver: Driver | None = None) -> tuple[asyncio.Future[Any], Tell[Any]]:
+    """Returns a future and a thread-safe function that completes it.
+
+    Unless it `raises`, an error is its result. With a `driver`, the result may wait for others of the same step.
+    """
     loop = asyncio.get_running_loop()
     future: asyncio.Future[Any] = loop.create_future()
 
@@ -71,6 +74,9 @@ def _promise(raises: bool = True) -> tuple[asyncio.Future[Any], Tell[Any]]:
             future.set_result(outcome)
 
     def tell(outcome: object) -> None:
+        if driver:
+            driver.reply(loop, (hear, outcome))
+            return
         with suppress(RuntimeError):  # the loop is closed, so no task is waiting
             loop.call_soon_threadsafe(hear, outcome)
 
@@ -83,7 +89,7 @@ def _wake(future: asyncio.Future[None]) -> None:
 
 
 def _ask(driver: Driver, question: Question[T | TicketingError]) -> asyncio.Future[T]:
-    future, tell = _promise()
+    future, tell = _promise(driver=driver)
     if is_uwsgi_master():
         future.add_done_callback(lambda _: driver.settle())
     driver.ask(question, tell)

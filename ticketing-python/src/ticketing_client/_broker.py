@@ -318,6 +318,7 @@ class Broker:
                 self.handle_end(now, link, "connection closed by the server")
             else:
                 self._sessions.end_drained(now, link)
+                self._extension.leave_doubted()
 
     def handle_end(self, now: float, link: Link, why: str) -> None:
         """Handles a closed connection or a failed connection attempt."""
@@ -370,12 +371,10 @@ class Broker:
                 self._look_at_acquire(now, timed)
             elif isinstance(timed, Release):
                 self.releases.look_at(now, timed)
-            elif isinstance(timed, Renewal):
+            elif isinstance(timed, (Hold, Renewal)):
                 self.renewals.handle_timeout(now, timed)
             elif isinstance(timed, Query):
                 self.queries.handle_timeout(now, timed)
-            elif isinstance(timed, Hold):
-                self.renewals.check(now, timed)
             elif isinstance(timed, Link):
                 self._sessions.handle_timeout(now, timed)
         if self._closing_until is not None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import atexit
 import math
 import os
@@ -17,6 +18,7 @@ from ._broker import CLOSE_TIMEOUT, Broker
 from ._callbacks import finish_callbacks
 from ._channel import State
 from ._internals import at_worker_exit
+from ._replies import Replies, Reply, send
 from ._requests import Link, Tell
 from ._runtime import (
     LONGEST_SLEEP,
@@ -75,6 +77,9 @@ class Driver:
         self._is_obeying = False
         self._has_warned = False  # about a uWSGI master
         self._is_parked = False  # the thread is blocked and does not need the GIL
+        self._naps: set[object] = set()  # identifies the thread's current wait, until a caller has ended it
+        self._replies = Replies()
+        self._thread = 0
         self._jobs: set[Callable[[], None]] = set()  # running on other threads
         self._checks: deque[tuple[float, Callable[[], str | None]]] = deque()
         self._sockets: dict[Link, socket.socket] = {}
@@ -114,8 +119,18 @@ class Driver:
         self._orders.append(order)
         if self._is_over:
             self._obey()
-        else:
+            return
+        # `copy` takes the set's lock even without the GIL, so it either sees the nap or precedes the test in `_park`.
+        for nap in self._naps.copy():
             self.wake()
+            self._naps.discard(nap)  # last, so that an interrupt leaves the wake-up to the next caller
+
+    def reply(self, loop: asyncio.AbstractEventLoop, reply: Reply) -> None:
+        """Runs a reply on its loop. The I/O thread sends the replies of one step together."""
+        if thread_id() == self._thread and not self._is_over:
+            self._replies.add(loop, reply)
+        else:
+            send(loop, deque([reply]))
 
     def wake(self) -> None:
         # The send fails only if the socket is closed, or is full and will wake the thread anyway.
@@ -164,9 +179,11 @@ class Driver:
         self._post(lambda _, at: self._checks.append((at + delay, check)))
 
     def _park(self, readers: list[int], writers: list[int], timeout: float | None) -> list[int]:
+        self._naps.add(object())
         self._is_parked = True
-        ready = wait_ready(readers, writers, timeout)
+        ready = wait_ready(readers, writers, 0 if self._orders else timeout)
         self._is_parked = False
+        self._naps.clear()
         return ready
 
     def _has_work(self) -> bool:
@@ -196,7 +213,9 @@ class Driver:
                             self._read(links[descriptor])
                         else:
                             self._wake.recv(4096)
+                    self._replies.flush()
                     timeout = self._serve(at)
+                    self._replies.flush()
         finally:
             # Even after a bug, no caller may wait forever.
             self._stop()
@@ -208,6 +227,7 @@ class Driver:
         self._broker.end(now())
         self._is_over = True
         _running.discard(self)
+        self._replies.flush()
         self._obey()
         self.workers.stop()
 

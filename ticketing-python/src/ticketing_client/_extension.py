@@ -87,6 +87,7 @@ class Extension:
             link.pong_due = None
             link.check_at = None
         link.heard_at = now
+        link.is_doubted = False
         if frame.op == "L":
             link.named_leader = frame.payload.decode().lower() or link.named_leader
             link.is_follower = False
@@ -135,6 +136,14 @@ class Extension:
             if leader and link.is_extended and link is not source and leader not in (link.address, link.named_leader):
                 self._links.demote(link)
                 self._move_all(link)
+
+    def leave_doubted(self) -> None:
+        """Moves the requests of connections that may be dead, once a new or live one is preferred."""
+        for link in self._links:
+            if link.is_doubted and link.pending:
+                preferred = self._links.route_extended()
+                if preferred and not preferred.is_doubted:
+                    self._move_all(link)
 
     def retry(self, now: float, sent: Sent, reason: str, may_have_run: bool, pause: float | None = None) -> None:
         """Schedules another copy of a frame that got no result."""

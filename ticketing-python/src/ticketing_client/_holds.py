@@ -29,6 +29,7 @@ class Hold:
     is_abandoned: Callable[[], bool] | None = None  # whether the `with` block or scoped call can no longer end
     doubts: frozenset[str] = frozenset()  # why scoped work may outlive its call, which then lets the lease expire
     uses_reports = False  # a connection with the jobs feature has carried one of its advances
+    has_timer_failed = False  # an exception in one of its timers has been logged
     has_result = False  # `Reports` has taken the result of its job
 
     def __init__(
@@ -116,11 +117,18 @@ class Hold:
             self.loss = loss
         self.notify()
 
-    def notify(self) -> None:
+    def notify(self) -> Exception | None:
+        """Calls the watchers, and returns the last exception. One that raised stays for the hold's next timer."""
         watchers = self.watchers
         self.watchers = []
+        failure = None
         for watcher in watchers:
-            watcher(self.loss)
+            try:
+                watcher(self.loss)
+            except Exception as error:  # noqa: PERF203 - one watcher must not skip the others
+                self.watchers.append(watcher)
+                failure = error
+        return failure
 
 
 class Holds:

@@ -189,6 +189,15 @@ class Links:
             return self.route_extended()
         return self.route([link for link in self._links if link in used or not link.is_extended])
 
+    def doubt_all(self, now: float) -> None:
+        """Pings the extended connections after one has timed out.
+
+        Idle connections often die together, as when a gateway restarts, and trying them in turn would take 5 s each.
+        """
+        for link in self._ready():
+            if link.is_extended:
+                link.doubt(now)
+
     def poll_output(self) -> tuple[Link, bytes] | None:
         for link in self._links:
             if link.output and not link.is_full and link.state in (State.GREETING, State.READY):
@@ -258,12 +267,13 @@ class Links:
 
     def route(self, avoided: Collection[Link] = ()) -> Link | None:
         """Returns the leader's link if known, or else a ready link by round robin. `None` if it cannot take a frame."""
-        serving = self.serving
+        serving = None if self.serving and self.serving.is_doubted else self.serving
         if serving and serving not in avoided and not serving.is_retired and self._leader in (None, serving.address):
             return serving if serving.takes_frames else None
         ready = [link for link in self._ready() if link not in avoided]
         ready = [link for link in ready if link.address == self._leader] or ready
         ready = [link for link in ready if not link.is_follower] or ready
+        ready = [link for link in ready if not link.is_doubted] or ready
         ready = [link for link in ready if not link.is_forwarded] or ready
         free = [link for link in ready if link.takes_frames]
         self._turns += 1

@@ -16,6 +16,7 @@ from ._timers import Timers
 
 RENEW_TIMEOUT = 5.0
 MIN_PING_TIMEOUT = 0.25
+ERROR_PAUSE = 0.05  # before a timer that raised an exception fires again
 BUSY = "the server is busy"
 
 
@@ -38,14 +39,28 @@ class Renewals:
 
     def watch(self, now: float, hold: Hold, tell: Tell[Loss | None]) -> None:
         hold.watchers.append(tell)
-        self.check(now, hold)
+        self.handle_timeout(now, hold)
 
-    def check(self, now: float, hold: Hold) -> None:
+    def handle_timeout(self, now: float, timed: Hold | Renewal) -> None:
+        """Fires a timer. After an exception, such as a `MemoryError`, the timer fires again."""
+        try:
+            if isinstance(timed, Hold):
+                self._check_hold(now, timed)
+            else:
+                self._check_renewal(now, timed)
+        except Exception as error:
+            self._timers.wake(now + ERROR_PAUSE, timed)
+            hold = timed if isinstance(timed, Hold) else timed.hold
+            if not hold.has_timer_failed:
+                hold.has_timer_failed = True
+                self._warnings.append(f"retrying the timer of {hold.key.decode()!r} (token {hold.token}): {error!r}")
+
+    def _check_hold(self, now: float, hold: Hold) -> None:
         if not hold.remaining(now):
-            hold.notify()
+            if error := hold.notify():
+                raise error
             return
         if now >= hold.renew_at:
-            hold.renew_at = math.inf
             if hold.is_abandoned and hold.is_abandoned():
                 self._warnings.append(
                     f"the thread or task that held {hold.key.decode()!r} (token {hold.token}) ended without leaving "
@@ -53,9 +68,10 @@ class Renewals:
                 )
             else:
                 self._start(Renewal(hold, hold.terms.lease, hold.valid_until, None))
+            hold.renew_at = math.inf
         if hold.watchers and now >= hold.check_at:
+            self._timers.wake(hold.valid_until, hold)
             hold.check_at = hold.valid_until
-            self._timers.wake(hold.check_at, hold)
 
     def renew(
         self, now: float, hold: Hold, lease: int, tell: Tell[TicketingError | None], limit: float = math.inf
@@ -91,7 +107,7 @@ class Renewals:
             renewal.copies.add(renewal.latest)
             self._pause(renewal, now + patience)
 
-    def handle_timeout(self, now: float, renewal: Renewal) -> None:
+    def _check_renewal(self, now: float, renewal: Renewal) -> None:
         if now >= renewal.deadline:
             cause = str(self._links.auth_error()) if self._links.is_locked_out else self._links.outage()
             self._finish(now, renewal, Unconfirmed(cause) if cause else Unconfirmed())
@@ -151,9 +167,9 @@ class Renewals:
             self._finish(now, renewal, Unconfirmed("the client is closed"))
 
     def _start(self, renewal: Renewal) -> None:
+        self._timers.wake(renewal.deadline, renewal)
         self._active.add(renewal)
         self.due[renewal] = None
-        self._timers.wake(renewal.deadline, renewal)
 
     def _pause(self, renewal: Renewal, until: float) -> None:
         renewal.pauses_until = until
@@ -163,7 +179,7 @@ class Renewals:
         hold = renewal.hold
         renewal.is_over = True
         renewal.latest = None
-        self._active.remove(renewal)
+        self._active.discard(renewal)
         self.due.pop(renewal, None)
         while renewal.copies:
             renewal.copies.pop().forget()

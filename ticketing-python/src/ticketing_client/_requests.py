@@ -355,6 +355,7 @@ class Link(Channel):
         self.committed_at = -math.inf  # the latest reply that needed a commit
         self.moved_id = 0  # the requests up to this one have been offered to another leader
         self.pong_due: float | None = None
+        self.is_doubted = False  # silent since the ping of another connection timed out
         self.check_at: float | None = None  # the pending timer for `check_liveness`
 
     @property
@@ -416,6 +417,14 @@ class Link(Channel):
         if self.pong_due is None or now + timeout < self.pong_due:
             self.pong_due = now + timeout
             self.check_at = None
+
+    def doubt(self, now: float) -> None:
+        """Pings a connection that may have died with another one. A running check keeps its deadline."""
+        self.is_doubted = True
+        if not self.pending:
+            self.ping(now, PING_TIMEOUT)
+        elif self.pong_due is None:
+            self._send(now, b"P")
 
     def next_check(self) -> float:
         return self.heard_at + PING_DELAY if self.pong_due is None else self.pong_due

@@ -96,6 +96,7 @@ class Sessions:
         elif link.is_extended:
             if not link.check_liveness(now):
                 self.end(now, link, Failure(Kind.UNRESPONSIVE, f"{link.address}: no reply to a ping"))
+                self._links.doubt_all(now)
         elif link.probe.has_failed(now) and self._links.is_suspect(link):
             text = f"{link.address}: node is unresponsive and another node is the leader"
             self.end(now, link, Failure(Kind.UNRESPONSIVE, text))

@@ -68,7 +68,7 @@ class Blocker:
     """Whether the client that timed out has a ticket for the key, in any of its threads or tasks."""
 
     def __str__(self) -> str:
-        own = "; this client is waiting for its own lock" if self.is_own else ""
+        own = "; the key is held through this same client" if self.is_own else ""
         queue = f"; {self.waiting} waiting" if self.waiting else ""
         return f"{self.key!r} {self._status()}{queue}{own}"
 

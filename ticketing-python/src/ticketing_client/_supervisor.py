@@ -16,6 +16,7 @@ from typing import Callable, Generic, TypeVar, cast
 
 from ._base import BaseTicket
 from ._internals import has_thread_ended, is_from_anyio, is_shielded, protect_rollback
+from ._renewals import ERROR_PAUSE
 from ._results import Loss
 from ._runtime import LONGEST_SLEEP, log, now, thread_id
 from ._scope import Scope
@@ -163,6 +164,7 @@ class Supervisor(Generic[T]):
 
     def _check(self) -> None:
         """Times the grace on the loop, so that nothing on the I/O thread can delay it."""
+        self._check_later(ERROR_PAUSE)  # in case the rest raises an exception
         hold = self._ticket._hold
         at = now()
         left = hold.time_to_signal(at)
