@@ -119,7 +119,7 @@ pub enum AcquireError {
     InvalidLimit(#[from] InvalidLimit),
     /// A [`Timeout`](Self::Timeout) with its cause (`SH-13`). Only an acquire with
     /// [`explain_timeout`](super::LockOptions::explain_timeout) fails this way.
-    #[error("timed out: {blocker}{}", if *is_own { "; this client is waiting for its own lock" } else { "" })]
+    #[error("timed out: {blocker}{}", if *is_own { "; the key is held through this same client" } else { "" })]
     #[non_exhaustive]
     Blocked {
         /// The key that was not available, its holder and its queue.

@@ -406,6 +406,9 @@ impl Links {
         self.events.push_back(Event::Disconnect { connection, failure, was_useful, wants_reset });
         let next = if self.is_stopping { Phase::Stopped } else { Phase::Waiting { until: now + pause } };
         self.set_phase(link, next);
+        if failure == Failure::PingTimeout {
+            self.doubt_connections(now);
+        }
         if failure == Failure::Replaced {
             self.handle_timeout(now, now, link);
         }

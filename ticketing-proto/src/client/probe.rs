@@ -4,7 +4,8 @@
 //! Leader hints carry no Raft term and may be stale, and a healthy leader is silent while its waiters wait.
 //! The client therefore requests a reply before it gives up on the connection.
 //!
-//! An extended connection is checked whenever it has unanswered requests (`XF-4`).
+//! An extended connection is checked whenever it has unanswered requests (`XF-4`), and after the ping of
+//! another connection has timed out.
 
 use core::time::Duration;
 
@@ -28,6 +29,8 @@ pub(super) struct Probe {
     stage: Stage,
     frame: Frame,
     is_extended: bool,
+    /// Whether the connection has been silent since the ping of another one timed out.
+    is_doubted: bool,
     last_output: Option<Instant>,
     /// When the last extended reply arrived.
     pub(super) last_input: Option<Instant>,
@@ -71,6 +74,20 @@ impl Probe {
         }
     }
 
+    /// Pings an extended connection that may have died with another one. A running check keeps its deadline.
+    pub(super) fn doubt(&mut self, now: Instant) {
+        self.is_doubted = true;
+        if let Stage::Idle = self.stage {
+            self.start(now, PING_TIMEOUT);
+        } else if self.frame == Frame::None {
+            self.frame = Frame::Queued;
+        }
+    }
+
+    pub(super) const fn is_doubted(&self) -> bool {
+        self.is_doubted
+    }
+
     fn start(&mut self, now: Instant, timeout: Duration) {
         self.stage = Stage::Probing { fail_at: now + timeout, timeout };
         if self.frame == Frame::None {
@@ -108,6 +125,7 @@ impl Probe {
     }
 
     pub(super) const fn cancel(&mut self) {
+        self.is_doubted = false;
         self.stage = Stage::Idle;
     }
 

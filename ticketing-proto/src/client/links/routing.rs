@@ -111,7 +111,7 @@ impl Links {
         let state = &self.links[link];
         if !state.is_extended {
             false
-        } else if !state.is_ready() {
+        } else if !state.is_ready() || state.probe.is_doubted() && self.has_substitute(link) {
             true
         } else if self.leader.is_some() {
             !self.is_to_leader(link) && self.reaches_leader()
@@ -120,6 +120,33 @@ impl Links {
                 state.is_contradicted && state.announced.is_some() && state.role != Role::Serving;
             is_outdated && self.any(|other| self.carries_extended(other) && self.links[other].may_serve())
         }
+    }
+
+    /// Returns whether a connection that is not in doubt may reach the same leader as `link`.
+    fn has_substitute(&self, link: usize) -> bool {
+        self.any(|other| {
+            let state = &self.links[other];
+            let is_usable = self.carries_extended(other) && !state.probe.is_doubted();
+            is_usable && state.may_serve() && (self.is_to_leader(other) || !self.is_to_leader(link))
+        })
+    }
+
+    /// Pings the extended connections after one has timed out. Idle connections often die together, as when
+    /// a gateway restarts, and trying them in turn would take 5 s each.
+    pub(super) fn doubt_connections(&mut self, now: Instant) {
+        for link in &mut self.links {
+            if link.is_extended && link.is_ready() {
+                link.probe.doubt(now);
+            }
+        }
+    }
+
+    /// Records an extended reply, which shows that the connection is alive.
+    pub(in crate::client) fn note_reply(&mut self, now: Instant, link: usize) {
+        let probe = &mut self.links[link].probe;
+        self.have_routes_changed |= probe.is_doubted();
+        probe.cancel();
+        probe.last_input = Some(now);
     }
 
     /// Makes `link` win the next tie between connections.
@@ -150,6 +177,7 @@ impl Links {
                 let flaws = [
                     !self.is_to_leader(link),
                     is_retired,
+                    state.probe.is_doubted(),
                     self.restricted == Some(link),
                     !is_serving,
                     !state.may_serve(),

@@ -11,8 +11,7 @@ use crate::wire::extended::{Reason, Reply};
 
 impl BrokerState {
     pub(super) fn handle_extended_reply(&mut self, now: Instant, link: usize, reply: Reply<'_>) {
-        self.links.probe(link).cancel();
-        self.links.probe(link).last_input = Some(now);
+        self.links.note_reply(now, link);
         match self.deliver(now, link, reply) {
             Ok(()) => self.links.accept(link),
             Err(failure) => self.end_session(now, link, failure),

@@ -149,7 +149,42 @@ fn a_silent_connection_is_pinged_and_then_abandoned() {
     assert_eq!(rig.peer(a).failure, None);
     rig.pass(millis(1));
     assert_eq!(rig.peer(a).failure, Some(Failure::PingTimeout));
-    rig.only(b, 'A');
+    assert_eq!(rig.ops(b), "PA");
+}
+
+#[test]
+fn connections_that_died_together_are_not_tried_in_turn() {
+    for count in [1, 3] {
+        let mut rig = Rig::extended(&NODES[..count]);
+        let dead: Vec<_> = rig.peers.iter().map(|peer| peer.id).collect();
+        for &connection in &dead {
+            rig.offer(connection);
+        }
+        rig.pass(secs(60));
+        let id = rig.lock(&options(8));
+        rig.pass(secs(5));
+        assert_eq!(rig.peers.len(), dead.len() + 1);
+        let new = rig.offer(rig.peers[dead.len()].id);
+        let copy = rig.only(new, 'A');
+        rig.answer(new, acquired(&copy, 7));
+        assert!(matches!(rig.broker.claim(rig.now, id), Some(Ok(_))));
+
+        rig.lock(&options(8));
+        rig.only(new, 'A');
+        rig.pass(secs(3));
+        assert!(dead.iter().all(|&connection| rig.peer(connection).failure == Some(Failure::PingTimeout)));
+    }
+}
+
+#[test]
+fn a_ping_timeout_moves_a_request_to_a_connection_that_replies() {
+    let (mut rig, [a, b, c]) = Rig::cluster();
+    rig.lock_on(a, &options(60));
+    rig.pass(secs(5));
+    assert_eq!(rig.ops(b), "PA");
+    let ping = rig.only(c, 'P');
+    rig.answer(c, Reply::Pong { id: ping.id });
+    rig.only(c, 'A');
 }
 
 #[test]

@@ -167,7 +167,7 @@ fn an_explained_timeout_names_the_key_the_holder_and_the_waiters() {
         ),
         (
             held("k", 9, "me"),
-            r#""k" is held by "me" for 12.3 s, with no other waiter; this client is waiting for its own lock"#,
+            r#""k" is held by "me" for 12.3 s, with no other waiter; the key is held through this same client"#,
         ),
     ] {
         let id = rig.broker.acquire_with(rig.now, &["k", "users"], &options(0).explain_timeout()).unwrap();

@@ -160,7 +160,7 @@ fn a_watch_leaves_a_frozen_leader() {
     rig.watch_on(a);
     rig.pass(secs(5));
     assert_eq!(rig.peer(a).failure, Some(Failure::PingTimeout));
-    assert_eq!(rig.ops(b) + &rig.ops(c), "O");
+    assert_eq!(rig.ops(b) + &rig.ops(c), "POP");
 }
 
 #[test]
