@@ -41,9 +41,13 @@ impl ExitRequests {
 
     /// Returns whether a member of the group was asked to exit, or is part of the clean-up of a parent that was.
     pub(super) fn cover(&self, member: &Process, is_parent_covered: bool) -> bool {
+        // A trap can start its clean-up in the background and exit, so SIGTERM also covers later members.
+        if self.has_sigterm() {
+            return true;
+        }
         self.current().any(|ExitRequest { signal, at }| {
             // A shell's background processes ignore SIGINT and SIGQUIT.
-            let is_ignored = signal != Signal::SIGTERM && member.ignored & mask(signal as i32) != 0;
+            let is_ignored = member.ignored & mask(signal as i32) != 0;
             !is_ignored && (member.started() <= at || is_parent_covered)
         })
     }

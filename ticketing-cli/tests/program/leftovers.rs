@@ -202,9 +202,8 @@ env --default-signal sh tool &
 until [ -e tool.pid ]; do sleep 0.1; done";
 
 #[test]
-fn a_process_that_starts_after_the_request_gets_sigterm() {
-    let term = (!cfg!(portable)).then_some(Signal::SIGTERM);
-    for signal in [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP].into_iter().chain(term) {
+fn a_process_that_starts_after_an_interrupt_or_a_hangup_gets_sigterm() {
+    for signal in [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP] {
         let mut stop = Stop::start_without_tool(&[], SURVIVOR);
         stop.run.signal(signal);
         stop.wait_for_the_sweep();
@@ -215,7 +214,17 @@ fn a_process_that_starts_after_the_request_gets_sigterm() {
 
 #[test]
 #[cfg(not(portable))]
-fn one_supervisor_alone_terminates_a_process_that_starts_after_the_request() {
+fn a_clean_up_that_starts_after_sigterm_gets_no_signal() {
+    let mut stop = Stop::start_without_tool(&[], SURVIVOR);
+    stop.run.signal(Signal::SIGTERM);
+    stop.evidence.line("swept");
+    assert_eq!(stop.finish(), "clean\n");
+    assert_eq!(stop.run.code(), Some(0));
+}
+
+#[test]
+#[cfg(not(portable))]
+fn one_supervisor_alone_spares_a_clean_up_that_starts_after_sigterm() {
     for kills_guard in [false, true] {
         let stop = Stop::start_without_tool(&["--grace", "60"], SURVIVOR);
         let run = &stop.run.0;
@@ -223,8 +232,8 @@ fn one_supervisor_alone_terminates_a_process_that_starts_after_the_request() {
         stop.run.signal(Signal::SIGTERM);
         eventually("the script exits", || !stop.is_alive("script"));
         nix::sys::signal::kill(supervisor, Signal::SIGKILL).expect("it exists");
-        stop.wait_for_the_sweep();
-        assert_eq!(stop.finish(), "TERM\nclean\n");
+        stop.evidence.line("swept");
+        assert_eq!(stop.finish(), "clean\n");
     }
 }
 
@@ -233,13 +242,13 @@ fn one_supervisor_alone_terminates_a_process_that_starts_after_the_request() {
 fn a_process_that_cleans_up_for_its_parent_gets_no_signal() {
     const PARENT: &str = r#"
 setsid sh sentinel &
-sh -c 'trap "sh tool; exit" TERM; echo $PPID > script.pid; while :; do sleep 0.1; done' &
+env --default-signal sh -c 'trap "sh tool; exit" INT; echo $PPID > script.pid; while :; do sleep 0.1; done' &
 exec sleep 600"#;
     let mut stop = Stop::start_without_tool(&[], PARENT);
-    stop.run.signal(Signal::SIGTERM);
+    stop.run.signal(Signal::SIGINT);
     stop.evidence.line("swept");
     assert_eq!(stop.finish(), "clean\n");
-    assert_eq!(stop.run.code(), Some(143));
+    assert_eq!(stop.run.code(), Some(130));
 }
 
 #[test]

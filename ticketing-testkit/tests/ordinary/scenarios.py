@@ -4,6 +4,7 @@ import asyncio
 import time
 from collections import Counter, namedtuple
 
+from deployment import eventually
 from users import LEASE, TRY_SECONDS, calling, repeat
 
 Scenario = namedtuple("Scenario", "name run right expected in_turn margins")
@@ -245,3 +246,15 @@ def late_jobs(servers, users):
         schedule = time.strftime("%M %H * * *", time.gmtime(time.time() - 60 * minutes))
         run = ["run", "--schedule", schedule, "--zone=UTC", users.new_key(), "--", "echo", "ran"]
         assert users.cli(*run) + users.cli(*run) == "ran\n", "the job did not run exactly once"
+
+
+@scenario(right="0.1.6")
+def clean_up_after_sigterm(servers, users):
+    """A script's trap starts its clean-up in the background, and exits."""
+    servers.standalone()
+    script = "trap '(sleep 5; echo clean) & exit 1' TERM; echo started; sleep 60 & wait"
+    job = users.spawn("run", "--renew", "backup", "--", "sh", "-c", script)
+    eventually(job.output.read_text)
+    job.terminate()
+    if "clean" not in users.finish(job, code=1):
+        users.count("exit", "the clean-up was cut short")
