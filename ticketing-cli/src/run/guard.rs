@@ -12,6 +12,7 @@ mod witness;
 use std::collections::VecDeque;
 use std::env;
 use std::ffi::OsString;
+use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::mem;
@@ -41,6 +42,7 @@ use super::target::{KillMode, Target};
 use super::terminal::Terminal;
 use super::{pipe, reaper, start};
 use crate::clock::from_argument;
+use crate::exit::say;
 use crate::lock::signals::Hangup;
 use crate::system::{self, SignalQueue};
 
@@ -53,10 +55,11 @@ pub(crate) fn main(arguments: impl Iterator<Item = OsString>) -> u8 {
 }
 
 fn guard(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
-    let inherited_mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK).ok()?;
+    let inherited_mask = step("block signals", SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK))?;
     // The guard is about to receive the secret.
-    if !matches!(system::hide_memory(), Ok(()) | Err(Errno::ENOSYS)) {
-        return None;
+    match system::hide_memory() {
+        Err(Errno::ENOSYS) => {}
+        result => step("hide its memory", result)?,
     }
     // `run` warns if this is unsupported.
     _ = system::adopt_orphans();
@@ -73,10 +76,12 @@ fn guard(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
     if getpgrp() != getpid() {
         return None;
     }
-    pipe::set_nonblocking(&instructions).and(pipe::set_nonblocking(&events)).ok()?;
-    let signals = SignalQueue::new().ok()?;
-    let command = pid(&start::spawn(launch, inherited_mask).ok()?);
-    detach().ok()?;
+    step("set up its pipes", pipe::set_nonblocking(&instructions).and(pipe::set_nonblocking(&events)))?;
+    let signals = step("receive signals", SignalQueue::new())?;
+    let command = pid(&step("create the command's process", start::spawn(launch, inherited_mask))?);
+    step("create a process group", leave_group())?;
+    step("change its directory to /", env::set_current_dir("/"))?;
+    step("open /dev/null", close_streams())?;
     let mut supervisor = Supervisor {
         target: Target::new(getpid(), command),
         watch: StopSchedule::new(deadlines),
@@ -103,23 +108,32 @@ fn guard(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
     Some(())
 }
 
+/// Reports a failed step of the start. `run` only sees that the guard has exited.
+fn step<T>(action: &str, result: Result<T, impl Display>) -> Option<T> {
+    result.map_err(|error| say(format_args!("the guard process cannot {action}: {error}"))).ok()
+}
+
 /// Reads the deadlines that [`Guard::send_lock`] writes.
 fn read_deadlines(from: &mut File) -> Option<Deadlines> {
     let mut next = || from_argument(&String::from_utf8(take(from)?).ok()?);
     Some(Deadlines { term_at: next()?, kill_at: next()?, grace: next()?.since_origin() })
 }
 
-/// Leaves the process group, working directory and standard streams to the command.
-fn detach() -> io::Result<()> {
-    let null = File::options().read(true).write(true).open("/dev/null")?;
-    dup2_stdin(&null).and(dup2_stdout(&null)).and(dup2_stderr(&null))?;
+/// Leaves the process group to the command.
+fn leave_group() -> io::Result<()> {
     // The only group that a process can create has its own pid as the ID, and the command is using that one.
     let mut idle = Command::new(system::program());
-    let mut idle = idle.arg0("ticketing").arg(IDLE).process_group(0).stdin(Stdio::piped()).spawn()?;
+    idle.arg0("ticketing").arg(IDLE).process_group(0).stdin(Stdio::piped());
+    let mut idle = system::spawn_self(&mut idle)?;
     setpgid(getpid(), pid(&idle))?;
     idle.kill()?;
-    idle.wait()?;
-    env::set_current_dir("/")
+    idle.wait().map(drop)
+}
+
+/// Leaves the standard streams to the command.
+fn close_streams() -> io::Result<()> {
+    let null = File::options().read(true).write(true).open("/dev/null")?;
+    Ok(dup2_stdin(&null).and(dup2_stdout(&null)).and(dup2_stderr(&null))?)
 }
 
 /// Runs an idle process, which waits until the guard kills it or exits.

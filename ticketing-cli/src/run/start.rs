@@ -55,7 +55,7 @@ pub(super) fn spawn(launch: File, mask: SigSet) -> io::Result<Child> {
     process.arg0("ticketing").arg(START);
     pipe::pass(&mut process, launch);
     set_mask(&mut process, mask);
-    process.spawn()
+    system::spawn_self(&mut process)
 }
 
 /// Tells that process to execute `command`. With `foreground`, it takes the terminal first.

@@ -70,22 +70,23 @@ fn wait_for_the_lock(server: &Server, evidence: &Evidence) -> f64 {
 }
 
 #[test]
-fn lease_expiry_sends_sigterm_then_sigkill_and_exits_79() {
+fn lease_expiry_sends_sigterm_then_sigkill_after_a_grace_and_exits_79() {
     let server = Server::start();
     let evidence = Evidence::new();
-    let script =
-        format!("trap 'echo term >> \"{}\"' TERM; while :; do sleep 0.01; done", evidence.text("log"));
+    let log = evidence.text("log");
+    let clean_up = format!("echo term >> \"{log}\"; sleep 1; echo clean >> \"{log}\"");
+    let script = format!("trap '{clean_up}' TERM; while :; do sleep 0.1; done");
     let begun = Instant::now();
     let mut run = Running::spawn_piped(
-        &mut server.run(&["--lease", "8", "--grace", "4", "k", "--", "sh", "-c", &script]),
+        &mut server.run(&["--lease", "20", "--grace", "10", "k", "--", "sh", "-c", &script]),
     );
     evidence.line("log");
     let term = begun.elapsed().as_secs_f64();
     assert_eq!(run.code(), Some(79));
     let kill = begun.elapsed().as_secs_f64();
-    // The trap has run, so SIGTERM came before SIGKILL.
-    assert!(term >= 3.8 && kill >= 7.8, "TERM after {term} s, the end after {kill} s");
-    assert_eq!(evidence.read("log"), "term\n", "once, although run and guard both watch");
+    assert!(term >= 9.8 && kill >= 19.8, "TERM after {term} s, the end after {kill} s");
+    // One SIGTERM came, although both supervisors watch the lease, and the clean-up finished before SIGKILL.
+    assert_eq!(evidence.read("log"), "term\nclean\n");
     assert!(run.stderr().contains("the lease expired and the command was stopped"));
 }
 
@@ -564,5 +565,31 @@ fn internal_subcommands_fail_when_invoked_directly() {
     for role in ["__guard", "__start"] {
         let status = Command::new(env!("CARGO_BIN_EXE_ticketing")).arg(role).status().expect("it starts");
         assert!(!status.success(), "{role}");
+    }
+}
+
+#[test]
+#[cfg(not(portable))]
+#[ignore = "needs root, for a mount namespace and another user"]
+fn a_guard_that_cannot_start_names_the_step_and_its_error() {
+    let server = Server::start();
+    let evidence = Evidence::new();
+    // The copy is for a user who cannot reach the build directory. No other process has that user's ID.
+    let limited = |count: u32| {
+        let user = format!("--reuid={}", 2_000_000 + std::process::id() * 4 + count);
+        let copy = r#"mount -t tmpfs tmpfs /mnt && cp "$1" /mnt/ticketing && shift"#;
+        format!(r#"{copy} && setpriv {user} prlimit --nproc={count} /mnt/ticketing "$@""#)
+    };
+    for (script, message) in [
+        (r#"mount -t tmpfs tmpfs /dev && "$@""#.to_owned(), "cannot open /dev/null: No such file"),
+        (r#"mount -t tmpfs tmpfs /proc && "$@""#.to_owned(), "/proc must be mounted"),
+        (limited(2), "a limit on the number of processes is reached"),
+        (limited(3), "a limit on the number of processes is reached"),
+    ] {
+        let run = server.run(&["k", "--", "touch", &evidence.text("ran")]);
+        let mut unshare = std::process::Command::new("unshare");
+        unshare.args(["--mount", "sh", "-c", &script, "sh"]).arg(run.get_program()).args(run.get_args());
+        crate::input::assert_exit(&unshare.output().expect("unshare"), 70, message);
+        assert!(!evidence.path("ran").exists());
     }
 }

@@ -113,7 +113,7 @@ fn start(directory: &Path, node: &Node) -> Result<Child, Failure> {
         serve.env_remove(name);
     }
     serve.current_dir(directory).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-    serve.arg0("ticketing").spawn().map_err(failed)
+    system::spawn_self(serve.arg0("ticketing")).map_err(failed)
 }
 
 fn log_name(node: &Node) -> String {

@@ -97,7 +97,7 @@ impl Guard {
             pipe::pass(&mut guard, end.try_clone()?);
         }
         set_mask(&mut guard, SigSet::thread_get_mask()?);
-        let child = guard.spawn()?;
+        let child = system::spawn_self(&mut guard)?;
         // This is only a last resort, so a sandbox that denies it is no reason to fail.
         _ = system::kill_on_close(&kill_switch, pid(&child));
         Ok(Self { child, instructions, events, kill_switch, observed: Observed::default() })
