@@ -118,6 +118,10 @@ fn of_members(cluster: &Cluster) -> Vec<Finding> {
             );
             continue;
         }
+        if is_slow(member) {
+            say(true, slowness(member));
+            continue;
+        }
         let heard = match (cluster.leader, member.silent_seconds) {
             (Some(_), Some(silence)) => format!("has not responded for {silence:.0} s"),
             (Some(leader), None) => format!("has not responded since node {leader} became leader"),
@@ -141,10 +145,11 @@ fn of_members(cluster: &Cluster) -> Vec<Finding> {
     {
         say(true, text);
     }
-    for Member { id, lag, fault, .. } in cluster.members.iter().filter(|member| !member.is_voter) {
+    for member @ Member { id, lag, fault, .. } in cluster.members.iter().filter(|member| !member.is_voter) {
         say(
             false,
             match (fault, lag) {
+                _ if is_slow(member) => slowness(member),
                 (Some(fault), _) => {
                     format!(
                         "Learner {id} is unreachable ({fault}). To remove it: ticketing cluster \
@@ -185,6 +190,24 @@ fn of_members(cluster: &Cluster) -> Vec<Finding> {
 pub fn has_expired(member: &Member) -> bool {
     // Only the text of an error is sent between nodes.
     member.fault.as_ref().is_some_and(|fault| fault.contains("certificate") && fault.contains("expired"))
+}
+
+/// Returns whether `member` failed to report although the leader still hears from it, as when it is short of CPU.
+#[must_use]
+pub fn is_slow(member: &Member) -> bool {
+    let Some(fault) = &member.fault else { return false };
+    // A node that has just exited refuses connections.
+    let has_cause = fault.contains("refused") || has_other_credentials(fault) || has_expired(member);
+    !has_cause && member.silent_seconds.is_some_and(|silence| silence <= MAX_SILENCE)
+}
+
+fn slowness(Member { id, fault, silent_seconds, .. }: &Member) -> String {
+    let fault = fault.as_deref().unwrap_or_default();
+    let silence = silent_seconds.unwrap_or_default();
+    format!(
+        "Node {id} has not responded to a status query ({fault}), but the leader heard from it {silence:.1} s \
+         ago. If this persists, check its CPU, disk and log."
+    )
 }
 
 fn has_other_credentials(fault: &str) -> bool {

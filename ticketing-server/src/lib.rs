@@ -28,9 +28,8 @@
 //! either, so keep `max-connections` and `http-max-connections` well below that limit. Nor does it refuse
 //! work when the process's memory is short.
 //!
-//! The crate enables the `ring` provider of rustls. A program that also has rustls with its default features must
-//! call `rustls::crypto::aws_lc_rs::default_provider().install_default()` first, or its own `ClientConfig::builder()`
-//! panics.
+//! The crate enables the `ring` provider of rustls. If your program also uses rustls, see
+//! [`ticketing_proto::tls`] for how to select its provider.
 #![cfg(unix)]
 #![forbid(unsafe_code)]
 
@@ -58,7 +57,7 @@ pub use self::server::Server;
 /// The parts that only the CLI and the cluster simulation need. This is not a stable API.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::advice::{QueriedNode, findings, has_expired, majority, tolerance, unhealthy};
+    pub use crate::advice::{QueriedNode, findings, has_expired, is_slow, majority, tolerance, unhealthy};
     pub use crate::config::Config;
     pub use crate::error::failure;
     pub use crate::node::{ClusterSource, Membership};

@@ -1,7 +1,7 @@
 //! Formats the output of `cluster status`.
 
 use ticketing_program::admin::{Cluster, Finding, Member};
-use ticketing_server::internal::has_expired;
+use ticketing_server::internal::{has_expired, is_slow};
 
 use crate::display::span;
 
@@ -19,7 +19,7 @@ pub(super) fn render(cluster: &Cluster, advice: &[Finding]) -> String {
         let is_leader = *leader == Some(*id);
         let role = match (is_leader, member.is_voter, &member.fault) {
             (true, ..) => "leads",
-            (_, _, Some(_)) if !has_expired(member) => "GONE",
+            (_, _, Some(_)) if !has_expired(member) && !is_slow(member) => "GONE",
             (_, true, _) => "votes",
             (_, false, _) => "learns",
         };
@@ -113,6 +113,25 @@ If its disk is lost: ticketing cluster replace 3 NEW-ID
 "
             .replace("\\\n", "")
         );
+    }
+
+    #[test]
+    fn a_node_that_the_leader_hears_from_is_not_gone() {
+        for is_voter in [true, false] {
+            let slow = Member {
+                fault: Some("no answer from 10.0.0.4:5301 within 2 s".to_owned()),
+                is_voter,
+                ..member(4)
+            };
+            let cluster = cluster((1..=3).map(member).chain([slow]).collect());
+            let text = render(&cluster, &advice(&cluster));
+            assert!(text.contains("but the leader heard from it 0.1 s ago"), "{text}");
+            assert!(
+                !["GONE", "Restart", "replace", "To remove"].iter().any(|word| text.contains(word)),
+                "{text}"
+            );
+            assert_eq!(findings(&cluster)[0].0, is_voter);
+        }
     }
 
     #[test]
