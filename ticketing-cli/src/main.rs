@@ -29,6 +29,7 @@ mod renew;
 mod run;
 mod serve;
 mod services;
+mod streams;
 mod system;
 mod tls;
 mod who;

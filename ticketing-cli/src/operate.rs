@@ -11,6 +11,7 @@ mod history;
 mod json;
 mod keys;
 pub(crate) mod locks;
+mod narrow;
 mod screen;
 pub(crate) mod status;
 mod table;

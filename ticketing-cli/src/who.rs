@@ -1,11 +1,9 @@
 //! `ticketing who`: shows or watches the holders of a key, through the client port.
 
 use std::io;
-use std::os::fd::AsFd as _;
 use std::time::Duration;
 
 use clap::Args;
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use ticketing_program::{Escaped, EscapedKey, Json, output, try_report, unless_closed};
 use ticketing_proto::key::KeyRef;
 use ticketing_tokio::{Holder, KeyState};
@@ -16,6 +14,7 @@ use crate::display::{limit_name, span};
 use crate::exit::{self, Failure, say};
 use crate::lock::client::{Client, block_on};
 use crate::options::flags::ClientArgs;
+use crate::streams::is_closed;
 
 /// How often a watch checks whether its output still has a reader.
 const READER_INTERVAL: Duration = Duration::from_millis(250);
@@ -93,7 +92,7 @@ pub(crate) fn who(args: &WhoArgs) -> Result<u8, Failure> {
 
 /// Resolves when the reader of stdout has gone, so that `who --watch | head -1` ends without another change.
 async fn output_closed() {
-    while poll(&mut [PollFd::new(io::stdout().as_fd(), PollFlags::empty())], PollTimeout::ZERO) != Ok(1) {
+    while !is_closed(io::stdout()) {
         sleep(READER_INTERVAL).await;
     }
 }

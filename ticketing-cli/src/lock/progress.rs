@@ -10,6 +10,7 @@ use ticketing_tokio::{Instant, now};
 use tokio::time::{sleep, timeout};
 
 use crate::exit::say;
+use crate::streams::{columns, width};
 
 /// The delay before progress is first shown.
 const INITIAL_DELAY: Duration = Duration::from_secs(1);
@@ -60,7 +61,8 @@ impl<'a> Progress<'a> {
             if self.shows_status_line() {
                 // `CLEAR` cannot erase a line that has wrapped.
                 let used = PREFIX.len() + width(&self.text(is_reached(), Some("")));
-                let cause = cause.and_then(|cause| shortened(cause, columns().saturating_sub(used + 1)));
+                let room = columns().unwrap_or(80).saturating_sub(used + 1);
+                let cause = cause.and_then(|cause| shortened(cause, room));
                 write(&format!("{CLEAR}{PREFIX}{}", self.text(is_reached(), cause.as_deref())));
             } else if is_line_due {
                 next_line = next_line + LINE_INTERVAL;
@@ -113,19 +115,6 @@ impl Drop for Progress<'_> {
             write(CLEAR);
         }
     }
-}
-
-/// Returns the terminal's width, or 80 if it is unknown.
-fn columns() -> usize {
-    crossterm::terminal::window_size()
-        .ok()
-        .filter(|size| size.columns > 0)
-        .map_or(80, |size| size.columns.into())
-}
-
-/// Returns an upper bound on the number of columns that `text` takes.
-fn width(text: &str) -> usize {
-    text.chars().map(|character| if character.is_ascii() { 1 } else { 2 }).sum()
 }
 
 /// Cuts `text` to `columns`. Returns `None` if nothing of it fits.

@@ -49,9 +49,9 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
         output(format_args!("{}", lines.collect::<Result<String, Failure>>()?))?;
     } else if args.check || io::stdout().is_terminal() {
         page.checkpoints.sort_by_key(|entry| entry.problem.is_none());
-        print_table(table::HEAD, &page.checkpoints, table::lines)?;
+        print_table(&page.checkpoints, table::lines)?;
     } else {
-        print_table(table::PLAIN_HEAD, &page.checkpoints, table::plain_line)?;
+        print_table(&page.checkpoints, table::plain_lines)?;
         for problem in page.checkpoints.iter().filter_map(table::problem) {
             say(format_args!("{problem}"));
         }
@@ -63,12 +63,11 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-fn print_table(head: &str, entries: &[Entry], row: fn(&Entry) -> String) -> Result<(), Failure> {
+fn print_table(entries: &[Entry], lines: fn(&[Entry]) -> Vec<String>) -> Result<(), Failure> {
     if entries.is_empty() {
         return Ok(());
     }
-    let rows: Vec<_> = entries.iter().map(row).collect();
-    output(format_args!("{head}\n{}\n", rows.join("\n")))
+    output(format_args!("{}\n", lines(entries).join("\n")))
 }
 
 /// Fails unless the listing shows that no job has a problem.

@@ -8,7 +8,7 @@ use ticketing_program::{Escaped, EscapedKey, output, try_report, unescape_key, u
 use super::args::{HistoryArgs, RecentArgs};
 use super::endpoint::{AdminClient, encoded};
 use super::json::json;
-use super::table;
+use super::{narrow, table};
 use crate::exit::{Failure, NOT_ACQUIRED, UNSUPPORTED, say};
 
 const HEAD: [&str; 8] = ["START", "END", "DURATION", "EVENT", "KEY", "LABEL", "TOKEN", "DETAILS"];
@@ -18,10 +18,11 @@ pub(super) fn history(args: &HistoryArgs) -> Result<(), Failure> {
     let History { mut events, has_more, coverage, .. } = find(&endpoint, args)?;
     events.reverse();
     events.sort_by(|one, other| start(one).cmp(start(other)));
-    let text = match args.json {
-        true => events.iter().map(|event| Ok(json(event)? + "\n")).collect::<Result<_, Failure>>()?,
-        false => render(&events),
+    let lines = match args.json {
+        true => events.iter().map(json).collect::<Result<_, _>>()?,
+        false => narrow::fit(render(&events), narrow_order(HEAD), events.iter().map(cells).map(narrow_order)),
     };
+    let text: String = lines.into_iter().map(|line| line + "\n").collect();
     unless_closed(try_report(format_args!("{text}")))?;
     if events.is_empty() {
         say(format_args!("no matching event is known; holds and waits under a second are not recorded"));
@@ -38,14 +39,15 @@ pub(super) fn history(args: &HistoryArgs) -> Result<(), Failure> {
 pub(super) fn recent(args: &RecentArgs) -> Result<(), Failure> {
     let endpoint = AdminClient::new(&args.endpoint)?;
     let EndedHolds { ended, known_since, warnings, .. } = fetch(&endpoint, "/api/recent")?;
-    let mut text = String::new();
-    if !args.json && !ended.is_empty() {
-        text = format!("{}\n", table::ENDED_HEAD);
+    let mut lines = Vec::new();
+    if args.json {
+        lines = ended.iter().map(json).collect::<Result<_, _>>()?;
+    } else if !ended.is_empty() {
+        lines.push(table::ENDED_HEAD.to_owned());
+        lines.extend(ended.iter().map(table::ended_line));
+        lines = narrow::fit(lines, table::NARROW_ENDED_HEAD, ended.iter().map(table::ended_cells));
     }
-    for hold in &ended {
-        text += &if args.json { json(hold)? } else { table::ended_line(hold) };
-        text.push('\n');
-    }
+    let text: String = lines.into_iter().map(|line| line + "\n").collect();
     output(format_args!("{text}"))?;
     match (known_since.as_deref().map(second), ended.is_empty()) {
         _ if args.json => {}
@@ -106,9 +108,14 @@ fn notes(coverage: &Coverage) -> Vec<String> {
     notes
 }
 
-fn render(events: &[Entry]) -> String {
+/// Orders the cells of a row for a narrow terminal.
+fn narrow_order<T>([start, end, duration, event, key, label, token, details]: [T; 8]) -> [T; 8] {
+    [key, label, event, start, duration, details, token, end]
+}
+
+fn render(events: &[Entry]) -> Vec<String> {
     if events.is_empty() {
-        return String::new();
+        return Vec::new();
     }
     let rows: Vec<[String; 8]> =
         [HEAD.map(str::to_owned)].into_iter().chain(events.iter().map(cells)).collect();
@@ -118,7 +125,7 @@ fn render(events: &[Entry]) -> String {
     let line = |row: &[String; 8]| {
         let padded: Vec<String> =
             row.iter().zip(&widths).map(|(cell, &width)| format!("{cell:<width$}")).collect();
-        padded.join("  ").trim_end().to_owned() + "\n"
+        padded.join("  ").trim_end().to_owned()
     };
     rows.iter().map(line).collect()
 }
@@ -190,12 +197,12 @@ mod tests {
              "ended_at": "2026-12-01T02:20:03.100Z", "seconds": 1203.0, "outcome": "timed_out",
              "blocker": {"label": "x\n", "token": 7}},
         ]);
-        let text = render(&serde_json::from_value::<Vec<Entry>>(events).unwrap());
+        let rendered = render(&serde_json::from_value::<Vec<Entry>>(events).unwrap());
         let lines = [
             r"START                 END                   DURATION  EVENT           KEY  LABEL   TOKEN  DETAILS",
             r"unknown               2026-12-01T02:20:03Z  >=3h05m   hold expired    a,b  x\u{a}  7",
             r"2026-12-01T02:00:00Z  02:20:03Z             20m03s    wait timed out  a    -       -      behind x\u{a} (token 7)",
         ];
-        assert_eq!(text.lines().collect::<Vec<_>>(), lines);
+        assert_eq!(rendered, lines);
     }
 }

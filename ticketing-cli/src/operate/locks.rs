@@ -10,7 +10,7 @@ use super::confirm::{is_confirmed, operator};
 use super::endpoint::{AdminClient, encoded};
 use super::json::json;
 use super::keys::{all_holds, find, resolve_key, resolve_prefix, with_remaining};
-use super::{details, history, table};
+use super::{details, history, narrow, table};
 use crate::exit::{Failure, NOT_ACQUIRED, UNSUPPORTED, say};
 
 /// The admin API's maximum page size.
@@ -34,7 +34,8 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
     let limit = if args.all { PAGE } else { args.limit };
     let prefix = resolve_prefix(&endpoint, &args.prefix)?;
     // Labels contain spaces, so they would move the fields that scripts read.
-    let is_wide = args.labels || io::stdout().is_terminal();
+    let is_terminal = io::stdout().is_terminal();
+    let is_wide = args.labels || is_terminal;
     let label = args.label.as_deref().map(|label| format!("&label={}", encoded(label))).unwrap_or_default();
     let mut from = Some(0);
     let mut is_headed = args.json;
@@ -47,18 +48,27 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
         if !locks.iter().all(|lock| may_match(lock, args)) {
             return Err(Failure::new(UNSUPPORTED, "the server cannot search by label; upgrade it"));
         }
-        let mut text = String::new();
-        if !is_headed && locks.len() + reserved.len() > 0 {
-            text = format!("{}\n", table::head(is_wide));
-            is_headed = true;
+        let mut holds = Vec::new();
+        for first in locks.chunk_by(|one, next| one.inner.key == next.inner.key) {
+            holds.extend(with_remaining(&endpoint, first.to_vec())?);
         }
-        for holds in locks.chunk_by(|one, next| one.inner.key == next.inner.key) {
-            for hold in with_remaining(&endpoint, holds.to_vec())?.iter().filter(|it| may_match(it, args)) {
-                text += &if args.json { json(hold)? } else { table::line(hold, is_wide) };
-                text.push('\n');
+        holds.retain(|hold| may_match(hold, args));
+        let mut lines = Vec::new();
+        if args.json {
+            lines = holds.iter().map(json).collect::<Result<_, _>>()?;
+        } else if holds.len() + reserved.len() > 0 {
+            // On a terminal, the layout can differ from one page to the next.
+            if !is_headed || is_terminal {
+                lines.push(table::head(is_wide));
             }
+            is_headed = true;
+            lines.extend(holds.iter().map(|hold| table::line(hold, is_wide)));
+            lines.extend(reserved.iter().map(table::reserved_line));
+            let rows = holds.iter().map(table::narrow_cells);
+            let rows = rows.chain(reserved.iter().map(table::narrow_reserved_cells));
+            lines = narrow::fit(lines, table::NARROW_HEAD, rows);
         }
-        text.extend(reserved.iter().map(|key| table::reserved_line(key) + "\n"));
+        let text: String = lines.into_iter().map(|line| line + "\n").collect();
         if !unless_closed(try_report(format_args!("{text}")))? {
             break;
         }

@@ -13,6 +13,35 @@ pub(super) fn head(is_wide: bool) -> String {
 /// The compact header that `top` uses.
 pub(super) const SHORT_HEAD: &str = "    HELD     LEFT  WAITING   OLDEST  KEY                  LABEL";
 
+/// The columns of `locks list` on a narrow terminal.
+pub(super) const NARROW_HEAD: [&str; 9] =
+    ["KEY", "HOLDER", "HELD", "WAITING", "LEFT", "HOLD", "TOKEN", "OLDEST", "FROM"];
+
+/// Returns the cells for [`NARROW_HEAD`]. A holder without a label is named by its address.
+pub(super) fn narrow_cells(hold: &Labeled<Lock>) -> [String; 9] {
+    let Labeled { inner: lock, label, via, .. } = hold;
+    let from = peer(lock.peer.as_deref(), via.as_deref(), lock.connection);
+    [
+        EscapedKey(&lock.key).to_string(),
+        label.as_ref().map_or_else(|| from.clone(), |label| Escaped(label).to_string()),
+        span(lock.held_seconds),
+        lock.waiters.to_string(),
+        span(lock.lease_left_seconds),
+        notes(hold),
+        lock.token.to_string(),
+        lock.oldest_wait_seconds.map(span).unwrap_or_default(),
+        from,
+    ]
+}
+
+/// Returns a reserved key's cells for [`NARROW_HEAD`].
+pub(super) fn narrow_reserved_cells(reserved: &ReservedKey) -> [String; 9] {
+    let key = EscapedKey(&reserved.key).to_string();
+    let waiters = reserved.waiters.to_string();
+    let oldest = reserved.oldest_wait_seconds.map(span).unwrap_or_default();
+    [&key, "(reserved)", "-", &waiters, "-", "", "-", &oldest, ""].map(str::to_owned)
+}
+
 /// Formats a row for [`head`].
 pub(super) fn line(hold: &Labeled<Lock>, is_wide: bool) -> String {
     let Labeled { inner: lock, label, via, .. } = hold;
@@ -40,14 +69,21 @@ pub(super) fn short_line(hold: &Labeled<Lock>) -> String {
 pub(super) const ENDED_HEAD: &str =
     "ENDED                 CAUSE        HELD  TOKEN             KEY                  LABEL";
 
-/// Formats a row for [`ENDED_HEAD`].
-pub(super) fn ended_line(
+/// The columns of `locks recent` on a narrow terminal.
+pub(super) const NARROW_ENDED_HEAD: [&str; 6] = ["KEY", "LABEL", "CAUSE", "ENDED", "HELD", "TOKEN"];
+
+/// Returns the cells for [`NARROW_ENDED_HEAD`].
+pub(super) fn ended_cells(
     EndedHold { keys, token, label, cause, ended_at, held_seconds, .. }: &EndedHold,
-) -> String {
+) -> [String; 6] {
     let keys: Vec<_> = keys.iter().map(|key| EscapedKey(key).to_string()).collect();
-    let held = span(*held_seconds);
-    let keys = keys.join(",");
-    let label = Escaped(label.as_deref().unwrap_or_default());
+    let label = Escaped(label.as_deref().unwrap_or_default()).to_string();
+    [keys.join(","), label, cause.clone(), ended_at.clone(), span(*held_seconds), token.to_string()]
+}
+
+/// Formats a row for [`ENDED_HEAD`].
+pub(super) fn ended_line(hold: &EndedHold) -> String {
+    let [keys, label, cause, ended_at, held, token] = ended_cells(hold);
     format!("{ended_at:<21} {cause:<8} {held:>8}  {token:<17} {keys:<20} {label}").trim_end().to_owned()
 }
 

@@ -9,7 +9,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 use crossterm::cursor::{Hide, MoveTo, Show};
-use crossterm::event::{Event, KeyCode, KeyEventKind, KeyModifiers, poll, read};
+use crossterm::event::{Event, KeyCode, KeyEventKind, KeyModifiers, read};
 use crossterm::style::Print;
 use crossterm::terminal::{
     Clear, ClearType, DisableLineWrap, EnableLineWrap, EnterAlternateScreen, LeaveAlternateScreen,
@@ -26,6 +26,7 @@ use super::endpoint::AdminClient;
 use super::screen::{RESERVED_ROWS, View, lines};
 use super::status::Figures;
 use crate::exit::{self, Failure, SYSTEM};
+use crate::streams::is_closed;
 
 /// The refresh interval.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -70,8 +71,12 @@ pub(crate) fn top(args: &TopArgs) -> Result<u8, Failure> {
         signal_hook::flag::register_usize(signal, Arc::clone(&received_signal), number).map_err(failed)?;
     }
     let terminal = Terminal::take().map_err(failed)?;
+    let actions = spawn_key_reader()?;
     let mut needs_redraw = true;
     loop {
+        if is_closed(io::stdin()) || is_closed(io::stdout()) {
+            return Ok(exit::by_signal(SIGHUP));
+        }
         if needs_redraw {
             let (columns, rows) = size().map_err(failed)?;
             let since = before.as_ref().map(|(then, totals)| (sample.at - *then, totals));
@@ -93,16 +98,16 @@ pub(crate) fn top(args: &TopArgs) -> Result<u8, Failure> {
             terminal.draw(&lines(&view, columns, rows)).map_err(failed)?;
             needs_redraw = false;
         }
-        let action = wait(Instant::now() + INPUT_POLL_INTERVAL).map_err(failed)?;
+        let action = actions.recv_timeout(INPUT_POLL_INTERVAL).ok().transpose().map_err(failed)?;
         match (action, received_signal.load(Ordering::Relaxed)) {
-            (KeyAction::Quit, 0) => return Ok(0),
+            (Some(KeyAction::Quit), 0) => return Ok(0),
             (_, signal @ 1..) => return Ok(exit::by_signal(i32::try_from(signal).unwrap_or(SIGTERM))),
-            (KeyAction::Order(wanted), _) => {
+            (Some(KeyAction::Order(wanted)), _) => {
                 order = wanted;
                 needs_redraw = true;
                 due = Instant::now();
             }
-            (KeyAction::Nothing, _) => {}
+            (None, _) => {}
         }
         if let Ok(answer) = answers.try_recv() {
             is_answered = true;
@@ -161,14 +166,28 @@ fn fetch(
 
 /// The action bound to a key.
 enum KeyAction {
-    Nothing,
     Quit,
     Order(Order),
 }
 
-/// Waits for a key press until the deadline.
-fn wait(until: Instant) -> io::Result<KeyAction> {
-    while poll(until.saturating_duration_since(Instant::now()))? {
+/// Reads keys on a background thread, because crossterm never returns from a read once the terminal has closed.
+fn spawn_key_reader() -> Result<Receiver<io::Result<KeyAction>>, Failure> {
+    let (action, actions) = channel();
+    start_thread("keys", move || {
+        loop {
+            let next = next_action();
+            let is_last = !matches!(next, Ok(KeyAction::Order(_)));
+            if action.send(next).is_err() || is_last {
+                return;
+            }
+        }
+    })?;
+    Ok(actions)
+}
+
+/// Waits for a key that has an action.
+fn next_action() -> io::Result<KeyAction> {
+    loop {
         let Event::Key(key) = read()? else { continue };
         if key.kind == KeyEventKind::Release {
             continue;
@@ -184,7 +203,6 @@ fn wait(until: Instant) -> io::Result<KeyAction> {
             _ => {}
         }
     }
-    Ok(KeyAction::Nothing)
 }
 
 /// Keeps the terminal in raw mode on the alternate screen, and restores it when dropped.

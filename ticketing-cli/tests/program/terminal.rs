@@ -2,11 +2,12 @@
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
-use std::process::{Child, Command, Stdio};
+use std::os::fd::OwnedFd;
+use std::process::{Child, Command};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
-use nix::pty::{Winsize, openpty};
+use nix::pty::{OpenptyResult, Winsize, openpty};
 use nix::sys::signal::Signal;
 use nix::unistd::{Pid, tcgetpgrp};
 use rustix::io::{FdFlags, fcntl_setfd};
@@ -14,7 +15,7 @@ use rustix::io::{FdFlags, fcntl_setfd};
 use crate::frames::Frames;
 use crate::operate::AdminServer;
 use crate::support::{
-    Evidence, Server, TEST_TIMEOUT, Wire, eventually, pid, process_state, reset_signals, send, stop,
+    Evidence, Running, Server, TEST_TIMEOUT, Wire, eventually, pid, process_state, reset_signals, send, stop,
 };
 
 /// A session leader on its own pseudo-terminal.
@@ -25,30 +26,31 @@ struct Session {
     reader: JoinHandle<()>,
 }
 
+/// Opens a pseudo-terminal with 80 columns.
+fn open_terminal() -> OpenptyResult {
+    let size = Winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
+    let pty = openpty(&size, None).expect("a terminal");
+    // Keep the children of concurrent tests from inheriting the terminal.
+    for end in [&pty.master, &pty.slave] {
+        fcntl_setfd(end, FdFlags::CLOEXEC).expect("it is open");
+    }
+    pty
+}
+
+/// Starts a command with its standard streams on `terminal`, which this process then closes.
+fn spawn_on(mut command: Command, terminal: OwnedFd) -> Child {
+    let copy = || terminal.try_clone().expect("a copy");
+    command.stdin(copy()).stdout(copy()).stderr(terminal);
+    reset_signals();
+    command.spawn().expect("setsid of util-linux")
+}
+
 impl Session {
     fn start(program: &[&str], server: &Server) -> Self {
-        let size = Winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
-        let pty = openpty(&size, None).expect("a terminal");
-        // Keep the children of concurrent tests from inheriting the terminal.
-        for end in [&pty.master, &pty.slave] {
-            fcntl_setfd(end, FdFlags::CLOEXEC).expect("it is open");
-        }
-        let end = |what: &str| {
-            pty.slave.try_clone().map(Stdio::from).unwrap_or_else(|error| panic!("{what}: {error}"))
-        };
-        reset_signals();
+        let pty = open_terminal();
         let mut command = Command::new("setsid");
-        let child = command
-            .arg("--ctty")
-            .args(program)
-            .env("TICKETING_SERVERS", server.address())
-            .env("PS1", "$ ")
-            .stdin(end("stdin"))
-            .stdout(end("stdout"))
-            .stderr(end("stderr"))
-            .spawn()
-            .expect("setsid of util-linux");
-        drop(pty.slave);
+        command.arg("--ctty").args(program).env("TICKETING_SERVERS", server.address()).env("PS1", "$ ");
+        let child = spawn_on(command, pty.slave);
         let keyboard = File::from(pty.master);
         let mut master = keyboard.try_clone().expect("a copy");
         let screen = Arc::new(Mutex::new(String::new()));
@@ -412,6 +414,56 @@ fn top_outlives_its_server_and_leaves_the_terminal_as_it_was() {
     send(&session.child, Signal::SIGTERM);
     let screen = session.end();
     assert!(screen.contains("\x1b[?1049l"), "{screen:?}");
+}
+
+#[test]
+fn commands_that_watch_or_prompt_exit_when_their_terminal_closes_without_a_signal() {
+    let AdminServer { server, admin, .. } = AdminServer::start(&[]);
+    crate::sharing::acquire(&server, &["k"]);
+    for (arguments, shown) in [
+        (&["top", "--admin", &admin][..], "q quit"),
+        (&["locks", "break", "k", "--admin", &admin], "[y/N]"),
+        (&["who", "--watch", "k", "--server", &server.address()], "1 holder"),
+    ] {
+        let pty = open_terminal();
+        // It is not the controlling terminal, so closing it sends no SIGHUP.
+        let mut command = Command::new("setsid");
+        command.arg(env!("CARGO_BIN_EXE_ticketing")).args(arguments);
+        let mut running = Running(spawn_on(command, pty.slave));
+        let mut master = File::from(pty.master);
+        let mut screen = Vec::new();
+        while !String::from_utf8_lossy(&screen).contains(shown) {
+            let mut byte = [0];
+            master.read_exact(&mut byte).expect("the command is running");
+            screen.extend(byte);
+        }
+        drop(master);
+        eventually(arguments[0], || running.has_ended());
+    }
+}
+
+#[test]
+fn listings_start_with_the_key_and_fit_a_narrow_terminal() {
+    let files = Evidence::new();
+    let fixture = AdminServer::start(&["--state-dir", &files.text("state")]);
+    let AdminServer { server, admin, .. } = &fixture;
+    let label = "deploy@web-12.eu-west.example:48211";
+    for key in ["orders/eu-west/held", "orders/eu-west/broken"] {
+        crate::sharing::acquire(server, &["--label", label, key]);
+    }
+    assert!(fixture.run(&["locks", "break", "orders/eu-west/broken", "--yes"]).status.success());
+    assert!(server.run_to_end(&["--once", "1", "orders/eu-west/job", "--", "true"]).status.success());
+    for (listing, texts) in [
+        (["locks", "list"], ["\norders/eu-west/held", label]),
+        (["locks", "recent"], ["\norders/eu-west/broken", label]),
+        (["locks", "history"], ["\norders/eu-west/broken", label]),
+        (["checkpoints", "list"], ["\norders/eu-west/job", " ok "]),
+    ] {
+        let program = ["sh", "-c", r#""$@" 2> /dev/null"#, "sh", env!("CARGO_BIN_EXE_ticketing")];
+        let screen = Session::start(&[&program[..], &listing, &["--admin", admin]].concat(), server).end();
+        assert!(screen.starts_with("KEY ") && texts.iter().all(|text| screen.contains(text)), "{screen}");
+        assert!(screen.lines().all(|line| line.len() <= 80), "{screen}");
+    }
 }
 
 #[test]

@@ -3,28 +3,51 @@
 use ticketing_program::admin::checkpoints::{Entry, timestamp};
 use ticketing_program::{Escaped, EscapedKey};
 
+use crate::operate::narrow;
+
 /// The header in a pipe. Scripts rely on these columns, and a label can contain spaces, so none can be added.
-pub(super) const PLAIN_HEAD: &str = "LAST RUN                        NUMBER  KEY                      LABEL";
-pub(super) const HEAD: &str = "STATE        LAST SUCCESS          DUE                                 NUMBER  KEY                      LABEL";
+const PLAIN_HEAD: &str = "LAST RUN                        NUMBER  KEY                      LABEL";
+const HEAD: &str = "STATE        LAST SUCCESS          DUE                                 NUMBER  KEY                      LABEL";
+const NARROW_HEAD: [&str; 6] = ["KEY", "STATE", "LAST SUCCESS", "DUE", "LABEL", "NUMBER"];
 
 const DAY: u64 = 86_400;
 /// A lower number would be a time before 2001, so it is a version.
 const LEAST_TIME: u64 = 1_000_000_000;
 
-/// Formats a row for [`PLAIN_HEAD`].
-pub(super) fn plain_line(entry: &Entry) -> String {
-    format!("{:<21} {:>16}  {}", entry.last_run(), entry.number, names(entry)).trim_end().to_owned()
+/// Formats jobs under [`PLAIN_HEAD`].
+pub(super) fn plain_lines(entries: &[Entry]) -> Vec<String> {
+    let rows = entries.iter().map(|entry| {
+        let key = EscapedKey(&entry.key).to_string();
+        let row =
+            format!("{:<21} {:>16}  {key:<24} {}", entry.last_run(), entry.number, Escaped(&entry.label));
+        row.trim_end().to_owned()
+    });
+    [PLAIN_HEAD.to_owned()].into_iter().chain(rows).collect()
 }
 
-/// Formats a row for [`HEAD`], with its details on indented lines.
-pub(super) fn lines(entry: &Entry) -> String {
-    let state = Escaped(entry.state.as_deref().unwrap_or("unknown")).to_string();
-    let due = if entry.due == 0 { "-".to_owned() } else { timestamp(entry.due) };
-    let row =
-        format!("{state:<12} {:<21} {due:<21} {:>20}  {}", last_success(entry), number(entry), names(entry));
-    let mut lines = vec![row.trim_end().to_owned()];
-    lines.extend(details(entry));
-    lines.join("\n  ")
+/// Formats jobs under [`HEAD`], each with its details on indented lines.
+pub(super) fn lines(entries: &[Entry]) -> Vec<String> {
+    let rows = entries.iter().map(cells).map(|[key, state, success, due, label, number]| {
+        format!("{state:<12} {success:<21} {due:<21} {number:>20}  {key:<24} {label}").trim_end().to_owned()
+    });
+    let lines = [HEAD.to_owned()].into_iter().chain(rows).collect();
+    let mut lines = narrow::fit(lines, NARROW_HEAD, entries.iter().map(cells));
+    for (line, entry) in lines[1..].iter_mut().zip(entries) {
+        line.extend(details(entry).iter().map(|detail| format!("\n  {detail}")));
+    }
+    lines
+}
+
+/// Returns the cells for [`NARROW_HEAD`].
+fn cells(entry: &Entry) -> [String; 6] {
+    [
+        EscapedKey(&entry.key).to_string(),
+        Escaped(entry.state.as_deref().unwrap_or("unknown")).to_string(),
+        last_success(entry),
+        if entry.due == 0 { "-".to_owned() } else { timestamp(entry.due) },
+        Escaped(&entry.label).to_string(),
+        number(entry),
+    ]
 }
 
 /// Describes a job's problem in one line, if it has one.
@@ -50,10 +73,6 @@ fn details(entry: &Entry) -> Vec<String> {
         details.push(format!("{} {noun}, last {last}{separator}{}", failure.count, Escaped(&failure.reason)));
     }
     details
-}
-
-fn names(entry: &Entry) -> String {
-    format!("{:<24} {}", EscapedKey(&entry.key).to_string(), Escaped(&entry.label))
 }
 
 fn event(seconds: u64, label: &str) -> String {

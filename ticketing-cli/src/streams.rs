@@ -1,0 +1,23 @@
+//! The state of the standard streams and their terminal.
+
+use std::os::fd::AsFd;
+
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+
+/// Returns whether a stream's terminal has hung up, or the reader of its pipe has gone.
+pub(crate) fn is_closed(stream: impl AsFd) -> bool {
+    let mut polled = [PollFd::new(stream.as_fd(), PollFlags::empty())];
+    _ = poll(&mut polled, PollTimeout::ZERO);
+    polled[0].revents().is_some_and(|events| events.intersects(PollFlags::POLLHUP | PollFlags::POLLERR))
+}
+
+/// Returns the terminal's width, if it is known.
+pub(crate) fn columns() -> Option<usize> {
+    let size = crossterm::terminal::window_size().ok()?;
+    (size.columns > 0).then_some(size.columns.into())
+}
+
+/// Returns an upper bound on the number of columns that `text` takes.
+pub(crate) fn width(text: &str) -> usize {
+    text.chars().map(|character| if character.is_ascii() { 1 } else { 2 }).sum()
+}
