@@ -24,11 +24,16 @@ pub fn explain_toml(text: &str, error: &toml::de::Error) -> (usize, String) {
     let (before, rest) = text.split_at(start);
     let line = rest.lines().next().unwrap_or_default();
     let is_syntax_error = DeTable::parse(text).is_err();
-    let why = match is_syntax_error && has_unquoted_text(before, line) {
-        true => {
-            r#"text such as an address or a path needs quotes, as in "10.0.0.1:5225"; true and false need none"#
-        }
-        false => error.message(),
+    let why = if !is_syntax_error {
+        error.message()
+    } else if line.contains('\r') {
+        "a line ends with CR alone; save the file with LF or CRLF line ends"
+    } else if without_strings(line).contains(is_invisible) {
+        "invalid TOML"
+    } else if has_unquoted_text(before, line) {
+        r#"text such as an address or a path needs quotes, as in "10.0.0.1:5225"; true and false need none"#
+    } else {
+        error.message()
     };
     (1 + before.matches('\n').count(), with_lookalike_hint(why, line))
 }
@@ -78,6 +83,12 @@ fn has_unquoted_text(before: &str, line: &str) -> bool {
     })
 }
 
+/// Returns whether a character looks like a space or like nothing, but is not white space in TOML.
+fn is_invisible(character: char) -> bool {
+    let is_space = character.is_whitespace() && !character.is_ascii();
+    is_space || matches!(character, '\u{200b}' | '\u{2060}' | '\u{feff}')
+}
+
 /// Removes the quoted strings and the comment from a line.
 fn without_strings(line: &str) -> String {
     let mut rest = String::new();
@@ -117,6 +128,22 @@ mod tests {
         ] {
             let (number, why) = explained(text);
             assert!(number == line && why.contains("needs quotes"), "{text}: {number}: {why}");
+        }
+    }
+
+    #[test]
+    fn line_ends_and_invisible_characters_are_not_blamed_on_quotes() {
+        for (text, start) in [
+            ("a = 'b'\rc = 1\r", "a line ends with CR"),
+            ("a = 1\r", "a line ends with CR"),
+            ("# note\r[a]\rb = true", "a line ends with CR"),
+            ("a =\u{a0}'b'", "invalid TOML; the line contains a non-ASCII space"),
+            ("a\u{a0}= 1", "invalid TOML; the line contains a non-ASCII space"),
+            ("a = [\n\u{3000}'b',\n]", "invalid TOML; the line contains a non-ASCII space"),
+            ("a = true\u{200b}", "invalid TOML; the line contains an invisible character"),
+        ] {
+            let (_, why) = explained(text);
+            assert!(why.starts_with(start) && !why.contains("quote"), "{text:?}: {why}");
         }
     }
 
