@@ -58,6 +58,7 @@ def history_and_timeline(page):
 def check(cluster, page, leader, capture):
     page.says("headline", "Any one node can stop")
     page.says("readiness", "Ready")
+    page.says("about", f"this is node {leader % 3 + 1} · node {leader} is the leader")
     holder = cluster.start("run", "--label", "migrate", "db", "--", "cat")
     page.says("locks", "migrate")
     waiter = cluster.start("run", "--label", "deploy", "db", "--", "true")

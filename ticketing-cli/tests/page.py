@@ -197,6 +197,25 @@ def labels(page: Page, server: Server) -> None:
         page.says("lock-facts", holder)
         page.says("lock-waiters", waiter)
         assert not page.browser.find_elements(By.TAG_NAME, "i")
+        page.at("close").click()
+
+
+def key_links(page: Page, server: Server) -> None:
+    key = "a+b&c#%20/é"
+    assert server.acquire(0, [key]).read(1) == b"A"
+    page.until("the key", lambda: key in page.keys())
+    home = page.browser.current_url
+    page.browser.find_element(By.XPATH, f"//*[@id='locks']//button[text()='{key}']").click()
+    link = page.browser.current_url
+    page.at("close").click()
+    page.until("the URL without the key", lambda: page.browser.current_url == home)
+    for show in (lambda: page.browser.get(link), page.browser.refresh):
+        show()
+        page.says("lock-key", key)
+        page.says("lock-facts", "Token")
+    page.at("ask-break").click()
+    page.at("reason").send_keys("test", Keys.ENTER)
+    page.says("done", "Broke the lock")
 
 
 def read_only_token(page: Page) -> None:
@@ -265,6 +284,7 @@ def jobs(page: Page, server: Server) -> None:
         page.says("checkpoints", text)
     assert not page.browser.find_elements(By.TAG_NAME, "i")
     page.says("checkpoints-remark", "26 of at most 100,000")
+    assert not page.at("job-problems").is_displayed()
     page.at("next-jobs").click()
     page.says("checkpoints", "job/24")
     page.at("job-prefix").send_keys("job/0")
@@ -290,7 +310,10 @@ def job_problems(page: Page, server: Server) -> None:
     command = [server.command[0], "checkpoints", "import", "-", "--admin", server.admin]
     export = json.dumps({"checkpoints": entries})
     subprocess.run([*command, "--admin-token-file", server.log.with_name("token")], input=export, text=True, check=True)
-    page.at("job-prefix").send_keys(Keys.BACKSPACE * len("job/0"))
+    # The search for other jobs does not hide the problems, and their link ends it.
+    page.says("job-problems", "More than 20 jobs need attention: \u2068z/failed\u2069 (failed)")
+    page.says("readiness", "Ready")
+    page.browser.find_element(By.CSS_SELECTOR, "#job-problems a").click()
     shows(["z/failed", "z/interrupted", *late[:18]])
     failed, interrupted, overdue = rows()[:3]
     assert re.fullmatch(r"failed\n3 failures, last .*/2026, .* on .<i>web-3</i>.: .<i>Error</i>\\u\{a}\\u\{202e}.", failed[1]), failed
@@ -325,6 +348,7 @@ def main():
             unusual_keys(page, server)
             labels(page, server)
             read_only_token(page)
+            key_links(page, server)
             sharing(page, server)
             jobs(page, server)
             job_problems(page, server)

@@ -1,4 +1,4 @@
-// The table of jobs, with problems first.
+// The table of jobs, with problems first, and the line about those problems at the top of the page.
 
 import {
   count, displayName, fillCells, find, make, plain, plural, renderList, showMessage, unescapeKey, write,
@@ -8,6 +8,8 @@ import { getJson } from "./server.js";
 const REFRESH_MS = 3000;
 const PAGE = 20;
 const DAY = 86400;
+/** The most jobs that the line at the top names. */
+const NAMED = 3;
 
 /** The last job of each earlier page. The current page follows the last of them. */
 let cursors = [];
@@ -22,8 +24,9 @@ export async function refreshCheckpoints() {
   if (performance.now() < nextRefresh) return;
   const requestId = ++latestRequest;
   nextRefresh = Infinity;
-  const page = await load(cursors.at(-1)).catch((error) => ({ error }));
+  const { problems, page } = await loadAll().catch((error) => ({ page: { error } }));
   if (requestId !== latestRequest) return;
+  showProblems(problems, page.error);
   nextRefresh = performance.now() + REFRESH_MS;
   // Status 501 says that this server or cluster keeps no checkpoints.
   const failure = page.error?.status === 501 ? "Not available" : "Failed to load jobs";
@@ -32,21 +35,40 @@ export async function refreshCheckpoints() {
   write(find("checkpoints-remark"), page.error ? `${failure}: ${page.error.message}` : show(page));
 }
 
-/** Fetches the jobs after `cursor`. The API has only key order, so the problems are a listing of their own. */
-async function load(cursor) {
-  if (cursor && !cursor.problem) return list(false, cursor);
-  const problems = await list(true, cursor);
+/** Fetches the first problems with any prefix, and the table's page. */
+async function loadAll() {
+  const prefix = unescapeKey(find("job-prefix").value);
+  const cursor = cursors.at(-1);
+  const problems = await list(true, "");
+  if (cursor && !cursor.problem) return { problems, page: await list(false, prefix, cursor) };
+  const first = prefix || cursor ? await list(true, prefix, cursor) : problems;
+  return { problems, page: await fillPage(first, prefix) };
+}
+
+/** Appends the other jobs to the last problems. The API has only key order, so they are a listing of their own. */
+async function fillPage(problems, prefix) {
   if (problems.next !== null) return problems;
-  const rest = await list(false);
+  const rest = await list(false, prefix);
   // A job can recover between the two requests, and an older leader ignores the filter.
   const others = rest.checkpoints.filter((job) => !problems.checkpoints.some(({ key }) => key === job.key));
   return { ...rest, checkpoints: [...problems.checkpoints, ...others] };
 }
 
-function list(problem, cursor) {
-  const query = new URLSearchParams({ problem, limit: PAGE, prefix: unescapeKey(find("job-prefix").value) });
+function list(problem, prefix, cursor) {
+  const query = new URLSearchParams({ problem, limit: PAGE, prefix });
   if (cursor) query.set("after", cursor.key);
   return getJson(`api/checkpoints?${query}`);
+}
+
+/** Shows the line at the top. After a failed request, it keeps its last text unless there are no checkpoints. */
+function showProblems(problems, error) {
+  if (error && error.status !== 501) return;
+  const jobs = problems?.checkpoints.filter((job) => job.problem) ?? [];
+  find("job-problems").hidden = jobs.length === 0;
+  const total = `${problems?.next ? "More than " : ""}${plural(jobs.length, "job needs", "jobs need")}`;
+  const names = jobs.slice(0, NAMED).map((job) => `\u2068${plain(job.key)}\u2069 (${job.state})`);
+  if (jobs.length > NAMED) names.push("…");
+  write(find("job-problems").firstChild, `${total} attention: ${names.join(", ")}`);
 }
 
 function warning(page) {
@@ -104,6 +126,10 @@ function turnTo(stack) {
   refreshCheckpoints();
 }
 
+find("job-problems").firstChild.addEventListener("click", () => {
+  find("job-prefix").value = "";
+  turnTo([]);
+});
 find("job-search").addEventListener("submit", (event) => event.preventDefault());
 find("job-prefix").addEventListener("input", () => turnTo([]));
 find("previous-jobs").addEventListener("click", () => turnTo(cursors.slice(0, -1)));

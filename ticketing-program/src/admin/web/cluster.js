@@ -4,6 +4,8 @@ import { count, duration, fillCells, find, make, renderList, write } from "./ele
 import { getJson } from "./server.js";
 
 const REFRESH_MS = 3000;
+/** The longest silence of a healthy follower, in seconds. */
+const MAX_SILENCE = 5;
 
 let nextRefresh = 0;
 /** Whether the last check found a fault, or `null` before the first one. */
@@ -53,7 +55,8 @@ function showFiles({ start_error, reload_error, is_outdated, is_unchecked }, sto
 }
 
 function roleOf(member, leader) {
-  if (member.fault !== null) return "unreachable";
+  const isHeard = member.silent_seconds !== null && member.silent_seconds <= MAX_SILENCE;
+  if (member.fault !== null) return isHeard ? "no status" : "unreachable";
   if (member.id === leader) return "leader";
   return member.is_voter ? "follower" : "learner";
 }

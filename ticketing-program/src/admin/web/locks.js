@@ -15,6 +15,8 @@ const PAGE = 50;
 const BACKOFF_FACTOR = 10;
 const TYPING_MS = 200;
 const OPERATOR = "operator";
+/** Starts the URL fragment of an open key. */
+const KEY_FRAGMENT = "#key=";
 
 /** The stack of `after` keys for the pages visited. The current page's key is last. */
 let cursors = [];
@@ -116,6 +118,7 @@ export function keyButton(lock) {
 
 function open(lock, isToBreak) {
   opened = lock;
+  history.replaceState(null, "", KEY_FRAGMENT + encodeURIComponent(lock.key));
   holdersAfter = 0;
   showMessage(find("done"), null);
   showMessage(find("lock-over"), null);
@@ -125,9 +128,16 @@ function open(lock, isToBreak) {
   write(find("lock-key"), plain(lock.key));
   if (!lock.isPast) showOpened({ ...lock, queue: lock.queue ?? [] });
   askToBreak(null);
-  find("lock").showModal();
+  if (!find("lock").open) find("lock").showModal();
   reloadOpened();
   if (isToBreak) askToBreak(lock);
+}
+
+/** Opens the key that the URL names, or closes the details dialog if it names none. */
+export function followUrl() {
+  const key = location.hash.startsWith(KEY_FRAGMENT) && new URLSearchParams(location.hash.slice(1).replaceAll("+", "%2B")).get("key");
+  if (!key) find("lock").close();
+  else if (!find("lock").open || opened.key !== key) open({ key, isPast: true }, false);
 }
 
 /** Refreshes the details dialog, unless the user is confirming a break. */
@@ -275,6 +285,11 @@ find("previous").addEventListener("click", () => {
   refreshLocks(true);
 });
 find("close").addEventListener("click", () => find("lock").close());
+find("lock").addEventListener("close", () => {
+  const isLinked = location.hash.startsWith(KEY_FRAGMENT);
+  if (isLinked && !find("lock").open) history.replaceState(null, "", location.pathname + location.search);
+});
+window.addEventListener("hashchange", () => find("content").hidden || followUrl());
 find("ask-break").addEventListener("click", () => askToBreak(opened));
 find("first-holders").addEventListener("click", () => pageHolders(0));
 find("next-holders").addEventListener("click", () => pageHolders(opened.holders.at(-1).token));

@@ -8,7 +8,7 @@ import { refreshCheckpoints } from "./checkpoints.js";
 import { badge, refreshVerdict } from "./cluster.js";
 import { draw } from "./graphs.js";
 import { refreshHistory } from "./history.js";
-import { isBlockedByAll, isReserved, keyButton, refreshLocks, refreshOpened, reservation } from "./locks.js";
+import { followUrl, isBlockedByAll, isReserved, keyButton, refreshLocks, refreshOpened, reservation } from "./locks.js";
 import { ApiError, events, forgetToken, hasToken, useToken, whenVisible } from "./server.js";
 
 const RETRY_MS = 1000;
@@ -24,8 +24,8 @@ function show(server) {
   const recent = server.leader_recent ?? server.recent;
   setBadge(...badge(server));
   const about = [`version ${server.version}`];
-  if (node) about.unshift(`node ${node.id}`);
-  if (server.reason) about.unshift(server.reason);
+  if (server.reason) about.unshift(withLeader(server.reason, node));
+  if (node) about.unshift(`this is node ${node.id}`);
   write(find("about"), about.join(" · "));
   document.title = `${server.is_ready ? "" : "Not ready: "}Ticketing`;
 
@@ -54,6 +54,7 @@ function show(server) {
   write(find("connections"), plural(server.connections, "connection", "connections") + here);
 
   for (const id of ["queues-section", "locks-section", "checkpoints-section"]) find(id).hidden = !knowsLocks;
+  if (!knowsLocks) find("job-problems").hidden = true;
   showMessage(find("elsewhere"), knowsLocks ? null : elsewhere(node));
   showQueues(server.queues);
   if (knowsLocks) {
@@ -64,6 +65,12 @@ function show(server) {
   refreshOpened();
   find("cluster").hidden = !node;
   refreshVerdict(Boolean(node), () => find("trouble").hidden && setBadge(...badge(server)));
+}
+
+/** Names the leader in a follower's note. */
+function withLeader(reason, node) {
+  const isKnown = node && node.leader !== null && node.leader !== node.id;
+  return isKnown ? reason.replace("another node is the leader", `node ${node.leader} is the leader`) : reason;
 }
 
 /** Sets the readiness badge. */
@@ -139,6 +146,7 @@ async function follow() {
     await whenVisible();
     try {
       for await (const server of events()) {
+        if (find("content").hidden) followUrl();
         find("content").hidden = false;
         showMessage(find("trouble"), null);
         document.body.classList.remove("old");
