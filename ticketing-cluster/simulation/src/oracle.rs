@@ -358,6 +358,7 @@ impl Oracle {
         if let Some(token) = token.filter(contradicts) {
             self.fail(format_args!("client {client} was told {refusal}, but was granted token {token}"));
         }
+        self.tally.expired_grants += u64::from(token.is_some() && !is_extended);
         self.acquires[acquire].refusal = Some(refusal);
     }
 

@@ -36,6 +36,8 @@ pub struct Tally {
     pub tickets: u64,
     /// Indeterminate acquires.
     pub unknown: u64,
+    /// Base acquires that failed as busy, because their lease expired before their grant was committed.
+    pub expired_grants: u64,
     /// Leader epochs.
     pub leaderships: u64,
     /// Snapshots that nodes loaded.
@@ -82,6 +84,7 @@ impl AddAssign for Tally {
         self.expiries += other.expiries;
         self.tickets += other.tickets;
         self.unknown += other.unknown;
+        self.expired_grants += other.expired_grants;
         self.leaderships += other.leaderships;
         self.snapshots += other.snapshots;
         self.crashes += other.crashes;

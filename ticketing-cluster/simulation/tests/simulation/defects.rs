@@ -54,6 +54,27 @@ fn a_fast_clock_before_a_node_becomes_the_leader_does_not_shorten_a_lease() {
     assert_lease_is_exact_after((0..30).map(step).collect());
 }
 
+/// Nodes 3 and 4 cannot compare their clocks with a leader's, so each overstates the hold's age by 5 s. Node 2 gets the
+/// report of node 3 after its own clock has jumped. It gets that of node 4 after node 3 has exited, when the leader
+/// changes.
+#[test]
+fn successive_fast_clocks_do_not_confirm_each_other() {
+    let cut = |at, (from, to)| (ms(at), Fault::Cut { from, to, lasts: ms(6000) });
+    let mut faults = Vec::from([(1, 3), (3, 1)].map(|link| cut(6000, link)));
+    faults.push((ms(6000), Fault::FastClock { node: 3, lasts: ms(4000) }));
+    faults.push((ms(8500), Fault::ClockJump { node: 2, by: ms(1000) }));
+    faults.push((ms(9900), Fault::Crash { node: 3, has_power: true, lasts: ms(60_000) }));
+    faults.extend([(1, 4), (4, 1), (5, 4), (4, 5)].map(|link| cut(10_500, link)));
+    faults.push((ms(10_500), Fault::FastClock { node: 4, lasts: ms(5000) }));
+    faults.push((ms(13_000), Fault::Transfer { to: 5 }));
+    faults.push((ms(18_000), Fault::Transfer { to: 2 }));
+    let jobs = vec![Job { releases: false, ..job(5000, 30, 9000) }, job(7000, 30, 0)];
+    let report = run_traced(&Plan { nodes: 5, jobs, faults, ..Plan::quiet(ms(22_000)) });
+    assert_eq!([report.tally.crashes, report.tally.transfers], [2, 2]);
+    let granted = report.timelines[&1].granted.expect("the job was not granted");
+    assert!((ms(35_000)..ms(36_000)).contains(&granted), "granted at {granted:?}");
+}
+
 #[test]
 fn a_pause_before_a_node_becomes_the_leader_does_not_extend_a_lease() {
     assert_lease_is_exact(Fault::Freeze { node: 2, lasts: ms(3000) });
@@ -83,6 +104,16 @@ fn a_leader_that_cannot_replicate_is_replaced_within_20_s() {
     for defect in Defect::ALL {
         assert_serves_after_a_stall(3, defect.on_leader(2, ms(5000)).into());
     }
+}
+
+/// Node 2 commits the small entry that starts its epoch, and then nothing more. It has 6 s from that commit.
+#[test]
+fn an_earlier_commit_does_not_delay_a_resignation() {
+    let faults = Defect::DropsLargePackets.on_leader(2, ms(5000)).into();
+    let report = run_traced(&Plan { jobs: vec![job(6100, 30, 0)], faults, ..Plan::quiet(ms(30_000)) });
+    assert_eq!([report.tally.transfers, report.tally.leaderships], [1, 3]);
+    let granted = report.timelines[&0].granted.expect("the job was not granted");
+    assert!((ms(11_000)..ms(17_000)).contains(&granted), "granted at {granted:?}");
 }
 
 #[test]

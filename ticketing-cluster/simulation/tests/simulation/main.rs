@@ -85,25 +85,6 @@ fn few_seeds() {
     assert!(total.grants > 0 && total.crashes > 0, "{total:?}");
 }
 
-/// In this seed, a leader commits the start of its epoch before replication is blocked.
-#[test]
-fn an_earlier_commit_does_not_delay_a_resignation() {
-    run_seeds(Plan::new, 76, 1);
-}
-
-/// In these seeds, a commit takes longer than the lease that it grants: during the faults, and after them.
-#[test]
-fn a_base_grant_that_expires_before_its_commit_is_busy() {
-    run_seeds(Plan::new, 5_149_013, 1);
-    run_seeds(Plan::new, 6_100_131, 1);
-}
-
-/// In this seed, two followers have fast clocks, the second after the first has exited.
-#[test]
-fn successive_fast_clocks_do_not_confirm_each_other() {
-    run_seeds(Plan::new, 5_149_105, 1);
-}
-
 #[test]
 #[ignore = "runs 60 seeds"]
 fn many_seeds() {

@@ -33,6 +33,16 @@ fn serves_at_450_ms_per_fsync() {
     assert_serves(&Plan { sync_time: ms(450)..=ms(450), ..Plan::quiet(ms(25_000)) });
 }
 
+/// The only client cycles through leases of 2 to 7 s, and a commit takes at least 2.5 s.
+#[test]
+fn a_base_grant_that_expires_before_its_commit_is_busy() {
+    let slow = |node| (ms(6000), Fault::SlowDisk { node, sync_time: ms(2500)..=ms(2500), lasts: ms(60_000) });
+    let faults = vec![slow(2), slow(3)];
+    let report =
+        run_traced(&Plan { clients: 1, faults, election_timeout: ms(4000), ..Plan::quiet(ms(50_000)) });
+    assert!(report.tally.expired_grants > 0, "{:?}", report.tally);
+}
+
 #[test]
 fn a_follower_catches_up_on_3_mb_at_4_mbit_per_second() {
     let faults = vec![

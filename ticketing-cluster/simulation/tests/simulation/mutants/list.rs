@@ -136,6 +136,36 @@ const CLUSTER: &[Mutant] = &[
         SEEDS,
         &[edit("node/stall.rs", "if stall.since_commit", "if !PLANTED && stall.since_commit")],
     ),
+    in_core(
+        "a base grant is sent after its lease has expired",
+        "scenarios::a_base_grant_that_expires_before_its_commit_is_busy",
+        &[edit(
+            "lock/table/persistence.rs",
+            "_ => Answer { outcome: Outcome::Busy, ..answer },",
+            "_ if PLANTED => answer, _ => Answer { outcome: Outcome::Busy, ..answer },",
+        )],
+    ),
+    mutant(
+        "one early commit doubles the time until a resignation",
+        "defects::an_earlier_commit_does_not_delay_a_resignation",
+        &[edit(
+            "node/stall.rs",
+            "if !has_committed {",
+            "if !has_committed && !(PLANTED && stall.duration > stall.since_commit + CHECK_INTERVAL) {",
+        )],
+    ),
+    mutant(
+        "the hold ages that a peer reported outlive its connection",
+        "defects::successive_fast_clocks_do_not_confirm_each_other",
+        &[
+            edit("node/monitor.rs", "in probes.keys() {", "in probes.keys().filter(|_| !PLANTED) {"),
+            edit(
+                "node/monitor.rs",
+                "if matches!(response, Ok(Err(_)))",
+                "if !PLANTED && matches!(response, Ok(Err(_)))",
+            ),
+        ],
+    ),
     mutant(
         "a node that has resigned campaigns first",
         "defects::three_of_five_nodes_serve_within_20_s_after_two_stalled_leaders",
