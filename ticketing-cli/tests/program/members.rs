@@ -37,9 +37,9 @@ impl Cluster {
             let output = self.operate(by, &[arguments, &["--yes"]].concat());
             // On a busy machine, a node may miss the 1 s status timeout, and the leader then rejects the
             // change.
-            let is_refused = output.status.code() == Some(75);
-            assert!(output.status.success() || is_refused, "{arguments:?}: {}", stderr(&output));
-            if is_refused {
+            let is_late = output.status.code() == Some(75) && stderr(&output).contains("no answer from");
+            assert!(output.status.success() || is_late, "{arguments:?}: {}", stderr(&output));
+            if is_late {
                 eprintln!("{arguments:?}: {}", stderr(&output));
             }
             output.status.success()

@@ -68,7 +68,7 @@ fn not_held_after_a_resent_release_is_not_reported_as_lost() {
 }
 
 #[test]
-fn no_wait_gives_up_on_a_silent_server_after_5_s() {
+fn no_wait_gives_a_silent_server_at_least_5_s_and_then_gives_up() {
     let (listener, address) = listen();
     let mut command = ticketing("run");
     command.args(["--server", &address, "-n", "k", "--", "true"]);
@@ -92,7 +92,7 @@ fn grant_late(listener: &TcpListener, late: Duration) -> (Running, Wire) {
 }
 
 #[test]
-fn the_release_of_a_late_grant_is_resent_within_5_s_after_the_wait() {
+fn the_release_of_a_grant_just_after_the_wait_is_resent() {
     let (listener, _) = listen();
     let (mut run, mut server) = grant_late(&listener, Duration::ZERO);
     assert_eq!(server.read_release_of_k(), 7);
@@ -102,7 +102,7 @@ fn the_release_of_a_late_grant_is_resent_within_5_s_after_the_wait() {
 }
 
 #[test]
-fn run_exits_5_s_after_the_wait_even_if_a_late_grant_cannot_be_released() {
+fn run_exits_without_resending_the_release_of_a_much_later_grant() {
     let (listener, _) = listen();
     let (mut run, mut server) = grant_late(&listener, Duration::from_secs(5));
     // `run` may exit before it sends the release.

@@ -103,21 +103,14 @@ fn tickets_outlive_their_loop() {
         let mut acquiring = client.begin(key, OPTIONS);
         event_loop.until(&mut connections, || acquiring.claim()).expect("a grant")
     };
-    let dropped = ["dropped", "dropped-too"].map(&mut take);
-    let released = ["released", "released-too"].map(&mut take);
-    let start = Instant::now();
+    let dropped = take("dropped");
+    let released = take("released");
     drop(connections);
     drop(dropped);
-    for ticket in released {
-        assert_eq!(ticket.release(), Err(ReleaseError::Unconfirmed));
-        assert_eq!(
-            client.acquire("late", OPTIONS).expect_err("the client has stopped"),
-            AcquireError::Closed
-        );
-        client.close();
-    }
-    // Each call is made twice, and waiting for a release's reply would take 5 s.
-    assert!(start.elapsed() < Duration::from_secs(10), "no call waits for a reply");
+    // Each result is ready immediately, so no call waits for a reply or a timeout.
+    assert_eq!(released.begin_release().claim(), Some(Err(ReleaseError::Unconfirmed)));
+    assert!(matches!(client.begin("late", OPTIONS).claim(), Some(Err(AcquireError::Closed))));
+    client.close();
 }
 
 /// CR-3: models a program that exits together with its loop.

@@ -115,14 +115,20 @@ class ClientTest extends Fixture {
     }
 
     @Test
-    void acquireThatIsStillConnectingIsNotInDoubt() throws Exception {
+    void acquireWhoseAttemptsAreStillConnectingIsNotInDoubt() throws Exception {
         try (var frozen = new ServerSocket(0, 1, InetAddress.getByName("127.0.0.1"))) {
+            frozen.setSoTimeout(30_000);
             client = new Client(new Config().urls("https://127.0.0.1:" + frozen.getLocalPort()), clock::get);
             var pending = call(() -> client.acquire("k", DEFAULTS));
-            try (var connection = frozen.accept()) {
-                assertTrue(connection.getInputStream().read() >= 0);
-                // In smaller steps, the deadline could pass while a retry computes its handshake.
-                clock.addAndGet(3_600_000);
+            // The clock advances only while the client waits, and never while it computes a handshake.
+            try (var first = frozen.accept()) {
+                assertTrue(first.getInputStream().read() >= 0);
+                clock.addAndGet(Call.RESPONSE_TIMEOUT_MS);
+                try (var retry = frozen.accept()) {
+                    assertTrue(retry.getInputStream().read() >= 0);
+                    clock.addAndGet(3_600_000);
+                    await(pending::isDone);
+                }
                 String message = failure(TicketingException.Unavailable.class, pending).getMessage();
                 assertTrue(message.contains("listen-http"), message);
             }
