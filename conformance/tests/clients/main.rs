@@ -32,6 +32,8 @@ const CONCURRENCY: usize = 8;
 const CASE_CONCURRENCY: usize = 40;
 /// The timeout for an expected event. It is short, because mutants often trigger it.
 const TIMEOUT: Duration = Duration::from_secs(4);
+/// The tokens of this seed contain no LF byte.
+const SEED_WITHOUT_LF: u64 = 0x1122_3344_5566_7700;
 
 /// Serializes the tests that run many clients, because scheduling delays can hide timing bugs.
 static MACHINE: Mutex<()> = Mutex::new(());
@@ -99,7 +101,14 @@ fn slow_mutants_are_detected() {
 
 /// Runs the suite against a mutant. Returns a description of the mismatch unless exactly `cases` fail.
 fn check_mutant(fault: Fault, cases: &[&str], selection: Selection) -> Option<String> {
-    check_suite(&format!("{fault:?}"), || Suite::new(move || shim::launch(fault)), cases, selection)
+    // The mutant that scans headers for LF would fail unrelated cases if a token had that byte.
+    let seed = if fault == Fault::LooksForLfInHeaders { SEED_WITHOUT_LF } else { seed() };
+    check_suite(
+        &format!("{fault:?}"),
+        || Suite::new(move || shim::launch(fault)).seed(seed),
+        cases,
+        selection,
+    )
 }
 
 /// Like [`check_mutant`], for any suite.
@@ -117,10 +126,7 @@ fn check_suite(
     // Scheduling delays can make a case inconclusive or hide a small timing bug. Rerun such cases with less
     // concurrency.
     for at_once in [CASE_CONCURRENCY, 4, 1, 1, 1] {
-        // This seed keeps LF bytes out of the tokens. Otherwise the mutant that scans headers for LF would
-        // fail unrelated cases.
-        let suite = suite().seed(0x1122_3344_5566_7700);
-        let suite = suite.timeout(TIMEOUT).at_once(at_once);
+        let suite = suite().timeout(TIMEOUT).at_once(at_once);
         let report = suite.subject(name).select(selection.clone()).run();
         text += &report::text(&report);
         has_started &= report.setup_error.is_none();

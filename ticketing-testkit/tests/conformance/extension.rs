@@ -1,7 +1,7 @@
 //! Mutation tests of the extension, sharing, checkpoint and job cases. A mutant is a real server or client whose frames are
 //! rewritten in transit.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead as _, BufReader, Read, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -47,6 +47,10 @@ enum Mutant {
     KeepsTickets,
     /// Sends `Q` before the immediate grant of an acquire with a wait. That is legal.
     QueuesFirst,
+    /// Cancels the request of a replaced copy when that copy's connection closes.
+    CancelsReplacedCopies,
+    /// Starts a connection with the stamp of the one that it succeeds.
+    InheritsStamps,
 }
 
 // Choices that the specification allows, but does not recommend.
@@ -114,6 +118,7 @@ const EXTENSION_SERVERS: &[(&str, Mutant)] = &[
     ("vectors", Mutant::Request(b'W', |frame| frame.fields[0] |= 1)),
     ("whole-request-id", Mutant::Request(b'A', |frame| frame.fields[19] = 0)),
     ("attempt-order", Mutant::Request(b'A', |frame| frame.fields[20] = 0)),
+    ("replaced-connection", Mutant::CancelsReplacedCopies),
     ("other-keys", Mutant::Request(b'A', first_key_only)),
     ("longer-copy", Mutant::Request(b'A', |frame| frame.fields[24] -= 2 * frame.fields[21])),
     ("shorter-copy", Mutant::Request(b'A', |frame| frame.fields[23] += 60 * frame.fields[21])),
@@ -267,6 +272,7 @@ const EXTENSION_CLIENTS: &[(&str, Mutant)] = &[
     ("frozen-connection", Mutant::Request(b'A', |frame| frame.fields[21] = 0)),
     ("stale-stamp", Mutant::Request(b'A', |frame| frame.fields[..4].fill(0))),
     ("nothing-carries-over", Mutant::Request(b'A', keep_stamp)),
+    ("stamp-after-a-reconnect", Mutant::InheritsStamps),
     ("finished", Mutant::Request(b'A', |frame| frame.fields[4..20].fill(1))),
     ("cancel", Mutant::Request(b'C', |frame| frame.fields[0] ^= 1)),
     ("give-up", Mutant::Reply(b'C', |frame| *frame = Frame { op: b'I', id: frame.id, fields: Vec::new() })),
@@ -319,8 +325,8 @@ const SHARING_CLIENTS: &[(&str, Mutant)] = &[
 type Edit = Box<dyn FnMut(Frame) -> Vec<Frame> + Send>;
 
 impl Mutant {
-    /// Returns the edits of one connection's requests and replies.
-    fn edits(self) -> (Option<Edit>, Option<Edit>) {
+    /// Returns the edits of one connection's requests and replies. They may add requests to send at its end.
+    fn edits(self, last_requests: Arc<Mutex<Vec<u8>>>) -> (Option<Edit>, Option<Edit>) {
         let rewriting = |op, rewrite: Rewrite| -> Edit {
             Box::new(move |mut frame| {
                 if frame.op == op {
@@ -337,11 +343,59 @@ impl Mutant {
                 (Some(Box::new(repeat)), None)
             }
             Self::QueuesFirst => queue_first(),
+            Self::CancelsReplacedCopies => cancel_replaced_copies(last_requests),
+            Self::InheritsStamps => (Some(inherit_stamp()), None),
             Self::None | Self::AnyMask | Self::OffersNoSecret | Self::Ignores(_) | Self::KeepsTickets => {
                 (None, None)
             }
         }
     }
+}
+
+/// Adds a cancel to `last_requests` for each acquire that gets `U`, and hides the replies to those cancels.
+fn cancel_replaced_copies(last_requests: Arc<Mutex<Vec<u8>>>) -> (Option<Edit>, Option<Edit>) {
+    const CANCEL_ID: u64 = u64::MAX;
+    let (sender, receiver) = mpsc::channel();
+    let on_request = move |frame: Frame| {
+        if frame.op == b'A' {
+            _ = sender.send((frame.id, frame.fields[4..20].to_vec()));
+        }
+        vec![frame]
+    };
+    let mut request_ids = BTreeMap::new();
+    let on_reply = move |frame: Frame| {
+        request_ids.extend(receiver.try_iter());
+        if frame.op == b'U' {
+            let cancel = Frame::new(b'C', CANCEL_ID, &request_ids[&frame.id][..]);
+            last_requests.lock().unwrap().extend(cancel.encode());
+        }
+        if frame.id == Some(CANCEL_ID) { Vec::new() } else { vec![frame] }
+    };
+    (Some(Box::new(on_request)), Some(Box::new(on_reply)))
+}
+
+/// Raises the stamps of a connection's acquires to the last stamp of one earlier connection that has closed.
+fn inherit_stamp() -> Edit {
+    static LEFT_BEHIND: Mutex<Vec<u8>> = Mutex::new(Vec::new());
+    struct Stamp(u8);
+    impl Stamp {
+        fn raise(&mut self, stamp: u8) -> u8 {
+            self.0 = self.0.max(stamp);
+            self.0
+        }
+    }
+    impl Drop for Stamp {
+        fn drop(&mut self) {
+            LEFT_BEHIND.lock().unwrap().push(self.0);
+        }
+    }
+    let mut stamp = Stamp(LEFT_BEHIND.lock().unwrap().pop().unwrap_or(0));
+    Box::new(move |mut frame| {
+        if frame.op == b'A' {
+            frame.fields[3] = stamp.raise(frame.fields[3]);
+        }
+        vec![frame]
+    })
 }
 
 /// Inserts a `Q` if the first reply to an acquire with a wait is a new grant.
@@ -417,10 +471,17 @@ fn proxy(mut client: &TcpStream, mut server: &TcpStream, mutant: Mutant) -> io::
     if let (Some(space), Mutant::AnyMask) = (space, mutant) {
         response.replace_range(space.., " AB\n");
     }
-    let (on_request, on_reply) = if space.is_some() { mutant.edits() } else { (None, None) };
+    let last_requests = Arc::new(Mutex::new(Vec::new()));
+    let (on_request, on_reply) =
+        if space.is_some() { mutant.edits(Arc::clone(&last_requests)) } else { (None, None) };
     server.write_all(response.as_bytes())?;
     thread::scope(|scope| {
-        scope.spawn(|| relay(requests, server, on_request).and(server.shutdown(Shutdown::Write)));
+        scope.spawn(move || {
+            // The relay ends with an error at the end of the stream.
+            _ = relay(requests, server, on_request);
+            _ = server.write_all(&last_requests.lock().unwrap());
+            server.shutdown(Shutdown::Write)
+        });
         relay(replies, client, on_reply).and(client.shutdown(Shutdown::Write))
     })
 }
@@ -450,7 +511,7 @@ fn launch(mutant: Mutant) -> io::Result<Shim> {
             }
             // A redirect names a server and not its proxy, so only a mutant that needs proxies gets them.
             if let (
-                Mutant::Request(..) | Mutant::Reply(..) | Mutant::Repeats(_),
+                Mutant::Request(..) | Mutant::Reply(..) | Mutant::Repeats(_) | Mutant::InheritsStamps,
                 Some(Value::Array(addresses)),
             ) = (mutant, command.get_mut("addresses"))
             {

@@ -24,6 +24,12 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "A new connection starts with stamp 0, with no earlier input, and with only the features that it offers.",
         extended,
     ),
+    Case::new(
+        "client/extension/stamp-after-a-reconnect",
+        &["CC-9", "XA-4"],
+        "Whichever connection replaces one with a stamp, its acquires have stamp 0.",
+        stamp_after_a_reconnect,
+    ),
 ];
 
 /// The keys of enough acquires to use each connection (`CC-2`).
@@ -64,6 +70,27 @@ fn extended(harness: &mut Harness) -> Verdict {
 
     replace_connections(harness, partial, Greeting::Challenge)?;
     harness.sentinel()
+}
+
+/// Gives each connection that the client uses a stamp, and closes it. A client may keep a stamp for each of its two
+/// connections (`CC-1`), so only the later rounds are certain to use the successor of a stamped one.
+fn stamp_after_a_reconnect(harness: &mut Harness) -> Verdict {
+    harness.open_requiring("extension", Greeting::Offer(EXTENSION))?;
+    for (key, stamp) in KEYS.into_iter().zip(7_u32..) {
+        let call = harness.acquire(&waiting_args(key))?;
+        let first = harness.next_frame(ACQUIRE)?;
+        expect_eq("the stamp on a connection that has sent none", &first.stamp, &0)?;
+        harness.reply_to(&first, b'S', &stamp.to_be_bytes());
+        let mut copy = harness.next_frame(ACQUIRE)?;
+        harness.servers.close(first.peer);
+        harness.wait_for_eof(first.peer)?;
+        while copy.peer == first.peer {
+            copy = harness.next_frame(ACQUIRE)?;
+        }
+        expect_eq("the stamp on a connection that has sent none", &copy.stamp, &0)?;
+        harness.grant_extended(&call, &copy, Duration::ZERO)?;
+    }
+    Ok(())
 }
 
 /// Closes every connection, after the `partial` frame if it is authenticated, and checks that the client responds to

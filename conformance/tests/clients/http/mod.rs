@@ -17,12 +17,12 @@ use ticketing_conformance::case::Level;
 use ticketing_conformance::client::{self, Suite};
 use ticketing_conformance::select::Selection;
 
-use crate::support::{check_all, check_staggered};
+use crate::support::{check_all, check_staggered, seed};
 use crate::{MACHINE, check_suite};
 
 fn check(fault: Fault, failing: &[&str]) -> Option<String> {
     let prefixes = failing.iter().map(|&id| id.to_owned()).collect();
-    let suite = || Suite::http(move || shim::launch(fault));
+    let suite = || Suite::http(move || shim::launch(fault)).seed(seed());
     check_suite(&format!("{fault:?}"), suite, failing, Selection { prefixes, ..Selection::default() })
 }
 
@@ -44,7 +44,7 @@ fn legal_choices_pass_every_must_case() {
         Selection { prefixes: must.map(|case| case.id.to_owned()).collect(), ..Selection::default() };
     for fault in [Fault::OmitsThePosition, Fault::IgnoresWaited, Fault::KeepsAMargin, Fault::RenewsNearTheEnd]
     {
-        let suite = || Suite::http(move || shim::launch(fault));
+        let suite = || Suite::http(move || shim::launch(fault)).seed(seed());
         check_all(&[fault], |fault| check_suite(&format!("{fault:?}"), suite, &[], selection.clone()));
     }
 }

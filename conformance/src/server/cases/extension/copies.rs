@@ -23,6 +23,12 @@ pub(in super::super) const CASES: &[Case<CaseContext>] = &[
         attempt_order,
     ),
     Case::new(
+        "extension/replaced-connection",
+        &["XA-2", "OP-7"],
+        "A resumed waiter stays in the queue when the connection of the copy that it replaced closes.",
+        replaced_connection,
+    ),
+    Case::new(
         "extension/other-keys",
         &["XA-2", "XF-2"],
         "A copy with fewer, more or other keys gets `request_mismatch`, and leaves the hold or waiter intact.",
@@ -100,6 +106,22 @@ fn attempt_order(context: &mut CaseContext) -> Verdict {
     peer.acquire(&copy(0))?.finds(token)?;
     peer.release(token, held.key())?;
     peer.ping()
+}
+
+fn replaced_connection(context: &mut CaseContext) -> Verdict {
+    let (mut holder, held, token) = hold(context)?;
+    let request = context.request("k", 60);
+    let mut old = context.extended()?;
+    let (replaced, _) = old.acquire(&request)?.queued()?;
+    let mut new = context.extended()?;
+    let (waiter, _) = new.acquire(&request.resumed())?.queued()?;
+    old.reply(replaced)?.is(b'U', &[])?;
+    old.frames.stream.half_close()?;
+    // The server's close shows that it has handled the end of the connection.
+    old.frames.expect_silent_close()?;
+    holder.release(token, held.key())?;
+    let token = new.reply(waiter)?.token()?;
+    new.release(token, held.key())
 }
 
 fn other_keys(context: &mut CaseContext) -> Verdict {
