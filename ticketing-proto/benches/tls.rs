@@ -7,10 +7,9 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use ticketing_proto::tls::rustls::SupportedProtocolVersion;
-use ticketing_proto::tls::rustls::crypto::ring::default_provider;
 use ticketing_proto::tls::rustls::version::{TLS12, TLS13};
 use ticketing_test_support::tls::{
-    Peer, START, World, acquire, connect, exchange, release, response_to, server,
+    Peer, START, World, acquire, connect, default_provider, exchange, release, response_to, server,
 };
 
 const BATCHES: [usize; 3] = [1, 16, 64];

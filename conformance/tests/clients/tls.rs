@@ -22,6 +22,7 @@ pub(crate) fn config(fault: Fault, ca: &str) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
     let certificates = CertificateDer::pem_slice_iter(ca.as_bytes());
     certificates.for_each(|certificate| roots.add(certificate.expect("valid PEM")).expect("a valid CA"));
+    #[allow(deprecated, clippy::allow_attributes, reason = "rustls 0.23.48 and later deprecate ring")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
     let verifier = LenientVerifier { fault, verifier: verifier.build().expect("at least one CA") };

@@ -12,14 +12,13 @@ use ticketing_proto::lock::TokenRange;
 use ticketing_proto::server::{CloseReason, Server, ServerConfig, ServerEvent};
 use ticketing_proto::time::Instant;
 use ticketing_proto::tls::rustls::crypto::CryptoProvider;
-use ticketing_proto::tls::rustls::crypto::ring::default_provider;
 use ticketing_proto::tls::rustls::pki_types::pem::PemObject as _;
 use ticketing_proto::tls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use ticketing_proto::tls::rustls::{
     self, ClientConfig, ClientConnection, Connection, RootCertStore, ServerConnection,
     SupportedProtocolVersion,
 };
-use ticketing_proto::tls::{ClientTls, ServerTls};
+use ticketing_proto::tls::{ClientTls, ServerTls, crypto_provider};
 use ticketing_proto::wire::auth::{Secret, respond};
 use ticketing_proto::wire::{Acquire, Decoder, FromServer, Release, Reply, Request};
 
@@ -140,6 +139,11 @@ impl World {
     pub fn server_config(&self) -> Arc<rustls::ServerConfig> {
         Arc::new(self.server_config_with(default_provider()))
     }
+}
+
+/// Returns a copy of the core's provider, which a test may modify.
+pub fn default_provider() -> CryptoProvider {
+    Arc::unwrap_or_clone(crypto_provider())
 }
 
 pub fn server(tls: Option<ServerTls>) -> Server {

@@ -3,10 +3,9 @@
 use ticketing_proto::limits::READ_BUFFER_LEN;
 use ticketing_proto::server::Server;
 use ticketing_proto::tls::rustls::SupportedProtocolVersion;
-use ticketing_proto::tls::rustls::crypto::ring::default_provider;
 use ticketing_proto::tls::rustls::version::{TLS12, TLS13};
 use ticketing_test_support::counting::{assert_as_recorded, live_bytes};
-use ticketing_test_support::tls::{START, World, connect, exchange, release, server};
+use ticketing_test_support::tls::{START, World, connect, default_provider, exchange, release, server};
 
 const CONNECTIONS: usize = 100;
 

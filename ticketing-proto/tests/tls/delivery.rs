@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::server::{CloseReason, Server, ServerEvent};
-use ticketing_proto::tls::rustls::crypto::ring::default_provider;
 use ticketing_proto::tls::{ServerTls, TlsError};
 use ticketing_test_support::tls::{
-    Peer, START, World, acquire, close_reason, connect, exchange, millis, polled, release, replies, secs,
-    server,
+    Peer, START, World, acquire, close_reason, connect, default_provider, exchange, millis, polled, release,
+    replies, secs, server,
 };
 
 fn keys_held(server: &Server) -> u64 {

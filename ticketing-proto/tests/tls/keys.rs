@@ -6,15 +6,15 @@ use std::sync::Arc;
 use ticketing_proto::client::{AcquireError, Failure};
 use ticketing_proto::server::CloseReason;
 use ticketing_proto::tls::rustls::crypto::CryptoProvider;
-use ticketing_proto::tls::rustls::crypto::ring::{cipher_suite, default_provider};
+use ticketing_proto::tls::rustls::crypto::ring::cipher_suite;
 use ticketing_proto::tls::rustls::version::{TLS12, TLS13};
 use ticketing_proto::tls::rustls::{
     CipherSuiteCommon, SupportedCipherSuite, Tls12CipherSuite, Tls13CipherSuite,
 };
 use ticketing_proto::tls::{ClientTls, ServerTls, TlsError};
 use ticketing_test_support::tls::{
-    CHALLENGE, Peer, START, World, acquire, broker, carry, close_reason, connect, exchange, failure, offered,
-    options, polled, replies, server, wanted,
+    CHALLENGE, Peer, START, World, acquire, broker, carry, close_reason, connect, default_provider, exchange,
+    failure, offered, options, polled, replies, server, wanted,
 };
 
 const RECORDS: u64 = 6;

@@ -5,11 +5,10 @@ use proptest::prelude::*;
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::server::Server;
 use ticketing_proto::tls::rustls;
-use ticketing_proto::tls::rustls::crypto::ring::default_provider;
 use ticketing_proto::tls::rustls::version::{TLS12, TLS13};
 use ticketing_test_support::tls::{
-    CHALLENGE, Peer, START, World, acquire, broker, carry, close_reason, connect, exchange, offered, options,
-    polled, secs, server, wanted,
+    CHALLENGE, Peer, START, World, acquire, broker, carry, close_reason, connect, default_provider, exchange,
+    offered, options, polled, secs, server, wanted,
 };
 
 /// A corruption applied at one offset of a valid stream.

@@ -6,12 +6,11 @@ use std::collections::BTreeSet;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use ticketing_proto::client::AcquireError;
-use ticketing_proto::tls::rustls::crypto::ring::default_provider;
 use ticketing_proto::tls::{ClientTls, ServerTls};
 use ticketing_proto::wire::{Decoder, FromClient, FromServer, Request};
 use ticketing_test_support::tls::{
-    CHALLENGE, Peer, START, World, acquire, broker, carry, connect, exchange, offered, options, polled,
-    replies, server, wanted,
+    CHALLENGE, Peer, START, World, acquire, broker, carry, connect, default_provider, exchange, offered,
+    options, polled, replies, server, wanted,
 };
 
 #[derive(Clone, Debug)]

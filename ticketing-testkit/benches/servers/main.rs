@@ -29,10 +29,10 @@ use ticketing_mio::Secret;
 use ticketing_mio::tls::ServerFiles;
 use ticketing_mio::tls::rustls::RootCertStore;
 use ticketing_mio::tls::rustls::client::{ClientConfig, ClientConnection};
-use ticketing_mio::tls::rustls::crypto::ring;
 use ticketing_mio::tls::rustls::pki_types::pem::PemObject as _;
 use ticketing_mio::tls::rustls::pki_types::{CertificateDer, ServerName};
 use ticketing_mio::tls::rustls::version::TLS13;
+use ticketing_proto::tls::crypto_provider;
 use ticketing_testkit::certificates::Authority;
 use ticketing_testkit::echo;
 use ticketing_testkit::process::Process;
@@ -191,7 +191,7 @@ fn trust(authority: &Authority) -> io::Result<Arc<ClientConfig>> {
     let mut roots = RootCertStore::empty();
     let certificate = CertificateDer::from_pem_slice(authority.pem().as_bytes()).map_err(io::Error::other)?;
     roots.add(certificate).map_err(io::Error::other)?;
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(crypto_provider());
     let builder = builder.with_protocol_versions(&[&TLS13]).map_err(io::Error::other)?;
     Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()))
 }

@@ -4,9 +4,9 @@ use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::Arc;
 
+use ticketing_proto::tls::crypto_provider;
 use ticketing_proto::wire::auth;
 use ticketing_tokio::Secret;
-use ticketing_tokio::tls::rustls::crypto::ring;
 use ticketing_tokio::tls::rustls::pki_types::pem::PemObject as _;
 use ticketing_tokio::tls::rustls::pki_types::{CertificateDer, ServerName};
 use ticketing_tokio::tls::rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -24,7 +24,7 @@ impl Raw {
         if !security.has_tls() {
             return Self::Plain(stream);
         }
-        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let config = ClientConfig::builder_with_provider(crypto_provider())
             .with_safe_default_protocol_versions()
             .expect("supported TLS versions")
             .with_root_certificates(roots())

@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ticketing_proto::tls::crypto_provider;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_tokio::tls::ClientTls;
 use ticketing_tokio::tls::rustls::client::WebPkiServerVerifier;
 use ticketing_tokio::tls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
-use ticketing_tokio::tls::rustls::crypto::ring;
 use ticketing_tokio::tls::rustls::pki_types::pem::PemObject as _;
 use ticketing_tokio::tls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use ticketing_tokio::tls::rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
@@ -74,7 +74,7 @@ impl ServerCertVerifier for RecordingVerifier {
 
 /// Returns a client configuration with its own session cache, and the last certificate that it verified.
 fn recording_tls() -> (ClientTls, Seen) {
-    let provider = Arc::new(ring::default_provider());
+    let provider = crypto_provider();
     let verifier =
         WebPkiServerVerifier::builder_with_provider(Arc::new(roots()), Arc::clone(&provider)).build();
     let seen = Seen::default();
