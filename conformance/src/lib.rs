@@ -23,7 +23,7 @@ pub mod client;
 mod detached;
 mod feature;
 pub mod gaps;
-#[doc(hidden)]
+#[doc(hidden)] // Not public API.
 pub mod history;
 mod lag;
 pub mod report;

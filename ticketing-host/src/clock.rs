@@ -14,8 +14,9 @@ pub const LONGEST_SLEEP: Duration = Duration::from_secs(1);
 /// The clock is `CLOCK_BOOTTIME` on Linux and Android, and `CLOCK_MONOTONIC_RAW` on Apple platforms. Both
 /// count from boot, include system suspend, are shared by all processes and cannot be set.
 ///
-/// Other platforms use [`std::time::Instant`] with a per-process origin. That clock may stop during suspend,
-/// so a lease may have expired although [`remaining`](crate::client::Ticket::remaining) is not zero.
+/// Other platforms use [`std::time::Instant`] with a per-process origin. That clock counts a suspend on Windows
+/// and OpenBSD, but not on FreeBSD. Where it does not, a lease may have expired although
+/// [`remaining`](crate::client::Ticket::remaining) is not zero.
 #[must_use]
 pub fn now() -> Instant {
     // Loom replays each model, so nothing in it may depend on real time.

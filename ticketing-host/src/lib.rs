@@ -54,7 +54,7 @@ pub mod runtime;
 pub mod server;
 pub mod socket;
 mod sync;
-#[doc(hidden)]
+#[doc(hidden)] // Not public API.
 pub mod thread;
 #[cfg(feature = "tls")]
 pub mod tls;

@@ -24,7 +24,7 @@ mod leader;
 mod listening;
 mod local;
 mod log;
-#[doc(hidden)]
+#[doc(hidden)] // Not public API.
 pub mod memory;
 #[cfg(all(test, loom))]
 mod models;
@@ -54,10 +54,10 @@ pub use admin::{KeyView, Labeled, Overview, Page, Selection, ServerAdmin, inspec
 #[doc(hidden)]
 pub use checkpoints::CheckpointWriter;
 pub use compat::*;
-#[doc(hidden)]
+#[doc(hidden)] // Not public API.
 pub use footprint::Footprint;
 pub use handle::ServerHandle;
-#[doc(hidden)]
+#[doc(hidden)] // Not public API.
 pub use in_use::InUse;
 pub use leader::LeaderHandle;
 pub use listening::Listening;
@@ -113,7 +113,7 @@ pub struct ServerConfig {
     /// The limit on keys that have a checkpoint (`CP-5`).
     pub max_checkpoints: u32,
     /// The limits that the binaries lower on a host with little memory.
-    #[doc(hidden)]
+    #[doc(hidden)] // Not public API.
     pub footprint: Footprint,
     /// Set by [`with_checkpoints`](Self::with_checkpoints), and taken by the adapter.
     #[doc(hidden)]
@@ -231,7 +231,7 @@ impl ServerConfig {
 
     /// Takes the server's storage, including that of its checkpoints. An adapter [recalls](Recorder::recall) and
     /// then [starts](Recorder::start) it.
-    #[doc(hidden)]
+    #[doc(hidden)] // Not public API.
     #[must_use]
     pub fn take_recorder(&mut self) -> Option<Recorder> {
         let recorder = self.recorder.take();

@@ -3,9 +3,8 @@
 //! TLS itself runs inside the sans-IO core, so adapters move the same opaque bytes with or without it. This
 //! module supplies the parts that need the OS: files, the system trust store and wall-clock time.
 //!
-//! The `tls` feature enables the `ring` provider of rustls. A program that also has rustls with its default features must
-//! call `rustls::crypto::aws_lc_rs::default_provider().install_default()` first, or its own `ClientConfig::builder()`
-//! panics.
+//! The `tls` feature enables the `ring` provider of rustls. If your program also uses rustls, see
+//! [`ticketing_proto::tls`] for how to select its provider.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -19,7 +19,7 @@ mod eager;
 mod exchange;
 mod fields;
 #[cfg(fuzzing)]
-#[doc(hidden)]
+#[doc(hidden)] // Not public API.
 pub mod fuzzing;
 mod gateway;
 mod json;

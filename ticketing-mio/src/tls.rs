@@ -1,8 +1,7 @@
 //! TLS configuration for `ServerConfig::tls` and `ClientBuilder::tls` (`TR-2`).
 //!
-//! The `tls` feature enables the `ring` provider of rustls. A program that also has rustls with its default features must
-//! call `rustls::crypto::aws_lc_rs::default_provider().install_default()` first, or its own `ClientConfig::builder()`
-//! panics.
+//! The `tls` feature enables the `ring` provider of rustls. If your program also uses rustls, see
+//! [`ticketing_proto::tls`] for how to select its provider.
 //!
 //! ```no_run
 //! use std::path::Path;

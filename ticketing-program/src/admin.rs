@@ -224,7 +224,7 @@ impl Admin {
     }
 
     /// Reports a standalone server's failed writes in the status and the metrics. Only the first call has an effect.
-    #[doc(hidden)]
+    #[doc(hidden)] // Not public API.
     pub fn report_storage(&self, storage: Arc<StorageHealth>) {
         self.state.storage.get_or_init(|| storage);
     }
@@ -253,7 +253,7 @@ impl Admin {
     }
 
     /// Makes the status and the metrics report when the HTTP API is at its connection limit.
-    #[doc(hidden)]
+    #[doc(hidden)] // Not public API.
     pub fn report_http_limit(&self, is_reached: impl Fn() -> bool + Send + Sync + 'static) {
         self.state.is_at_http_limit.get_or_init(|| Box::new(is_reached));
     }

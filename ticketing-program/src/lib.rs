@@ -37,7 +37,7 @@ mod thread;
 
 #[expect(deprecated, reason = "part of the released API")]
 pub use config::descriptors::make_room;
-#[doc(hidden)]
+#[doc(hidden)] // Not public API.
 pub use config::memory::CountingAllocator;
 pub use config::options::{ENDING, Form, HTTP_OPTIONS, HttpSettings, NOTES, OPTIONS, READY, ServerOption};
 pub use config::settings::{Life, NodeStart, Settings, ready_line};
@@ -59,7 +59,7 @@ pub use log::{Json, Log, LogFormat, LogHandle};
 pub use manager::{Look, Manager};
 #[doc(hidden)]
 pub use state::checkpoints::{create_checkpoints, read_checkpoints};
-#[doc(hidden)]
+#[doc(hidden)] // Not public API.
 pub use state::health::StorageHealth;
 pub use streams::{print_failure, print_ready};
 #[cfg(feature = "admin")]
@@ -70,12 +70,12 @@ pub use ticketing_host::input;
 pub use ticketing_host::owner::inherit_owner;
 #[doc(hidden)]
 pub use ticketing_host::socket::configure as configure_socket;
-#[doc(hidden)]
+#[doc(hidden)] // Not public API.
 pub use ticketing_host::thread::{spawn as spawn_thread, start_error as thread_start_error};
 
 /// The checks that the targets in `fuzz/` run on private parsers.
 #[cfg(fuzzing)]
-#[doc(hidden)]
+#[doc(hidden)] // Not public API.
 pub mod fuzzing {
     #[cfg(feature = "admin")]
     pub use crate::admin::fuzzing::*;

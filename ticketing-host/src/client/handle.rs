@@ -131,7 +131,7 @@ impl Client {
     ///
     /// # Errors
     /// Returns [`InvalidKey`] if `key` is not a valid key.
-    #[doc(hidden)]
+    #[doc(hidden)] // Not public API.
     pub fn report(
         &self,
         key: &str,

@@ -49,7 +49,7 @@ impl Listening {
     }
 
     /// Applies `footprint` to the sockets.
-    #[doc(hidden)]
+    #[doc(hidden)] // Not public API.
     pub fn with_footprint(self, footprint: Footprint) -> io::Result<Self> {
         self.sockets.iter().try_for_each(|(_, socket)| footprint.limit_input(socket))?;
         Ok(self)

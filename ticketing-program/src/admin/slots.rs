@@ -97,7 +97,7 @@ impl ConnectionSlots {
     }
 
     /// Like [`new`](Self::new), and no slot is free while `memory` refuses HTTP connections.
-    #[doc(hidden)]
+    #[doc(hidden)] // Not public API.
     #[must_use]
     pub fn with_memory(limit: usize, memory: MemoryGate) -> Self {
         Self(Arc::new(Shared { limit, memory, table: Mutex::default(), changed: Notify::new() }))

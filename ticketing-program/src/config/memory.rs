@@ -42,7 +42,7 @@ impl Settings {
     ///
     /// `stacks` is the size of the caller's thread stacks beyond those of `ticketing-mio`, `copies` is the number of
     /// times that it stores its state, and `http` is its HTTP API if that is enabled.
-    #[doc(hidden)]
+    #[doc(hidden)] // Not public API.
     #[expect(clippy::needless_pass_by_value, reason = "the signature is released")]
     pub fn fit_to_memory(&mut self, stacks: u64, copies: u64, http: Option<&mut HttpSettings>) {
         let bounds = available::bounds(stacks).filter(|memory| memory.reported < AMPLE);
@@ -64,7 +64,7 @@ impl Settings {
     }
 
     /// Returns the limits without an option, as [fitted](Self::fit_to_memory).
-    #[doc(hidden)]
+    #[doc(hidden)] // Not public API.
     #[must_use]
     pub const fn footprint(&self) -> Footprint {
         self.credentials.extra_settings.footprint

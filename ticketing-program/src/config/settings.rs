@@ -439,7 +439,7 @@ pub struct Life(Option<Arc<Mutex<StateDir>>>);
 
 impl Life {
     /// Returns the results of the server's writes. Without a state directory, it has no faults.
-    #[doc(hidden)]
+    #[doc(hidden)] // Not public API.
     #[must_use]
     pub fn storage(&self) -> Arc<StorageHealth> {
         let dir = self.0.as_ref().map(|dir| dir.lock().unwrap_or_else(PoisonError::into_inner));
@@ -470,7 +470,7 @@ impl Life {
     }
 
     /// Like [`finish`](Self::finish), but `left` may pass the start of the holds to its argument in chunks.
-    #[doc(hidden)]
+    #[doc(hidden)] // Not public API.
     pub fn finish_with(
         self,
         left: impl FnOnce(&mut dyn FnMut(&[u8])) -> Option<ShutdownState>,

@@ -104,7 +104,7 @@ pub enum CheckpointError {
         needed: usize,
     },
     /// An import would leave too little memory for locks (`AD-4`).
-    #[doc(hidden)]
+    #[doc(hidden)] // Not public API.
     #[error(
         "checkpoints take half of the server's memory; restart it with more memory, or with --max-checkpoints"
     )]

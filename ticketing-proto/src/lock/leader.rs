@@ -119,13 +119,13 @@ impl Leader {
     }
 
     /// See [`Table::limit_memory`].
-    #[doc(hidden)]
+    #[doc(hidden)] // Not public API.
     pub const fn limit_memory(&mut self, memory: super::MemoryGate) {
         self.table.limit_memory(memory);
     }
 
     /// See [`Table::limit_finished`].
-    #[doc(hidden)]
+    #[doc(hidden)] // Not public API.
     pub fn limit_finished(&mut self, limit: u32) {
         self.table.limit_finished(limit);
     }

@@ -247,7 +247,7 @@ pub trait Locks: Debug {
 
     /// Like [`left`](Self::left), but passes the start of the holds to `spill` in chunks and returns only the
     /// rest, so that they are never in memory as a whole.
-    #[doc(hidden)]
+    #[doc(hidden)] // Not public API.
     #[must_use]
     fn spill_left(&self, now: Instant, spill: &mut dyn FnMut(&[u8])) -> ShutdownState {
         let _ = spill;

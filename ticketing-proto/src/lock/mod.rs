@@ -153,7 +153,7 @@ pub use journal::Journal;
 pub use leader::Leader;
 pub use leases::Inheritance;
 pub use locks::{Locks, ShutdownState};
-#[doc(hidden)]
+#[doc(hidden)] // Not public API.
 pub use memory::{MemoryGate, Work};
 pub use notice::{Event, Notice};
 pub use operation::{Caller, Cancelled, Completion, Detail, Operation, OperationKind, Resumable, Status};

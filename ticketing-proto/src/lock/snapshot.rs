@@ -122,7 +122,7 @@ impl Holds {
 
     /// Like [`read`](Self::read), for an encoding that is not in memory. `fill` appends its next bytes to a
     /// buffer, or nothing at the end.
-    #[doc(hidden)]
+    #[doc(hidden)] // Not public API.
     pub fn read_chunks(fill: &mut dyn FnMut(&mut Vec<u8>), hash_seed: [u64; 2]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(fill);
         // Another version may have another checksum.

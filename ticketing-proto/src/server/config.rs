@@ -55,7 +55,7 @@ pub enum Refused {
     #[error("the server is shutting down")]
     ShuttingDown,
     /// The host has no memory for another connection (`AD-4`).
-    #[doc(hidden)]
+    #[doc(hidden)] // Not public API.
     #[error("memory is short")]
     NoMemory,
 }

@@ -180,13 +180,13 @@ impl<L: Locks> Hub<L> {
     ///
     /// Reading then pauses at 8 KiB of pending output, and queries are answered as busy from 32 KiB. A
     /// [gateway](Self::accept_local) is exempt.
-    #[doc(hidden)]
+    #[doc(hidden)] // Not public API.
     pub const fn use_small_buffers(&mut self, is_small: bool) {
         self.has_small_buffers = is_small;
     }
 
     /// Treats new connections as beyond the connection limit while `memory` refuses them (`AD-4`).
-    #[doc(hidden)]
+    #[doc(hidden)] // Not public API.
     pub const fn limit_memory(&mut self, memory: MemoryGate) {
         self.admission.memory = memory;
     }
