@@ -5,7 +5,7 @@
 tools=${TICKETING_CI_TOOLS:-${XDG_CACHE_HOME:-$HOME/.cache}/ticketing-ci}
 mkdir -p "$tools"
 # shellcheck disable=SC2034 # Used by the scripts that source this file.
-last_release=fc3f059d
+last_release=0.1.7
 
 # need_debian CHECK PACKAGE...: installs the packages unless the shell command CHECK succeeds.
 need_debian() {
@@ -180,14 +180,14 @@ need_docker() {
 }
 
 need_history() {
-    git cat-file -e 'd60743c^{commit}' || missing "the full git history (git fetch --unshallow)"
+    .ci/commit-of 0.1.0 >/dev/null || missing "the full git history (git fetch --unshallow)"
 }
 
-# use_tool from_release COMMIT: builds the `ticketing` and `ticketing-mio` binaries of a release.
+# use_tool from_release VERSION: builds the `ticketing` and `ticketing-mio` binaries of a release.
 from_release() {
     need_history
     git clone --quiet --no-checkout . "$1/source"
-    git -C "$1/source" checkout --quiet "$2"
+    git -C "$1/source" checkout --quiet "$(.ci/commit-of "$2")"
     local package
     for package in ticketing-cli ticketing-mio; do
         CARGO_PROFILE_DEV_DEBUG=false cargo install --locked --debug --root "$1" --target-dir "$1/source/target" \

@@ -10,8 +10,7 @@ from pathlib import Path
 from deployment import ROOT
 
 CLIENTS = ROOT / "clients"
-# The commits of releases 0.1.3 to 0.1.7.
-RELEASES = ("55d642a7", "685c890e", "cb68f27c", "62f701d0", "fc3f059d")
+RELEASES = ("0.1.3", "0.1.4", "0.1.5", "0.1.6", "0.1.7")
 MAVEN = ["mvn", "--offline", "--batch-mode", "--quiet"]
 POM = """<project>
   <modelVersion>4.0.0</modelVersion>
@@ -68,7 +67,8 @@ def run(directory: Path, *command: object) -> None:
 
 def extract_release(directory: Path, release: str) -> Path:
     """Returns the released clients/, whose examples and shims the installers can use instead of today's."""
-    run(ROOT, "git", "archive", "--output", directory / "release.tar", release, "clients")
+    commit = subprocess.check_output([ROOT / ".ci/commit-of", release], text=True).strip()
+    run(ROOT, "git", "archive", "--output", directory / "release.tar", commit, "clients")
     run(directory, "tar", "-xf", "release.tar")
     return directory / "clients"
 

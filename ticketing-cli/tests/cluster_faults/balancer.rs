@@ -223,10 +223,10 @@ fn a_thousand_clients_keep_their_locks_when_the_leader_freezes() {
 }
 
 #[test]
-#[ignore = "needs release b4c5df6: .ci/full faults"]
+#[ignore = "needs release 0.1.2: .ci/full faults"]
 fn an_upgraded_follower_forwards_to_a_leader_without_trunks() {
     let mut cluster = Cluster::new("");
-    cluster.start_all(&released("b4c5df6"));
+    cluster.start_all(&released("0.1.2"));
     let [follower, _] = others(cluster.leader());
     cluster.stop(follower, Signal::SIGTERM);
     cluster.start(follower, &current());

@@ -37,7 +37,7 @@ fn holders_reconnect_to_a_new_leader_that_is_full() {
     let _idle = fill(&cluster, successor);
     let http_holders = gateways.hold(&[follower], 1, LEASE);
     let mut holders = Vec::new();
-    for (program, name) in [(&current(), "new"), (&released("55d642a7"), "old")] {
+    for (program, name) in [(&current(), "new"), (&released("0.1.3"), "old")] {
         for (route, servers) in [("direct", String::new()), ("forwarded", server(&cluster, follower) + " ")] {
             holders.push(Holder::start_with(
                 &cluster,
@@ -92,7 +92,7 @@ fn a_full_leader_is_named_as_the_cause() {
     let refused = || cluster.log(leader).lines().filter(|line| line.contains("max-connections is")).count();
     sleep(Duration::from_secs(1));
     let before = refused();
-    let mut old = cluster.client_of(&released("55d642a7"), &format!("run {forwarded} --wait 60 k -- true"));
+    let mut old = cluster.client_of(&released("0.1.3"), &format!("run {forwarded} --wait 60 k -- true"));
     let mut old = old.spawn().unwrap();
     wait_until("the client has been refused repeatedly", || refused() >= before + 2);
     drop(idle);

@@ -39,11 +39,11 @@ pub(crate) fn listed(cluster: &Cluster, id: usize, key: &str) -> Value {
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn a_55d642a7_cluster_gains_checkpoints_without_downtime() {
+fn a_0_1_3_cluster_gains_checkpoints_without_downtime() {
     let mut cluster = Cluster::new("election-timeout = 3");
-    cluster.start_all(&released("55d642a7"));
+    cluster.start_all(&released("0.1.3"));
     let rises_before = level_rises(&cluster);
-    let holder = Holder::start_with(&cluster, &released("55d642a7"), "--lease 15 old");
+    let holder = Holder::start_with(&cluster, &released("0.1.3"), "--lease 15 old");
     let jobs = ["jobs", "jobs"].map(|key| run_jobs(&cluster, "--wait 30", key));
     // The leader is the release at first, and then an upgraded node that has an older peer.
     for id in IDS {
@@ -72,8 +72,8 @@ fn a_55d642a7_cluster_gains_checkpoints_without_downtime() {
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn a_685c890e_cluster_keeps_its_checkpoints_and_gains_results_without_downtime() {
-    let released = released("685c890e");
+fn a_0_1_4_cluster_keeps_its_checkpoints_and_gains_results_without_downtime() {
+    let released = released("0.1.4");
     let mut cluster = Cluster::new("election-timeout = 3");
     cluster.start_all(&released);
     let run = |cluster: &Cluster, arguments: &str| {
@@ -127,20 +127,20 @@ fn a_685c890e_cluster_keeps_its_checkpoints_and_gains_results_without_downtime()
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn a_cb68f27c_cluster_keeps_its_results_through_an_upgrade_and_a_rollback() {
-    upgrade_and_roll_back_a_cluster("cb68f27c");
+fn a_0_1_5_cluster_keeps_its_results_through_an_upgrade_and_a_rollback() {
+    upgrade_and_roll_back_a_cluster("0.1.5");
 }
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn a_62f701d0_cluster_keeps_its_results_through_an_upgrade_and_a_rollback() {
-    upgrade_and_roll_back_a_cluster("62f701d0");
+fn a_0_1_6_cluster_keeps_its_results_through_an_upgrade_and_a_rollback() {
+    upgrade_and_roll_back_a_cluster("0.1.6");
 }
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn an_fc3f059d_cluster_keeps_its_results_through_an_upgrade_and_a_rollback() {
-    upgrade_and_roll_back_a_cluster("fc3f059d");
+fn a_0_1_7_cluster_keeps_its_results_through_an_upgrade_and_a_rollback() {
+    upgrade_and_roll_back_a_cluster("0.1.7");
 }
 
 /// The feature level stays the same, so the rollback is possible after every node has been upgraded.
@@ -187,20 +187,20 @@ fn restart_standalone(fixture: &mut Cluster, program: &Path) {
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn a_standalone_server_keeps_its_results_and_holds_through_an_upgrade_from_cb68f27c_and_a_rollback() {
-    upgrade_and_roll_back_a_standalone_server("cb68f27c");
+fn a_standalone_server_keeps_its_results_and_holds_through_an_upgrade_from_0_1_5_and_a_rollback() {
+    upgrade_and_roll_back_a_standalone_server("0.1.5");
 }
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn a_standalone_server_keeps_its_results_and_holds_through_an_upgrade_from_62f701d0_and_a_rollback() {
-    upgrade_and_roll_back_a_standalone_server("62f701d0");
+fn a_standalone_server_keeps_its_results_and_holds_through_an_upgrade_from_0_1_6_and_a_rollback() {
+    upgrade_and_roll_back_a_standalone_server("0.1.6");
 }
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn a_standalone_server_keeps_its_results_and_holds_through_an_upgrade_from_fc3f059d_and_a_rollback() {
-    upgrade_and_roll_back_a_standalone_server("fc3f059d");
+fn a_standalone_server_keeps_its_results_and_holds_through_an_upgrade_from_0_1_7_and_a_rollback() {
+    upgrade_and_roll_back_a_standalone_server("0.1.7");
 }
 
 fn upgrade_and_roll_back_a_standalone_server(release: &str) {
@@ -223,8 +223,8 @@ fn upgrade_and_roll_back_a_standalone_server(release: &str) {
 /// Follows "Rollback" in `docs/upgrading.md`.
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn a_standalone_server_keeps_its_numbers_and_holds_through_an_upgrade_from_685c890e_and_a_rollback() {
-    let released = released("685c890e");
+fn a_standalone_server_keeps_its_numbers_and_holds_through_an_upgrade_from_0_1_4_and_a_rollback() {
+    let released = released("0.1.4");
     let mut fixture = Cluster::new("");
     let server = format!("--server {}", fixture.node(1).client.address());
     let run = |fixture: &Cluster, arguments: &str| {

@@ -17,8 +17,8 @@ pub(crate) fn current() -> PathBuf {
     env::var_os("TICKETING_UNDER_TEST").map_or(env!("CARGO_BIN_EXE_ticketing").into(), PathBuf::from)
 }
 
-pub(crate) fn released(commit: &str) -> PathBuf {
-    let variable = format!("TICKETING_RELEASE_{}", commit.to_uppercase());
+pub(crate) fn released(version: &str) -> PathBuf {
+    let variable = format!("TICKETING_RELEASE_{}", version.replace('.', "_"));
     env::var_os(&variable).unwrap_or_else(|| panic!("{variable} is not set")).into()
 }
 

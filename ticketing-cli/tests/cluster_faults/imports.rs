@@ -147,8 +147,8 @@ fn an_import_stops_waiting_for_a_frozen_node() {
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn imports_work_between_685c890e_and_this_release_and_warn_of_lost_results() {
-    let released = released("685c890e");
+fn imports_work_between_0_1_4_and_this_release_and_warn_of_lost_results() {
+    let released = released("0.1.4");
     let mut cluster = Cluster::new("election-timeout = 5");
     cluster.start(1, &released);
     cluster.start(2, &current());
@@ -182,8 +182,8 @@ fn warnings(cluster: &Cluster, id: usize) -> String {
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn a_node_that_joined_under_685c890e_warns_until_its_checkpoints_are_imported() {
-    let released = released("685c890e");
+fn a_node_that_joined_under_0_1_4_warns_until_its_checkpoints_are_imported() {
+    let released = released("0.1.4");
     let mut cluster = Cluster::new("");
     let import = write_export(&cluster, 3, false);
     let offline = format!("{import} --state-dir {}", cluster.path("3").display());

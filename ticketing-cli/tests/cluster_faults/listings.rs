@@ -26,7 +26,7 @@ fn a_leader_without_a_quorum_lists_nothing() {
 #[ignore = "needs the released binary: .ci/full faults"]
 fn check_and_clear_fail_until_every_node_stores_results() {
     let mut cluster = Cluster::new("election-timeout = 3");
-    let release = released("685c890e");
+    let release = released("0.1.4");
     cluster.start_all(&release);
     // The release imports the numbers of a newer export.
     fs::write(cluster.path("export"), FAILED_JOB).unwrap();

@@ -1,6 +1,6 @@
 //! Three real server processes on slow links and disks, and upgrades from releases.
 //!
-//! Run them with `.ci/full faults`. A variable for each release, such as `TICKETING_RELEASE_62F701D0`,
+//! Run them with `.ci/full faults`. A variable for each release, such as `TICKETING_RELEASE_0_1_6`,
 //! names its binary. `TICKETING_UNDER_TEST` replaces the current binary, for example to confirm that
 //! a test fails without its fix.
 //!

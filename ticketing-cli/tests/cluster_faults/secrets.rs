@@ -69,7 +69,7 @@ fn the_peer_secret_rotates_without_an_election() {
 #[ignore = "needs the released binary: .ci/full faults"]
 fn a_released_node_takes_part_in_a_rotation() {
     let mut cluster = Cluster::new("election-timeout = 5");
-    for (id, program) in [(1, current()), (2, current()), (3, released("741c9fa"))] {
+    for (id, program) in [(1, current()), (2, current()), (3, released("0.1.1"))] {
         cluster.start(id, &program);
     }
     // The new nodes offer the extension only until they meet the released one.
@@ -82,7 +82,7 @@ fn a_released_node_takes_part_in_a_rotation() {
     reload(&mut cluster, &[1, 2], STEPS[1]);
     cluster.stop(3, Signal::SIGTERM);
     configure(&cluster, STEPS[2]);
-    cluster.start(3, &released("741c9fa"));
+    cluster.start(3, &released("0.1.1"));
     reload(&mut cluster, &[1, 2], STEPS[2]);
     finish();
 }

@@ -45,8 +45,8 @@ fn level_has_risen(cluster: &Cluster) -> bool {
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn a_741c9fa_cluster_is_upgraded_and_rolled_back_under_load() {
-    let released = released("741c9fa");
+fn a_0_1_1_cluster_is_upgraded_and_rolled_back_under_load() {
+    let released = released("0.1.1");
     let mut cluster = Cluster::new("election-timeout = 3");
     cluster.start_all(&released);
     let token = cluster.acquire("held", 250);
@@ -91,38 +91,38 @@ fn a_741c9fa_cluster_is_upgraded_and_rolled_back_under_load() {
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn renewed_jobs_survive_an_upgrade_from_b4c5df6_and_a_rollback() {
-    renewed_jobs_survive_an_upgrade_and_a_rollback("b4c5df6");
+fn renewed_jobs_survive_an_upgrade_from_0_1_2_and_a_rollback() {
+    renewed_jobs_survive_an_upgrade_and_a_rollback("0.1.2");
 }
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn renewed_jobs_survive_an_upgrade_from_55d642a7_and_a_rollback() {
-    renewed_jobs_survive_an_upgrade_and_a_rollback("55d642a7");
+fn renewed_jobs_survive_an_upgrade_from_0_1_3_and_a_rollback() {
+    renewed_jobs_survive_an_upgrade_and_a_rollback("0.1.3");
 }
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn renewed_jobs_survive_an_upgrade_from_685c890e_and_a_rollback() {
-    renewed_jobs_survive_an_upgrade_and_a_rollback("685c890e");
+fn renewed_jobs_survive_an_upgrade_from_0_1_4_and_a_rollback() {
+    renewed_jobs_survive_an_upgrade_and_a_rollback("0.1.4");
 }
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn renewed_jobs_survive_an_upgrade_from_cb68f27c_and_a_rollback() {
-    renewed_jobs_survive_an_upgrade_and_a_rollback("cb68f27c");
+fn renewed_jobs_survive_an_upgrade_from_0_1_5_and_a_rollback() {
+    renewed_jobs_survive_an_upgrade_and_a_rollback("0.1.5");
 }
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn renewed_jobs_survive_an_upgrade_from_62f701d0_and_a_rollback() {
-    renewed_jobs_survive_an_upgrade_and_a_rollback("62f701d0");
+fn renewed_jobs_survive_an_upgrade_from_0_1_6_and_a_rollback() {
+    renewed_jobs_survive_an_upgrade_and_a_rollback("0.1.6");
 }
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn renewed_jobs_survive_an_upgrade_from_fc3f059d_and_a_rollback() {
-    renewed_jobs_survive_an_upgrade_and_a_rollback("fc3f059d");
+fn renewed_jobs_survive_an_upgrade_from_0_1_7_and_a_rollback() {
+    renewed_jobs_survive_an_upgrade_and_a_rollback("0.1.7");
 }
 
 fn renewed_jobs_survive_an_upgrade_and_a_rollback(release: &str) {
@@ -161,32 +161,32 @@ fn renewed_jobs_survive_an_upgrade_and_a_rollback(release: &str) {
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn http_holders_and_forwarded_clients_survive_an_upgrade_from_55d642a7() {
-    http_holders_and_forwarded_clients_survive_an_upgrade("55d642a7");
+fn http_holders_and_forwarded_clients_survive_an_upgrade_from_0_1_3() {
+    http_holders_and_forwarded_clients_survive_an_upgrade("0.1.3");
 }
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn http_holders_and_forwarded_clients_survive_an_upgrade_from_685c890e() {
-    http_holders_and_forwarded_clients_survive_an_upgrade("685c890e");
+fn http_holders_and_forwarded_clients_survive_an_upgrade_from_0_1_4() {
+    http_holders_and_forwarded_clients_survive_an_upgrade("0.1.4");
 }
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn http_holders_and_forwarded_clients_survive_an_upgrade_from_cb68f27c() {
-    http_holders_and_forwarded_clients_survive_an_upgrade("cb68f27c");
+fn http_holders_and_forwarded_clients_survive_an_upgrade_from_0_1_5() {
+    http_holders_and_forwarded_clients_survive_an_upgrade("0.1.5");
 }
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn http_holders_and_forwarded_clients_survive_an_upgrade_from_62f701d0() {
-    http_holders_and_forwarded_clients_survive_an_upgrade("62f701d0");
+fn http_holders_and_forwarded_clients_survive_an_upgrade_from_0_1_6() {
+    http_holders_and_forwarded_clients_survive_an_upgrade("0.1.6");
 }
 
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn http_holders_and_forwarded_clients_survive_an_upgrade_from_fc3f059d() {
-    http_holders_and_forwarded_clients_survive_an_upgrade("fc3f059d");
+fn http_holders_and_forwarded_clients_survive_an_upgrade_from_0_1_7() {
+    http_holders_and_forwarded_clients_survive_an_upgrade("0.1.7");
 }
 
 fn http_holders_and_forwarded_clients_survive_an_upgrade(release: &str) {
@@ -231,8 +231,8 @@ fn http_holders_and_forwarded_clients_survive_an_upgrade(release: &str) {
 /// `SH-6`, `SH-10`
 #[test]
 #[ignore = "needs the released binary: .ci/full faults"]
-fn a_b4c5df6_cluster_gains_sharing_without_downtime() {
-    let released = released("b4c5df6");
+fn a_0_1_2_cluster_gains_sharing_without_downtime() {
+    let released = released("0.1.2");
     let mut cluster = Cluster::new("election-timeout = 3");
     cluster.start_all(&released);
     let old_holder = Holder::start_with(&cluster, &released, "--lease 15 old");

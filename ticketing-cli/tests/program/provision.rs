@@ -384,7 +384,7 @@ fn the_client_files_agree_and_follow_the_inventory() {
 fn an_inventory_of_release_0_1_3_still_issues_and_renews() {
     let files = Evidence::new();
     fs::create_dir_all(files.path("out/ca")).expect("created");
-    let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/55d642a7-ca");
+    let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/0.1.3-ca");
     for entry in fs::read_dir(fixture).expect("the fixture").map(|entry| entry.expect("an entry")) {
         fs::copy(entry.path(), files.path("out/ca").join(entry.file_name())).expect("copied");
     }

@@ -9,8 +9,7 @@ use crate::provision::{cluster, succeeded};
 use crate::support::{Evidence, Server, ticketing};
 
 const STANDALONE: &str = "ticketing-program/tests/fixtures";
-const NODES: [&str; 2] =
-    ["ticketing-cluster/tests/fixtures/685c890e", "ticketing-cluster/tests/fixtures/cb68f27c"];
+const NODES: [&str; 2] = ["ticketing-cluster/tests/fixtures/0.1.4", "ticketing-cluster/tests/fixtures/0.1.5"];
 const CLI: &str = "ticketing-cli/tests/fixtures";
 
 fn copy_directory(from: &Path, to: &Path) {
@@ -39,7 +38,7 @@ fn offline(arguments: &[&str]) -> String {
 #[test]
 fn a_standalone_server_serves_the_released_checkpoints() {
     let files = fixture(STANDALONE);
-    for name in ["685c890e-clean", "685c890e-crash", "cb68f27c-clean", "cb68f27c-crash"] {
+    for name in ["0.1.4-clean", "0.1.4-crash", "0.1.5-clean", "0.1.5-crash"] {
         let server = AdminServer::start(&["--state-dir", &files.text(name), "--no-quarantine"]);
         let export = succeeded(&server.run(&["checkpoints", "export"]));
         assert_eq!(export, files.read(&format!("{name}.json")));
@@ -76,19 +75,19 @@ fn a_released_export_is_imported_whole() {
 fn the_released_files_of_cluster_init_start_renew_and_grow_a_cluster() {
     let files = fixture(CLI);
     let check = |node: u8| {
-        let config = files.text(&format!("685c890e-init/node{node}/serve.toml"));
+        let config = files.text(&format!("0.1.4-init/node{node}/serve.toml"));
         succeeded(&ticketing("serve").args(["--config", &config, "--check-config"]).output().unwrap());
     };
     check(1);
-    succeeded(&cluster(&files, &["renew", "--dir", "685c890e-init"]));
+    succeeded(&cluster(&files, &["renew", "--dir", "0.1.4-init"]));
     check(1);
-    succeeded(&cluster(&files, &["issue", "--dir", "685c890e-init", "127.0.0.1:7012"]));
+    succeeded(&cluster(&files, &["issue", "--dir", "0.1.4-init", "127.0.0.1:7012"]));
     check(4);
 }
 
 #[test]
 fn a_released_client_file_reaches_its_server() {
-    let files = fixture(&format!("{CLI}/685c890e-init"));
+    let files = fixture(&format!("{CLI}/0.1.4-init"));
     let [certificate, key, secret] =
         ["node.pem", "node.key", "client.secret"].map(|name| files.text(&format!("node1/{name}")));
     let server = Server::with(&["--tls-cert", &certificate, "--tls-key", &key, "--secret-file", &secret]);

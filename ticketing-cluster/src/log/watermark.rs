@@ -55,7 +55,7 @@ impl Mark {
     /// The version (u8), the instance, the position and a CRC-32 of those three.
     pub(super) const LEN: usize = 29;
 
-    /// Reads the file. Returns `None` if it is missing, as in a directory written by b4c5df6 or earlier.
+    /// Reads the file. Returns `None` if it is missing, as in a directory written by 0.1.2 or earlier.
     pub(crate) fn read(path: &Path) -> io::Result<Option<Self>> {
         let Some(bytes) = read_existing(path)? else { return Ok(None) };
         let copies = [LATEST_AT, STABLE_AT].map(|start| Self::decode(bytes.get(start..)?.first_chunk()?));

@@ -264,10 +264,10 @@ fn later_segments_belong_to_the_owner_of_the_directory() {
 
 #[test]
 fn the_log_and_the_snapshot_must_both_be_intact() {
-    let directory = fixture("741c9fa/with-snapshot");
+    let directory = fixture("0.1.1/with-snapshot");
     fs::remove_dir_all(directory.path().join(LOG)).unwrap();
     assert_needs_replacement(&directory, "the Raft log is missing");
-    let directory = fixture("741c9fa/with-snapshot");
+    let directory = fixture("0.1.1/with-snapshot");
     fs::write(directory.path().join("snapshot"), [1, 0]).unwrap();
     assert_needs_replacement(&directory, "corrupt snapshot");
     fs::remove_file(directory.path().join("snapshot")).unwrap();
@@ -292,7 +292,7 @@ fn the_log_version_follows_the_feature_level() {
 
 #[test]
 fn data_from_a_newer_release_asks_for_an_upgrade() {
-    let (log, snapshot) = (directory_with(&[]), fixture("741c9fa/with-snapshot"));
+    let (log, snapshot) = (directory_with(&[]), fixture("0.1.1/with-snapshot"));
     drop(disk(log.path(), MAX_LEVEL + 1));
     fs::write(snapshot.path().join("snapshot"), [200; 20]).unwrap();
     for directory in [log, snapshot] {
@@ -320,13 +320,9 @@ async fn replay(opened: &mut Opened) {
 
 #[tokio::test]
 async fn encoding_the_live_state_gives_the_same_snapshot_as_replaying_the_log() {
-    for name in [
-        "741c9fa/with-snapshot",
-        "b4c5df6/log-only",
-        "55d642a7/log-only",
-        "685c890e/log-only",
-        "cb68f27c/log-only",
-    ] {
+    for name in
+        ["0.1.1/with-snapshot", "0.1.2/log-only", "0.1.3/log-only", "0.1.4/log-only", "0.1.5/log-only"]
+    {
         assert_snapshots_agree(name).await;
     }
 }

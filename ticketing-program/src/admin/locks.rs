@@ -336,7 +336,7 @@ mod tests {
 
     #[test]
     fn released_requests_and_replies_keep_their_encoding() {
-        let lines: Vec<_> = include_str!("../../tests/fixtures/cb68f27c-requests.txt").lines().collect();
+        let lines: Vec<_> = include_str!("../../tests/fixtures/0.1.5-requests.txt").lines().collect();
         assert_eq!(lines.len(), 10);
         for exchange in lines.chunks(2) {
             let body = decoded::<Reply>(exchange[1]).expect("a success");

@@ -379,9 +379,7 @@ fn fixture(name: &str) -> tempfile::TempDir {
 
 #[test]
 fn released_state_files_keep_their_tokens_and_quarantine() {
-    for (name, quarantine) in
-        [("d60743c", secs(250)), ("741c9fa-crash", secs(200)), ("b4c5df6-crash", secs(240))]
-    {
+    for (name, quarantine) in [("0.1.0", secs(250)), ("0.1.1-crash", secs(200)), ("0.1.2-crash", secs(240))] {
         let dir = fixture(name);
         let expected = (1000 + (1 << 20), quarantine);
         assert_eq!(check(dir.path(), None), Ok(()), "{name}");
@@ -396,11 +394,11 @@ fn released_state_files_keep_their_tokens_and_quarantine() {
 
 #[test]
 fn a_released_state_file_with_an_identity_is_recognized_as_a_copy() {
-    let dir = fixture("55d642a7-crash");
+    let dir = fixture("0.1.3-crash");
     let state = StateDir::open(dir.path()).expect("opened");
     assert!(state.first(None).expect("a token") > 1000 + (1 << 20), "a copy skips ahead");
     assert_eq!(state.earlier_leases(), secs(250));
-    let released = include_str!("../../tests/fixtures/55d642a7-crash/tokens");
+    let released = include_str!("../../tests/fixtures/0.1.3-crash/tokens");
     let file = Some(FileId { inode: 5_490_605, born: Some(1_798_290_693_016_060_281) });
     assert_eq!(
         State { tokens: 999 + (1 << 20), leases: 250, file, has_checkpoints: false }.encode(),
@@ -410,7 +408,7 @@ fn a_released_state_file_with_an_identity_is_recognized_as_a_copy() {
 
 #[test]
 fn released_holds_are_restored() {
-    let dir = fixture("741c9fa-clean");
+    let dir = fixture("0.1.1-clean");
     let state = StateDir::open(dir.path()).expect("opened");
     assert_eq!((state.first(None), state.earlier_leases()), (Ok(1000 + (1 << 20)), secs(200)));
     let holds = state.holds().expect("saved holds");
@@ -425,7 +423,7 @@ fn released_holds_are_restored() {
 
 #[test]
 fn released_extended_holds_are_restored_whole() {
-    let dir = fixture("b4c5df6-clean");
+    let dir = fixture("0.1.2-clean");
     let state = StateDir::open(dir.path()).expect("opened");
     assert_eq!((state.first(None), state.earlier_leases()), (Ok(1000 + (1 << 20)), secs(240)));
     let holds = state.holds().expect("saved holds");
@@ -443,7 +441,7 @@ fn released_extended_holds_are_restored_whole() {
 
 #[test]
 fn released_shared_holds_and_finished_requests_are_restored_whole() {
-    for (name, format, last_token) in [("55d642a7-finished", 3, 1000), ("55d642a7-clean", 4, 1003)] {
+    for (name, format, last_token) in [("0.1.3-finished", 3, 1000), ("0.1.3-clean", 4, 1003)] {
         let dir = fixture(name);
         let state = StateDir::open(dir.path()).expect("opened");
         let holds = state.holds().expect("saved holds");
@@ -457,7 +455,7 @@ fn released_shared_holds_and_finished_requests_are_restored_whole() {
 
 #[test]
 fn released_holds_beside_checkpoints_are_restored() {
-    for (name, token) in [("685c890e-clean", 1004), ("cb68f27c-clean", 1006)] {
+    for (name, token) in [("0.1.4-clean", 1004), ("0.1.5-clean", 1006)] {
         let dir = fixture(name);
         let state = StateDir::open(dir.path()).expect("opened");
         let holds = state.holds().expect("saved holds");

@@ -67,7 +67,7 @@
 //! | Lost connection or new leader | The acquire resumes with its request ID and queue position (`XA-2`) |
 //! | Grant after a wait | Validity counts from the start of the lease (`XA-6`) |
 //! | Deadline | The client withdraws the waiter, or cancels the request ID if a copy's outcome is unknown. A reply within the grace period makes the result `Timeout`. The connection stays open. |
-//! | Silent connection | Pinged after 2 s with unanswered requests, and closed after 3 s more (`XF-4`). Sooner if a renewal is running out of time. |
+//! | Silent connection | Pinged after 2 s with unanswered requests, and closed after 3 s more (`XF-4`). Sooner if a renewal is running out of time. The other connections are then pinged too, and requests prefer one that replies or is new. |
 //! | Leader unreachable | Reconnects take at most 300 ms of backoff while extended requests are pending |
 //! | One address, or a leader at an address that is not configured | New connections have a follower forward them to the leader (`XP-4`) |
 //! | Cancel or release | Retried in the background for 30 s, or until the client has closed |

@@ -6,8 +6,8 @@ use ticketing_test_support::messages::*;
 
 use crate::server::rig::{Id, Rig, START, millis, secs};
 
-const CLEAN: &[u8] = include_bytes!("released/62f701d0-clean.snapshot");
-const CRASH: &[u8] = include_bytes!("released/62f701d0-crash.snapshot");
+const CLEAN: &[u8] = include_bytes!("released/0.1.6-clean.snapshot");
+const CRASH: &[u8] = include_bytes!("released/0.1.6-crash.snapshot");
 const NEXT_TOKEN: u64 = (1 << 20) + 1;
 
 fn restore(snapshot: &[u8]) -> (Rig, Id) {

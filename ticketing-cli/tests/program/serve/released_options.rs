@@ -1,4 +1,4 @@
-//! Every server flag, environment variable and configuration key of release d60743c still works.
+//! Every server flag, environment variable and configuration key of release 0.1.0 still works.
 
 use ticketing_testkit::certificates::Authority;
 
@@ -25,7 +25,7 @@ const OPTIONS: [(&str, &str, &str); 16] = [
 ];
 
 #[test]
-fn options_of_d60743c_are_read_from_every_source() {
+fn options_of_0_1_0_are_read_from_every_source() {
     let files = Evidence::new();
     let identity = Authority::new("own").identity(&["127.0.0.1"]);
     files.write("cert", identity.certificate);

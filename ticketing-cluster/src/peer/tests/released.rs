@@ -11,17 +11,19 @@ use crate::order::Order;
 use crate::peer::handshake::frames;
 use crate::record::{Change, Content};
 
-/// Returns a request and its response, captured from 741c9fa.
+/// Returns a request and its response, captured from 0.1.1.
+///
+/// The comments in the captured files name each release by its commit, which docs/upgrading.md maps to a version.
 fn captured(name: &str) -> [BytesMut; 2] {
-    find(include_str!("741c9fa.txt"), name)
+    find(include_str!("0.1.1.txt"), name)
 }
 
-fn captured_b4c5df6(name: &str) -> [BytesMut; 2] {
-    find(include_str!("b4c5df6.txt"), name)
+fn captured_0_1_2(name: &str) -> [BytesMut; 2] {
+    find(include_str!("0.1.2.txt"), name)
 }
 
-fn captured_55d642a7(name: &str) -> [BytesMut; 2] {
-    find(include_str!("55d642a7.txt"), name)
+fn captured_0_1_3(name: &str) -> [BytesMut; 2] {
+    find(include_str!("0.1.3.txt"), name)
 }
 
 fn find(capture: &str, name: &str) -> [BytesMut; 2] {
@@ -148,7 +150,7 @@ fn proofs_match_those_of_the_release() {
     assert_eq!(["dialler", "acceptor"].map(|role| proof(role, &hello, &welcome)), captured("proof"));
 }
 
-/// Replays the captured handshake of release 741c9fa against a current node, first as the initiator and then
+/// Replays the captured handshake of release 0.1.1 against a current node, first as the initiator and then
 /// as the acceptor. Returns the negotiated protocol versions.
 async fn meet_release(level: u16) -> [Result<u16, String>; 2] {
     let [hello, welcome] = captured("hello").map(BytesMut::freeze);
@@ -206,7 +208,7 @@ fn assert_commands_round_trip(exchange: (Request, Response)) {
 
 #[test]
 fn level_7_keeps_its_encoding() {
-    let exchange = |name| decoded_in(6, find(include_str!("cb68f27c.txt"), name));
+    let exchange = |name| decoded_in(6, find(include_str!("0.1.5.txt"), name));
     for name in ["success", "failure", "break"] {
         assert_commands_round_trip(exchange(name));
     }
@@ -218,7 +220,7 @@ fn level_7_keeps_its_encoding() {
 
 #[test]
 fn protocol_6_keeps_its_encoding() {
-    let exchange = |name| decoded_in(6, find(include_str!("685c890e.txt"), name));
+    let exchange = |name| decoded_in(6, find(include_str!("0.1.4.txt"), name));
     for name in ["read", "advance", "forget"] {
         assert_commands_round_trip(exchange(name));
     }
@@ -231,7 +233,7 @@ fn protocol_6_keeps_its_encoding() {
 
 #[test]
 fn protocol_5_keeps_its_encoding() {
-    let exchange = |name| decoded_in(5, captured_55d642a7(name));
+    let exchange = |name| decoded_in(5, captured_0_1_3(name));
     for name in ["finish", "semaphore", "shared"] {
         assert_commands_round_trip(exchange(name));
     }
@@ -244,12 +246,12 @@ fn protocol_5_keeps_its_encoding() {
 
 #[test]
 fn protocol_3_keeps_its_encoding() {
-    let exchange = |name| decoded_in(3, captured_b4c5df6(name));
+    let exchange = |name| decoded_in(3, captured_0_1_2(name));
     assert_eq!(appended(exchange("level")), Content::Change(Change::Level { level: 3 }));
     for name in ["grant", "renew", "expire"] {
         assert_commands_round_trip(exchange(name));
     }
-    let snapshot = include_bytes!("../../../tests/fixtures/b4c5df6/with-snapshot/snapshot");
+    let snapshot = include_bytes!("../../../tests/fixtures/0.1.2/with-snapshot/snapshot");
     assert!(matches!(
         exchange("snapshot"),
         (Request::Snapshot { at: 0, part, is_last: true, .. }, Response::Snapshot(Some(_))) if part == snapshot[..]
@@ -263,10 +265,10 @@ fn protocol_3_keeps_its_encoding() {
 #[tokio::test(start_paused = true)]
 async fn later_releases_are_accepted_at_their_feature_level() {
     let captures = [
-        (include_str!("b4c5df6.txt"), 3, 3),
-        (include_str!("55d642a7.txt"), 5, 5),
-        (include_str!("685c890e.txt"), 6, 6),
-        (include_str!("cb68f27c.txt"), 6, 7),
+        (include_str!("0.1.2.txt"), 3, 3),
+        (include_str!("0.1.3.txt"), 5, 5),
+        (include_str!("0.1.4.txt"), 6, 6),
+        (include_str!("0.1.5.txt"), 6, 7),
     ];
     for (capture, protocol, level) in captures {
         let [hello, welcome] = find(capture, "hello");

@@ -5,8 +5,8 @@ use ticketing_proto::key::KeyRef;
 
 use super::*;
 
-/// Applies the log and checks what both fixtures of 741c9fa have in common.
-async fn replay_741c9fa(opened: &mut Opened) {
+/// Applies the log and checks what both fixtures of 0.1.1 have in common.
+async fn replay_0_1_1(opened: &mut Opened) {
     replay(opened).await;
     let (_, members) = opened.machine.applied_state().await.unwrap();
     assert!(members.voter_ids().eq([1, 2, 3]));
@@ -24,16 +24,16 @@ fn hold(opened: &Opened, key: &str) -> Option<(u64, u16)> {
 
 #[tokio::test]
 async fn opens_a_released_log() {
-    let directory = fixture("741c9fa/log-only");
+    let directory = fixture("0.1.1/log-only");
     let mut opened = reopen(directory.path()).unwrap();
-    replay_741c9fa(&mut opened).await;
+    replay_0_1_1(&mut opened).await;
     let holds = ["alpha", "beta", "gamma"].map(|key| hold(&opened, key));
     assert_eq!(holds, [Some((1000, 250)), None, Some((1002, 200))]);
 }
 
 #[tokio::test]
 async fn opens_a_released_snapshot_and_the_log_after_it() {
-    let directory = fixture("741c9fa/with-snapshot");
+    let directory = fixture("0.1.1/with-snapshot");
     let mut opened = reopen(directory.path()).unwrap();
     let holds = |opened: &Opened| [0, 126, 1, 127].map(|n| hold(opened, &format!("bench-bef2f8a2-{n}")));
     let totals =
@@ -41,7 +41,7 @@ async fn opens_a_released_snapshot_and_the_log_after_it() {
     assert_eq!(opened.machine.applied(), Some(Place { term: 1, index: 7669 }));
     assert_eq!(holds(&opened), [Some((317_997, 30)), Some((318_060, 30)), None, None]);
     assert_eq!(totals(&opened), (64, 318_060));
-    replay_741c9fa(&mut opened).await;
+    replay_0_1_1(&mut opened).await;
     assert_eq!(holds(&opened), [None, None, Some((318_061, 30)), Some((318_124, 30))]);
     assert_eq!(totals(&opened), (64, 318_124));
 }
@@ -49,7 +49,7 @@ async fn opens_a_released_snapshot_and_the_log_after_it() {
 /// A rollback depends on this.
 #[test]
 fn the_base_level_is_written_in_the_released_format() {
-    assert_rewrites_identically("741c9fa/with-snapshot");
+    assert_rewrites_identically("0.1.1/with-snapshot");
 }
 
 fn assert_rewrites_identically(name: &str) {
@@ -82,7 +82,7 @@ fn assert_rewrites_identically(name: &str) {
 #[tokio::test]
 async fn opens_released_extended_holds() {
     let request = 0x7260_44a7_9f6c_bb68_ced0_8300_3bfc_2c15_u128.to_be_bytes();
-    for name in ["b4c5df6/log-only", "b4c5df6/with-snapshot"] {
+    for name in ["0.1.2/log-only", "0.1.2/with-snapshot"] {
         let directory = fixture(name);
         let mut opened = reopen(directory.path()).unwrap();
         assert_eq!(opened.machine.view().level(), 3);
@@ -102,16 +102,16 @@ async fn opens_released_extended_holds() {
     }
 }
 
-/// A rollback to b4c5df6 depends on this.
+/// A rollback to 0.1.2 depends on this.
 #[test]
 fn level_3_is_written_in_the_released_format() {
-    assert_rewrites_identically("b4c5df6/with-snapshot");
+    assert_rewrites_identically("0.1.2/with-snapshot");
 }
 
 #[tokio::test]
 async fn opens_released_shared_holds_and_finished_requests() {
     let cancelled = 0x1011_1213_1415_1617_1819_1a1b_1c1d_1e1f_u128.to_be_bytes();
-    for name in ["55d642a7/log-only", "55d642a7/with-snapshot"] {
+    for name in ["0.1.3/log-only", "0.1.3/with-snapshot"] {
         let directory = fixture(name);
         let mut opened = reopen(directory.path()).unwrap();
         assert_eq!(opened.machine.view().level(), 5);
@@ -128,23 +128,23 @@ async fn opens_released_shared_holds_and_finished_requests() {
 
 #[test]
 fn a_released_watermark_still_detects_lost_entries() {
-    let directory = fixture("55d642a7/log-only");
+    let directory = fixture("0.1.3/log-only");
     let segment = fs::OpenOptions::new().write(true).open(directory.path().join(FIRST_SEGMENT)).unwrap();
     segment.set_len(segment.metadata().unwrap().len() / 2).unwrap();
     let error = reopen(directory.path()).err().unwrap();
     assert!(error.contains("synced"), "{error}");
 }
 
-/// A rollback to 55d642a7 depends on this.
+/// A rollback to 0.1.3 depends on this.
 #[test]
 fn level_5_is_written_in_the_released_format() {
-    assert_rewrites_identically("55d642a7/with-snapshot");
+    assert_rewrites_identically("0.1.3/with-snapshot");
 }
 
 /// The CLI's tests compare the checkpoints with the release's own export.
 #[tokio::test]
 async fn opens_released_holds_beside_checkpoints() {
-    for (release, level, token) in [("685c890e", 6, 1004), ("cb68f27c", 7, 1006)] {
+    for (release, level, token) in [("0.1.4", 6, 1004), ("0.1.5", 7, 1006)] {
         for name in ["log-only", "with-snapshot"].map(|name| format!("{release}/{name}")) {
             let directory = fixture(&name);
             let mut opened = reopen(directory.path()).unwrap();
@@ -156,14 +156,14 @@ async fn opens_released_holds_beside_checkpoints() {
     }
 }
 
-/// A rollback to 685c890e depends on this.
+/// A rollback to 0.1.4 depends on this.
 #[test]
 fn level_6_is_written_in_the_released_format() {
-    assert_rewrites_identically("685c890e/with-snapshot");
+    assert_rewrites_identically("0.1.4/with-snapshot");
 }
 
-/// A rollback to cb68f27c depends on this.
+/// A rollback to 0.1.5 depends on this.
 #[test]
 fn level_7_is_written_in_the_released_format() {
-    assert_rewrites_identically("cb68f27c/with-snapshot");
+    assert_rewrites_identically("0.1.5/with-snapshot");
 }
