@@ -98,8 +98,8 @@ fn forget(args: &ForgetArgs) -> Result<(), Failure> {
     if !args.yes {
         let missing =
             || Failure::new(NOT_ACQUIRED, format_args!("{} has no checkpoint", EscapedKey(&what.key)));
-        let shown = table::lines(found.checkpoints.first().ok_or_else(missing)?);
-        let question = format!("{}\n{shown}\nThe job will run again. Forget the checkpoint?", table::HEAD);
+        let shown = table::lines(found.checkpoints.get(..1).ok_or_else(missing)?).join("\n");
+        let question = format!("{shown}\nThe job will run again. Forget the checkpoint?");
         if !is_confirmed(&question, "pass --yes to forget the checkpoint")? {
             return Err(Failure::new(NOT_ACQUIRED, "cancelled; the checkpoint was not forgotten"));
         }

@@ -587,7 +587,7 @@ fn a_guard_that_cannot_start_names_the_step_and_its_error() {
         (limited(3), "a limit on the number of processes is reached"),
     ] {
         let run = server.run(&["k", "--", "touch", &evidence.text("ran")]);
-        let mut unshare = std::process::Command::new("unshare");
+        let mut unshare = Command::new("unshare");
         unshare.args(["--mount", "sh", "-c", &script, "sh"]).arg(run.get_program()).args(run.get_args());
         crate::input::assert_exit(&unshare.output().expect("unshare"), 70, message);
         assert!(!evidence.path("ran").exists());
