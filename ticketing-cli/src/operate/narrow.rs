@@ -79,8 +79,10 @@ mod tests {
     const HEAD: [&str; 6] = ["KEY", "HOLDER", "HELD", "WAITING", "LEFT", "TOKEN"];
 
     fn rendered(rows: &[[&str; 2]], columns: usize) -> String {
-        let cells = |&[key, holder]: &[&str; 2]| [key, holder, "1.0s", "0", "9.0s", "1884837828011768"];
-        render(HEAD, rows.iter().map(|row| cells(row).map(str::to_owned)), columns).join("\n")
+        let cells = |&[key, holder]: &[&str; 2]| {
+            [key, holder, "1.0s", "0", "9.0s", "1884837828011768"].map(str::to_owned)
+        };
+        render(HEAD, rows.iter().map(cells), columns).join("\n")
     }
 
     #[test]
