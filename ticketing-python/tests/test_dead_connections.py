@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import unittest
 
-from test_extension import Network
+from test_extension import Network, Request
 
 from ticketing_client._frames import GRANT
 from ticketing_client._holds import Hold
@@ -27,6 +27,21 @@ class DeadConnections(unittest.TestCase):
                 self.assertEqual(net.kinds, [Hold, Hold])
                 net.advance(68)
                 self.assertEqual(len(net.closed), len(net.dropped))
+
+    def test_dead_connection_to_a_new_leader_is_replaced(self) -> None:
+        net = Network("abc")
+
+        def serve(request: Request) -> None:
+            if request.link.host == "c":
+                net.reply(request, "A", GRANT.pack(7, 0))
+            else:
+                net.reply(request, "M", b"c:1")
+
+        net.serve = serve
+        net.dropped = [(link, link.session) for link in net.broker.links]
+        net.acquire(wait=8)
+        net.advance(6)
+        self.assertEqual(net.kinds, [Hold])
 
     def test_live_connections_stay_open_after_another_has_died(self) -> None:
         net = Network("abc")

@@ -46,6 +46,15 @@ class BrokerTimers(unittest.TestCase):
         net.advance(60)
         self.assertEqual((net.outcomes, watcher.call_count), ([Loss.EXPIRED], 2))
 
+    def test_watcher_that_fails_at_a_broken_hold_is_called_again_soon(self) -> None:
+        net = Network()
+        hold = net.hold()
+        watcher = mock.Mock(side_effect=[MemoryError, MemoryError, MemoryError, None])
+        hold.watchers.append(watcher)
+        net.reply(net.take("K", after=10), "N")
+        net.advance(net.now + 0.2)
+        self.assertEqual(watcher.call_args_list, [mock.call(Loss.NOT_HELD)] * 4)
+
 
 class LoopTimers(ServerTest):
     def test_async_work_is_cancelled_after_errors_in_its_timer(self) -> None:

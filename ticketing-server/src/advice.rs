@@ -192,13 +192,11 @@ pub fn has_expired(member: &Member) -> bool {
     member.fault.as_ref().is_some_and(|fault| fault.contains("certificate") && fault.contains("expired"))
 }
 
-/// Returns whether `member` failed to report although the leader still hears from it, as when it is short of CPU.
+/// Returns whether `member` reported too late although the leader still hears from it, as when it is short of CPU.
 #[must_use]
 pub fn is_slow(member: &Member) -> bool {
-    let Some(fault) = &member.fault else { return false };
-    // A node that has just exited refuses connections.
-    let has_cause = fault.contains("refused") || has_other_credentials(fault) || has_expired(member);
-    !has_cause && member.silent_seconds.is_some_and(|silence| silence <= MAX_SILENCE)
+    let is_late = member.fault.as_ref().is_some_and(|fault| fault.contains("no answer from"));
+    is_late && member.silent_seconds.is_some_and(|silence| silence <= MAX_SILENCE)
 }
 
 fn slowness(Member { id, fault, silent_seconds, .. }: &Member) -> String {

@@ -360,8 +360,8 @@ class BaseTicket(Handle):
 
         def tell(loss: Loss | None) -> None:
             if loss:
-                call.start(loss)
                 driver.check_later(START_TIMEOUT, call.delay_warning)
+                call.start(loss)  # last, because a watcher that raises is called again
 
         self._watch(tell)
 

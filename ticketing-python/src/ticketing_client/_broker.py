@@ -212,6 +212,7 @@ class Broker:
         if hold := self.holds.find(key, token):
             self.holds.remove(hold)
             hold.lose(Loss.NOT_HELD)
+            self.renewals.handle_timeout(now, hold)  # retries a watcher that has failed
         if self.is_closed:
             tell(Released.UNCONFIRMED)
         else:

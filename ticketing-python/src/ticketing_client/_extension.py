@@ -132,6 +132,7 @@ class Extension:
         """Applies a leader hint. Requests leave nodes that have not announced this leader, which may be frozen."""
         if self._links.set_leader(leader) and source.is_extended:
             self._links.reconnect_soon(now, leader)
+            self._links.replace_doubted(now, leader)
         for link in self._links:
             if leader and link.is_extended and link is not source and leader not in (link.address, link.named_leader):
                 self._links.demote(link)

@@ -198,6 +198,12 @@ class Links:
             if link.is_extended:
                 link.doubt(now)
 
+    def replace_doubted(self, now: float, address: str) -> None:
+        """Opens another connection to a new leader, without waiting for the ping of one that may be dead."""
+        for link in self._ready():
+            if link.is_doubted and link.address == address:
+                self._replace(link, link.sibling(now))
+
     def poll_output(self) -> tuple[Link, bytes] | None:
         for link in self._links:
             if link.output and not link.is_full and link.state in (State.GREETING, State.READY):

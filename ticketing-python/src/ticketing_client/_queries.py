@@ -74,6 +74,7 @@ class Queries:
             self.finish(query, TicketingError("the server no longer has its lock"))
         elif isinstance(query, Advance):
             query.hold.lose(Loss.NOT_HELD)  # the hold's watcher finishes the advance
+            self._timers.wake(now, query.hold)  # retries a watcher that has failed
         elif frame.op == "B":
             # A query without a wait does not count towards the server's limit, so the watcher can still poll.
             query.latest = None

@@ -184,7 +184,7 @@ class Renewals:
         while renewal.copies:
             renewal.copies.pop().forget()
         if not hold.remaining(now):
-            hold.notify()
+            self.handle_timeout(now, hold)
             error = hold.lost_error(hold.loss)
         elif renewal.tell is None:
             self.schedule(hold)

@@ -194,10 +194,11 @@ class Supervisor(Generic[T]):
             self._cancel_overdue()
 
     def _check_later(self, delay: float) -> None:
-        if self._timer:
-            self._timer.cancel()
+        previous = self._timer
         if not self._ending.done():
             self._timer = self._loop.call_later(min(delay, LONGEST_SLEEP), self._check)
+        if previous:
+            previous.cancel()
 
     def _call_soon(self, callback: Callable[[], None]) -> None:
         with suppress(RuntimeError):  # the loop is closed

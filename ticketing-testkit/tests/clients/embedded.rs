@@ -110,6 +110,7 @@ fn tickets_outlive_their_loop() {
     // Each result is ready immediately, so no call waits for a reply or a timeout.
     assert_eq!(released.begin_release().claim(), Some(Err(ReleaseError::Unconfirmed)));
     assert!(matches!(client.begin("late", OPTIONS).claim(), Some(Err(AcquireError::Closed))));
+    // Only the loop runs timeouts, so a close that waited would never return.
     client.close();
 }
 

@@ -56,7 +56,7 @@ function showFiles({ start_error, reload_error, is_outdated, is_unchecked }, sto
 
 function roleOf(member, leader) {
   const isHeard = member.silent_seconds !== null && member.silent_seconds <= MAX_SILENCE;
-  if (member.fault !== null) return isHeard ? "no status" : "unreachable";
+  if (member.fault !== null) return isHeard && member.fault.includes("no answer from") ? "slow" : "unreachable";
   if (member.id === leader) return "leader";
   return member.is_voter ? "follower" : "learner";
 }

@@ -141,6 +141,11 @@ impl Links {
         }
     }
 
+    /// Returns a connection to the leader that may have died with another one.
+    pub(in crate::client) fn doubted_leader(&self) -> Option<usize> {
+        (0..self.links.len()).find(|&link| self.is_to_leader(link) && self.links[link].probe.is_doubted())
+    }
+
     /// Records an extended reply, which shows that the connection is alive.
     pub(in crate::client) fn note_reply(&mut self, now: Instant, link: usize) {
         let probe = &mut self.links[link].probe;

@@ -78,6 +78,9 @@ impl BrokerState {
         let is_new = leader.is_some_and(|leader| !self.links.is_hint(leader));
         self.set_leader(from, leader);
         if is_new {
+            if let Some(link) = self.links.doubted_leader() {
+                self.end_session(now, link, Failure::Replaced);
+            }
             self.links.connect_to_leader(now);
         }
     }

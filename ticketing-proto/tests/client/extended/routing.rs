@@ -177,6 +177,18 @@ fn connections_that_died_together_are_not_tried_in_turn() {
 }
 
 #[test]
+fn a_dead_connection_to_a_new_leader_is_replaced() {
+    let (mut rig, [a, _, c]) = Rig::cluster();
+    rig.lock_on(a, &options(8));
+    rig.pass(secs(5));
+    let follower = rig.offer(rig.newest(0));
+    rig.announce(follower, "c:1");
+    assert_eq!(rig.peer(c).failure, Some(Failure::Replaced));
+    let leader = rig.offer(rig.newest(2));
+    rig.only(leader, 'A');
+}
+
+#[test]
 fn a_ping_timeout_moves_a_request_to_a_connection_that_replies() {
     let (mut rig, [a, b, c]) = Rig::cluster();
     rig.lock_on(a, &options(60));

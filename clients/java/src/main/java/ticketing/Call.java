@@ -286,10 +286,10 @@ final class Call {
     }
 
     private void finish(Reply reply) {
-        loop.cancel(timer);
         while (!inFlight.isEmpty()) {
             retire(inFlight.remove());
         }
+        loop.cancel(timer); // Only now, so that the call continues if the steps above fail.
         result.complete(reply);
         if (isQueued) {
             isQueued = false;

@@ -247,9 +247,9 @@ final class Loop {
 
     /** Returns false to exit. */
     private boolean turn(Inbox own) throws IOException {
-        boolean isWaking = wakeups.flush();
         long now = now();
         retryFailed(now);
+        boolean isWaking = wakeups.flush();
         long next = Math.min(firstTime(timers), firstTime(alarms));
         if (failed != null) {
             next = Math.min(next, retryAt);

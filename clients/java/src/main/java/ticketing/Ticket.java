@@ -22,6 +22,11 @@ public final class Ticket implements AutoCloseable {
     private static final long ADVANCE_TIMEOUT_MS = 60_000;
     private static final long MIN_RENEWAL_TIMEOUT_MS = 200;
 
+    static {
+        // A class whose initialization finds the heap full can never be used, and the signal needs this one.
+        Loss.values();
+    }
+
     /** The thread whose exit ends the ticket, or null. */
     volatile Thread owner;
     private final Session session;

@@ -8,6 +8,7 @@ import java.net.InetAddress;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
@@ -55,7 +56,9 @@ class TimerErrorTest extends Fixture {
         for (String method : List.of("Ticket.tick", "Call.<init>", "Call.sendNext")) {
             failing = "ticketing." + method;
             clock.addAndGet(10_000);
-            errors.acquire();
+            while (!errors.tryAcquire(10, TimeUnit.MILLISECONDS)) {
+                clock.addAndGet(5);
+            }
             failing = "";
             afterPause("renew").grant("7", 30);
             await(() -> ticket.remaining().toMillis() > 25_000);
