@@ -1,4 +1,4 @@
-"""Installs the libraries in clients/ as their READMEs describe, and builds their examples outside the checkout."""
+"""Installs the libraries in clients/ from the checkout, and builds their examples outside it."""
 
 import dataclasses
 import functools

@@ -169,7 +169,7 @@ class Blockers(unittest.TestCase):
     def test_own_lock_is_recognized_even_if_another_holder_is_named(self) -> None:
         net = SharingNetwork()
         hold = net.hold(token=9, auto_renew=False)
-        self.assertIn("this client", str(self.time_out(net, blocked(token=9))))
+        self.assertIn("this same client", str(self.time_out(net, blocked(token=9))))
         self.assertFalse(self.time_out(net, blocked(token=10)).blocker.is_own)
         net.broker.holds.remove(hold)
         hold = net.share(20, 1)
