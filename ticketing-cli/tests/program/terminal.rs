@@ -555,12 +555,17 @@ fn the_terminal_is_restored_after_lease_expiry() {
     session.wait_for("front");
 }
 
+/// Returns what the CLI prints on a terminal with 200 columns.
+fn on_a_wide_terminal(arguments: &str, server: &Server) -> String {
+    let script = format!("stty cols 200; '{}' {arguments}", env!("CARGO_BIN_EXE_ticketing"));
+    Session::script(&script, server).end()
+}
+
 #[test]
 fn locks_list_shows_labels_on_a_terminal() {
     let AdminServer { server, admin, .. } = &AdminServer::start(&[]);
     assert_eq!(Frames::extended(server.addresses[0], "").acquire(&[1; 16], 0, "release 4.2", &["k"]).0, b'A');
-    let command = [env!("CARGO_BIN_EXE_ticketing"), "locks", "list", "--admin", admin];
-    let screen = Session::start(&command, server).end();
+    let screen = on_a_wide_terminal(&format!("locks list --admin {admin}"), server);
     assert!(screen.contains("LABEL") && screen.contains("release 4.2"), "{screen}");
 }
 
@@ -570,8 +575,7 @@ fn checkpoints_list_shows_states_on_a_terminal() {
     let fixture = AdminServer::start(&["--state-dir", &files.text("state")]);
     let export = files.write("export", r#"{"checkpoints":[{"key":"late","number":1,"due":1}]}"#);
     assert!(fixture.run(&["checkpoints", "import", &export]).status.success());
-    let command = [env!("CARGO_BIN_EXE_ticketing"), "checkpoints", "list", "--admin", &fixture.admin];
-    let screen = Session::start(&command, &fixture.server).end();
+    let screen = on_a_wide_terminal(&format!("checkpoints list --admin {}", fixture.admin), &fixture.server);
     assert!(screen.starts_with("STATE") && screen.contains("\noverdue "), "{screen}");
 }
 
