@@ -20,7 +20,7 @@ pub(super) fn history(args: &HistoryArgs) -> Result<(), Failure> {
     events.sort_by(|one, other| start(one).cmp(start(other)));
     let lines = match args.json {
         true => events.iter().map(json).collect::<Result<_, _>>()?,
-        false => narrow::fit(render(&events), narrow_order(HEAD), events.iter().map(cells).map(narrow_order)),
+        false => fit(&events),
     };
     let text: String = lines.into_iter().map(|line| line + "\n").collect();
     unless_closed(try_report(format_args!("{text}")))?;
@@ -108,9 +108,22 @@ fn notes(coverage: &Coverage) -> Vec<String> {
     notes
 }
 
-/// Orders the cells of a row for a narrow terminal.
-fn narrow_order<T>([start, end, duration, event, key, label, token, details]: [T; 8]) -> [T; 8] {
-    [key, label, event, start, duration, details, token, end]
+/// Formats the events. On a narrow terminal, an event's details get an indented line.
+fn fit(events: &[Entry]) -> Vec<String> {
+    let lines = render(events);
+    let Some(columns) = narrow::exceeded_width(&lines) else { return lines };
+    let mut lines = narrow::render(narrow_order(HEAD), events.iter().map(cells).map(narrow_order), columns);
+    for (line, details) in lines[1..].iter_mut().zip(events.iter().map(details)) {
+        if !details.is_empty() {
+            *line += &format!("\n  {details}");
+        }
+    }
+    lines
+}
+
+/// Orders the cells of a row for a narrow terminal, without the details.
+fn narrow_order<T>([start, end, duration, event, key, label, token, _]: [T; 8]) -> [T; 7] {
+    [key, label, event, start, duration, token, end]
 }
 
 fn render(events: &[Entry]) -> Vec<String> {

@@ -5,35 +5,40 @@ use std::io::{self, IsTerminal as _};
 use crate::streams::{columns, width};
 
 /// The number of leading columns that are never left out.
-const REQUIRED: usize = 4;
+const REQUIRED: usize = 3;
 /// One long key or label must not widen every row.
 const MAX_WIDTH: usize = 32;
 const GAP: usize = 2;
 
-/// Returns `lines`, which are a header and its rows, unless they are too wide for the terminal.
-///
-/// It then returns `head` and `rows`, in as many of their columns as fit. A last line names any others.
+/// Returns `lines`, which are a header and its rows, or else renders `head` and `rows` if they would wrap.
 pub(super) fn fit<const N: usize>(
     lines: Vec<String>,
     head: [&str; N],
     rows: impl Iterator<Item = [String; N]>,
 ) -> Vec<String> {
-    match columns() {
-        Some(columns) if io::stdout().is_terminal() && lines.iter().any(|line| width(line) > columns) => {
-            render(head, rows, columns)
-        }
-        _ => lines,
+    match exceeded_width(&lines) {
+        Some(columns) => render(head, rows, columns),
+        None => lines,
     }
 }
 
-fn render<const N: usize>(
+/// Returns the width of the terminal, if stdout is a terminal on which one of `lines` would wrap.
+pub(super) fn exceeded_width(lines: &[String]) -> Option<usize> {
+    columns().filter(|&columns| io::stdout().is_terminal() && lines.iter().any(|line| width(line) > columns))
+}
+
+/// Formats `head` and `rows` in as many of their columns as fit. A last line names any others.
+pub(super) fn render<const N: usize>(
     head: [&str; N],
     rows: impl Iterator<Item = [String; N]>,
     columns: usize,
 ) -> Vec<String> {
     let rows: Vec<[String; N]> = [head.map(str::to_owned)].into_iter().chain(rows).collect();
-    let widest = |column: usize| rows.iter().map(|row| width(&row[column])).max().unwrap_or_default();
-    let mut widths: Vec<usize> = (0..N).map(|column| widest(column).min(MAX_WIDTH)).collect();
+    let widest = |column: usize| {
+        let widths = rows.iter().map(|row| width(&row[column]));
+        widths.filter(|&width| width <= MAX_WIDTH).max().unwrap_or_default()
+    };
+    let mut widths: Vec<usize> = (0..N).map(widest).collect();
     while widths.iter().sum::<usize>() + GAP * (widths.len() - 1) > columns {
         if widths.len() > REQUIRED {
             widths.pop();
@@ -45,7 +50,7 @@ fn render<const N: usize>(
     }
     let mut lines: Vec<String> = rows.iter().map(|row| line(row, &widths, columns)).collect();
     if widths.len() < N {
-        lines.push(format!("(widen the terminal for {})", head[widths.len()..].join(", ")));
+        lines.push(format!("(add `| cat` to see {})", head[widths.len()..].join(", ")));
     }
     lines
 }
@@ -90,8 +95,14 @@ mod tests {
         let expected = "\
 KEY     HOLDER  HELD  WAITING  LEFT
 report  ada     1.0s  0        9.0s
-(widen the terminal for TOKEN)";
+(add `| cat` to see TOKEN)";
         assert_eq!(rendered(&[["report", "ada"]], 40), expected);
+    }
+
+    #[test]
+    fn one_long_key_does_not_take_columns_from_other_rows() {
+        let text = rendered(&[["report", "ada"], [&"k".repeat(50), "ada"]], 60);
+        assert!(text.contains("\nreport  ada     1.0s  0        9.0s  1884837828011768\n"), "{text}");
     }
 
     #[test]

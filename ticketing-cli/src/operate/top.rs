@@ -16,7 +16,7 @@ use crossterm::terminal::{
     disable_raw_mode, enable_raw_mode, size,
 };
 use crossterm::{execute, queue};
-use signal_hook::consts::{SIGHUP, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use ticketing_program::admin::{Labeled, LabeledLocks, Lock, ReservedKey, Totals};
 use ticketing_program::start_thread;
 
@@ -66,7 +66,7 @@ pub(crate) fn top(args: &TopArgs) -> Result<u8, Failure> {
     let mut is_answered = true;
     let mut error = None;
     let received_signal = Arc::new(AtomicUsize::new(0));
-    for signal in [SIGTERM, SIGHUP] {
+    for signal in [SIGINT, SIGTERM, SIGHUP] {
         let number = usize::try_from(signal).expect("signal numbers are positive");
         signal_hook::flag::register_usize(signal, Arc::clone(&received_signal), number).map_err(failed)?;
     }

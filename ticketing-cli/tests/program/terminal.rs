@@ -406,14 +406,17 @@ fn an_interrupt_after_the_commands_end_ends_the_script_too() {
 
 #[test]
 fn top_outlives_its_server_and_leaves_the_terminal_as_it_was() {
-    let AdminServer { server, admin, .. } = AdminServer::start(&[]);
-    let mut session = Session::start(&[env!("CARGO_BIN_EXE_ticketing"), "top", "--admin", &admin], &server);
-    session.wait_for("q quit");
-    drop(server);
-    session.wait_for("OUT OF DATE");
-    send(&session.child, Signal::SIGTERM);
-    let screen = session.end();
-    assert!(screen.contains("\x1b[?1049l"), "{screen:?}");
+    for signal in [Signal::SIGTERM, Signal::SIGINT] {
+        let AdminServer { server, admin, .. } = AdminServer::start(&[]);
+        let mut session =
+            Session::start(&[env!("CARGO_BIN_EXE_ticketing"), "top", "--admin", &admin], &server);
+        session.wait_for("q quit");
+        drop(server);
+        session.wait_for("OUT OF DATE");
+        send(&session.child, signal);
+        let screen = session.end();
+        assert!(screen.contains("\x1b[?1049l"), "{signal}: {screen:?}");
+    }
 }
 
 #[test]
@@ -451,12 +454,13 @@ fn listings_start_with_the_key_and_fit_a_narrow_terminal() {
     for key in ["orders/eu-west/held", "orders/eu-west/broken"] {
         crate::sharing::acquire(server, &["--label", label, key]);
     }
-    assert!(fixture.run(&["locks", "break", "orders/eu-west/broken", "--yes"]).status.success());
+    let broken = fixture.run(&["locks", "break", "orders/eu-west/broken", "--yes", "--reason", "host lost"]);
+    assert!(broken.status.success());
     assert!(server.run_to_end(&["--once", "1", "orders/eu-west/job", "--", "true"]).status.success());
     for (listing, texts) in [
         (["locks", "list"], ["\norders/eu-west/held", label]),
         (["locks", "recent"], ["\norders/eu-west/broken", label]),
-        (["locks", "history"], ["\norders/eu-west/broken", label]),
+        (["locks", "history"], ["\norders/eu-west/broken", "host lost"]),
         (["checkpoints", "list"], ["\norders/eu-west/job", " ok "]),
     ] {
         let program = ["sh", "-c", r#""$@" 2> /dev/null"#, "sh", env!("CARGO_BIN_EXE_ticketing")];
