@@ -50,7 +50,7 @@ pub(super) fn render<const N: usize>(
     }
     let mut lines: Vec<String> = rows.iter().map(|row| line(row, &widths, columns)).collect();
     if widths.len() < N {
-        lines.push(format!("(add `| cat` to see {})", head[widths.len()..].join(", ")));
+        lines.push(format!("(widen the terminal or use --json for {})", head[widths.len()..].join(", ")));
     }
     lines
 }
@@ -95,7 +95,7 @@ mod tests {
         let expected = "\
 KEY     HOLDER  HELD  WAITING  LEFT
 report  ada     1.0s  0        9.0s
-(add `| cat` to see TOKEN)";
+(widen the terminal or use --json for TOKEN)";
         assert_eq!(rendered(&[["report", "ada"]], 40), expected);
     }
 
