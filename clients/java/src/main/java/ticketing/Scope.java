@@ -135,6 +135,13 @@ final class Scope implements AutoCloseable {
         return Thread.interrupted();
     }
 
+    /** Waits for the signal's interruption to be sent. An inner scope's interruption is not the caller's. */
+    private synchronized void awaitSignal(boolean hasInnerScopeInterrupted) {
+        if (hasInnerScopeInterrupted) {
+            wasInterrupted = false;
+        }
+    }
+
     /** Releases the lock, and returns the loss to report or null. */
     private Loss finish(Ticket ticket, Throwable failure) {
         ticket.endWork();
@@ -145,7 +152,10 @@ final class Scope implements AutoCloseable {
         boolean wasThrown = failure instanceof InterruptedException;
         boolean staysInterrupted = wasInterrupted || wasThrown && (isPending || !isSignalled);
         for (Scope scope = outer; scope != null; scope = scope.outer) {
-            staysInterrupted |= scope.isSignalled;
+            if (!scope.mayInterrupt.get()) {
+                scope.awaitSignal(isSignalled && !wasInterrupted);
+                staysInterrupted = true;
+            }
         }
         ticket.endAndNotify();
         Loss loss = ticket.releaseAndGetLoss().orElse(null);

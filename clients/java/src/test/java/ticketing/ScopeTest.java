@@ -3,6 +3,7 @@ package ticketing;
 import static java.time.Duration.ofMillis;
 import static java.time.Duration.ofSeconds;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -15,6 +16,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.locks.LockSupport;
 import org.junit.jupiter.api.Assertions;
 import org.junit.jupiter.api.Test;
@@ -163,5 +165,40 @@ class ScopeTest extends Fixture {
         confirmRelease();
         confirmRelease();
         assertInstanceOf(InterruptedException.class, pending.get().getCause());
+    }
+
+    @Test
+    void innerSignalIsNotMistakenForTheCallersInterruption() throws Exception {
+        var interruptions = new AtomicInteger();
+        Client.Action<Exception> inner = ticket -> {
+            working.complete(ticket);
+            // Blocking would clear the first interruption before the second arrives.
+            while (interruptions.get() < 2) {
+                Thread.yield();
+            }
+        };
+        var staysInterrupted = new FutureTask<>(() -> {
+            assertThrows(TicketingException.Lost.class,
+                    () -> client.runWithLock("k", DEFAULTS.maxHold(ofSeconds(2)),
+                            outer -> client.runWithLock("inner", DEFAULTS.maxHold(ofSeconds(1)), inner)));
+            return Thread.interrupted();
+        });
+        var worker = new Thread(staysInterrupted) {
+            @Override
+            public void interrupt() {
+                super.interrupt();
+                interruptions.incrementAndGet();
+            }
+        };
+        worker.start();
+        server.expect("acquire").grant("7", 30);
+        server.expect("acquire").grant("9", 30);
+        working.get();
+        clock.addAndGet(1000);
+        await(() -> interruptions.get() == 1);
+        clock.addAndGet(1000);
+        confirmRelease();
+        confirmRelease();
+        assertFalse(staysInterrupted.get());
     }
 }
