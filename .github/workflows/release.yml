@@ -15,6 +15,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0
+          persist-credentials: false
       - run: .ci/in-debian .ci/full release
         env:
           DEBFULLNAME: ${{ vars.DEBFULLNAME }}
