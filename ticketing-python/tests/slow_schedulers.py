@@ -194,7 +194,11 @@ class Schedulers(ServerTest):
         calls = self.calls()
         self.assertGreaterEqual(len(calls), PERIODS - 1)
         self.assertLess(max(calls), stopped_at + 1)
-        self.assertEqual({statuses.count("ran") for statuses in calls.values()}, {1})
+        # A slow beat can queue a period after the other beat has queued the next one, which supersedes it.
+        newest = 0
+        for number, statuses in calls.items():
+            self.assertEqual(statuses.count("ran"), 1 if number > newest else 0, self.log.read_text())
+            newest = max(newest, number)
 
     def test_decorated_function_is_a_celery_task_with_a_stored_result(self) -> None:
         program = f"""
