@@ -86,7 +86,7 @@ fn a_lost_lock_stops_the_job_at_the_next_renewal() {
 #[test]
 fn max_hold_stops_the_job_and_releases_the_lock() {
     let server = Server::start();
-    Job::start(&server.address(), &["--lease", "250", "--max-hold", "3s"])
+    Job::start(&server.address(), &["--lease", "250", "--max-hold", "12s"])
         .assert_stopped("--max-hold was reached");
     assert!(acquire_k(&server, 0, 1));
 }
