@@ -56,6 +56,13 @@ enforce_time_limit() {
     return 1
 }
 
+# Prints the names of the first Rust tests that failed in the current step, for logs that keep only the summary.
+failed_tests() {
+    local log=$scratch/$current_step.tests
+    [ -e "$log" ] || return 0
+    sed -n 's/^test \(.*\) \.\.\. FAILED$/\1/p' "$log" | sed -n 1,10p | paste --serial --delimiters ' ' -
+}
+
 # Runs each step in a subshell and records its result. A failed step does not stop later ones.
 run_steps() {
     local current_step start status result reason watchdog enforcer
@@ -82,7 +89,7 @@ run_steps() {
         if ! wait "$enforcer"; then
             result=FAILED reason="exceeded STEP_SECONDS=$STEP_SECONDS"
         elif [ "$status" != 0 ]; then
-            result=FAILED
+            result=FAILED reason=$(failed_tests)
         elif [ -e "$scratch/$current_step.skipped" ]; then
             result=skipped reason=$(<"$scratch/$current_step.skipped")
         fi
