@@ -58,8 +58,10 @@ pub(super) struct Link {
     pub(super) renegotiation: Renegotiation,
     /// Whether this session selected forwarding.
     pub(super) is_forwarded: bool,
-    /// When the current step of the handshake started.
+    /// When the current step of the handshake started, or was last checked for a stall.
     pub(super) step_started_at: Instant,
+    /// When the transport connected.
+    pub(super) connected_at: Instant,
     pub(super) stamp: u32,
     pub(super) role: Role,
     /// When the client decided to replace this session as soon as it is idle.
@@ -149,6 +151,7 @@ impl Link {
             renegotiation: Renegotiation::Never,
             is_forwarded: false,
             step_started_at: now,
+            connected_at: now,
             stamp: 0,
             role: Role::Unknown,
             retired_at: None,
@@ -196,7 +199,7 @@ impl Link {
     pub(super) fn is_newly_connected(&self, now: Instant) -> bool {
         matches!(self.phase, Phase::Greeting { .. })
             && !self.is_forwarded
-            && now < self.step_started_at + STABLE_AFTER
+            && now < self.connected_at + STABLE_AFTER
     }
 
     /// Returns the deadline of the handshake if no node has sent a challenge yet.

@@ -213,6 +213,7 @@ impl Links {
             Channel::client(self.tls.as_ref(), &self.addresses[self.links[link].address])?;
         self.links[link].reader = Some(Box::new(Reader::new(self.wanted_features())));
         self.links[link].step_started_at = now;
+        self.links[link].connected_at = now;
         self.set_phase(link, Phase::Greeting { id, until });
         Ok(())
     }

@@ -493,3 +493,15 @@ fn random_input_never_panics_and_every_acquire_completes() {
         assert_eq!(rig.broker.poll_timeout(), None::<Instant>);
     }
 }
+
+/// A client with the extension checks a silent connection for a stall every 2 s.
+#[test]
+fn a_close_just_after_a_check_for_a_stall_is_not_prompt() {
+    let config = BrokerConfig::new(["a:1"], 7);
+    let mut rig = Rig::around(|now| Broker::with_extension(now, config, [1; 32]).expect("valid"));
+    let connection = rig.peers[0].id;
+    rig.broker.handle_connected(rig.now, connection);
+    rig.pass(millis(2500));
+    rig.eof(connection);
+    assert_eq!(rig.broker.last_failure(), Some(Failure::Lost));
+}
