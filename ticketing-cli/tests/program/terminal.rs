@@ -7,10 +7,11 @@ use std::process::{Child, Command};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
-use nix::pty::{OpenptyResult, Winsize, openpty};
 use nix::sys::signal::Signal;
 use nix::unistd::{Pid, tcgetpgrp};
-use rustix::io::{FdFlags, fcntl_setfd};
+use rustix::fs::{Mode, OFlags, open};
+use rustix::pty::{grantpt, ptsname, unlockpt};
+use rustix::termios::{Winsize, tcsetwinsize};
 
 use crate::frames::Frames;
 use crate::operate::AdminServer;
@@ -26,15 +27,24 @@ struct Session {
     reader: JoinHandle<()>,
 }
 
+/// The two ends of a pseudo-terminal.
+struct Pty {
+    master: OwnedFd,
+    slave: OwnedFd,
+}
+
 /// Opens a pseudo-terminal with 80 columns.
-fn open_terminal() -> OpenptyResult {
+fn open_terminal() -> Pty {
+    // `openpty` cannot set `CLOEXEC`, so the children of concurrent tests could inherit the terminal.
+    let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
+    let master = open("/dev/ptmx", flags, Mode::empty()).expect("a terminal");
+    grantpt(&master).expect("a master");
+    unlockpt(&master).expect("a master");
+    let name = ptsname(&master, Vec::new()).expect("a master");
+    let slave = open(name, flags, Mode::empty()).expect("the other end");
     let size = Winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
-    let pty = openpty(&size, None).expect("a terminal");
-    // Keep the children of concurrent tests from inheriting the terminal.
-    for end in [&pty.master, &pty.slave] {
-        fcntl_setfd(end, FdFlags::CLOEXEC).expect("it is open");
-    }
-    pty
+    tcsetwinsize(&slave, size).expect("a terminal");
+    Pty { master, slave }
 }
 
 /// Starts a command with its standard streams on `terminal`, which this process then closes.
