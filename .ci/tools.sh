@@ -112,12 +112,16 @@ need_cargo_fuzz() {
     use_tool from_crates_io cargo-fuzz@0.13.1
 }
 
+need_go() {
+    use_tool from_conda go-nocgo=1.26.3 golangci-lint=2.12.2
+}
+
 # Provides the toolchains of clients/. Maven runs offline on Debian's artifacts, and npm installs nothing.
 need_client_toolchains() {
     local packages=(default-jdk-headless maven checkstyle junit5 libgoogle-gson-java libsurefire-java
         libmaven-{compiler,install,jar,resources}-plugin-java)
     need_debian "which cc javac mvn openssl && dpkg -s ${packages[*]:2}" gcc libc6-dev openssl "${packages[@]}"
-    use_tool from_conda go-nocgo=1.26.3 golangci-lint=2.12.2
+    need_go
     use_tool from_conda typescript=5.9.3 biome=2.4.10 nodejs=20
     # conda's own `tsc` works only in an activated environment.
     PATH=${PATH%%/bin:*}/lib/node_modules/typescript/bin:$PATH
@@ -173,6 +177,10 @@ need_namespaces() {
     need_debian 'ip -V' iproute2
 }
 
+need_memory_cgroups() {
+    [ -w /sys/fs/cgroup/memory ] || [ -w /sys/fs/cgroup/cgroup.procs ] || missing "root, to create memory cgroups"
+}
+
 need_docker() {
     need_namespaces
     docker info >/dev/null 2>&1 || missing "a running Docker daemon"
@@ -183,15 +191,15 @@ need_history() {
     .ci/commit-of 0.1.0 >/dev/null || missing "the full git history (git fetch --unshallow)"
 }
 
-# use_tool from_release VERSION: builds the `ticketing` and `ticketing-mio` binaries of a release.
+# use_tool from_release VERSION [PROFILE]: builds the `ticketing` and `ticketing-mio` binaries of a release.
 from_release() {
     need_history
     git clone --quiet --no-checkout . "$1/source"
     git -C "$1/source" checkout --quiet "$(.ci/commit-of "$2")"
     local package
     for package in ticketing-cli ticketing-mio; do
-        CARGO_PROFILE_DEV_DEBUG=false cargo install --locked --debug --root "$1" --target-dir "$1/source/target" \
-            --path "$1/source/$package"
+        CARGO_PROFILE_DEV_DEBUG=false cargo install --locked --profile "${3:-dev}" --root "$1" \
+            --target-dir "$1/source/target" --path "$1/source/$package"
     done
     rm -rf "$1/source"
 }

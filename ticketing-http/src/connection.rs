@@ -16,7 +16,7 @@ use ticketing_host::server::memory::Reservation;
 use ticketing_host::server::{RejectedBy, Rejection};
 use ticketing_host::socket::set_fast_keepalive;
 use ticketing_program::admin::Slot;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, Interest, ReadBuf};
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_rustls::TlsAcceptor;
@@ -55,7 +55,7 @@ pub(crate) async fn serve(
     mut stream: TcpStream,
     peer: SocketAddr,
     slot: &Slot,
-    reservation: Reservation,
+    mut reservation: Reservation,
     state: &State,
 ) {
     let deadline = Instant::now() + READ_TIMEOUT;
@@ -86,6 +86,8 @@ pub(crate) async fn serve(
             reject(Rejection::Tls(&io::Error::other("received plaintext HTTP")));
             return transport.write_all(HTTPS_REQUIRED).await;
         }
+        // The handshake allocates the memory for TLS now.
+        reservation = Reservation::new(HTTP_MEMORY);
         // Boxing keeps the TLS state out of every plaintext connection's task.
         let handshake = Box::pin(TlsAcceptor::from(tls).accept(transport));
         let mut transport = Box::new(timeout_at(deadline, handshake).await?.inspect_err(|error| {
@@ -94,6 +96,12 @@ pub(crate) async fn serve(
                 reject(Rejection::Tls(error));
             }
         })?);
+        slot.finish_handshake();
+        // As without TLS, a silent peer gets no buffers for HTTP.
+        tokio::select! {
+            filled = timeout_at(deadline, transport.fill_buf()) => filled??,
+            () = state.stopping() => return transport.shutdown().await,
+        };
         drop(reservation);
         serve_http(&mut transport, peer, slot, state, deadline, &probe).await
     };
@@ -105,6 +113,7 @@ pub(crate) async fn serve(
         },
         () = slot.evicted() => debug!(%peer, "closed an idle HTTP connection to admit another"),
     }
+    slot.set_closing();
     if writer.shutdown().await.is_ok() {
         let mut sink = tokio::io::sink();
         tokio::select! {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ticketing_program::admin::Slot;
 use ticketing_proto::server::Credential;
 use ticketing_proto::time::Instant;
 use tokio::sync::watch;
@@ -26,7 +27,12 @@ pub(crate) struct Call<'a> {
 
 impl Call<'_> {
     /// Returns the result of each operation in a request body, or the problem of the whole request.
-    pub(crate) async fn execute(&mut self, operation: Operation, body: Vec<u8>) -> Result<Results, Problem> {
+    pub(crate) async fn execute(
+        &mut self,
+        slot: &Slot,
+        operation: Operation,
+        body: Vec<u8>,
+    ) -> Result<Results, Problem> {
         let state = self.state;
         let mut batch = Batch::parse(operation, &body, random_bytes)?;
         drop(body);
@@ -35,6 +41,10 @@ impl Call<'_> {
             batch.is_large().then(|| state.capacity.admit_batch(&batch, &client.share)).transpose()?;
         let mut permits = state.capacity.permits();
         batch.admit(|request| permits.admit(request));
+        // The response to a batch does not wait for a lock.
+        if operation != Operation::Batch {
+            batch.admit(|request| admit_wait(request, slot));
+        }
         let mut pending = client.start(batch, self.received, &state.metrics.interrupted);
         loop {
             let may_wait = pending.batch.requests().any(Request::may_wait);
@@ -86,6 +96,13 @@ fn revoked(request: &Request, access: &Access, credential: &Credential) -> Optio
     }
     let checked = access.find(credential.secret()).and_then(|current| authorize(request, current));
     checked.err().map(Problem::indeterminate)
+}
+
+fn admit_wait(request: &Request, slot: &Slot) -> Result<(), Problem> {
+    if request.may_wait() && !slot.try_wait() {
+        return Err(Problem::unavailable("this node has no memory for another waiting request"));
+    }
+    Ok(())
 }
 
 fn authorize(request: &Request, credential: &Credential) -> Result<(), Problem> {

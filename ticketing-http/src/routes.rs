@@ -17,6 +17,7 @@ use tracing::{debug, warn};
 use crate::limits::{BODY_LEN, READ_TIMEOUT};
 use crate::locks::Call;
 use crate::problem::{Code, Overload, Problem, Response, response};
+use crate::reply::Reply;
 use crate::request::Operation;
 use crate::state::State;
 
@@ -81,7 +82,7 @@ pub(crate) async fn respond(
         response.headers_mut().insert(SERVICE, HeaderValue::from_static(description));
     }
     // Only authenticated callers may occupy a connection between requests, and only while no other needs it.
-    if state.connections.is_contended() || !matches!(route, Some(Route::Lock(_))) {
+    if slot.must_yield() || !matches!(route, Some(Route::Lock(_))) {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     response
@@ -184,7 +185,8 @@ async fn execute(
         Problem::new(Code::InvalidBody, format_args!("the body did not arrive within {READ_TIMEOUT:?}"))
     })??;
     slot.set_busy();
-    let results = call.execute(operation, body).await?;
+    let results = call.execute(slot, operation, body).await?;
+    slot.update_holds(|holds| results.each.iter().flatten().fold(holds, holds_after));
     let mut needs_other_node = false;
     for result in results.each.iter().filter(|result| operation == Operation::Batch || result.is_ok()) {
         let problem = result.as_ref().err();
@@ -197,6 +199,16 @@ async fn execute(
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     Ok(response)
+}
+
+/// Estimates the locks that a connection's caller holds after `reply`. A caller may use other connections too.
+fn holds_after(holds: usize, reply: &Reply) -> usize {
+    match reply {
+        Reply::Granted { .. } => holds.saturating_add(1),
+        Reply::Renewed(_) => holds.max(1),
+        Reply::Released { .. } => holds.saturating_sub(1),
+        Reply::Cancelled { .. } | Reply::Other(_) => holds,
+    }
 }
 
 /// Copies the body out of the connection's read buffers, which tiny chunks would otherwise keep alive.

@@ -81,21 +81,30 @@ impl Drop for SocketMemory {
 }
 
 /// Counts memory that a connection has yet to allocate, until it is dropped.
+///
+/// It counts towards the mark for connections, and not towards the lower one for locks. A burst of connections would
+/// otherwise get the locks refused that it came for.
 #[derive(Debug)]
 pub struct Reservation(isize);
 
 impl Reservation {
-    /// Adds `bytes` to the count.
+    /// Reserves `bytes`.
     #[must_use]
     pub fn new(bytes: isize) -> Self {
-        count(bytes);
+        Self::count(bytes);
         Self(bytes)
+    }
+
+    fn count(bytes: isize) {
+        if let Some(gate) = GATE.get() {
+            gate.reserved.fetch_add(bytes, Relaxed);
+        }
     }
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        count(-self.0);
+        Self::count(-self.0);
     }
 }
 
@@ -160,6 +169,8 @@ struct Gate {
     headroom: AtomicIsize,
     /// The sum of [`SocketCost::http_headroom`].
     http_headroom: AtomicIsize,
+    /// The sum of the [`Reservation`]s.
+    reserved: AtomicIsize,
     is_closed: AtomicBool,
     /// When the use was last seen at the upper mark.
     full_at: Mutex<Option<Instant>>,
@@ -180,6 +191,7 @@ impl Gate {
             connections_stop_at: budget.bytes / 20 * 17,
             headroom: AtomicIsize::new(0),
             http_headroom: AtomicIsize::new(0),
+            reserved: AtomicIsize::new(0),
             is_closed: AtomicBool::new(false),
             full_at: Mutex::new(None),
             refused_at: Mutex::new(None),
@@ -240,14 +252,16 @@ impl Gate {
     }
 
     fn refuses(&self, work: Work, used: usize) -> bool {
+        let promised = used + self.reserved.load(Relaxed).cast_unsigned();
         match work {
             _ if self.budget.exempt.contains(&work) => false,
+            _ if promised >= self.connections_stop_at => true,
             Work::Connection | Work::HttpConnection => {
                 let mut headroom = self.headroom.load(Relaxed);
                 if work == Work::HttpConnection {
                     headroom += self.http_headroom.load(Relaxed);
                 }
-                used >= self.connections_stop_at || used + headroom.cast_unsigned() > self.budget.bytes
+                promised + headroom.cast_unsigned() > self.budget.bytes
             }
             _ => self.is_closed.load(Relaxed),
         }
@@ -337,6 +351,16 @@ mod tests {
         }
         assert!(gate.has_room(Work::Lock, 719, Instant::now), "the marks do not count headroom");
         assert!(gate.shortage(601, 0, Instant::now()).unwrap().ends_with("refused: connections"));
+    }
+
+    #[test]
+    fn reservations_count_only_towards_the_mark_for_connections() {
+        let gate = gate(&[]);
+        gate.reserved.store(600, Relaxed);
+        for work in [Work::Lock, Work::Connection, Work::HttpConnection] {
+            let results = [249, 250, 249].map(|used| gate.has_room(work, used, Instant::now));
+            assert_eq!(results, [true, false, true]);
+        }
     }
 
     #[test]

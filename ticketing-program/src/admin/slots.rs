@@ -1,8 +1,13 @@
 //! A connection limit that closes idle connections to make room for new ones.
+//!
+//! This module decides which HTTP connections a server keeps. The memory gate only reports whether one more fits.
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
+use std::future::poll_fn;
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -11,12 +16,27 @@ use ticketing_host::socket::{ACCEPT_PAUSE, configure_accepted};
 use ticketing_proto::lock::{MemoryGate, Work};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
+use tokio::task::coop::has_budget_remaining;
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{debug, warn};
 
-/// What a connection is doing. Evictions take idle connections first, and the oldest first within each kind.
+/// How long after it connected a client may take for its first request, if only memory is short. A client that opens
+/// thousands of connections together needs seconds to use them, and does not expect a new one to be closed.
+///
+/// The time in the accept queue counts, so a silent crowd delays the clients that follow it by this much only once.
+const FIRST_REQUEST_GRACE: Duration = Duration::from_millis(3250);
+/// However short memory is, this many connections are left to requests that do not wait, such as renewals.
+const MIN_SPARE: usize = 32;
+/// The number of waiting requests for each such connection, beyond that minimum.
+const WAITING_PER_SPARE: usize = 24;
+/// Holders keep their connections until they have this many for each other connection that waits for its peer. The
+/// others are the way in for holders that reconnect.
+const HOLDERS_PER_OTHER: usize = 3;
+
+/// What a connection is doing, in the order of eviction. Within each kind, the oldest connection is evicted first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Activity {
+    Closing,
     Idle,
     Receiving,
 }
@@ -26,37 +46,49 @@ impl Activity {
     /// each other before their requests are read.
     const fn grace(self) -> Duration {
         match self {
+            Self::Closing => Duration::ZERO,
             Self::Idle => Duration::from_millis(250),
             Self::Receiving => Duration::from_secs(1),
         }
     }
+}
 
-    /// Returns how much longer a connection is safe before its first request, if only memory is short. A client that
-    /// opens thousands of connections together needs seconds to use them, and does not expect a new one to be closed.
-    const fn extra_grace(self) -> Duration {
-        match self {
-            Self::Idle => Duration::from_secs(3),
-            Self::Receiving => Duration::from_secs(9),
-        }
-    }
+/// What a connection has been used for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Role {
+    /// Its first request has yet to arrive.
+    New,
+    Used,
+    /// A lock was granted or renewed on it, and has not been released on it.
+    Holder,
 }
 
 /// The end of a connection's grace period, and its id.
 type Position = (Instant, u64);
 
-/// The state of a connection that waits for its peer.
 #[derive(Clone, Copy, Debug)]
-struct Entry {
-    activity: Activity,
-    /// Whether its first request has yet to arrive.
-    is_new: bool,
-    grace_ends_at: Instant,
+enum State {
+    /// The connection waits for its peer.
+    Evictable { role: Role, activity: Activity, grace_ends_at: Instant },
+    /// It serves a request that ends soon.
+    Busy,
+    /// It serves a request that may wait.
+    Waiting,
 }
 
-impl Entry {
-    fn begin(activity: Activity, is_new: bool) -> Self {
-        Self { activity, is_new, grace_ends_at: Instant::now() + activity.grace() }
+impl State {
+    fn begin(role: Role, activity: Activity) -> Self {
+        Self::Evictable { role, activity, grace_ends_at: Instant::now() + activity.grace() }
     }
+}
+
+/// What the table needs to evict a connection.
+#[derive(Clone, Debug)]
+struct Handle {
+    id: u64,
+    /// The earliest time at which the client can have connected.
+    connected_at: Instant,
+    is_evicted: watch::Sender<bool>,
 }
 
 /// Limits the connections of a listener. Clones share the limit.
@@ -79,10 +111,13 @@ struct Shared {
 #[derive(Default, Debug)]
 struct Table {
     used: usize,
+    /// The connections whose requests may wait.
+    waiting: usize,
     next_id: u64,
-    /// The eviction signals of the connections that wait for their peers, indexed by [`Activity`] and then by
-    /// whether they are new.
-    evictable: [[BTreeMap<Position, watch::Sender<bool>>; 2]; 2],
+    /// The connections that wait for their peers, indexed by [`Role`] and then by [`Activity`].
+    evictable: [[BTreeMap<Position, Handle>; 3]; 3],
+    /// When the listener's accept queue was last empty.
+    queue_empty_at: Option<Instant>,
     /// The connection that has been told to close.
     evicting: Option<u64>,
     /// Whether a connection is waiting for a slot.
@@ -96,7 +131,7 @@ impl ConnectionSlots {
         Self::with_memory(limit, MemoryGate::OPEN)
     }
 
-    /// Like [`new`](Self::new), and no slot is free while `memory` refuses HTTP connections.
+    /// Like [`new`](Self::new), and only the spare slots are free while `memory` refuses HTTP connections.
     #[doc(hidden)] // Not public API.
     #[must_use]
     pub fn with_memory(limit: usize, memory: MemoryGate) -> Self {
@@ -123,11 +158,12 @@ impl ConnectionSlots {
 
     /// Waits for a slot for a connection that has been accepted. The slot starts [idle](Slot::set_idle).
     pub async fn admit(&self) -> Slot {
+        let connected_at = self.0.table().queue_empty_at.unwrap_or_else(Instant::now);
         let id = loop {
             let changed = self.0.changed.notified();
             let retry_at = {
                 let mut table = self.0.table();
-                let has_memory = self.0.memory.admits(Work::HttpConnection, table.used);
+                let has_memory = table.not_waiting() < table.spare() || self.0.has_memory(&table);
                 let is_at_limit = table.used == self.0.limit;
                 table.is_contended = is_at_limit || !has_memory;
                 if !table.is_contended {
@@ -146,10 +182,14 @@ impl ConnectionSlots {
                 None => changed.await,
             }
         };
-        let shared = Arc::clone(&self.0);
-        let is_evicted = watch::Sender::new(false);
-        let slot = Slot { shared, id, entry: Mutex::new(None), is_evicted, _memory: SocketMemory::http() };
-        slot.set(Some(Entry::begin(Activity::Idle, true)));
+        let slot = Slot {
+            shared: Arc::clone(&self.0),
+            handle: Handle { id, connected_at, is_evicted: watch::Sender::new(false) },
+            state: Mutex::new(State::Busy),
+            holds: AtomicUsize::new(0),
+            _memory: SocketMemory::http(),
+        };
+        slot.set(State::begin(Role::New, Activity::Idle));
         slot
     }
 
@@ -157,7 +197,7 @@ impl ConnectionSlots {
     #[doc(hidden)]
     pub async fn accept(&self, listener: &TcpListener, kind: &str) -> (TcpStream, SocketAddr, Slot) {
         loop {
-            match listener.accept().await {
+            match self.dequeue(listener).await {
                 Ok((stream, peer)) => {
                     // Limit unsent data in the kernel, so that a client that does not read blocks writes and
                     // times out.
@@ -175,6 +215,23 @@ impl ConnectionSlots {
         }
     }
 
+    /// Accepts a connection, and records whether the accept queue was empty before it.
+    async fn dequeue(&self, listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
+        let mut was_empty = false;
+        let accepted = poll_fn(|cx| {
+            // A task that has used up its budget is told to wait although connections are queued.
+            let has_budget = has_budget_remaining();
+            let polled = listener.poll_accept(cx);
+            was_empty |= has_budget && polled.is_pending();
+            polled
+        })
+        .await;
+        if was_empty {
+            self.0.table().queue_empty_at = Some(Instant::now());
+        }
+        accepted
+    }
+
     /// Waits until no slot is in use.
     pub async fn drained(&self) {
         loop {
@@ -188,35 +245,88 @@ impl ConnectionSlots {
 }
 
 impl Shared {
+    fn has_memory(&self, table: &Table) -> bool {
+        self.memory.admits(Work::HttpConnection, table.used)
+    }
+
     fn table(&self) -> MutexGuard<'_, Table> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Table {
+    const fn not_waiting(&self) -> usize {
+        self.used - self.waiting
+    }
+
+    /// Returns the number of connections that waiting requests must leave to others. They are admitted even without
+    /// free memory, which locks can use up after the waiters were admitted.
+    fn spare(&self) -> usize {
+        MIN_SPARE.max(self.waiting / WAITING_PER_SPARE)
+    }
+
+    fn protects_holders(&self) -> bool {
+        let count = |role| self.evictable[role as usize].iter().map(BTreeMap::len).sum::<usize>();
+        count(Role::Holder) < HOLDERS_PER_OTHER * (count(Role::New) + count(Role::Used))
+    }
+
     /// Tells one connection to close, unless one is closing. If all are in their grace periods, returns when the
     /// first of those ends.
     fn evict(&mut self, now: Instant, is_at_limit: bool) -> Option<Instant> {
         if self.evicting.is_some() {
             return None;
         }
-        let oldest = [Activity::Idle, Activity::Receiving].into_iter().filter_map(|activity| {
-            let [used, new] = &self.evictable[activity as usize];
-            let extra = if is_at_limit { Duration::ZERO } else { activity.extra_grace() };
-            let used = used.first_key_value().map(|(&position, signal)| (position, signal));
-            let new = new.first_key_value().map(|(&(at, id), signal)| ((at + extra, id), signal));
-            used.into_iter().chain(new).min_by_key(|&(position, _)| position)
-        });
-        let Some(((_, id), is_evicted)) = oldest.clone().find(|((at, _), _)| *at <= now) else {
-            return oldest.map(|((at, _), _)| at).min();
+        let groups: &[&[Role]] = if self.protects_holders() {
+            &[&[Role::New, Role::Used]]
+        } else {
+            &[&[Role::New, Role::Used], &[Role::Holder]]
         };
-        is_evicted.send_replace(true);
-        self.evicting = Some(id);
-        None
+        let mut retry_at = None;
+        for roles in groups {
+            for activity in [Activity::Closing, Activity::Idle, Activity::Receiving] {
+                let oldest = roles.iter().filter_map(|&role| self.oldest(role, activity, is_at_limit));
+                let Some((at, handle)) = oldest.min_by_key(|&(at, handle)| (at, handle.id)) else { continue };
+                if at <= now {
+                    handle.is_evicted.send_replace(true);
+                    self.evicting = Some(handle.id);
+                    return None;
+                }
+                retry_at = Some(at.min(retry_at.unwrap_or(at)));
+            }
+        }
+        retry_at
     }
 
-    fn evictable(&mut self, entry: Entry) -> &mut BTreeMap<Position, watch::Sender<bool>> {
-        &mut self.evictable[entry.activity as usize][usize::from(entry.is_new)]
+    /// Returns the oldest connection of a kind, and when it may be evicted.
+    fn oldest(&self, role: Role, activity: Activity, is_at_limit: bool) -> Option<(Instant, &Handle)> {
+        let (&(at, _), handle) = self.evictable[role as usize][activity as usize].first_key_value()?;
+        if role == Role::New && !is_at_limit {
+            return Some((at.max(handle.connected_at + FIRST_REQUEST_GRACE), handle));
+        }
+        Some((at, handle))
+    }
+
+    /// Moves a connection from `state` to `next`, which cancels its eviction.
+    fn change(&mut self, handle: &Handle, state: &mut State, next: State) {
+        match std::mem::replace(state, next) {
+            State::Evictable { role, activity, grace_ends_at } => {
+                self.evictable[role as usize][activity as usize].remove(&(grace_ends_at, handle.id));
+            }
+            State::Busy => {}
+            State::Waiting => self.waiting -= 1,
+        }
+        match next {
+            State::Evictable { role, activity, grace_ends_at } => {
+                let position = (grace_ends_at, handle.id);
+                self.evictable[role as usize][activity as usize].insert(position, handle.clone());
+            }
+            State::Busy => {}
+            State::Waiting => self.waiting += 1,
+        }
+        if self.evicting == Some(handle.id) {
+            self.evicting = None;
+            handle.is_evicted.send_replace(false);
+        }
     }
 }
 
@@ -226,188 +336,109 @@ impl Table {
 #[derive(Debug)]
 pub struct Slot {
     shared: Arc<Shared>,
-    id: u64,
-    /// The connection's entry in [`Table::evictable`], or `None` while it serves a request.
-    entry: Mutex<Option<Entry>>,
-    is_evicted: watch::Sender<bool>,
+    handle: Handle,
+    state: Mutex<State>,
+    holds: AtomicUsize,
     _memory: SocketMemory,
 }
 
 impl Slot {
     /// Records that the connection has no request in progress.
     pub fn set_idle(&self) {
-        self.set(Some(Entry::begin(Activity::Idle, false)));
+        self.set(State::begin(self.role(), Activity::Idle));
     }
 
     /// Records that part of a request or handshake has arrived. Does nothing unless the connection is idle, so a
     /// trickle of bytes cannot extend the grace period.
     pub fn set_receiving(&self) {
-        let entry = *self.entry();
-        if let Some(Entry { activity: Activity::Idle, is_new, .. }) = entry {
-            self.set(Some(Entry::begin(Activity::Receiving, is_new)));
+        let state = *self.state();
+        if let State::Evictable { role, activity: Activity::Idle, .. } = state {
+            self.set(State::begin(role, Activity::Receiving));
         }
     }
 
     /// Records that the connection is serving a request, which protects it from eviction.
     pub fn set_busy(&self) {
-        self.set(None);
+        self.set(State::Busy);
+    }
+
+    /// Records that the TLS handshake is complete. A server with little memory has too few slots to wait longer for
+    /// this connection's request than for a plain one.
+    #[doc(hidden)] // Not public API.
+    pub fn finish_handshake(&self) {
+        if self.shared.memory.has_room.is_some() {
+            self.set(State::begin(Role::New, Activity::Idle));
+        }
+    }
+
+    /// Returns whether the request that is being served may wait, and records that it does. It may not if it would
+    /// take a spare connection.
+    #[doc(hidden)] // Not public API.
+    #[must_use]
+    pub fn try_wait(&self) -> bool {
+        let mut state = self.state();
+        let mut table = self.shared.table();
+        let may_wait = table.not_waiting() > table.spare() || self.shared.has_memory(&table);
+        if may_wait {
+            table.change(&self.handle, &mut state, State::Waiting);
+        }
+        may_wait
+    }
+
+    /// Updates the number of locks that are held through this connection.
+    #[doc(hidden)] // Not public API.
+    pub fn update_holds(&self, update: impl FnOnce(usize) -> usize) {
+        // Only the connection's own task uses the number.
+        self.holds.store(update(self.holds.load(Relaxed)), Relaxed);
+    }
+
+    /// Returns whether to close the connection after its response, because another one needs the slot.
+    #[doc(hidden)] // Not public API.
+    #[must_use]
+    pub fn must_yield(&self) -> bool {
+        let table = self.shared.table();
+        table.is_contended && !(self.role() == Role::Holder && table.protects_holders())
+    }
+
+    /// Records that the last response has been sent, so a peer that does not close its side cannot keep the slot.
+    #[doc(hidden)] // Not public API.
+    pub fn set_closing(&self) {
+        self.set(State::begin(Role::Used, Activity::Closing));
     }
 
     /// Completes when the connection must close. Poll the connection first, in case a request has just arrived.
     pub async fn evicted(&self) {
         // This cannot fail, because `self` owns the sender.
-        let _ = self.is_evicted.subscribe().wait_for(|is_evicted| *is_evicted).await;
+        let _ = self.handle.is_evicted.subscribe().wait_for(|is_evicted| *is_evicted).await;
     }
 
-    fn set(&self, next: Option<Entry>) {
-        let mut entry = self.entry();
+    fn role(&self) -> Role {
+        if self.holds.load(Relaxed) > 0 { Role::Holder } else { Role::Used }
+    }
+
+    fn set(&self, next: State) {
+        let mut state = self.state();
         let mut table = self.shared.table();
-        if let Some(old) = std::mem::replace(&mut *entry, next) {
-            table.evictable(old).remove(&(old.grace_ends_at, self.id));
-        }
-        if let Some(next) = next {
-            table.evictable(next).insert((next.grace_ends_at, self.id), self.is_evicted.clone());
-        }
-        if table.evicting == Some(self.id) {
-            table.evicting = None;
-            self.is_evicted.send_replace(false);
-        }
+        table.change(&self.handle, &mut state, next);
         if table.is_contended {
             self.shared.changed.notify_waiters();
         }
     }
 
-    fn entry(&self) -> MutexGuard<'_, Option<Entry>> {
-        self.entry.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        let entry = *self.entry();
+        let mut state = self.state();
         let mut table = self.shared.table();
-        if let Some(entry) = entry {
-            table.evictable(entry).remove(&(entry.grace_ends_at, self.id));
-        }
-        table.evicting.take_if(|id| *id == self.id);
+        table.change(&self.handle, &mut state, State::Busy);
         table.used -= 1;
         self.shared.changed.notify_waiters();
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use std::cell::Cell;
-    use tokio::task::JoinHandle;
-
-    use super::*;
-
-    const LONG: Duration = Duration::from_secs(60);
-
-    fn admit(slots: &ConnectionSlots) -> JoinHandle<Slot> {
-        let slots = slots.clone();
-        tokio::spawn(async move { slots.admit().await })
-    }
-
-    fn is_evicted(slot: &Slot) -> bool {
-        *slot.is_evicted.borrow()
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn idle_connections_are_evicted_oldest_first_then_incomplete_requests_and_never_busy_ones() {
-        let slots = ConnectionSlots::new(4);
-        let mut open = Vec::new();
-        for set in [Slot::set_busy, Slot::set_receiving, Slot::set_idle, Slot::set_idle] {
-            open.push(slots.admit().await);
-            set(open.last().unwrap());
-            sleep(LONG).await;
-        }
-        assert!(!open.iter().any(is_evicted), "no connection needs a slot");
-        for expected in [2, 2, 1] {
-            let admitted = admit(&slots);
-            sleep(LONG).await;
-            let evicted: Vec<_> = (0..4).filter(|&index| is_evicted(&open[index])).collect();
-            assert_eq!(evicted, [expected]);
-            open.remove(expected);
-            open.push(admitted.await.unwrap());
-            open[3].set_busy();
-        }
-        let _waiting = admit(&slots);
-        sleep(LONG).await;
-        assert!(slots.is_contended() && !open.iter().any(is_evicted));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_request_that_arrives_cancels_the_eviction() {
-        let slots = ConnectionSlots::new(2);
-        let (first, second) = (slots.admit().await, slots.admit().await);
-        let admitted = admit(&slots);
-        first.evicted().await;
-        first.set_receiving();
-        second.evicted().await;
-        assert!(!is_evicted(&first));
-        drop(second);
-        drop((admitted.await.unwrap(), first));
-        slots.drained().await;
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_trickle_of_bytes_does_not_extend_the_grace_period() {
-        let slots = ConnectionSlots::new(1);
-        let (slot, start) = (slots.admit().await, Instant::now());
-        let _waiting = admit(&slots);
-        slot.set_receiving();
-        sleep(Activity::Receiving.grace() / 2).await;
-        slot.set_receiving();
-        slot.evicted().await;
-        assert_eq!(start.elapsed(), Activity::Receiving.grace());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn only_a_shortage_of_memory_gives_a_new_connection_longer_for_its_first_request() {
-        let memory = MemoryGate { has_room: Some(|_| false), ..MemoryGate::OPEN };
-        for (limit, silent_ms, receiving_ms) in
-            [(10_000, 3250, 10_000), (MemoryGate::ALWAYS_ADMITTED, 250, 1000)]
-        {
-            let slots = ConnectionSlots::with_memory(limit, memory);
-            let start = Instant::now();
-            let mut open = Vec::new();
-            while open.len() < MemoryGate::ALWAYS_ADMITTED {
-                open.push(slots.admit().await);
-            }
-            open[1..].iter().for_each(Slot::set_receiving);
-            let admitted = admit(&slots);
-            open[0].evicted().await;
-            assert_eq!(start.elapsed().as_millis(), silent_ms);
-
-            open[0].set_busy();
-            open[1].evicted().await;
-            assert_eq!(start.elapsed().as_millis(), receiving_ms);
-
-            open.iter().for_each(Slot::set_busy);
-            open[0].set_idle();
-            let answered_at = Instant::now();
-            open[0].evicted().await;
-            assert_eq!(answered_at.elapsed(), Activity::Idle.grace());
-            admitted.abort();
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_connection_waits_until_there_is_memory() {
-        thread_local!(static HAS_ROOM: Cell<bool> = const { Cell::new(false) });
-        let memory = MemoryGate { has_room: Some(|_| HAS_ROOM.get()), ..MemoryGate::OPEN };
-        let slots = ConnectionSlots::with_memory(10_000, memory);
-        let mut busy = Vec::new();
-        while busy.len() < MemoryGate::ALWAYS_ADMITTED {
-            let slot = slots.admit().await;
-            slot.set_busy();
-            busy.push(slot);
-        }
-        let mut next = Box::pin(slots.admit());
-        let later = || Instant::now() + Duration::from_secs(60);
-        assert!(timeout_at(later(), &mut next).await.is_err());
-        HAS_ROOM.set(true);
-        assert!(timeout_at(later(), &mut next).await.is_ok());
-    }
-}
+mod tests;

@@ -18,7 +18,7 @@ const AMPLE: u64 = 900_000_000;
 const UNTOUCHED_HTTP: i16 = 6144;
 /// That part is resident all the same if the buffers reuse the memory of closed connections. The rest is for a request,
 /// and for the gaps that closed connections leave in the heap.
-const HTTP_HEADROOM: i16 = 12 << 10;
+const HTTP_HEADROOM: i16 = 10 << 10;
 /// The bytes of memory for each finished request id beyond [`MAX_FINISHED`].
 const MEMORY_PER_FINISHED: u64 = 2 << 10;
 /// The bytes of memory for each event of the history.

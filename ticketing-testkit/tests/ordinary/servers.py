@@ -10,6 +10,7 @@ import subprocess
 import threading
 from pathlib import Path
 
+from cgroups import memory_cgroup, within
 from deployment import HOST, ROOT, eventually
 from local_nodes import LocalNodes, freeze
 
@@ -24,27 +25,6 @@ def port(node, service=CLIENT):
 
 def address(node, service=CLIENT):
     return f"{HOST}:{port(node, service)}"
-
-
-@contextlib.contextmanager
-def memory_cgroup(name, mib):
-    _, is_version_1, rest = Path("/proc/self/cgroup").read_text().partition(":memory:/")
-    if is_version_1:
-        group = Path("/sys/fs/cgroup/memory", rest.splitlines()[0], name)
-        limit, swap = "memory.limit_in_bytes", "memory.swappiness"
-    else:
-        # In version 2, a group that has processes cannot limit its children.
-        group = Path("/sys/fs/cgroup", name)
-        limit, swap = "memory.max", "memory.swap.max"
-    group.mkdir()
-    try:
-        assert (group / limit).exists(), f"{group.parent} has no memory controller"
-        (group / limit).write_text(str(mib << 20))
-        if (group / swap).exists():
-            (group / swap).write_text("0")
-        yield group
-    finally:
-        group.rmdir()
 
 
 class Servers(LocalNodes):
@@ -94,7 +74,7 @@ class Servers(LocalNodes):
             memory = []
             if mib:
                 group = self.enter_context(memory_cgroup(f"ticketing-ordinary-{os.getpid()}-{node}", mib))
-                memory = ["sh", "-c", 'echo $$ >"$0" && exec "$@"', group / "cgroup.procs"]
+                memory = within(group)
             self.prefixes[node] = memory + disk
             self.start_node(node)
         self.await_ready()

@@ -9,8 +9,12 @@ use super::support::{Api, ID, Sent};
 const BODY: &str = r#"{"key": "other", "token": 1}"#;
 
 /// Returns a request that keeps its connection open.
+fn post(route: &str, body: &str) -> String {
+    format!("POST /v1/{route} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+}
+
 fn release() -> String {
-    format!("POST /v1/release HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{BODY}", BODY.len())
+    post("release", BODY)
 }
 
 /// Reads one response, and leaves the connection open.
@@ -73,4 +77,14 @@ fn a_burst_beyond_the_limit_loses_no_request() {
     let (_server, api) = Api::start(&["--http-max-connections=4"]);
     let mut burst: Vec<_> = (0..60).map(|_| api.open(&release())).collect();
     burst.iter_mut().for_each(read_response);
+}
+
+#[test]
+fn a_holders_connection_outlives_newer_silent_ones() {
+    let (_server, api) = Api::start(&["--http-max-connections=4"]);
+    let mut holder = api.open(&post("acquire", r#"{"key": "k"}"#));
+    read_response(&mut holder);
+    let _silent: Vec<_> = (0..8).map(|_| api.open("")).collect();
+    api.take("sentinel");
+    assert!(is_open(&holder));
 }

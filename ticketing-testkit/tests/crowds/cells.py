@@ -1,0 +1,77 @@
+"""The cells of the sweep, and what each must serve."""
+
+import itertools
+from typing import NamedTuple
+
+# The memory of each server, in MiB.
+HOSTS = {"mio16": 16, "standalone32": 32, "standalone64": 64, "leader128": 128, "follower128": 128}
+TRANSPORTS = ("tcp", "http", "https")
+CROWDS = ("wait", "try", "idle")
+# The sweep omits the last two, which take locks until the server refuses one: before the crowd, or while it is there.
+FILLS = ("empty", "half", "full", "rising")
+LARGEST = 9000
+
+
+class Cell(NamedTuple):
+    host: str
+    transport: str
+    crowd: str
+    size: int
+    fill: str
+
+    @classmethod
+    def parse(cls, name):
+        host, transport, crowd, size, fill = name.split("-")
+        if host not in HOSTS or transport not in transports(host) or crowd not in CROWDS or fill not in FILLS:
+            raise ValueError(name)
+        return cls(host, transport, crowd, int(size), fill)
+
+    def __str__(self):
+        return "-".join(map(str, self))
+
+    @property
+    def mib(self):
+        return HOSTS[self.host]
+
+    @property
+    def is_cluster(self):
+        return self.host in ("leader128", "follower128")
+
+    @property
+    def is_http(self):
+        return self.transport != "tcp"
+
+    @property
+    def half_fill(self):
+        return self.mib * (600 if self.is_cluster else 2500)
+
+    @property
+    def fits(self):
+        """Whether the whole crowd must be served."""
+        if self.fill != "empty" or self.crowd == "idle":
+            return False
+        if (self.transport, self.crowd) == ("https", "wait"):
+            return self.size <= 12 * self.mib
+        if (self.host, self.transport) == ("standalone64", "http"):
+            return self.size <= 2000
+        return self.size <= sizes(self.host, self.transport)[0]
+
+
+def transports(host):
+    """`ticketing-mio` has no HTTP API, and a follower redirects TCP clients."""
+    return {"mio16": ("tcp",), "follower128": ("http", "https")}.get(host, TRANSPORTS)
+
+
+def sizes(host, transport):
+    smallest = 24 * min(HOSTS[host], 64)
+    if transport == "tcp":
+        smallest = 960 if host == "mio16" else 2 * smallest
+    return [min(LARGEST, smallest * factor) for factor in (1, 2, 4)]
+
+
+def sweep():
+    yield Cell("standalone64", "http", "wait", 2000, "empty")
+    for host in HOSTS:
+        for transport in transports(host):
+            for crowd, size, fill in itertools.product(CROWDS, sizes(host, transport), ("empty", "half")):
+                yield Cell(host, transport, crowd, size, fill)

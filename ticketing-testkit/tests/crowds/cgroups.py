@@ -1,0 +1,1 @@
+../ordinary/cgroups.py

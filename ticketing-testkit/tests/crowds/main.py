@@ -1,0 +1,174 @@
+"""Sends crowds of clients at servers with little memory, while other clients hold locks.
+
+A cell is HOST-TRANSPORT-CROWD-SIZE-FILL, as in standalone32-http-wait-1536-empty. CONTRIBUTING.md has the rules.
+"""
+
+import argparse
+import contextlib
+import fnmatch
+import http.client
+import json
+import os
+import random
+import statistics
+import sys
+import threading
+import time
+import traceback
+from collections import Counter, namedtuple
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from pathlib import Path
+
+from cells import Cell, sweep
+from cgroups import peak_mib
+from holders import HttpHolder, TcpHolder
+from service import CLIENT, HTTP, Service
+
+Run = namedtuple("Run", "faults served outcomes peak")
+KEY = "report"
+SAMPLE = 36
+# The part of a crowd that may go without the response that it is due.
+TOLERANCE = 0.02
+# The least that the tree must serve, as a part of what the baseline serves.
+SHARE_OF_BASELINE = 0.9
+RUNS_FOR_MEDIAN = 5
+
+
+def program(name):
+    return Path(os.environ["CROWDS_PROGRAMS"], name)
+
+
+def most_http_waiters(service, crowd):
+    """Queries the server, because a client in the kernel's accept queue also seems to wait."""
+    most = 0
+    while crowd.poll() is None:
+        with contextlib.suppress(OSError, http.client.HTTPException):
+            most = max(most, service.http_waiters())
+        time.sleep(1)
+    return most
+
+
+def start_holders(service, cell):
+    if not cell.is_http:
+        return [TcpHolder(service, KEY)]
+    return [HttpHolder(service, KEY, keeps_connection=True), HttpHolder(service, "other", keeps_connection=False)]
+
+
+def send_crowd(service, cell, threads):
+    """Returns the number of clients that were served, and what the clients got."""
+    if cell.fill == "full":
+        service.fill_memory(delay=0)
+    filling = threads.submit(service.fill_memory, delay=2) if cell.fill == "rising" else None
+    address = service.address(HTTP if cell.is_http else CLIENT)
+    crowd = service.spawn("crowd", [program("crowd"), address, cell.transport, cell.crowd, str(cell.size), KEY])
+    waiters = most_http_waiters(service, crowd) if cell.is_http and cell.crowd == "wait" else cell.size
+    assert crowd.wait() == 0, "the crowd failed"
+    if filling:
+        filling.result()
+    outcomes = Counter(json.loads((service.dir / "crowd.out").read_text()))
+    served = outcomes["granted"] if cell.crowd == "try" else min(outcomes["pending"], waiters)
+    return served, outcomes
+
+
+def run(cell, subject):
+    with Service(program(subject)) as service, ThreadPoolExecutor() as threads:
+        service.start(cell)
+        holders = start_holders(service, cell)
+        crowd_left = threading.Event()
+        results = [threads.submit(holder.outlast, crowd_left) for holder in holders]
+        try:
+            served, outcomes = send_crowd(service, cell, threads)
+        finally:
+            crowd_left.set()
+        faults = [fault for result in results if (fault := result.result())]
+        if cell.is_http and cell.crowd == "idle" and holders[0].was_disconnected:
+            faults.append("the holder lost its connection to silent ones")
+        if cell.fits and (outcomes["refused"] or served < (1 - TOLERANCE) * cell.size):
+            faults.append("a crowd that fits was not served")
+        if cell.fill in ("empty", "half") and not service.granting_node():
+            faults.append("no lock was granted afterwards")
+        if not service.is_running():
+            faults.append("a server died")
+        return Run(faults, served, outcomes, peak_mib(service.groups[service.target]))
+
+
+def run_tree(cell):
+    result = run(cell, "tree")
+    neglected = cell.size - result.served - result.outcomes["refused"]
+    # The TCP protocol has no reply to a surplus connection (AD-4).
+    if cell.is_http and cell.crowd != "idle" and neglected > TOLERANCE * cell.size:
+        result.faults.append(f"{neglected} clients got no quick refusal")
+    return result
+
+
+def median_served(runs):
+    return statistics.median(result.served for result in runs)
+
+
+def serves_too_few(runs, baseline):
+    """The baseline counts only in the cells that it passes."""
+    passed = [result for result in baseline if not result.faults]
+    return 2 * len(passed) > len(baseline) and median_served(runs) < SHARE_OF_BASELINE * median_served(passed)
+
+
+def measure(cell):
+    """Returns a cell's figures and its faults."""
+    runs = [run_tree(cell)]
+    baseline = []
+    # No release can serve more than the whole crowd.
+    if cell.crowd != "idle" and runs[0].served < SHARE_OF_BASELINE * cell.size:
+        baseline.append(run(cell, "baseline"))
+    # The count depends on the order in which a burst arrives, so one pair of runs does not prove a shortfall.
+    if serves_too_few(runs, baseline):
+        while len(runs) < RUNS_FOR_MEDIAN:
+            runs.append(run_tree(cell))
+            baseline.append(run(cell, "baseline"))
+    faults = [fault for result in runs for fault in result.faults]
+    if serves_too_few(runs, baseline):
+        faults.append("the baseline serves more")
+
+    details = [f"peak {max(result.peak for result in runs):3} MiB"]
+    details += [f"{outcome} {count}" for outcome, count in sorted(runs[0].outcomes.items())]
+    if baseline:
+        details.append(f"served {[result.served for result in runs]}")
+        details.append(f"baseline {['failed' if result.faults else result.served for result in baseline]}")
+    return details, faults
+
+
+def check(cell):
+    """Prints a cell's result, and returns whether it passed."""
+    details = []
+    try:
+        details, faults = measure(cell)
+    except (AssertionError, OSError):
+        faults = [traceback.format_exc()]
+    print(f"{'FAILED' if faults else 'passed'} {cell!s:37} {', '.join(details + faults)}", flush=True)
+    return not faults
+
+
+def matching(pattern):
+    return [cell for cell in sweep() if fnmatch.fnmatch(str(cell), pattern)] or [Cell.parse(pattern)]
+
+
+def main():
+    parser = argparse.ArgumentParser(".ci/crowds", description=__doc__)
+    parser.add_argument(
+        "cells", nargs="*", type=matching, metavar="CELL", help=f"a glob, or a cell of any size (default: {SAMPLE} cells)"
+    )
+    parser.add_argument("--seed", type=int, default=random.getrandbits(32), help="selects the default cells")
+    parser.add_argument("--jobs", type=int, default=2, help="the number of cells that run at a time (default: 2)")
+    options = parser.parse_args()
+    cells = [cell for matches in options.cells for cell in matches]
+    if not cells:
+        print(f"sample: --seed {options.seed}", flush=True)
+        cells = random.Random(options.seed).sample(list(sweep()), SAMPLE)
+    for name in [name for name in os.environ if name.startswith("TICKETING_")]:
+        del os.environ[name]
+    with ProcessPoolExecutor(options.jobs) as processes:
+        passed = sum(processes.map(check, cells))
+    print(f"{passed} passed, {len(cells) - passed} failed")
+    return int(passed < len(cells))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
