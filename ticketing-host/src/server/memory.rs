@@ -82,8 +82,8 @@ impl Drop for SocketMemory {
 
 /// Counts memory that a connection has yet to allocate, until it is dropped.
 ///
-/// It counts towards the mark for connections, and not towards the lower one for locks. A burst of connections would
-/// otherwise get the locks refused that it came for.
+/// It counts only towards the marks for connections, at the higher of which all work is refused. A burst of
+/// connections would otherwise get the locks refused that it came for.
 #[derive(Debug)]
 pub struct Reservation(isize);
 
@@ -165,6 +165,8 @@ struct Gate {
     opens_below: usize,
     /// This is above `closes_at`, so that holders can reconnect while locks fill the memory.
     connections_stop_at: usize,
+    /// This is lower, so that HTTP connections alone never get locks or other connections refused at that mark.
+    http_stops_at: usize,
     /// The sum of [`SocketCost::headroom`] over all connections.
     headroom: AtomicIsize,
     /// The sum of [`SocketCost::http_headroom`].
@@ -189,6 +191,7 @@ impl Gate {
             closes_at: limit / 10 * 9,
             opens_below: limit / 4 * 3,
             connections_stop_at: budget.bytes / 20 * 17,
+            http_stops_at: budget.bytes / 50 * 41,
             headroom: AtomicIsize::new(0),
             http_headroom: AtomicIsize::new(0),
             reserved: AtomicIsize::new(0),
@@ -252,16 +255,15 @@ impl Gate {
     }
 
     fn refuses(&self, work: Work, used: usize) -> bool {
-        let promised = used + self.reserved.load(Relaxed).cast_unsigned();
+        let sum = |counter: &AtomicIsize| counter.load(Relaxed).cast_unsigned();
+        let promised = used + sum(&self.reserved);
         match work {
             _ if self.budget.exempt.contains(&work) => false,
             _ if promised >= self.connections_stop_at => true,
-            Work::Connection | Work::HttpConnection => {
-                let mut headroom = self.headroom.load(Relaxed);
-                if work == Work::HttpConnection {
-                    headroom += self.http_headroom.load(Relaxed);
-                }
-                promised + headroom.cast_unsigned() > self.budget.bytes
+            Work::Connection => promised + sum(&self.headroom) > self.budget.bytes,
+            Work::HttpConnection => {
+                let headroom = sum(&self.headroom) + sum(&self.http_headroom);
+                promised >= self.http_stops_at || promised + headroom > self.budget.bytes
             }
             _ => self.is_closed.load(Relaxed),
         }
@@ -334,9 +336,9 @@ mod tests {
     #[test]
     fn connections_are_refused_last() {
         let gate = gate(&[]);
-        for work in [Work::Connection, Work::HttpConnection] {
+        for (work, mark) in [(Work::Connection, 850), (Work::HttpConnection, 820)] {
             assert_eq!(
-                [849, 850, 849].map(|used| gate.has_room(work, used, Instant::now)),
+                [mark - 1, mark, mark - 1].map(|used| gate.has_room(work, used, Instant::now)),
                 [true, false, true]
             );
         }
@@ -354,11 +356,11 @@ mod tests {
     }
 
     #[test]
-    fn reservations_count_only_towards_the_mark_for_connections() {
+    fn reservations_stop_http_connections_before_they_stop_locks() {
         let gate = gate(&[]);
         gate.reserved.store(600, Relaxed);
-        for work in [Work::Lock, Work::Connection, Work::HttpConnection] {
-            let results = [249, 250, 249].map(|used| gate.has_room(work, used, Instant::now));
+        for (work, mark) in [(Work::HttpConnection, 220), (Work::Lock, 250), (Work::Connection, 250)] {
+            let results = [mark - 1, mark, mark - 1].map(|used| gate.has_room(work, used, Instant::now));
             assert_eq!(results, [true, false, true]);
         }
     }

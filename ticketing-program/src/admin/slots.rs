@@ -29,8 +29,8 @@ const FIRST_REQUEST_GRACE: Duration = Duration::from_millis(3250);
 const MIN_SPARE: usize = 32;
 /// The number of waiting requests for each such connection, beyond that minimum.
 const WAITING_PER_SPARE: usize = 24;
-/// Holders keep their connections until they have this many for each other connection that waits for its peer. The
-/// others are the way in for holders that reconnect.
+/// Holders keep their connections until they have this many for each of the [others](Table::others), which are the
+/// way in for holders that reconnect.
 const HOLDERS_PER_OTHER: usize = 3;
 
 /// What a connection is doing, in the order of eviction. Within each kind, the oldest connection is evicted first.
@@ -71,12 +71,19 @@ enum State {
     /// The connection waits for its peer.
     Evictable { role: Role, activity: Activity, grace_ends_at: Instant },
     /// It serves a request that ends soon.
-    Busy,
+    Busy(Role),
     /// It serves a request that may wait.
     Waiting,
 }
 
 impl State {
+    /// The state before a connection enters the table and after it has left.
+    const UNLISTED: Self = Self::Busy(Role::New);
+
+    const fn is_holder(self) -> bool {
+        matches!(self, Self::Evictable { role: Role::Holder, .. } | Self::Busy(Role::Holder))
+    }
+
     fn begin(role: Role, activity: Activity) -> Self {
         Self::Evictable { role, activity, grace_ends_at: Instant::now() + activity.grace() }
     }
@@ -113,6 +120,8 @@ struct Table {
     used: usize,
     /// The connections whose requests may wait.
     waiting: usize,
+    /// The connections of holders, except those in `waiting`.
+    holders: usize,
     next_id: u64,
     /// The connections that wait for their peers, indexed by [`Role`] and then by [`Activity`].
     evictable: [[BTreeMap<Position, Handle>; 3]; 3],
@@ -163,7 +172,7 @@ impl ConnectionSlots {
             let changed = self.0.changed.notified();
             let retry_at = {
                 let mut table = self.0.table();
-                let has_memory = table.not_waiting() < table.spare() || self.0.has_memory(&table);
+                let has_memory = table.used - table.waiting < table.spare() || self.0.has_memory(&table);
                 let is_at_limit = table.used == self.0.limit;
                 table.is_contended = is_at_limit || !has_memory;
                 if !table.is_contended {
@@ -185,7 +194,7 @@ impl ConnectionSlots {
         let slot = Slot {
             shared: Arc::clone(&self.0),
             handle: Handle { id, connected_at, is_evicted: watch::Sender::new(false) },
-            state: Mutex::new(State::Busy),
+            state: Mutex::new(State::UNLISTED),
             holds: AtomicUsize::new(0),
             _memory: SocketMemory::http(),
         };
@@ -255,8 +264,9 @@ impl Shared {
 }
 
 impl Table {
-    const fn not_waiting(&self) -> usize {
-        self.used - self.waiting
+    /// Returns the number of connections that neither wait for a lock nor belong to a holder.
+    const fn others(&self) -> usize {
+        self.used - self.waiting - self.holders
     }
 
     /// Returns the number of connections that waiting requests must leave to others. They are admitted even without
@@ -265,9 +275,8 @@ impl Table {
         MIN_SPARE.max(self.waiting / WAITING_PER_SPARE)
     }
 
-    fn protects_holders(&self) -> bool {
-        let count = |role| self.evictable[role as usize].iter().map(BTreeMap::len).sum::<usize>();
-        count(Role::Holder) < HOLDERS_PER_OTHER * (count(Role::New) + count(Role::Used))
+    const fn protects_holders(&self) -> bool {
+        self.holders < HOLDERS_PER_OTHER * self.others()
     }
 
     /// Tells one connection to close, unless one is closing. If all are in their grace periods, returns when the
@@ -308,11 +317,13 @@ impl Table {
 
     /// Moves a connection from `state` to `next`, which cancels its eviction.
     fn change(&mut self, handle: &Handle, state: &mut State, next: State) {
+        self.holders -= usize::from(state.is_holder());
+        self.holders += usize::from(next.is_holder());
         match std::mem::replace(state, next) {
             State::Evictable { role, activity, grace_ends_at } => {
                 self.evictable[role as usize][activity as usize].remove(&(grace_ends_at, handle.id));
             }
-            State::Busy => {}
+            State::Busy(_) => {}
             State::Waiting => self.waiting -= 1,
         }
         match next {
@@ -320,7 +331,7 @@ impl Table {
                 let position = (grace_ends_at, handle.id);
                 self.evictable[role as usize][activity as usize].insert(position, handle.clone());
             }
-            State::Busy => {}
+            State::Busy(_) => {}
             State::Waiting => self.waiting += 1,
         }
         if self.evicting == Some(handle.id) {
@@ -359,7 +370,7 @@ impl Slot {
 
     /// Records that the connection is serving a request, which protects it from eviction.
     pub fn set_busy(&self) {
-        self.set(State::Busy);
+        self.set(State::Busy(self.role()));
     }
 
     /// Records that the TLS handshake is complete. A server with little memory has too few slots to wait longer for
@@ -378,14 +389,14 @@ impl Slot {
     pub fn try_wait(&self) -> bool {
         let mut state = self.state();
         let mut table = self.shared.table();
-        let may_wait = table.not_waiting() > table.spare() || self.shared.has_memory(&table);
+        let may_wait = table.others() > table.spare() || self.shared.has_memory(&table);
         if may_wait {
             table.change(&self.handle, &mut state, State::Waiting);
         }
         may_wait
     }
 
-    /// Updates the number of locks that are held through this connection.
+    /// Updates the number of locks that are held through this connection, while it serves a request.
     #[doc(hidden)] // Not public API.
     pub fn update_holds(&self, update: impl FnOnce(usize) -> usize) {
         // Only the connection's own task uses the number.
@@ -434,7 +445,7 @@ impl Drop for Slot {
     fn drop(&mut self) {
         let mut state = self.state();
         let mut table = self.shared.table();
-        table.change(&self.handle, &mut state, State::Busy);
+        table.change(&self.handle, &mut state, State::UNLISTED);
         table.used -= 1;
         self.shared.changed.notify_waiters();
     }

@@ -7,7 +7,7 @@ from typing import NamedTuple
 HOSTS = {"mio16": 16, "standalone32": 32, "standalone64": 64, "leader128": 128, "follower128": 128}
 TRANSPORTS = ("tcp", "http", "https")
 CROWDS = ("wait", "try", "idle")
-# The sweep omits the last two, which take locks until the server refuses one: before the crowd, or while it is there.
+# The last two take locks until the server refuses one: before the crowd, or while it is there.
 FILLS = ("empty", "half", "full", "rising")
 LARGEST = 9000
 
@@ -71,6 +71,8 @@ def sizes(host, transport):
 
 def sweep():
     yield Cell("standalone64", "http", "wait", 2000, "empty")
+    for transport, crowd, fill in itertools.product(("http", "https"), CROWDS, ("full", "rising")):
+        yield Cell("standalone32", transport, crowd, 3072, fill)
     for host in HOSTS:
         for transport in transports(host):
             for crowd, size, fill in itertools.product(CROWDS, sizes(host, transport), ("empty", "half")):

@@ -129,14 +129,15 @@ async fn a_connection_waits_until_there_is_memory() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_burst_of_waiters_leaves_the_spare_connections() {
+async fn a_burst_of_waiters_leaves_the_spare_connections_and_those_of_holders() {
     let slots = ConnectionSlots::with_memory(10_000, NO_MEMORY);
     let open = fill(&slots, Slot::set_busy).await;
-    let refused = open.iter().filter(|slot| !slot.try_wait()).count();
+    open[..50].iter().for_each(set_holding);
+    let refused = open[50..].iter().filter(|slot| !slot.try_wait()).count();
     assert_eq!(refused, MIN_SPARE);
     let last = open.last().unwrap();
     assert!(!last.try_wait());
-    open[0].set_idle();
+    open[50].set_idle();
     assert!(last.try_wait());
 }
 
@@ -181,7 +182,7 @@ async fn a_holders_connection_outlives_those_that_never_sent_a_request() {
 async fn holders_leave_a_quarter_of_the_connections_to_new_ones() {
     for (holders, must_yield) in [(74, false), (75, true), (100, true)] {
         let slots = ConnectionSlots::new(100);
-        let open = fill(&slots, Slot::set_receiving).await;
+        let open = fill(&slots, Slot::set_busy).await;
         open[..holders].iter().for_each(set_holding);
         let _waiting = admit(&slots);
         sleep(LONG).await;
