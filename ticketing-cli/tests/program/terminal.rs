@@ -433,10 +433,11 @@ fn top_outlives_its_server_and_leaves_the_terminal_as_it_was() {
 fn commands_that_watch_or_prompt_exit_when_their_terminal_closes_without_a_signal() {
     let AdminServer { server, admin, .. } = AdminServer::start(&[]);
     crate::sharing::acquire(&server, &["k"]);
-    for (arguments, shown) in [
-        (&["top", "--admin", &admin][..], "q quit"),
-        (&["locks", "break", "k", "--admin", &admin], "[y/N]"),
-        (&["who", "--watch", "k", "--server", &server.address()], "1 holder"),
+    // A command exits 71 if the terminal closes during a read or write, which then fails.
+    for (arguments, shown, code) in [
+        (&["top", "--admin", &admin][..], "q quit", 129),
+        (&["locks", "break", "k", "--admin", &admin], "[y/N]", 75),
+        (&["who", "--watch", "k", "--server", &server.address()], "1 holder", 0),
     ] {
         let pty = open_terminal();
         // It is not the controlling terminal, so closing it sends no SIGHUP.
@@ -452,6 +453,8 @@ fn commands_that_watch_or_prompt_exit_when_their_terminal_closes_without_a_signa
         }
         drop(master);
         eventually(arguments[0], || running.has_ended());
+        let status = running.wait();
+        assert!([Some(code), Some(71)].contains(&status.code()), "{arguments:?}: {status}");
     }
 }
 
