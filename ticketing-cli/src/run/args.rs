@@ -33,6 +33,12 @@ use crate::options::value_parsers::seconds;
 /// With --schedule, --once or --once-per, the command is a job, which runs one time across all hosts: it is
 /// skipped if the server has recorded that it already succeeded. A job implies --renew, and does not wait
 /// unless --wait is given. `ticketing checkpoints list` shows the jobs that have failed or are overdue.
+/// A job that fails quickly runs again on the next host, unless it has --at-most-once.
+///
+/// PUT PIPES, REDIRECTIONS AND && INSIDE THE COMMAND. Otherwise the calling shell runs the rest of the line on
+/// every host, outside the lock, and a skipped job can overwrite a backup with an empty one. For example:
+///
+/// ticketing run … -- bash -o pipefail -c 'dump | gzip > f && upload'
 ///
 /// The command runs without a shell, in its own process group. Signals are forwarded to that group, except
 /// KILL, STOP, CHLD, PIPE and faults such as SEGV. On a terminal, the command runs in the foreground. If
