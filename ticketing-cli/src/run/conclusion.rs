@@ -72,20 +72,21 @@ impl Run<'_> {
             ));
         }
         stop_message.inspect(|message| self.warn(message));
-        if end.lease_over {
-            End::Code(exit::LEASE_OVER)
+        let exit_code = if end.lease_over {
+            exit::LEASE_OVER
         } else if let Some(interrupt) = end.interrupted {
-            End::Interrupted(interrupt)
+            return End::Interrupted(interrupt);
         } else if fields.result == Some(JobResult::Unrecorded) {
-            End::Code(exit::UNRECORDED)
+            exit::UNRECORDED
         } else if (has_failed_hold || fields.lost == Some(true)) && end.status.success() {
-            End::Code(exit::LOST)
+            exit::LOST
         } else if fields.result == Some(JobResult::Failed) && end.status.success() {
             // An at-most-once command was asked to stop, so its work may be incomplete.
-            End::Code(exit::UNRECORDED)
+            exit::UNRECORDED
         } else {
-            End::Code(code(end.status))
-        }
+            code(end.status)
+        };
+        if end.failed_after_ctrl_c { End::CodeAfterCtrlC(exit_code) } else { End::Code(exit_code) }
     }
 
     /// Returns whether the lock was lost, or expired, while it was kept for `--hold-at-least`.

@@ -21,6 +21,8 @@ use crate::lock::signals;
 /// The way in which `run` exits.
 pub(super) enum End {
     Code(u8),
+    /// Pass on the Ctrl-C that only the command received, and then exit normally.
+    CodeAfterCtrlC(u8),
     /// Die by SIGINT after Ctrl-C, so that the calling shell aborts its script.
     Interrupted(Interrupt),
 }

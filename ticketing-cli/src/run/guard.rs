@@ -90,7 +90,7 @@ fn guard(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
         unsent: VecDeque::new(),
         signals,
         status: None,
-        // Failing to start the witness is not fatal. It only decides the fate of descendants.
+        // Failing to start the witness is not fatal. Only the signals that the command handles then go unnoticed.
         witness: Terminal::open()
             .filter(|_| system::TRACKS_DESCENDANTS)
             .and_then(|_| Witness::start(getpid()).ok()),

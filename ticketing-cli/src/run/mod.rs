@@ -42,7 +42,8 @@
 //! The command gets the terminal immediately if `run` is in the foreground and not in a pipeline. Otherwise
 //! it gets the terminal on first access, because a pager may need it. When Ctrl-Z stops the command, `run`
 //! stops its own job so that the shell notices. When Ctrl-C kills the command, `run` also dies by SIGINT,
-//! because a shell aborts its script only in that case.
+//! because bash aborts its script only in that case. When the command handles Ctrl-C and fails, `run` sends
+//! SIGINT to its own job and exits normally, so the caller sees what it would see without `run`.
 
 pub(crate) mod args;
 mod conclusion;
@@ -87,7 +88,7 @@ use self::reaper::Reaper;
 use self::release::ReleaseRequest;
 use self::start::LockInfo;
 use self::terminal::Terminal;
-use self::work::{Interrupt, Work};
+use self::work::{Interrupt, Work, interrupt_own_job};
 use crate::clock::wall_clock;
 use crate::destination::Destination;
 use crate::exit::{self, Failure};
@@ -134,7 +135,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<u8, Failure> {
         }
     })?;
     let mut code = match end {
-        End::Code(code) => code,
+        End::Code(code) | End::CodeAfterCtrlC(code) => code,
         End::Interrupted(_) => exit::by_signal(Signal::SIGINT as i32),
     };
     if let Some(report) = report
@@ -145,6 +146,10 @@ pub(crate) fn run(args: &RunArgs) -> Result<u8, Failure> {
     }
     Ok(match end {
         End::Code(_) => code,
+        End::CodeAfterCtrlC(_) => {
+            interrupt_own_job();
+            code
+        }
         End::Interrupted(interrupt) => end_as_interrupted(interrupt),
     })
 }
@@ -292,9 +297,7 @@ impl Run<'_> {
 /// Ctrl-C, also signals the rest of `run`'s job.
 fn end_as_interrupted(interrupt: Interrupt) -> u8 {
     if interrupt == Interrupt::OfCommand {
-        match nix::sys::signal::kill(Pid::from_raw(0), Signal::SIGINT) {
-            Ok(()) | Err(_) => {}
-        }
+        interrupt_own_job();
     }
     // The kernel does not apply default signal actions to PID 1 of a container.
     if getpid() != Pid::from_raw(1) {

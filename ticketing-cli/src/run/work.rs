@@ -45,6 +45,8 @@ pub(crate) struct End {
     pub(crate) lease_over: bool,
     /// The command was killed by Ctrl-C.
     pub(crate) interrupted: Option<Interrupt>,
+    /// The command failed after a Ctrl-C that only its own process group received.
+    pub(crate) failed_after_ctrl_c: bool,
     /// The command was asked to exit, so even its success does not show that its work is complete.
     pub(crate) was_interrupted: bool,
     /// The time at which `run` noticed the exit.
@@ -183,6 +185,7 @@ impl<'a> Work<'a> {
         // Any earlier SIGINT was meant for the command.
         signals.has_interrupt = false;
         let interrupted = self.interrupt(status);
+        let failed_after_ctrl_c = !status.success() && self.has_caller_missed_ctrl_c();
         for &request in &self.guard.observed.requests {
             self.target.requests.record(request);
         }
@@ -213,7 +216,17 @@ impl<'a> Work<'a> {
         self.finished = true;
         let Self { was_interrupted, out_of_reach, .. } = self;
         let stopped = self.stopped.take();
-        Ok(End { status, lease_over, interrupted, was_interrupted, seen_at, others, stopped, out_of_reach })
+        Ok(End {
+            status,
+            lease_over,
+            interrupted,
+            failed_after_ctrl_c,
+            was_interrupted,
+            seen_at,
+            others,
+            stopped,
+            out_of_reach,
+        })
     }
 
     /// Waits for the command. Returns its status, and whether it was signalled because of the lease.
@@ -491,10 +504,19 @@ impl<'a> Work<'a> {
         match self.int {
             Some(Origin::Keyboard) => Some(Interrupt::OfJob),
             Some(Origin::Elsewhere) => None,
-            None => {
-                self.terminal.as_ref()?.is_foreground(self.target.group()).then_some(Interrupt::OfCommand)
-            }
+            None => self.is_command_in_foreground().then_some(Interrupt::OfCommand),
         }
+    }
+
+    /// Returns whether the command's group has the terminal, and received a SIGINT that `run` did not forward.
+    fn has_caller_missed_ctrl_c(&self) -> bool {
+        let was_witnessed =
+            self.guard.observed.requests.iter().any(|request| request.signal == Signal::SIGINT);
+        was_witnessed && self.int.is_none() && self.is_command_in_foreground()
+    }
+
+    fn is_command_in_foreground(&self) -> bool {
+        self.terminal.as_ref().is_some_and(|terminal| terminal.is_foreground(self.target.group()))
     }
 
     /// Takes the terminal back if `foreground` still has it and is the command's group, or one that is gone.
@@ -564,4 +586,10 @@ impl<'a> Work<'a> {
 /// Resumes the processes in `run`'s job that were stopped for accessing the terminal.
 fn resume_own_job() {
     _ = kill(OWN_JOB, Signal::SIGCONT);
+}
+
+/// Passes on a Ctrl-C to `run`'s job, which includes a calling script. `run` survives, because tokio never removes a
+/// signal handler.
+pub(super) fn interrupt_own_job() {
+    _ = kill(OWN_JOB, Signal::SIGINT);
 }

@@ -161,14 +161,111 @@ fn an_interrupt_from_the_keyboard_ends_command_and_script() {
     assert_eq!(server.run_to_end(&["-n", "k", "--", "true"]).status.code(), Some(0));
 }
 
+/// A command that catches SIGINT and fails.
+const FAILS_AT_SIGINT: &str = r#"sh -c 'trap "exit 3" INT; echo up; while :; do sleep 0.02; done'"#;
+
+/// Starts a script that prints `SIGINT` if it receives that signal during `step`, and then the step's exit code.
+fn observe_caller(step: &str, server: &Server) -> Session {
+    Session::script(&format!("trap 'echo SIGINT' INT; {step}; echo rc=$?"), server)
+}
+
 #[test]
-fn an_interrupt_that_the_command_handles_does_not_abort_the_script() {
+#[cfg(not(portable))]
+fn a_handled_interrupt_reaches_the_caller_after_the_release_and_the_report() {
     let server = Server::start();
-    let script = "run k -- sh -c 'trap \"exit 3\" INT; echo up; while :; do sleep 0.02; done'; echo rc=$?";
-    let mut session = Session::script(script, &server);
+    let files = Evidence::new();
+    let report = files.text("report");
+    // Unlike a shell that waits for `run`, the other side of a pipeline acts on the signal immediately.
+    let sibling = format!(
+        "trap 'cat {report}; run -n k -- echo free; exit' INT; echo ready; while :; do sleep 0.02; done"
+    );
+    let step = format!("run --report {report} k -- {FAILS_AT_SIGINT} > /dev/tty | ({sibling})");
+    let mut session = observe_caller(&step, &server);
+    session.wait_for("ready");
     session.wait_for("up");
     session.type_in("\x03");
-    session.wait_for("rc=3");
+    let screen = session.end();
+    assert!(screen.contains(r#""code":3"#) && screen.contains("free"), "{screen:?}");
+}
+
+#[test]
+#[cfg(not(portable))]
+fn a_command_that_fails_after_ctrl_c_interrupts_the_caller_and_keeps_its_exit_code() {
+    let server = Server::start();
+    let program = env!("CARGO_BIN_EXE_ticketing");
+    for (command, code) in [
+        (FAILS_AT_SIGINT.to_owned(), 3),
+        (format!("'{program}' run inner -- {FAILS_AT_SIGINT}"), 3),
+        (FAILS_AT_SIGINT.replace("exit 3", "kill $$"), 143),
+    ] {
+        let mut session = observe_caller(&format!("run k -- {command}"), &server);
+        session.wait_for("up");
+        session.type_in("\x03");
+        let screen = session.end();
+        assert!(screen.ends_with(&format!("SIGINT\r\nrc={code}\r\n")), "{command}: {screen:?}");
+    }
+}
+
+#[test]
+#[cfg(not(portable))]
+fn a_handled_interrupt_reaches_the_caller_of_a_pipeline_whichever_group_has_the_terminal() {
+    let server = Server::start();
+    // `stty` moves the command to the foreground.
+    for command in [FAILS_AT_SIGINT, &FAILS_AT_SIGINT.replace("echo up", "stty sane; echo up")] {
+        let mut session = observe_caller(&format!("run k -- {command} | tee /dev/null"), &server);
+        session.wait_for("up");
+        session.type_in("\x03");
+        let screen = session.end();
+        assert!(screen.contains("SIGINT"), "{command}: {screen:?}");
+    }
+}
+
+#[test]
+#[cfg(not(portable))]
+#[ignore = "needs bash and dash"]
+fn a_handled_interrupt_aborts_dash_but_not_bash_as_with_the_bare_command() {
+    let server = Server::start();
+    for (shell, continues) in [("dash", false), ("bash", true)] {
+        for wrapper in ["", "run k --"] {
+            let script = with_program(&format!("{wrapper} {FAILS_AT_SIGINT}; echo rc=$?"));
+            let mut session = Session::start(&[shell, "-c", &script], &server);
+            session.wait_for("up");
+            session.type_in("\x03");
+            let screen = session.end();
+            assert_eq!(screen.contains("rc=3"), continues, "{shell} {wrapper}: {screen:?}");
+        }
+    }
+}
+
+#[test]
+fn a_repl_that_survives_ctrl_c_and_succeeds_does_not_interrupt_the_caller() {
+    let server = Server::start();
+    let repl =
+        r#"trap "seen=1" INT; echo up; until [ "$seen" ]; do sleep 0.02; done; echo prompt; read line"#;
+    let mut session = observe_caller(&format!("run k -- sh -c '{repl}'"), &server);
+    session.wait_for("up");
+    session.type_in("\x03");
+    session.wait_for("prompt");
+    session.type_in("quit\n");
+    let screen = session.end();
+    assert!(screen.contains("rc=0") && !screen.contains("SIGINT"), "{screen:?}");
+}
+
+#[test]
+fn a_failure_without_ctrl_c_does_not_interrupt_the_caller() {
+    let server = Server::start();
+    for (cause, redirection) in [
+        ("exit 3", ""),
+        // The command's parent is the guard, whose parent is `run`.
+        ("set -- $(cat /proc/$PPID/stat); kill -INT $4", ""),
+        ("kill -INT $PPID", ""),
+        // This command does not have the terminal.
+        ("kill -INT 0", "< /dev/null"),
+    ] {
+        let command = FAILS_AT_SIGINT.replace("echo up", cause);
+        let screen = observe_caller(&format!("run k -- {command} {redirection}"), &server).end();
+        assert!(screen.contains("rc=3") && !screen.contains("SIGINT"), "{cause}: {screen:?}");
+    }
 }
 
 /// Lets `end` end a command that always exits 0, and returns whether its daemon outlives the lock.
