@@ -1,6 +1,7 @@
 package ticketing
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
@@ -13,6 +14,8 @@ import (
 	"strings"
 	"time"
 )
+
+const byteOrderMark = "\ufeff"
 
 // Config configures a [Client].
 type Config struct {
@@ -80,6 +83,8 @@ func (c Config) tlsConfig() (*tls.Config, string, error) {
 	if err != nil {
 		return nil, "", invalid("cannot read the CA file: %v", err)
 	}
+	// Concatenated files also have marks in the middle.
+	bundle = bytes.ReplaceAll(bundle, []byte(byteOrderMark), nil)
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(bundle) {
 		return nil, "", invalid("%s contains no PEM certificate", c.CAFile)
@@ -124,6 +129,12 @@ func (c Config) readSecret() (string, error) {
 		if secret == "" {
 			return "", invalid("the secret file %s is empty", c.SecretFile)
 		}
+	}
+	if strings.HasPrefix(secret, byteOrderMark) {
+		return "", invalid("the secret starts with a byte order mark (BOM); remove it")
+	}
+	if strings.HasSuffix(secret, "\n") || strings.HasSuffix(secret, "\r") {
+		return "", invalid("the secret ends with a line break; remove it")
 	}
 	isUnprintable := func(r rune) bool { return r < ' ' || r > '~' }
 	if len(secret) > maxLength || strings.ContainsFunc(secret, isUnprintable) {

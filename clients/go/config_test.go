@@ -2,6 +2,7 @@ package ticketing
 
 import (
 	"context"
+	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"io"
@@ -87,5 +88,48 @@ func TestDamagedCertificateInACAFileCausesOneWarning(t *testing.T) {
 		}
 		config := Config{URLs: []string{"https://locks.example"}, CAFile: path}
 		expectWarning(t, logOf(t, config, func(*Client) {}), want)
+	}
+}
+
+func TestByteOrderMarksInACAFileAreIgnored(t *testing.T) {
+	want := x509.NewCertPool()
+	bundle := ""
+	for _, name := range []string{"a.example", "b.example"} {
+		_, path := certify(t, name)
+		content, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		want.AppendCertsFromPEM(content)
+		bundle += "\ufeff" + string(content)
+	}
+	path := filepath.Join(t.TempDir(), "ca.pem")
+	if err := os.WriteFile(path, []byte(bundle), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	config, warning, err := Config{CAFile: path}.tlsConfig()
+	if err != nil || warning != "" {
+		t.Fatalf("got %q, %v", warning, err)
+	}
+	if !config.RootCAs.Equal(want) {
+		t.Error("a certificate is missing")
+	}
+}
+
+func TestInvisibleCharactersAroundASecretAreNamed(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "secret")
+	for secret, want := range map[string]string{
+		"hunter2\n":     "ends with a line break",
+		"hunter2\r":     "ends with a line break",
+		"\ufeffhunter2": "starts with a byte order mark",
+	} {
+		if err := os.WriteFile(path, []byte(secret+"\r\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		for _, config := range []Config{{Secret: secret}, {SecretFile: path}} {
+			if _, err := New(config); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), want) {
+				t.Errorf("%q: got %v", secret, err)
+			}
+		}
 	}
 }

@@ -96,7 +96,8 @@ function load(description: string, read: () => string): string {
 export function readCa({ caFile }: Config, warn: (message: string) => void): string | undefined {
   if (!caFile) return undefined;
   return load("CA file", () => {
-    const pem = readFileSync(caFile, "utf8");
+    // Concatenated files also have byte order marks in the middle.
+    const pem = readFileSync(caFile, "utf8").replaceAll("\ufeff", "");
     // Node would silently ignore a file without certificates.
     new X509Certificate(pem);
     // It also ignores a damaged certificate after the first.
@@ -133,6 +134,8 @@ export function parseSecretFile(file: string, text: string): string {
 }
 
 function checkSecret(secret: string): string {
+  check(!/^\ufeff/.test(secret), "the secret starts with a byte order mark (BOM); remove it");
+  check(!/[\r\n]$/.test(secret), "the secret ends with a line break; remove it");
   check(/^[ -~]{0,4096}$/.test(secret), "the secret must be at most 4096 printable ASCII characters");
   return secret;
 }

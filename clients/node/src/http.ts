@@ -46,9 +46,11 @@ export class Agents {
     // Bun silently resends a request whose reused connection fails, and cannot close idle connections.
     const options = { keepAlive: !IS_BUN, noDelay: true, timeout: IDLE_TIMEOUT_MS };
     this.#http = new http.Agent(options);
+    // The file may hold an intermediate CA without its root. Node ignores the option before 20.18 and 22.9.
+    const anchors = { ca, allowPartialTrustChain: true };
     // Given `ca`, Node blocks the event loop to parse it for each connection. Given a `secureContext`, Bun skips
     // the check of the host name.
-    const trust = ca && IS_NODE ? { secureContext: tls.createSecureContext({ ca }) } : { ca };
+    const trust = ca && IS_NODE ? { secureContext: tls.createSecureContext(anchors) } : { ca };
     this.#https = new https.Agent({ ...options, ...trust, rejectUnauthorized: true });
   }
 

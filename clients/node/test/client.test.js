@@ -27,6 +27,21 @@ test("invalid settings are refused without showing secrets", () => {
   }
 });
 
+test("invisible characters around a secret are named", (t) => {
+  const directory = mkdtempSync(join(os.tmpdir(), "ticketing-"));
+  t.after(() => rmSync(directory, { recursive: true }));
+  const secretFile = join(directory, "secret");
+  for (const [secret, message] of [
+    ["hunter2\n", /ends with a line break/],
+    ["hunter2\r", /ends with a line break/],
+    ["\ufeffhunter2", /starts with a byte order mark/],
+  ]) {
+    writeFileSync(secretFile, `${secret}\r\n`);
+    assert.throws(() => new Client({ secret }), { code: "invalid", message });
+    assert.throws(() => new Client({ secretFile }), { code: "invalid", message });
+  }
+});
+
 test("the environment lists URLs, and an empty variable is unset", () => {
   const config = configFromEnv({ TICKETING_URL: "http://a, http://b", TICKETING_SECRET: "" });
   assert.deepEqual([config.urls, config.secret], [["http://a", "http://b"], undefined]);

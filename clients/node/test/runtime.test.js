@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { execFile, execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import net from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -69,7 +69,45 @@ const TRUST = [
   ["the runtime's CAs", {}, { NODE_EXTRA_CA_CERTS: caFile }],
 ];
 
+/** Creates an intermediate CA in NAME.pem. Returns a server's key and chain from that CA. */
+function issueThrough(name) {
+  const issuer = issue(name, "-CA ca.pem -CAkey ca.key -addext keyUsage=keyCertSign");
+  const { key, cert } = issue(`${name}-server`, `${LEAF.replaceAll("ca.", `${name}.`)}IP:127.0.0.1`);
+  return { key, cert: Buffer.concat([cert, issuer.cert]) };
+}
+
+/** Asserts that a client with this CA file sends a request to a server with these TLS settings. */
+async function assertTrusts(t, file, settings) {
+  const { urls, expect } = await start(t, { hosts: ["127.0.0.1"], tls: settings });
+  const send = open(t, { addresses: urls, ca_file: file });
+  assert.notEqual((await send.opened).result, "invalid");
+  const refused = send("acquire", LOCK).then(({ detail }) => assert.fail(detail));
+  await Promise.race([refused, expect("acquire")]);
+}
+
+const [major, minor] = process.versions.node.split(".").map(Number);
+const HAS_PARTIAL_CHAINS = major > 22 || (major === 22 && minor >= 9) || (major === 20 && minor >= 18);
+
 describe("TLS", { concurrency: true }, () => {
+  const fromIssuer = issueThrough("issuer");
+  const fromSibling = issueThrough("sibling");
+  const issuerFile = join(directory, "issuer.pem");
+
+  test("a root CA covers its intermediate CAs", (t) => assertTrusts(t, caFile, fromIssuer));
+
+  const skip = Boolean(process.env.RUNTIME) || !HAS_PARTIAL_CHAINS;
+  test("an intermediate CA needs no root", { skip }, (t) => assertTrusts(t, issuerFile, fromIssuer));
+
+  test("an intermediate CA does not cover its sibling", async (t) => {
+    await assert.rejects(assertTrusts(t, issuerFile, fromSibling), /cert/i);
+  });
+
+  test("byte order marks in a CA file are ignored", async (t) => {
+    const file = join(directory, "marked.pem");
+    writeFileSync(file, `\ufeff${forName.cert}\n\ufeff${readFileSync(caFile)}`);
+    await assertTrusts(t, file, forAddress);
+  });
+
   test("a certificate error is not blamed on the URL", async (t) => {
     const { urls } = await start(t, { hosts: ["127.0.0.1"], tls: forName });
     const { detail } = await open(t, { addresses: urls, ca_file: caFile })("acquire", LOCK);

@@ -3,8 +3,10 @@ package ticketing;
 import static ticketing.LockOptions.check;
 
 import java.io.BufferedInputStream;
+import java.io.ByteArrayInputStream;
 import java.io.FileInputStream;
 import java.io.IOException;
+import java.io.InputStream;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 import java.security.GeneralSecurityException;
@@ -118,7 +120,8 @@ public final class Config {
                 throw new IllegalArgumentException("cannot load the JVM's TLS settings: " + e, e);
             }
         }
-        try (var input = new FileInputStream(caFile.toFile())) {
+        try (var file = new FileInputStream(caFile.toFile())) {
+            InputStream input = withoutByteOrderMarks(file);
             var store = KeyStore.getInstance(KeyStore.getDefaultType());
             store.load(null, null);
             for (var certificate : CertificateFactory.getInstance("X.509").generateCertificates(input)) {
@@ -135,6 +138,15 @@ public final class Config {
         }
     }
 
+    /** Drops the UTF-8 mark before each PEM header. Other bytes stay, because the JDK also accepts DER. */
+    private static InputStream withoutByteOrderMarks(InputStream file) throws IOException {
+        // Without the buffer, some JDKs seek in the file, which fails on a pipe.
+        byte[] bytes = new BufferedInputStream(file).readAllBytes();
+        String text = new String(bytes, StandardCharsets.ISO_8859_1);
+        String unmarked = text.replace("\u00ef\u00bb\u00bf-----BEGIN", "-----BEGIN");
+        return new ByteArrayInputStream(unmarked.getBytes(StandardCharsets.ISO_8859_1));
+    }
+
     String readSecret() {
         String value = secret;
         if (secretFile != null) {
@@ -147,6 +159,8 @@ public final class Config {
             }
             check(!value.isEmpty(), "the secret file " + secretFile + " is empty");
         }
+        check(!value.startsWith("\ufeff"), "the secret starts with a byte order mark (BOM); remove it");
+        check(!value.endsWith("\n") && !value.endsWith("\r"), "the secret ends with a line break; remove it");
         check(value.matches("[ -~]{0,4096}"), "the secret must be at most 4096 printable ASCII characters");
         return value;
     }

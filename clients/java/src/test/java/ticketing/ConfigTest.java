@@ -5,10 +5,12 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.Map;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
 
 class ConfigTest {
     @Test
@@ -26,6 +28,21 @@ class ConfigTest {
                 base.urls("https://127.0.0.1:1").caFile(Path.of("pom.xml")))) {
             var error = assertThrows(IllegalArgumentException.class, () -> new Client(config));
             assertFalse(error.getMessage().contains("hunter2"));
+        }
+    }
+
+    @Test
+    void invisibleCharactersAroundASecretAreNamed(@TempDir Path directory) throws Exception {
+        var causes = Map.of(
+                "hunter2\n", "ends with a line break",
+                "hunter2\r", "ends with a line break",
+                "\ufeffhunter2", "starts with a byte order mark");
+        for (String secret : causes.keySet()) {
+            Path file = Files.writeString(directory.resolve("secret"), secret + "\r\n");
+            for (Config config : List.of(new Config().secret(secret), new Config().secretFile(file))) {
+                var error = assertThrows(IllegalArgumentException.class, () -> new Client(config));
+                assertTrue(error.getMessage().contains(causes.get(secret)), error.getMessage());
+            }
         }
     }
 

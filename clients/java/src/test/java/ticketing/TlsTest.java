@@ -160,6 +160,15 @@ class TlsTest extends Fixture {
         Transport.daemon(new FutureTask<>(() -> client.watch("k").next())).start();
     }
 
+    @Test
+    void byteOrderMarksInACaFileAreIgnored(@TempDir Path directory) throws Exception {
+        String marked = "\ufeff" + Files.readString(caFile);
+        // Concatenated files also have a mark in the middle.
+        connect("locks.test", Files.writeString(directory.resolve("marked.pem"), "\ufeff# CAs\n" + marked));
+        watch();
+        server.expect("watch");
+    }
+
     /** Takes a lock on a connection that then closes, so that its renewal needs a full handshake. */
     private Ticket holdAndDisconnect(LockOptions options) throws Exception {
         mayVerify.release();
