@@ -5,15 +5,19 @@ use std::time::{Duration, Instant};
 use super::Query;
 use crate::exit::Failure;
 
-/// The next scan waits this many times as long as the last one took, as in the web UI.
+/// The next scan waits this many times as long as the faster of the last two took, as in the web UI. One slow
+/// reply may be a stall, but a large table slows them all.
 const BACKOFF_FACTOR: u32 = 10;
 
-/// The result of the last scan, with its query and the time from which it may be repeated.
-pub(super) struct Listing<T>(Option<(T, Query, Instant)>);
+pub(super) struct Listing<T> {
+    /// The result of the last scan, with its query and the time from which it may be repeated.
+    last: Option<(T, Query, Instant)>,
+    last_duration: Duration,
+}
 
 impl<T: Clone> Listing<T> {
     pub(super) const fn new() -> Self {
-        Self(None)
+        Self { last: None, last_duration: Duration::ZERO }
     }
 
     /// Returns the last result, or that of `scan` if one is due or the query has changed.
@@ -27,7 +31,7 @@ impl<T: Clone> Listing<T> {
         scan: impl FnOnce() -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let start = now();
-        if let Some((locks, last_query, due)) = &self.0
+        if let Some((locks, last_query, due)) = &self.last
             && *last_query == query
             && start < *due
         {
@@ -35,8 +39,10 @@ impl<T: Clone> Listing<T> {
         }
         let locks = scan()?;
         let end = now();
-        let due = end + BACKOFF_FACTOR * (end - start).saturating_sub(latency);
-        self.0 = Some((locks.clone(), query, due));
+        let duration = (end - start).saturating_sub(latency);
+        let due = end + BACKOFF_FACTOR * duration.min(self.last_duration);
+        self.last_duration = duration;
+        self.last = Some((locks.clone(), query, due));
         Ok(locks)
     }
 }
@@ -49,15 +55,15 @@ mod tests {
     use crate::operate::args::Order;
 
     /// Refreshes once a second with each order, and returns the number of the refresh whose scan each one shows.
-    fn scans_shown(orders: &[Order], latency_ms: u64, request_ms: u64) -> Vec<usize> {
+    fn scans_shown(orders: &[Order], latency_ms: u64, request_ms: &[u64]) -> Vec<usize> {
         let start = Instant::now();
         let clock = Cell::new(start);
         let mut listing = Listing::new();
         let mut shown = Vec::new();
         for (number, &order) in orders.iter().enumerate() {
-            clock.set(start + Duration::from_secs(number as u64));
+            clock.set(clock.get().max(start + Duration::from_secs(number as u64)));
             let scan = || {
-                clock.set(clock.get() + Duration::from_millis(request_ms));
+                clock.set(clock.get() + Duration::from_millis(request_ms[number]));
                 Ok(number)
             };
             let result =
@@ -68,18 +74,27 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_scan_delays_the_next_by_ten_times_its_duration() {
-        assert_eq!(scans_shown(&[Order::Age; 6], 0, 300), [0, 0, 0, 0, 4, 4]);
+    fn slow_scans_delay_the_next_by_ten_times_their_duration() {
+        assert_eq!(scans_shown(&[Order::Age; 10], 0, &[300; 10]), [0, 1, 1, 1, 1, 5, 5, 5, 5, 9]);
+    }
+
+    #[test]
+    fn one_slow_reply_does_not_delay_the_next_scan() {
+        assert_eq!(scans_shown(&[Order::Age; 4], 1, &[1, 3000, 1, 1]), [0, 1, 2, 3]);
+        assert_eq!(scans_shown(&[Order::Age; 4], 1, &[3000, 1, 1, 1]), [0, 1, 2, 3]);
     }
 
     #[test]
     fn a_small_table_is_listed_at_every_refresh_however_distant_the_server_is() {
-        assert_eq!(scans_shown(&[Order::Age; 3], 0, 50), [0, 1, 2]);
-        assert_eq!(scans_shown(&[Order::Age; 3], 500, 520), [0, 1, 2]);
+        assert_eq!(scans_shown(&[Order::Age; 3], 0, &[50; 3]), [0, 1, 2]);
+        assert_eq!(scans_shown(&[Order::Age; 3], 500, &[520; 3]), [0, 1, 2]);
     }
 
     #[test]
     fn a_new_order_is_listed_immediately() {
-        assert_eq!(scans_shown(&[Order::Age, Order::Age, Order::Queue], 0, 900), [0, 0, 2]);
+        assert_eq!(
+            scans_shown(&[Order::Age, Order::Age, Order::Age, Order::Queue], 0, &[900; 4]),
+            [0, 1, 1, 3]
+        );
     }
 }
