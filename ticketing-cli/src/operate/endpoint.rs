@@ -1,6 +1,7 @@
 //! An HTTP client for the admin API.
 
 use std::env;
+use std::path::Path;
 use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Full, Limited};
@@ -9,6 +10,7 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
+use nix::unistd::{AccessFlags, access};
 use percent_encoding::{NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -39,6 +41,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 const LIVENESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The response size limit in bytes, enough for 1000 locks with the longest keys.
 const MAX_BODY: usize = 4 << 20;
+const TOKEN_REMEDY: &str = "set --admin-token-file to a copy of the server's admin token (admin.token) or, only \
+                            to read, of its read-only token (monitoring.token)";
 
 /// The admin API's address and credentials.
 pub(super) struct AdminClient {
@@ -97,8 +101,7 @@ impl AdminClient {
             }
             _ => {}
         }
-        let token = args.admin_token_file.clone().map_or(SecretSource::None, SecretSource::File);
-        let token = token.read_token(ADMIN_TOKEN)?;
+        let token = args.admin_token_file.as_deref().map(read_token).transpose()?.unwrap_or_default();
         let runtime = Builder::new_current_thread().enable_all().build().map_err(Failure::internal)?;
         Ok(Self { address, tls, token, runtime })
     }
@@ -152,7 +155,7 @@ impl AdminClient {
         let Fault { error } = self.parse(&body)?;
         Err(match status {
             StatusCode::UNAUTHORIZED if self.token.is_empty() => {
-                Failure::new(AUTH, "the admin API requires a token; set --admin-token-file")
+                Failure::new(AUTH, format_args!("the admin API requires a token; {TOKEN_REMEDY}"))
             }
             StatusCode::UNAUTHORIZED => {
                 Failure::new(AUTH, "the admin API rejected the token; check --admin-token-file")
@@ -279,6 +282,17 @@ impl AdminClient {
              API's, and check the server's version",
             self.address
         ))
+    }
+}
+
+/// Reads the token. An application's client files name a token file that it does not have, or may not read.
+fn read_token(path: &Path) -> Result<Secret, Failure> {
+    match SecretSource::File(path.to_owned()).read_token(ADMIN_TOKEN) {
+        Err(Failure { code, message }) if access(path, AccessFlags::R_OK).is_err() => Err(Failure::new(
+            code,
+            format_args!("{message}; this command uses the admin API, so {TOKEN_REMEDY}"),
+        )),
+        result => result,
     }
 }
 

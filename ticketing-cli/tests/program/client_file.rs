@@ -65,3 +65,19 @@ fn admin_commands_use_the_admin_servers_of_the_file_or_fail() {
     let home = home(&format!("{servers}\nadmin-servers = ['{}']", fixture.admin));
     assert_exit(&output(&home, "status"), 0, "");
 }
+
+#[test]
+fn a_missing_admin_token_is_reported_with_the_tokens_that_would_work() {
+    let files = Evidence::new();
+    let token = files.write("token", "a token for operators");
+    let fixture = AdminServer::with(files, &["--admin-token-file", &token]);
+    let servers = format!("servers = '{}'\nadmin-servers = '{}'", fixture.server.address(), fixture.admin);
+    for (setting, code, cause) in
+        [("admin-token-file = 'admin.token'", 64, "admin.token cannot be read"), ("", 77, "requires a token")]
+    {
+        let listed = output(&home(&format!("{servers}\n{setting}")), "checkpoints list");
+        for text in [cause, "--admin-token-file", "monitoring.token"] {
+            assert_exit(&listed, code, text);
+        }
+    }
+}
