@@ -55,6 +55,21 @@ def history_and_timeline(page):
     assert not page.at("ask-break").is_displayed()
 
 
+def slow_member(page: Page) -> None:
+    """The page takes the server's word that a member is slow, whatever the text of its fault."""
+    page.browser.execute_script("""
+        const realFetch = window.fetch;
+        window.fetch = async (path, options) => {
+            const response = await realFetch(path, options);
+            if (path !== "api/cluster" || !response.ok) return response;
+            const cluster = await response.json();
+            const slow_members = cluster.members.filter((member) => member.fault).map((member) => member.id);
+            return Response.json({ ...cluster, slow_members });
+        };
+    """)
+    page.says("nodes", "slow")
+
+
 def check(cluster, page, leader, capture):
     page.says("headline", "Any one node can stop")
     page.says("readiness", "Ready")
@@ -91,6 +106,7 @@ def check(cluster, page, leader, capture):
     page.until("a phone's layout", lambda: "Lease left" not in page.at("locks-table").text)
     page.says("locks", "keeper")
     capture("phone")
+    slow_member(page)
 
 
 def main():

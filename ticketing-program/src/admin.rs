@@ -84,6 +84,8 @@ use self::metrics::{JobMetrics, LongWaits};
 #[doc(hidden)]
 pub use cluster::MemberReply;
 pub use cluster::{Change, Cluster, ClusterFuture, Clustered, Member, NodeStatus, NodeView, NotDone, Order};
+#[doc(hidden)] // Not public API.
+pub use cluster::{MAX_SILENCE, is_slow};
 pub use diagnostics::{Diagnosed, Diagnostics, Finding};
 #[doc(hidden)]
 pub use labeled::{KeyDetails, Labeled, LabeledDetails, LabeledLocks, ReservedKey, Sharing};

@@ -1,10 +1,7 @@
 //! Diagnoses cluster problems and suggests remedies, for `cluster status` and the admin API.
 
 use ticketing_cluster::MAX_LAG;
-use ticketing_program::admin::{Cluster, Diagnosed, Finding, Member};
-
-/// An idle leader appends an entry every 2 s, so a healthy follower is never silent for this many seconds.
-const MAX_SILENCE: f64 = 5.0;
+use ticketing_program::admin::{Cluster, Diagnosed, Finding, MAX_SILENCE, Member, is_slow};
 
 /// The remedy for an expired certificate.
 const RENEW: &str = "Renew the certificates, copy them and reload. Do not restart a node first.";
@@ -135,7 +132,12 @@ fn of_members(cluster: &Cluster) -> Vec<Finding> {
             .map(|spare| format!(" The cluster now tolerates {}.", tolerance(spare)))
             .unwrap_or_default();
         let replace = match there >= needed {
-            true => format!(" If its disk is lost: ticketing cluster replace {id} NEW-ID"),
+            true => format!(
+                " If its disk is lost:\n  \
+                 1. Issue a new node: ticketing cluster issue --dir DIR --replace {id}\n  \
+                 2. Start the new node.\n  \
+                 3. Make it a member: ticketing cluster replace {id} NEW-ID"
+            ),
             false => String::new(),
         };
         say(true, format!("Node {id} {heard} ({fault}).{spare} Restart the node.{replace}"));
@@ -190,13 +192,6 @@ fn of_members(cluster: &Cluster) -> Vec<Finding> {
 pub fn has_expired(member: &Member) -> bool {
     // Only the text of an error is sent between nodes.
     member.fault.as_ref().is_some_and(|fault| fault.contains("certificate") && fault.contains("expired"))
-}
-
-/// Returns whether `member` reported too late although the leader still hears from it, as when it is short of CPU.
-#[must_use]
-pub fn is_slow(member: &Member) -> bool {
-    let is_late = member.fault.as_ref().is_some_and(|fault| fault.contains("no answer from"));
-    is_late && member.silent_seconds.is_some_and(|silence| silence <= MAX_SILENCE)
 }
 
 fn slowness(Member { id, fault, silent_seconds, .. }: &Member) -> String {

@@ -57,7 +57,10 @@ pub use self::server::Server;
 /// The parts that only the CLI and the cluster simulation need. This is not a stable API.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::advice::{QueriedNode, findings, has_expired, is_slow, majority, tolerance, unhealthy};
+    #[doc(hidden)] // Not public API.
+    pub use ticketing_program::admin::is_slow;
+
+    pub use crate::advice::{QueriedNode, findings, has_expired, majority, tolerance, unhealthy};
     pub use crate::config::Config;
     pub use crate::error::failure;
     pub use crate::node::{ClusterSource, Membership};

@@ -11,6 +11,9 @@ use ticketing_proto::server::NotReady;
 
 use super::diagnostics::{Diagnosed, Diagnostics};
 
+/// An idle leader appends an entry every 2 s, so a healthy follower is never silent for this many seconds.
+pub const MAX_SILENCE: f64 = 5.0;
+
 /// The admin API's interface to a cluster node.
 pub trait Clustered: Send + Sync {
     /// Returns the node's local status, or `None` if the node has stopped.
@@ -154,6 +157,32 @@ pub struct Member {
     pub log_bytes: Option<u64>,
 }
 
+/// Returns whether `member` reported too late although the leader still hears from it, as when it is short of CPU.
+#[must_use]
+pub fn is_slow(member: &Member) -> bool {
+    // Only the text of an error is sent between nodes.
+    let is_late = member.fault.as_ref().is_some_and(|fault| fault.contains("no answer from"));
+    is_late && member.silent_seconds.is_some_and(|silence| silence <= MAX_SILENCE)
+}
+
+/// The whole response to `GET /api/cluster`.
+#[derive(Serialize)]
+pub(super) struct ClusterResponse {
+    #[serde(flatten)]
+    cluster: Diagnosed<Cluster>,
+    /// The IDs of the members that are [slow](is_slow). The queried node decides, so the leader may be older.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    slow_members: Vec<u64>,
+}
+
+impl ClusterResponse {
+    pub(super) fn new(cluster: Diagnosed<Cluster>) -> Self {
+        let slow = cluster.inner.members.iter().filter(|member| is_slow(member));
+        let slow_members = slow.map(|member| member.id).collect();
+        Self { cluster, slow_members }
+    }
+}
+
 /// The request body of `POST /api/cluster`, such as `{"change": {"remove": {"id": 3}}}`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -234,4 +263,32 @@ pub(super) fn readiness(overview: &Overview, node: Option<&NodeView>) -> (bool, 
     }
     reasons.extend(overview.memory_shortage.clone());
     (is_served, (!reasons.is_empty()).then(|| reasons.join("; ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json, to_value};
+
+    use super::*;
+
+    #[test]
+    fn only_a_late_member_that_the_leader_hears_from_is_reported_as_slow() {
+        let late = Some("no answer from 10.0.0.2:5227 within 2 s");
+        for (fault, silence, expected) in [
+            (late, Some(0.1), Some(json!([2]))),
+            (late, Some(5.1), None),
+            (late, None, None),
+            (Some("Connection refused"), Some(0.1), None),
+            (None, Some(0.1), None),
+        ] {
+            let member = json!({
+                "id": 2, "peer": "", "client": "", "is_voter": true, "fault": fault, "silent_seconds": silence,
+            });
+            let cluster = json!({"name": "shop", "by": 1, "term": 7, "members": [member]});
+            let cluster: Diagnosed<Cluster> = from_value(cluster).unwrap();
+            let response = to_value(ClusterResponse::new(cluster.clone())).unwrap();
+            assert_eq!(response.get("slow_members"), expected.as_ref(), "{response}");
+            assert_eq!(from_value::<Diagnosed<Cluster>>(response).unwrap(), cluster);
+        }
+    }
 }

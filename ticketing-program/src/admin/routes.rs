@@ -21,7 +21,7 @@ use ticketing_proto::id::ConnectionId;
 use tracing::warn;
 
 use super::checkpoints::Search;
-use super::cluster::{Change, Clustered, readiness};
+use super::cluster::{Change, ClusterResponse, Clustered, readiness};
 use super::diagnostics::Diagnosed;
 use super::error::{ApiError, Result, bad_request, internal};
 use super::exchange::Exchange;
@@ -145,7 +145,9 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
             })?;
             with_body(StatusCode::OK, "text/event-stream", Either::Right(events))
         }
-        "/api/cluster" => json(StatusCode::OK, &node(state)?.survey_with_diagnostics().await?),
+        "/api/cluster" => {
+            json(StatusCode::OK, &ClusterResponse::new(node(state)?.survey_with_diagnostics().await?))
+        }
         "/api/locks" => ask(state, LockRequest::List(listing(query)?)).await?,
         "/api/history" => json(StatusCode::OK, &state.locks.history(history_search(query)?).await?),
         "/api/recent" => with_type(StatusCode::OK, "application/json", state.locks.recent().await? + "\n"),

@@ -109,7 +109,10 @@ mod tests {
      3  GONE     812    40.0s        -  -         10.0.0.3:5301  10.0.0.3:5225
   fingerprint for clients of V3: 00ff
 ! Node 3 has not responded for 40 s (Connection refused). The cluster now tolerates no failures. Restart the node. \\
-If its disk is lost: ticketing cluster replace 3 NEW-ID
+If its disk is lost:
+  1. Issue a new node: ticketing cluster issue --dir DIR --replace 3
+  2. Start the new node.
+  3. Make it a member: ticketing cluster replace 3 NEW-ID
 "
             .replace("\\\n", "")
         );

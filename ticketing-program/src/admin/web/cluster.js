@@ -4,8 +4,6 @@ import { count, duration, fillCells, find, make, renderList, write } from "./ele
 import { getJson } from "./server.js";
 
 const REFRESH_MS = 3000;
-/** The longest silence of a healthy follower, in seconds. */
-const MAX_SILENCE = 5;
 
 let nextRefresh = 0;
 /** Whether the last check found a fault, or `null` before the first one. */
@@ -54,14 +52,13 @@ function showFiles({ start_error, reload_error, is_outdated, is_unchecked }, sto
   showVerdict(findings.length > 0 ? "Check this server's files." : null, findings);
 }
 
-function roleOf(member, leader) {
-  const isHeard = member.silent_seconds !== null && member.silent_seconds <= MAX_SILENCE;
-  if (member.fault !== null) return isHeard && member.fault.includes("no answer from") ? "slow" : "unreachable";
+function roleOf(member, leader, slowMembers) {
+  if (member.fault !== null) return slowMembers.includes(member.id) ? "slow" : "unreachable";
   if (member.id === leader) return "leader";
   return member.is_voter ? "follower" : "learner";
 }
 
-function showCluster({ by, diagnostics = [], findings = [], leader, members, name, term }) {
+function showCluster({ by, diagnostics = [], findings = [], leader, members, name, slow_members = [], term }) {
   const warnings = diagnostics.flatMap((node) => node.warnings.map((text) => ({ text: `Node ${node.id}: ${text}` })));
   const isSafe = !findings.some((finding) => finding.is_fault);
   showVerdict(isSafe ? "Any one node can stop." : "It is not safe to stop a node.", [...findings, ...warnings]);
@@ -72,7 +69,7 @@ function showCluster({ by, diagnostics = [], findings = [], leader, members, nam
   renderList(find("nodes"), members, (member) => member.id, create, (row, member) => {
     const heard = member.silent_seconds === null ? "–" : `${duration(member.silent_seconds)} ago`;
     const lag = member.lag === null || member.id === leader ? "–" : count(member.lag);
-    fillCells(row.children, [member.id, roleOf(member, leader), lag, heard, member.client]);
+    fillCells(row.children, [member.id, roleOf(member, leader, slow_members), lag, heard, member.client]);
     const hasFaults = diagnostics.some((node) => node.id === member.id && node.faults);
     row.classList.toggle("faulty", member.fault !== null || member.is_ready === false || hasFaults);
   });
