@@ -331,6 +331,60 @@ def job_problems(page: Page, server: Server) -> None:
     shows([*late[18:], *healthy[:18]])
 
 
+def job_dialog(page: Page, server: Server) -> None:
+    page.browser.find_element(By.XPATH, "//*[@id='checkpoints']//button[text()='z/late/18']").click()
+    for text in ["overdue", "Last success", "/2023"]:
+        page.says("job-facts", text)
+    assert "overdue" in page.browser.find_element(By.CSS_SELECTOR, "#job-facts .faulty").text
+    page.browser.get(f"http://{server.admin}/#key=z/failed")
+    page.says("job-facts", "3 failures")
+    with server.acquire_labeled("z/failed", "retry"):
+        page.says("job-facts", "running\n3 failures")
+        page.at("close").click()
+        page.at("previous-jobs").click()
+        page.says("checkpoints", "running")
+        assert "z/failed\u2069 (failed)" in page.at("job-problems").text
+    # Once this key's own job is forgotten, the dialog must not show one whose key only starts with it.
+    program = server.command[0]
+    subprocess.run([program, "run", "--server", ":".join(server.address), "--once", "1", "z", "--", "true"], check=True)
+    page.browser.get(f"http://{server.admin}/#key=z")
+    page.says("job-facts", "ok")
+    admin = ["--admin", server.admin, "--admin-token-file", server.log.with_name("token")]
+    subprocess.run([program, "checkpoints", "forget", "z", "--yes", *admin], check=True)
+    page.until("no job", lambda: not page.at("job").is_displayed())
+    page.at("close").click()
+
+
+def slow_listings(page: Page) -> None:
+    """Advances the page's clock by an hour during some listings, and checks whether another follows a minute later."""
+    script = """
+        const [delays, done] = arguments;
+        import("./locks.js").then(async ({ refreshLocks }) => {
+            const realFetch = window.fetch;
+            let now = performance.now();
+            performance.now = () => now;
+            for (const delay of delays) {
+                const listed = refreshLocks(true);
+                now += delay;
+                await listed;
+            }
+            let isListed = false;
+            window.fetch = (...request) => {
+                isListed = true;
+                return realFetch(...request);
+            };
+            now += 60000;
+            refreshLocks();
+            window.fetch = realFetch;
+            delete performance.now;
+            done(isListed);
+        });
+    """
+    hour = 3_600_000
+    assert page.browser.execute_async_script(script, [0, hour]), "one slow reply froze the list"
+    assert not page.browser.execute_async_script(script, [hour, hour]), "a large table is scanned too often"
+
+
 def main():
     with tempfile.TemporaryDirectory() as directory:
         server = Server(sys.argv[1], Path(directory))
@@ -352,6 +406,8 @@ def main():
             sharing(page, server)
             jobs(page, server)
             job_problems(page, server)
+            job_dialog(page, server)
+            slow_listings(page)
             faults = [entry for entry in page.browser.get_log("browser") if "Content Security Policy" in entry["message"]]
             assert not faults, faults
         finally:

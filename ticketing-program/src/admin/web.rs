@@ -18,6 +18,7 @@ pub(super) fn file(path: &str) -> Option<(&'static str, &'static str)> {
         "/cluster.js" => (script, include_str!("web/cluster.js")),
         "/graphs.js" => (script, include_str!("web/graphs.js")),
         "/history.js" => (script, include_str!("web/history.js")),
+        "/job.js" => (script, include_str!("web/job.js")),
         "/past.js" => (script, include_str!("web/past.js")),
         "/timeline.js" => (script, include_str!("web/timeline.js")),
         "/server.js" => (script, include_str!("web/server.js")),

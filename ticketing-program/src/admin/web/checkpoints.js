@@ -3,6 +3,8 @@
 import {
   count, displayName, fillCells, find, make, plain, plural, renderList, showMessage, unescapeKey, write,
 } from "./elements.js";
+import { date, lastSuccess, state } from "./job.js";
+import { keyButton } from "./locks.js";
 import { getJson } from "./server.js";
 
 const REFRESH_MS = 3000;
@@ -66,7 +68,7 @@ function showProblems(problems, error) {
   const jobs = problems?.checkpoints.filter((job) => job.problem) ?? [];
   find("job-problems").hidden = jobs.length === 0;
   const total = `${problems?.next ? "More than " : ""}${plural(jobs.length, "job needs", "jobs need")}`;
-  const names = jobs.slice(0, NAMED).map((job) => `\u2068${plain(job.key)}\u2069 (${job.state})`);
+  const names = jobs.slice(0, NAMED).map((job) => `\u2068${plain(job.key)}\u2069 (${job.problem})`);
   if (jobs.length > NAMED) names.push("…");
   write(find("job-problems").firstChild, `${total} attention: ${names.join(", ")}`);
 }
@@ -80,10 +82,11 @@ function warning(page) {
 function show(page) {
   const jobs = page.checkpoints.slice(0, PAGE);
   const cells = ["holder", "", "more", "holder more", "figure more"];
-  const row = () => make("tr", {}, make("th", { scope: "row" }), ...cells.map((className) => make("td", { className })));
+  const head = ({ key }) => make("th", { scope: "row" }, keyButton({ key, isPast: true }));
+  const row = (job) => make("tr", {}, head(job), ...cells.map((className) => make("td", { className })));
   renderList(find("checkpoints"), jobs, (job) => job.key, row, (line, job) => {
     const host = job.label ? displayName(job) : "–";
-    fillCells(line.children, [plain(job.key), state(job), lastSuccess(job), job.due ? date(job.due) : "–", host, number(job)]);
+    fillCells([...line.children].slice(1), [state(job), lastSuccess(job), job.due ? date(job.due) : "–", host, number(job)]);
     line.classList.toggle("faulty", Boolean(job.problem));
   });
   next = page.next !== null || page.checkpoints.length > PAGE ? jobs.at(-1) : null;
@@ -92,27 +95,6 @@ function show(page) {
   find("next-jobs").disabled = next === null;
   if (jobs.length > 0) return `${count(page.used)} of at most ${count(page.limit)} checkpoints`;
   return find("job-prefix").value ? "No jobs match this search." : "None.";
-}
-
-const date = (seconds, options) => (seconds === 0 ? "unknown" : new Date(seconds * 1000).toLocaleString("en-GB", options));
-const onHost = (party) => (party.label ? ` on ${displayName(party)}` : "");
-
-/** Returns the state, and a line each for a run without a result and for the failures. */
-function state(job) {
-  const lines = [job.state ?? "unknown"];
-  if (job.started) lines.push(`no result from the run started ${date(job.time)}${onHost(job)}`);
-  const { failure } = job;
-  if (failure) {
-    const reason = failure.reason ? `: ${displayName({ label: failure.reason })}` : "";
-    lines.push(`${plural(failure.count, "failure", "failures")}, last ${date(failure.time)}${onHost(failure)}${reason}`);
-  }
-  return lines.join("\n");
-}
-
-function lastSuccess(job) {
-  const success = job.last_success ?? job.time;
-  const isUntimed = job.number > 0 && job.time === 0;
-  return success === 0 && !isUntimed ? "never" : date(success);
 }
 
 /** Adds the time to a number that is near the time of its run, as those of schedules and periods are. */

@@ -45,6 +45,12 @@ export function renderList(parent, items, name, create, fill) {
   }
 }
 
+/** Renders pairs of a name and a value in a description list. */
+export function renderFacts(list, facts) {
+  const term = ([name]) => make("div", {}, make("dt", {}, name), make("dd"));
+  renderList(list, facts, ([name]) => name, term, (line, [, value]) => write(line.lastChild, value));
+}
+
 /** Sets the text of each cell. */
 export function fillCells(cells, texts) {
   texts.forEach((text, at) => write(cells[at], text));

@@ -2,15 +2,16 @@
 
 import {
   addressOf, count, displayName, duration, fillCells, find, make,
-  plain, plural, renderList, showMessage, timeOfDay, unescapeKey, write,
+  plain, plural, renderFacts, renderList, showMessage, timeOfDay, unescapeKey, write,
 } from "./elements.js";
+import { refreshJob, resetJob } from "./job.js";
 import { ApiError, getJson, request } from "./server.js";
 import { refreshTimeline, resetTimeline } from "./timeline.js";
 
 const PAGE = 50;
 /**
  * Listing a page scans every lock on the server, so the next refresh waits this many times as long as the
- * request took.
+ * faster of the last two requests took. One slow reply may be a stall, but a large table slows them all.
  */
 const BACKOFF_FACTOR = 10;
 const TYPING_MS = 200;
@@ -25,6 +26,7 @@ let lastKey = null;
 /** The ID of the latest request. Responses to earlier requests are ignored. */
 let latestRequest = 0;
 let nextRefresh = 0;
+let lastDuration = 0;
 let typing = null;
 /** The last known state of the lock in the details dialog. */
 let opened = null;
@@ -75,7 +77,8 @@ export async function refreshLocks(isRequested = false) {
   write(find("range"), summary);
   if (isRequested) write(find("heard"), summary);
   const end = performance.now();
-  nextRefresh = end + Math.max(900, BACKOFF_FACTOR * (end - start));
+  nextRefresh = end + Math.max(900, BACKOFF_FACTOR * Math.min(end - start, lastDuration));
+  lastDuration = end - start;
 }
 
 function showLocks({ locks, before, behind, reserved = [], last_key }) {
@@ -122,6 +125,7 @@ function open(lock, isToBreak) {
   holdersAfter = 0;
   showMessage(find("done"), null);
   showMessage(find("lock-over"), null);
+  resetJob();
   resetTimeline(lock.key);
   find("lock-now").hidden = Boolean(lock.isPast);
   find("ask-break").hidden = true;
@@ -147,6 +151,7 @@ export function refreshOpened() {
 
 async function reloadOpened() {
   const { key } = opened;
+  refreshJob(key);
   try {
     const lock = await getJson(`api/lock?holds=all&after=${holdersAfter}&key=${encodeURIComponent(key)}`);
     if (opened.key !== key) return;
@@ -209,8 +214,7 @@ function showOpened(lock) {
   const facts = factsOf(lock);
   find("ask-break").hidden = isReserved(lock) || isShared(lock);
   showHolders(lock);
-  const term = ([name]) => make("div", {}, make("dt", {}, name), make("dd"));
-  renderList(find("lock-facts"), facts, ([name]) => name, term, (line, [, value]) => write(line.lastChild, value));
+  renderFacts(find("lock-facts"), facts);
   const shown = lock.queue.length < lock.waiters ? ` (first ${lock.queue.length} shown)` : "";
   write(find("lock-waiting"), lock.waiters ? `${plural(lock.waiters, "waiter", "waiters")}${shown}` : "No waiters");
   find("lock-queue").classList.toggle("empty", lock.queue.length === 0);
