@@ -6,6 +6,7 @@
 compile_error!("the `ticketing` CLI requires Linux or macOS; the library crates are portable");
 
 mod acquire;
+mod align;
 mod bench;
 mod cli;
 mod clock;

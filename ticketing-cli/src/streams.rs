@@ -16,8 +16,3 @@ pub(crate) fn columns() -> Option<usize> {
     let size = crossterm::terminal::window_size().ok()?;
     (size.columns > 0).then_some(size.columns.into())
 }
-
-/// Returns an upper bound on the number of columns that `text` takes.
-pub(crate) fn width(text: &str) -> usize {
-    text.chars().map(|character| if character.is_ascii() { 1 } else { 2 }).sum()
-}

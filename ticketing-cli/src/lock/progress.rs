@@ -9,8 +9,9 @@ use ticketing_program::Escaped;
 use ticketing_tokio::{Instant, now};
 use tokio::time::{sleep, timeout};
 
+use crate::align::{shortened, width};
 use crate::exit::say;
-use crate::streams::{columns, width};
+use crate::streams::columns;
 
 /// The delay before progress is first shown.
 const INITIAL_DELAY: Duration = Duration::from_secs(1);
@@ -115,17 +116,6 @@ impl Drop for Progress<'_> {
             write(CLEAR);
         }
     }
-}
-
-/// Cuts `text` to `columns`. Returns `None` if nothing of it fits.
-fn shortened(mut text: String, columns: usize) -> Option<String> {
-    if width(&text) > columns {
-        while width(&text) + "...".len() > columns {
-            text.pop()?;
-        }
-        text += "...";
-    }
-    Some(text)
 }
 
 fn write(text: &str) {

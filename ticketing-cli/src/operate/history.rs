@@ -9,6 +9,7 @@ use super::args::{HistoryArgs, RecentArgs};
 use super::endpoint::{AdminClient, encoded};
 use super::json::json;
 use super::{narrow, table};
+use crate::align::{cell_width, padded};
 use crate::exit::{Failure, NOT_ACQUIRED, UNSUPPORTED, say};
 
 const HEAD: [&str; 8] = ["START", "END", "DURATION", "EVENT", "KEY", "LABEL", "TOKEN", "DETAILS"];
@@ -45,7 +46,10 @@ pub(super) fn recent(args: &RecentArgs) -> Result<(), Failure> {
     } else if !ended.is_empty() {
         lines.push(table::ENDED_HEAD.to_owned());
         lines.extend(ended.iter().map(table::ended_line));
-        lines = narrow::fit(lines, table::NARROW_ENDED_HEAD, ended.iter().map(table::ended_cells));
+        if let Some(columns) = narrow::exceeded_width(&lines) {
+            let rows = ended.iter().map(|hold| (table::ended_cells(hold), String::new()));
+            lines = narrow::render_events(table::NARROW_ENDED_HEAD, rows, columns);
+        }
     }
     let text: String = lines.into_iter().map(|line| line + "\n").collect();
     output(format_args!("{text}"))?;
@@ -112,13 +116,8 @@ fn notes(coverage: &Coverage) -> Vec<String> {
 fn fit(events: &[Entry]) -> Vec<String> {
     let lines = render(events);
     let Some(columns) = narrow::exceeded_width(&lines) else { return lines };
-    let mut lines = narrow::render(narrow_order(HEAD), events.iter().map(cells).map(narrow_order), columns);
-    for (line, details) in lines[1..].iter_mut().zip(events.iter().map(details)) {
-        if !details.is_empty() {
-            *line += &format!("\n  {details}");
-        }
-    }
-    lines
+    let rows = events.iter().map(|entry| (narrow_order(cells(entry)), details(entry)));
+    narrow::render_events(narrow_order(HEAD), rows, columns)
 }
 
 /// Orders the cells of a row for a narrow terminal, without the details.
@@ -132,13 +131,12 @@ fn render(events: &[Entry]) -> Vec<String> {
     }
     let rows: Vec<[String; 8]> =
         [HEAD.map(str::to_owned)].into_iter().chain(events.iter().map(cells)).collect();
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or_default();
+    let width = |column: usize| rows.iter().map(|row| cell_width(&row[column])).max().unwrap_or_default();
     // One long key or label must not widen every row.
     let widths: Vec<usize> = (0..HEAD.len()).map(|column| width(column).min(32)).collect();
     let line = |row: &[String; 8]| {
-        let padded: Vec<String> =
-            row.iter().zip(&widths).map(|(cell, &width)| format!("{cell:<width$}")).collect();
-        padded.join("  ").trim_end().to_owned()
+        let cells: Vec<String> = row.iter().zip(&widths).map(|(cell, &width)| padded(cell, width)).collect();
+        cells.join("  ").trim_end().to_owned()
     };
     rows.iter().map(line).collect()
 }

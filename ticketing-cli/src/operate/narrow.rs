@@ -2,13 +2,18 @@
 
 use std::io::{self, IsTerminal as _};
 
-use crate::streams::{columns, width};
+use crate::align::width;
+use crate::streams::columns;
 
 /// The number of leading columns that are never left out.
 const REQUIRED: usize = 3;
-/// One long key or label must not widen every row.
-const MAX_WIDTH: usize = 32;
+/// A cell up to this width never counts as unusually long.
+const ORDINARY_WIDTH: usize = 32;
 const GAP: usize = 2;
+/// The column of an event's label.
+const LABEL: usize = 1;
+/// The column of an event's time. Without the label, it is one of the [`REQUIRED`].
+const TIME: usize = 3;
 
 /// Returns `lines`, which are a header and its rows, or else renders `head` and `rows` if they would wrap.
 pub(super) fn fit<const N: usize>(
@@ -28,31 +33,103 @@ pub(super) fn exceeded_width(lines: &[String]) -> Option<usize> {
 }
 
 /// Formats `head` and `rows` in as many of their columns as fit. A last line names any others.
-pub(super) fn render<const N: usize>(
+fn render<const N: usize>(
     head: [&str; N],
     rows: impl Iterator<Item = [String; N]>,
     columns: usize,
 ) -> Vec<String> {
-    let rows: Vec<[String; N]> = [head.map(str::to_owned)].into_iter().chain(rows).collect();
-    let widest = |column: usize| {
-        let widths = rows.iter().map(|row| width(&row[column]));
-        widths.filter(|&width| width <= MAX_WIDTH).max().unwrap_or_default()
-    };
-    let mut widths: Vec<usize> = (0..N).map(widest).collect();
-    while widths.iter().sum::<usize>() + GAP * (widths.len() - 1) > columns {
-        if widths.len() > REQUIRED {
-            widths.pop();
-        } else if let Some(width @ 1..) = widths.iter_mut().max() {
-            *width -= 1;
-        } else {
-            break;
+    Table::new(head, rows).lines(columns)
+}
+
+/// Like [`render`], with each event's details on an indented line. The [`LABEL`] moves there too if the [`TIME`]
+/// would not fit otherwise.
+pub(super) fn render_events<const N: usize>(
+    head: [&str; N],
+    events: impl Iterator<Item = ([String; N], String)>,
+    columns: usize,
+) -> Vec<String> {
+    let (rows, details): (Vec<_>, Vec<_>) = events.unzip();
+    let mut table = Table::new(head, rows.into_iter());
+    let has_time = table.widths(columns).len() > TIME;
+    let labels = if has_time { vec![String::new(); details.len()] } else { table.remove(LABEL) };
+    let mut lines = table.lines(columns);
+    for ((line, label), details) in lines[1..].iter_mut().zip(labels).zip(details) {
+        let mut notes = Vec::new();
+        if !matches!(label.as_str(), "" | "-") {
+            notes.push(format!("label {label}"));
+        }
+        if !details.is_empty() {
+            notes.push(details);
+        }
+        if !notes.is_empty() {
+            let fits = GAP + width(&notes.join("; ")) <= columns;
+            *line += &format!("\n  {}", notes.join(if fits { "; " } else { "\n  " }));
         }
     }
-    let mut lines: Vec<String> = rows.iter().map(|row| line(row, &widths, columns)).collect();
-    if widths.len() < N {
-        lines.push(format!("(widen the terminal or use --json for {})", head[widths.len()..].join(", ")));
-    }
     lines
+}
+
+struct Table {
+    head: Vec<String>,
+    rows: Vec<Vec<String>>,
+}
+
+impl Table {
+    fn new<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) -> Self {
+        Self { head: head.map(str::to_owned).into(), rows: rows.map(Vec::from).collect() }
+    }
+
+    /// Removes a column, and returns its cells.
+    fn remove(&mut self, column: usize) -> Vec<String> {
+        self.head.remove(column);
+        self.rows.iter_mut().map(|row| row.remove(column)).collect()
+    }
+
+    fn lines(&self, columns: usize) -> Vec<String> {
+        let widths = self.widths(columns);
+        let rows = [&self.head].into_iter().chain(&self.rows);
+        let mut lines: Vec<String> = rows.map(|row| line(row, &widths, columns)).collect();
+        let left_out = &self.head[widths.len()..];
+        if !left_out.is_empty() {
+            lines.push(format!("(widen the terminal or use --json for {})", left_out.join(", ")));
+        }
+        lines
+    }
+
+    /// Returns the widths of the leading columns that fit.
+    fn widths(&self, columns: usize) -> Vec<usize> {
+        let total = |widths: &[usize]| widths.iter().sum::<usize>() + GAP * (widths.len() - 1);
+        let mut widths: Vec<usize> = (0..self.head.len()).map(|column| self.usual_width(column)).collect();
+        while total(&widths[..REQUIRED]) > columns {
+            let reducible = (0..REQUIRED).filter(|&column| widths[column] > width(&self.head[column]));
+            let Some(column) = reducible.max_by_key(|&column| widths[column]) else { break };
+            widths[column] = self.widest(column, widths[column] - 1);
+        }
+        while widths.len() > REQUIRED && total(&widths) > columns {
+            widths.pop();
+        }
+        // Unusually long cells get the space that is left.
+        for column in 0..widths.len() {
+            let spare = columns.saturating_sub(total(&widths));
+            widths[column] = self.widest(column, widths[column] + spare);
+        }
+        widths
+    }
+
+    /// Returns a column's width without the cells that far exceed its median, because one long key or label must
+    /// not take columns from every row.
+    fn usual_width(&self, column: usize) -> usize {
+        let mut widths: Vec<usize> = self.rows.iter().map(|row| width(&row[column])).collect();
+        widths.sort_unstable();
+        let median = widths.get(widths.len().saturating_sub(1) / 2).copied().unwrap_or_default();
+        self.widest(column, ORDINARY_WIDTH.max(median + median / 2))
+    }
+
+    /// Returns the width that a column needs for its header and its cells of at most `limit`.
+    fn widest(&self, column: usize, limit: usize) -> usize {
+        let widths = self.rows.iter().map(|row| width(&row[column]));
+        widths.filter(|&width| width <= limit).fold(width(&self.head[column]), usize::max)
+    }
 }
 
 /// Aligns a row's cells. After a cell that is wider than its column, the row continues on another line.
@@ -103,6 +180,33 @@ report  ada     1.0s  0        9.0s
     fn one_long_key_does_not_take_columns_from_other_rows() {
         let text = rendered(&[["report", "ada"], [&"k".repeat(50), "ada"]], 60);
         assert!(text.contains("\nreport  ada     1.0s  0        9.0s  1884837828011768\n"), "{text}");
+    }
+
+    #[test]
+    fn one_long_key_stays_on_its_line_if_that_costs_no_column() {
+        let text = rendered(&[["report", "ada"], [&"k".repeat(33), "ada"]], 80);
+        assert!(text.lines().count() == 3 && text.contains("1884837828011768"), "{text}");
+    }
+
+    #[test]
+    fn rows_that_need_two_lines_anyway_keep_their_columns() {
+        let text = rendered(&[[&"k".repeat(70), "ada"]], 80);
+        assert!(text.lines().count() == 3 && text.ends_with("1884837828011768"), "{text}");
+    }
+
+    #[test]
+    fn an_event_keeps_its_time_and_label_at_every_width() {
+        let time = "2026-12-01T02:00:00Z";
+        for length in 1..=50 {
+            for columns in 1..=120 {
+                let label = "x".repeat(length);
+                let row = ["deploy/production", &label, "job succeeded", time].map(str::to_owned);
+                let events = [(row, "number 1".to_owned())].into_iter();
+                let text = render_events(["KEY", "LABEL", "EVENT", "START"], events, columns).join("\n");
+                assert!([time, &label, "number 1"].iter().all(|part| text.contains(part)), "{text}");
+                assert!(text.lines().all(|line| width(line) <= columns.max(60)), "{text}");
+            }
+        }
     }
 
     #[test]

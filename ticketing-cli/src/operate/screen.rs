@@ -8,6 +8,7 @@ use ticketing_program::admin::{Labeled, Lock, ReservedKey, Status, Totals};
 use super::args::Order;
 use super::status::{node_local, readiness};
 use super::table;
+use crate::align::shortened;
 use crate::display::span;
 
 /// The number of header and footer rows.
@@ -28,7 +29,7 @@ pub(super) struct View<'a> {
     pub(super) reserved: &'a [ReservedKey],
 }
 
-/// Returns the screen's lines, truncated to `columns`.
+/// Returns the screen's lines. One that exceeds `columns` is cut, and ends in a mark.
 pub(super) fn lines(view: &View<'_>, columns: u16, rows: u16) -> Vec<String> {
     let status = view.status;
     let mut lines = vec![
@@ -72,10 +73,10 @@ pub(super) fn lines(view: &View<'_>, columns: u16, rows: u16) -> Vec<String> {
         marked(Order::Queue, "w most waiters"),
         marked(Order::Lease, "l soonest to expire"),
     ));
-    for line in &mut lines {
-        *line = line.chars().take(columns.into()).collect();
-    }
     lines
+        .iter()
+        .map(|line| shortened(line.trim_end().to_owned(), columns.into()).unwrap_or_default())
+        .collect()
 }
 
 /// Returns a row for each hold and reserved key, in the view's order.

@@ -3,6 +3,7 @@
 use ticketing_program::admin::{EndedHold, Labeled, Lock, ReservedKey};
 use ticketing_program::{Escaped, EscapedKey};
 
+use crate::align::padded;
 use crate::display::{limit_name, span};
 
 pub(super) fn head(is_wide: bool) -> String {
@@ -59,10 +60,10 @@ pub(super) fn reserved_line(reserved: &ReservedKey) -> String {
 
 /// Formats a row for [`SHORT_HEAD`].
 pub(super) fn short_line(hold: &Labeled<Lock>) -> String {
-    let key = EscapedKey(&hold.inner.key).to_string();
+    let key = padded(EscapedKey(&hold.inner.key), 20);
     let notes = notes(hold);
     let notes = if notes.is_empty() { notes } else { format!("[{notes}] ") };
-    format!("{}  {key:<20} {notes}{}", times(&hold.inner), Escaped(hold.label.as_deref().unwrap_or_default()))
+    format!("{}  {key} {notes}{}", times(&hold.inner), Escaped(hold.label.as_deref().unwrap_or_default()))
 }
 
 /// The header of `locks recent`.
@@ -84,12 +85,13 @@ pub(super) fn ended_cells(
 /// Formats a row for [`ENDED_HEAD`].
 pub(super) fn ended_line(hold: &EndedHold) -> String {
     let [keys, label, cause, ended_at, held, token] = ended_cells(hold);
-    format!("{ended_at:<21} {cause:<8} {held:>8}  {token:<17} {keys:<20} {label}").trim_end().to_owned()
+    let keys = padded(keys, 20);
+    format!("{ended_at:<21} {cause:<8} {held:>8}  {token:<17} {keys} {label}").trim_end().to_owned()
 }
 
 /// Formats a reserved key for [`SHORT_HEAD`].
 pub(super) fn short_reserved_line(reserved: &ReservedKey) -> String {
-    format!("{}  {:<20} (reserved)", reserved_times(reserved), EscapedKey(&reserved.key).to_string())
+    format!("{}  {} (reserved)", reserved_times(reserved), padded(EscapedKey(&reserved.key), 20))
 }
 
 /// Lists the facts that set a hold apart from a plain lock, such as `blocks, 1/3, renews`.
@@ -104,7 +106,7 @@ pub(super) fn notes(hold: &Labeled<Lock>) -> String {
 }
 
 fn wide_cells(notes: &str, label: &str, is_shown: bool) -> String {
-    if is_shown { format!("{notes:<19} {:<24} ", Escaped(label).to_string()) } else { String::new() }
+    if is_shown { format!("{notes:<19} {} ", padded(Escaped(label), 24)) } else { String::new() }
 }
 
 fn times(lock: &Lock) -> String {

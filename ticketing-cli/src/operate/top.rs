@@ -219,7 +219,8 @@ impl Terminal {
     fn draw(&self, lines: &[String]) -> io::Result<()> {
         let mut stdout = io::stdout().lock();
         for (row, line) in (0..).zip(lines) {
-            queue!(stdout, MoveTo(0, row), Print(line), Clear(ClearType::UntilNewLine))?;
+            // After a full line the cursor stays on its last character, which a later clear would erase.
+            queue!(stdout, MoveTo(0, row), Clear(ClearType::UntilNewLine), Print(line))?;
         }
         stdout.flush()
     }

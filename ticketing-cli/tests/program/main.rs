@@ -49,6 +49,7 @@ mod renewal;
 mod restarts;
 mod rotation;
 mod run;
+mod screens;
 mod scripts;
 mod secrets;
 mod serve;

@@ -3,6 +3,7 @@
 use ticketing_program::admin::checkpoints::{Entry, timestamp};
 use ticketing_program::{Escaped, EscapedKey};
 
+use crate::align::padded;
 use crate::operate::narrow;
 
 /// The header in a pipe. Scripts rely on these columns, and a label can contain spaces, so none can be added.
@@ -28,7 +29,8 @@ pub(super) fn plain_lines(entries: &[Entry]) -> Vec<String> {
 /// Formats jobs under [`HEAD`], each with its details on indented lines.
 pub(super) fn lines(entries: &[Entry]) -> Vec<String> {
     let rows = entries.iter().map(cells).map(|[key, state, success, due, label, number]| {
-        format!("{state:<12} {success:<21} {due:<21} {number:>20}  {key:<24} {label}").trim_end().to_owned()
+        let key = padded(key, 24);
+        format!("{state:<12} {success:<21} {due:<21} {number:>20}  {key} {label}").trim_end().to_owned()
     });
     let lines = [HEAD.to_owned()].into_iter().chain(rows).collect();
     let mut lines = narrow::fit(lines, NARROW_HEAD, entries.iter().map(cells));
