@@ -13,12 +13,12 @@
 //! | A server | [`Server`](server::Server) | `embassy-server` |
 //! | A durable server | A `Server` and [`Hub::restore`](server::Hub::restore) | `std-server` |
 //! | A server with several threads or completion-based I/O | A [`Hub`](server::Hub), and one [`Connection`](server::Connection) per socket | `compio-server` |
+//! | A lock table without a protocol | [`Table`](lock::Table) and its [example](lock#example) | |
 //!
 //! A broker acquires, renews and releases locks. A [`Scope`](client::Scope) runs your work under a lock, and signals it
 //! to stop before the lock can pass on. The [example](#example) below connects a client and a server.
 //!
-//! [`wire`] has the parser and the encoder, [`lock::Table`] is the lock table without a protocol, and [`tls`]
-//! encrypts connections with the `tls` feature.
+//! [`wire`] has the parser and the encoder, and [`tls`] encrypts connections with the `tls` feature.
 //!
 //! # Embedding
 //!

@@ -1,98 +1,83 @@
 //! The lock table: holds, wait queues, expiry and admission limits (`OP`, `EX`, `AD`).
 //!
-//! Servers use it through [`Locks`], and the admin API through [`LockAdmin`]. It is independent of the
-//! protocol encoding and refers to connections only by ID.
+//! A [`Table`] takes requests and the current time, and decides who holds each key. It reads no clock, is
+//! independent of the protocol encoding, and refers to connections only by ID. The methods that drive it belong
+//! to the [`Locks`] trait.
 //!
-//! # Layers
+//! # Example
 //!
-//! | Layer | Adds | In a cluster |
-//! | --- | --- | --- |
-//! | [`Holds`] | Tokens, keys and lease durations, modified by [`Change`]s | The replicated state machine |
-//! | `Leases` (private) | Deadlines on the local clock | Never replicated |
-//! | [`Table`] | Wait queues, admission limits and the token range | Leader only, like the connections |
-//! | [`Leader`] | Log entries, and replies withheld until commit | Wraps a `Table` |
+//! A second request queues for a held key, and is granted when the holder's lease expires.
 //!
-//! # Paths
+//! ```
+//! use core::time::Duration;
+//! use ticketing_proto::id::ConnectionId;
+//! use ticketing_proto::key::KeyRef;
+//! use ticketing_proto::limits::{LeaseSecs, Limits};
+//! use ticketing_proto::lock::{Acquire, Locks, Outcome, Release, Table, TableConfig, TokenRange};
+//! use ticketing_proto::time::Instant;
 //!
-//! Each [`Locks`] method is an adapter for one of these paths in `table`:
+//! let mut now = Instant::ORIGIN;
+//! let config = TableConfig {
+//!     limits: Limits::default(),
+//!     tokens: TokenRange::fresh(Duration::ZERO, 1), // in production: the wall clock and a random value
+//!     hash_seed: [1, 2],                            // in production: random and secret
+//! };
+//! let mut table = Table::new(now, config);
+//! let key = KeyRef::new(b"nightly-report")?;
+//! let lease = LeaseSecs::new(30).expect("not 0");
 //!
-//! - An acquire in any protocol becomes a `Request`. `acquire_request` admits it, recognizes retries, and
-//!   then calls `grant` or `enqueue`.
-//! - `end_hold` ends a hold for any reason, and `promote` grants its keys to the heads of their queues.
-//! - A deferred result is a `Reply`. It is withheld until it is durable, and then goes to `Results`.
+//! // The key is free, so the result is immediate. You choose the connection and request IDs.
+//! let first = Acquire { connection: ConnectionId::new(1), id: 1, wait: Some(Duration::ZERO), lease };
+//! let Some(Outcome::Granted(old)) = table.acquire(now, first, key) else { panic!("the key is free") };
+//! table.answered(1);
 //!
-//! # Data structures
+//! // The second request queues, so its result is deferred.
+//! let wait = Some(Duration::from_secs(60));
+//! let second = Acquire { connection: ConnectionId::new(2), id: 1, wait, lease };
+//! assert_eq!(table.acquire(now, second, key), None);
 //!
-//! - **A hold** is a `Record` with a `HoldId`. Its owner, label, keys and deadline are reached through that
-//!   record. Only `Holds::holder` and `holder_with` map a key to a hold.
-//! - **Key entries** are 64 bytes, one cache line, and contain the key, its queue, and the token, lease and
-//!   deadline of its hold. An uncontended base request therefore costs one lookup. Keys of up to 22 bytes are
-//!   inline.
-//! - **Slabs** store entries and waiters in chunks of 1024, with 32-bit indices. Growth moves nothing, and
-//!   empty chunks are freed. Intrusive lists make queueing, cancellation and promotion O(1) without further
-//!   allocation.
-//! - **The index** has 64 shards, so a resize moves only one shard. It uses SipHash-1-3 with a secret seed to
-//!   prevent hash flooding.
-//! - **Deadlines** are kept in one FIFO list per duration, which is sorted because time is monotonic. A heap
-//!   orders the list heads. This avoids a timer wheel's horizon and cascades, and a global heap's stale
-//!   entries. On a tie, the longer duration was set first and fires first (`OP-6`). An entry is removed with
-//!   its hold, so it cannot expire the next hold. At most 65,535 distinct durations can be in use; a wait
-//!   that needs another fails with `Busy`.
+//! // Skip from one timeout to the next. A real program would sleep, and then read its clock.
+//! let answer = loop {
+//!     now = table.poll_timeout().expect("a lease is running");
+//!     table.handle_timeout(now);
+//!     if let Some(answer) = table.poll_answer() {
+//!         break answer;
+//!     }
+//! };
+//! table.answered(1);
+//! assert_eq!(now, Instant::ORIGIN + lease.duration());
+//! assert_eq!((answer.connection, answer.id), (second.connection, second.id));
+//! let Outcome::Granted(new) = answer.outcome else { panic!("the first lease has expired") };
+//! assert!(new.token > old.token);
 //!
-//! # Inlining
+//! let release = Release { connection: second.connection, id: 2, token: new.token.value() };
+//! assert_eq!(table.release(now, release, key), Some(Outcome::Released));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 //!
-//! Forced inlining lets the compiler specialize the request path for each protocol and for a single key. Add
-//! it only where `ticketing-counts` shows a gain.
+//! # Driving a table
 //!
-//! # Expiry and admission
+//! - After each call that takes `now`, drain [`poll_answer`](Locks::poll_answer), and set your timer to
+//!   [`poll_timeout`](Locks::poll_timeout). Some timeouts only reclaim memory, and produce no answer.
+//! - Report the result of every acquire, granted or not, to [`answered`](Locks::answered). Otherwise the table
+//!   reaches its [limit on acquires in flight](crate::limits::Limits::acquires), and returns [`Outcome::Busy`].
+//!   Do not report releases.
+//! - When a client leaves, call [`disconnect`](Locks::disconnect) to remove its waiters. Its holds remain until
+//!   they are released or expire.
+//! - A holder gets no answer when its lease expires. To observe expiries, enable [lock events](Locks::watch).
 //!
-//! A request first processes its own key's deadlines (`EX-2`). Other deadlines are processed in order, about
-//! 1024 per call. Leases need a precise timer only while there are waiters or key admission has stopped.
-//! Otherwise a sweep every 5 s removes them and reclaims memory in bounded steps.
+//! # Other tasks
 //!
-//! Watermarks are checked on every change in usage (`AD-1`). Before rejecting an acquire, the table removes
-//! expired entries until there is capacity. For keys, that is at most 15% of the limit.
-//!
-//! # Multi-key acquires
-//!
-//! A request for up to [`MAX_KEYS`] keys joins all their queues atomically. It is granted when it is first in
-//! every queue and all keys are free. All queues share one arrival order, which rules out deadlock and
-//! starvation. A free key reserved for such a request counts as held, both for new requests and for the key
-//! limit.
-//!
-//! Passing on a set's keys takes at most 16 × 16 checks. After a disconnect, unblocked waiters are served on
-//! the next call, since more connections may be closing. While any set is waiting, each request first
-//! processes up to 1024 due deadlines, because its result can depend on other keys. A waiter for 16 keys uses
-//! 1012 bytes, plus 64 per otherwise unused key. Single-key waiters pay one extra comparison.
-//!
-//! # The extended protocol
-//!
-//! [`Locks::execute`] runs the [`Operation`]s of the extension (`XA`, `XR`) on the same holds and queues.
-//! Request ids, labels and positions are stored beside the slabs, so they cost nothing until they are used.
-//!
-//! - **Renewals** take a number from the token counter. A new leader derives the start of a lease from that
-//!   number, and an expiry names it, so neither can overlook a renewal (`XR-3`).
-//! - **Positions** sort all queues, including base-protocol waiters. A set that rejoins has the same position
-//!   in each of its queues, so resuming cannot cause a deadlock.
-//! - **Finished request ids** are kept in a ring of 65,536 entries. [`Horizon`] tells the server
-//!   which requests may refer to an evicted id. Stamps cannot protect a cancel or a [shared
-//!   copy](Resumable::SHARED_ATTEMPT), so their ids are also [replicated](Change::Finish).
-//!
-//! # Sharing and watching
-//!
-//! Every acquire has a limit, and the head of a queue is granted if it *fits* (`SH-2`). A hold with a limit
-//! above 1 has an entry of its own, and its key's entry refers to a group of such holds. Deadlines, renewals
-//! and request ids belong to the hold, so they work as for an exclusive one.
-//!
-//! A grant or the end of a hold wakes the key's watchers. They are answered with the next deadlines, from one
-//! shared description. In a cluster that reply waits for the next log entry, which commits the state that it
-//! shows and confirms the leadership for all queries together (`WA-3`).
-//!
-//! # Checkpoints
-//!
-//! [`Checkpoints`] are part of [`Holds`], in a map of their own that acquires never read. A checkpoint is sent
-//! only when every earlier change is durable (`CP-3`). A [`Leader`] waits for the next commit, and a standalone
-//! [`Table`] until its host has [stored](crate::server::Hub::poll_store) the changes.
+//! | To | Use |
+//! | --- | --- |
+//! | Acquire several keys atomically | [`Locks::acquire_set`] |
+//! | Renew a hold, cancel an acquire, share or query a key, or advance a checkpoint | [`Locks::execute`] with an [`Operation`] |
+//! | List or break holds | [`LockAdmin`] |
+//! | Serve the wire protocol | A [`Server`](crate::server::Server), which contains a table |
+//! | Stay safe across restarts, in which a plain table forgets its holds | [`Hub::restore`](crate::server::Hub::restore) |
+//! | Replicate the table | A [`Leader`], and [`Holds`] on each replica |
+
+// The design is described in docs/internals/lock-table.md.
 
 mod admin;
 mod admission;

@@ -86,8 +86,8 @@ pub struct Usage {
 
 /// The lock table of one node: holds, waiters, deadlines and admission limits.
 ///
-/// Use it through [`Locks`]. A request completes immediately unless it queues or its lease must first be
-/// [persisted](crate::server::Hub::restore).
+/// Use it through [`Locks`], as in the [module's example](super#example). A request completes immediately
+/// unless it queues or its lease must first be [persisted](crate::server::Hub::restore).
 ///
 /// Each request first processes its key's expired deadlines (`OP-6`), so a late timer never changes the
 /// result. Work per call is bounded, with two exceptions. A disconnect removes all of the connection's
