@@ -1,4 +1,4 @@
-//! Injection points for the deterministic simulation. Not part of the stable API.
+//! Injection points for the deterministic simulation.
 //!
 //! A node reaches the outside world only through [`Environment`], [`Network`](crate::network::Network),
 //! [`Store`], [`Frontend`] and tokio's clock. To keep simulated runs reproducible, code in this crate

@@ -39,7 +39,7 @@ pub use gateway::Gateway;
 pub use limits::BACKEND_CONNECTIONS;
 pub use ticketing_host::server::{RejectedBy, Rejection};
 
-/// The sans-IO request handling, for the cluster simulation. It is not a stable API.
+/// The sans-IO request handling, for the cluster simulation.
 #[doc(hidden)]
 pub mod internal {
     pub use crate::batch::{Batch, Results};

@@ -33,7 +33,7 @@ pub struct Checkpoint {
     pub due: u64,
     /// Whether the number was recorded before its work, which has reported no result (`JB-7`).
     pub is_started: bool,
-    /// The [last success](Self::last_success), if it was not at `time`. It is not a stable API.
+    /// The [last success](Self::last_success), if it was not at `time`.
     #[doc(hidden)]
     pub earlier_success: Option<u64>,
     /// The latest failure since the last success (`JB-6`).

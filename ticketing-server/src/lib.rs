@@ -54,7 +54,7 @@ pub use self::builder::Builder;
 pub use self::error::{Error, ErrorKind};
 pub use self::server::Server;
 
-/// The parts that only the CLI and the cluster simulation need. This is not a stable API.
+/// The parts that only the CLI and the cluster simulation need.
 #[doc(hidden)]
 pub mod internal {
     #[doc(hidden)] // Not public API.

@@ -127,7 +127,7 @@ impl Client {
         }))
     }
 
-    /// Starts reporting a job's result without its ticket (`JB-15`). It is not a stable API.
+    /// Starts reporting a job's result without its ticket (`JB-15`).
     ///
     /// # Errors
     /// Returns [`InvalidKey`] if `key` is not a valid key.

@@ -1,6 +1,4 @@
 //! Logs a server's [notable events](ticketing_proto::lock::history), and keeps the latest ones for the admin API.
-//!
-//! This module is not a stable API.
 
 mod buffer;
 mod coverage;

@@ -1,7 +1,7 @@
 //! The history of notable holds, waits and jobs, as `GET /api/history` returns it.
 //!
 //! Every node of a cluster keeps its own, and only a leader sees waits. The queried node therefore merges the
-//! parts of all members. That also works without a leader. This module is not a stable API.
+//! parts of all members. That also works without a leader.
 
 mod merge;
 mod part;

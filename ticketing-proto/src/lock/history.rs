@@ -1,7 +1,7 @@
 //! Notable events: the holds, waits and job results that an operator may ask about later.
 //!
 //! A standalone [`Table`](super::Table) reports all three. In a cluster, the leader's table reports only waits, and
-//! each replica derives the rest from the changes that it applies. This module is not a stable API.
+//! each replica derives the rest from the changes that it applies.
 
 use alloc::vec::Vec;
 use core::time::Duration;

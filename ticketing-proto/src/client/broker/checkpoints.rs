@@ -62,8 +62,7 @@ impl Broker {
     }
 
     /// Like [`report_by_id`](Self::report_by_id), for a hold whose service has shown that it has jobs. It waits for a
-    /// node that offers them instead of failing as unsupported, and a client that is closing still sends it. It is not
-    /// a stable API.
+    /// node that offers them instead of failing as unsupported, and a client that is closing still sends it.
     #[doc(hidden)]
     pub fn report_result(
         &mut self,
@@ -87,7 +86,7 @@ impl Broker {
         Some(self.claim_for_gateway(id)?.map(|(checkpoint, _)| checkpoint))
     }
 
-    /// Reads a checkpoint, with its job fields if the server has them. It is not a stable API.
+    /// Reads a checkpoint, with its job fields if the server has them.
     #[doc(hidden)]
     pub fn read_for_gateway(&mut self, now: Instant, key: &Key, token: Token, request: RequestId) -> CallId {
         let read = checked(key, token, request, Report::default(), Features::JOBS);

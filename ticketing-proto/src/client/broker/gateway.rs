@@ -1,4 +1,4 @@
-//! The part of the [`Broker`] API with which the HTTP gateway runs a batch. It is not a stable API.
+//! The part of the [`Broker`] API with which the HTTP gateway runs a batch.
 
 use super::Broker;
 use crate::client::state::BrokerState;

@@ -1,4 +1,4 @@
-//! The part of the [`Broker`] API with which the CLI checks its configuration. It is not a stable API.
+//! The part of the [`Broker`] API with which the CLI checks its configuration.
 
 use super::Broker;
 use crate::wire::extended::Features;
