@@ -98,6 +98,7 @@ def java(lab: Lab) -> Report:
     output("javac", "-cp", GSON, "-d", classes, *sources.glob("main/java/ticketing/*.java"), main)
     command = ["java", "-cp", f"{classes}:{GSON}", "ticketing.Bench"]
     loads = [lab.generator(command, "ticketing", port, warm_up=15), lab.generator([go_program(lab)], "ticketing", port)]
-    report = compare(lab, "Standalone, Java", "The Go client", loads, [64])
-    [[_, _, spread]] = report.comparisons
-    return Report(report.results, f"{report.text}\n\nThe ratio is {spread}.")
+    results = compare(lab, "Standalone, Java", "The Go client", loads, [64]).results
+    (name, ours), (_, baseline) = results.items()
+    head = ["Client", "Operations/s", "Client CPU per operation (µs)", "Ratio to the Go library"]
+    return Report(results, table(head, [[name, rate(ours), f"{median(ours, 'cpu_us'):.0f}", ratio(ours, baseline)]]))

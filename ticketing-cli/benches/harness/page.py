@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import TypedDict
 
+from .competitors import version
 from .lab import ROOT, Lab
 from .rounds import Report, Results, table
 
@@ -30,7 +31,8 @@ class Section(TypedDict):
 def section(lab: Lab, report: Report) -> Section:
     cpu = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
     machine = f"{cpu[1] if cpu else platform.machine()}, {os.cpu_count()} cores, Linux {platform.release()}"
-    conditions = f"Measured on {time.strftime('%Y-%m-%d')} in {lab.rounds} rounds of {lab.seconds:g} s: {machine}."
+    rounds = f"{lab.rounds} rounds of {lab.seconds:g} s"
+    conditions = f"Ticketing {version(lab.program)}, measured on {time.strftime('%Y-%m-%d')} in {rounds}: {machine}."
     return Section(conditions=conditions, report=report.text, comparisons=report.comparisons, results=report.results)
 
 
@@ -63,5 +65,7 @@ def save(sections: dict[str, Section], names: Iterable[str]) -> None:
     rows = (row for section in sections.values() for row in section["comparisons"])
     figures = table(["Ticketing", "Compared with", "Ratio of lock and unlock rates"], rows, labels=2)
     legend = "Above 1, Ticketing is faster. Each ratio is the median and range of interleaved rounds on one machine."
+    compared = dict.fromkeys(section["conditions"] for section in sections.values() if section["comparisons"])
+    legend += "".join(f"\n{conditions}" for conditions in compared)
     legend += "\n[Performance](internals/performance.md) has the rates and the method."
     fill(COMPARISON, "figures begin", f"{figures}\n\n{legend}", end="figures end")

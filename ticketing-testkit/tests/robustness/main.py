@@ -6,7 +6,9 @@ the timing. docs/internals/robustness.md describes the run.
 
 import argparse
 import os
+import platform
 import random
+import re
 import shlex
 import shutil
 import signal
@@ -94,7 +96,16 @@ def build(options, programs, last_release, directory):
     )
 
 
+def conditions(server: Path) -> str:
+    """Returns the server's version, the date and the machine."""
+    version = sh(server, "--version").split()[1]
+    cpu = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
+    machine = f"{cpu[1] if cpu else platform.machine()}, {os.cpu_count()} cores, Linux {platform.release()}"
+    return f"Ticketing {version}, run on {time.strftime('%Y-%m-%d')}: {machine}."
+
+
 def judge(options, programs):
+    print(conditions(programs.server), flush=True)
     run = Run(options, programs)
     run.execute()
     print(run.summary(), flush=True)
