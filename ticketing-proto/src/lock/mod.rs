@@ -71,7 +71,8 @@
 //! | To | Use |
 //! | --- | --- |
 //! | Acquire several keys atomically | [`Locks::acquire_set`] |
-//! | Renew a hold, cancel an acquire, share or query a key, or advance a checkpoint | [`Locks::execute`] with an [`Operation`] |
+//! | Renew, cancel or share a hold, or advance a checkpoint | [`Locks::execute`], starting with [`Operation::Acquire`] instead of `acquire` |
+//! | Query or watch a key | [`Locks::execute`] with [`Operation::Query`] |
 //! | List or break holds | [`LockAdmin`] |
 //! | Serve the wire protocol | A [`Server`](crate::server::Server), which contains a table |
 //! | Stay safe across restarts, in which a plain table forgets its holds | [`Hub::restore`](crate::server::Hub::restore) |
