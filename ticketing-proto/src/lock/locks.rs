@@ -122,8 +122,9 @@ pub trait Locks: Debug {
     /// immediately.
     fn handle_timeout(&mut self, now: Instant);
 
-    /// Processes the deadlines that must precede new input (`OP-6`). Call it once before each batch of
-    /// requests.
+    /// Processes the deadlines that must precede new input (`OP-6`). A server calls it once before each
+    /// batch of requests. It is optional for a [`Table`](super::Table), where a request first processes the
+    /// deadlines of its own key.
     fn handle_deadlines(&mut self, now: Instant);
 
     // Closed connections
@@ -149,7 +150,8 @@ pub trait Locks: Debug {
 
     // Extended protocol
 
-    /// Executes a request of the extended protocol. Returns `None` if its [`Completion`] is deferred.
+    /// Executes a request of the extended protocol. Returns `None` if its [`Completion`] is deferred. An
+    /// acquire that joins a queue returns [`Status::Queued`], which is not a final result.
     ///
     /// Every acquire counts as in flight until its final result is [`answered`](Self::answered). The default
     /// implementation returns [`Status::Unavailable`].

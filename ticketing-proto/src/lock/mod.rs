@@ -59,19 +59,27 @@
 //!
 //! - After each call that takes `now`, drain [`poll_answer`](Locks::poll_answer), and set your timer to
 //!   [`poll_timeout`](Locks::poll_timeout). Some timeouts only reclaim memory, and produce no answer.
-//! - Report the result of every acquire, granted or not, to [`answered`](Locks::answered). Otherwise the table
+//! - Call [`answered(1)`](Locks::answered) for the result of every acquire, granted or not. Otherwise the table
 //!   reaches its [limit on acquires in flight](crate::limits::Limits::acquires), and returns [`Outcome::Busy`].
-//!   Do not report releases.
+//!   Do not call it for releases, renewals or the waiters that `disconnect` removes.
 //! - When a client leaves, call [`disconnect`](Locks::disconnect) to remove its waiters. Its holds remain until
 //!   they are released or expire.
 //! - A holder gets no answer when its lease expires. To observe expiries, enable [lock events](Locks::watch).
+//!
+//! # Renewing a hold
+//!
+//! A hold from `acquire` cannot be renewed. Instead, pass [`Operation::Acquire`] to [`execute`](Locks::execute)
+//! with a new [`RequestId`](crate::id::RequestId), and later [`Operation::Renew`] with that ID and the token.
+//!
+//! If that acquire has to wait, `execute` returns [`Status::Queued`]. The final result then comes from
+//! [`poll_completion`](Locks::poll_completion), not `poll_answer`. Call `answered` only for the final result.
 //!
 //! # Other tasks
 //!
 //! | To | Use |
 //! | --- | --- |
 //! | Acquire several keys atomically | [`Locks::acquire_set`] |
-//! | Renew, cancel or share a hold, or advance a checkpoint | [`Locks::execute`], starting with [`Operation::Acquire`] instead of `acquire` |
+//! | Cancel a request, share a key or advance a checkpoint | [`Locks::execute`], starting with [`Operation::Acquire`] instead of `acquire` |
 //! | Query or watch a key | [`Locks::execute`] with [`Operation::Query`] |
 //! | List or break holds | [`LockAdmin`] |
 //! | Serve the wire protocol | A [`Server`](crate::server::Server), which contains a table |

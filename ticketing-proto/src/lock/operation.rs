@@ -51,7 +51,7 @@ impl fmt::Debug for Caller<'_> {
     }
 }
 
-/// One copy of a resumable acquire (`XA-2`).
+/// One copy of a resumable acquire (`XA-2`). The first attempt and each retry are copies of one request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Resumable<'a> {

@@ -19,7 +19,7 @@ use crate::lock::{DEFAULT_MAX_CHECKPOINTS, DEFAULT_MAX_WATCHERS, Format, Journal
 use crate::time::Instant;
 
 impl Table {
-    /// Creates an empty table.
+    /// Creates an empty table, with the [extended protocol](crate::lock::Locks::execute) enabled.
     #[must_use]
     pub fn new(now: Instant, config: TableConfig) -> Self {
         Self { supports_extension: true, format: Format::LATEST, ..Self::with_journal(now, config, ()) }
