@@ -36,8 +36,8 @@
 //!   delivered. Use a [`server::Hub`] for this, because a [`server::Server`] drops connections itself.
 //! - Input may be split or merged at any boundary. End of stream is a separate call and never completes a
 //!   frame.
-//! - Each call does bounded work, with three exceptions. [`lock::Table`] describes two, and the client resizes
-//!   a hash map in one step.
+//! - Each call does bounded work, with three exceptions. [`lock::Table`] describes two. The third is that the
+//!   client resizes a hash map in one step.
 //! - No network input causes a panic.
 //! - No result depends on hash map iteration order.
 //!

@@ -83,7 +83,7 @@
 //! | Query or watch a key | [`Locks::execute`] with [`Operation::Query`] |
 //! | List or break holds | [`LockAdmin`] |
 //! | Serve the wire protocol | A [`Server`](crate::server::Server), which contains a table |
-//! | Stay safe across restarts, in which a plain table forgets its holds | [`Hub::restore`](crate::server::Hub::restore) |
+//! | Stay safe across restarts (a plain table forgets its holds) | [`Hub::restore`](crate::server::Hub::restore) |
 //! | Replicate the table | A [`Leader`], and [`Holds`] on each replica |
 
 // The design is described in docs/internals/lock-table.md.

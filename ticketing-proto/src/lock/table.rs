@@ -90,8 +90,8 @@ pub struct Usage {
 /// unless it queues or its lease must first be [persisted](crate::server::Hub::restore).
 ///
 /// Each request first processes its key's expired deadlines (`OP-6`), so a late timer never changes the
-/// result. Work per call is bounded, except that a disconnect removes all of the connection's waiters, and
-/// that an acquire that would be rejected first processes expired entries until there is capacity.
+/// result. Work per call is bounded, with two exceptions. A disconnect removes all of the connection's
+/// waiters. Before the table rejects an acquire, it removes expired entries until there is capacity.
 ///
 /// The [`Journal`] `J` receives every change to the holds.
 #[derive(Debug)]
