@@ -153,7 +153,11 @@ def matching(pattern):
 def main():
     parser = argparse.ArgumentParser(".ci/crowds", description=__doc__)
     parser.add_argument(
-        "cells", nargs="*", type=matching, metavar="CELL", help=f"a glob, or a cell of any size (default: {SAMPLE} cells)"
+        "cells",
+        nargs="*",
+        type=matching,
+        metavar="CELL",
+        help=f"a glob, or a cell of any size (default: {SAMPLE} cells)",
     )
     parser.add_argument("--seed", type=int, default=random.getrandbits(32), help="selects the default cells")
     parser.add_argument("--jobs", type=int, default=2, help="the number of cells that run at a time (default: 2)")
