@@ -134,9 +134,9 @@ fn of_members(cluster: &Cluster) -> Vec<Finding> {
         let replace = match there >= needed {
             true => format!(
                 " If its disk is lost:\n  \
-                 1. Issue a new node: ticketing cluster issue --dir DIR --replace {id}\n  \
+                 1. Issue a new node: ticketing cluster issue --dir DIR --replace {id} [HOST]\n  \
                  2. Start the new node.\n  \
-                 3. Make it a member: ticketing cluster replace {id} NEW-ID"
+                 3. Run the command that step 1 prints: ticketing cluster replace {id} NEW-ID"
             ),
             false => String::new(),
         };

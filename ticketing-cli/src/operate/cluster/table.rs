@@ -110,9 +110,9 @@ mod tests {
   fingerprint for clients of V3: 00ff
 ! Node 3 has not responded for 40 s (Connection refused). The cluster now tolerates no failures. Restart the node. \\
 If its disk is lost:
-  1. Issue a new node: ticketing cluster issue --dir DIR --replace 3
+  1. Issue a new node: ticketing cluster issue --dir DIR --replace 3 [HOST]
   2. Start the new node.
-  3. Make it a member: ticketing cluster replace 3 NEW-ID
+  3. Run the command that step 1 prints: ticketing cluster replace 3 NEW-ID
 "
             .replace("\\\n", "")
         );
