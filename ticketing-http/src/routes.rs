@@ -186,7 +186,8 @@ async fn execute(
     })??;
     slot.set_busy();
     let results = call.execute(slot, operation, body).await?;
-    slot.update_holds(|holds| results.each.iter().flatten().fold(holds, holds_after));
+    let is_still_waiting = matches!(results.each[..], [Err(Problem { code: Code::StillWaiting, .. })]);
+    slot.finish_request(is_still_waiting, |holds| results.each.iter().flatten().fold(holds, holds_after));
     let mut needs_other_node = false;
     for result in results.each.iter().filter(|result| operation == Operation::Batch || result.is_ok()) {
         let problem = result.as_ref().err();

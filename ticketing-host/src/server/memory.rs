@@ -60,6 +60,12 @@ impl SocketMemory {
         Self::new(|budget| budget.http_socket)
     }
 
+    /// Adjusts the cost of an [`http`](Self::http) connection whose request is waiting.
+    #[must_use]
+    pub fn http_waiter() -> Self {
+        Self::new(|budget| budget.http_waiter)
+    }
+
     fn new(select: fn(&Budget) -> SocketCost) -> Self {
         let memory = Self(GATE.get().map(|gate| select(&gate.budget)).unwrap_or_default());
         memory.count(1);
@@ -117,6 +123,8 @@ pub struct Budget {
     pub socket: SocketCost,
     /// The same for HTTP, whose buffers take less memory than their size at first.
     pub http_socket: SocketCost,
+    /// The change in that cost while the connection's request is waiting.
+    pub http_waiter: SocketCost,
     /// How many times as much memory a checkpoint takes as on a standalone server.
     pub checkpoint_cost: usize,
     /// Describes the bound on the memory, for messages.
@@ -307,6 +315,7 @@ mod tests {
             bytes: 1000,
             socket: SocketCost::default(),
             http_socket: SocketCost::default(),
+            http_waiter: SocketCost::default(),
             checkpoint_cost: 1,
             cause,
             exempt: exempt.to_vec(),

@@ -18,7 +18,9 @@ const AMPLE: u64 = 900_000_000;
 const UNTOUCHED_HTTP: i16 = 6144;
 /// That part is resident all the same if the buffers reuse the memory of closed connections. The rest is for a request,
 /// and for the gaps that closed connections leave in the heap.
-const HTTP_HEADROOM: i16 = 10 << 10;
+const HTTP_HEADROOM: i16 = 12 << 10;
+/// A waiting request is already counted in the heap, so it needs no headroom.
+const HTTP_WAITER: SocketCost = SocketCost { idle: 0, headroom: 0, http_headroom: -2048 };
 /// The bytes of memory for each finished request id beyond [`MAX_FINISHED`].
 const MEMORY_PER_FINISHED: u64 = 2 << 10;
 /// The bytes of memory for each event of the history.
@@ -81,6 +83,7 @@ impl Settings {
             bytes: memory.usable as usize,
             socket: memory.socket.unwrap_or_default(),
             http_socket: memory.socket.map(with_http).unwrap_or_default(),
+            http_waiter: memory.socket.map(|_| HTTP_WAITER).unwrap_or_default(),
             checkpoint_cost: copies as usize,
             cause: format!("{} is {} MiB", memory.source, memory.reported >> 20),
             exempt,

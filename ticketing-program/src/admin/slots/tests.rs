@@ -4,6 +4,7 @@ use tokio::task::JoinHandle;
 use tokio::task::coop::unconstrained;
 use tokio::time::timeout;
 
+use super::table::{FIRST_REQUEST_GRACE, MIN_SPARE};
 use super::*;
 
 const LONG: Duration = Duration::from_secs(60);
@@ -25,7 +26,7 @@ async fn fill(slots: &ConnectionSlots, prepare: fn(&Slot)) -> Vec<Slot> {
 }
 
 fn set_holding(slot: &Slot) {
-    slot.update_holds(|_| 1);
+    slot.finish_request(false, |_| 1);
     slot.set_idle();
 }
 
@@ -137,8 +138,36 @@ async fn a_burst_of_waiters_leaves_the_spare_connections_and_those_of_holders() 
     assert_eq!(refused, MIN_SPARE);
     let last = open.last().unwrap();
     assert!(!last.try_wait());
-    open[50].set_idle();
-    assert!(last.try_wait());
+
+    // A long poller keeps its place and its connection between two requests.
+    let _contending = admit(&slots);
+    sleep(Duration::from_millis(1)).await;
+    for is_still_waiting in [true, false] {
+        assert!(open[50].try_wait());
+        open[50].finish_request(is_still_waiting, |holds| holds);
+        assert_eq!(open[50].must_yield(), !is_still_waiting);
+        open[50].set_idle();
+        assert_eq!(last.try_wait(), !is_still_waiting);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_idle_connections_of_past_holders_do_not_keep_waiters_out() {
+    let slots = ConnectionSlots::with_memory(10_000, NO_MEMORY);
+    let open = fill(&slots, set_holding).await;
+    assert_eq!(open.iter().filter(|slot| !slot.try_wait()).count(), 4 * MIN_SPARE);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_connection_gets_longer_while_others_are_slow_to_send_their_requests() {
+    let slots = ConnectionSlots::with_memory(10_000, NO_MEMORY);
+    let start = Instant::now();
+    let open = fill(&slots, Slot::set_receiving).await;
+    sleep(Duration::from_secs(2)).await;
+    open[1..].iter().for_each(Slot::set_busy);
+    let _waiting = admit(&slots);
+    open[0].evicted().await;
+    assert_eq!(start.elapsed(), Activity::Receiving.grace() + FIRST_REQUEST_GRACE);
 }
 
 #[tokio::test(start_paused = true)]
