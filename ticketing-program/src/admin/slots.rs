@@ -218,7 +218,8 @@ impl Slot {
     pub fn set_busy(&self) {
         self.change(|state, table| {
             if state.entry.role == Role::New {
-                table.first_request_delay = (7 * table.first_request_delay + self.admitted_at.elapsed()) / 8;
+                table.first_request_delay =
+                    (63 * table.first_request_delay + self.admitted_at.elapsed()) / 64;
             }
             state.entry = Entry::busy(state.role());
         });
