@@ -57,6 +57,11 @@ from_crates_io() {
     rm -r "$1/build"
 }
 
+# use_tool from_cargo_command NAME COMMAND: runs a `cargo install` command of the manual, unchanged.
+from_cargo_command() {
+    env --unset CARGO_TARGET_DIR CARGO_INSTALL_ROOT="$1" bash -c "$3"
+}
+
 # Unpacks a package of this Debian release, even if another source's package of that name is installed.
 from_debian() {
     mkdir "$1"
@@ -109,7 +114,9 @@ need_cargo_deny() {
 
 need_cargo_fuzz() {
     need_debian 'c++ --version' g++
-    use_tool from_crates_io cargo-fuzz@0.13.1
+    local command
+    command=$(grep '^cargo install .*cargo-fuzz' docs/fuzzing.md) || fail "docs/fuzzing.md does not install cargo-fuzz"
+    use_tool from_cargo_command cargo-fuzz "$command"
 }
 
 need_go() {
