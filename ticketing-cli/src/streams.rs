@@ -6,7 +6,8 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 /// Returns whether a stream's terminal has hung up, or the reader of its pipe has gone.
 pub(crate) fn is_closed(stream: impl AsFd) -> bool {
-    let mut polled = [PollFd::new(stream.as_fd(), PollFlags::empty())];
+    // Linux always reports a hang-up, but macOS ignores a descriptor for which no event is requested.
+    let mut polled = [PollFd::new(stream.as_fd(), PollFlags::POLLHUP)];
     _ = poll(&mut polled, PollTimeout::ZERO);
     polled[0].revents().is_some_and(|events| events.intersects(PollFlags::POLLHUP | PollFlags::POLLERR))
 }
