@@ -47,7 +47,10 @@ from_pypi() {
 
 from_conda() {
     command -v micromamba >/dev/null || missing "micromamba, to install ${*:2} from conda-forge"
-    micromamba create --quiet --yes --prefix "$1" --channel conda-forge "${@:2}"
+    # `--quiet` would also hide the cause of a failed download.
+    local output
+    output=$(micromamba create --yes --prefix "$1" --channel conda-forge "${@:2}" 2>&1) ||
+        fail "micromamba could not install ${*:2}: $output"
 }
 
 from_crates_io() {
@@ -192,6 +195,11 @@ need_docker() {
     need_namespaces
     docker info >/dev/null 2>&1 || missing "a running Docker daemon"
     need_debian 'iptables --version' iptables
+}
+
+# Compose 5.1.0 cannot start a service with two networks on Debian 12's Docker.
+need_compose() {
+    use_tool from_conda docker-compose=5.5.1
 }
 
 need_history() {
