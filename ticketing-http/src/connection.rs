@@ -43,8 +43,6 @@ const HTTPS_REQUIRED: &[u8] =
 const HTTP_MEMORY: isize = 22 << 10;
 /// The further bytes for TLS.
 const TLS_MEMORY: isize = 9 << 10;
-/// The bytes that stay reserved for a TLS connection's records. Idle connections then stop short of the mark for locks.
-const TLS_HEADROOM: isize = 2 << 10;
 
 /// Counts the memory that a new connection will need. It allocates that only when its peer sends something, and cannot
 /// be refused then.
@@ -104,7 +102,7 @@ pub(crate) async fn serve(
             filled = timeout_at(deadline, transport.fill_buf()) => filled??,
             () = state.stopping() => return transport.shutdown().await,
         };
-        reservation = Reservation::new(TLS_HEADROOM);
+        drop(reservation);
         serve_http(&mut transport, peer, slot, state, deadline, &probe).await
     };
     tokio::select! {

@@ -66,6 +66,12 @@ impl SocketMemory {
         Self::new(|budget| budget.http_waiter)
     }
 
+    /// Adjusts the cost of an [`http`](Self::http) connection with TLS that stays open after a request.
+    #[must_use]
+    pub fn http_tls() -> Self {
+        Self::new(|budget| budget.http_tls)
+    }
+
     fn new(select: fn(&Budget) -> SocketCost) -> Self {
         let memory = Self(GATE.get().map(|gate| select(&gate.budget)).unwrap_or_default());
         memory.count(1);
@@ -125,6 +131,8 @@ pub struct Budget {
     pub http_socket: SocketCost,
     /// The change in that cost while the connection's request is waiting.
     pub http_waiter: SocketCost,
+    /// The change in that cost for a TLS connection between requests.
+    pub http_tls: SocketCost,
     /// How many times as much memory a checkpoint takes as on a standalone server.
     pub checkpoint_cost: usize,
     /// Describes the bound on the memory, for messages.
@@ -316,6 +324,7 @@ mod tests {
             socket: SocketCost::default(),
             http_socket: SocketCost::default(),
             http_waiter: SocketCost::default(),
+            http_tls: SocketCost::default(),
             checkpoint_cost: 1,
             cause,
             exempt: exempt.to_vec(),

@@ -173,17 +173,19 @@ struct State {
     entry: Entry,
     /// The number of locks that are held through the connection.
     holds: usize,
-    /// Set while the connection belongs to a waiter.
-    waiter: Option<SocketMemory>,
+    is_waiter: bool,
+    has_tls: bool,
+    /// What those two change in the connection's cost.
+    adjustment: Option<SocketMemory>,
 }
 
 impl State {
     /// Returns the role of a connection that has had a request.
     const fn role(&self) -> Role {
-        match (&self.waiter, self.holds) {
-            (Some(_), _) => Role::Waiter,
-            (None, 1..) => Role::Holder,
-            (None, 0) => Role::Used,
+        match (self.is_waiter, self.holds) {
+            (true, _) => Role::Waiter,
+            (false, 1..) => Role::Holder,
+            (false, 0) => Role::Used,
         }
     }
 }
@@ -196,7 +198,7 @@ impl Slot {
         let handle = Handle { id: table.next_id, connected_at, is_evicted: watch::Sender::new(false) };
         let entry = Entry::begin(Role::New, Activity::Idle);
         table.insert(&handle, entry);
-        let state = Mutex::new(State { entry, holds: 0, waiter: None });
+        let state = Mutex::new(State { entry, holds: 0, is_waiter: false, has_tls: false, adjustment: None });
         Self { shared, handle, admitted_at, state, _memory: SocketMemory::http() }
     }
 
@@ -230,6 +232,7 @@ impl Slot {
     #[doc(hidden)] // Not public API.
     pub fn finish_handshake(&self) {
         if self.shared.memory.has_room.is_some() {
+            self.state().has_tls = true;
             self.change(|state, _| state.entry = Entry::begin(Role::New, Activity::Idle));
         }
     }
@@ -239,12 +242,12 @@ impl Slot {
     #[must_use]
     pub fn try_wait(&self) -> bool {
         self.change(|state, table| {
-            if state.waiter.is_none() && (table.has_connection_for_waiter() || self.shared.has_memory(table))
-            {
-                state.waiter = Some(SocketMemory::http_waiter());
+            if !state.is_waiter && (table.has_connection_for_waiter() || self.shared.has_memory(table)) {
+                state.is_waiter = true;
+                state.adjustment = Some(SocketMemory::http_waiter());
                 state.entry = Entry::busy(Role::Waiter);
             }
-            state.waiter.is_some()
+            state.is_waiter
         })
     }
 
@@ -257,7 +260,8 @@ impl Slot {
         let mut state = self.state();
         state.holds = holds(state.holds);
         if !is_still_waiting {
-            state.waiter = None;
+            state.is_waiter = false;
+            state.adjustment = state.has_tls.then(SocketMemory::http_tls);
         }
     }
 

@@ -21,6 +21,8 @@ const UNTOUCHED_HTTP: i16 = 6144;
 const HTTP_HEADROOM: i16 = 12 << 10;
 /// A waiting request is already counted in the heap, so it needs no headroom.
 const HTTP_WAITER: SocketCost = SocketCost { idle: 0, headroom: 0, http_headroom: -2048 };
+/// TLS resizes its buffers for every request, which leaves more gaps.
+const HTTP_TLS: SocketCost = SocketCost { idle: 0, headroom: 0, http_headroom: 8 << 10 };
 /// The bytes of memory for each finished request id beyond [`MAX_FINISHED`].
 const MEMORY_PER_FINISHED: u64 = 2 << 10;
 /// The bytes of memory for each event of the history.
@@ -84,6 +86,7 @@ impl Settings {
             socket: memory.socket.unwrap_or_default(),
             http_socket: memory.socket.map(with_http).unwrap_or_default(),
             http_waiter: memory.socket.map(|_| HTTP_WAITER).unwrap_or_default(),
+            http_tls: memory.socket.map(|_| HTTP_TLS).unwrap_or_default(),
             checkpoint_cost: copies as usize,
             cause: format!("{} is {} MiB", memory.source, memory.reported >> 20),
             exempt,
