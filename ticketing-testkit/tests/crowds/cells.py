@@ -1,6 +1,7 @@
 """The cells of the sweep, and what each must serve."""
 
 import itertools
+from pathlib import Path
 from typing import NamedTuple
 
 # The memory of each server, in MiB.
@@ -10,6 +11,8 @@ CROWDS = ("wait", "try", "idle")
 # The last two take locks until the server refuses one: before the crowd, or while it is there.
 FILLS = ("empty", "half", "full", "rising")
 LARGEST = 9000
+# Version 2 of cgroups is charged more for each socket.
+HTTP_WAITERS_IN_64_MIB = 2000 if ":memory:" in Path("/proc/self/cgroup").read_text() else 1650
 
 
 class Cell(NamedTuple):
@@ -53,7 +56,7 @@ class Cell(NamedTuple):
         if (self.transport, self.crowd) == ("https", "wait"):
             return self.size <= 12 * self.mib
         if (self.host, self.transport) == ("standalone64", "http"):
-            return self.size <= 2000
+            return self.size <= HTTP_WAITERS_IN_64_MIB
         return self.size <= sizes(self.host, self.transport)[0]
 
 

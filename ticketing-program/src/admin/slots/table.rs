@@ -147,6 +147,10 @@ impl Table {
                 if at <= now {
                     handle.is_evicted.send_replace(true);
                     self.evicting = Some(handle.id);
+                    if activity != Activity::Closing {
+                        // Silent connections add nothing to the average, and must not profit from it for long.
+                        self.first_request_delay -= self.first_request_delay / 256;
+                    }
                     return None;
                 }
                 retry_at = Some(at.min(retry_at.unwrap_or(at)));
