@@ -56,7 +56,7 @@ from_conda() {
 from_crates_io() {
     # Some tools optimize their dependencies even in a debug build, which takes longer than CI ever runs them.
     CARGO_PROFILE_DEV_DEBUG=false cargo install --locked --debug --config 'profile.dev.package."*".opt-level=0' \
-        --root "$1" --target-dir "$1/build" "$2"
+        --root "$1" --target-dir "$1/build" "${@:2}"
     rm -r "$1/build"
 }
 
