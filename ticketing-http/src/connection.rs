@@ -192,7 +192,7 @@ async fn disconnected(socket: &TcpStream) {
     }
 }
 
-/// Reports to the slot when a request begins to arrive.
+/// Reports to the slot when a request begins to arrive, and how large it is.
 struct ReportingReader<'a, R>(R, &'a Slot);
 
 impl<R: AsyncRead + Unpin> AsyncRead for ReportingReader<'_, R> {
@@ -201,7 +201,9 @@ impl<R: AsyncRead + Unpin> AsyncRead for ReportingReader<'_, R> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        let filled = buffer.filled().len();
         ready!(Pin::new(&mut self.0).poll_read(cx, buffer))?;
+        self.1.count_received(buffer.filled().len() - filled);
         self.1.set_receiving();
         Poll::Ready(Ok(()))
     }

@@ -72,7 +72,14 @@ impl SocketMemory {
         Self::new(|budget| budget.http_tls)
     }
 
-    fn new(select: fn(&Budget) -> SocketCost) -> Self {
+    /// Adds the headroom for a request of `len` bytes. Buffers that grow leave gaps of about that size in the heap.
+    #[must_use]
+    pub fn http_request(len: usize) -> Self {
+        let http_headroom = i16::try_from(len).unwrap_or(i16::MAX);
+        Self::new(|_| SocketCost { http_headroom, ..SocketCost::default() })
+    }
+
+    fn new(select: impl FnOnce(&Budget) -> SocketCost) -> Self {
         let memory = Self(GATE.get().map(|gate| select(&gate.budget)).unwrap_or_default());
         memory.count(1);
         memory

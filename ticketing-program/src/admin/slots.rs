@@ -19,6 +19,9 @@ use tracing::{debug, warn};
 
 use self::table::{Activity, Entry, Handle, Role, Table};
 
+/// The size up to which a request fits in a connection's first buffers.
+const SMALL_REQUEST: usize = 8 << 10;
+
 /// Limits the connections of a listener. Clones share the limit.
 ///
 /// When a new connection finds no free slot, one that is waiting for its peer is evicted: after 250 ms without a
@@ -74,7 +77,7 @@ impl ConnectionSlots {
             let changed = self.0.changed.notified();
             let retry_at = {
                 let mut table = self.0.table();
-                let has_memory = table.not_waiting() < table.spare() || self.0.has_memory(&table);
+                let has_memory = table.admits_without_memory() || self.0.has_memory();
                 let is_at_limit = table.used() == self.0.limit;
                 table.is_contended = is_at_limit || !has_memory;
                 if !table.is_contended {
@@ -147,8 +150,8 @@ impl ConnectionSlots {
 }
 
 impl Shared {
-    fn has_memory(&self, table: &Table) -> bool {
-        self.memory.admits(Work::HttpConnection, table.used())
+    fn has_memory(&self) -> bool {
+        self.memory.has_room.is_none_or(|has_room| has_room(Work::HttpConnection))
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
@@ -177,9 +180,25 @@ struct State {
     has_tls: bool,
     /// What those two change in the connection's cost.
     adjustment: Option<SocketMemory>,
+    /// The bytes that have arrived since the last response.
+    received: usize,
+    /// The headroom for the last request that was not small.
+    growth: Option<SocketMemory>,
 }
 
 impl State {
+    const fn new(entry: Entry) -> Self {
+        Self {
+            entry,
+            holds: 0,
+            is_waiter: false,
+            has_tls: false,
+            adjustment: None,
+            received: 0,
+            growth: None,
+        }
+    }
+
     /// Returns the role of a connection that has had a request.
     const fn role(&self) -> Role {
         match (self.is_waiter, self.holds) {
@@ -198,13 +217,26 @@ impl Slot {
         let handle = Handle { id: table.next_id, connected_at, is_evicted: watch::Sender::new(false) };
         let entry = Entry::begin(Role::New, Activity::Idle);
         table.insert(&handle, entry);
-        let state = Mutex::new(State { entry, holds: 0, is_waiter: false, has_tls: false, adjustment: None });
+        let state = Mutex::new(State::new(entry));
         Self { shared, handle, admitted_at, state, _memory: SocketMemory::http() }
     }
 
     /// Records that the connection has no request in progress.
     pub fn set_idle(&self) {
-        self.change(|state, _| state.entry = Entry::begin(state.role(), Activity::Idle));
+        self.change(|state, _| {
+            state.received = 0;
+            state.entry = Entry::begin(state.role(), Activity::Idle);
+        });
+    }
+
+    /// Counts `len` bytes towards the size of the current request.
+    #[doc(hidden)] // Not public API.
+    pub fn count_received(&self, len: usize) {
+        let mut state = self.state();
+        state.received = state.received.saturating_add(len);
+        if state.received > SMALL_REQUEST {
+            state.growth = Some(SocketMemory::http_request(state.received));
+        }
     }
 
     /// Records that part of a request or handshake has arrived. Does nothing unless the connection is idle, so a
@@ -242,7 +274,7 @@ impl Slot {
     #[must_use]
     pub fn try_wait(&self) -> bool {
         self.change(|state, table| {
-            if !state.is_waiter && (table.has_connection_for_waiter() || self.shared.has_memory(table)) {
+            if !state.is_waiter && (table.has_connection_for_waiter() || self.shared.has_memory()) {
                 state.is_waiter = true;
                 state.adjustment = Some(SocketMemory::http_waiter());
                 state.entry = Entry::busy(Role::Waiter);
@@ -265,14 +297,15 @@ impl Slot {
         }
     }
 
-    /// Returns whether to close the connection after its response, because another one needs the slot.
+    /// Returns whether to close the connection after its response, because another one needs the slot or memory is short.
     #[doc(hidden)] // Not public API.
     #[must_use]
     pub fn must_yield(&self) -> bool {
         let role = self.state().role();
         let table = self.shared.table();
         let is_protected = role == Role::Waiter || role == Role::Holder && table.protects_holders();
-        table.is_contended && !is_protected
+        let is_surplus = table.not_waiting() > table.spare() && !self.shared.has_memory();
+        (table.is_contended || is_surplus) && !is_protected
     }
 
     /// Records that the last response has been sent, so a peer that does not close its side cannot keep the slot.

@@ -8,6 +8,7 @@ from typing import NamedTuple
 HOSTS = {"mio16": 16, "standalone32": 32, "standalone64": 64, "leader128": 128, "follower128": 128}
 TRANSPORTS = ("tcp", "http", "https")
 CROWDS = ("wait", "try", "idle")
+HTTP_CROWDS = (*CROWDS, "bulky")
 # The last two take locks until the server refuses one: before the crowd, or while it is there.
 FILLS = ("empty", "half", "full", "rising")
 LARGEST = 9000
@@ -25,7 +26,8 @@ class Cell(NamedTuple):
     @classmethod
     def parse(cls, name):
         host, transport, crowd, size, fill = name.split("-")
-        if host not in HOSTS or transport not in transports(host) or crowd not in CROWDS or fill not in FILLS:
+        crowds = CROWDS if transport == "tcp" else HTTP_CROWDS
+        if host not in HOSTS or transport not in transports(host) or crowd not in crowds or fill not in FILLS:
             raise ValueError(name)
         return cls(host, transport, crowd, int(size), fill)
 
@@ -53,6 +55,8 @@ class Cell(NamedTuple):
         """Whether the whole crowd must be served."""
         if self.fill != "empty" or self.crowd == "idle":
             return False
+        if self.crowd == "bulky":
+            return True
         if (self.transport, self.crowd) == ("https", "wait"):
             return self.size <= 12 * self.mib
         if (self.host, self.transport) == ("standalone64", "http"):
@@ -74,7 +78,10 @@ def sizes(host, transport):
 
 def sweep():
     yield Cell("standalone64", "http", "wait", 2000, "empty")
-    for transport, crowd, fill in itertools.product(("http", "https"), CROWDS, ("full", "rising")):
+    yield Cell("standalone32", "https", "wait", 768, "full")
+    for transport, fill in itertools.product(("http", "https"), ("empty", "half")):
+        yield Cell("standalone32", transport, "bulky", LARGEST, fill)
+    for transport, crowd, fill in itertools.product(("http", "https"), HTTP_CROWDS, ("full", "rising")):
         yield Cell("standalone32", transport, crowd, 3072, fill)
     for host in HOSTS:
         for transport in transports(host):

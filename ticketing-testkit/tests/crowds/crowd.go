@@ -10,6 +10,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net"
 	"os"
@@ -23,6 +24,12 @@ const stay = 13 * time.Second
 
 // A refusal is quick if it arrives within this time of the connection.
 const quick = 5 * time.Second
+
+// The members of a bulky crowd arrive at this interval, and send this many bytes in a header.
+const (
+	bulkyInterval = 2 * time.Millisecond
+	bulkyHeader   = 15000
+)
 
 var address, transport, kind = os.Args[1], os.Args[2], os.Args[3]
 
@@ -61,8 +68,12 @@ func overTCP(conn net.Conn, key string, wait byte) (bool, error) {
 func overHTTP(conn net.Conn, key string, wait byte) (bool, error) {
 	if kind != "idle" {
 		body := fmt.Sprintf(`{"key": %q, "wait": %d, "request_id": %q}`, key, wait, random())
-		const request = "POST /v1/acquire HTTP/1.1\r\nHost: %s\r\nContent-Length: %d\r\n\r\n%s"
-		if _, err := fmt.Fprintf(conn, request, address, len(body), body); err != nil {
+		cookie := ""
+		if kind == "bulky" {
+			cookie = "Cookie: " + strings.Repeat("x", bulkyHeader) + "\r\n"
+		}
+		const request = "POST /v1/acquire HTTP/1.1\r\nHost: %s\r\n%sContent-Length: %d\r\n\r\n%s"
+		if _, err := fmt.Fprintf(conn, request, address, cookie, len(body), body); err != nil {
 			return false, err
 		}
 	}
@@ -70,13 +81,20 @@ func overHTTP(conn net.Conn, key string, wait byte) (bool, error) {
 	return strings.HasPrefix(line, "HTTP/1.1 200"), err
 }
 
+func leave(socket net.Conn) {
+	if kind == "bulky" {
+		// Like a pool, keep the connection until the server closes it or the deadline passes.
+		_, _ = io.Copy(io.Discard, socket)
+	}
+	check(socket.Close())
+}
+
 func member(config *tls.Config) string {
 	conn, err := net.DialTimeout("tcp", address, stay)
 	if err != nil {
 		return "unconnected"
 	}
-	socket := conn
-	defer func() { check(socket.Close()) }()
+	defer leave(conn)
 	connected := time.Now()
 	check(conn.SetDeadline(connected.Add(stay)))
 	key := random()
@@ -134,6 +152,9 @@ func main() {
 	outcomes := map[string]int{}
 	for range size {
 		go func() { results <- persistentMember(config) }()
+		if kind == "bulky" {
+			time.Sleep(bulkyInterval)
+		}
 	}
 	for range size {
 		outcomes[<-results]++

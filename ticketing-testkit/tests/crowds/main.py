@@ -66,7 +66,7 @@ def send_crowd(service, cell, threads):
     if filling:
         filling.result()
     outcomes = Counter(json.loads((service.dir / "crowd.out").read_text()))
-    served = outcomes["granted"] if cell.crowd == "try" else min(outcomes["pending"], waiters)
+    served = outcomes["granted"] if cell.crowd in ("try", "bulky") else min(outcomes["pending"], waiters)
     return served, outcomes
 
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ticketing_proto::lock::MemoryGate;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -15,6 +16,8 @@ pub(super) const FIRST_REQUEST_GRACE: Duration = Duration::from_millis(3250);
 pub(super) const MIN_SPARE: usize = 32;
 /// The number of waiting requests for each such connection, beyond that minimum.
 const WAITING_PER_SPARE: usize = 24;
+/// However short memory is, this many requests may wait.
+pub(super) const MIN_WAITERS: usize = 64;
 /// Holders keep their connections until they have this many for each of the [others](Table::others), which are the
 /// way in for holders that reconnect.
 const HOLDERS_PER_OTHER: usize = 3;
@@ -122,8 +125,16 @@ impl Table {
         MIN_SPARE.max(self.count(Role::Waiter) / WAITING_PER_SPARE)
     }
 
+    pub(super) fn admits_without_memory(&self) -> bool {
+        self.used() < MemoryGate::ALWAYS_ADMITTED || self.not_waiting() < self.spare()
+    }
+
     /// Returns whether another waiter leaves the spare connections, and those that holders may keep beside them.
     pub(super) fn has_connection_for_waiter(&self) -> bool {
+        // These connections may have been admitted without memory, so they cannot all stay.
+        if self.used() <= MemoryGate::ALWAYS_ADMITTED {
+            return self.count(Role::Waiter) < MIN_WAITERS;
+        }
         let holders = self.count(Role::Holder).min(HOLDERS_PER_OTHER * self.spare());
         self.not_waiting() > self.spare() + holders
     }

@@ -4,7 +4,7 @@ use tokio::task::JoinHandle;
 use tokio::task::coop::unconstrained;
 use tokio::time::timeout;
 
-use super::table::{FIRST_REQUEST_GRACE, MIN_SPARE};
+use super::table::{FIRST_REQUEST_GRACE, MIN_SPARE, MIN_WAITERS};
 use super::*;
 
 const LONG: Duration = Duration::from_secs(60);
@@ -23,6 +23,22 @@ async fn fill(slots: &ConnectionSlots, prepare: fn(&Slot)) -> Vec<Slot> {
         open.push(slot);
     }
     open
+}
+
+/// Admits `count` connections, after which memory is short.
+async fn use_up_memory(count: usize, prepare: fn(&Slot)) -> (ConnectionSlots, Vec<Slot>) {
+    thread_local!(static HAS_ROOM: Cell<bool> = const { Cell::new(true) });
+    let memory = MemoryGate { has_room: Some(|_| HAS_ROOM.get()), ..MemoryGate::OPEN };
+    let slots = ConnectionSlots::with_memory(10_000, memory);
+    HAS_ROOM.set(true);
+    let mut open = Vec::new();
+    for _ in 0..count {
+        let slot = slots.admit().await;
+        prepare(&slot);
+        open.push(slot);
+    }
+    HAS_ROOM.set(false);
+    (slots, open)
 }
 
 fn set_holding(slot: &Slot) {
@@ -131,8 +147,7 @@ async fn a_connection_waits_until_there_is_memory() {
 
 #[tokio::test(start_paused = true)]
 async fn a_burst_of_waiters_leaves_the_spare_connections_and_those_of_holders() {
-    let slots = ConnectionSlots::with_memory(10_000, NO_MEMORY);
-    let open = fill(&slots, Slot::set_busy).await;
+    let (slots, open) = use_up_memory(500, Slot::set_busy).await;
     open[..50].iter().for_each(set_holding);
     let refused = open[50..].iter().filter(|slot| !slot.try_wait()).count();
     assert_eq!(refused, MIN_SPARE);
@@ -153,9 +168,38 @@ async fn a_burst_of_waiters_leaves_the_spare_connections_and_those_of_holders() 
 
 #[tokio::test(start_paused = true)]
 async fn the_idle_connections_of_past_holders_do_not_keep_waiters_out() {
-    let slots = ConnectionSlots::with_memory(10_000, NO_MEMORY);
-    let open = fill(&slots, set_holding).await;
+    let (_, open) = use_up_memory(500, set_holding).await;
     assert_eq!(open.iter().filter(|slot| !slot.try_wait()).count(), 4 * MIN_SPARE);
+}
+
+#[tokio::test(start_paused = true)]
+async fn few_of_the_connections_that_were_admitted_without_memory_may_wait() {
+    let slots = ConnectionSlots::with_memory(10_000, NO_MEMORY);
+    let open = fill(&slots, Slot::set_busy).await;
+    assert_eq!(open.len(), MemoryGate::ALWAYS_ADMITTED);
+    assert_eq!(open.iter().filter(|slot| slot.try_wait()).count(), MIN_WAITERS);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_holders_and_spare_connections_stay_open_while_memory_is_short() {
+    for (count, must_yield) in [(MIN_SPARE, false), (MIN_SPARE + 1, true), (1000, true)] {
+        let (slots, open) = use_up_memory(count, Slot::set_busy).await;
+        set_holding(&open[0]);
+        assert!(!slots.is_contended() && !open[0].must_yield());
+        assert_eq!(open[1].must_yield(), must_yield);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_large_request_adds_headroom() {
+    let slot = ConnectionSlots::new(1).admit().await;
+    slot.count_received(SMALL_REQUEST);
+    slot.set_idle();
+    slot.count_received(SMALL_REQUEST);
+    assert!(slot.state().growth.is_none());
+    slot.count_received(1);
+    slot.set_idle();
+    assert!(slot.state().growth.is_some());
 }
 
 #[tokio::test(start_paused = true)]
@@ -172,18 +216,8 @@ async fn a_new_connection_gets_longer_while_others_are_slow_to_send_their_reques
 
 #[tokio::test(start_paused = true)]
 async fn spare_connections_are_admitted_after_waiters_have_used_all_memory() {
-    thread_local!(static HAS_ROOM: Cell<bool> = const { Cell::new(true) });
-    let memory = MemoryGate { has_room: Some(|_| HAS_ROOM.get()), ..MemoryGate::OPEN };
     for (waiters, expected) in [(256, 32), (768, 32), (2400, 100), (9990, 10)] {
-        let slots = ConnectionSlots::with_memory(10_000, memory);
-        HAS_ROOM.set(true);
-        let mut waiting = Vec::new();
-        for _ in 0..waiters {
-            let slot = slots.admit().await;
-            assert!(slot.try_wait());
-            waiting.push(slot);
-        }
-        HAS_ROOM.set(false);
+        let (slots, _waiting) = use_up_memory(waiters, |slot| assert!(slot.try_wait())).await;
         let spare = fill(&slots, Slot::set_busy).await;
         assert_eq!(spare.len(), expected);
         assert!(!spare.iter().any(Slot::try_wait));
