@@ -46,7 +46,8 @@ impl ConnectionSlots {
         Self::with_memory(limit, MemoryGate::OPEN)
     }
 
-    /// Like [`new`](Self::new), and only the spare slots are free while `memory` refuses HTTP connections.
+    /// Like [`new`](Self::new), but while `memory` refuses HTTP connections, only the first 256 slots and the spare
+    /// ones are free.
     #[doc(hidden)] // Not public API.
     #[must_use]
     pub fn with_memory(limit: usize, memory: MemoryGate) -> Self {

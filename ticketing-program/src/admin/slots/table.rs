@@ -129,7 +129,8 @@ impl Table {
         self.used() < MemoryGate::ALWAYS_ADMITTED || self.not_waiting() < self.spare()
     }
 
-    /// Returns whether another waiter leaves the spare connections, and those that holders may keep beside them.
+    /// Returns whether another request may wait without free memory. It must leave the spare connections, and those
+    /// that holders may keep beside them.
     pub(super) fn has_connection_for_waiter(&self) -> bool {
         // These connections may have been admitted without memory, so they cannot all stay.
         if self.used() <= MemoryGate::ALWAYS_ADMITTED {
