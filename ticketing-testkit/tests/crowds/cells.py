@@ -51,6 +51,14 @@ class Cell(NamedTuple):
         return self.mib * (600 if self.is_cluster else 2500)
 
     @property
+    def is_beyond_accept_queue_limit(self):
+        """Whether the crowd can delay a TLS handshake for longer than the reconnecting holder's two attempts.
+
+        A full server has 256 connections, and so closes 1,024 silent ones per second after the first 3.25 s.
+        """
+        return (self.transport, self.crowd, self.fill) == ("https", "idle", "full") and self.size > 1536
+
+    @property
     def fits(self):
         """Whether the whole crowd must be served."""
         if self.fill != "empty" or self.crowd == "idle":
@@ -79,6 +87,7 @@ def sizes(host, transport):
 def sweep():
     yield Cell("standalone64", "http", "wait", 2000, "empty")
     yield Cell("standalone32", "https", "wait", 768, "full")
+    yield Cell("standalone32", "https", "idle", 1536, "full")
     for transport, fill in itertools.product(("http", "https"), ("empty", "half")):
         yield Cell("standalone32", transport, "bulky", LARGEST, fill)
     for transport, crowd, fill in itertools.product(("http", "https"), HTTP_CROWDS, ("full", "rising")):

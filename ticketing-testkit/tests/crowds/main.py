@@ -51,7 +51,10 @@ def most_http_waiters(service, crowd):
 def start_holders(service, cell):
     if not cell.is_http:
         return [TcpHolder(service, KEY)]
-    return [HttpHolder(service, KEY, keeps_connection=True), HttpHolder(service, "other", keeps_connection=False)]
+    holders = [HttpHolder(service, KEY, keeps_connection=True)]
+    if not cell.is_beyond_accept_queue_limit:
+        holders.append(HttpHolder(service, "other", keeps_connection=False))
+    return holders
 
 
 def send_crowd(service, cell, threads):
