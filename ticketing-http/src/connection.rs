@@ -192,7 +192,7 @@ async fn disconnected(socket: &TcpStream) {
     }
 }
 
-/// Reports to the slot when a request begins to arrive, and how large it is.
+/// Reports to the slot when a request begins to arrive, and fails if it is too large for the free memory.
 struct ReportingReader<'a, R>(R, &'a Slot);
 
 impl<R: AsyncRead + Unpin> AsyncRead for ReportingReader<'_, R> {
@@ -203,7 +203,10 @@ impl<R: AsyncRead + Unpin> AsyncRead for ReportingReader<'_, R> {
     ) -> Poll<io::Result<()>> {
         let filled = buffer.filled().len();
         ready!(Pin::new(&mut self.0).poll_read(cx, buffer))?;
-        self.1.count_received(buffer.filled().len() - filled);
+        if !self.1.try_receive(buffer.filled().len() - filled) {
+            buffer.set_filled(filled);
+            return Poll::Ready(Err(io::ErrorKind::OutOfMemory.into()));
+        }
         self.1.set_receiving();
         Poll::Ready(Ok(()))
     }

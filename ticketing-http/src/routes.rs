@@ -1,5 +1,7 @@
 //! Routes a request and reads its body.
 
+use std::error::Error as _;
+use std::io;
 use std::net::SocketAddr;
 use std::time::Instant;
 
@@ -217,8 +219,18 @@ async fn read_body(mut body: Incoming) -> Result<Vec<u8>, Problem> {
     let mut bytes = Vec::new();
     while body.size_hint().lower().saturating_add(bytes.len() as u64) <= BODY_LEN as u64 {
         let Some(frame) = body.frame().await else { return Ok(bytes) };
-        let frame = frame.map_err(|error| Problem::new(Code::InvalidBody, error))?;
+        let frame = frame.map_err(|error| unreadable_body(&error))?;
         bytes.extend_from_slice(&frame.into_data().unwrap_or_default());
     }
     Err(Problem::new(Code::BodyTooLarge, format_args!("the body exceeds {BODY_LEN} bytes")))
+}
+
+fn unreadable_body(error: &hyper::Error) -> Problem {
+    let cause = error.source().and_then(|source| source.downcast_ref::<io::Error>());
+    match cause.map(io::Error::kind) {
+        Some(io::ErrorKind::OutOfMemory) => {
+            Problem::unavailable("this node has no memory for another large request")
+        }
+        _ => Problem::new(Code::InvalidBody, error),
+    }
 }

@@ -3,6 +3,8 @@
 //! The binaries' allocator feeds the count, and they install the gate if they have little memory. Resident size would
 //! not do, because it does not fall.
 
+mod request;
+
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicUsize};
 use std::sync::{Mutex, OnceLock};
@@ -11,6 +13,7 @@ use std::time::{Duration, Instant};
 use ticketing_proto::lock::{MemoryGate, Work};
 use tracing::warn;
 
+pub use self::request::RequestMemory;
 use super::stream::lock;
 
 /// How long the gate stays closed once the use is below its upper mark. Checkpoints and retained capacity can keep
@@ -70,13 +73,6 @@ impl SocketMemory {
     #[must_use]
     pub fn http_tls() -> Self {
         Self::new(|budget| budget.http_tls)
-    }
-
-    /// Adds the headroom for a request of `len` bytes. Buffers that grow leave gaps of about that size in the heap.
-    #[must_use]
-    pub fn http_request(len: usize) -> Self {
-        let http_headroom = i16::try_from(len).unwrap_or(i16::MAX);
-        Self::new(|_| SocketCost { http_headroom, ..SocketCost::default() })
     }
 
     fn new(select: impl FnOnce(&Budget) -> SocketCost) -> Self {
@@ -194,6 +190,10 @@ struct Gate {
     headroom: AtomicIsize,
     /// The sum of [`SocketCost::http_headroom`].
     http_headroom: AtomicIsize,
+    /// The sum of [`RequestMemory`] over all connections.
+    request_gaps: AtomicUsize,
+    /// The number of those that are [surplus](RequestMemory::is_surplus).
+    surplus_requests: AtomicUsize,
     /// The sum of the [`Reservation`]s.
     reserved: AtomicIsize,
     is_closed: AtomicBool,
@@ -217,6 +217,8 @@ impl Gate {
             http_stops_at: budget.bytes / 50 * 41,
             headroom: AtomicIsize::new(0),
             http_headroom: AtomicIsize::new(0),
+            request_gaps: AtomicUsize::new(0),
+            surplus_requests: AtomicUsize::new(0),
             reserved: AtomicIsize::new(0),
             is_closed: AtomicBool::new(false),
             full_at: Mutex::new(None),
@@ -285,7 +287,8 @@ impl Gate {
             _ if promised >= self.connections_stop_at => true,
             Work::Connection => promised + sum(&self.headroom) > self.budget.bytes,
             Work::HttpConnection => {
-                let headroom = sum(&self.headroom) + sum(&self.http_headroom);
+                let headroom =
+                    sum(&self.headroom) + sum(&self.http_headroom) + self.request_gaps.load(Relaxed);
                 promised >= self.http_stops_at || promised + headroom > self.budget.bytes
             }
             _ => self.is_closed.load(Relaxed),
@@ -325,9 +328,13 @@ mod tests {
     use super::*;
 
     fn gate(exempt: &[Work]) -> Gate {
+        gate_of(1000, exempt)
+    }
+
+    pub(super) fn gate_of(bytes: usize, exempt: &[Work]) -> Gate {
         let cause = "the cap is 1 MiB".to_owned();
         Gate::new(Budget {
-            bytes: 1000,
+            bytes,
             socket: SocketCost::default(),
             http_socket: SocketCost::default(),
             http_waiter: SocketCost::default(),

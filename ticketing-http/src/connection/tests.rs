@@ -58,6 +58,26 @@ async fn a_stalled_body_gets_400_rather_than_408() {
     assert_eq!(elapsed, READ_TIMEOUT);
 }
 
+struct NoMemory;
+
+impl AsyncRead for NoMemory {
+    fn poll_read(self: Pin<&mut Self>, _: &mut Context<'_>, _: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Err(io::ErrorKind::OutOfMemory.into()))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_body_without_memory_gets_503_rather_than_400() {
+    let state = state();
+    let slot = state.connections.admit().await;
+    let request = "POST /v1/renew HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9000\r\n\r\n{";
+    let mut transport = tokio::io::join(request.as_bytes().chain(NoMemory), Vec::new());
+    let deadline = Instant::now() + READ_TIMEOUT;
+    serve_http(&mut transport, ([127, 0, 0, 1], 1).into(), &slot, &state, deadline, &|_| {}).await.unwrap();
+    let response = String::from_utf8_lossy(transport.writer());
+    assert!(response.starts_with("HTTP/1.1 503") && response.contains("no memory"), "{response}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_health_check_needs_no_host_and_fails_without_a_leader() {
     let (response, _) = exchange("GET /readyz HTTP/1.0\r\n\r\n").await;

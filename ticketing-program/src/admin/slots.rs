@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use ticketing_host::server::memory::SocketMemory;
+use ticketing_host::server::memory::{RequestMemory, SocketMemory};
 use ticketing_host::socket::{ACCEPT_PAUSE, configure_accepted};
 use ticketing_proto::lock::{MemoryGate, Work};
 use tokio::net::{TcpListener, TcpStream};
@@ -183,8 +183,8 @@ struct State {
     adjustment: Option<SocketMemory>,
     /// The bytes that have arrived since the last response.
     received: usize,
-    /// The headroom for the last request that was not small.
-    growth: Option<SocketMemory>,
+    /// The headroom for the largest request, unless all were small.
+    growth: Option<RequestMemory>,
 }
 
 impl State {
@@ -198,6 +198,11 @@ impl State {
             received: 0,
             growth: None,
         }
+    }
+
+    /// Returns whether the connection's buffers have grown although there is no memory to keep them.
+    fn is_oversized(&self) -> bool {
+        self.growth.as_ref().is_some_and(RequestMemory::is_surplus)
     }
 
     /// Returns the role of a connection that has had a request.
@@ -230,14 +235,18 @@ impl Slot {
         });
     }
 
-    /// Counts `len` bytes towards the size of the current request.
+    /// Counts `len` bytes towards the size of the current request, and returns whether there is memory for it.
     #[doc(hidden)] // Not public API.
-    pub fn count_received(&self, len: usize) {
+    #[must_use]
+    pub fn try_receive(&self, len: usize) -> bool {
         let mut state = self.state();
-        state.received = state.received.saturating_add(len);
-        if state.received > SMALL_REQUEST {
-            state.growth = Some(SocketMemory::http_request(state.received));
-        }
+        let received = state.received.saturating_add(len);
+        state.received = received;
+        let has_priority = matches!(state.role(), Role::Holder | Role::Waiter);
+        let fits =
+            received <= SMALL_REQUEST || state.growth.get_or_insert_default().grow_to(received, has_priority);
+        // The start of a pipelined request must not interrupt the one that is being served.
+        fits || state.entry.evictable.is_none()
     }
 
     /// Records that part of a request or handshake has arrived. Does nothing unless the connection is idle, so a
@@ -275,6 +284,9 @@ impl Slot {
     #[must_use]
     pub fn try_wait(&self) -> bool {
         self.change(|state, table| {
+            if state.is_oversized() {
+                return false;
+            }
             if !state.is_waiter && (table.has_connection_for_waiter() || self.shared.has_memory()) {
                 state.is_waiter = true;
                 state.adjustment = Some(SocketMemory::http_waiter());
@@ -302,6 +314,9 @@ impl Slot {
     #[doc(hidden)] // Not public API.
     #[must_use]
     pub fn must_yield(&self) -> bool {
+        if self.state().is_oversized() {
+            return true;
+        }
         let role = self.state().role();
         let table = self.shared.table();
         let is_protected = role == Role::Waiter || role == Role::Holder && table.protects_holders();
@@ -312,6 +327,7 @@ impl Slot {
     /// Records that the last response has been sent, so a peer that does not close its side cannot keep the slot.
     #[doc(hidden)] // Not public API.
     pub fn set_closing(&self) {
+        self.state().growth = None;
         self.change(|state, _| state.entry = Entry::begin(Role::Used, Activity::Closing));
     }
 

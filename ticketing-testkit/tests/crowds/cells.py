@@ -8,7 +8,8 @@ from typing import NamedTuple
 HOSTS = {"mio16": 16, "standalone32": 32, "standalone64": 64, "leader128": 128, "follower128": 128}
 TRANSPORTS = ("tcp", "http", "https")
 CROWDS = ("wait", "try", "idle")
-HTTP_CROWDS = (*CROWDS, "bulky")
+VOLLEYS = ("wait_volley", "try_volley")
+HTTP_CROWDS = (*CROWDS, "bulky", *VOLLEYS)
 # The last two take locks until the server refuses one: before the crowd, or while it is there.
 FILLS = ("empty", "half", "full", "rising")
 LARGEST = 9000
@@ -65,6 +66,8 @@ class Cell(NamedTuple):
             return False
         if self.crowd == "bulky":
             return True
+        if self.crowd in VOLLEYS:
+            return self.size <= 4 * self.mib
         if (self.transport, self.crowd) == ("https", "wait"):
             return self.size <= 12 * self.mib
         if (self.host, self.transport) == ("standalone64", "http"):
@@ -92,6 +95,8 @@ def sweep():
         yield Cell("standalone32", transport, "bulky", LARGEST, fill)
     for transport, crowd, fill in itertools.product(("http", "https"), HTTP_CROWDS, ("full", "rising")):
         yield Cell("standalone32", transport, crowd, 3072, fill)
+    for transport, crowd, size in itertools.product(("http", "https"), VOLLEYS, (128, 384, 1536)):
+        yield Cell("standalone32", transport, crowd, size, "empty")
     for host in HOSTS:
         for transport in transports(host):
             for crowd, size, fill in itertools.product(CROWDS, sizes(host, transport), ("empty", "half")):

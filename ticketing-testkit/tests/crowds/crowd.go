@@ -33,6 +33,10 @@ const (
 
 var address, transport, kind = os.Args[1], os.Args[2], os.Args[3]
 
+// The members of a volley connect first. At this time, they all send a bulky header and a body of the same size.
+var volleyAt = time.Now().Add(2500 * time.Millisecond)
+var isVolley = strings.HasSuffix(kind, "_volley")
+
 func check(err error) {
 	if err != nil {
 		panic(err)
@@ -69,8 +73,12 @@ func overHTTP(conn net.Conn, key string, wait byte) (bool, error) {
 	if kind != "idle" {
 		body := fmt.Sprintf(`{"key": %q, "wait": %d, "request_id": %q}`, key, wait, random())
 		cookie := ""
-		if kind == "bulky" {
+		if kind == "bulky" || isVolley {
 			cookie = "Cookie: " + strings.Repeat("x", bulkyHeader) + "\r\n"
+		}
+		if isVolley {
+			body += strings.Repeat(" ", bulkyHeader)
+			time.Sleep(time.Until(volleyAt))
 		}
 		const request = "POST /v1/acquire HTTP/1.1\r\nHost: %s\r\n%sContent-Length: %d\r\n\r\n%s"
 		if _, err := fmt.Fprintf(conn, request, address, cookie, len(body), body); err != nil {
@@ -82,7 +90,7 @@ func overHTTP(conn net.Conn, key string, wait byte) (bool, error) {
 }
 
 func leave(socket net.Conn) {
-	if kind == "bulky" {
+	if kind == "bulky" || isVolley {
 		// Like a pool, keep the connection until the server closes it or the deadline passes.
 		_, _ = io.Copy(io.Discard, socket)
 	}
@@ -100,7 +108,7 @@ func member(config *tls.Config) string {
 	key := random()
 	wait := byte(0)
 	ask := overHTTP
-	if kind == "wait" {
+	if strings.HasPrefix(kind, "wait") {
 		key = os.Args[5]
 		wait = 120
 	}

@@ -19,7 +19,7 @@ from collections import Counter, namedtuple
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from pathlib import Path
 
-from cells import Cell, sweep
+from cells import VOLLEYS, Cell, sweep
 from cgroups import peak_mib
 from holders import HttpHolder, TcpHolder
 from service import CLIENT, HTTP, Service
@@ -64,12 +64,12 @@ def send_crowd(service, cell, threads):
     filling = threads.submit(service.fill_memory, delay=2) if cell.fill == "rising" else None
     address = service.address(HTTP if cell.is_http else CLIENT)
     crowd = service.spawn("crowd", [program("crowd"), address, cell.transport, cell.crowd, str(cell.size), KEY])
-    waiters = most_http_waiters(service, crowd) if cell.is_http and cell.crowd == "wait" else cell.size
+    waiters = most_http_waiters(service, crowd) if cell.is_http and cell.crowd.startswith("wait") else cell.size
     assert crowd.wait() == 0, "the crowd failed"
     if filling:
         filling.result()
     outcomes = Counter(json.loads((service.dir / "crowd.out").read_text()))
-    served = outcomes["granted"] if cell.crowd in ("try", "bulky") else min(outcomes["pending"], waiters)
+    served = outcomes["granted"] if cell.crowd in ("try", "try_volley", "bulky") else min(outcomes["pending"], waiters)
     return served, outcomes
 
 
@@ -98,6 +98,9 @@ def run(cell, subject):
 def run_tree(cell):
     result = run(cell, "tree")
     neglected = cell.size - result.served - result.outcomes["refused"]
+    if cell.crowd in VOLLEYS:
+        # The server cannot respond to a request whose headers it has no memory to read.
+        neglected -= result.outcomes["closed"]
     # The TCP protocol has no reply to a surplus connection (AD-4).
     if cell.is_http and cell.crowd != "idle" and neglected > TOLERANCE * cell.size:
         result.faults.append(f"{neglected} clients got no quick refusal")

@@ -193,11 +193,11 @@ async fn only_holders_and_spare_connections_stay_open_while_memory_is_short() {
 #[tokio::test(start_paused = true)]
 async fn only_a_large_request_adds_headroom() {
     let slot = ConnectionSlots::new(1).admit().await;
-    slot.count_received(SMALL_REQUEST);
+    assert!(slot.try_receive(SMALL_REQUEST));
     slot.set_idle();
-    slot.count_received(SMALL_REQUEST);
+    assert!(slot.try_receive(SMALL_REQUEST));
     assert!(slot.state().growth.is_none());
-    slot.count_received(1);
+    assert!(slot.try_receive(1));
     slot.set_idle();
     assert!(slot.state().growth.is_some());
 }
