@@ -173,6 +173,15 @@ pub fn is_half_used() -> bool {
     budget().is_some_and(|bytes| used() > bytes / 2)
 }
 
+/// Returns whether so little memory is left that even the first HTTP connections do not fit. Finished request ids
+/// cannot be refused, and can take most of what locks leave.
+#[must_use]
+pub fn is_exhausted() -> bool {
+    GATE.get().is_some_and(|gate| {
+        used() + gate.reserved.load(Relaxed).cast_unsigned() >= gate.budget.bytes / 10 * 9
+    })
+}
+
 /// Describes what the server refuses for lack of memory, if anything.
 pub(super) fn shortage(checkpoints_size: usize) -> Option<String> {
     GATE.get()?.shortage(used(), checkpoints_size, Instant::now())

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use ticketing_host::server::memory::{RequestMemory, SocketMemory};
+use ticketing_host::server::memory::{RequestMemory, SocketMemory, is_exhausted};
 use ticketing_host::socket::{ACCEPT_PAUSE, configure_accepted};
 use ticketing_proto::lock::{MemoryGate, Work};
 use tokio::net::{TcpListener, TcpStream};
@@ -46,8 +46,8 @@ impl ConnectionSlots {
         Self::with_memory(limit, MemoryGate::OPEN)
     }
 
-    /// Like [`new`](Self::new), but while `memory` refuses HTTP connections, only the first 256 slots and the spare
-    /// ones are free.
+    /// Like [`new`](Self::new), but while `memory` refuses HTTP connections, at most the first 256 slots and the
+    /// spare ones are free.
     #[doc(hidden)] // Not public API.
     #[must_use]
     pub fn with_memory(limit: usize, memory: MemoryGate) -> Self {
@@ -78,7 +78,7 @@ impl ConnectionSlots {
             let changed = self.0.changed.notified();
             let retry_at = {
                 let mut table = self.0.table();
-                let has_memory = table.admits_without_memory() || self.0.has_memory();
+                let has_memory = table.admits_without_memory(is_exhausted()) || self.0.has_memory();
                 let is_at_limit = table.used() == self.0.limit;
                 table.is_contended = is_at_limit || !has_memory;
                 if !table.is_contended {

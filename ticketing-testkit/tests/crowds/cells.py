@@ -10,8 +10,9 @@ TRANSPORTS = ("tcp", "http", "https")
 CROWDS = ("wait", "try", "idle")
 VOLLEYS = ("wait_volley", "try_volley")
 HTTP_CROWDS = (*CROWDS, "bulky", *VOLLEYS)
-# The last two take locks until the server refuses one: before the crowd, or while it is there.
-FILLS = ("empty", "half", "full", "rising")
+# The last three take locks until the server refuses one: `full` and `exhausted` before the crowd, and `rising` while it
+# is there. `exhausted` also fills the table of finished request ids with refused acquires.
+FILLS = ("empty", "half", "full", "exhausted", "rising")
 LARGEST = 9000
 # Version 2 of cgroups is charged more for each socket.
 HTTP_WAITERS_IN_64_MIB = 2000 if ":memory:" in Path("/proc/self/cgroup").read_text() else 1650
@@ -27,7 +28,7 @@ class Cell(NamedTuple):
     @classmethod
     def parse(cls, name):
         host, transport, crowd, size, fill = name.split("-")
-        crowds = CROWDS if transport == "tcp" else HTTP_CROWDS
+        crowds = CROWDS if transport == "tcp" else (*HTTP_CROWDS, "pulse")
         if host not in HOSTS or transport not in transports(host) or crowd not in crowds or fill not in FILLS:
             raise ValueError(name)
         return cls(host, transport, crowd, int(size), fill)
@@ -55,7 +56,7 @@ class Cell(NamedTuple):
     def is_beyond_accept_queue_limit(self):
         """Whether the crowd can delay a TLS handshake for longer than the reconnecting holder's two attempts.
 
-        A full server has 256 connections, and so closes 1,024 silent ones per second after the first 3.25 s.
+        A full server has up to 256 connections, and so closes up to 1,024 silent ones per second after 3.25 s.
         """
         return (self.transport, self.crowd, self.fill) == ("https", "idle", "full") and self.size > 1536
 
@@ -97,6 +98,8 @@ def sweep():
         yield Cell("standalone32", transport, crowd, 3072, fill)
     for transport, crowd, size in itertools.product(("http", "https"), VOLLEYS, (128, 384, 1536)):
         yield Cell("standalone32", transport, crowd, size, "empty")
+    for transport, crowd in itertools.product(("http", "https"), ("wait", "pulse", *VOLLEYS)):
+        yield Cell("standalone32", transport, crowd, 240, "exhausted")
     for host in HOSTS:
         for transport in transports(host):
             for crowd, size, fill in itertools.product(CROWDS, sizes(host, transport), ("empty", "half")):

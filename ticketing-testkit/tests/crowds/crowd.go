@@ -31,6 +31,12 @@ const (
 	bulkyHeader   = 15000
 )
 
+// The members of a pulsing crowd connect, send their requests together at the next pulse, and repeat that for a while.
+const (
+	pulse         = 400 * time.Millisecond
+	pulseDuration = 40 * time.Second
+)
+
 var address, transport, kind = os.Args[1], os.Args[2], os.Args[3]
 
 // The members of a volley connect first. At this time, they all send a bulky header and a body of the same size.
@@ -79,6 +85,9 @@ func overHTTP(conn net.Conn, key string, wait byte) (bool, error) {
 		if isVolley {
 			body += strings.Repeat(" ", bulkyHeader)
 			time.Sleep(time.Until(volleyAt))
+		}
+		if kind == "pulse" {
+			time.Sleep(time.Until(time.Now().Truncate(pulse).Add(pulse)))
 		}
 		const request = "POST /v1/acquire HTTP/1.1\r\nHost: %s\r\n%sContent-Length: %d\r\n\r\n%s"
 		if _, err := fmt.Fprintf(conn, request, address, cookie, len(body), body); err != nil {
@@ -138,6 +147,9 @@ func member(config *tls.Config) string {
 // Like the TCP libraries, a member reconnects, because a server keeps only 1,024 connections that have yet to authenticate.
 func persistentMember(config *tls.Config) string {
 	outcome := member(config)
+	for start := time.Now(); kind == "pulse" && outcome != "unconnected" && time.Since(start) < pulseDuration; {
+		outcome = member(config)
+	}
 	for tries := 1; tries < 6 && transport == "tcp" && outcome == "closed"; tries++ {
 		time.Sleep(time.Duration(rand.IntN(tries*500)) * time.Millisecond)
 		outcome = member(config)

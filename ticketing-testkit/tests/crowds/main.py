@@ -59,8 +59,10 @@ def start_holders(service, cell):
 
 def send_crowd(service, cell, threads):
     """Returns the number of clients that were served, and what the clients got."""
-    if cell.fill == "full":
+    if cell.fill in ("full", "exhausted"):
         service.fill_memory(delay=0)
+    if cell.fill == "exhausted":
+        service.fill_finished_ids()
     filling = threads.submit(service.fill_memory, delay=2) if cell.fill == "rising" else None
     address = service.address(HTTP if cell.is_http else CLIENT)
     crowd = service.spawn("crowd", [program("crowd"), address, cell.transport, cell.crowd, str(cell.size), KEY])
@@ -69,7 +71,7 @@ def send_crowd(service, cell, threads):
     if filling:
         filling.result()
     outcomes = Counter(json.loads((service.dir / "crowd.out").read_text()))
-    served = outcomes["granted"] if cell.crowd in ("try", "try_volley", "bulky") else min(outcomes["pending"], waiters)
+    served = outcomes["granted"] if cell.crowd in ("try", "try_volley", "bulky", "pulse") else min(outcomes["pending"], waiters)
     return served, outcomes
 
 

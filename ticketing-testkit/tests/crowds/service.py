@@ -4,6 +4,7 @@ import base64
 import contextlib
 import hashlib
 import http.client
+import json
 import os
 import re
 import secrets
@@ -22,6 +23,9 @@ CLIENT, ADMIN, HTTP, PEER = 5225, 5226, 5280, 5301
 TIMEOUT = 60
 HTTP_TIMEOUT = 2.5
 BATCH = 500
+HTTP_BATCH = 150
+# More than a server with 32 MiB remembers.
+FINISHED_IDS = 90_000
 
 
 def host(node):
@@ -57,6 +61,16 @@ class Service(LocalNodes):
     def fill_memory(self, delay):
         time.sleep(delay)
         self.take_locks(self.leader, sys.maxsize)
+
+    def fill_finished_ids(self):
+        with contextlib.closing(self.connect_http(HTTP)) as connection:
+            for _ in range(FINISHED_IDS // HTTP_BATCH):
+                ids = [secrets.token_hex(16) for _ in range(HTTP_BATCH)]
+                operations = [{"op": "acquire", "key": "free", "request_id": request_id} for request_id in ids]
+                connection.request("POST", "/v1/batch", json.dumps({"operations": operations}))
+                response = connection.getresponse()
+                body = response.read()
+                assert response.status == 200, body
 
     def issue_certificate(self, nodes):
         names = ",".join(f"IP:{host(node)}" for node in nodes)

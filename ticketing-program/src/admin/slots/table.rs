@@ -125,8 +125,8 @@ impl Table {
         MIN_SPARE.max(self.count(Role::Waiter) / WAITING_PER_SPARE)
     }
 
-    pub(super) fn admits_without_memory(&self) -> bool {
-        self.used() < MemoryGate::ALWAYS_ADMITTED || self.not_waiting() < self.spare()
+    pub(super) fn admits_without_memory(&self, is_exhausted: bool) -> bool {
+        (self.used() < MemoryGate::ALWAYS_ADMITTED && !is_exhausted) || self.not_waiting() < self.spare()
     }
 
     /// Returns whether another request may wait without free memory. It must leave the spare connections, and those
