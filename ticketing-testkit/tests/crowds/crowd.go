@@ -147,7 +147,10 @@ func member(config *tls.Config) string {
 // Like the TCP libraries, a member reconnects, because a server keeps only 1,024 connections that have yet to authenticate.
 func persistentMember(config *tls.Config) string {
 	outcome := member(config)
-	for start := time.Now(); kind == "pulse" && outcome != "unconnected" && time.Since(start) < pulseDuration; {
+	for start := time.Now(); kind == "pulse" && time.Since(start) < pulseDuration; {
+		if outcome != "granted" && outcome != "refused" {
+			return outcome
+		}
 		outcome = member(config)
 	}
 	for tries := 1; tries < 6 && transport == "tcp" && outcome == "closed"; tries++ {

@@ -71,7 +71,11 @@ def send_crowd(service, cell, threads):
     if filling:
         filling.result()
     outcomes = Counter(json.loads((service.dir / "crowd.out").read_text()))
-    served = outcomes["granted"] if cell.crowd in ("try", "try_volley", "bulky", "pulse") else min(outcomes["pending"], waiters)
+    served = (
+        outcomes["granted"]
+        if cell.crowd in ("try", "try_volley", "bulky", "pulse")
+        else min(outcomes["pending"], waiters)
+    )
     return served, outcomes
 
 
