@@ -43,7 +43,7 @@ public final class Client implements AutoCloseable {
         void run(Ticket ticket) throws E, InterruptedException;
     }
 
-    private final Session session;
+    final Session session;
 
     /**
      * Creates a client. Throws {@link IllegalArgumentException} for a wrong setting or an unreadable file.

@@ -408,7 +408,8 @@ public final class Ticket implements AutoCloseable {
             end(Loss.NOT_HELD);
             return;
         }
+        long earliest = session.loop.now() + Call.MIN_BACKOFF_MS;
         update(seen -> seen.hasEnded() ? seen : seen.renewed(reply.validUntil()));
-        renewAt = Math.max(validUntil() - leaseMs * 2 / 3, session.loop.now() + Call.MIN_BACKOFF_MS);
+        renewAt = Math.max(validUntil() - leaseMs * 2 / 3, earliest);
     }
 }

@@ -13,7 +13,6 @@ import java.net.ServerSocket;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
-import java.util.Arrays;
 import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
@@ -120,29 +119,20 @@ class ClientTest extends Fixture {
         try (var frozen = new ServerSocket(0, 1, InetAddress.getByName("127.0.0.1"))) {
             frozen.setSoTimeout(30_000);
             var config = new Config().urls("https://127.0.0.1:" + frozen.getLocalPort());
-            var session = new Session(config, host(InetAddress::getAllByName));
-            var pending = call(() -> Acquisition.acquire(session, List.of("k"), DEFAULTS, Call.NEVER, true));
+            client = new Client(config, host(InetAddress::getAllByName));
+            var pending = call(() -> client.acquire("k", DEFAULTS));
             try (var first = frozen.accept()) {
                 assertTrue(first.getInputStream().read() >= 0);
-                advanceAfterHandshakeSteps(session.loop, Call.RESPONSE_TIMEOUT_MS);
+                setClockAfterHelpers(Handshakes.class, Call.RESPONSE_TIMEOUT_MS);
                 try (var retry = frozen.accept()) {
                     assertTrue(retry.getInputStream().read() >= 0);
-                    advanceAfterHandshakeSteps(session.loop, 3_600_000);
+                    setClockAfterHelpers(Handshakes.class, 3_600_000);
                     await(pending::isDone);
                 }
                 String message = failure(TicketingException.Unavailable.class, pending).getMessage();
                 assertTrue(message.contains("listen-http"), message);
             }
         }
-    }
-
-    /** A step sends its message before it ends. Until the loop has its result, the client counts as busy. */
-    private void advanceAfterHandshakeSteps(Loop loop, long millis) throws InterruptedException {
-        for (Thread thread : threads) {
-            await(() -> Arrays.stream(thread.getStackTrace())
-                    .noneMatch(frame -> frame.getClassName().equals(Handshakes.class.getName())));
-        }
-        loop.execute(() -> clock.addAndGet(millis));
     }
 
     @Test

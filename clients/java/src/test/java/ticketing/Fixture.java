@@ -5,8 +5,10 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import java.io.IOException;
 import java.net.InetAddress;
+import java.util.Arrays;
 import java.util.List;
 import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ExecutorService;
@@ -88,6 +90,18 @@ abstract class Fixture {
         for (Thread thread : threads) {
             thread.join();
         }
+    }
+
+    /**
+     * Sets the clock once the running helpers of a class have finished, and the loop has their results. The
+     * loop fires timers before it runs tasks, so a timeout could otherwise overtake a result.
+     */
+    void setClockAfterHelpers(Class<?> owner, long time) throws InterruptedException {
+        for (Thread thread : threads) {
+            await(() -> Arrays.stream(thread.getStackTrace())
+                    .noneMatch(frame -> frame.getClassName().equals(owner.getName())));
+        }
+        CompletableFuture.runAsync(() -> clock.set(time), client.session.loop::execute).join();
     }
 
     /** Renews the only ticket, whose lease of 30 s has just started. */

@@ -118,8 +118,8 @@ class NameTest extends Fixture {
         });
         Ticket ticket = holdUntilFrozen("127.0.0.1");
         other.expect("renew");
-        await(() -> lookups.get() == 2 && threads.stream().allMatch(NameTest::isIdle));
-        clock.set(9000);
+        await(() -> lookups.get() == 2);
+        setClockAfterHelpers(Endpoint.class, 9000);
         expectRenewalsAtTheWorkingAddress(ticket);
     }
 
@@ -138,11 +138,6 @@ class NameTest extends Fixture {
             operation = other.next().operation();
         } while (operation.equals("renew"));
         assertEquals("watch", operation);
-    }
-
-    /** Returns false for a helper thread that is still in a lookup. */
-    private static boolean isIdle(Thread thread) {
-        return !List.of(thread.getStackTrace()).toString().contains("ticketing.Endpoint");
     }
 
     @Test
