@@ -408,6 +408,7 @@ public final class Ticket implements AutoCloseable {
             end(Loss.NOT_HELD);
             return;
         }
+        // The clock is read first, because a test may advance it as soon as the new validity is visible.
         long earliest = session.loop.now() + Call.MIN_BACKOFF_MS;
         update(seen -> seen.hasEnded() ? seen : seen.renewed(reply.validUntil()));
         renewAt = Math.max(validUntil() - leaseMs * 2 / 3, earliest);

@@ -93,8 +93,9 @@ abstract class Fixture {
     }
 
     /**
-     * Sets the clock once the running helpers of a class have finished, and the loop has their results. The
-     * loop fires timers before it runs tasks, so a timeout could otherwise overtake a result.
+     * Sets the clock once no thread is running code of {@code owner}, and the loop has processed the results.
+     * The loop fires timers before it runs tasks, so a timeout could otherwise overtake a result. The work
+     * must already have started, on a thread from {@link #host}.
      */
     void setClockAfterHelpers(Class<?> owner, long time) throws InterruptedException {
         for (Thread thread : threads) {
