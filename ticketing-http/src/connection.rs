@@ -1,7 +1,9 @@
 //! Serves one connection: TLS, HTTP/1.1, timeouts and disconnect detection.
 
+mod reader;
+
 use std::convert::Infallible;
-use std::future::pending;
+use std::future::{pending, poll_fn};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
@@ -16,12 +18,13 @@ use ticketing_host::server::memory::Reservation;
 use ticketing_host::server::{RejectedBy, Rejection};
 use ticketing_host::socket::set_fast_keepalive;
 use ticketing_program::admin::Slot;
-use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, Interest, ReadBuf};
+use tokio::io::{AsyncBufReadExt as _, AsyncWrite, AsyncWriteExt as _, Interest};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_rustls::TlsAcceptor;
 use tracing::debug;
 
+use self::reader::ReportingReader;
 use crate::backend::Transport;
 use crate::limits::{HEAD_LEN, IDLE_TIMEOUT, READ_TIMEOUT};
 use crate::routes;
@@ -68,7 +71,7 @@ pub(crate) async fn serve(
     };
     let reject = |rejection: Rejection<'_>| state.backend.report(peer, rejection, RejectedBy::Gateway);
     let exchange = async {
-        let mut transport = tokio::io::join(ReportingReader(&mut reader, slot), SharedWriter(socket));
+        let mut transport = tokio::io::join(ReportingReader::new(&mut reader, slot), SharedWriter(socket));
         let mut first = [0];
         tokio::select! {
             peeked = timeout_at(deadline, socket.peek(&mut first)) => peeked??,
@@ -79,6 +82,8 @@ pub(crate) async fn serve(
             if first[0] == TLS_HANDSHAKE {
                 reject(Rejection::UnexpectedTls);
             }
+            // A request that must wait for memory gets no buffers for HTTP until then.
+            poll_fn(|cx| transport.reader_mut().poll_memory(cx)).await?;
             drop(reservation);
             return serve_http(&mut transport, peer, slot, state, deadline, &probe).await;
         };
@@ -86,6 +91,7 @@ pub(crate) async fn serve(
             reject(Rejection::Tls(&io::Error::other("received plaintext HTTP")));
             return transport.write_all(HTTPS_REQUIRED).await;
         }
+        slot.begin_handshake();
         // The handshake allocates the memory for TLS now.
         reservation = Reservation::new(HTTP_MEMORY);
         // Boxing keeps the TLS state out of every plaintext connection's task.
@@ -189,26 +195,6 @@ async fn disconnected(socket: &TcpStream) {
         if socket.ready(Interest::READABLE).await.map_or(true, tokio::io::Ready::is_read_closed) {
             return;
         }
-    }
-}
-
-/// Reports to the slot when a request begins to arrive, and fails if it is too large for the free memory.
-struct ReportingReader<'a, R>(R, &'a Slot);
-
-impl<R: AsyncRead + Unpin> AsyncRead for ReportingReader<'_, R> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let filled = buffer.filled().len();
-        ready!(Pin::new(&mut self.0).poll_read(cx, buffer))?;
-        if !self.1.try_receive(buffer.filled().len() - filled) {
-            buffer.set_filled(filled);
-            return Poll::Ready(Err(io::ErrorKind::OutOfMemory.into()));
-        }
-        self.1.set_receiving();
-        Poll::Ready(Ok(()))
     }
 }
 

@@ -201,8 +201,6 @@ struct Gate {
     http_headroom: AtomicIsize,
     /// The sum of [`RequestMemory`] over all connections.
     request_gaps: AtomicUsize,
-    /// The number of those that are [surplus](RequestMemory::is_surplus).
-    surplus_requests: AtomicUsize,
     /// The sum of the [`Reservation`]s.
     reserved: AtomicIsize,
     is_closed: AtomicBool,
@@ -227,7 +225,6 @@ impl Gate {
             headroom: AtomicIsize::new(0),
             http_headroom: AtomicIsize::new(0),
             request_gaps: AtomicUsize::new(0),
-            surplus_requests: AtomicUsize::new(0),
             reserved: AtomicIsize::new(0),
             is_closed: AtomicBool::new(false),
             full_at: Mutex::new(None),

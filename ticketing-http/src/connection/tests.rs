@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use ticketing_proto::server::Keyring;
 use ticketing_proto::wire::auth::Secret;
-use tokio::io::AsyncReadExt as _;
+use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
 
 use super::*;
 use crate::{Access, Backend, Connecting};

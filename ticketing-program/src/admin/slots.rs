@@ -8,19 +8,23 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use ticketing_host::server::memory::{RequestMemory, SocketMemory, is_exhausted};
+use ticketing_host::server::memory::{RequestMemory, SocketMemory, budget, is_exhausted};
 use ticketing_host::socket::{ACCEPT_PAUSE, configure_accepted};
 use ticketing_proto::lock::{MemoryGate, Work};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::coop::has_budget_remaining;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::{debug, warn};
 
 use self::table::{Activity, Entry, Handle, Role, Table};
 
 /// The size up to which a request fits in a connection's first buffers.
 const SMALL_REQUEST: usize = 8 << 10;
+/// The memory budget for each request that is read although it does not fit.
+const BUDGET_PER_TURN: usize = 2 << 20;
+/// How long such a request waits to be read. The libraries try another node after 2 s.
+const TURN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Limits the connections of a listener. Clones share the limit.
 ///
@@ -37,6 +41,8 @@ struct Shared {
     table: Mutex<Table>,
     /// Wakes the tasks in [`ConnectionSlots::admit`] and [`ConnectionSlots::drained`].
     changed: Notify,
+    /// Limits the surplus requests that are in progress.
+    turns: Arc<Semaphore>,
 }
 
 impl ConnectionSlots {
@@ -51,7 +57,8 @@ impl ConnectionSlots {
     #[doc(hidden)] // Not public API.
     #[must_use]
     pub fn with_memory(limit: usize, memory: MemoryGate) -> Self {
-        Self(Arc::new(Shared { limit, memory, table: Mutex::default(), changed: Notify::new() }))
+        let turns = Arc::new(Semaphore::new(budget().map_or(1, |bytes| bytes.div_ceil(BUDGET_PER_TURN))));
+        Self(Arc::new(Shared { limit, memory, table: Mutex::default(), changed: Notify::new(), turns }))
     }
 
     /// Returns the number of slots.
@@ -183,8 +190,12 @@ struct State {
     adjustment: Option<SocketMemory>,
     /// The bytes that have arrived since the last response.
     received: usize,
+    /// The size up to which the current request has memory.
+    reserved: usize,
     /// The headroom for the largest request, unless all were small.
     growth: Option<RequestMemory>,
+    /// The permit of a surplus request.
+    turn: Option<OwnedSemaphorePermit>,
 }
 
 impl State {
@@ -196,13 +207,15 @@ impl State {
             has_tls: false,
             adjustment: None,
             received: 0,
+            reserved: SMALL_REQUEST,
             growth: None,
+            turn: None,
         }
     }
 
     /// Returns whether the connection's buffers have grown although there is no memory to keep them.
-    fn is_oversized(&self) -> bool {
-        self.growth.as_ref().is_some_and(RequestMemory::is_surplus)
+    const fn is_oversized(&self) -> bool {
+        self.turn.is_some()
     }
 
     /// Returns the role of a connection that has had a request.
@@ -231,22 +244,48 @@ impl Slot {
     pub fn set_idle(&self) {
         self.change(|state, _| {
             state.received = 0;
+            state.reserved = SMALL_REQUEST;
             state.entry = Entry::begin(state.role(), Activity::Idle);
         });
     }
 
-    /// Counts `len` bytes towards the size of the current request, and returns whether there is memory for it.
+    /// Counts `len` bytes towards the size of the current request.
+    #[doc(hidden)] // Not public API.
+    pub fn count_received(&self, len: usize) {
+        let mut state = self.state();
+        state.received = state.received.saturating_add(len);
+    }
+
+    /// Reserves memory for `len` more bytes of the current request, or returns false if the request is surplus and
+    /// must [wait for its turn](Self::wait_for_turn).
     #[doc(hidden)] // Not public API.
     #[must_use]
-    pub fn try_receive(&self, len: usize) -> bool {
+    pub fn try_reserve(&self, len: usize) -> bool {
         let mut state = self.state();
-        let received = state.received.saturating_add(len);
-        state.received = received;
-        let has_priority = matches!(state.role(), Role::Holder | Role::Waiter);
-        let fits =
-            received <= SMALL_REQUEST || state.growth.get_or_insert_default().grow_to(received, has_priority);
+        let size = state.received.saturating_add(len);
+        if len == 0 || size <= state.reserved {
+            return true;
+        }
         // The start of a pipelined request must not interrupt the one that is being served.
-        fits || state.entry.evictable.is_none()
+        let is_serving = state.entry.evictable.is_none();
+        let has_priority = matches!(state.role(), Role::Holder | Role::Waiter);
+        let may_read =
+            is_serving || state.is_oversized() || RequestMemory::is_available(has_priority, state.has_tls);
+        if may_read {
+            state.reserved = size;
+            state.growth.get_or_insert_default().grow_to(size);
+        }
+        may_read
+    }
+
+    /// Waits until a surplus request may be read, or returns false if that takes too long. The request then cannot
+    /// wait for a lock, and its connection closes after the response.
+    #[doc(hidden)] // Not public API.
+    pub async fn wait_for_turn(&self) -> bool {
+        let turns = Arc::clone(&self.shared.turns);
+        let Ok(Ok(turn)) = timeout(TURN_TIMEOUT, turns.acquire_owned()).await else { return false };
+        self.state().turn = Some(turn);
+        true
     }
 
     /// Records that part of a request or handshake has arrived. Does nothing unless the connection is idle, so a
@@ -269,12 +308,17 @@ impl Slot {
         });
     }
 
+    /// Records that the connection uses TLS. The handshake can already read the start of a request.
+    #[doc(hidden)] // Not public API.
+    pub fn begin_handshake(&self) {
+        self.state().has_tls = true;
+    }
+
     /// Records that the TLS handshake is complete. A server with little memory has too few slots to wait longer for
     /// this connection's request than for a plain one.
     #[doc(hidden)] // Not public API.
     pub fn finish_handshake(&self) {
         if self.shared.memory.has_room.is_some() {
-            self.state().has_tls = true;
             self.change(|state, _| state.entry = Entry::begin(Role::New, Activity::Idle));
         }
     }
@@ -328,6 +372,7 @@ impl Slot {
     #[doc(hidden)] // Not public API.
     pub fn set_closing(&self) {
         self.state().growth = None;
+        self.state().turn = None;
         self.change(|state, _| state.entry = Entry::begin(Role::Used, Activity::Closing));
     }
 

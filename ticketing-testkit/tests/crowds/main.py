@@ -19,7 +19,7 @@ from collections import Counter, namedtuple
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from pathlib import Path
 
-from cells import VOLLEYS, Cell, sweep
+from cells import Cell, sweep
 from cgroups import peak_mib
 from holders import HttpHolder, TcpHolder
 from service import CLIENT, HTTP, Service
@@ -104,9 +104,6 @@ def run(cell, subject):
 def run_tree(cell):
     result = run(cell, "tree")
     neglected = cell.size - result.served - result.outcomes["refused"]
-    if cell.crowd in VOLLEYS:
-        # The server cannot respond to a request whose headers it has no memory to read.
-        neglected -= result.outcomes["closed"]
     # The TCP protocol has no reply to a surplus connection (AD-4).
     if cell.is_http and cell.crowd != "idle" and neglected > TOLERANCE * cell.size:
         result.faults.append(f"{neglected} clients got no quick refusal")

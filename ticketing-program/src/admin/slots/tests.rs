@@ -193,13 +193,42 @@ async fn only_holders_and_spare_connections_stay_open_while_memory_is_short() {
 #[tokio::test(start_paused = true)]
 async fn only_a_large_request_adds_headroom() {
     let slot = ConnectionSlots::new(1).admit().await;
-    assert!(slot.try_receive(SMALL_REQUEST));
+    slot.count_received(SMALL_REQUEST);
     slot.set_idle();
-    assert!(slot.try_receive(SMALL_REQUEST));
+    assert!(slot.try_reserve(SMALL_REQUEST));
+    slot.count_received(SMALL_REQUEST);
     assert!(slot.state().growth.is_none());
-    assert!(slot.try_receive(1));
+    assert!(slot.try_reserve(1));
     slot.set_idle();
     assert!(slot.state().growth.is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_surplus_request_waits_briefly_for_an_earlier_one() {
+    let slots = ConnectionSlots::new(2);
+    let first = slots.admit().await;
+    let second = slots.admit().await;
+    assert!(first.wait_for_turn().await);
+    let start = Instant::now();
+    assert!(!second.wait_for_turn().await);
+    assert_eq!(start.elapsed(), TURN_TIMEOUT);
+
+    let finish_first = async {
+        sleep(TURN_TIMEOUT / 2).await;
+        first.set_closing();
+    };
+    let (has_turn, ()) = tokio::join!(second.wait_for_turn(), finish_first);
+    assert!(has_turn);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_surplus_request_cannot_wait_for_a_lock_and_closes_its_connection() {
+    let slot = ConnectionSlots::new(1).admit().await;
+    assert!(!slot.must_yield());
+    assert!(slot.wait_for_turn().await);
+    slot.set_busy();
+    assert!(!slot.try_wait());
+    assert!(slot.must_yield());
 }
 
 #[tokio::test(start_paused = true)]
