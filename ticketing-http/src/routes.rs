@@ -182,6 +182,7 @@ async fn execute(
             "send fields in the JSON body, not in the URL",
         ));
     }
+    slot.announce(request.size_hint().lower().min(BODY_LEN as u64) as usize);
     // `Content-Type` is ignored, so that plain `curl -d` works. The origin check keeps web forms out.
     let body = timeout(READ_TIMEOUT, read_body(request.into_body())).await.map_err(|_| {
         Problem::new(Code::InvalidBody, format_args!("the body did not arrive within {READ_TIMEOUT:?}"))
@@ -220,7 +221,12 @@ async fn read_body(mut body: Incoming) -> Result<Vec<u8>, Problem> {
     while body.size_hint().lower().saturating_add(bytes.len() as u64) <= BODY_LEN as u64 {
         let Some(frame) = body.frame().await else { return Ok(bytes) };
         let frame = frame.map_err(|error| unreadable_body(&error))?;
-        bytes.extend_from_slice(&frame.into_data().unwrap_or_default());
+        let data = frame.into_data().unwrap_or_default();
+        // The second piece is read only once the whole request fits, so its memory must count from then on.
+        if !bytes.is_empty() {
+            bytes.reserve(data.len() + body.size_hint().lower() as usize);
+        }
+        bytes.extend_from_slice(&data);
     }
     Err(Problem::new(Code::BodyTooLarge, format_args!("the body exceeds {BODY_LEN} bytes")))
 }

@@ -190,6 +190,8 @@ struct State {
     adjustment: Option<SocketMemory>,
     /// The bytes that have arrived since the last response.
     received: usize,
+    /// The size of the current request's body, if its headers give one.
+    announced: usize,
     /// The size up to which the current request has memory.
     reserved: usize,
     /// The headroom for the largest request, unless all were small.
@@ -207,6 +209,7 @@ impl State {
             has_tls: false,
             adjustment: None,
             received: 0,
+            announced: 0,
             reserved: SMALL_REQUEST,
             growth: None,
             turn: None,
@@ -244,6 +247,7 @@ impl Slot {
     pub fn set_idle(&self) {
         self.change(|state, _| {
             state.received = 0;
+            state.announced = 0;
             state.reserved = SMALL_REQUEST;
             state.entry = Entry::begin(state.role(), Activity::Idle);
         });
@@ -256,13 +260,19 @@ impl Slot {
         state.received = state.received.saturating_add(len);
     }
 
+    /// Records the size of the current request's body, so that a slow request is limited before it takes the memory.
+    #[doc(hidden)] // Not public API.
+    pub fn announce(&self, len: usize) {
+        self.state().announced = len;
+    }
+
     /// Reserves memory for `len` more bytes of the current request, or returns false if the request is surplus and
     /// must [wait for its turn](Self::wait_for_turn).
     #[doc(hidden)] // Not public API.
     #[must_use]
     pub fn try_reserve(&self, len: usize) -> bool {
         let mut state = self.state();
-        let size = state.received.saturating_add(len);
+        let size = state.received.saturating_add(len).max(state.announced);
         if len == 0 || size <= state.reserved {
             return true;
         }

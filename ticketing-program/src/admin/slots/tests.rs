@@ -204,6 +204,19 @@ async fn only_a_large_request_adds_headroom() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_request_is_large_as_soon_as_it_announces_a_large_body() {
+    let slot = ConnectionSlots::new(1).admit().await;
+    for (len, is_large) in [(SMALL_REQUEST, false), (SMALL_REQUEST + 1, true)] {
+        slot.announce(len);
+        assert!(slot.try_reserve(1));
+        assert_eq!(slot.state().growth.take().is_some(), is_large);
+        slot.set_idle();
+    }
+    assert!(slot.try_reserve(1));
+    assert!(slot.state().growth.is_none());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_surplus_request_waits_briefly_for_an_earlier_one() {
     let slots = ConnectionSlots::new(2);
     let first = slots.admit().await;
