@@ -52,7 +52,7 @@ fn fits(gate: &Gate, has_priority: bool, has_tls: bool, used: usize) -> bool {
     // Locks and small requests cannot keep a few large batches out.
     let is_negligible = gaps < gate.budget.bytes / 64;
     // Without TLS, fewer buffers grow, so the gaps are smaller.
-    let gaps = if has_tls { gaps } else { gaps / 3 };
+    let gaps = if has_tls { gaps } else { gaps / 4 };
     let mark = if has_priority { gate.budget.bytes / 10 * 9 } else { gate.connections_stop_at };
     // The gate applies an explicit limit's exemption, and logs the shortage.
     is_negligible || used + gaps < mark || gate.has_room(Work::HttpConnection, used, Instant::now)
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn more_requests_fit_without_tls() {
         let gate = gate_of(BUDGET, &[]);
-        for (requests, is_fitting) in [(47, true), (48, false)] {
+        for (requests, is_fitting) in [(63, true), (64, false)] {
             gate.request_gaps.store(requests * MAX_GAP, Relaxed);
             assert_eq!(fits(&gate, false, false, SHORT), is_fitting);
         }
