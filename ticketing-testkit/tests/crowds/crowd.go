@@ -22,7 +22,7 @@ import (
 // A member that gets no answer keeps its connection for longer than the holder's lease.
 const stay = 13 * time.Second
 
-// A refusal is quick if it arrives within this time of the connection.
+// A refusal is quick if it arrives within this time of the connection, or of the volley if that is later.
 const quick = 5 * time.Second
 
 // The members of a bulky crowd arrive at this interval, and send this many bytes in a header.
@@ -32,8 +32,9 @@ const (
 )
 
 // The members of a pulsing crowd connect, send their requests together at the next pulse, and repeat that for a while.
+// The pulse is shorter than the 250 ms after which a server may close a silent connection.
 const (
-	pulse         = 400 * time.Millisecond
+	pulse         = 200 * time.Millisecond
 	pulseDuration = 40 * time.Second
 )
 
@@ -138,7 +139,7 @@ func member(config *tls.Config) string {
 		return "pending"
 	case err != nil:
 		return "closed"
-	case time.Since(connected) > quick:
+	case time.Since(connected) > quick && (!isVolley || time.Since(volleyAt) > quick):
 		return "refused late"
 	}
 	return "refused"
