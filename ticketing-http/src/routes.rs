@@ -222,7 +222,7 @@ async fn read_body(mut body: Incoming) -> Result<Vec<u8>, Problem> {
         let Some(frame) = body.frame().await else { return Ok(bytes) };
         let frame = frame.map_err(|error| unreadable_body(&error))?;
         let data = frame.into_data().unwrap_or_default();
-        // The second piece is read only once the whole request fits, so its memory must count from then on.
+        // Allocate the rest, so that it counts as used. The first piece can precede the check of memory.
         if !bytes.is_empty() {
             bytes.reserve(data.len() + body.size_hint().lower() as usize);
         }
