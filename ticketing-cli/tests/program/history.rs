@@ -150,6 +150,8 @@ fn holds_and_jobs_survive_a_leader_change_and_a_replay_repeats_none() {
     let events = objects(&operate(&cluster, follower, &["history", "deploy", "--json"]));
     assert_eq!(json!([events[0]["slot"], events[0]["reason"]]), json!([0, "hung"]));
     assert_exit(&cluster.ask("acquire", &["--label", "older", "--lease", "250", "spans"]), 0, "");
+    // The next entry tells a follower of that commit. After the election, it could be too late to record the start.
+    assert_exit(&cluster.ask("acquire", &["--lease", "250", "sentinel"]), 0, "");
 
     cluster.nodes[leader - 1] = None;
     cluster.leader();
