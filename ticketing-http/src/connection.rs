@@ -17,7 +17,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use ticketing_host::server::memory::Reservation;
 use ticketing_host::server::{RejectedBy, Rejection};
 use ticketing_host::socket::set_fast_keepalive;
-use ticketing_program::admin::Slot;
+use ticketing_program::connection_slots::Slot;
 use tokio::io::{AsyncBufReadExt as _, AsyncWrite, AsyncWriteExt as _, Interest};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};

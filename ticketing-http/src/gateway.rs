@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use ticketing_host::server::Footprint;
 use ticketing_host::{clock, socket};
-use ticketing_program::admin::{ConnectionSlots, MetricsPage};
+use ticketing_program::admin::MetricsPage;
+use ticketing_program::connection_slots::ConnectionSlots;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 use tracing::warn;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ticketing_program::admin::Slot;
+use ticketing_program::connection_slots::Slot;
 use ticketing_proto::server::Credential;
 use ticketing_proto::time::Instant;
 use tokio::sync::watch;

@@ -11,7 +11,7 @@ use hyper::header::{ALLOW, CONNECTION, HeaderName, HeaderValue};
 use hyper::{Method, Request};
 use ticketing_host::clock;
 use ticketing_host::server::Rejection;
-use ticketing_program::admin::Slot;
+use ticketing_program::connection_slots::Slot;
 use ticketing_proto::server::Credential;
 use tokio::time::timeout;
 use tracing::{debug, warn};

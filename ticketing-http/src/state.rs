@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ticketing_host::server::{InUse, Limiter};
-use ticketing_program::admin::ConnectionSlots;
+use ticketing_program::connection_slots::ConnectionSlots;
 use tokio::sync::watch;
 
 use crate::access::Access;

@@ -55,7 +55,6 @@ mod samples;
 mod scan;
 mod schema;
 mod serve;
-mod slots;
 mod view;
 mod web;
 
@@ -97,10 +96,10 @@ pub use schema::{
     Break, Broken, Connection, Connections, EndedHold, EndedHolds, Fault, Gate, Lock, LockDetails, Locks,
     Status, Totals, Waiter,
 };
-#[doc(hidden)]
-pub use slots::{ConnectionSlots, Slot};
 
-// The name of earlier releases.
+// The names of earlier releases.
+#[doc(hidden)]
+pub use crate::connection_slots::{ConnectionSlots, Slot};
 #[doc(hidden)]
 pub use ClusterFuture as Asked;
 

@@ -25,6 +25,9 @@
 #[cfg(feature = "admin")]
 pub mod admin;
 mod config;
+#[cfg(feature = "admin")]
+#[doc(hidden)] // Not public API.
+pub mod connection_slots;
 mod credentials;
 mod escape;
 mod extra_settings;

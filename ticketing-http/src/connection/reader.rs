@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use ticketing_host::server::memory::budget;
-use ticketing_program::admin::Slot;
+use ticketing_program::connection_slots::Slot;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::tcp::ReadHalf;
 

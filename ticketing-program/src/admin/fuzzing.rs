@@ -10,8 +10,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::cluster::Clustered;
 use super::exchange::Exchange;
 use super::serve::serve_one;
-use super::slots::ConnectionSlots;
 use super::{Credentials, State};
+use crate::connection_slots::ConnectionSlots;
 
 /// Serves one request on `stream`, with an admin token and a read-only token.
 pub async fn serve_admin(

@@ -13,9 +13,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tracing::debug;
 
 use super::exchange::Exchange;
-use super::slots::{ConnectionSlots, Slot};
 use super::{State, routes};
 use crate::ADMIN_CONNECTIONS as CONNECTIONS;
+use crate::connection_slots::{ConnectionSlots, Slot};
 
 /// The timeout for reading a request's headers.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
