@@ -176,7 +176,8 @@ fn of_members(cluster: &Cluster) -> Vec<Finding> {
     }
     let mut versions: Vec<&str> =
         cluster.members.iter().filter_map(|member| member.version.as_deref()).collect();
-    versions.sort_unstable();
+    // As text, 0.1.10 would precede 0.1.9.
+    versions.sort_unstable_by_key(|&version| (version.len(), version));
     versions.dedup();
     if versions.len() > 1 {
         say(
