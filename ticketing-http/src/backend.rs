@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use ticketing_host::server::{RejectedBy, Rejection};
+use ticketing_proto::lock::Collector;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// A byte stream that carries the lock protocol without TLS.
@@ -44,6 +45,14 @@ pub trait Backend: Send + Sync + 'static {
     /// `None`, means that this host's clock also times the leases.
     fn peer_time(&self) -> Option<RangeInclusive<Duration>> {
         None
+    }
+
+    /// Applies [`Collector::can_collect`] to the holds that this process knows. The result only decides whether an
+    /// acquire that gets no waiting place is sent to the leader, so it may be stale. By default, every such
+    /// acquire with a queue position is sent.
+    #[doc(hidden)] // Not public API.
+    fn can_collect(&self, collector: Collector<'_>) -> bool {
+        collector.was_queued
     }
 
     /// Returns whether the server is not part of a cluster, which responses then tell callers (`HT-8`). The default

@@ -75,7 +75,7 @@ impl Batch {
     }
 
     /// Fails the requests that `check` rejects, before they start.
-    pub(crate) fn admit(&mut self, mut check: impl FnMut(&Request) -> Result<(), Problem>) {
+    pub(crate) fn admit(&mut self, mut check: impl FnMut(&mut Request) -> Result<(), Problem>) {
         for slot in &mut self.requests {
             if let Ok(request) = slot
                 && let Err(problem) = check(request)

@@ -132,13 +132,16 @@ impl Exchange {
 
     /// Returns whether the response is due.
     pub(crate) fn is_settled(&self, now: Instant, broker: &Broker) -> bool {
-        let is_queued = || {
-            matches!(self.pending, Pending::Acquire(id, terms)
-                if !terms.wait.is_zero() && broker.has_reached(Event::AcquireQueued(id)))
-        };
         broker.has_reached(self.awaited_event())
-            || self.batch_ends_at.is_some() && is_queued()
+            || self.ends_in_queue(broker)
             || self.ends_at().is_some_and(|at| at <= now)
+    }
+
+    /// Returns whether an acquire has been queued, and its request must not wait for the lock.
+    fn ends_in_queue(&self, broker: &Broker) -> bool {
+        let Pending::Acquire(id, terms) = self.pending else { return false };
+        let is_prompt = self.batch_ends_at.is_some() || !terms.may_queue;
+        is_prompt && !terms.wait.is_zero() && broker.has_reached(Event::AcquireQueued(id))
     }
 
     /// Returns the response. `peer_time` is the backend's, read before `now`.
@@ -225,6 +228,13 @@ impl Exchange {
                 })
             }
             Some(Err(error)) => Err(error.into()),
+            // No request would be there to receive this waiter's grant, so the lock would idle.
+            None if !terms.may_queue && self.ends_in_queue(broker) => {
+                broker.cancel(now, id);
+                Err(Problem::unavailable(
+                    "the lock is taken, and this node has no room for another waiting request",
+                ))
+            }
             None => Err(self.end_poll(now, broker, id, terms)),
         }
     }

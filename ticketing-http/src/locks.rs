@@ -3,15 +3,17 @@
 use std::sync::Arc;
 
 use ticketing_program::connection_slots::Slot;
+use ticketing_proto::lock::Collector;
 use ticketing_proto::server::Credential;
 use ticketing_proto::time::Instant;
 use tokio::sync::watch;
 
 use crate::access::Access;
 use crate::batch::{Batch, Results};
+use crate::capacity::Permits;
 use crate::exchange::Exchange;
 use crate::problem::Problem;
-use crate::request::{Operation, Request};
+use crate::request::{Kind, Operation, Request};
 use crate::state::State;
 use crate::upstream::{Client, Lane};
 
@@ -40,11 +42,9 @@ impl Call<'_> {
         let _batch_permit =
             batch.is_large().then(|| state.capacity.admit_batch(&batch, &client.share)).transpose()?;
         let mut permits = state.capacity.permits();
-        batch.admit(|request| permits.admit(request));
         // The response to a batch does not wait for a lock.
-        if operation != Operation::Batch {
-            batch.admit(|request| admit_wait(request, slot));
-        }
+        let waiting_slot = (operation != Operation::Batch).then_some(slot);
+        batch.admit(|request| self.admit(request, waiting_slot, &mut permits));
         let mut pending = client.start(batch, self.received, &state.metrics.interrupted);
         loop {
             let may_wait = pending.batch.requests().any(Request::may_wait);
@@ -61,6 +61,29 @@ impl Call<'_> {
                 }
             }
         }
+    }
+
+    /// Applies the limits. An acquire that can collect its grant needs no waiting place, and then counts as an
+    /// immediate attempt.
+    fn admit(
+        &self,
+        request: &mut Request,
+        slot: Option<&Slot>,
+        permits: &mut Permits<'_>,
+    ) -> Result<(), Problem> {
+        let admitted = admit_wait(request, slot).and_then(|()| permits.admit(request));
+        if admitted.is_err()
+            && let Kind::Acquire { keys, terms, .. } = &mut request.0
+            && self.state.backend.can_collect(Collector::new(
+                terms.request_id,
+                keys,
+                terms.position.is_some(),
+            ))
+        {
+            terms.may_queue = false;
+            return permits.admit(request);
+        }
+        admitted
     }
 
     fn shut_out(&self, request: &Request) -> Problem {
@@ -98,8 +121,8 @@ fn revoked(request: &Request, access: &Access, credential: &Credential) -> Optio
     checked.err().map(Problem::indeterminate)
 }
 
-fn admit_wait(request: &Request, slot: &Slot) -> Result<(), Problem> {
-    if request.may_wait() && !slot.try_wait() {
+fn admit_wait(request: &Request, slot: Option<&Slot>) -> Result<(), Problem> {
+    if request.may_wait() && !slot.is_none_or(Slot::try_wait) {
         return Err(Problem::unavailable("this node has no memory for another waiting request"));
     }
     Ok(())

@@ -129,6 +129,8 @@ pub(crate) struct AcquireTerms {
     pub(crate) request_id: RequestId,
     /// Whether the caller chose the request id, and can therefore repeat the request.
     pub(crate) may_repeat: bool,
+    /// False if the acquire got no waiting place, and was admitted only to collect a grant.
+    pub(crate) may_queue: bool,
     pub(crate) wait: Duration,
     pub(crate) lease: Duration,
     pub(crate) poll: Option<Duration>,
@@ -210,7 +212,7 @@ impl Request {
     /// Returns whether the request can stay pending for more than a few seconds.
     pub(crate) const fn may_wait(&self) -> bool {
         match &self.0 {
-            Kind::Acquire { terms, .. } => !terms.wait.is_zero(),
+            Kind::Acquire { terms, .. } => terms.may_queue && !terms.wait.is_zero(),
             Kind::Watch { version, wait, .. } => version.is_some() && !wait.is_zero(),
             _ => false,
         }
@@ -252,6 +254,7 @@ fn parse_acquire(
     let terms = AcquireTerms {
         request_id: chosen_id.map_or_else(|| random().map(uuid), Ok)?,
         may_repeat: chosen_id.is_some(),
+        may_queue: true,
         wait: given.optional("wait", fields::wait)?.unwrap_or_default(),
         lease: given.optional("lease", fields::lease)?.unwrap_or_default().duration(),
         poll: given.optional("poll", fields::poll)?,

@@ -356,7 +356,7 @@ impl Slot {
     /// Records a request's results. `holds` updates the number of locks that are held through this connection.
     ///
     /// A caller that `is_still_waiting` remains a waiter. If newcomers could take its place between two polls, it
-    /// could not collect its grant, and the queue would stall.
+    /// would drop out of the queue.
     #[doc(hidden)] // Not public API.
     pub fn finish_request(&self, is_still_waiting: bool, holds: impl FnOnce(usize) -> usize) {
         let mut state = self.state();

@@ -5,6 +5,7 @@ mod advance;
 mod batch;
 mod capacity;
 mod connections;
+mod full_queue;
 mod input;
 mod locks;
 mod service;

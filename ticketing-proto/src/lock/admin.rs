@@ -1,7 +1,7 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::Checkpoints;
+use super::{Checkpoints, Collector};
 use crate::checkpoint::Checkpoint;
 use crate::id::{ConnectionId, Token};
 use crate::key::{Key, KeyRef};
@@ -201,6 +201,14 @@ pub trait LockAdmin {
     fn holder_count(&self, key: KeyRef<'_>) -> u16 {
         let _ = key;
         0
+    }
+
+    /// Applies [`Collector::can_collect`] to the holds of a standalone server. A cluster node reads its replica instead.
+    #[doc(hidden)] // Not public API.
+    #[must_use]
+    fn can_collect(&self, collector: Collector<'_>) -> bool {
+        let _ = collector;
+        false
     }
 
     /// Returns the label of `hold` (`XA-8`), or `None` if it has none or has ended.

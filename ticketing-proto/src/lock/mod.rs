@@ -94,6 +94,7 @@ mod answer;
 mod apply;
 mod change;
 mod checkpoints;
+mod collector;
 mod column;
 mod command;
 mod compat;
@@ -137,6 +138,8 @@ pub use admission::GateUsage;
 pub use answer::{Acquire, Answer, Grant, Outcome, Release, RequestKind};
 pub use change::Change;
 pub use checkpoints::{Checkpoints, DEFAULT_MAX_CHECKPOINTS};
+#[doc(hidden)] // Not public API.
+pub use collector::Collector;
 pub use command::{Command, Effect};
 #[expect(deprecated, reason = "re-exports the deprecated API")]
 pub use compat::{MalformedHolds, NotGranted, Verdict};

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use ticketing_http::{Backend, Connecting, RejectedBy, Rejection, Transport};
+use ticketing_proto::lock::Collector;
 use ticketing_tokio::NotReady;
 
 use crate::local::{Local, TokioStream};
@@ -36,6 +37,13 @@ impl Backend for LocalBackend {
 
     fn peer_time(&self) -> Option<RangeInclusive<Duration>> {
         self.0.node.as_ref()?.peer_time()
+    }
+
+    fn can_collect(&self, collector: Collector<'_>) -> bool {
+        match &self.0.node {
+            Some(node) => node.can_collect(collector),
+            None => self.0.server.can_collect(collector),
+        }
     }
 
     fn is_standalone(&self) -> bool {

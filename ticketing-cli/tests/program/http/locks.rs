@@ -7,10 +7,9 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use serde_json::json;
 
-use super::support::{Api, ID, OTHER_ID};
-use crate::cluster::Cluster;
+use super::support::{Api, ID, OTHER_ID, three_gateways};
 use crate::storage::break_state;
-use crate::support::{Evidence, Server, Wire, eventually, pid, stop};
+use crate::support::{Evidence, Wire, eventually, pid, stop};
 
 #[test]
 fn a_key_set_is_acquired_renewed_and_released() {
@@ -244,25 +243,9 @@ fn shutdown_answers_waiting_requests() {
     assert!(server.child.wait().unwrap().success());
 }
 
-/// Starts three nodes with gateways. Returns the cluster, the APIs of the leader and the two followers in
-/// that order, and the first follower's node index.
-fn three_gateways() -> (Cluster, [Api; 3], usize) {
-    let mut cluster = Cluster::empty(3);
-    let start = |id| {
-        let mut command = cluster.command(id);
-        command.arg("--listen-http=127.0.0.1:0");
-        thread::spawn(|| Server::spawn(command))
-    };
-    cluster.nodes = [1, 2, 3].map(start).map(|node| node.join().ok()).into();
-    let leader = cluster.leader();
-    let apis = [leader, (leader + 1) % 3, (leader + 2) % 3]
-        .map(|index| Api::of(cluster.nodes[index].as_ref().unwrap(), &cluster.endpoint(index + 1)));
-    (cluster, apis, (leader + 1) % 3)
-}
-
 #[test]
 fn the_waiters_of_a_frozen_follower_leave_and_those_of_a_live_one_stay() {
-    let (cluster, [leader, frozen, live], frozen_index) = three_gateways();
+    let (cluster, [leader, frozen, live], frozen_index) = three_gateways(&[]);
     let holder = leader.take("k");
     let _dead: Vec<_> = (0..12).map(|_| frozen.queue(None)).collect();
     leader.await_waiters(12);
@@ -276,7 +259,7 @@ fn the_waiters_of_a_frozen_follower_leave_and_those_of_a_live_one_stay() {
 
 #[test]
 fn a_node_without_a_leader_fails_polls_that_are_shorter_than_its_leader_timeout() {
-    let (cluster, [_, api, _], index) = three_gateways();
+    let (cluster, [_, api, _], index) = three_gateways(&[]);
     api.take("connected");
     for other in [1, 2] {
         stop(pid(&cluster.nodes[(index + other) % 3].as_ref().unwrap().child));
@@ -288,7 +271,7 @@ fn a_node_without_a_leader_fails_polls_that_are_shorter_than_its_leader_timeout(
 
 #[test]
 fn a_grant_resumed_through_another_node_survives_the_withdrawal_of_the_first_copy() {
-    let (_cluster, [leader, first, second], _) = three_gateways();
+    let (_cluster, [leader, first, second], _) = three_gateways(&[]);
     let holder = leader.take("k");
     let caller = first.queue(Some(ID));
     leader.await_waiters(1);

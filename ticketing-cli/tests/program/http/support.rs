@@ -4,9 +4,11 @@ use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::thread;
 
 use serde_json::{Value, json};
 
+use crate::cluster::Cluster;
 use crate::support::{Evidence, Server, TEST_TIMEOUT, eventually, ticketing};
 
 pub(super) const ID: &str = "7d444840-9dc0-41d1-b245-5ffdce74fad2";
@@ -108,6 +110,22 @@ impl Api {
     pub(super) fn await_metric(&self, sample: &str) {
         eventually(sample, || self.admin("/metrics").text().lines().any(|line| line == sample));
     }
+}
+
+/// Starts three nodes with gateways. Returns the cluster, the APIs of the leader and the two followers in
+/// that order, and the first follower's node index.
+pub(super) fn three_gateways(arguments: &[&str]) -> (Cluster, [Api; 3], usize) {
+    let mut cluster = Cluster::empty(3);
+    let start = |id| {
+        let mut command = cluster.command(id);
+        command.arg("--listen-http=127.0.0.1:0").args(arguments);
+        thread::spawn(|| Server::spawn(command))
+    };
+    cluster.nodes = [1, 2, 3].map(start).map(|node| node.join().ok()).into();
+    let leader = cluster.leader();
+    let apis = [leader, (leader + 1) % 3, (leader + 2) % 3]
+        .map(|index| Api::of(cluster.nodes[index].as_ref().unwrap(), &cluster.endpoint(index + 1)));
+    (cluster, apis, (leader + 1) % 3)
 }
 
 /// A request whose response has not been read. Dropping it disconnects.

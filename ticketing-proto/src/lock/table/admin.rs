@@ -12,8 +12,8 @@ use crate::key::{Key, KeyRef};
 use crate::label::Label;
 use crate::lock::record::{KeyId, Record};
 use crate::lock::{
-    CheckpointError, Checkpoints, Durability, Grant, HoldView, Journal, Listing, LockAdmin, Locks as _,
-    LostHold, Receipt, ReservedView, WaiterView,
+    CheckpointError, Checkpoints, Collector, Durability, Grant, HoldView, Journal, Listing, LockAdmin,
+    Locks as _, LostHold, Receipt, ReservedView, WaiterView,
 };
 use crate::sharing::{Blocker, Holder, Limit};
 use crate::time::Instant;
@@ -149,6 +149,10 @@ impl<J: Journal> LockAdmin for Table<J> {
     fn holder_count(&self, key: KeyRef<'_>) -> u16 {
         let holds = &self.leases.holds;
         holds.look_up(key).id().map_or(0, |key| holds.holder_count(key))
+    }
+
+    fn can_collect(&self, collector: Collector<'_>) -> bool {
+        collector.can_collect(&self.leases.holds)
     }
 
     fn hold_label(&self, hold: &HoldView) -> Option<Label> {
