@@ -34,35 +34,48 @@ const GENERATION_TIME: Duration = Duration::from_secs(18);
 const CASE_TIME: Duration = Duration::from_secs(40);
 
 pub(super) const CASES: &[Case<CaseContext>] = &[
-Case::new(
-    "sequences/base",
-    &["FI-6", "OP-1", "OP-2", "OP-3", "OP-4", "OP-5", "OP-6", "OP-7", "OP-8", "OP-9"],
-    "Generated sequences of acquires, releases, disconnects and expiries get only replies that the model allows.",
-    |context| Campaign { features: 0, untimed: 15, timed_workers: 2, timed: 2, replays: 400 }.run(context),
-)
-.slow(),
+    Case::new(
+        "sequences/base",
+        &["FI-6", "OP-1", "OP-2", "OP-3", "OP-4", "OP-5", "OP-6", "OP-7", "OP-8", "OP-9"],
+        "Generated sequences of acquires, releases, disconnects and expiries get only replies that the \
+         model allows.",
+        |context| {
+            Campaign { features: 0, untimed: 15, timed_workers: 2, timed: 2, replays: 400 }.run(context)
+        },
+    )
+    .slow(),
     Case::new(
         "sequences/extension",
-        &["XF-2", "XA-1", "XA-2", "XA-3", "XA-4", "XA-5", "XA-6", "XA-7", "XA-8", "XS-1", "XS-2", "XS-3", "XR-1"],
-        "Generated sequences with copies, renewals, cancels, withdrawals and key sets get only replies that the \
-         model allows.",
-        |context| Campaign { features: EXTENSION, untimed: 50, timed_workers: 5, timed: 2, replays: 400 }.run(context),
+        &[
+            "XF-2", "XA-1", "XA-2", "XA-3", "XA-4", "XA-5", "XA-6", "XA-7", "XA-8", "XS-1", "XS-2", "XS-3",
+            "XR-1",
+        ],
+        "Generated sequences with copies, renewals, cancels, withdrawals and key sets get only replies \
+         that the model allows.",
+        |context| {
+            Campaign { features: EXTENSION, untimed: 50, timed_workers: 5, timed: 2, replays: 400 }
+                .run(context)
+        },
     )
     .slow(),
     Case::new(
         "sequences/sharing",
-        &["SH-2", "SH-3", "SH-4", "SH-5", "SH-6", "SH-9", "SH-12", "SH-13", "WA-1", "WA-2", "WA-5", "WA-6", "WA-7"],
+        &[
+            "SH-2", "SH-3", "SH-4", "SH-5", "SH-6", "SH-9", "SH-12", "SH-13", "WA-1", "WA-2", "WA-5", "WA-6",
+            "WA-7",
+        ],
         "Generated sequences with limits, queries and watches get only replies that the model allows.",
         |context| {
-            Campaign { features: EXTENSION | SHARING, untimed: 50, timed_workers: 4, timed: 2, replays: 400 }.run(context)
+            Campaign { features: EXTENSION | SHARING, untimed: 50, timed_workers: 4, timed: 2, replays: 400 }
+                .run(context)
         },
     )
     .slow(),
     Case::new(
         "sequences/checkpoints",
         &["CP-1", "CP-2", "CP-8", "JB-15"],
-        "Generated sequences with advances, and with reports if the server offers jobs, get only replies that the \
-         model allows.",
+        "Generated sequences with advances, and with reports if the server offers jobs, get only replies \
+         that the model allows.",
         checkpoints,
     )
     .slow(),

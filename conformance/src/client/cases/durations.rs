@@ -68,7 +68,8 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/durations/budget-is-exact",
         &["CD-2", "CD-3"],
-        "`min_work_budget` is not rounded: an immediate grant of a 10 s lease satisfies a budget of 9.001 s.",
+        "`min_work_budget` is not rounded: an immediate grant of a 10 s lease satisfies a budget of 9.001 \
+         s.",
         budget_is_exact,
     ),
     Case::new(
@@ -84,7 +85,13 @@ pub(super) const CASES: &[Case<Harness>] = &[
         "A ticket's validity is measured from no later than the write of the request, not from the grant.",
         |harness| valid_from_the_send(harness, Level::Must),
     ),
-    Case::new("client/durations/whole-validity", &["CD-3"], "A ticket's validity is measured from just before the request's first byte was written, not from the call.", |harness| valid_from_the_send(harness, Level::Should))
+    Case::new(
+        "client/durations/whole-validity",
+        &["CD-3"],
+        "A ticket's validity is measured from just before the request's first byte was written, not from \
+         the call.",
+        |harness| valid_from_the_send(harness, Level::Should),
+    )
     .should(),
     Case::new(
         "client/durations/valid-for-less-than-the-lease",

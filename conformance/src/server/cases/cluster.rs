@@ -49,13 +49,13 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "cluster/fail-over",
         &[
-            "RD-1", "RD-3", "OP-6", "FI-6", "XA-4", "XA-5", "XA-7", "XA-8", "XR-2", "XR-3", "SH-4", "WA-3", "WA-5", "CP-4",
-            "JB-13", "CL-1", "CL-2", "CL-3", "CL-4", "CL-7", "CL-8", "CL-18",
+            "RD-1", "RD-3", "OP-6", "FI-6", "XA-4", "XA-5", "XA-7", "XA-8", "XR-2", "XR-3", "SH-4", "WA-3",
+            "WA-5", "CP-4", "JB-13", "CL-1", "CL-2", "CL-3", "CL-4", "CL-7", "CL-8", "CL-18",
         ],
-        "When the leader stops, its waiters are redirected or disconnected, and `L` announces a new leader. \
-         Nothing confirmed is lost: holds and renewals last their leases, ended holds and finished requests \
-         stay ended, and tokens keep increasing. Waiters resume in order. Slots, labels, versions, checkpoints \
-         and job results are unchanged, and a watch continues at the new leader.",
+        "When the leader stops, its waiters are redirected or disconnected, and `L` announces a new \
+         leader. Nothing confirmed is lost: holds and renewals last their leases, ended holds and finished \
+         requests stay ended, and tokens keep increasing. Waiters resume in order. Slots, labels, versions, \
+         checkpoints and job results are unchanged, and a watch continues at the new leader.",
         |context| with_results(context, fail_over),
     )
     .last(),

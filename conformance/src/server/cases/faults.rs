@@ -22,8 +22,8 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "faults/pause",
         &["FI-6", "RD-1", "XA-3", "XR-2", "XR-3", "XP-3", "WA-3", "CP-3", "CL-10", "CL-12"],
-        "A pause of the server loses nothing. A paused leader is replaced, and when it resumes, it confirms \
-         nothing from its stale state.",
+        "A pause of the server loses nothing. A paused leader is replaced, and when it resumes, it \
+         confirms nothing from its stale state.",
         pause,
     )
     .last(),
@@ -36,7 +36,10 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
     .last(),
     Case::new(
         "faults/rolling-restart",
-        &["FI-6", "XA-2", "XA-4", "XA-8", "XR-2", "XR-3", "SH-4", "WA-5", "CP-4", "CL-2", "CL-7", "CL-8", "CL-18"],
+        &[
+            "FI-6", "XA-2", "XA-4", "XA-8", "XR-2", "XR-3", "SH-4", "WA-5", "CP-4", "CL-2", "CL-7", "CL-8",
+            "CL-18",
+        ],
         "Nothing that the cluster has confirmed is lost when a follower misses it and two leaders restart.",
         rolling_restart,
     )
@@ -45,8 +48,8 @@ pub(super) const CASES: &[Case<CaseContext>] = &[
         "faults/restart",
         &["FI-6", "FI-8", "XA-1", "XA-4", "XA-8", "XR-2", "SH-4", "WA-5", "CP-3", "CP-4", "JB-13", "CL-18"],
         "After a restart of the server or of all nodes, tokens keep increasing, no lease ends early, and \
-         checkpoints remain. A server without a state directory only has to issue different tokens; skip this \
-         case if it cannot say so with `no_state_dir`.",
+         checkpoints remain. A server without a state directory only has to issue different tokens; skip \
+         this case if it cannot say so with `no_state_dir`.",
         |context| with_results(context, restart),
     )
     .last(),

@@ -24,8 +24,8 @@ pub(in super::super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "extension/silent-holder",
         &["XF-4", "XF-5", "TR-5"],
-        "After 13 s, a silent connection is still open, has its hold, and can resume its waiter. A waiter whose \
-         connection pings is still queued.",
+        "After 13 s, a silent connection is still open, has its hold, and can resume its waiter. A waiter \
+         whose connection pings is still queued.",
         silent_holder,
     )
     .slow(),
@@ -39,11 +39,17 @@ pub(in super::super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "extension/closed-connection",
         &["XF-3", "XA-7", "OP-7", "TR-10"],
-        "After EOF, a truncated frame or an unknown op, the connection's holds stay, and its waiters leave their \
-         queues but can be resumed. Only frames before the fault are executed.",
+        "After EOF, a truncated frame or an unknown op, the connection's holds stay, and its waiters leave \
+         their queues but can be resumed. Only frames before the fault are executed.",
         closed_connection,
     ),
-    Case::new("extension/grant-during-silence", &["XF-5"], "A waiter whose connection has been silent for 6 s receives its grant immediately.", grant_during_silence).slow(),
+    Case::new(
+        "extension/grant-during-silence",
+        &["XF-5"],
+        "A waiter whose connection has been silent for 6 s receives its grant immediately.",
+        grant_during_silence,
+    )
+    .slow(),
 ];
 
 fn silent_waiter(context: &mut CaseContext) -> Verdict {

@@ -19,7 +19,8 @@ pub(in super::super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "extension/attempt-order",
         &["XA-2"],
-        "A copy replaces a waiter unless its attempt is lower, as a 16-bit number. Any attempt finds a hold.",
+        "A copy replaces a waiter unless its attempt is lower, as a 16-bit number. Any attempt finds a \
+         hold.",
         attempt_order,
     ),
     Case::new(
@@ -31,7 +32,8 @@ pub(in super::super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "extension/other-keys",
         &["XA-2", "XF-2"],
-        "A copy with fewer, more or other keys gets `request_mismatch`, and leaves the hold or waiter intact.",
+        "A copy with fewer, more or other keys gets `request_mismatch`, and leaves the hold or waiter \
+         intact.",
         other_keys,
     ),
     Case::new(
@@ -44,29 +46,30 @@ pub(in super::super) const CASES: &[Case<CaseContext>] = &[
     Case::new(
         "extension/shorter-copy",
         &["XA-2", "XA-4"],
-        "A copy with a wait of 1 s or 0 replaces a waiter, gets `T` after that wait, and finishes the request id.",
+        "A copy with a wait of 1 s or 0 replaces a waiter, gets `T` after that wait, and finishes the \
+         request id.",
         shorter_copy,
     ),
     Case::new(
         "extension/finished-holds",
         &["XA-3", "XA-4"],
-        "A request id is finished by the cancel of its waiter or hold, and by the end of a hold that a later \
-         copy found or was granted.",
+        "A request id is finished by the cancel of its waiter or hold, and by the end of a hold that a \
+         later copy found or was granted.",
         finished_holds,
     ),
     Case::new(
         "extension/finished-ids-are-kept",
         &["XA-4"],
-        "After 1,100 other finished ids and 11 s, a cancelled request still gets `F`, and a delayed copy of one \
-         that timed out is not executed.",
+        "After 1,100 other finished ids and 11 s, a cancelled request still gets `F`, and a delayed copy \
+         of one that timed out is not executed.",
         finished_ids_are_kept,
     )
     .slow(),
     Case::new(
         "extension/withdraw-must-match",
         &["XA-5"],
-        "`W` changes nothing if it names another acquire, connection, request id or token, a replaced copy, or \
-         a renewed hold.",
+        "`W` changes nothing if it names another acquire, connection, request id or token, a replaced \
+         copy, or a renewed hold.",
         withdraw_must_match,
     ),
 ];
