@@ -4,8 +4,6 @@ mod admin;
 mod bootstrap;
 mod changes;
 mod clock;
-#[cfg(test)]
-mod conditions;
 mod context;
 mod credentials;
 mod drift;
@@ -21,6 +19,8 @@ mod reachability;
 mod retention;
 mod role;
 mod seed;
+#[cfg(test)]
+mod simulated_tests;
 mod stall;
 mod status;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Clusters on slow networks and disks, in simulated time.
+//! Tests of clusters on slow networks and disks, in simulated time.
 
 mod copies;
 mod elections;
