@@ -58,12 +58,12 @@
 //!
 //! # Example
 //!
-//! This example connects a client and a server in memory. The second acquire waits until the first is
-//! released, after two seconds of simulated time.
+//! This example connects a client and a server in memory. The second acquire waits while the first renews its
+//! lock, and is granted after the release.
 //!
 //! ```
 //! use core::time::Duration;
-//! use ticketing_proto::client::{AcquireOptions, Broker, BrokerConfig, Event};
+//! use ticketing_proto::client::{Broker, BrokerConfig, Event, LockOptions};
 //! use ticketing_proto::id::{ConnectionId, Token};
 //! use ticketing_proto::lock::TokenRange;
 //! use ticketing_proto::server::{Server, ServerConfig};
@@ -114,12 +114,17 @@
 //!         [1, 2], // in production: random and secret
 //!     ),
 //! )?;
-//! let mut client = Broker::new(start, BrokerConfig { secret, ..BrokerConfig::new(["db-locks:5225"], 3) })?;
+//! // Renewal needs the extended protocol on both sides. `Broker::new` would use only the base protocol.
+//! server.change(start, |hub| hub.offer_extension(true));
+//! let config = BrokerConfig { secret, ..BrokerConfig::new(["db-locks:5225"], 3) };
+//! let seed = [4; 32]; // in production: random and secret
+//! let mut client = Broker::with_extension(start, config, seed)?;
 //! let mut wires = Vec::new();
 //!
-//! let options = AcquireOptions::new(Duration::from_secs(10)).wait(Duration::from_secs(5));
-//! let first = client.acquire(start, "nightly-report", options)?;
-//! let second = client.acquire(start, "nightly-report", options)?;
+//! // With `LockOptions::renewing()`, the broker would renew by itself, in `handle_timeout`.
+//! let options = LockOptions::new(Duration::from_secs(10)).wait(Duration::from_secs(5)).renewable();
+//! let first = client.acquire_with(start, &["nightly-report"], &options)?;
+//! let second = client.acquire_with(start, &["nightly-report"], &options)?;
 //! carry(start, &mut client, &mut server, &mut wires);
 //!
 //! let grant = client.claim(start, first).expect("it was answered")?;
@@ -127,13 +132,18 @@
 //! assert!(client.claim(start, second).is_none(), "it waits");
 //!
 //! let later = start + Duration::from_secs(2);
+//! let renewal = client.renew(later, &grant.key, grant.token, None);
+//! carry(later, &mut client, &mut server, &mut wires);
+//!
+//! // The 30 s lease counts from when the renewal was sent, minus 0.1% for clock drift.
+//! let valid_until = client.claim_renew(renewal).expect("it was answered")?;
+//! assert_eq!(valid_until, later + Duration::from_millis(29_970));
+//!
 //! client.release(later, &grant.key, grant.token);
 //! carry(later, &mut client, &mut server, &mut wires);
 //!
-//! let grant = client.claim(later, second).expect("granted after the release")?;
-//! assert_eq!(grant.token, token(8), "tokens increase");
-//! // The 30 s lease counts from when the request was sent, minus 0.1% for clock drift.
-//! assert_eq!(grant.valid_until, start + Duration::from_millis(29_970));
+//! let next = client.claim(later, second).expect("granted after the release")?;
+//! assert!(next.token > grant.token, "tokens increase");
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!

@@ -71,8 +71,9 @@ pub enum AcquireError {
     /// The acquire requires the extended protocol or its sharing feature, which is not available (`XN-3`,
     /// `SH-10`). Nothing is held.
     #[error(
-        "renewal, labels and key sets require the extended protocol, and limits its sharing feature; \
-         upgrade the server, and check that neither side forces the base protocol"
+        "the extended protocol is needed for renewal, labels and key sets, and its sharing feature for a limit; \
+         check that neither side uses only the base protocol (as `Broker::new` and `Server::new` do), and that \
+         the server is up to date"
     )]
     Unsupported,
     /// The client's credential does not cover every key (`XF-2`).
@@ -309,8 +310,9 @@ pub enum CallError {
     /// needs the sharing feature (`SH-10`), an advance the checkpoints feature (`CP-7`), and a report the jobs
     /// feature (`JB-14`).
     #[error(
-        "the request requires the extended protocol, a query its sharing feature, and a job its checkpoints; \
-         upgrade the server, and check that neither side forces the base protocol"
+        "this request needs the extended protocol, with sharing for a query and checkpoints for a job; \
+         check that neither side uses only the base protocol (as `Broker::new` and `Server::new` do), and that \
+         the server is up to date"
     )]
     Unsupported,
     /// The client's credential does not cover every key involved (`XF-2`).

@@ -66,20 +66,61 @@
 //!   they are released or expire.
 //! - A holder gets no answer when its lease expires. To observe expiries, enable [lock events](Locks::watch).
 //!
-//! # Renewing a hold
+//! # Renewing and cancelling
 //!
 //! A hold from `acquire` cannot be renewed. Instead, pass [`Operation::Acquire`] to [`execute`](Locks::execute)
-//! with a new [`RequestId`](crate::id::RequestId), and later [`Operation::Renew`] with that ID and the token.
+//! with a new [`RequestId`](crate::id::RequestId), which later authorizes a renewal or a cancel. A waiter's final
+//! result then comes from [`poll_completion`](Locks::poll_completion), not `poll_answer`.
 //!
-//! If that acquire has to wait, `execute` returns [`Status::Queued`]. The final result then comes from
-//! [`poll_completion`](Locks::poll_completion), not `poll_answer`. Call `answered` only for the final result.
+//! ```
+//! # use core::time::Duration;
+//! # use ticketing_proto::limits::{LeaseSecs, Limits};
+//! # use ticketing_proto::lock::{Table, TableConfig, TokenRange};
+//! # use ticketing_proto::time::Instant;
+//! use ticketing_proto::id::{ConnectionId, RequestId};
+//! use ticketing_proto::key::{KeyRef, Keys};
+//! use ticketing_proto::lock::{Caller, Cancelled, Locks, Operation, Resumable, Status};
+//!
+//! # let now = Instant::ORIGIN;
+//! # let tokens = TokenRange::fresh(Duration::ZERO, 1);
+//! # let config = TableConfig { limits: Limits::default(), tokens, hash_seed: [1, 2] };
+//! let mut table = Table::new(now, config);
+//! let key = KeyRef::new(b"nightly-report")?;
+//! let lease = LeaseSecs::new(30).expect("not 0");
+//! let wait = Duration::from_secs(60);
+//! let caller = |id| Caller::new(ConnectionId::new(1), id);
+//! let acquire = |request| Operation::Acquire(Resumable::new(request, Keys::one(key), wait, lease));
+//!
+//! let holder = RequestId::from_bytes([1; 16]).expect("not 0"); // in production: random and secret
+//! let status = table.execute(now, caller(1), &acquire(holder));
+//! let Some(Status::Granted { grant, .. }) = status else { panic!("the key is free") };
+//! table.answered(1);
+//!
+//! // `Queued` is not a final result, so do not call `answered` yet.
+//! let waiter = RequestId::from_bytes([2; 16]).expect("not 0");
+//! let status = table.execute(now, caller(2), &acquire(waiter));
+//! assert!(matches!(status, Some(Status::Queued(_))));
+//!
+//! let now = now + Duration::from_secs(20);
+//! let renew = Operation::Renew { request: holder, token: grant.token.value(), lease, key };
+//! assert_eq!(table.execute(now, caller(3), &renew), Some(Status::Renewed));
+//!
+//! let cancel = Operation::Cancel { request: waiter };
+//! assert_eq!(table.execute(now, caller(4), &cancel), Some(Status::Cancelled(Cancelled::Waiter)));
+//!
+//! // The cancelled acquire gets its own final result, which needs `answered` like any other.
+//! let completion = table.poll_completion().expect("the waiter was removed");
+//! assert_eq!((completion.id, completion.status), (2, Status::Finished));
+//! table.answered(1);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 //!
 //! # Other tasks
 //!
 //! | To | Use |
 //! | --- | --- |
 //! | Acquire several keys atomically | [`Locks::acquire_set`] |
-//! | Cancel a request, share a key or advance a checkpoint | [`Locks::execute`], starting with [`Operation::Acquire`] instead of `acquire` |
+//! | Share a key or advance a checkpoint | [`Locks::execute`], starting with [`Operation::Acquire`] instead of `acquire` |
 //! | Query or watch a key | [`Locks::execute`] with [`Operation::Query`] |
 //! | List or break holds | [`LockAdmin`] |
 //! | Serve the wire protocol | A [`Server`](crate::server::Server), which contains a table |
