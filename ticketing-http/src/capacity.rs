@@ -95,6 +95,19 @@ impl Permits<'_> {
         }
         Ok(())
     }
+
+    /// Adds the share of an acquire that replaces a waiting one, which has yet to give up its own share. Returns false
+    /// if that would take a connection from holders.
+    pub(crate) fn admit_replacement(&mut self) -> bool {
+        let [_, (waiting, places), (requests, taken)] = &mut self.0;
+        if requests.take().is_err() {
+            return false;
+        }
+        *taken += 1;
+        waiting.used.fetch_add(1, Ordering::Relaxed);
+        *places += 1;
+        true
+    }
 }
 
 impl Drop for Permits<'_> {

@@ -26,6 +26,7 @@ mod json;
 mod limits;
 mod locks;
 mod metrics;
+mod polls;
 mod problem;
 mod reply;
 mod request;

@@ -45,6 +45,7 @@ impl Call<'_> {
         // The response to a batch does not wait for a lock.
         let waiting_slot = (operation != Operation::Batch).then_some(slot);
         batch.admit(|request| self.admit(request, waiting_slot, &mut permits));
+        let mut poll = state.polls.enter(batch.requests().next());
         let mut pending = client.start(batch, self.received, &state.metrics.interrupted);
         loop {
             let may_wait = pending.batch.requests().any(Request::may_wait);
@@ -55,6 +56,11 @@ impl Call<'_> {
                     pending.interrupt(|request| revoked(request, &access, &self.credential), Exchange::withdraw);
                 }
                 results = pending.results() => return Ok(results),
+                refusal = poll.displaced() => {
+                    // A poll is the only request of its batch.
+                    let mut refusal = Some(refusal);
+                    pending.interrupt(|_| refusal.take(), Exchange::withdraw);
+                }
                 () = state.stopping(), if may_wait => {
                     let cause = |request: &Request| request.may_wait().then(|| self.shut_out(request));
                     pending.interrupt(cause, Exchange::abandon);
@@ -64,26 +70,26 @@ impl Call<'_> {
     }
 
     /// Applies the limits. An acquire that can collect its grant needs no waiting place, and then counts as an
-    /// immediate attempt.
+    /// immediate attempt. Any other long poll can take the place of one that follows it in the queue.
     fn admit(
         &self,
         request: &mut Request,
         slot: Option<&Slot>,
         permits: &mut Permits<'_>,
     ) -> Result<(), Problem> {
-        let admitted = admit_wait(request, slot).and_then(|()| permits.admit(request));
-        if admitted.is_err()
-            && let Kind::Acquire { keys, terms, .. } = &mut request.0
-            && self.state.backend.can_collect(Collector::new(
-                terms.request_id,
-                keys,
-                terms.position.is_some(),
-            ))
+        let State { backend, polls, .. } = self.state;
+        let Err(refusal) = admit_wait(request, slot).and_then(|()| permits.admit(request)) else {
+            return Ok(());
+        };
+        if let Kind::Acquire { keys, terms, .. } = &mut request.0
+            && backend.can_collect(Collector::new(terms.request_id, keys, terms.position.is_some()))
         {
             terms.may_queue = false;
             return permits.admit(request);
         }
-        admitted
+        polls.displace(request, refusal, || {
+            slot.is_some_and(Slot::try_replace_waiter) && permits.admit_replacement()
+        })
     }
 
     fn shut_out(&self, request: &Request) -> Problem {

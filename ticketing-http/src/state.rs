@@ -10,6 +10,7 @@ use crate::access::Access;
 use crate::backend::Backend;
 use crate::capacity::Capacity;
 use crate::metrics::Metrics;
+use crate::polls::Polls;
 use crate::upstream::Pool;
 
 pub(crate) struct State {
@@ -20,6 +21,7 @@ pub(crate) struct State {
     pub(crate) is_stopping: watch::Sender<bool>,
     pub(crate) connections: ConnectionSlots,
     pub(crate) capacity: Capacity,
+    pub(crate) polls: Polls,
     pub(crate) metrics: Metrics,
     pub(crate) overload_warnings: Limiter<1>,
 }
@@ -36,6 +38,7 @@ impl State {
             is_stopping: watch::Sender::new(false),
             connections: ConnectionSlots::new(max_connections as usize),
             capacity: Capacity::new(max_connections),
+            polls: Polls::default(),
             metrics: Metrics::default(),
             overload_warnings: Limiter::default(),
         }

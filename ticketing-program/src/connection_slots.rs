@@ -340,11 +340,22 @@ impl Slot {
     #[doc(hidden)] // Not public API.
     #[must_use]
     pub fn try_wait(&self) -> bool {
+        self.wait_if(|table| table.has_connection_for_waiter() || self.shared.has_memory())
+    }
+
+    /// Like [`try_wait`](Self::try_wait), for a request that takes the place of another waiting one.
+    #[doc(hidden)] // Not public API.
+    #[must_use]
+    pub fn try_replace_waiter(&self) -> bool {
+        self.wait_if(|_| true)
+    }
+
+    fn wait_if(&self, has_place: impl FnOnce(&Table) -> bool) -> bool {
         self.change(|state, table| {
             if state.is_oversized() {
                 return false;
             }
-            if !state.is_waiter && (table.has_connection_for_waiter() || self.shared.has_memory()) {
+            if !state.is_waiter && has_place(table) {
                 state.is_waiter = true;
                 state.adjustment = Some(SocketMemory::http_waiter());
                 state.entry = Entry::busy(Role::Waiter);
@@ -356,7 +367,7 @@ impl Slot {
     /// Records a request's results. `holds` updates the number of locks that are held through this connection.
     ///
     /// A caller that `is_still_waiting` remains a waiter. If newcomers could take its place between two polls, it
-    /// would drop out of the queue.
+    /// could drop out of the queue.
     #[doc(hidden)] // Not public API.
     pub fn finish_request(&self, is_still_waiting: bool, holds: impl FnOnce(usize) -> usize) {
         let mut state = self.state();

@@ -94,3 +94,33 @@ fn a_caller_that_finds_its_free_key_reserved_does_not_wait_without_a_place() {
     assert!(refusal["detail"].as_str().unwrap().contains("no room"), "{refusal}");
     api.await_metric("ticketing_waiters 8");
 }
+
+#[test]
+fn the_waiting_places_go_to_the_front_of_the_queue() {
+    let (_server, api) = Api::start(&[LIMIT]);
+    let mut holder = api.take("k");
+    let poll_at = |key: &str, number: u128| {
+        let id = format!("{number:032x}");
+        api.send("acquire", json!({"key": key, "wait": 600, "poll": 500, "request_id": id, "position": id}))
+    };
+    let mut polls: Vec<_> = (3..=10).map(|number| poll_at("k", number)).collect();
+    api.await_waiters(8);
+    poll_at("k", 11).problem(503, "unavailable");
+    api.send("acquire", json!({"key": "j", "lease": 250})).ok();
+    poll_at("j", 1).problem(503, "unavailable");
+
+    polls.insert(0, poll_at("k", 2));
+    let refusal = polls.pop().unwrap().problem(503, "unavailable");
+    assert!(refusal["detail"].as_str().unwrap().contains("--http-max-connections"), "{refusal}");
+    assert_eq!(refusal["definite"], false);
+    api.await_waiters(8);
+    api.await_metric("ticketing_http_waiting_requests 8");
+
+    // A poll ends at its grant, which a repeat then finds.
+    for (number, sent) in (2..).zip(polls) {
+        assert!(api.release("k", &holder));
+        assert!(!sent.text().contains("unavailable"));
+        holder = poll_at("k", number).ok()["token"].take();
+    }
+    api.await_metric("ticketing_http_waiting_requests 0");
+}
