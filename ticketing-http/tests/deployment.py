@@ -63,6 +63,8 @@ def documented_with_tls(proxy: str, ca_directory: str) -> str:
 
 
 class Deployment(LocalNodes):
+    proxy_connections = 1000
+
     def __init__(self, *, tls: bool = False, has_secret: bool = True) -> None:
         super().__init__("ticketing")
         self.options = ["--credentials-file=credentials"] if has_secret else []
@@ -118,7 +120,8 @@ class Deployment(LocalNodes):
         if not tuned:
             config = replaced(config, r"(proxy_(?!pass)|keepalive).*| max_fails=0", "")
         paths = "".join(f"{kind}_temp_path tmp;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
-        main = f"daemon off; master_process off; pid {port}.pid; error_log stderr; events {{}}"
+        events = f"events {{ worker_connections {2 * self.proxy_connections}; }}"
+        main = f"daemon off; master_process off; pid {port}.pid; error_log stderr; {events}"
         (self.dir / f"{port}.conf").write_text(f"{main} http {{ access_log off; {paths} {config} }}")
         self.start_proxy(port, "nginx", "-p", str(self.dir), "-c", f"{port}.conf")
 
@@ -133,7 +136,7 @@ class Deployment(LocalNodes):
 
     def run_haproxy(self, port: int, config: str) -> None:
         (self.dir / f"{port}.conf").write_text(config)
-        self.start_proxy(port, "haproxy", "-db", "-n", "1000", "-f", f"{port}.conf")
+        self.start_proxy(port, "haproxy", "-db", "-n", str(self.proxy_connections), "-f", f"{port}.conf")
 
     def start_proxy(self, port: int, program: str, *arguments: str) -> None:
         self.spawn(f"{program}{port}", [shutil.which(program) or f"/usr/sbin/{program}", *arguments])

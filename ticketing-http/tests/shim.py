@@ -18,6 +18,7 @@ class Shim:
         self.process = site.enter_context(
             subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1)
         )
+        self.writing = threading.Lock()
         self.ids = itertools.count(1)
         self.responses: dict[int, queue.Queue[Any]] = collections.defaultdict(queue.Queue)
         reader = threading.Thread(target=self.read)
@@ -35,7 +36,8 @@ class Shim:
         """Sends a command and returns its id."""
         number = next(self.ids)
         self.responses[number] = queue.Queue()
-        print(json.dumps({"do": operation, "id": number, **fields}), file=self.process.stdin)
+        with self.writing:
+            print(json.dumps({"do": operation, "id": number, **fields}), file=self.process.stdin)
         return number
 
     def expect(self, number: int, result: str) -> Any:

@@ -1,6 +1,7 @@
 """Sends crowds of clients at servers with little memory, while other clients hold locks.
 
-A cell is HOST-TRANSPORT-CROWD-SIZE-FILL, as in standalone32-http-wait-1536-empty. CONTRIBUTING.md has the rules.
+A cell is HOST-TRANSPORT-CROWD-SIZE-FILL, as in standalone32-http-wait-1536-empty, or
+queue-HOST-TRANSPORT-ROUTE-LIBRARY-SIZE, as in queue-standalone64-http-nginx-go-2600. CONTRIBUTING.md has the rules.
 """
 
 import argparse
@@ -9,6 +10,7 @@ import fnmatch
 import http.client
 import json
 import os
+import queue
 import random
 import statistics
 import sys
@@ -22,6 +24,7 @@ from pathlib import Path
 from cells import Cell, sweep
 from cgroups import peak_mib
 from holders import HttpHolder, TcpHolder
+from queues import QUEUES, Queue, measure_queue
 from service import CLIENT, HTTP, Service
 
 Run = namedtuple("Run", "faults served outcomes peak")
@@ -122,6 +125,8 @@ def serves_too_few(runs, baseline):
 
 def measure(cell):
     """Returns a cell's figures and its faults."""
+    if isinstance(cell, Queue):
+        return measure_queue(cell, program("tree") / "ticketing")
     runs = [run_tree(cell)]
     baseline = []
     # No release can serve more than the whole crowd.
@@ -149,14 +154,16 @@ def check(cell):
     details = []
     try:
         details, faults = measure(cell)
-    except (AssertionError, OSError):
+    except (AssertionError, OSError, queue.Empty):
         faults = [traceback.format_exc()]
     print(f"{'FAILED' if faults else 'passed'} {cell!s:37} {', '.join(details + faults)}", flush=True)
     return not faults
 
 
 def matching(pattern):
-    return [cell for cell in sweep() if fnmatch.fnmatch(str(cell), pattern)] or [Cell.parse(pattern)]
+    cells = [*sweep(), *map(Queue.parse, QUEUES)]
+    kind = Queue if pattern.startswith("queue-") else Cell
+    return [cell for cell in cells if fnmatch.fnmatch(str(cell), pattern)] or [kind.parse(pattern)]
 
 
 def main():
@@ -166,19 +173,23 @@ def main():
         nargs="*",
         type=matching,
         metavar="CELL",
-        help=f"a glob, or a cell of any size (default: {SAMPLE} cells)",
+        help=f"a glob, or a cell of any size (default: {SAMPLE} crowds and one queue)",
     )
     parser.add_argument("--seed", type=int, default=random.getrandbits(32), help="selects the default cells")
-    parser.add_argument("--jobs", type=int, default=2, help="the number of cells that run at a time (default: 2)")
+    parser.add_argument("--jobs", type=int, default=2, help="the number of crowds that run at a time (default: 2)")
     options = parser.parse_args()
     cells = [cell for matches in options.cells for cell in matches]
     if not cells:
         print(f"sample: --seed {options.seed}", flush=True)
-        cells = random.Random(options.seed).sample(list(sweep()), SAMPLE)
+        chance = random.Random(options.seed)
+        cells = [*chance.sample(list(sweep()), SAMPLE), Queue.parse(chance.choice(QUEUES))]
     for name in [name for name in os.environ if name.startswith("TICKETING_")]:
         del os.environ[name]
     with ProcessPoolExecutor(options.jobs) as processes:
-        passed = sum(processes.map(check, cells))
+        passed = sum(processes.map(check, [cell for cell in cells if isinstance(cell, Cell)]))
+    # A queue's retries need the whole machine.
+    with ProcessPoolExecutor(1, max_tasks_per_child=1) as processes:
+        passed += sum(processes.map(check, [cell for cell in cells if isinstance(cell, Queue)]))
     print(f"{passed} passed, {len(cells) - passed} failed")
     return int(passed < len(cells))
 
