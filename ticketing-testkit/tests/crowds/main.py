@@ -1,7 +1,8 @@
 """Sends crowds of clients at servers with little memory, while other clients hold locks.
 
 A cell is HOST-TRANSPORT-CROWD-SIZE-FILL, as in standalone32-http-wait-1536-empty, or
-queue-HOST-TRANSPORT-ROUTE-LIBRARY-SIZE, as in queue-standalone64-http-nginx-go-2600. CONTRIBUTING.md has the rules.
+queue-HOST-TRANSPORT-ROUTE-LIBRARY-SIZE, as in queue-standalone64-http-nginx-go-2600.
+ticketing-testkit/tests/crowds/README.md has the rules.
 """
 
 import argparse
