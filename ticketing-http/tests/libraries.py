@@ -73,12 +73,19 @@ def extract_release(directory: Path, release: str) -> Path:
     return directory / "clients"
 
 
+def go_module(clients: Path) -> str:
+    """Returns the path under which the programs in `clients` import the Go library."""
+    (module,) = re.findall(r"(?m)^module (\S+)", (clients / "go/go.mod").read_text())
+    return str(module)
+
+
 def install_go(project: Path, sources: Path) -> Programs:
     shutil.copytree(sources / "go/example", project)
     shutil.copytree(sources / "go/internal/shim", project / "shim")
     run(project, "go", "mod", "init", "example")
-    run(project, "go", "mod", "edit", f"-replace=ticketing={CLIENTS / 'go'}")
-    run(project, "go", "get", "ticketing")
+    module = go_module(sources)
+    run(project, "go", "mod", "edit", f"-replace={module}={CLIENTS / 'go'}")
+    run(project, "go", "get", module)
     run(project, "go", "build", "-o", "bin/", "./...")
     return Programs(*([str(project / "bin" / name)] for name in ("example", "leader", "shim")))
 

@@ -55,6 +55,9 @@ def build(options, programs, last_release, directory):
     libraries = options.libraries / "clients"
     go = shutil.copytree(libraries / "go", directory / "go")
     shutil.copytree(ROOT / "clients/go/internal/robustness", go / "worker")
+    # The worker imports the library under today's module path, which may not be that of a release.
+    module = re.search(r"(?m)^module (\S+)", (ROOT / "clients/go/go.mod").read_text())[1]
+    sh("go", "-C", go, "mod", "edit", "-module", module)
     sh("go", "-C", go, "build", "-o", directory / "go-worker", "./worker")
     classes = f"{directory / 'classes'}:/usr/share/java/gson.jar"
     java = ROOT / "clients/java/src/test/java/ticketing/Robustness.java"
