@@ -243,6 +243,15 @@ class Proxies(unittest.TestCase):
                 self.assertGreater(copies(port, "renew", {"key": "killed"}), 1)
             self.assertGreater(copies(HAPROXY, "batch", {"operations": [{"op": "renew", "key": "killed"}]}), 1)
 
+    def test_haproxy_resends_a_refused_acquire_unless_it_has_a_position(self) -> None:
+        with Deployment() as site, Callers(site) as callers:
+            FailingNode.start_three(site)
+            site.start_haproxy(tuned=True, port=HAPROXY)
+            callers.post(HAPROXY, "acquire", {"key": "unavailable", "position": "0" * 32})
+            self.assertEqual(len(FailingNode.received), 1)
+            callers.post(HAPROXY, "acquire", {"key": "unavailable"})
+            self.assertGreater(len(FailingNode.received), 2)
+
     def test_nginx_sends_no_batch_to_a_node_that_has_not_answered_the_last(self) -> None:
         with Deployment() as site, Callers(site) as callers:
             FailingNode.start_three(site)
