@@ -8,7 +8,7 @@ use std::time::Instant;
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{ALLOW, CONNECTION, HeaderName, HeaderValue};
-use hyper::{Method, Request};
+use hyper::{Method, Request, Uri};
 use ticketing_host::clock;
 use ticketing_host::server::Rejection;
 use ticketing_program::connection_slots::Slot;
@@ -129,8 +129,9 @@ async fn dispatch(
             let credential = credential.inspect_err(|problem| report(state, peer, problem, None))?;
             let received = clock::now();
             state.in_use.enter(received, &credential);
+            reject_query(request.uri())?;
             let mut call = Call { state, credential, access, received };
-            let result = execute(&mut call, peer, slot, operation, request).await;
+            let result = execute(&mut call, peer, slot, operation, request.into_body()).await;
             result.inspect_err(|problem| report(state, peer, problem, Some(&call.credential)))
         }
         Route::OpenApi => Ok(response(JSON, include_str!("openapi.json"))),
@@ -167,24 +168,22 @@ fn report(state: &State, peer: SocketAddr, problem: &Problem, credential: Option
     state.backend.report(peer, rejection, problem.rejected_by);
 }
 
+fn reject_query(uri: &Uri) -> Result<(), Problem> {
+    let Some(query) = uri.query().filter(|query| !query.is_empty()) else { return Ok(()) };
+    let name = query.split(['=', '&']).next().unwrap_or(query);
+    Err(Problem::of_field(Code::UnknownField, name, "send fields in the JSON body, not in the URL"))
+}
+
 async fn execute(
     call: &mut Call<'_>,
     peer: SocketAddr,
     slot: &Slot,
     operation: Operation,
-    request: Request<Incoming>,
+    body: Incoming,
 ) -> Result<Response, Problem> {
-    if let Some(query) = request.uri().query().filter(|query| !query.is_empty()) {
-        let name = query.split(['=', '&']).next().unwrap_or(query);
-        return Err(Problem::of_field(
-            Code::UnknownField,
-            name,
-            "send fields in the JSON body, not in the URL",
-        ));
-    }
-    slot.announce(request.size_hint().lower().min(BODY_LEN as u64) as usize);
+    slot.announce(body.size_hint().lower().min(BODY_LEN as u64) as usize);
     // `Content-Type` is ignored, so that plain `curl -d` works. The origin check keeps web forms out.
-    let body = timeout(READ_TIMEOUT, read_body(request.into_body())).await.map_err(|_| {
+    let body = timeout(READ_TIMEOUT, read_body(body)).await.map_err(|_| {
         Problem::new(Code::InvalidBody, format_args!("the body did not arrive within {READ_TIMEOUT:?}"))
     })??;
     slot.set_busy();
