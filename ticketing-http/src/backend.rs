@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use ticketing_host::server::{RejectedBy, Rejection};
-use ticketing_proto::lock::Collector;
+use ticketing_proto::lock::HoldCheck;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// A byte stream that carries the lock protocol without TLS.
@@ -47,12 +47,11 @@ pub trait Backend: Send + Sync + 'static {
         None
     }
 
-    /// Applies [`Collector::can_collect`] to the holds that this process knows. The result only decides whether an
-    /// acquire that gets no waiting place is sent to the leader, so it may be stale. By default, every such
-    /// acquire with a queue position is sent.
+    /// Applies `check` to the holds that this process knows. The result only decides whether an acquire that gets no
+    /// waiting place is sent to the leader, so it may be stale. The default implementation knows no holds.
     #[doc(hidden)] // Not public API.
-    fn can_collect(&self, collector: Collector<'_>) -> bool {
-        collector.was_queued
+    fn check_holds(&self, check: HoldCheck<'_>) -> bool {
+        matches!(check, HoldCheck::HasRoom(..))
     }
 
     /// Returns whether the server is not part of a cluster, which responses then tell callers (`HT-8`). The default

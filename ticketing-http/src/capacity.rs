@@ -16,6 +16,9 @@ pub(crate) struct Capacity {
     pub(crate) waiting: Slots,
     /// The watches among those, which leaves room for waiting acquires.
     watches: Slots,
+    /// The acquires that try a free key without a waiting place. Every refused caller sees the key free until a grant is
+    /// committed, so they go one at a time. With a slow leader, they would otherwise take the spare connections.
+    latecomers: Slots,
     /// The operations of all kinds in large batches.
     batched: AtomicUsize,
     max_batched: usize,
@@ -35,7 +38,7 @@ pub(crate) struct BatchPermit<'a> {
 }
 
 /// The share of the [`Capacity`] that the operations of one HTTP request use.
-pub(crate) struct Permits<'a>([(&'a Slots, usize); 3]);
+pub(crate) struct Permits<'a>([(&'a Slots, usize); 4]);
 
 impl Capacity {
     pub(crate) fn new(connections: u32) -> Self {
@@ -44,6 +47,7 @@ impl Capacity {
             requests: Slots::new("acquires and watches", waiting + (connections - waiting) / 2),
             waiting: Slots::new("waiting requests", waiting),
             watches: Slots::new("waiting watches", waiting - waiting.div_ceil(4)),
+            latecomers: Slots::new("acquires without a waiting place", 1),
             batched: AtomicUsize::new(0),
             max_batched: BATCHED_OPERATIONS,
         }
@@ -80,7 +84,7 @@ impl Capacity {
 
     /// Returns an empty share.
     pub(crate) const fn permits(&self) -> Permits<'_> {
-        Permits([(&self.watches, 0), (&self.waiting, 0), (&self.requests, 0)])
+        Permits([(&self.watches, 0), (&self.waiting, 0), (&self.requests, 0), (&self.latecomers, 0)])
     }
 }
 
@@ -99,7 +103,7 @@ impl Permits<'_> {
     /// Adds the share of an acquire that replaces a waiting one, which has yet to give up its own share. Returns false
     /// if that would take a connection from holders.
     pub(crate) fn admit_replacement(&mut self) -> bool {
-        let [_, (waiting, places), (requests, taken)] = &mut self.0;
+        let [_, (waiting, places), (requests, taken), _] = &mut self.0;
         if requests.take().is_err() {
             return false;
         }
@@ -107,6 +111,14 @@ impl Permits<'_> {
         waiting.used.fetch_add(1, Ordering::Relaxed);
         *places += 1;
         true
+    }
+
+    /// Adds the share of an acquire that tries a free key without a waiting place, unless another one is doing so.
+    pub(crate) fn admit_latecomer(&mut self) -> bool {
+        let [.., (latecomers, taken)] = &mut self.0;
+        let is_admitted = latecomers.take().is_ok();
+        *taken += usize::from(is_admitted);
+        is_admitted
     }
 }
 
@@ -186,6 +198,18 @@ mod tests {
         let admitted: Vec<_> =
             repeat_with(|| small.admit_batch(&cancels, &flooder)).map_while(Result::ok).collect();
         assert_eq!(admitted.len(), 13);
+    }
+
+    #[test]
+    fn acquires_without_a_waiting_place_leave_the_share_of_holders() {
+        let capacity = Capacity::new(200);
+        let mut permits = capacity.permits();
+        assert_eq!((0..200).filter(|_| permits.admit_replacement()).count(), 190);
+        assert!(permits.admit_latecomer());
+        assert!(!capacity.permits().admit_latecomer());
+        drop(permits);
+        assert_eq!(capacity.waiting.used(), 0);
+        assert!(capacity.permits().admit_latecomer());
     }
 
     #[test]

@@ -232,7 +232,7 @@ impl Exchange {
             None if !terms.may_queue && self.ends_in_queue(broker) => {
                 broker.cancel(now, id);
                 Err(Problem::unavailable(
-                    "the lock is taken, and this node has no room for another waiting request",
+                    "the acquire must wait, but this node has no room for another waiting request",
                 ))
             }
             None => Err(self.end_poll(now, broker, id, terms)),

@@ -10,7 +10,7 @@ use ticketing_proto::id::{Position, RequestId, Token};
 use ticketing_proto::key::{Key, KeyRef, MAX_KEYS};
 use ticketing_proto::label::{Label, MAX_LABEL_LEN};
 use ticketing_proto::limits::Lease;
-use ticketing_proto::sharing::Version;
+use ticketing_proto::sharing::{Limit, Version};
 
 use crate::json::{Json, Member};
 use crate::problem::{Code, Problem};
@@ -141,10 +141,10 @@ pub(crate) fn version(value: &Json<'_>) -> Result<Version, String> {
         .ok_or("must be the `version` of an earlier response")?)
 }
 
-pub(crate) fn limit(value: &Json<'_>) -> Result<u32, String> {
+pub(crate) fn limit(value: &Json<'_>) -> Result<Limit, String> {
     let limit = value.as_f64().or_else(|| value.as_str()?.parse::<u16>().ok().map(f64::from));
     let limit = limit.filter(|limit| limit.fract() == 0.0 && (1.0..=u16::MAX.into()).contains(limit));
-    Ok(limit.ok_or("must be an integer from 1 to 65535")? as u32)
+    Ok(limit.and_then(|limit| Limit::new(limit as u16)).ok_or("must be an integer from 1 to 65535")?)
 }
 
 pub(crate) fn flag(value: &Json<'_>) -> Result<bool, String> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ticketing_program::connection_slots::Slot;
-use ticketing_proto::lock::Collector;
+use ticketing_proto::lock::HoldCheck;
 use ticketing_proto::server::Credential;
 use ticketing_proto::time::Instant;
 use tokio::sync::watch;
@@ -69,8 +69,7 @@ impl Call<'_> {
         }
     }
 
-    /// Applies the limits. An acquire that can collect its grant needs no waiting place, and then counts as an
-    /// immediate attempt. Any other long poll can take the place of one that follows it in the queue.
+    /// Applies the limits. `docs/internals/http-gateway.md` lists the exceptions under "A full node".
     fn admit(
         &self,
         request: &mut Request,
@@ -81,15 +80,19 @@ impl Call<'_> {
         let Err(refusal) = admit_wait(request, slot).and_then(|()| permits.admit(request)) else {
             return Ok(());
         };
-        if let Kind::Acquire { keys, terms, .. } = &mut request.0
-            && backend.can_collect(Collector::new(terms.request_id, keys, terms.position.is_some()))
-        {
-            terms.may_queue = false;
-            return permits.admit(request);
+        let Kind::Acquire { keys, terms, .. } = &request.0 else { return Err(refusal) };
+        if !backend.check_holds(HoldCheck::IsGranted(terms.request_id)) {
+            let take_place = || slot.is_some_and(Slot::try_replace_waiter) && permits.admit_replacement();
+            let Err(refusal) = polls.displace(request, refusal, take_place) else { return Ok(()) };
+            // Its turn may have come after the refusals took it out of the queue.
+            let may_have_turn =
+                terms.position.is_some() && backend.check_holds(HoldCheck::HasRoom(keys, terms.limit));
+            if !(may_have_turn && permits.admit_latecomer()) {
+                return Err(refusal);
+            }
         }
-        polls.displace(request, refusal, || {
-            slot.is_some_and(Slot::try_replace_waiter) && permits.admit_replacement()
-        })
+        request.forbid_queueing();
+        permits.admit(request)
     }
 
     fn shut_out(&self, request: &Request) -> Problem {

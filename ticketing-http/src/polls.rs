@@ -1,4 +1,4 @@
-//! Keeps the waiting places of a full node for the front of each queue.
+//! Keeps the waiting places that a queue has on a full node for the callers at its front.
 //!
 //! A long poll gives up its place whenever it ends. If any retry could keep that place, the lock would often pass to a
 //! caller that is pausing after a refusal, and idle until that caller retried.

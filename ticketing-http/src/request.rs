@@ -10,7 +10,7 @@ use ticketing_proto::key::Key;
 use ticketing_proto::label::Label;
 use ticketing_proto::limits::Lease;
 use ticketing_proto::server::Credential;
-use ticketing_proto::sharing::Version;
+use ticketing_proto::sharing::{Limit, Version};
 
 use crate::fields::{self, Fields, Keys, invalid};
 use crate::json::Json;
@@ -133,6 +133,7 @@ pub(crate) struct AcquireTerms {
     pub(crate) may_queue: bool,
     pub(crate) wait: Duration,
     pub(crate) lease: Duration,
+    pub(crate) limit: Limit,
     pub(crate) poll: Option<Duration>,
     pub(crate) position: Option<Position>,
 }
@@ -218,6 +219,13 @@ impl Request {
         }
     }
 
+    /// Makes an acquire end as soon as it is queued, so that it needs no waiting place.
+    pub(crate) const fn forbid_queueing(&mut self) {
+        if let Kind::Acquire { terms, .. } = &mut self.0 {
+            terms.may_queue = false;
+        }
+    }
+
     /// Completes an error that ends the request before the leader has answered.
     pub(crate) fn interrupted(&self, problem: Problem) -> Problem {
         match &self.0 {
@@ -251,12 +259,13 @@ fn parse_acquire(
 ) -> Result<Kind, Problem> {
     let keys = given.key_set()?;
     let chosen_id = given.optional("request_id", fields::request_id)?;
-    let terms = AcquireTerms {
+    let mut terms = AcquireTerms {
         request_id: chosen_id.map_or_else(|| random().map(uuid), Ok)?,
         may_repeat: chosen_id.is_some(),
         may_queue: true,
         wait: given.optional("wait", fields::wait)?.unwrap_or_default(),
         lease: given.optional("lease", fields::lease)?.unwrap_or_default().duration(),
+        limit: Limit::EXCLUSIVE,
         poll: given.optional("poll", fields::poll)?,
         position: given.optional("position", fields::position)?,
     };
@@ -275,9 +284,11 @@ fn parse_acquire(
         .long_wait()
         .unless_full();
     if let Some(limit) = given.optional("limit", fields::limit)? {
-        options = options.limit(limit);
+        terms.limit = limit;
+        options = options.limit(limit.get().into());
     }
     if given.optional("shared", fields::flag)? == Some(true) {
+        terms.limit = Limit::SHARED;
         options = options.shared();
     }
     if let Some(position) = terms.position {

@@ -177,7 +177,7 @@ fn of_members(cluster: &Cluster) -> Vec<Finding> {
     let mut versions: Vec<&str> =
         cluster.members.iter().filter_map(|member| member.version.as_deref()).collect();
     // As text, 0.1.10 would precede 0.1.9.
-    versions.sort_unstable_by_key(|&version| (version.len(), version));
+    versions.sort_by_cached_key(|&version| Vec::from_iter(version.split('.').map(|part| (part.len(), part))));
     versions.dedup();
     if versions.len() > 1 {
         say(

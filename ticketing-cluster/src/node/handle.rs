@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ticketing_proto::lock::Collector;
+use ticketing_proto::lock::HoldCheck;
 use tokio::sync::watch;
 
 use super::admin::NodeAdmin;
@@ -48,13 +48,13 @@ impl NodeHandle {
         self.context().map_or(Some(Duration::ZERO..=Duration::MAX), |context| context.peer_time().bounds())
     }
 
-    /// Applies [`Collector::can_collect`] to this node's replica, which can lag behind the leader.
+    /// Applies `check` to this node's replica, which can lag behind the leader.
     #[doc(hidden)] // Not public API.
     #[must_use]
-    pub fn can_collect(&self, collector: Collector<'_>) -> bool {
+    pub fn check_holds(&self, check: HoldCheck<'_>) -> bool {
         let Some(context) = self.context() else { return false };
         // A new leader's copy would block this thread, and that leader does not serve yet.
-        !context.state.is_copying() && context.state.inspect(|holds, _| collector.can_collect(holds))
+        !context.state.is_copying() && context.state.inspect(|holds, _| check.passes(holds))
     }
 
     /// Collects the status of all members through the leader, or directly if the leader is unreachable.

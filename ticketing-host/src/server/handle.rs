@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ticketing_proto::lock::{Collector, LockAdmin, Locks, ShutdownState, Usage};
+use ticketing_proto::lock::{HoldCheck, LockAdmin, Locks, ShutdownState, Usage};
 use ticketing_proto::server::{Credentials, Hub, NotReady, Statistics};
 use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::Secret;
@@ -83,11 +83,11 @@ impl ServerHandle {
         self.server.report(peer, rejection, by);
     }
 
-    /// Applies [`Collector::can_collect`] to the holds of a standalone server.
+    /// Applies `check` to the holds of a standalone server.
     #[doc(hidden)] // Not public API.
     #[must_use]
-    pub fn can_collect(&self, collector: Collector<'_>) -> bool {
-        self.server.can_collect(collector)
+    pub fn check_holds(&self, check: HoldCheck<'_>) -> bool {
+        self.server.check_holds(check)
     }
 
     /// Returns the lock table's usage.
@@ -152,7 +152,7 @@ trait Control: ServerAdmin {
     fn reload(&self, tls: Option<ServerTls>, secret: Secret);
     fn reload_credentials(&self, tls: Option<ServerTls>, secret: Secret, named: Option<Credentials>);
     fn report(&self, peer: SocketAddr, rejection: Rejection<'_>, by: RejectedBy);
-    fn can_collect(&self, collector: Collector<'_>) -> bool;
+    fn check_holds(&self, check: HoldCheck<'_>) -> bool;
     fn usage(&self) -> Usage;
     fn connections(&self) -> usize;
     fn statistics(&self) -> Statistics;
@@ -196,8 +196,8 @@ impl<L: Locks + LockAdmin + Send> Control for Shared<L> {
         }
     }
 
-    fn can_collect(&self, collector: Collector<'_>) -> bool {
-        self.read(|hub| hub.locks().can_collect(collector))
+    fn check_holds(&self, check: HoldCheck<'_>) -> bool {
+        self.read(|hub| hub.locks().check_holds(check))
     }
 
     fn usage(&self) -> Usage {

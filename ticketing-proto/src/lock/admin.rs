@@ -1,7 +1,7 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Checkpoints, Collector};
+use super::{Checkpoints, HoldCheck};
 use crate::checkpoint::Checkpoint;
 use crate::id::{ConnectionId, Token};
 use crate::key::{Key, KeyRef};
@@ -203,11 +203,11 @@ pub trait LockAdmin {
         0
     }
 
-    /// Applies [`Collector::can_collect`] to the holds of a standalone server. A cluster node reads its replica instead.
+    /// Applies `check` to the holds of a standalone server. A cluster node reads its replica instead.
     #[doc(hidden)] // Not public API.
     #[must_use]
-    fn can_collect(&self, collector: Collector<'_>) -> bool {
-        let _ = collector;
+    fn check_holds(&self, check: HoldCheck<'_>) -> bool {
+        let _ = check;
         false
     }
 

@@ -135,7 +135,6 @@ mod answer;
 mod apply;
 mod change;
 mod checkpoints;
-mod collector;
 mod column;
 mod command;
 mod compat;
@@ -146,6 +145,7 @@ mod finished;
 mod group;
 #[doc(hidden)]
 pub mod history;
+mod hold_check;
 mod holds;
 mod index;
 mod journal;
@@ -179,13 +179,13 @@ pub use admission::GateUsage;
 pub use answer::{Acquire, Answer, Grant, Outcome, Release, RequestKind};
 pub use change::Change;
 pub use checkpoints::{Checkpoints, DEFAULT_MAX_CHECKPOINTS};
-#[doc(hidden)] // Not public API.
-pub use collector::Collector;
 pub use command::{Command, Effect};
 #[expect(deprecated, reason = "re-exports the deprecated API")]
 pub use compat::{MalformedHolds, NotGranted, Verdict};
 pub use encoding::{Format, Malformed};
 pub use finished::{Horizon, MAX_FINISHED};
+#[doc(hidden)] // Not public API.
+pub use hold_check::HoldCheck;
 pub use holds::{Hold, Holds};
 pub use journal::Journal;
 pub use leader::Leader;

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use ticketing_http::{Backend, Connecting, RejectedBy, Rejection, Transport};
-use ticketing_proto::lock::Collector;
+use ticketing_proto::lock::HoldCheck;
 use ticketing_tokio::NotReady;
 
 use crate::local::{Local, TokioStream};
@@ -39,10 +39,10 @@ impl Backend for LocalBackend {
         self.0.node.as_ref()?.peer_time()
     }
 
-    fn can_collect(&self, collector: Collector<'_>) -> bool {
+    fn check_holds(&self, check: HoldCheck<'_>) -> bool {
         match &self.0.node {
-            Some(node) => node.can_collect(collector),
-            None => self.0.server.can_collect(collector),
+            Some(node) => node.check_holds(check),
+            None => self.0.server.check_holds(check),
         }
     }
 

@@ -108,6 +108,7 @@ class Waiters:
     def __init__(self):
         self.grants = []
         self.failures = []
+        self.busy = 0
 
     def add(self, client):
         threading.Thread(target=self.take_turns, args=(client,), daemon=True).start()
@@ -115,7 +116,13 @@ class Waiters:
     def take_turns(self, client):
         try:
             while True:
-                ticket = client.acquire(key=KEY, wait_ms=3_600_000)
+                ticket = client.responses[client.start_acquire(key=KEY, wait_ms=3_600_000)].get()
+                # A server that is short of memory refuses new waiters.
+                if ticket["result"] == "busy":
+                    self.busy += 1
+                    time.sleep(1)
+                    continue
+                assert ticket["result"] == "ticket", ticket
                 self.grants.append(time.monotonic())
                 client.release(ticket)
         except (AssertionError, OSError, ValueError) as error:
@@ -144,6 +151,7 @@ def measure_queue(cell, program):
         if cell.host == "failover200":
             site.stop(site.leader())
         time.sleep(BLOCKED / 2)
+        earlier_refusals = sum(map(site.refusals, site.nodes))
         blocker.release(blocking)
         start = time.monotonic()
         time.sleep(TURNS)
@@ -153,7 +161,7 @@ def measure_queue(cell, program):
 
         rate = len(grants) / (end - start)
         pause = max(later - earlier for earlier, later in itertools.pairwise([start, *grants, end]))
-        refusals = sum(map(site.refusals, site.nodes))
+        refusals = sum(map(site.refusals, site.nodes)) - earlier_refusals
         # The only further response to an acquire reports a loss.
         lost = sum(not client.responses[ticket["id"]].empty() for client, ticket in holders)
         faults = {
@@ -161,8 +169,8 @@ def measure_queue(cell, program):
             f"{len(waiters.failures)} waiters failed: {waiters.failures[:1]}": waiters.failures,
             "the queue was too slow": rate < MIN_GRANTS_PER_SECOND,
             "the lock idled": pause >= MAX_PAUSE,
-            "the queue was not overfull": not refusals,
+            "the queue was not overfull": not refusals and not waiters.busy,
         }
-        details = [f"peak {max(map(peak_mib, site.groups)):3} MiB", f"refused {refusals}"]
+        details = [f"peak {max(map(peak_mib, site.groups)):3} MiB", f"refused {refusals}", f"busy {waiters.busy}"]
         details += [f"{rate:.0f} grants/s", f"longest pause {pause:.2f} s"]
         return details, [fault for fault, has_occurred in faults.items() if has_occurred]

@@ -77,6 +77,18 @@ fn a_refused_caller_leaves_the_queue_but_still_takes_the_lock_once_it_is_free() 
 }
 
 #[test]
+fn a_refused_caller_takes_a_free_slot_of_a_semaphore() {
+    let (_server, api) = Api::start(&[LIMIT]);
+    let holders = [(); 2].map(|()| api.send("acquire", json!({"key": "k", "limit": 2, "lease": 250})).ok());
+    let _waiters = fill(&api, "other");
+    let mut request = poll(ID, &format!("{:032x}", 1).into());
+    request["limit"] = 2.into();
+    api.send("acquire", &request).problem(503, "unavailable");
+    assert!(api.release("k", &holders[0]["token"]));
+    api.send("acquire", &request).ok();
+}
+
+#[test]
 fn a_caller_that_finds_its_free_key_reserved_does_not_wait_without_a_place() {
     let (_server, api) = Api::start(&[LIMIT]);
     let holder = api.take("k");
@@ -113,6 +125,8 @@ fn the_waiting_places_go_to_the_front_of_the_queue() {
     let refusal = polls.pop().unwrap().problem(503, "unavailable");
     assert!(refusal["detail"].as_str().unwrap().contains("--http-max-connections"), "{refusal}");
     assert_eq!(refusal["definite"], false);
+    // This follows poll 2 on the gateway's connection to the leader.
+    api.send("acquire", json!({"key": "k"})).problem(409, "locked");
     api.await_waiters(8);
     api.await_metric("ticketing_http_waiting_requests 8");
 

@@ -12,7 +12,7 @@ use crate::key::{Key, KeyRef};
 use crate::label::Label;
 use crate::lock::record::{KeyId, Record};
 use crate::lock::{
-    CheckpointError, Checkpoints, Collector, Durability, Grant, HoldView, Journal, Listing, LockAdmin,
+    CheckpointError, Checkpoints, Durability, Grant, HoldCheck, HoldView, Journal, Listing, LockAdmin,
     Locks as _, LostHold, Receipt, ReservedView, WaiterView,
 };
 use crate::sharing::{Blocker, Holder, Limit};
@@ -151,8 +151,8 @@ impl<J: Journal> LockAdmin for Table<J> {
         holds.look_up(key).id().map_or(0, |key| holds.holder_count(key))
     }
 
-    fn can_collect(&self, collector: Collector<'_>) -> bool {
-        collector.can_collect(&self.leases.holds)
+    fn check_holds(&self, check: HoldCheck<'_>) -> bool {
+        check.passes(&self.leases.holds)
     }
 
     fn hold_label(&self, hold: &HoldView) -> Option<Label> {
