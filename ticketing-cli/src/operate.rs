@@ -15,4 +15,6 @@ mod narrow;
 mod screen;
 pub(crate) mod status;
 mod table;
+#[cfg(test)]
+mod tests;
 pub(crate) mod top;

@@ -2,7 +2,7 @@
 
 pub(crate) mod args;
 mod import;
-mod table;
+pub(super) mod table;
 
 use std::io::{self, IsTerminal as _};
 use std::path::Path;

@@ -112,12 +112,27 @@ fn notes(coverage: &Coverage) -> Vec<String> {
     notes
 }
 
-/// Formats the events. On a narrow terminal, an event's details get an indented line.
+/// Formats the events for the width of stdout.
 fn fit(events: &[Entry]) -> Vec<String> {
     let lines = render(events);
     let Some(columns) = narrow::exceeded_width(&lines) else { return lines };
-    let rows = events.iter().map(|entry| (narrow_order(cells(entry)), details(entry)));
+    narrow_lines(events, columns)
+}
+
+/// Formats the events for a narrow terminal, where an event's details get an indented line.
+pub(super) fn narrow_lines(events: &[Entry], columns: usize) -> Vec<String> {
+    let rows = events.iter().map(|entry| (narrow_order(cells(entry)), narrow_details(entry)));
     narrow::render_events(narrow_order(HEAD), rows, columns)
+}
+
+/// Returns the details, with the end if it is the only known time, because its column may be left out.
+fn narrow_details(entry: &Entry) -> String {
+    let details = details(entry);
+    if entry.event.started_at.is_some() {
+        return details;
+    }
+    let separator = if details.is_empty() { "" } else { "; " };
+    format!("ended {}{separator}{details}", second(&entry.event.ended_at))
 }
 
 /// Orders the cells of a row for a narrow terminal, without the details.

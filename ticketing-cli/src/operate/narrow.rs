@@ -5,15 +5,13 @@ use std::io::{self, IsTerminal as _};
 use crate::align::width;
 use crate::streams::columns;
 
-/// The number of leading columns that are never left out.
-const REQUIRED: usize = 3;
+/// The number of leading columns that answer a listing's question. A row takes more lines before it drops one.
+const REQUIRED: usize = 4;
 /// A cell up to this width never counts as unusually long.
 const ORDINARY_WIDTH: usize = 32;
 const GAP: usize = 2;
 /// The column of an event's label.
 const LABEL: usize = 1;
-/// The column of an event's time. Without the label, it is one of the [`REQUIRED`].
-const TIME: usize = 3;
 
 /// Returns `lines`, which are a header and its rows, or else renders `head` and `rows` if they would wrap.
 pub(super) fn fit<const N: usize>(
@@ -33,50 +31,66 @@ pub(super) fn exceeded_width(lines: &[String]) -> Option<usize> {
 }
 
 /// Formats `head` and `rows` in as many of their columns as fit. A last line names any others.
-fn render<const N: usize>(
+pub(super) fn render<const N: usize>(
     head: [&str; N],
     rows: impl Iterator<Item = [String; N]>,
     columns: usize,
 ) -> Vec<String> {
-    Table::new(head, rows).lines(columns)
+    Table::new(head, rows, REQUIRED).lines(columns)
 }
 
-/// Like [`render`], with each event's details on an indented line. The [`LABEL`] moves there too if the [`TIME`]
-/// would not fit otherwise.
+/// Like [`render`], with each event's details on an indented line. The [`LABEL`] moves there too if the other
+/// [`REQUIRED`] columns would not fit otherwise.
 pub(super) fn render_events<const N: usize>(
     head: [&str; N],
     events: impl Iterator<Item = ([String; N], String)>,
     columns: usize,
 ) -> Vec<String> {
     let (rows, details): (Vec<_>, Vec<_>) = events.unzip();
-    let mut table = Table::new(head, rows.into_iter());
-    let has_time = table.widths(columns).len() > TIME;
-    let labels = if has_time { vec![String::new(); details.len()] } else { table.remove(LABEL) };
+    let mut table = Table::new(head, rows.into_iter(), REQUIRED - 1);
+    let all_fit = table.widths(columns).len() >= REQUIRED;
+    let labels = if all_fit { vec![String::new(); details.len()] } else { table.remove(LABEL) };
     let mut lines = table.lines(columns);
     for ((line, label), details) in lines[1..].iter_mut().zip(labels).zip(details) {
-        let mut notes = Vec::new();
-        if !matches!(label.as_str(), "" | "-") {
-            notes.push(format!("label {label}"));
-        }
-        if !details.is_empty() {
-            notes.push(details);
-        }
-        if !notes.is_empty() {
-            let fits = GAP + width(&notes.join("; ")) <= columns;
-            *line += &format!("\n  {}", notes.join(if fits { "; " } else { "\n  " }));
+        for note in notes(label, &details, columns) {
+            line.push('\n');
+            line.push_str(&note);
         }
     }
     lines
 }
 
+/// Returns the lines below an event's row. A label that needs a whole line gets no caption.
+fn notes(label: String, details: &str, columns: usize) -> Vec<String> {
+    let mut notes = Vec::new();
+    if !matches!(label.as_str(), "" | "-") {
+        let captioned = format!("  label {label}");
+        let both = format!("{captioned}; {details}");
+        if !details.is_empty() && width(&both) <= columns {
+            return vec![both];
+        }
+        notes.push(if width(&captioned) <= columns { captioned } else { label });
+    }
+    if !details.is_empty() {
+        notes.push(format!("  {details}"));
+    }
+    notes
+}
+
 struct Table {
     head: Vec<String>,
     rows: Vec<Vec<String>>,
+    /// The number of leading columns that are never left out.
+    required: usize,
 }
 
 impl Table {
-    fn new<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) -> Self {
-        Self { head: head.map(str::to_owned).into(), rows: rows.map(Vec::from).collect() }
+    fn new<const N: usize>(
+        head: [&str; N],
+        rows: impl Iterator<Item = [String; N]>,
+        required: usize,
+    ) -> Self {
+        Self { head: head.map(str::to_owned).into(), rows: rows.map(Vec::from).collect(), required }
     }
 
     /// Removes a column, and returns its cells.
@@ -100,12 +114,12 @@ impl Table {
     fn widths(&self, columns: usize) -> Vec<usize> {
         let total = |widths: &[usize]| widths.iter().sum::<usize>() + GAP * (widths.len() - 1);
         let mut widths: Vec<usize> = (0..self.head.len()).map(|column| self.usual_width(column)).collect();
-        while total(&widths[..REQUIRED]) > columns {
-            let reducible = (0..REQUIRED).filter(|&column| widths[column] > width(&self.head[column]));
+        while total(&widths[..self.required]) > columns {
+            let reducible = (0..self.required).filter(|&column| widths[column] > width(&self.head[column]));
             let Some(column) = reducible.max_by_key(|&column| widths[column]) else { break };
             widths[column] = self.widest(column, widths[column] - 1);
         }
-        while widths.len() > REQUIRED && total(&widths) > columns {
+        while widths.len() > self.required && total(&widths) > columns {
             widths.pop();
         }
         // Unusually long cells get the space that is left.

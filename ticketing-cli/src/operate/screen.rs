@@ -63,7 +63,7 @@ pub(super) fn lines(view: &View<'_>, columns: u16, rows: u16) -> Vec<String> {
     });
     lines.push(table::SHORT_HEAD.to_owned());
     let room = usize::from(rows.saturating_sub(RESERVED_ROWS));
-    lines.extend(lock_rows(view).into_iter().take(room));
+    lines.extend(lock_rows(view, columns.into()).into_iter().take(room));
     lines.resize(usize::from(rows.saturating_sub(1)), String::new());
     let marked =
         |order, text: &str| if view.order == order { format!("[{text}]") } else { format!(" {text} ") };
@@ -80,16 +80,16 @@ pub(super) fn lines(view: &View<'_>, columns: u16, rows: u16) -> Vec<String> {
 }
 
 /// Returns a row for each hold and reserved key, in the view's order.
-fn lock_rows(view: &View<'_>) -> Vec<String> {
+fn lock_rows(view: &View<'_>, columns: usize) -> Vec<String> {
     let mut rows = Vec::new();
     for hold in view.locks {
-        rows.push((hold.inner.waiters, table::short_line(hold)));
+        rows.push((hold.inner.waiters, table::short_line(hold, columns)));
         if let Some(sharing) = hold.sharing.as_ref().filter(|sharing| sharing.has_more) {
             let more = format!("{:37}... {} holders; see `locks show`", "", sharing.holder_count);
             rows.push((hold.inner.waiters, more));
         }
     }
-    rows.extend(view.reserved.iter().map(|key| (key.waiters, table::short_reserved_line(key))));
+    rows.extend(view.reserved.iter().map(|key| (key.waiters, table::short_reserved_line(key, columns))));
     if view.order == Order::Queue {
         rows.sort_by_key(|&(waiters, _)| Reverse(waiters));
     }

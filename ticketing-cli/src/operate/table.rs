@@ -3,7 +3,7 @@
 use ticketing_program::admin::{EndedHold, Labeled, Lock, ReservedKey};
 use ticketing_program::{Escaped, EscapedKey};
 
-use crate::align::padded;
+use crate::align::{padded, shortened, width};
 use crate::display::{limit_name, span};
 
 pub(super) fn head(is_wide: bool) -> String {
@@ -13,18 +13,20 @@ pub(super) fn head(is_wide: bool) -> String {
 
 /// The compact header that `top` uses.
 pub(super) const SHORT_HEAD: &str = "    HELD     LEFT  WAITING   OLDEST  KEY                  LABEL";
+/// The width of the key's column in [`SHORT_HEAD`].
+const KEY_WIDTH: usize = 20;
 
 /// The columns of `locks list` on a narrow terminal.
 pub(super) const NARROW_HEAD: [&str; 9] =
     ["KEY", "HOLDER", "HELD", "WAITING", "LEFT", "HOLD", "TOKEN", "OLDEST", "FROM"];
 
-/// Returns the cells for [`NARROW_HEAD`]. A holder without a label is named by its address.
+/// Returns the cells for [`NARROW_HEAD`].
 pub(super) fn narrow_cells(hold: &Labeled<Lock>) -> [String; 9] {
-    let Labeled { inner: lock, label, via, .. } = hold;
+    let Labeled { inner: lock, via, .. } = hold;
     let from = peer(lock.peer.as_deref(), via.as_deref(), lock.connection);
     [
         EscapedKey(&lock.key).to_string(),
-        label.as_ref().map_or_else(|| from.clone(), |label| Escaped(label).to_string()),
+        holder(hold),
         span(lock.held_seconds),
         lock.waiters.to_string(),
         span(lock.lease_left_seconds),
@@ -33,6 +35,14 @@ pub(super) fn narrow_cells(hold: &Labeled<Lock>) -> [String; 9] {
         lock.oldest_wait_seconds.map(span).unwrap_or_default(),
         from,
     ]
+}
+
+/// Names a holder by its label, or else by its address.
+fn holder(Labeled { inner: lock, label, via, .. }: &Labeled<Lock>) -> String {
+    match label {
+        Some(label) => Escaped(label).to_string(),
+        None => peer(lock.peer.as_deref(), via.as_deref(), lock.connection),
+    }
 }
 
 /// Returns a reserved key's cells for [`NARROW_HEAD`].
@@ -58,12 +68,25 @@ pub(super) fn reserved_line(reserved: &ReservedKey) -> String {
     format!("{times}  {:<17} {:<22} {wide}{}", "-", "(reserved)", EscapedKey(&reserved.key))
 }
 
-/// Formats a row for [`SHORT_HEAD`].
-pub(super) fn short_line(hold: &Labeled<Lock>) -> String {
-    let key = padded(EscapedKey(&hold.inner.key), 20);
+/// Formats a row for [`SHORT_HEAD`]. The [`notes`] get only the space that the holder leaves.
+pub(super) fn short_line(hold: &Labeled<Lock>, columns: usize) -> String {
+    let mut row = short_row(&times(&hold.inner), &hold.inner.key, &holder(hold), columns);
     let notes = notes(hold);
-    let notes = if notes.is_empty() { notes } else { format!("[{notes}] ") };
-    format!("{}  {key} {notes}{}", times(&hold.inner), Escaped(hold.label.as_deref().unwrap_or_default()))
+    if !notes.is_empty() {
+        let spare = columns.saturating_sub(width(&row) + 1);
+        row.extend(shortened(format!("[{notes}]"), spare).map(|notes| format!(" {notes}")));
+    }
+    row
+}
+
+/// Fits a row of `top` into `columns`. A long key leaves the holder up to a third of the space that they share.
+fn short_row(times: &str, key: &str, holder: &str, columns: usize) -> String {
+    let start = format!("{times}  ");
+    let shared = columns.saturating_sub(width(&start) + 1);
+    let key_width = KEY_WIDTH.max(shared - width(holder).min(shared / 3));
+    let key = shortened(EscapedKey(key).to_string(), key_width).unwrap_or_default();
+    let padding = " ".repeat(KEY_WIDTH.saturating_sub(width(&key)));
+    shortened(format!("{start}{key}{padding} {holder}"), columns).unwrap_or_default()
 }
 
 /// The header of `locks recent`.
@@ -90,8 +113,8 @@ pub(super) fn ended_line(hold: &EndedHold) -> String {
 }
 
 /// Formats a reserved key for [`SHORT_HEAD`].
-pub(super) fn short_reserved_line(reserved: &ReservedKey) -> String {
-    format!("{}  {} (reserved)", reserved_times(reserved), padded(EscapedKey(&reserved.key), 20))
+pub(super) fn short_reserved_line(reserved: &ReservedKey, columns: usize) -> String {
+    short_row(&reserved_times(reserved), &reserved.key, "(reserved)", columns)
 }
 
 /// Lists the facts that set a hold apart from a plain lock, such as `blocks, 1/3, renews`.
@@ -171,6 +194,6 @@ mod tests {
         ] {
             assert_eq!(header.find(head), line.find(value), "{head}\n{header}\n{line}");
         }
-        assert_eq!(SHORT_HEAD.find("LABEL"), short_line(&example("job/a", 0)).find(r"ada@host\u{a}"));
+        assert_eq!(SHORT_HEAD.find("LABEL"), short_line(&example("job/a", 0), 80).find(r"ada@host\u{a}"));
     }
 }

@@ -588,7 +588,7 @@ fn top_shows_every_hold_and_reserved_keys() {
     }
     let _set = crate::sharing::queue(&server, "spare", &["--key", "gpu"]);
     let session = Session::start(&[env!("CARGO_BIN_EXE_ticketing"), "top", "--admin", &admin], &server);
-    for text in ["[blocks, 0/3] lenient", "[blocks, 1/2] strict", "(reserved)"] {
+    for text in ["lenient [blocks, 0/3]", "strict [blocks, 1/2]", "(reserved)"] {
         session.wait_for(text);
     }
 }

@@ -9,7 +9,7 @@ use crate::operate::narrow;
 /// The header in a pipe. Scripts rely on these columns, and a label can contain spaces, so none can be added.
 const PLAIN_HEAD: &str = "LAST RUN                        NUMBER  KEY                      LABEL";
 const HEAD: &str = "STATE        LAST SUCCESS          DUE                                 NUMBER  KEY                      LABEL";
-const NARROW_HEAD: [&str; 6] = ["KEY", "STATE", "LAST SUCCESS", "DUE", "LABEL", "NUMBER"];
+pub(crate) const NARROW_HEAD: [&str; 6] = ["KEY", "STATE", "LAST SUCCESS", "DUE", "LABEL", "NUMBER"];
 
 const DAY: u64 = 86_400;
 /// A lower number would be a time before 2001, so it is a version.
@@ -41,7 +41,7 @@ pub(super) fn lines(entries: &[Entry]) -> Vec<String> {
 }
 
 /// Returns the cells for [`NARROW_HEAD`].
-fn cells(entry: &Entry) -> [String; 6] {
+pub(crate) fn cells(entry: &Entry) -> [String; 6] {
     [
         EscapedKey(&entry.key).to_string(),
         Escaped(entry.state.as_deref().unwrap_or("unknown")).to_string(),
