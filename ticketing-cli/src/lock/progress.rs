@@ -9,7 +9,7 @@ use ticketing_program::Escaped;
 use ticketing_tokio::{Instant, now};
 use tokio::time::{sleep, timeout};
 
-use crate::align::{shortened, width};
+use crate::align::{max_width, shortened_by};
 use crate::exit::say;
 use crate::streams::columns;
 
@@ -59,15 +59,12 @@ impl<'a> Progress<'a> {
             let is_line_due = self.mode == ProgressMode::Lines && now() >= next_line;
             let is_asked = !self.wait.is_zero() && (is_line_due || self.shows_status_line());
             let cause = if is_asked { timeout(CAUSE_TIMEOUT, cause()).await.ok().flatten() } else { None };
+            let (subject, state) = self.text(is_reached(), cause.as_deref());
             if self.shows_status_line() {
-                // `CLEAR` cannot erase a line that has wrapped.
-                let used = PREFIX.len() + width(&self.text(is_reached(), Some("")));
-                let room = columns().unwrap_or(80).saturating_sub(used + 1);
-                let cause = cause.and_then(|cause| shortened(cause, room));
-                write(&format!("{CLEAR}{PREFIX}{}", self.text(is_reached(), cause.as_deref())));
+                write(&format!("{CLEAR}{}", status_line(&subject, &state)));
             } else if is_line_due {
                 next_line = next_line + LINE_INTERVAL;
-                say(format_args!("{}", self.text(is_reached(), cause.as_deref())));
+                say(format_args!("{subject}{state}"));
             }
             tick.await;
         }
@@ -88,10 +85,11 @@ impl<'a> Progress<'a> {
         say(format_args!("{text}"));
     }
 
-    fn text(&self, is_reached: bool, cause: Option<&str>) -> String {
+    /// Returns the two parts of a message: its subject, which can have any length, and the state of the wait.
+    fn text(&self, is_reached: bool, cause: Option<&str>) -> (String, String) {
         if self.wait.is_zero() {
             let why = if is_reached { "no response yet" } else { "no server available" };
-            return format!("trying to acquire {}: {why}", Escaped(self.key));
+            return (format!("trying to acquire {}", Escaped(self.key)), format!(": {why}"));
         }
         let waited = now().saturating_since(self.started).as_secs();
         let key = Escaped(self.key);
@@ -99,8 +97,11 @@ impl<'a> Progress<'a> {
         let left = wait.saturating_sub(waited);
         let waited = waited.min(wait);
         let server = if is_reached { "" } else { "; no server available" };
-        let cause = cause.map(|cause| format!("{cause}; ")).unwrap_or_default();
-        format!("waiting for {key}: {cause}{waited} of {wait} s, {left} s left{server}")
+        let state = format!("{waited} of {wait} s, {left} s left{server}");
+        match cause {
+            Some(cause) => (format!("waiting for {key}: {cause}"), format!("; {state}")),
+            None => (format!("waiting for {key}"), format!(": {state}")),
+        }
     }
 
     fn shows_status_line(&self) -> bool {
@@ -115,6 +116,16 @@ impl Drop for Progress<'_> {
         if now().saturating_since(self.started) >= INITIAL_DELAY && self.shows_status_line() {
             write(CLEAR);
         }
+    }
+}
+
+/// Cuts a message to one row of the terminal, its subject first, because [`CLEAR`] cannot erase a wrapped line.
+fn status_line(subject: &str, state: &str) -> String {
+    let columns = columns().unwrap_or(80) - 1;
+    let start = format!("{PREFIX}{subject}");
+    match shortened_by(max_width, start.clone(), columns.saturating_sub(max_width(state))) {
+        Some(start) => start + state,
+        None => shortened_by(max_width, start, columns).unwrap_or_default(),
     }
 }
 

@@ -653,6 +653,25 @@ fn the_jobs_of_a_killed_shell_are_stopped_and_the_terminal_comes_back() {
 }
 
 #[test]
+fn the_status_line_fits_with_a_long_key_and_with_emoji_that_are_drawn_in_parts() {
+    let server = Server::start();
+    let emoji = "\u{1f44d}\u{1f3fd}";
+    let label = format!("{emoji}{}", "x".repeat(100));
+    for key in ["k", &"k".repeat(128), &emoji.repeat(16)] {
+        crate::sharing::acquire(&server, &["--label", &label, key]);
+        let session = Session::script(&format!("run -w 60 {key} -- true"), &server);
+        eventually("a line is cut", || {
+            let screen = session.screen();
+            screen.contains("...") && screen.ends_with(" s left")
+        });
+        for line in session.screen().split("\r\x1b[K") {
+            let wide = line.chars().filter(|&character| emoji.contains(character));
+            assert!(line.chars().count() + wide.count() < 80, "{line:?}");
+        }
+    }
+}
+
+#[test]
 fn an_interrupt_ends_a_pipeline_and_its_script() {
     let server = Server::start();
     interrupt("run k -- sh -c 'echo up; exec sleep 60' | cat", "up", &server);
