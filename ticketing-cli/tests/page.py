@@ -355,6 +355,31 @@ def job_dialog(page: Page, server: Server) -> None:
     page.at("close").click()
 
 
+def phone(page: Page, server: Server) -> None:
+    """On a phone, a long label neither splits a short key nor widens the page."""
+    label = "https://gitlab.example.com/acme/billing/-/jobs/8123456790"
+    client = ["--server", ":".join(server.address), "--label", label]
+    for key in ["invoices", "k" * 128]:
+        subprocess.run([server.command[0], "run", *client, "--once", "1", key, "--", "true"], check=True)
+    subprocess.run([server.command[0], "acquire", *client, "invoices"], check=True, stdout=subprocess.DEVNULL)
+    page.browser.refresh()
+    page.until("the job search", page.at("job-prefix").is_displayed)
+    page.at("job-prefix").send_keys("invoices")
+    count_lines = """
+        const text = document.createRange();
+        text.selectNodeContents([...arguments[0].querySelectorAll(".key")].find((key) => key.textContent === "invoices"));
+        return new Set([...text.getClientRects()].map((box) => box.top)).size;
+    """
+    for width in [360, 390]:
+        metrics = {"width": width, "height": 800, "deviceScaleFactor": 1, "mobile": True}
+        page.browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", metrics)
+        for table in ["history", "locks", "checkpoints"]:
+            page.says(table, "invoices")
+            assert page.browser.execute_script(count_lines, page.at(table)) == 1, f"#{table} splits a key at {width} px"
+        assert page.browser.execute_script("return document.documentElement.scrollWidth") <= width
+    page.browser.execute_cdp_cmd("Emulation.clearDeviceMetricsOverride", {})
+
+
 def slow_listings(page: Page) -> None:
     """Advances the page's clock by an hour during some listings, and checks whether another follows a minute later."""
     script = """
@@ -407,6 +432,7 @@ def main():
             jobs(page, server)
             job_problems(page, server)
             job_dialog(page, server)
+            phone(page, server)
             slow_listings(page)
             faults = [entry for entry in page.browser.get_log("browser") if "Content Security Policy" in entry["message"]]
             assert not faults, faults
