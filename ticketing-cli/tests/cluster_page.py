@@ -96,7 +96,7 @@ def check(cluster, page, leader, capture):
     page.says("nodes", "unreachable")
     page.says("history", "migrate")
     page.says("history-remark", f"the events that only node {leader} saw are missing")
-    page.says("keys-graph", "gap: unknown")
+    page.says("keys-graph", "gaps have no data")
     page.until("a graph", lambda: page.browser.find_elements(By.CSS_SELECTOR, "#keys-graph polyline"))
     points = page.browser.execute_script("return document.querySelector('#keys-graph polyline').getAttribute('points')")
     assert all(point.endswith(",0.00") for point in points.split()), f"one lock was held throughout: {points}"

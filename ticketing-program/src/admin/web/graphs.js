@@ -37,5 +37,5 @@ export function draw(graph, values, known, step) {
   svg.replaceChildren(...shapes);
   write(graph.querySelector(".top"), count(greatest));
   write(graph.querySelector(".start"), values.length > 0 ? `${duration(values.length * step)} ago` : "");
-  write(graph.querySelector(".gap"), known.includes(false) ? "gap: unknown" : "");
+  write(graph.querySelector(".gap"), known.includes(false) ? "gaps have no data" : "");
 }
