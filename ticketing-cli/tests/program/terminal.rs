@@ -365,6 +365,33 @@ fn a_process_gets_sigterm_unless_the_terminal_asked_it_to_exit() {
 }
 
 #[test]
+#[ignore = "needs timeout of coreutils"]
+fn an_interrupt_reaches_a_command_under_the_time_limits_of_the_manual() {
+    let server = Server::start();
+    for limit in ["--renew --max-hold 200 k --", "k -- timeout --foreground 200"] {
+        interrupt(&format!("run {limit} sh -c 'echo up; read line'"), "up", &server);
+    }
+}
+
+#[test]
+#[ignore = "needs bash and flock"]
+fn a_bash_loop_needs_a_break_to_stop_at_a_handled_interrupt_as_under_flock() {
+    let server = Server::start();
+    let files = Evidence::new();
+    let flock = format!("flock {}", files.text("lock"));
+    let job = r#"sh -c 'trap "exit 20" INT; echo "round $0"; while [ "$0" = 1 ]; do :; done' $round"#;
+    for (lock, suffix, continues) in
+        [(flock.as_str(), "", false), ("run k --", "", true), ("run k --", "|| break", false)]
+    {
+        let script = with_program(&format!("for round in 1 2; do {lock} {job} {suffix}; done"));
+        let mut session = Session::start(&["bash", "-c", &script], &server);
+        session.wait_for("round 1");
+        session.type_in("\x03");
+        assert_eq!(session.end().contains("round 2"), continues, "{script}");
+    }
+}
+
+#[test]
 fn an_interrupt_ends_the_wait_and_the_script() {
     let server = Server::start();
     let mut holder = Wire::connect(&server.address(), b"");
@@ -628,6 +655,25 @@ fn the_status_line_names_the_holder_and_fits_the_terminal() {
 }
 
 #[test]
+fn the_status_line_fits_with_a_long_key_and_with_emoji_that_are_drawn_in_parts() {
+    let server = Server::start();
+    let emoji = "\u{1f44d}\u{1f3fd}";
+    let label = format!("{emoji}{}", "x".repeat(100));
+    for key in ["k", &"k".repeat(128), &emoji.repeat(16)] {
+        crate::sharing::acquire(&server, &["--label", &label, key]);
+        let session = Session::script(&format!("run -w 60 {key} -- true"), &server);
+        eventually("a line is cut", || {
+            let screen = session.screen();
+            screen.contains("...") && screen.ends_with(" s left")
+        });
+        for line in session.screen().split("\r\x1b[K") {
+            let wide = line.chars().filter(|&character| emoji.contains(character));
+            assert!(line.chars().count() + wide.count() < 80, "{line:?}");
+        }
+    }
+}
+
+#[test]
 #[ignore = "needs bash, and waits for a 20 s lease to expire"]
 fn an_interactive_shell_ends_with_the_lease() {
     let server = Server::start();
@@ -650,25 +696,6 @@ fn the_jobs_of_a_killed_shell_are_stopped_and_the_terminal_comes_back() {
     // The session ends only when no process has the terminal open.
     let screen = session.end();
     assert!(screen.contains("rc=137") && screen.contains("front"), "{screen:?}");
-}
-
-#[test]
-fn the_status_line_fits_with_a_long_key_and_with_emoji_that_are_drawn_in_parts() {
-    let server = Server::start();
-    let emoji = "\u{1f44d}\u{1f3fd}";
-    let label = format!("{emoji}{}", "x".repeat(100));
-    for key in ["k", &"k".repeat(128), &emoji.repeat(16)] {
-        crate::sharing::acquire(&server, &["--label", &label, key]);
-        let session = Session::script(&format!("run -w 60 {key} -- true"), &server);
-        eventually("a line is cut", || {
-            let screen = session.screen();
-            screen.contains("...") && screen.ends_with(" s left")
-        });
-        for line in session.screen().split("\r\x1b[K") {
-            let wide = line.chars().filter(|&character| emoji.contains(character));
-            assert!(line.chars().count() + wide.count() < 80, "{line:?}");
-        }
-    }
 }
 
 #[test]
