@@ -8,15 +8,15 @@ import json
 import queue
 import subprocess
 import threading
-from typing import Any
+from typing import IO, Any
 
 from deployment import TIMEOUT, Deployment
 
 
 class Shim:
-    def __init__(self, site: Deployment, command: list[str], **settings: object) -> None:
+    def __init__(self, site: Deployment, command: list[str], log: IO[str] | None = None, **settings: object) -> None:
         self.process = site.enter_context(
-            subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1)
+            subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True, bufsize=1)
         )
         self.writing = threading.Lock()
         self.ids = itertools.count(1)

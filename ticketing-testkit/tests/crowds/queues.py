@@ -20,12 +20,9 @@ HOSTS = {
     "failover200": (3, 2048, ["--http-max-connections=200"]),
 }
 ROUTES = ("direct", "nginx", "haproxy")
-# Each library's installer, and the number of clients that the holders and the waiters share.
-LIBRARIES = {
-    "go": (libraries.install_go, 100),
-    "java": (libraries.install_java, 2),
-    "node": (libraries.install_node, 2),
-}
+LIBRARIES = {"go": libraries.install_go, "java": libraries.install_java, "node": libraries.install_node}
+# The holders and the waiters share this many clients. Many more processes would starve the proxy of CPU.
+CLIENTS = 2
 QUEUES = (
     "queue-standalone64-http-haproxy-go-2560",
     "queue-standalone64-https-nginx-go-2000",
@@ -125,18 +122,23 @@ class Waiters:
                 assert ticket["result"] == "ticket", ticket
                 self.grants.append(time.monotonic())
                 client.release(ticket)
-        except (AssertionError, OSError, ValueError) as error:
+        except (AssertionError, OSError) as error:
             self.failures.append(error)
 
 
 def measure_queue(cell, program):
     """Returns a cell's figures and its faults. The waiters' threads last until the process exits."""
     with Site(program, cell) as site:
-        install, count = LIBRARIES[cell.library]
+        install = LIBRARIES[cell.library]
         command = install(site.dir / "library", libraries.CLIENTS).shim
         site.start(site.size)
         settings = site.open_route(cell.route)
-        clients = itertools.cycle([Shim(site, command, secret=SECRET, **settings) for _ in range(count)])
+        log = site.enter_context((site.dir / "clients.log").open("w"))
+        shims = [Shim(site, command, log, secret=SECRET, **settings) for _ in range(CLIENTS)]
+        for shim in shims:
+            # Keep the waiters' threads from writing to a shim that has been killed.
+            site.callback(shim.writing.acquire)
+        clients = itertools.cycle(shims)
         holders = [
             (client, client.acquire(key=f"own{index}", wait_ms=30_000, lease_ms=15_000))
             for index, client in zip(range(HOLDERS), clients)
