@@ -7,7 +7,7 @@ use ticketing_program::admin::{Labeled, Lock, ReservedKey, Status, Totals};
 
 use super::args::Order;
 use super::status::{node_local, readiness};
-use super::table;
+use super::table::{self, Widths};
 use crate::align::shortened;
 use crate::display::span;
 
@@ -61,9 +61,12 @@ pub(super) fn lines(view: &View<'_>, columns: u16, rows: u16) -> Vec<String> {
         true => String::new(),
         false => format!("AT CAPACITY, rejecting new: {}", closed.join(", ")),
     });
-    lines.push(table::SHORT_HEAD.to_owned());
+    let held = view.locks.iter().map(|hold| hold.inner.key.as_str());
+    let reserved = view.reserved.iter().map(|reserved| reserved.key.as_str());
+    let widths = Widths::new(columns.into(), held.chain(reserved));
+    lines.push(table::short_head(widths));
     let room = usize::from(rows.saturating_sub(RESERVED_ROWS));
-    lines.extend(lock_rows(view, columns.into()).into_iter().take(room));
+    lines.extend(lock_rows(view, widths).into_iter().take(room));
     lines.resize(usize::from(rows.saturating_sub(1)), String::new());
     let marked =
         |order, text: &str| if view.order == order { format!("[{text}]") } else { format!(" {text} ") };
@@ -80,16 +83,16 @@ pub(super) fn lines(view: &View<'_>, columns: u16, rows: u16) -> Vec<String> {
 }
 
 /// Returns a row for each hold and reserved key, in the view's order.
-fn lock_rows(view: &View<'_>, columns: usize) -> Vec<String> {
+fn lock_rows(view: &View<'_>, widths: Widths) -> Vec<String> {
     let mut rows = Vec::new();
     for hold in view.locks {
-        rows.push((hold.inner.waiters, table::short_line(hold, columns)));
+        rows.push((hold.inner.waiters, table::short_line(hold, widths)));
         if let Some(sharing) = hold.sharing.as_ref().filter(|sharing| sharing.has_more) {
             let more = format!("{:37}... {} holders; see `locks show`", "", sharing.holder_count);
             rows.push((hold.inner.waiters, more));
         }
     }
-    rows.extend(view.reserved.iter().map(|key| (key.waiters, table::short_reserved_line(key, columns))));
+    rows.extend(view.reserved.iter().map(|key| (key.waiters, table::short_reserved_line(key, widths))));
     if view.order == Order::Queue {
         rows.sort_by_key(|&(waiters, _)| Reverse(waiters));
     }

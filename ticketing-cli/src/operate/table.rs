@@ -3,7 +3,7 @@
 use ticketing_program::admin::{EndedHold, Labeled, Lock, ReservedKey};
 use ticketing_program::{Escaped, EscapedKey};
 
-use crate::align::{padded, shortened, width};
+use crate::align::{max_width, padded, shortened_by, width};
 use crate::display::{limit_name, span};
 
 pub(super) fn head(is_wide: bool) -> String {
@@ -11,10 +11,28 @@ pub(super) fn head(is_wide: bool) -> String {
     format!("    HELD     LEFT  WAITING   OLDEST  TOKEN             FROM                   {wide}KEY")
 }
 
-/// The compact header that `top` uses.
-pub(super) const SHORT_HEAD: &str = "    HELD     LEFT  WAITING   OLDEST  KEY                  LABEL";
-/// The width of the key's column in [`SHORT_HEAD`].
+/// The most columns to which `top` pads a key.
 const KEY_WIDTH: usize = 20;
+
+/// The widths of the rows of `top`.
+#[derive(Clone, Copy)]
+pub(super) struct Widths {
+    row: usize,
+    key: usize,
+}
+
+impl Widths {
+    /// Leaves the space that short keys do not need to the holders.
+    pub(super) fn new<'a>(row: usize, keys: impl IntoIterator<Item = &'a str>) -> Self {
+        let widest = keys.into_iter().map(|key| width(&EscapedKey(key).to_string())).max().unwrap_or(0);
+        Self { row, key: KEY_WIDTH.min(widest.max("KEY".len()) + 1) }
+    }
+}
+
+/// Returns the compact header that `top` uses.
+pub(super) fn short_head(Widths { key, .. }: Widths) -> String {
+    format!("    HELD     LEFT  WAITING   OLDEST  {:key$} LABEL", "KEY")
+}
 
 /// The columns of `locks list` on a narrow terminal.
 pub(super) const NARROW_HEAD: [&str; 9] =
@@ -68,25 +86,20 @@ pub(super) fn reserved_line(reserved: &ReservedKey) -> String {
     format!("{times}  {:<17} {:<22} {wide}{}", "-", "(reserved)", EscapedKey(&reserved.key))
 }
 
-/// Formats a row for [`SHORT_HEAD`]. The [`notes`] get only the space that the holder leaves.
-pub(super) fn short_line(hold: &Labeled<Lock>, columns: usize) -> String {
-    let mut row = short_row(&times(&hold.inner), &hold.inner.key, &holder(hold), columns);
-    let notes = notes(hold);
-    if !notes.is_empty() {
-        let spare = columns.saturating_sub(width(&row) + 1);
-        row.extend(shortened(format!("[{notes}]"), spare).map(|notes| format!(" {notes}")));
-    }
-    row
+/// Formats a row for [`short_head`]. The [`notes`] come last, so they are cut first.
+pub(super) fn short_line(hold: &Labeled<Lock>, widths: Widths) -> String {
+    short_row(&times(&hold.inner), &hold.inner.key, &holder(hold), &notes(hold), widths)
 }
 
-/// Fits a row of `top` into `columns`. A long key leaves the holder up to a third of the space that they share.
-fn short_row(times: &str, key: &str, holder: &str, columns: usize) -> String {
+/// Fits a row of `top`. A long key leaves the rest of the row up to a third of the space that they share.
+fn short_row(times: &str, key: &str, holder: &str, notes: &str, widths: Widths) -> String {
     let start = format!("{times}  ");
-    let shared = columns.saturating_sub(width(&start) + 1);
-    let key_width = KEY_WIDTH.max(shared - width(holder).min(shared / 3));
-    let key = shortened(EscapedKey(key).to_string(), key_width).unwrap_or_default();
-    let padding = " ".repeat(KEY_WIDTH.saturating_sub(width(&key)));
-    shortened(format!("{start}{key}{padding} {holder}"), columns).unwrap_or_default()
+    let rest = if notes.is_empty() { holder.to_owned() } else { format!("{holder} [{notes}]") };
+    let shared = widths.row.saturating_sub(width(&start) + 1);
+    let key_width = widths.key.max(shared - max_width(&rest).min(shared / 3));
+    let key = shortened_by(max_width, EscapedKey(key).to_string(), key_width).unwrap_or_default();
+    let padding = " ".repeat(widths.key.saturating_sub(width(&key)).min(key_width - max_width(&key)));
+    shortened_by(max_width, format!("{start}{key}{padding} {rest}"), widths.row).unwrap_or_default()
 }
 
 /// The header of `locks recent`.
@@ -112,9 +125,9 @@ pub(super) fn ended_line(hold: &EndedHold) -> String {
     format!("{ended_at:<21} {cause:<8} {held:>8}  {token:<17} {keys} {label}").trim_end().to_owned()
 }
 
-/// Formats a reserved key for [`SHORT_HEAD`].
-pub(super) fn short_reserved_line(reserved: &ReservedKey, columns: usize) -> String {
-    short_row(&reserved_times(reserved), &reserved.key, "(reserved)", columns)
+/// Formats a reserved key for [`short_head`].
+pub(super) fn short_reserved_line(reserved: &ReservedKey, widths: Widths) -> String {
+    short_row(&reserved_times(reserved), &reserved.key, "(reserved)", "", widths)
 }
 
 /// Lists the facts that set a hold apart from a plain lock, such as `blocks, 1/3, renews`.
@@ -194,6 +207,10 @@ mod tests {
         ] {
             assert_eq!(header.find(head), line.find(value), "{head}\n{header}\n{line}");
         }
-        assert_eq!(SHORT_HEAD.find("LABEL"), short_line(&example("job/a", 0), 80).find(r"ada@host\u{a}"));
+        let widths = Widths::new(80, ["job/a"]);
+        assert_eq!(
+            short_head(widths).find("LABEL"),
+            short_line(&example("job/a", 0), widths).find(r"ada@host\u{a}")
+        );
     }
 }

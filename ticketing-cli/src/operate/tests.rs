@@ -89,12 +89,14 @@ fn check_locks(rows: &[Row]) {
 }
 
 fn check_top(rows: &[Row]) {
+    let widths = table::Widths::new(COLUMNS, rows.iter().map(|row| row.key.as_str()));
     for row in rows {
         let line = match row.hold() {
-            Some(hold) => table::short_line(&hold, COLUMNS),
-            None => table::short_reserved_line(&row.reserved(), COLUMNS),
+            Some(hold) => table::short_line(&hold, widths),
+            None => table::short_reserved_line(&row.reserved(), widths),
         };
         assert!(width(&line) <= COLUMNS, "{line}");
+        assert!(row.kind != 1 || line.ends_with("renews]") || line.ends_with("..."), "{line}");
         let before_flags = line.split('[').next().unwrap();
         for fact in row.lock_facts().into_iter().chain([row.key.as_str()]) {
             let is_shown = before_flags.split(' ').any(|cell| match cell.strip_suffix("...") {
@@ -142,8 +144,9 @@ fn check_checkpoints(rows: &[Row]) {
             "time": DUE - 3600, "due": DUE,
         })))
     });
+    let success = timestamp(DUE - 3600);
     let due = timestamp(DUE);
-    check(&narrow::render(jobs::NARROW_HEAD, cells, COLUMNS), rows, |row| [states[row.kind], &due]);
+    check(&narrow::render(jobs::NARROW_HEAD, cells, COLUMNS), rows, |row| [states[row.kind], &success, &due]);
 }
 
 proptest! {
