@@ -1,10 +1,10 @@
 """A WSGI and Celery application whose work runs until the test creates the file `finish`."""
 
 import os
+import time
 from pathlib import Path
 
 from celery import Celery
-from support import until
 
 FILES = Path(os.environ["SERVICE_FILES"])
 celery = Celery(broker="filesystem://")
@@ -16,7 +16,8 @@ celery.conf.broker_transport_options = dict.fromkeys(
 @celery.task
 def work():
     (FILES / "worker").write_text(str(os.getpid()))
-    until((FILES / "finish").exists)
+    while not (FILES / "finish").exists():
+        time.sleep(0.05)
     (FILES / "finished").touch()
 
 

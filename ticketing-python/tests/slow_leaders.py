@@ -49,7 +49,9 @@ class Leaders(ServerTest):
             connection = HTTPConnection(*listener.getsockname(), timeout=PATIENCE)
             self.addCleanup(connection.close)
             connection.request("GET", "/")
-            self.lead(f"gunicorn -b fd://{listener.fileno()} leader_service", pass_fds=[listener.fileno()])
+            # gunicorn must not kill its own worker before the test gives up.
+            timeouts = "--timeout 600 --graceful-timeout 600"
+            self.lead(f"gunicorn {timeouts} -b fd://{listener.fileno()} leader_service", pass_fds=[listener.fileno()])
         return connection
 
     def finish_after(self, number: int, acknowledgement: str) -> None:
@@ -76,6 +78,12 @@ class Leaders(ServerTest):
 
     def test_a_lost_lock_stops_a_celery_worker(self) -> None:
         self.start_task()
+        self.check_loss()
+
+    def test_a_lost_lock_ends_a_warm_shutdown(self) -> None:
+        self.start_task()
+        self.leader.send_signal(signal.SIGTERM)
+        until(lambda: "Warm shutdown" in self.log.read_text())
         self.check_loss()
 
     def test_a_lost_lock_stops_a_gunicorn_worker(self) -> None:
