@@ -6,6 +6,8 @@ from typing import NamedTuple
 
 # The memory of each server, in MiB.
 HOSTS = {"mio16": 16, "standalone32": 32, "standalone64": 64, "leader128": 128, "follower128": 128}
+# The hosts in the manual's table of sizes. The sweep omits the larger ones.
+SIZED_HOSTS = {"mio16": 16} | {f"standalone{mib}": mib for mib in (32, 64, 128, 256, 512)}
 TRANSPORTS = ("tcp", "http", "https")
 CROWDS = ("wait", "try", "idle")
 VOLLEYS = ("wait_volley", "try_volley")
@@ -38,7 +40,7 @@ class Cell(NamedTuple):
 
     @property
     def mib(self):
-        return HOSTS[self.host]
+        return (HOSTS | SIZED_HOSTS)[self.host]
 
     @property
     def is_cluster(self):
@@ -82,7 +84,7 @@ def transports(host):
 
 
 def sizes(host, transport):
-    smallest = 24 * min(HOSTS[host], 64)
+    smallest = 24 * min((HOSTS | SIZED_HOSTS)[host], 64)
     if transport == "tcp":
         smallest = 960 if host == "mio16" else 2 * smallest
     return [min(LARGEST, smallest * factor) for factor in (1, 2, 4)]

@@ -22,7 +22,7 @@ from collections import Counter, namedtuple
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from pathlib import Path
 
-from cells import Cell, sweep
+from cells import LARGEST, SIZED_HOSTS, Cell, sweep, transports
 from cgroups import peak_mib
 from holders import HttpHolder, TcpHolder
 from queues import QUEUES, Queue, measure_queue
@@ -161,6 +161,19 @@ def check(cell):
     return not faults
 
 
+def print_sizes():
+    """Prints how many locks, and how many waiters on each transport, an empty server admits."""
+    for host, mib in SIZED_HOSTS.items():
+        with Service(program("tree")) as service:
+            service.start(Cell(host, "tcp", "wait", 0, "empty"))
+            admitted = {"locks": service.take_locks(service.leader, sys.maxsize)}
+        for transport in transports(host):
+            size = LARGEST if transport == "tcp" else min(LARGEST, 48 * mib)
+            result = run(Cell(host, transport, "wait", size, "empty"), "tree")
+            admitted[transport] = result.faults or result.served
+        print(host, admitted, flush=True)
+
+
 def matching(pattern):
     cells = [*sweep(), *map(Queue.parse, QUEUES)]
     kind = Queue if pattern.startswith("queue-") else Cell
@@ -178,7 +191,10 @@ def main():
     )
     parser.add_argument("--seed", type=int, default=random.getrandbits(32), help="selects the default cells")
     parser.add_argument("--jobs", type=int, default=2, help="the number of crowds that run at a time (default: 2)")
+    parser.add_argument("--sizes", action="store_true", help="measure what servers of 16 to 512 MiB admit instead")
     options = parser.parse_args()
+    if options.sizes:
+        return print_sizes()
     cells = [cell for matches in options.cells for cell in matches]
     if not cells:
         print(f"sample: --seed {options.seed}", flush=True)
