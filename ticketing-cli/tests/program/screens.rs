@@ -91,7 +91,7 @@ fn top_marks_a_clipped_cell_and_does_not_erase_the_last_column() {
     for (key, label) in
         [("a", "deploy@web-12 pid 252364"), ("b", "deploy@web-12 pid 2523"), ("c", &"語".repeat(12))]
     {
-        acquire(&fixture.server, &["--label", label, key]);
+        acquire(&fixture.server, &["--label", label, &key.repeat(20)]);
     }
     let text = screen(&fixture, "top", 80);
     for shown in ["pid 2...", "pid 2523", &format!(" {}...", "語".repeat(9))] {
