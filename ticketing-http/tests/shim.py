@@ -32,10 +32,10 @@ class Shim:
         for response in map(json.loads, self.process.stdout):
             self.responses[response["id"]].put(response)
 
-    def start(self, operation: str, **fields: object) -> int:
-        """Sends a command and returns its id."""
+    def start(self, operation: str, inbox: queue.Queue[Any] | None = None, **fields: object) -> int:
+        """Sends a command and returns its id. Commands may share an `inbox` for their responses."""
         number = next(self.ids)
-        self.responses[number] = queue.Queue()
+        self.responses[number] = inbox or queue.Queue()
         with self.writing:
             print(json.dumps({"do": operation, "id": number, **fields}), file=self.process.stdin)
         return number

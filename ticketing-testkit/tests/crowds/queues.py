@@ -1,6 +1,7 @@
 """The cells in which a library's waiters overfill one queue, and then take the lock in turn."""
 
 import itertools
+import queue
 import re
 import threading
 import time
@@ -100,30 +101,45 @@ class Site(Deployment):
 
 
 class Waiters:
-    """Each waiter queues again after its turn, so the queue stays overfull."""
+    """Each waiter queues again after its turn, so the queue stays overfull.
 
-    def __init__(self):
+    Waiters share threads, because thousands of threads that contend for Python's lock take every core for seconds.
+    """
+
+    def __init__(self, clients):
         self.grants = []
         self.failures = []
         self.busy = 0
+        self.inboxes = {client: queue.Queue() for client in clients}
+        self.retries = queue.Queue()
+        threading.Thread(target=self.retry, daemon=True).start()
+        for client in clients:
+            threading.Thread(target=self.take_turns, args=(client,), daemon=True).start()
 
     def add(self, client):
-        threading.Thread(target=self.take_turns, args=(client,), daemon=True).start()
+        client.start_acquire(inbox=self.inboxes[client], key=KEY, wait_ms=3_600_000)
 
     def take_turns(self, client):
-        try:
-            while True:
-                ticket = client.responses[client.start_acquire(key=KEY, wait_ms=3_600_000)].get()
-                # A server that is short of memory refuses new waiters.
-                if ticket["result"] == "busy":
-                    self.busy += 1
-                    time.sleep(1)
-                    continue
-                assert ticket["result"] == "ticket", ticket
+        inbox = self.inboxes[client]
+        while True:
+            response = inbox.get()
+            if response["result"] == "ticket":
                 self.grants.append(time.monotonic())
-                client.release(ticket)
-        except (AssertionError, OSError) as error:
-            self.failures.append(error)
+                client.start("release", inbox, of=response["id"])
+            elif response["result"] == "released":
+                self.add(client)
+            elif response["result"] == "busy":
+                # A server that is short of memory refuses new waiters.
+                self.busy += 1
+                self.retries.put((time.monotonic() + 1, client))
+            else:
+                self.failures.append(response)
+
+    def retry(self):
+        while True:
+            due, client = self.retries.get()
+            time.sleep(max(0, due - time.monotonic()))
+            self.add(client)
 
 
 def measure_queue(cell, program):
@@ -145,7 +161,7 @@ def measure_queue(cell, program):
         ]
         blocker = next(clients)
         blocking = blocker.acquire(key=KEY, wait_ms=30_000)
-        waiters = Waiters()
+        waiters = Waiters(shims)
         for client in itertools.islice(clients, cell.size):
             waiters.add(client)
             time.sleep(ARRIVAL / cell.size)
@@ -160,6 +176,7 @@ def measure_queue(cell, program):
         grants = sorted(waiters.grants)
         end = time.monotonic()
         assert all(node.poll() is None for node in site.nodes.values()), "a server died"
+        assert all(shim.process.poll() is None for shim in shims), "a client died"
 
         rate = len(grants) / (end - start)
         pause = max(later - earlier for earlier, later in itertools.pairwise([start, *grants, end]))
