@@ -121,6 +121,7 @@
 //! let mut client = Broker::with_extension(start, config, seed)?;
 //! let mut wires = Vec::new();
 //!
+//! // The work needs at least 10 s of the lease, which is 30 s by default.
 //! // With `LockOptions::renewing()`, the broker would renew by itself, in `handle_timeout`.
 //! let options = LockOptions::new(Duration::from_secs(10)).wait(Duration::from_secs(5)).renewable();
 //! let first = client.acquire_with(start, &["nightly-report"], &options)?;

@@ -71,9 +71,8 @@ pub enum AcquireError {
     /// The acquire requires the extended protocol or its sharing feature, which is not available (`XN-3`,
     /// `SH-10`). Nothing is held.
     #[error(
-        "the extended protocol is needed for renewal, labels and key sets, and its sharing feature for a limit; \
-         check that neither side uses only the base protocol (as `Broker::new` and `Server::new` do), and that \
-         the server is up to date"
+        "renewal, labels, key sets and shared locks need the extended protocol; enable it on both sides \
+         (in the core, with `Broker::with_extension` and `Hub::offer_extension`), or upgrade the server"
     )]
     Unsupported,
     /// The client's credential does not cover every key (`XF-2`).
@@ -310,9 +309,8 @@ pub enum CallError {
     /// needs the sharing feature (`SH-10`), an advance the checkpoints feature (`CP-7`), and a report the jobs
     /// feature (`JB-14`).
     #[error(
-        "this request needs the extended protocol, with sharing for a query and checkpoints for a job; \
-         check that neither side uses only the base protocol (as `Broker::new` and `Server::new` do), and that \
-         the server is up to date"
+        "renewals, cancels, queries and jobs need the extended protocol; enable it on both sides \
+         (in the core, with `Broker::with_extension` and `Hub::offer_extension`), or upgrade the server"
     )]
     Unsupported,
     /// The client's credential does not cover every key involved (`XF-2`).

@@ -58,7 +58,7 @@ pub enum Event {
         /// makes the server's writes fail, so it revokes any grants it makes later (`OP-7`).
         wants_reset: bool,
     },
-    /// A connection can now carry requests. This comes once for each connection, also if
+    /// A connection can now carry requests. This comes once for each connection, even if
     /// [`Broker::is_ready`](super::Broker::is_ready) was already true.
     Ready,
     /// An acquire completed. Take its result with [`Broker::claim`](super::Broker::claim).

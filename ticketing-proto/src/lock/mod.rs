@@ -57,11 +57,12 @@
 //!
 //! # Driving a table
 //!
-//! - After each call that takes `now`, drain [`poll_answer`](Locks::poll_answer), and set your timer to
-//!   [`poll_timeout`](Locks::poll_timeout). Some timeouts only reclaim memory, and produce no answer.
+//! - After each call that takes `now`, drain [`poll_answer`](Locks::poll_answer) and
+//!   [`poll_completion`](Locks::poll_completion), and set your timer to [`poll_timeout`](Locks::poll_timeout).
+//!   Some timeouts only reclaim memory, and produce no answer.
 //! - Call [`answered(1)`](Locks::answered) for the result of every acquire, granted or not. Otherwise the table
 //!   reaches its [limit on acquires in flight](crate::limits::Limits::acquires), and returns [`Outcome::Busy`].
-//!   Do not call it for releases, renewals or the waiters that `disconnect` removes.
+//!   Do not call it for releases, renewals, cancels or the waiters that `disconnect` removes.
 //! - When a client leaves, call [`disconnect`](Locks::disconnect) to remove its waiters. Its holds remain until
 //!   they are released or expire.
 //! - A holder gets no answer when its lease expires. To observe expiries, enable [lock events](Locks::watch).
@@ -70,7 +71,8 @@
 //!
 //! A hold from `acquire` cannot be renewed. Instead, pass [`Operation::Acquire`] to [`execute`](Locks::execute)
 //! with a new [`RequestId`](crate::id::RequestId), which later authorizes a renewal or a cancel. A waiter's final
-//! result then comes from [`poll_completion`](Locks::poll_completion), not `poll_answer`.
+//! result then comes from [`poll_completion`](Locks::poll_completion), not `poll_answer`. A cancel that comes after
+//! the grant releases the lock instead, and returns [`Cancelled::Hold`].
 //!
 //! ```
 //! # use core::time::Duration;

@@ -212,7 +212,7 @@ struct Peer {
 }
 
 impl Server {
-    /// Creates a standalone server.
+    /// Creates a standalone server. It offers only the base protocol until you call [`Hub::offer_extension`].
     ///
     /// # Errors
     /// Returns [`ZeroLimit`] if a limit is 0.
