@@ -166,7 +166,7 @@ def print_sizes():
     for host, mib in SIZED_HOSTS.items():
         with Service(program("tree")) as service:
             service.start(Cell(host, "tcp", "wait", 0, "empty"))
-            admitted = {"locks": service.take_locks(service.leader, sys.maxsize)}
+            admitted = {"locks": service.fill_with_renewable_locks()}
         for transport in transports(host):
             size = LARGEST if transport == "tcp" else min(LARGEST, 48 * mib)
             result = run(Cell(host, transport, "wait", size, "empty"), "tree")

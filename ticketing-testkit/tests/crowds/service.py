@@ -4,6 +4,7 @@ import base64
 import contextlib
 import hashlib
 import http.client
+import itertools
 import json
 import os
 import re
@@ -31,6 +32,14 @@ FINISHED_IDS = 90_000
 def host(node):
     """Returns an address that belongs to this process, so that the fixed ports are free."""
     return f"127.{64 + node}.{os.getpid() >> 8 & 255}.{os.getpid() & 255}"
+
+
+def renewable_acquire(number):
+    """Returns a frame (XF-1) that tries a new key of 16 bytes, with its own label of 24 bytes."""
+    label = secrets.token_hex(12).encode()
+    key = secrets.token_hex(8).encode()
+    body = struct.pack(">QI16sHHB25pB17p", number, 0, secrets.token_bytes(16), 0, 0, 250, label, 1, key)
+    return struct.pack(">cH", b"A", len(body)) + body
 
 
 class Service(LocalNodes):
@@ -123,7 +132,7 @@ class Service(LocalNodes):
         return None
 
     @contextlib.contextmanager
-    def authenticated(self, node):
+    def authenticated(self, node, selection=b""):
         connection = socket.create_connection((host(node), CLIENT), TIMEOUT)
         if self.tls:
             connection = self.tls.wrap_socket(connection, server_hostname=host(node))
@@ -132,7 +141,7 @@ class Service(LocalNodes):
             if not greeting.startswith(b"sha256 "):
                 raise ConnectionError(f"the greeting was {greeting}")
             digest = hashlib.sha256(greeting.split()[1]).digest()
-            stream.write(base64.urlsafe_b64encode(digest).rstrip(b"=") + b"\n")
+            stream.write(base64.urlsafe_b64encode(digest).rstrip(b"=") + selection + b"\n")
             yield stream
 
     def take_locks(self, node, count):
@@ -151,3 +160,17 @@ class Service(LocalNodes):
                     # The token, the owner, the key and the line feed.
                     stream.read(8 + 8 + 16 + 1)
         return count
+
+    def fill_with_renewable_locks(self):
+        """Takes renewable locks until the first refusal, and returns their number."""
+        with self.authenticated(self.leader, b" AB") as stream:
+            for first in itertools.count(step=BATCH):
+                batch = range(first, first + BATCH)
+                stream.writelines(renewable_acquire(index + 1) for index in batch)
+                stream.flush()
+                for index in batch:
+                    kind, length = struct.unpack(">cH", stream.read(3))
+                    body = stream.read(length)
+                    if kind == b"B":
+                        return index
+                    assert kind == b"A", (kind, body)
