@@ -4,7 +4,6 @@ import base64
 import contextlib
 import hashlib
 import http.client
-import itertools
 import json
 import os
 import re
@@ -163,14 +162,15 @@ class Service(LocalNodes):
 
     def fill_with_renewable_locks(self):
         """Takes renewable locks until the first refusal, and returns their number."""
+        granted = 0
         with self.authenticated(self.leader, b" AB") as stream:
-            for first in itertools.count(step=BATCH):
-                batch = range(first, first + BATCH)
-                stream.writelines(renewable_acquire(index + 1) for index in batch)
+            while True:
+                stream.writelines(renewable_acquire(index + 1) for index in range(BATCH))
                 stream.flush()
-                for index in batch:
+                for _ in range(BATCH):
                     kind, length = struct.unpack(">cH", stream.read(3))
                     body = stream.read(length)
                     if kind == b"B":
-                        return index
+                        return granted
                     assert kind == b"A", (kind, body)
+                    granted += 1
