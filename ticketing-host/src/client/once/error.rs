@@ -88,8 +88,8 @@ impl<E: fmt::Display> fmt::Display for OnceError<E> {
             Self::Invalid(error) => error.fmt(f),
             Self::Lock(error) => error.fmt(f),
             Self::Checkpoint(CallError::Unsupported) => f.write_str(
-                "the job did not run, because the server does not offer checkpoints, or cannot record when \
-                 the next run is due; upgrade every node, and check that neither side forces the base protocol",
+                "the job did not run, because the server does not offer checkpoints, or cannot record due times \
+                 for the next run; upgrade every node, and check that neither side forces the base protocol",
             ),
             Self::Checkpoint(error) => write!(f, "the job did not run: {error}"),
             Self::ClockAhead { key, checkpoint: Checkpoint { number, label, .. } } => write!(
