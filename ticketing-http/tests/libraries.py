@@ -85,7 +85,8 @@ def install_go(project: Path, sources: Path) -> Programs:
     run(project, "go", "mod", "init", "example")
     module = go_module(sources)
     run(project, "go", "mod", "edit", f"-replace={module}={CLIENTS / 'go'}")
-    run(project, "go", "get", module)
+    # For a path with a host, Go would ask its module proxy despite the replacement.
+    run(project, "env", "GOPROXY=off", "go", "get", module)
     run(project, "go", "build", "-o", "bin/", "./...")
     return Programs(*([str(project / "bin" / name)] for name in ("example", "leader", "shim")))
 
