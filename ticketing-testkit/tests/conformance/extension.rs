@@ -51,6 +51,8 @@ enum Mutant {
     CancelsReplacedCopies,
     /// Starts a connection with the stamp of the one that it succeeds.
     InheritsStamps,
+    /// Sends a second copy of a cancel just before the connection's next acquire. That is legal.
+    CancelsAgain,
 }
 
 // Choices that the specification allows, but does not recommend.
@@ -345,6 +347,7 @@ impl Mutant {
             Self::QueuesFirst => queue_first(),
             Self::CancelsReplacedCopies => cancel_replaced_copies(last_requests),
             Self::InheritsStamps => (Some(inherit_stamp()), None),
+            Self::CancelsAgain => (Some(cancel_again()), None),
             Self::None | Self::AnyMask | Self::OffersNoSecret | Self::Ignores(_) | Self::KeepsTickets => {
                 (None, None)
             }
@@ -372,6 +375,19 @@ fn cancel_replaced_copies(last_requests: Arc<Mutex<Vec<u8>>>) -> (Option<Edit>, 
         if frame.id == Some(CANCEL_ID) { Vec::new() } else { vec![frame] }
     };
     (Some(Box::new(on_request)), Some(Box::new(on_reply)))
+}
+
+fn cancel_again() -> Edit {
+    let mut copy = None;
+    Box::new(move |frame| {
+        if frame.op == b'C' {
+            copy = Some(Frame::new(b'C', u64::MAX, &frame.fields[..]));
+        }
+        match copy.take_if(|_| frame.op == b'A') {
+            Some(copy) => vec![copy, frame],
+            None => vec![frame],
+        }
+    })
 }
 
 /// Raises the stamps of a connection's acquires to the last stamp of one earlier connection that has closed.
@@ -511,7 +527,11 @@ fn launch(mutant: Mutant) -> io::Result<Shim> {
             }
             // A redirect names a server and not its proxy, so only a mutant that needs proxies gets them.
             if let (
-                Mutant::Request(..) | Mutant::Reply(..) | Mutant::Repeats(_) | Mutant::InheritsStamps,
+                Mutant::Request(..)
+                | Mutant::Reply(..)
+                | Mutant::Repeats(_)
+                | Mutant::InheritsStamps
+                | Mutant::CancelsAgain,
                 Some(Value::Array(addresses)),
             ) = (mutant, command.get_mut("addresses"))
             {
@@ -689,6 +709,15 @@ fn legal_choices_fail_only_should_cases() {
         assert!(report.is_success(), "{report}");
         assert_eq!(report.failed_ids(), [recommendation], "{report}");
     }
+}
+
+#[test]
+#[ignore = "waits for acquires to time out"]
+fn a_late_copy_of_a_cancel_is_not_taken_for_the_next_cancel() {
+    let selection =
+        Selection { prefixes: vec!["client/extension/give-up".to_owned()], ..Selection::default() };
+    let report = client::Suite::new(|| launch(Mutant::CancelsAgain)).seed(seed()).select(selection).run();
+    assert_eq!(report.cases[0].outcome, Outcome::Passed, "{report}");
 }
 
 #[test]

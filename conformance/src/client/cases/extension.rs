@@ -304,7 +304,7 @@ fn cancel(harness: &mut Harness) -> Verdict {
     let (call, first) = queued(harness, &waiting_args("b"))?;
     harness.reply_to(&disconnect(harness, &first)?, b'Q', &POSITION);
     harness.cancel(&call)?;
-    expect_eq("the request id", &harness.next_frame(b"C")?.request_id, &first.request_id)
+    harness.next_cancel(&first).map(drop)
 }
 
 fn give_up(harness: &mut Harness) -> Verdict {
@@ -313,8 +313,7 @@ fn give_up(harness: &mut Harness) -> Verdict {
         let (call, first) = queued(harness, &waiting_args(result).wait(secs(2)).grace(secs(2)))?;
         let second = disconnect(harness, &first)?;
         harness.reply_to(&second, b'Q', &POSITION);
-        let cancel = harness.next_frame(b"C")?;
-        expect_eq("the request id", &cancel.request_id, &first.request_id)?;
+        let cancel = harness.next_cancel(&first)?;
         harness.not_before("the cancel", cancel.at, call.at + secs(2))?;
         if is_confirmed {
             harness.reply_to(&second, b'F', &[]);

@@ -96,6 +96,17 @@ impl Harness {
         frame.map(|(_, frame)| frame)
     }
 
+    /// Waits for a cancel of `acquire`. A second copy of an earlier cancel may arrive first (`XO-1`).
+    pub(in crate::client) fn next_cancel(&self, acquire: &ExtendedFrame) -> Result<ExtendedFrame, Stop> {
+        let frame = self.take("a cancel with the acquire's request id", |event| match event {
+            Event::Extended(frame) if frame.op == b'C' && frame.request_id == acquire.request_id => {
+                Some(frame.clone())
+            }
+            _ => None,
+        });
+        frame.map(|(_, frame)| frame)
+    }
+
     /// Waits for the next renewal, which may come at any time in the `lease` (`XR-5`).
     pub(in crate::client) fn next_renewal(&self, lease: Duration) -> Result<ExtendedFrame, Stop> {
         let frame = self.take_within(lease, "a renewal", |event| match event {
