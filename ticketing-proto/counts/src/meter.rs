@@ -8,6 +8,9 @@ use std::process::Command;
 
 use ticketing_test_support::counting::allocations;
 
+/// The number of runs, each with a different hash seed.
+const RUNS: usize = 9;
+
 /// The cost of one operation of a path.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Cost {
@@ -51,9 +54,25 @@ fn ended() {
     std::hint::black_box(());
 }
 
-/// Runs this program under callgrind with the argument `walk`, and returns the costs. The profile is kept
-/// beside the program for `callgrind_annotate`.
+/// Returns the median costs of several runs. With a few seeds, the client's hash tables exceed the tolerance.
 pub(crate) fn measure(walk: &str) -> Result<Vec<Cost>, String> {
+    let runs = (0..RUNS).map(|run| measure_once(walk, run)).collect::<Result<Vec<_>, _>>()?;
+    let medians = runs[0].iter().enumerate().map(|(index, first)| Cost {
+        path: first.path.clone(),
+        instructions: median(runs.iter().map(|costs| costs[index].instructions).collect()),
+        allocations: median(runs.iter().map(|costs| costs[index].allocations).collect()),
+    });
+    Ok(medians.collect())
+}
+
+fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}
+
+/// Runs this program under callgrind with the argument `walk`, and returns the costs. The profile is kept
+/// beside the program for `callgrind_annotate`. `run` selects the hash seed.
+fn measure_once(walk: &str, run: usize) -> Result<Vec<Cost>, String> {
     let program = env::current_exe().map_err(|error| format!("cannot locate this program: {error}"))?;
     let profile = program.with_extension("callgrind");
     let mut file = OsString::from("--callgrind-out-file=");
@@ -63,6 +82,8 @@ pub(crate) fn measure(walk: &str) -> Result<Vec<Cost>, String> {
         .args(["--toggle-collect=*::meter::counted", "--dump-before=*::meter::ended"])
         .args([&file, program.as_os_str()])
         .arg(walk)
+        // hashbrown derives its seed from a stack address, which depends on the environment's size under valgrind.
+        .env("STACK_PADDING", " ".repeat(64 * run))
         .output()
         .map_err(|error| format!("cannot start valgrind: {error}"))?;
     if !output.status.success() {
