@@ -62,8 +62,19 @@ def documented_with_tls(proxy: str, ca_directory: str) -> str:
     return config.replace("http://", "https://")
 
 
+def with_limited_resends(proxy: str, config: str) -> str:
+    """Adds the line that the manual offers for nodes that are often full."""
+    directive, place = {
+        "nginx": ("proxy_next_upstream_tries", "location .*acquire.*"),
+        "haproxy": ("http-request disable-l7-retry", "retry-on .*"),
+    }[proxy]
+    (line,) = re.findall(rf"`({directive} .+?)`", (ROOT / "docs/http-api.md").read_text())
+    return replaced(config, place, rf"\g<0>\n    {line}")
+
+
 class Deployment(LocalNodes):
     proxy_connections = 1000
+    limits_resends = False
 
     def __init__(self, *, tls: bool = False, has_secret: bool = True) -> None:
         super().__init__("ticketing")
@@ -110,6 +121,8 @@ class Deployment(LocalNodes):
     def proxy_config(self, proxy: str, port: int, acquire_timeout: int) -> str:
         """Returns the manual's configuration for `proxy`, with this deployment's addresses."""
         config = documented_with_tls(proxy, str(self.dir)) if self.tls else documented("http-api.md", proxy)
+        if self.limits_resends:
+            config = with_limited_resends(proxy, config)
         config = replaced(config, r"10\.0\.0\.(\d):5280", lambda match: f"{HOST}:{HTTP + int(match[1])}")
         config = replaced(config, "127.0.0.1:8080", f"{HOST}:{port}")
         return replaced(config, r"\b30s", f"{acquire_timeout}s")

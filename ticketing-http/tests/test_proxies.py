@@ -243,14 +243,67 @@ class Proxies(unittest.TestCase):
                 self.assertGreater(copies(port, "renew", {"key": "killed"}), 1)
             self.assertGreater(copies(HAPROXY, "batch", {"operations": [{"op": "renew", "key": "killed"}]}), 1)
 
-    def test_haproxy_resends_a_refused_acquire_unless_it_has_a_position(self) -> None:
+    def test_callers_that_do_not_retry_wait_through_restarts_of_both_followers(self) -> None:
+        for how in (signal.SIGTERM, signal.SIGKILL):
+            with self.subTest(how=how), Deployment() as site, Callers(site) as callers:
+                site.start(3)
+                # On a slow machine, the restarts could outlast the proxies' timeout.
+                site.start_nginx(tuned=True, port=NGINX, acquire_timeout=TIMEOUT)
+                site.start_haproxy(tuned=True, port=HAPROXY, acquire_timeout=TIMEOUT)
+                held = callers.repeat(NGINX, "acquire", key="k", lease=250, wait=60)
+                version = callers.repeat(NGINX, "watch", key="other")["version"]
+                ports = (NGINX, HAPROXY) * 15
+                watches = [site.send(port, "/v1/watch", key="other", version=version, wait=TIMEOUT) for port in ports]
+                wait = {"key": "k", "shared": True, "wait": TIMEOUT}
+                acquires = [site.send(port, "/v1/acquire", **wait, request_id=str(uuid.uuid4())) for port in ports]
+                site.await_waiters("k", len(ports))
+                for follower in site.nodes.keys() - {site.leader()}:
+                    site.stop(follower, how)
+                    site.start_node(follower)
+                    site.await_ready()
+                callers.repeat(NGINX, "release", key="k", token=held["token"])
+                callers.repeat(NGINX, "acquire", key="other", wait=60)
+                for port, acquire, watch in zip(ports, acquires, watches):
+                    self.assertIn("token", acquire(), port)
+                    self.assertIn("version", watch(), port)
+
+    def test_a_long_poll_with_a_position_outlasts_its_follower(self) -> None:
+        for how in (signal.SIGTERM, signal.SIGKILL):
+            with self.subTest(how=how), Deployment() as site, Callers(site) as callers:
+                site.start(3)
+                site.start_nginx(tuned=True, port=NGINX)
+                site.start_haproxy(tuned=True, port=HAPROXY)
+                held = callers.repeat(NGINX, "acquire", key="k", lease=250, wait=60)
+                ports = (NGINX, HAPROXY) * 6
+                waits = [{"key": "k", "shared": True, "wait": 600, "request_id": str(uuid.uuid4())} for _ in ports]
+                polls = [site.send(NGINX, "/v1/acquire", **wait, poll=3) for wait in waits]
+                for wait, poll in zip(waits, polls):
+                    wait["position"] = poll()["position"]
+                # Once the first polls have left the queue, its length shows that the second ones have arrived.
+                site.await_waiters("k", 0)
+                polls = [site.send(port, "/v1/acquire", **wait, poll=25) for port, wait in zip(ports, waits)]
+                site.await_waiters("k", len(ports))
+                site.stop(site.leader() % 3 + 1, how)
+                callers.repeat(NGINX, "release", key="k", token=held["token"])
+                for port, poll in zip(ports, polls):
+                    reply = poll()
+                    self.assertTrue("token" in reply or reply["code"] == "still_waiting", (port, reply))
+
+    def test_the_lines_for_full_nodes_limit_the_copies_of_a_refused_acquire(self) -> None:
         with Deployment() as site, Callers(site) as callers:
             FailingNode.start_three(site)
+            site.limits_resends = True
+            site.start_nginx(tuned=True, port=NGINX)
             site.start_haproxy(tuned=True, port=HAPROXY)
-            callers.post(HAPROXY, "acquire", {"key": "unavailable", "position": "0" * 32})
-            self.assertEqual(len(FailingNode.received), 1)
-            callers.post(HAPROXY, "acquire", {"key": "unavailable"})
-            self.assertGreater(len(FailingNode.received), 2)
+            for port, body, copies in (
+                (NGINX, {"key": "unavailable"}, 2),
+                (HAPROXY, {"key": "unavailable", "position": "0" * 32}, 1),
+                (HAPROXY, {"key": "unavailable"}, 4),
+                (HAPROXY, {"key": "position", "label": "unavailable"}, 4),
+            ):
+                FailingNode.received.clear()
+                callers.post(port, "acquire", body)
+                self.assertEqual(len(FailingNode.received), copies, (port, body))
 
     def test_nginx_sends_no_batch_to_a_node_that_has_not_answered_the_last(self) -> None:
         with Deployment() as site, Callers(site) as callers:
