@@ -54,6 +54,8 @@
         <configuration>
           <failIfNoTests>true</failIfNoTests>
           <trimStackTrace>false</trimStackTrace>
+          <!-- With fewer than three cores, Java 17's CompletableFuture would not use the common pool. -->
+          <argLine>-Djava.util.concurrent.ForkJoinPool.common.parallelism=3</argLine>
           <systemPropertyVariables>
             <!-- The JDK's TLS server, which the tests use, refuses a server name with an underscore. -->
             <jdk.tls.server.disableExtensions>server_name</jdk.tls.server.disableExtensions>

@@ -157,7 +157,7 @@ final class Acquisition {
                 delay = Call.MIN_BACKOFF_MS;
             } else if (reply.code.equals("locked") && options.waitSeconds == 0 && earlier.length > 0) {
                 restart();
-                Session.await(CompletableFuture.allOf(earlier), isInterruptible);
+                session.await(CompletableFuture.allOf(earlier), isInterruptible);
                 earlier = new CompletableFuture<?>[0];
                 deadline = session.loop.now() + Call.SETTLE_TIMEOUT_MS;
             } else {
@@ -218,7 +218,7 @@ final class Acquisition {
 
     /** Cancels the request, and returns the error to report. */
     private TicketingException confirm(TicketingException error) throws InterruptedException {
-        Session.Settled cancel = Session.await(cancel(), isInterruptible);
+        Session.Settled cancel = session.await(cancel(), isInterruptible);
         if (cancel.reply() != null) {
             return error;
         }

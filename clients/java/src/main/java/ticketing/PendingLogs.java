@@ -1,9 +1,8 @@
 package ticketing;
 
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ExecutionException;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.TimeoutException;
 
 /** The warnings that daemon threads have yet to log, which a short program would lose when it exits. */
 final class PendingLogs {
@@ -26,13 +25,14 @@ final class PendingLogs {
 
     /** Waits for a limited time, because the application's handler may block. */
     void await() {
+        // Unlike a future, a latch runs no task of the caller's fork-join pool.
+        var logged = new CountDownLatch(1);
+        CompletableFuture.allOf(pending.entries().toArray(CompletableFuture<?>[]::new))
+                .thenRun(logged::countDown);
         try {
-            CompletableFuture.allOf(pending.entries().toArray(CompletableFuture<?>[]::new))
-                    .get(TIMEOUT_MS, TimeUnit.MILLISECONDS);
+            logged.await(TIMEOUT_MS, TimeUnit.MILLISECONDS);
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
-        } catch (ExecutionException | TimeoutException e) {
-            // The remaining warnings are logged if the program lives long enough.
         }
     }
 }

@@ -109,7 +109,7 @@ record Reporter(Session session, Ticket ticket, String key, long number, OnceOpt
 
     /** Sends a failure, or for null the success of a started run. It ignores interruption. */
     private void send(String reason) {
-        start(reason).join();
+        session.join(start(reason));
     }
 
     private void warnUnlessRecorded(String reason, Session.Settled result) {

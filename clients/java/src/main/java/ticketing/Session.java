@@ -73,23 +73,29 @@ final class Session {
     Reply await(Call call, boolean isInterruptible) throws InterruptedException {
         Runnable removeOnClose = onClose(call::abort);
         try {
-            loop.wakeups.await(call.result, isInterruptible);
             return await(call.result, isInterruptible);
         } catch (InterruptedException e) {
             call.abort();
-            call.result.exceptionally(failure -> null).join();
+            loop.wakeups.await(call.result, false);
             throw e;
         } finally {
             removeOnClose.run();
         }
     }
 
-    static <T> T await(CompletableFuture<T> future, boolean isInterruptible) throws InterruptedException {
+    <T> T await(CompletableFuture<T> future, boolean isInterruptible) throws InterruptedException {
+        loop.wakeups.await(future, isInterruptible);
         try {
             return isInterruptible ? future.get() : future.join();
         } catch (ExecutionException | CompletionException e) {
             throw (TicketingException) e.getCause();
         }
+    }
+
+    /** Waits for a result. An interruption stays pending. */
+    <T> T join(CompletableFuture<T> future) {
+        loop.wakeups.await(future, false);
+        return future.join();
     }
 
     /** Sends a release, cancel or report, which neither an interruption nor closing stops. */
@@ -114,7 +120,7 @@ final class Session {
         scopes.forEach(scope -> scope.awaitEnd(deadline));
         // The first round waits for the acquires, and the second for the cancels that they started.
         for (int round = 0; round < 2; round++) {
-            CompletableFuture.allOf(pending.entries().toArray(CompletableFuture<?>[]::new)).join();
+            join(CompletableFuture.allOf(pending.entries().toArray(CompletableFuture<?>[]::new)));
         }
         transport.close();
     }

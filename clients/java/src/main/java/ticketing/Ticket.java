@@ -118,8 +118,7 @@ public final class Ticket implements AutoCloseable {
         if (release.compareAndSet(null, settled)) {
             session.settle("release", fields(), r -> r.released != null).thenAccept(settled::complete);
         }
-        session.loop.wakeups.await(release.get(), false);
-        Session.Settled result = release.get().join();
+        Session.Settled result = session.join(release.get());
         Loss reason = loss().orElse(null);
         if (reason == Loss.EXPIRED || reason == Loss.NOT_HELD) {
             return Release.NOT_HELD;
