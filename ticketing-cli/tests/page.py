@@ -280,7 +280,7 @@ def jobs(page: Page, server: Server) -> None:
     command = [server.command[0], "checkpoints", "import", "-", "--admin", server.admin]
     export = json.dumps({"checkpoints": [{"key": "<i>new</i>", "number": 0}, *entries]})
     subprocess.run([*command, "--admin-token-file", server.log.with_name("token")], input=export, text=True, check=True)
-    for text in ["<i>new</i> ok never", "job/18", "/2026", "<i>web-1</i>:77"]:
+    for text in ["<i>new</i> ok never", "job/18", "2026-", "<i>web-1</i>:77"]:
         page.says("checkpoints", text)
     assert not page.browser.find_elements(By.TAG_NAME, "i")
     page.says("checkpoints-remark", "26 of at most 100,000")
@@ -316,10 +316,10 @@ def job_problems(page: Page, server: Server) -> None:
     page.browser.find_element(By.CSS_SELECTOR, "#job-problems a").click()
     shows(["z/failed", "z/interrupted", *late[:18]])
     failed, interrupted, overdue = rows()[:3]
-    assert re.fullmatch(r"failed\n3 failures, last .*/2026, .* on .<i>web-3</i>.: .<i>Error</i>\\u\{a}\\u\{202e}.", failed[1]), failed
-    assert failed[2] == "never" and failed[5] == "1796040000\n30/11/2026, 12:00:00 UTC", failed
-    assert interrupted[1].startswith("interrupted\nno result") and "/2025" in interrupted[2], interrupted
-    assert overdue[1] == "overdue" and "/2023" in overdue[3], overdue
+    assert re.fullmatch(r"failed\n3 failures, last 2026-..-.. ..:..:09 on .<i>web-3</i>.: .<i>Error</i>\\u\{a}\\u\{202e}.", failed[1]), failed
+    assert failed[2] == "never" and failed[5] == "1796040000\n2026-11-30 12:00:00 UTC", failed
+    assert interrupted[1].startswith("interrupted\nno result") and "2025-11-" in interrupted[2], interrupted
+    assert overdue[1] == "overdue" and "2023-11-" in overdue[3], overdue
     assert not page.browser.find_elements(By.TAG_NAME, "i")
     healthy = ["<i>new</i>", *(f"job/{number:02}" for number in range(25))]
     page.at("next-jobs").click()
@@ -333,7 +333,7 @@ def job_problems(page: Page, server: Server) -> None:
 
 def job_dialog(page: Page, server: Server) -> None:
     page.browser.find_element(By.XPATH, "//*[@id='checkpoints']//button[text()='z/late/18']").click()
-    for text in ["overdue", "Last success", "/2023"]:
+    for text in ["overdue", "Last success", "2023-11-"]:
         page.says("job-facts", text)
     assert "overdue" in page.browser.find_element(By.CSS_SELECTOR, "#job-facts .faulty").text
     page.browser.get(f"http://{server.admin}/#key=z/failed")

@@ -102,8 +102,8 @@ export function duration(seconds) {
 /** Formats a timestamp as the local time of day. */
 export const timeOfDay = (time) => new Date(time).toLocaleTimeString("en-GB");
 
-/** Formats a timestamp as the local date and time. */
-export const dateAndTime = (time) => new Date(time).toLocaleString("en-GB");
+/** Formats a timestamp as `2027-01-02 15:04:05`, which is the Swedish format. The default time zone is the local one. */
+export const dateAndTime = (time, options) => new Date(time).toLocaleString("sv-SE", options);
 
 /** Returns the address of a holder or waiter, or a placeholder if it has none. */
 export function addressOf(party) {

@@ -1,6 +1,6 @@
 // Describes one job, for the table of jobs and in its key's dialog.
 
-import { displayName, find, plural, renderFacts, showMessage } from "./elements.js";
+import { dateAndTime, displayName, find, plural, renderFacts, showMessage } from "./elements.js";
 import { getJson } from "./server.js";
 
 const REFRESH_MS = 3000;
@@ -9,7 +9,7 @@ const REFRESH_MS = 3000;
 let latestRequest = 0;
 let nextRefresh = 0;
 
-export const date = (seconds, options) => (seconds === 0 ? "unknown" : new Date(seconds * 1000).toLocaleString("en-GB", options));
+export const date = (seconds, options) => (seconds === 0 ? "unknown" : dateAndTime(seconds * 1000, options));
 const onHost = (party) => (party.label ? ` on ${displayName(party)}` : "");
 
 /** Returns the state, and a line each for a run without a result and for the failures. */
