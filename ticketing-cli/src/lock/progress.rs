@@ -59,12 +59,12 @@ impl<'a> Progress<'a> {
             let is_line_due = self.mode == ProgressMode::Lines && now() >= next_line;
             let is_asked = !self.wait.is_zero() && (is_line_due || self.shows_status_line());
             let cause = if is_asked { timeout(CAUSE_TIMEOUT, cause()).await.ok().flatten() } else { None };
-            let (subject, state) = self.text(is_reached(), cause.as_deref());
+            let message = self.message(is_reached(), cause.as_deref());
             if self.shows_status_line() {
-                write(&format!("{CLEAR}{}", status_line(&subject, &state)));
+                write(&format!("{CLEAR}{}", message.status_line()));
             } else if is_line_due {
                 next_line = next_line + LINE_INTERVAL;
-                say(format_args!("{subject}{state}"));
+                say(format_args!("{}{}", message.subject, message.state));
             }
             tick.await;
         }
@@ -85,11 +85,12 @@ impl<'a> Progress<'a> {
         say(format_args!("{text}"));
     }
 
-    /// Returns the two parts of a message: its subject, which can have any length, and the state of the wait.
-    fn text(&self, is_reached: bool, cause: Option<&str>) -> (String, String) {
+    fn message(&self, is_reached: bool, cause: Option<&str>) -> Message {
         if self.wait.is_zero() {
             let why = if is_reached { "no response yet" } else { "no server available" };
-            return (format!("trying to acquire {}", Escaped(self.key)), format!(": {why}"));
+            let subject = format!("trying to acquire {}", Escaped(self.key));
+            let state = format!(": {why}");
+            return Message { subject, short_state: state.clone(), state };
         }
         let waited = now().saturating_since(self.started).as_secs();
         let key = Escaped(self.key);
@@ -97,11 +98,12 @@ impl<'a> Progress<'a> {
         let left = wait.saturating_sub(waited);
         let waited = waited.min(wait);
         let server = if is_reached { "" } else { "; no server available" };
-        let state = format!("{waited} of {wait} s, {left} s left{server}");
-        match cause {
-            Some(cause) => (format!("waiting for {key}: {cause}"), format!("; {state}")),
-            None => (format!("waiting for {key}"), format!(": {state}")),
-        }
+        let (subject, separator) = match cause {
+            Some(cause) => (format!("waiting for {key}: {cause}"), ';'),
+            None => (format!("waiting for {key}"), ':'),
+        };
+        let time = format!("{separator} {waited} of {wait} s");
+        Message { subject, state: format!("{time}, {left} s left{server}"), short_state: time + server }
     }
 
     fn shows_status_line(&self) -> bool {
@@ -119,13 +121,26 @@ impl Drop for Progress<'_> {
     }
 }
 
-/// Cuts a message to one row of the terminal, its subject first, because [`CLEAR`] cannot erase a wrapped line.
-fn status_line(subject: &str, state: &str) -> String {
-    let columns = columns().unwrap_or(80) - 1;
-    let start = format!("{PREFIX}{subject}");
-    match shortened_by(max_width, start.clone(), columns.saturating_sub(max_width(state))) {
-        Some(start) => start + state,
-        None => shortened_by(max_width, start, columns).unwrap_or_default(),
+struct Message {
+    /// Names the key and its holder, so it can have any length.
+    subject: String,
+    state: String,
+    /// The state without the time left.
+    short_state: String,
+}
+
+impl Message {
+    /// Fits the message into one row of the terminal, because [`CLEAR`] cannot erase a wrapped line. It drops the
+    /// time left before it cuts the subject.
+    fn status_line(&self) -> String {
+        let columns = columns().unwrap_or(80) - 1;
+        let start = format!("{PREFIX}{}", self.subject);
+        let fits = max_width(&start) + max_width(&self.state) <= columns;
+        let state = if fits { &self.state } else { &self.short_state };
+        match shortened_by(max_width, start.clone(), columns.saturating_sub(max_width(state))) {
+            Some(start) => start + state,
+            None => shortened_by(max_width, start, columns).unwrap_or_default(),
+        }
     }
 }
 

@@ -655,6 +655,17 @@ fn the_status_line_names_the_holder_and_fits_the_terminal() {
 }
 
 #[test]
+fn the_status_line_drops_the_time_left_before_it_cuts_a_name() {
+    let server = Server::start();
+    crate::sharing::acquire(&server, &["--label", "pipeline-5812", "nightly-report"]);
+    let session = Session::script("run --renew --wait 30m nightly-report -- true", &server);
+    eventually("the line has both names and the time waited", || {
+        let screen = session.screen();
+        screen.contains("nightly-report: held by pipeline-5812") && screen.ends_with(" of 1800 s")
+    });
+}
+
+#[test]
 fn the_status_line_fits_with_a_long_key_and_with_emoji_that_are_drawn_in_parts() {
     let server = Server::start();
     let emoji = "\u{1f44d}\u{1f3fd}";
@@ -664,7 +675,7 @@ fn the_status_line_fits_with_a_long_key_and_with_emoji_that_are_drawn_in_parts()
         let session = Session::script(&format!("run -w 60 {key} -- true"), &server);
         eventually("a line is cut", || {
             let screen = session.screen();
-            screen.contains("...") && screen.ends_with(" s left")
+            screen.contains("...") && screen.ends_with(" of 60 s")
         });
         for line in session.screen().split("\r\x1b[K") {
             let wide = line.chars().filter(|&character| emoji.contains(character));
