@@ -13,6 +13,8 @@ pub(super) fn head(is_wide: bool) -> String {
 
 /// The most columns to which `top` pads a key.
 const KEY_WIDTH: usize = 20;
+/// The columns of a holder that `top` shows beside any key.
+const HOLDER_WIDTH: usize = 10;
 
 /// The widths of the rows of `top`.
 #[derive(Clone, Copy)]
@@ -31,7 +33,7 @@ impl Widths {
 
 /// Returns the compact header that `top` uses.
 pub(super) fn short_head(Widths { key, .. }: Widths) -> String {
-    format!("    HELD     LEFT  WAITING   OLDEST  {:key$} LABEL", "KEY")
+    format!("    HELD    LEFT  WAITING    OLDEST  {:key$} LABEL", "KEY")
 }
 
 /// The columns of `locks list` on a narrow terminal.
@@ -76,12 +78,12 @@ pub(super) fn line(hold: &Labeled<Lock>, is_wide: bool) -> String {
     let Labeled { inner: lock, label, via, .. } = hold;
     let wide = wide_cells(&notes(hold), label.as_deref().unwrap_or_default(), is_wide);
     let from = peer(lock.peer.as_deref(), via.as_deref(), lock.connection);
-    format!("{}  {:<17} {from:<22} {wide}{}", times(lock), lock.token, EscapedKey(&lock.key))
+    format!("{}  {:<17} {from:<22} {wide}{}", aligned(&times(lock)), lock.token, EscapedKey(&lock.key))
 }
 
 /// Formats a reserved key for [`head`].
 pub(super) fn reserved_line(reserved: &ReservedKey) -> String {
-    let times = reserved_times(reserved);
+    let times = aligned(&reserved_times(reserved));
     let wide = wide_cells("", "", true);
     format!("{times}  {:<17} {:<22} {wide}{}", "-", "(reserved)", EscapedKey(&reserved.key))
 }
@@ -91,13 +93,21 @@ pub(super) fn short_line(hold: &Labeled<Lock>, widths: Widths) -> String {
     short_row(&times(&hold.inner), &hold.inner.key, &holder(hold), &notes(hold), widths)
 }
 
-/// Fits a row of `top`. A long key leaves the rest of the row up to a third of the space that they share.
-fn short_row(times: &str, key: &str, holder: &str, notes: &str, widths: Widths) -> String {
-    let start = format!("{times}  ");
+/// Fits a row of `top`. A key that would hide the start of its holder takes the place of OLDEST, and is cut only if
+/// that is not enough.
+fn short_row(times: &Times, key: &str, holder: &str, notes: &str, widths: Widths) -> String {
+    let [held, left, waiters, oldest] = times;
+    let key = EscapedKey(key).to_string();
     let rest = if notes.is_empty() { holder.to_owned() } else { format!("{holder} [{notes}]") };
-    let shared = widths.row.saturating_sub(width(&start) + 1);
-    let key_width = widths.key.max(shared - max_width(&rest).min(shared / 3));
-    let key = shortened_by(max_width, EscapedKey(key).to_string(), key_width).unwrap_or_default();
+    let kept = max_width(&rest).min(HOLDER_WIDTH.min(max_width(holder) + 1) + "...".len());
+    let room_after = |start: &str| widths.key.max(widths.row.saturating_sub(start.len() + 1 + kept));
+    // The age of a hold that has lasted for months extends into the space before LEFT.
+    let held = format!("{held:>8}");
+    let without_oldest = format!("{held:<9} {left:>6} {waiters:>8} ");
+    let with_oldest = format!("{without_oldest}{oldest:>9}  ");
+    let start = if max_width(&key) <= room_after(&with_oldest) { with_oldest } else { without_oldest };
+    let key_width = room_after(&start);
+    let key = shortened_by(max_width, key, key_width).unwrap_or_default();
     let padding = " ".repeat(widths.key.saturating_sub(width(&key)).min(key_width - max_width(&key)));
     shortened_by(max_width, format!("{start}{key}{padding} {rest}"), widths.row).unwrap_or_default()
 }
@@ -145,18 +155,22 @@ fn wide_cells(notes: &str, label: &str, is_shown: bool) -> String {
     if is_shown { format!("{notes:<19} {} ", padded(Escaped(label), 24)) } else { String::new() }
 }
 
-fn times(lock: &Lock) -> String {
-    let held = span(lock.held_seconds);
-    let left = span(lock.lease_left_seconds);
-    format!("{held:>8} {left:>8} {}", queue_cells(lock.waiters, lock.oldest_wait_seconds))
+/// The cells HELD, LEFT, WAITING and OLDEST.
+type Times = [String; 4];
+
+fn times(lock: &Lock) -> Times {
+    let oldest = lock.oldest_wait_seconds.map(span).unwrap_or_default();
+    [span(lock.held_seconds), span(lock.lease_left_seconds), lock.waiters.to_string(), oldest]
 }
 
-fn reserved_times(reserved: &ReservedKey) -> String {
-    format!("{0:>8} {0:>8} {1}", "-", queue_cells(reserved.waiters, reserved.oldest_wait_seconds))
+fn reserved_times(reserved: &ReservedKey) -> Times {
+    let oldest = reserved.oldest_wait_seconds.map(span).unwrap_or_default();
+    ["-".to_owned(), "-".to_owned(), reserved.waiters.to_string(), oldest]
 }
 
-fn queue_cells(waiters: u32, oldest_wait: Option<f64>) -> String {
-    format!("{waiters:>8} {:>8}", oldest_wait.map(span).unwrap_or_default())
+/// Formats the cells for [`head`].
+fn aligned([held, left, waiters, oldest]: &Times) -> String {
+    format!("{held:>8} {left:>8} {waiters:>8} {oldest:>8}")
 }
 
 /// Formats a client's address, or a placeholder if there is none.

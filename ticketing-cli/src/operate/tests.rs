@@ -88,14 +88,29 @@ fn check_locks(rows: &[Row]) {
     check(&narrow::render(table::NARROW_HEAD, cells, COLUMNS), rows, Row::lock_facts);
 }
 
-fn check_top(rows: &[Row]) {
-    let widths = table::Widths::new(COLUMNS, rows.iter().map(|row| row.key.as_str()));
+fn check_top(rows: &[Row], columns: usize) {
+    let widths = table::Widths::new(columns, rows.iter().map(|row| row.key.as_str()));
+    let head = table::short_head(widths);
     for row in rows {
         let line = match row.hold() {
             Some(hold) => table::short_line(&hold, widths),
             None => table::short_reserved_line(&row.reserved(), widths),
         };
-        assert!(width(&line) <= COLUMNS, "{line}");
+        assert!(width(&line) <= columns, "{line}");
+        if width(&row.key) <= columns - 40 {
+            assert!(line.contains(&format!(" {} ", row.key)), "the key is cut in\n{line}");
+        }
+        let mut cells = vec![("WAITING", "4444")];
+        if row.hold().is_some() {
+            cells.extend([("HELD", "12.3s"), ("LEFT", "237.7s")]);
+            if width(&row.key) < columns - 50 {
+                cells.push(("OLDEST", "3.2s"));
+            }
+        }
+        for (name, value) in cells {
+            let end = head.find(name).unwrap() + name.len();
+            assert!(line[..end].ends_with(value), "no {name} in\n{head}\n{line}");
+        }
         assert!(row.kind != 1 || line.ends_with("renews]") || line.ends_with("..."), "{line}");
         let before_flags = line.split('[').next().unwrap();
         for fact in row.lock_facts().into_iter().chain([row.key.as_str()]) {
@@ -149,11 +164,24 @@ fn check_checkpoints(rows: &[Row]) {
     check(&narrow::render(jobs::NARROW_HEAD, cells, COLUMNS), rows, |row| [states[row.kind], &success, &due]);
 }
 
+#[test]
+fn top_shows_a_key_of_40_characters_and_10_of_its_holder_at_any_age() {
+    let key = "k".repeat(40);
+    let mut hold = table::example(&key, 4444);
+    hold.label = Some("0123456789abcdef".to_owned());
+    for days in [0.0, 12.0, 1000.0] {
+        hold.inner.held_seconds = days * 86_400.0;
+        let line = table::short_line(&hold, table::Widths::new(COLUMNS, [key.as_str()]));
+        assert!(line.ends_with(&format!(" 237.7s     4444 {key} 0123456789...")), "{line}");
+    }
+}
+
 proptest! {
     #[test]
     fn every_row_answers_its_command_at_80_columns(rows in vec(row(), 1..6)) {
         check_locks(&rows);
-        check_top(&rows);
+        check_top(&rows, COLUMNS);
+        check_top(&rows, 120);
         check_history(&rows);
         check_recent(&rows);
         check_checkpoints(&rows);
