@@ -20,6 +20,7 @@ pub enum Event {
     RejectedWrite(RejectedWrite),
     Break(Break),
     Promise(Promise),
+    SlowLink(SlowLink),
     /// An injected fault. It appears in pictures, and excuses nothing.
     Fault {
         name: String,
@@ -197,6 +198,17 @@ pub enum Terms {
     Release { within: f64 },
 }
 
+/// A period in which a node's link is slow, so that a leader may have to resign before grants resume.
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SlowLink {
+    pub began: u64,
+    pub ended: u64,
+    /// A gap between grants that overlaps the period may last this many seconds, even if [`Terms::Grants`] has fewer.
+    pub grants_within: f64,
+}
+
 impl Event {
     /// Returns the start and the end.
     #[must_use]
@@ -207,6 +219,7 @@ impl Event {
             | Self::View(View { began, ended, .. })
             | Self::Listing(Listing { began, ended, .. })
             | Self::Promise(Promise { began, ended, .. })
+            | Self::SlowLink(SlowLink { began, ended, .. })
             | Self::Fault { began, ended, .. } => (began, ended),
             Self::RejectedWrite(RejectedWrite { at, .. }) => (at, at),
             Self::Break(Break { began, ended, .. }) => (began, ended.unwrap_or(began)),

@@ -115,6 +115,7 @@ fn describe(event: &Event) -> String {
         Event::RejectedWrite(write) => format!("a write of call {} is rejected", write.call),
         Event::Break(broken) => format!("token {} is broken", broken.token),
         Event::Promise(promise) => format!("promise to client {:?}: {:?}", promise.client, promise.terms),
+        Event::SlowLink(_) => "slow link".to_owned(),
         Event::Fault { name, .. } => name.clone(),
     }
 }

@@ -16,7 +16,7 @@ from pathlib import Path
 from hosts import GATEWAY, Failure, Violation, eventually, sh
 from recorder import SECOND
 from service import CLIENT_PORT, HTTP_PORT, replace_file
-from timeline import ANY_GRANT, ROTATION
+from timeline import ROTATION
 
 from clients import KEYS, LEASES
 
@@ -47,7 +47,7 @@ class Injection:
     def active(self, name, *victims):
         self.run.note(name)
         fault = self.run.timeline.begin(name, victims)
-        yield
+        yield fault
         fault.ended = self.run.recorder.now()
 
     def last(self, effect, has_effect):
@@ -62,7 +62,7 @@ class Injection:
         recorder = self.run.recorder
         while (
             recorder.last_granted < began
-            and recorder.now() < began + (ANY_GRANT + 2) * SECOND
+            and recorder.now() < began + (self.run.timeline.allowed_gap(recorder.last_granted) + 2) * SECOND
             and self.run.timeline.has_quorum_now(self.service.nodes)
         ):
             time.sleep(0.1)
@@ -152,11 +152,14 @@ class Injection:
         loss = ["-m", "statistic", "--mode", "random", "--probability", self.rng.choice(("0.005", "0.02", "0.1"))]
         with (
             LOCKS[node, "link"],
-            self.active(f"{node.name} gets {kilobits} kbit/s and loses {loss[-1]} of its packets", node),
+            self.active(f"{node.name} gets {kilobits} kbit/s and loses {loss[-1]} of its packets", node) as fault,
             node.host.throttled(kilobits) as has_delayed,
             node.host.dropping("loss", *loss) as dropped,
         ):
+            fault.is_slow_link = True
             self.last("a delayed or lost packet", lambda: has_delayed() or dropped())
+            # Grants can continue until the link's queue has filled, so the outage may have begun late.
+            self.outlast_outage(self.run.recorder.now())
 
     def slow_disk(self):
         node = self.node()

@@ -12,6 +12,8 @@ from clients import LONG_LEASE, LONG_WAIT
 # second figure.
 ANY_GRANT = 10
 EVERY_GRANT = 30
+# Replaces the first figure for a gap that a slow link overlaps, because a leader on one resigns only after 12 s.
+ANY_GRANT_WITH_SLOW_LINK = 20
 # Without faults, a call ends and its lock is free this many seconds after they are due.
 PROMPTLY = 3
 # Once all faults have ended, the service has this long to recover before it owes order and every renewal.
@@ -28,6 +30,7 @@ class Fault:
     # The nodes and workers that are unhealthy meanwhile.
     victims: tuple
     ended: int = 0
+    is_slow_link: bool = False
 
 
 def victims(faults):
@@ -53,6 +56,11 @@ class Timeline:
 
     def has_quorum_now(self, nodes):
         return has_quorum(nodes, [fault for fault in self.faults if not fault.ended])
+
+    def allowed_gap(self, began):
+        """Returns the seconds that a current gap between grants may last."""
+        is_slow = any(fault.is_slow_link and (not fault.ended or fault.ended > began) for fault in self.faults)
+        return ANY_GRANT_WITH_SLOW_LINK if is_slow else ANY_GRANT
 
     def set_gateway(self, worker, node):
         self.gateways.append((self.recorder.now(), worker, node))
@@ -90,6 +98,10 @@ class Timeline:
             # After an interrupt, a fault can begin after the end of the run.
             ended = max(fault.began, fault.ended or end)
             self.recorder.record("fault", name=fault.name, began=fault.began, ended=ended)
+            if fault.is_slow_link:
+                self.recorder.record(
+                    "slow_link", began=fault.began, ended=ended, grants_within=ANY_GRANT_WITH_SLOW_LINK
+                )
         promise(lambda at, active: any(is_served(it, at, active) for it in workers), of="grants", within=ANY_GRANT)
         for worker in workers:
 

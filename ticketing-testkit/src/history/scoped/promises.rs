@@ -52,7 +52,13 @@ fn check_grants(history: &Indexed<'_>, promise: &Promise, within: u64, found: &m
     times.sort_unstable();
     for (&began, &ended) in times.iter().zip(&times[1..]) {
         let length = promise.client.map_or(ended - began, |client| history.running(client, began, ended));
-        if length > within {
+        let allows_gap = |event: &Event| match event {
+            Event::SlowLink(link) => {
+                link.began < ended && began < link.ended && length <= nanos(link.grants_within)
+            }
+            _ => false,
+        };
+        if length > within && !history.events.iter().any(allows_gap) {
             let gap = Event::Promise(Promise { began, ended, ..*promise });
             found.add("no grant came within the stated time, although a quorum was healthy", &[], &[&gap]);
         }

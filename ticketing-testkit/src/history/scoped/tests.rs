@@ -166,6 +166,23 @@ fn promises_hold_only_in_their_periods() {
 }
 
 #[test]
+fn a_slow_link_extends_only_a_gap_between_grants_that_it_overlaps() {
+    let gap = |millis: u64| timed("promise", 0, 5000 + millis, &json!({"of": "grants", "within": 10}));
+    let slow = |began, ended| timed("slow_link", began, ended, &json!({"grants_within": 20}));
+    let grant = || call(1, 5000, 5100);
+    distinguish(&[grant()], gap(9999), gap(10_001), "no grant");
+    distinguish(&[grant(), slow(0, 4999)], gap(9999), gap(10_001), "no grant");
+    distinguish(&[grant(), slow(0, 40_000)], gap(19_999), gap(20_001), "no grant");
+    distinguish(&[grant(), slow(6000, 7000), slow(8000, 9000)], gap(19_999), gap(20_001), "no grant");
+    distinguish(&[grant(), gap(15_000)], slow(0, 5001), slow(0, 4999), "no grant");
+    distinguish(&[grant(), gap(15_000)], slow(19_999, 30_000), slow(20_001, 30_000), "no grant");
+    let other = timed("fault", 0, 40_000, &json!({"name": "freeze"}));
+    distinguish(&[grant(), gap(15_000)], slow(0, 40_000), other, "no grant");
+    let own_gap = |millis| with(gap(millis), &json!({"client": 1, "within": 30}));
+    distinguish(&[grant(), slow(0, 40_000)], own_gap(29_999), own_gap(30_001), "no grant");
+}
+
+#[test]
 fn a_healthy_service_grants_free_keys_and_answers_in_time() {
     let free = |min_wait| timed("promise", 0, 20_000, &json!({"of": "free_keys", "min_wait": min_wait}));
     let refused = |ended| without_work(call(1, 0, ended), "refused");
