@@ -10,6 +10,8 @@ use nix::unistd::Pid;
 
 use super::peer::{Peer, fresh};
 
+pub(crate) const MIO: &str = env!("CARGO_BIN_EXE_ticketing-mio");
+
 pub(crate) enum Cap {
     Cgroup(PathBuf),
     DataSize(u64),
@@ -33,6 +35,14 @@ impl Cap {
         // The file is missing if the kernel has no swap.
         drop(fs::write(group.join(swap), "0"));
         cap
+    }
+
+    /// Returns the most memory that a cgroup has used, including sockets and cached files.
+    pub(crate) fn peak_kib(&self) -> Option<u64> {
+        let Self::Cgroup(group) = self else { return None };
+        let files = ["memory.max_usage_in_bytes", "memory.peak"];
+        let peak = files.iter().find_map(|name| fs::read_to_string(group.join(name)).ok())?;
+        Some(peak.trim().parse::<u64>().expect("a number") >> 10)
     }
 
     /// Returns the shell command that applies the cap.
@@ -61,11 +71,17 @@ pub(crate) struct Server {
 
 impl Server {
     pub(crate) fn start(cap: &Cap, state_dir: &Path, arguments: &[&str]) -> Self {
+        Self::start_command(cap, state_dir, &[&[MIO], arguments].concat())
+    }
+
+    pub(crate) fn start_command(cap: &Cap, state_dir: &Path, words: &[&str]) -> Self {
+        // Otherwise the cgroup that happens to read the code first pays for it.
+        fs::read(words[0]).expect("the program is built; test the whole workspace");
         let mut command = Command::new("sh");
         command.arg("-c").arg(format!("{} && exec \"$0\" \"$@\"", cap.command()));
-        command.arg(env!("CARGO_BIN_EXE_ticketing-mio")).env_clear();
+        command.args(words).env_clear();
         command.args(["--listen", "127.0.0.1:0", "--log-level", "error", "--state-dir"]).arg(state_dir);
-        let mut child = command.args(arguments).stdout(Stdio::piped()).spawn().expect("the program starts");
+        let mut child = command.stdout(Stdio::piped()).spawn().expect("the program starts");
         let mut line = String::new();
         BufReader::new(child.stdout.as_mut().expect("piped")).read_line(&mut line).expect("readable");
         let (_, address) = line.trim_end().split_once("ready on ").expect("the ready line");

@@ -5,6 +5,7 @@ use std::iter::repeat_with;
 use std::thread;
 use std::time::Duration;
 
+use ticketing_proto::lock::MAX_FINISHED;
 use ticketing_proto::sharing::Version;
 use ticketing_proto::wire::extended::{Reason, Reply};
 use ticketing_test_support::messages;
@@ -12,15 +13,6 @@ use ticketing_test_support::messages;
 use super::peer::{Holder, Peer, fresh, long_key};
 
 pub(crate) type Flood = fn(&mut Peer) -> usize;
-
-pub(crate) const FLOODS: [(&str, Flood); 6] = [
-    ("checkpoints", checkpoints),
-    ("cancels", cancels),
-    ("cancelled holds", cancelled_holds),
-    ("locks", locks),
-    ("watchers", watchers),
-    ("waiters", waiters),
-];
 
 const BATCH: usize = 100;
 /// More than the memory has room for, of any item.
@@ -88,22 +80,31 @@ pub(crate) fn idle_connections(address: &str) -> Vec<Peer> {
     repeat_with(|| Peer::connect(address)).take(DEFAULT_LIMIT).map_while(|it| it).collect()
 }
 
-fn waiters(peer: &mut Peer) -> usize {
+pub(crate) fn waiters(peer: &mut Peer) -> usize {
     let keys = Holder::keys();
     until_refused(|numbers| is_refused(peer, numbers, 1, |peer, it| peer.acquire(it, &keys, 1, 600)))
 }
 
-fn watchers(peer: &mut Peer) -> usize {
+pub(crate) fn watchers(peer: &mut Peer) -> usize {
     let watch = |_: &Peer, number| messages::query(number, &long_key(number), Some(Version::default()), 600);
     until_refused(|numbers| is_refused(peer, numbers, 0, watch))
 }
 
-fn cancels(peer: &mut Peer) -> usize {
+/// Continues after the first refusal, because the ids of throttled cancels fill a second table.
+pub(crate) fn cancels(peer: &mut Peer) -> usize {
+    let admitted = cancels_until_throttled(peer);
+    for _ in 0..MAX_FINISHED.div_ceil(BATCH) {
+        cancels_until_throttled(peer);
+    }
+    admitted
+}
+
+pub(crate) fn cancels_until_throttled(peer: &mut Peer) -> usize {
     until_refused(|numbers| is_refused(peer, numbers, 1, |_, it| messages::cancel(it, it)))
 }
 
 /// The cancel of a hold is never throttled, so this reaches the limit on finished ids.
-fn cancelled_holds(peer: &mut Peer) -> usize {
+pub(crate) fn cancelled_holds(peer: &mut Peer) -> usize {
     let pair =
         |peer: &Peer, it| [peer.acquire(it, "cancelled", 1, 0), messages::cancel(fresh(), it)].concat();
     until_refused(|numbers| is_refused(peer, numbers, 2, pair))

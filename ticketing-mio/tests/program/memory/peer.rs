@@ -3,6 +3,8 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::thread;
 use std::time::Duration;
 
 use ticketing_proto::label::Label;
@@ -68,6 +70,18 @@ impl Peer {
             copy.lease = Lease::from_secs(250).expect("a lease");
             copy.label = Label::truncated(label);
         })
+    }
+
+    /// Pings until the result is dropped, because the waiters of a silent connection leave their queues.
+    pub(crate) fn keep_alive(mut self) -> Sender<()> {
+        let (guard, dropped) = channel();
+        thread::spawn(move || {
+            while dropped.recv_timeout(Duration::from_secs(1)) == Err(RecvTimeoutError::Timeout) {
+                // The test may have stopped the server.
+                drop(self.stream.write_all(&messages::ping(SENTINEL)));
+            }
+        });
+        guard
     }
 
     /// Sends `requests`, and passes on replies until `expected` have arrived and a ping after them is answered.
