@@ -9,7 +9,6 @@ import java.util.concurrent.CompletionStage;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Flow;
 import java.util.concurrent.Future;
-import java.util.function.Consumer;
 import java.util.stream.BaseStream;
 import java.util.stream.DoubleStream;
 import java.util.stream.IntStream;
@@ -58,17 +57,16 @@ final class LazyResults {
      * Waits for a future or a collection of them, and returns the first failure or null. Cancelling a future
      * would not show that its work has stopped, so an interruption only runs a task, and stays pending.
      *
-     * @param beforeGet may wait for a stage, until it is done or the thread is interrupted
      * @throws IllegalArgumentException for a reactive publisher, which starts only when it has a subscriber
      */
-    static Throwable await(Object value, Consumer<CompletableFuture<?>> beforeGet, Runnable onInterrupt) {
+    static Throwable await(Object value, Runnable onInterrupt) {
         // Another library's collection may load its elements lazily.
         if (!(value instanceof Collection<?> elements) || elements.getClass().getClassLoader() != null) {
-            return awaitOne(value, beforeGet, onInterrupt);
+            return awaitOne(value, onInterrupt);
         }
         Throwable first = null;
         for (Object element : elements.toArray()) {
-            Throwable failure = awaitOne(element, beforeGet, onInterrupt);
+            Throwable failure = awaitOne(element, onInterrupt);
             if (first == null) {
                 first = failure;
             }
@@ -76,8 +74,7 @@ final class LazyResults {
         return first;
     }
 
-    private static Throwable awaitOne(Object value, Consumer<CompletableFuture<?>> beforeGet,
-            Runnable onInterrupt) {
+    private static Throwable awaitOne(Object value, Runnable onInterrupt) {
         Future<?> future = futureOf(value);
         if (future == null) {
             return null;
@@ -85,11 +82,8 @@ final class LazyResults {
         boolean isInterrupted = false;
         try {
             while (true) {
-                if (future instanceof CompletableFuture<?> stage) {
-                    beforeGet.accept(stage);
-                }
                 try {
-                    return await(future.get(), beforeGet, onInterrupt);
+                    return await(future.get(), onInterrupt);
                 } catch (InterruptedException e) {
                     isInterrupted = true;
                     onInterrupt.run();

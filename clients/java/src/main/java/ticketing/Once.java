@@ -11,11 +11,8 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
-import java.util.concurrent.ForkJoinTask;
 import java.util.concurrent.atomic.AtomicInteger;
-import java.util.function.Consumer;
 import java.util.function.Predicate;
 
 /** One call to {@link Client#once} or {@link Client#oncePer}: a scoped call around a checkpoint. */
@@ -148,21 +145,13 @@ final class Once<T> {
 
     private <E extends Exception> T runToEnd(Ticket ticket, Reporter reporter, Client.Work<T, E> work)
             throws E, InterruptedException {
-        // On a fork-join pool, a future's get runs this thread's queued tasks. The work's own tasks may have
-        // no other thread, but one that was queued earlier may wait for this job's key.
-        boolean hasEarlierTasks = ForkJoinTask.getQueuedTaskCount() > 0;
-        Consumer<CompletableFuture<?>> beforeGet = future -> {
-            if (hasEarlierTasks) {
-                session.loop.wakeups.awaitManaged(future);
-            }
-        };
         Runnable endWatch = reporter.watchForStop();
         var exitHook = new ExitHook(reporter);
         try {
             var streamed = new ArrayList<Object>();
             T value = LazyResults.evaluate(work.run(ticket), streamed);
             Object awaited = streamed.isEmpty() ? value : streamed;
-            Throwable failure = LazyResults.await(awaited, beforeGet, ticket::notifyFollowers);
+            Throwable failure = LazyResults.await(awaited, ticket::notifyFollowers);
             if (failure != null) {
                 throw new CompletionException(failure);
             }

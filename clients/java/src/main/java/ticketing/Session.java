@@ -83,8 +83,16 @@ final class Session {
         }
     }
 
+    /**
+     * Waits for a result without running a fork-join pool's queued tasks, as {@link #get} would. Such a task
+     * may need a lock that the caller has yet to release. The pool adds no thread during this wait.
+     */
     <T> T await(CompletableFuture<T> future, boolean isInterruptible) throws InterruptedException {
         loop.wakeups.await(future, isInterruptible);
+        return get(future, isInterruptible);
+    }
+
+    static <T> T get(CompletableFuture<T> future, boolean isInterruptible) throws InterruptedException {
         try {
             return isInterruptible ? future.get() : future.join();
         } catch (ExecutionException | CompletionException e) {
@@ -92,7 +100,7 @@ final class Session {
         }
     }
 
-    /** Waits for a result. An interruption stays pending. */
+    /** Like {@link #await(CompletableFuture, boolean)}, but an interruption stays pending. */
     <T> T join(CompletableFuture<T> future) {
         loop.wakeups.await(future, false);
         return future.join();

@@ -29,17 +29,17 @@ final class Term {
             pause(session, scope, "this process cannot start the leader's thread: " + e);
             return false;
         }
-        session.loop.wakeups.awaitManaged(term);
-        // The join below can run a pool's task, which must not receive this interruption.
-        boolean isInterrupted = Thread.interrupted();
-        // A deposed leader is already stopping, and another interruption would cut its rollback short.
-        if (isInterrupted && ticket.signal().isEmpty()) {
-            thread.interrupt();
-        }
-        Scope.Outcome<Object> outcome = term.join();
-        if (isInterrupted) {
+        try {
+            // A term is long, so this wait must let a fork-join pool run its other tasks.
+            Session.get(term, true);
+        } catch (InterruptedException e) {
+            // A deposed leader is already stopping, and another interruption would cut its rollback short.
+            if (ticket.signal().isEmpty()) {
+                thread.interrupt();
+            }
             Thread.currentThread().interrupt();
         }
+        Scope.Outcome<Object> outcome = term.join();
         Throwable failure = outcome.failure();
         boolean isDeposed = outcome.loss() != null;
         if (failure instanceof Error error) {

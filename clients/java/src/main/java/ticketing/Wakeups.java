@@ -3,16 +3,11 @@ package ticketing;
 import java.util.Queue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentLinkedQueue;
-import java.util.concurrent.ForkJoinPool;
-import java.util.concurrent.RejectedExecutionException;
 import java.util.concurrent.locks.LockSupport;
 
 /**
  * Lets the callers of a batch wake each other. If the {@link Loop} woke them all, each would preempt it,
  * because the scheduler favours threads that use less CPU.
- *
- * <p>A caller waits here before it calls {@code get} or {@code join}. On a fork-join pool, those methods run
- * queued tasks while they wait, and such a task may need the lock that the caller has yet to release.
  */
 final class Wakeups {
     /** After this, the loop wakes a caller itself, so that no caller depends on another's progress. */
@@ -38,27 +33,6 @@ final class Wakeups {
         wakeOne();
         if (isInterrupted) {
             caller.interrupt();
-        }
-    }
-
-    /** Like an interruptible {@link #await}, but lets a fork-join pool add a thread for its other tasks. */
-    void awaitManaged(CompletableFuture<?> future) {
-        try {
-            ForkJoinPool.managedBlock(new ForkJoinPool.ManagedBlocker() {
-                @Override
-                public boolean block() {
-                    await(future, true);
-                    return true;
-                }
-
-                @Override
-                public boolean isReleasable() {
-                    return future.isDone();
-                }
-            });
-        } catch (InterruptedException | RejectedExecutionException e) {
-            // The pool is stopping or has no thread to add, which does not end the awaited work.
-            await(future, true);
         }
     }
 

@@ -67,13 +67,9 @@ class CommonPoolTest extends Fixture {
         });
     }
 
-    private void awaitParkedCaller() throws InterruptedException {
-        await(() -> worker != null && LockSupport.getBlocker(worker) != null);
-    }
-
     private void respondOnceTheCallerWaits(String operation, String json) throws Exception {
         var request = server.expect(operation);
-        awaitParkedCaller();
+        await(() -> LockSupport.getBlocker(worker) != null);
         request.respond(200, json);
     }
 
@@ -112,23 +108,13 @@ class CommonPoolTest extends Fixture {
     }
 
     @Test
-    void waitForTheFutureOfAJobRunsNoEarlierTask() throws Exception {
-        var result = new CompletableFuture<String>();
-        var job = callWithQueuedTask(() -> client.once("k", 1, new OnceOptions(), ticket -> result));
-        startJob();
-        await(() -> result.getNumberOfDependents() > 0);
-        awaitParkedCaller();
-        result.complete("done");
-        server.expect("advance").respond(200, RECORDED);
-        confirmRelease();
-        assertEquals(OnceResult.Status.RAN, job.get().status());
-    }
-
-    @Test
     void jobRunsItsOwnTaskWhileThePoolIsBusy() throws Exception {
         occupyAllThreadsButOne();
         Client.Work<Object, RuntimeException> work = ticket -> CompletableFuture.supplyAsync(() -> "done");
-        var job = onPool(() -> client.once("k", 1, new OnceOptions(), work));
+        var job = onPool(() -> {
+            CompletableFuture.runAsync(() -> { });
+            return client.once("k", 1, new OnceOptions(), work);
+        });
         startJob();
         server.expect("advance").respond(200, RECORDED);
         confirmRelease();
@@ -165,13 +151,18 @@ class CommonPoolTest extends Fixture {
     }
 
     @Test
-    void termRunsNoQueuedTask() throws Exception {
+    void queuedTaskRunsDuringATermWhileThePoolIsBusy() throws Exception {
+        occupyAllThreadsButOne();
         var leading = new CountDownLatch(1);
         var mayResign = new CountDownLatch(1);
-        var campaign = callWithQueuedTask(() -> lead(leading, mayResign));
+        var taskRan = new CountDownLatch(1);
+        var campaign = onPool(() -> {
+            CompletableFuture.runAsync(taskRan::countDown);
+            return lead(leading, mayResign);
+        });
         server.expect("acquire").grant("7", 30);
         leading.await();
-        awaitParkedCaller();
+        taskRan.await();
         mayResign.countDown();
         confirmRelease();
         campaign.get();
