@@ -356,7 +356,7 @@ def job_dialog(page: Page, server: Server) -> None:
 
 
 def phone(page: Page, server: Server) -> None:
-    """On a phone, a long label neither splits a short key nor widens the page."""
+    """On a phone, a long label neither splits a short key or a date, nor widens the page."""
     label = "https://gitlab.example.com/acme/billing/-/jobs/8123456790"
     client = ["--server", ":".join(server.address), "--label", label]
     for key in ["invoices", "k" * 128]:
@@ -377,6 +377,22 @@ def phone(page: Page, server: Server) -> None:
             page.says(table, "invoices")
             assert page.browser.execute_script(count_lines, page.at(table)) == 1, f"#{table} splits a key at {width} px"
         assert page.browser.execute_script("return document.documentElement.scrollWidth") <= width
+    count_lines_of_dates = r"""
+        const nodes = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
+        const counts = [];
+        while (nodes.nextNode()) {
+            for (const { index } of nodes.currentNode.data.matchAll(/\d{4}-\d\d-\d\d/g)) {
+                const date = document.createRange();
+                date.setStart(nodes.currentNode, index);
+                date.setEnd(nodes.currentNode, index + 10);
+                counts.push(new Set([...date.getClientRects()].map((box) => box.top)).size);
+            }
+        }
+        return counts;
+    """
+    for width in [320, 360, 768]:
+        page.browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", metrics | {"width": width})
+        assert max(page.browser.execute_script(count_lines_of_dates)) == 1, f"a date is split at {width} px"
     page.browser.execute_cdp_cmd("Emulation.clearDeviceMetricsOverride", {})
 
 

@@ -14,7 +14,10 @@ export function make(name, properties = {}, ...content) {
  * announcements.
  */
 export function write(element, text) {
-  if (element.textContent !== String(text)) element.textContent = text;
+  if (element.textContent === String(text)) return;
+  // A browser would break a line at the hyphens of a date. The dates are at the odd indexes.
+  const parts = String(text ?? "").split(/(\d{4}-\d\d-\d\d)(?= \d\d:)/);
+  element.replaceChildren(...parts.map((part, at) => (at % 2 ? make("time", {}, part) : part)));
 }
 
 /** Shows a message in an element, or hides the element if there is no message. */
