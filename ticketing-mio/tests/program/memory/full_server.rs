@@ -76,11 +76,12 @@ fn fill(
     (active, idle)
 }
 
-/// Uses each second's allowance of cancels.
-fn keep_cancelling(peer: &mut Peer, duration: Duration) {
+/// Uses each second's allowance of cancels, on each connection in turn.
+fn keep_cancelling(peers: &mut [Peer], duration: Duration) {
     let end = Instant::now() + duration;
     while Instant::now() < end {
-        cancels_until_throttled(peer);
+        cancels_until_throttled(&mut peers[0]);
+        peers.rotate_left(1);
         thread::sleep(Duration::from_millis(100));
     }
 }
@@ -90,12 +91,12 @@ fn survives_floods_and_restarts(cap: &Cap, command: &[&str], ending: &Ending) {
         let dir = tempfile::tempdir().expect("a directory");
         let server = Server::start_command(cap, dir.path(), command);
         let mut holder = Holder::acquire(server.connect());
-        let peers = fill(&server, first, ending.floods, &mut holder);
-        keep_cancelling(&mut holder.peer, ending.cancelling);
+        let (_active, mut idle) = fill(&server, first, ending.floods, &mut holder);
+        keep_cancelling(&mut idle, ending.cancelling);
         holder.renew();
         println!("{name} first: peak {} KiB resident, {:?} in the cgroup", server.peak_kib(), cap.peak_kib());
         assert!(server.stop(Signal::SIGTERM).success(), "the full server saves its state");
-        drop(peers);
+        drop(idle);
 
         let server = Server::start_command(cap, dir.path(), command);
         let _peers = fill(&server, &[locks], ending.floods, &mut holder);
