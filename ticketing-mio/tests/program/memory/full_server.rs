@@ -81,6 +81,8 @@ fn keep_cancelling(peers: &mut [Peer], duration: Duration) {
     let end = Instant::now() + duration;
     while Instant::now() < end {
         cancels_until_throttled(&mut peers[0]);
+        // Ping, as an idle client does. The manual states the separate cost of a shutdown directly after a batch.
+        peers[0].call(&[], 0, |_| {});
         peers.rotate_left(1);
         thread::sleep(Duration::from_millis(100));
     }
