@@ -32,15 +32,18 @@ struct Ending {
     floods: &'static [Flood],
     /// The time for which cancels then continue.
     cancelling: Duration,
+    /// Whether a ping follows each batch of those cancels. Without one, each connection needs memory at shutdown.
+    pings: bool,
 }
 
 /// A server cannot refuse the memory of cancels. They continue until it has begun to forget the first ones.
 const WITH_CANCELS: Ending = Ending {
     floods: &[checkpoints, locks, watchers, waiters, cancelled_holds, cancels],
     cancelling: FINISHED_RETENTION.saturating_add(Duration::from_secs(10)),
+    pings: true,
 };
 const WITHOUT_CANCELS: Ending =
-    Ending { floods: &[checkpoints, locks, watchers, waiters], cancelling: Duration::ZERO };
+    Ending { floods: &[checkpoints, locks, watchers, waiters], cancelling: Duration::ZERO, pings: false };
 
 /// Runs the `first` floods, takes every connection, and runs the `last` floods. Returns the connections.
 fn fill(
@@ -77,12 +80,13 @@ fn fill(
 }
 
 /// Uses each second's allowance of cancels, on each connection in turn.
-fn keep_cancelling(peers: &mut [Peer], duration: Duration) {
-    let end = Instant::now() + duration;
+fn keep_cancelling(peers: &mut [Peer], ending: &Ending) {
+    let end = Instant::now() + ending.cancelling;
     while Instant::now() < end {
         cancels_until_throttled(&mut peers[0]);
-        // Ping, as an idle client does. The manual states the separate cost of a shutdown directly after a batch.
-        peers[0].call(&[], 0, |_| {});
+        if ending.pings {
+            peers[0].call(&[], 0, |_| {});
+        }
         peers.rotate_left(1);
         thread::sleep(Duration::from_millis(100));
     }
@@ -94,7 +98,7 @@ fn survives_floods_and_restarts(cap: &Cap, command: &[&str], ending: &Ending) {
         let server = Server::start_command(cap, dir.path(), command);
         let mut holder = Holder::acquire(server.connect());
         let (_active, mut idle) = fill(&server, first, ending.floods, &mut holder);
-        keep_cancelling(&mut idle, ending.cancelling);
+        keep_cancelling(&mut idle, ending);
         holder.renew();
         println!("{name} first: peak {} KiB resident, {:?} in the cgroup", server.peak_kib(), cap.peak_kib());
         assert!(server.stop(Signal::SIGTERM).success(), "the full server saves its state");
@@ -117,7 +121,7 @@ fn survives_with_the_limits_of_the_manual(cap: &Cap) {
     let limits = page.lines().find(|line| line.starts_with("    --max-keys")).expect("the command's limits");
     let mut command = vec![MIO];
     command.extend(limits.split_whitespace());
-    survives_floods_and_restarts(cap, &command, &WITH_CANCELS);
+    survives_floods_and_restarts(cap, &command, &Ending { pings: false, ..WITH_CANCELS });
 }
 
 #[test]
