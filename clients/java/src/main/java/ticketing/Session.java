@@ -92,6 +92,7 @@ final class Session {
         return get(future, isInterruptible);
     }
 
+    /** Waits for a result, and lets a fork-join pool run its other tasks meanwhile, also on this thread. */
     static <T> T get(CompletableFuture<T> future, boolean isInterruptible) throws InterruptedException {
         try {
             return isInterruptible ? future.get() : future.join();
