@@ -6,19 +6,20 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
 import java.util.ArrayList;
+import java.util.Set;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
-import java.util.concurrent.locks.LockSupport;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 
 /** Callers on the common pool, where a wait for a {@code CompletableFuture} can run queued tasks. */
 class CommonPoolTest extends Fixture {
     private static final int PARALLELISM = ForkJoinPool.getCommonPoolParallelism();
+    private static final Set<Thread.State> WAITING = Set.of(Thread.State.WAITING, Thread.State.TIMED_WAITING);
     private static final String NEW = "{'number': 0, 'token': 0, 'label': '', 'due': 0}";
     private static final String RECORDED = "{'number': 1, 'token': 7, 'label': '', 'due': 0}";
 
@@ -67,9 +68,14 @@ class CommonPoolTest extends Fixture {
         });
     }
 
+    private boolean isCallerWaiting() {
+        Thread thread = worker;
+        return thread != null && WAITING.contains(thread.getState());
+    }
+
     private void respondOnceTheCallerWaits(String operation, String json) throws Exception {
         var request = server.expect(operation);
-        await(() -> LockSupport.getBlocker(worker) != null);
+        await(this::isCallerWaiting);
         request.respond(200, json);
     }
 
@@ -148,6 +154,20 @@ class CommonPoolTest extends Fixture {
         });
         respondOnceTheCallerWaits("cancel", "{'cancelled': true}");
         closing.get();
+    }
+
+    @Test
+    void waitForPendingWarningsRunsNoQueuedTask() throws Exception {
+        var logs = new PendingLogs();
+        Runnable warning = logs.track(() -> { });
+        var waiting = callWithQueuedTask(() -> {
+            logs.await();
+            return null;
+        });
+        // The wait has a time limit, so it may have ended before this thread sees it.
+        await(() -> isCallerWaiting() || waiting.isDone());
+        warning.run();
+        waiting.get();
     }
 
     @Test
