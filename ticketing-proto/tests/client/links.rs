@@ -316,7 +316,11 @@ fn a_timeout_reports_that_no_server_is_granting() {
         rig.pass(secs(1));
         let error = rig.error(id);
         assert!(error.unreached().is_some_and(Unreached::is_unserved), "{error:?}");
-        assert_eq!(error.to_string(), "timed out: no server is granting locks; nothing is held");
+        assert_eq!(
+            error.to_string(),
+            "timed out: no server is granting locks (the server may be starting, stopping or in quarantine \
+             after a crash, or the cluster may have no leader); nothing is held"
+        );
     }
 }
 
