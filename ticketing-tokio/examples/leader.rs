@@ -47,11 +47,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
 }
 
 /// Runs `lead` whenever this process is the leader, until it returns. Losing the lock cancels it.
-async fn campaign(
+///
+/// With `impl AsyncFn(Token)`, a call with a borrowing closure would not compile inside `tokio::spawn`.
+async fn campaign<F: Future<Output = ()>>(
     client: &Client,
     name: &str,
     lease: Duration,
-    lead: impl AsyncFn(Token),
+    lead: impl Fn(Token) -> F,
 ) -> Result<(), AcquireError> {
     let options = LockOptions::renewing().wait(Duration::from_secs(60)).lease(lease).label(name);
     loop {
@@ -130,6 +132,20 @@ mod tests {
             result = follow(&follower, report) => panic!("the watch ended: {result:?}"),
             result = tokio::time::timeout(Duration::from_secs(50), election) => result.unwrap(),
         }
+    }
+
+    #[tokio::test]
+    async fn a_spawned_task_can_campaign_with_a_borrowing_closure() {
+        let connect = start_server().await;
+        let client = connect();
+        let (elected, mut elections) = mpsc::unbounded_channel();
+        let candidate = tokio::spawn(async move {
+            let name = "a".to_owned();
+            let lead = async |_token| elected.send(name.clone()).unwrap();
+            campaign(&client, &name, Duration::from_secs(60), lead).await
+        });
+        tokio::time::timeout(Duration::from_secs(50), candidate).await.unwrap().unwrap().unwrap();
+        assert_eq!(elections.recv().await.unwrap(), "a");
     }
 
     #[tokio::test]
