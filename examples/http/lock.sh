@@ -2,6 +2,15 @@
 # Usage: lock.sh KEY WAIT_SECONDS WORK_SECONDS
 set -euo pipefail
 
+missing() {
+    echo "missing $1; usage: TICKETING_URL=http://HOST:PORT $0 KEY WAIT_SECONDS WORK_SECONDS" >&2
+    exit 64
+}
+[ -n "${1-}" ] || missing KEY
+[ -n "${2-}" ] || missing WAIT_SECONDS
+[ -n "${3-}" ] || missing WORK_SECONDS
+[ -n "${TICKETING_URL-}" ] || missing TICKETING_URL
+
 lease=15
 poll=20       # The longest that one response may take. It must be below every proxy's timeout.
 step_budget=2 # The longest that one step of work may take, plus 1 s because `now` rounds down.

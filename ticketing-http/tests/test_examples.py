@@ -113,6 +113,13 @@ class Release(unittest.TestCase):
 
 
 class Curl(unittest.TestCase):
+    def test_it_names_a_missing_argument_or_url(self) -> None:
+        for count, name in enumerate(("KEY", "WAIT_SECONDS", "WORK_SECONDS", "TICKETING_URL")):
+            command = ["env", "-u", "TICKETING_URL", f"{EXAMPLES}/lock.sh", *["k", "60", "5"][:count]]
+            result = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=False)
+            self.assertEqual(result.returncode, 64)
+            self.assertIn(f"missing {name};", result.stderr)
+
     def test_it_polls_with_its_position_and_outlasts_a_busy_renewal(self) -> None:
         requests = []
         replies = {
