@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io::{self, Read, Write};
 use std::net::Shutdown;
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -18,8 +18,9 @@ use crate::transcript::{Transcript, readable};
 use crate::wire::extended::{RESTRICTED, offered};
 use crate::wire::{self, Decoder, Reply, describe};
 
-/// The number of reads buffered ahead of the case. When the buffer is full, the reader thread stops reading.
-const READS_AHEAD: usize = 4;
+/// The number of bytes ahead of the case at which the reader thread stops reading. Until then, it records the
+/// arrival time of each read, however small.
+const BYTES_AHEAD: usize = 64 * 1024;
 
 /// A reply from the server, or the end of the connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -53,6 +54,8 @@ pub(crate) struct Peer {
     to_writer: Sender<Vec<u8>>,
     written: Receiver<io::Result<()>>,
     from_reader: Receiver<Chunk>,
+    /// Reports the length of each consumed chunk.
+    to_reader: Sender<usize>,
     decoder: Decoder,
     /// Replies that arrived while the case waited for a different one.
     early: VecDeque<Reply>,
@@ -83,10 +86,11 @@ impl Peer {
         let Link { reader, writer, hooks } = link;
         let (to_writer, queue) = mpsc::channel();
         let (done, written) = mpsc::channel();
-        let (chunks, from_reader) = mpsc::sync_channel(READS_AHEAD);
+        let (chunks, from_reader) = mpsc::channel();
+        let (to_reader, consumed) = mpsc::channel();
         let threads = [
             detached::spawn(move || write_all(writer, &queue, &done)),
-            detached::spawn(move || read_all(reader, &chunks)),
+            detached::spawn(move || read_all(reader, &chunks, &consumed)),
         ];
         transcript.event(&name, "connected");
         Self {
@@ -98,6 +102,7 @@ impl Peer {
             to_writer,
             written,
             from_reader,
+            to_reader,
             decoder: Decoder::default(),
             early: VecDeque::new(),
             closed: None,
@@ -458,11 +463,11 @@ impl Peer {
     /// Resets the connection. The reset has been sent when this returns.
     pub(crate) fn reset(mut self) -> Verdict {
         self.close_with(|hooks| hooks.reset.as_ref().map(|end| end(())), "reset")?;
-        let Self { to_writer, from_reader, threads, mut hooks, .. } = self;
+        let Self { to_writer, from_reader, to_reader, threads, mut hooks, .. } = self;
         // Skip the shutdown, which would send a FIN first. The reset goes out when the last socket handle is
         // dropped.
         hooks.shutdown = None;
-        drop((hooks, to_writer, from_reader));
+        drop((hooks, to_writer, from_reader, to_reader));
         // A thread that panicked has also dropped its handle.
         for finished in threads {
             _ = finished.recv();
@@ -497,7 +502,11 @@ impl Peer {
             Ok(Chunk { at, read }) => {
                 self.last_at = at;
                 match read {
-                    Ok(bytes) if !bytes.is_empty() => self.decoder.push(&bytes),
+                    Ok(bytes) if !bytes.is_empty() => {
+                        self.decoder.push(&bytes);
+                        // The reader thread exits at the end of the stream.
+                        _ = self.to_reader.send(bytes.len());
+                    }
                     other => self.record_close(at, other.err()),
                 }
                 Ok(())
@@ -539,13 +548,19 @@ fn write_all(mut writer: Box<dyn Write + Send>, queue: &Receiver<Vec<u8>>, done:
     }
 }
 
-fn read_all(mut reader: Box<dyn Read + Send>, chunks: &SyncSender<Chunk>) {
+fn read_all(mut reader: Box<dyn Read + Send>, chunks: &Sender<Chunk>, consumed: &Receiver<usize>) {
     let mut buffer = vec![0; 16 * 1024];
+    let mut ahead = 0;
     loop {
         let read = reader.read(&mut buffer).map(|len| buffer[..len].to_vec());
-        let is_closed = !matches!(&read, Ok(bytes) if !bytes.is_empty());
-        if chunks.send(Chunk { at: Instant::now(), read }).is_err() || is_closed {
-            break;
+        let len = read.as_ref().map_or(0, Vec::len);
+        if chunks.send(Chunk { at: Instant::now(), read }).is_err() || len == 0 {
+            return;
+        }
+        ahead += len;
+        while ahead >= BYTES_AHEAD {
+            let Ok(len) = consumed.recv() else { return };
+            ahead -= len;
         }
     }
 }

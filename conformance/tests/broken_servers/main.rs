@@ -3,6 +3,7 @@
 
 mod expected;
 mod fault;
+mod fragments;
 mod model;
 mod sequences;
 #[path = "../support/mod.rs"]

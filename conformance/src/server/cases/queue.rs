@@ -93,6 +93,20 @@ fn enqueue(context: &CaseContext, peer: &mut Peer, wait: u8, owner: u64, key: &[
     peer.expect(&Reply::NotHeld { token: 1, key: sentinel })
 }
 
+/// Releases a hold and queues an acquire of its key in one write. The `R` does not prove that the server has
+/// read the acquire, so a sentinel follows.
+fn release_and_requeue(
+    context: &CaseContext,
+    peer: &mut Peer,
+    token: u64,
+    owner: u64,
+    key: &[u8],
+) -> Verdict {
+    peer.send(&[wire::release(token, key), wire::acquire(60, 60, owner, key)].concat())?;
+    peer.expect(&Reply::Released { token, key: key.to_vec() })?;
+    peer.sentinel(&context.key("queued"))
+}
+
 /// Checks that the peers are granted in order, releasing each grant.
 fn expect_grants_in_order(peers: &mut [Peer], owner: impl Fn(usize) -> u64, key: &[u8]) -> Verdict {
     for (index, peer) in peers.iter_mut().enumerate() {
@@ -136,11 +150,9 @@ fn no_overtaking(context: &mut CaseContext) -> Verdict {
     let mut token = first.lock(60, 1, &key)?;
     let mut second = waiter(context, 60, 2, &key)?;
     for _ in 0..3 {
-        first.send(&[wire::release(token, &key), wire::acquire(60, 60, 1, &key)].concat())?;
-        first.expect(&Reply::Released { token, key: key.clone() })?;
+        release_and_requeue(context, &mut first, token, 1, &key)?;
         let other = second.expect_grant(2, &key)?;
-        second.send(&[wire::release(other, &key), wire::acquire(60, 60, 2, &key)].concat())?;
-        second.expect(&Reply::Released { token: other, key: key.clone() })?;
+        release_and_requeue(context, &mut second, other, 2, &key)?;
         token = first.expect_grant(1, &key)?;
     }
     first.unlock(token, &key)?;
