@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::model::State;
 use super::search::{Finding, Leniency, search};
 use super::step::{Acquire, Keys, Name, Op, Report, label};
-use super::trace::{Call, Reply, Trace};
+use super::trace::{Call, EOF, Reply, Trace};
 use crate::wire::extended::{EXTENSION, Holder, KeyState, SHARING};
 
 const STRICT: Leniency = Leniency { tolerance: Some(Duration::from_secs(2)), allows_missing: false };
@@ -87,6 +87,12 @@ impl Script {
     fn call(self, op: Op, answer: Answer) -> Self {
         let call = self.0.calls.len();
         self.send(0, op).reply(call, answer)
+    }
+
+    /// Makes the latest call present the position that `call` was given.
+    fn presenting(mut self, call: usize) -> Self {
+        self.0.calls.last_mut().unwrap().earlier = Some(call);
+        self
     }
 
     /// Returns the clause that the trace violates.
@@ -203,6 +209,44 @@ fn missing_grant_is_legal_only_while_it_may_be_in_transit() {
     assert_eq!(script.violated(STRICT), Some("OP-1"));
     assert_eq!(script.violated(Leniency { allows_missing: true, ..STRICT }), None);
     assert_eq!(script.reply(1, granted(2)).violated(STRICT), None);
+}
+
+#[test]
+fn position_before_an_immediate_grant_precedes_later_arrivals() {
+    for limit in [1, 2] {
+        let first = Acquire { limit, ..acquire(1, 30, 30) };
+        let script = |winner| {
+            Script::new()
+                .call(Op::Acquire(first), queued())
+                .reply(0, granted(1))
+                .call(release(1), plain(b'R'))
+                .call(Op::Acquire(acquire(2, 0, 30)), granted(2))
+                .call(Op::Acquire(acquire(3, 30, 30)), queued())
+                .call(Op::Acquire(Acquire { attempt: 1, has_position: true, ..first }), queued())
+                .presenting(0)
+                .call(release(2), plain(b'R'))
+                .reply(winner, granted(3))
+        };
+        assert_eq!(script(4).violated(STRICT), None);
+        assert_ne!(script(3).violated(STRICT), None);
+    }
+}
+
+#[test]
+fn immediate_grant_after_a_position_may_end_before_it_is_durable() {
+    let script = |answer| {
+        let placed = Script::new().call(Op::Acquire(acquire(1, 30, 30)), queued());
+        placed.call(Op::Cancel { name: 1 }, cancelled(2)).reply(0, answer)
+    };
+    assert_eq!(script(plain(b'F')).violated(STRICT), None);
+    assert_ne!(script(plain(b'T')).violated(STRICT), None);
+}
+
+#[test]
+fn disconnect_may_revoke_an_immediate_grant_after_a_position() {
+    let placed = Script::new().send(1, Op::Acquire(acquire(1, 30, 30))).reply(0, queued());
+    let closed = placed.send(1, Op::Disconnect).reply(1, plain(EOF));
+    assert_eq!(closed.call(Op::Acquire(acquire(2, 0, 30)), granted(2)).violated(STRICT), None);
 }
 
 #[test]

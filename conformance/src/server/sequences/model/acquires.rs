@@ -37,8 +37,8 @@ impl Model<'_> {
         }
         self.expect_unfinished(call)?;
         let rank = self.presented_rank(call);
-        if self.fits(call, rank) {
-            self.skip_position(call);
+        // An acquire that gets `Q` has joined the queue, even if it is granted immediately (`XA-7`).
+        if self.fits(call, rank) && !self.reports_position(call) {
             return self.grant(call, self.call(call).sent);
         }
         self.enqueue(call, rank, self.blocking_clause(call))
@@ -121,7 +121,7 @@ impl Model<'_> {
         self.expect(waiter.call, b'U', &[], "XA-2", "U: a later copy has replaced this one")
     }
 
-    /// Queues an acquire that cannot be granted yet, unless its wait is 0.
+    /// Queues an acquire, unless its wait is 0.
     fn enqueue(&mut self, call: usize, rank: usize, clause: &'static str) -> Checked {
         let wait = self.request(call).wait;
         if wait == 0 {
@@ -130,18 +130,18 @@ impl Model<'_> {
         }
         let rank = rank.min(self.state.ranks.len());
         let deadline = Deadline::after(self.call(call).sent, self.trace.executed_by(call), wait);
-        self.skip_position(call);
+        // The session requires a `Q` unless the final reply comes first.
+        self.state.consumed[call] += u8::from(self.reports_position(call));
         self.state.ranks.insert(call, rank);
         let index = self.state.queue.partition_point(|waiter| waiter.rank < rank);
         self.state.queue.insert(index, Waiter { call, rank, deadline });
         Ok(())
     }
 
-    /// Consumes a `Q`. The session requires one unless the final reply comes first.
-    fn skip_position(&mut self, call: usize) {
-        if self.request(call).wait > 0 {
-            self.accept_if(call, |reply| reply.op == b'Q' && reply.fields.len() == 16);
-        }
+    /// Returns whether an acquire has a wait, and its next reply is a `Q`.
+    fn reports_position(&self, call: usize) -> bool {
+        self.request(call).wait > 0
+            && self.peek(call).is_some_and(|reply| reply.op == b'Q' && reply.fields.len() == 16)
     }
 
     /// Returns whether an acquire with this rank can be granted (`SH-2`, `W3-7`).
