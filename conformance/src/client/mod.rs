@@ -35,6 +35,7 @@ use crate::transcript::Transcript;
 use harness::Harness;
 use servers::Greeting;
 pub use shim::{Launch, Program, Shim};
+use timeline::Event;
 
 /// The default number of quick cases that run concurrently. They spend most of their time waiting.
 const QUICK_CONCURRENCY: usize = 24;
@@ -212,7 +213,11 @@ impl std::fmt::Debug for Suite {
 /// their results.
 fn set_up(harness: &mut Harness) -> Verdict {
     harness.open(&[Greeting::Challenge])?;
-    harness.responded()?;
+    harness.take(
+        "the response to a challenge, from a client that connects when it is opened, without waiting for its \
+         first call",
+        |event| matches!(event, Event::Responded { .. }).then_some(()),
+    )?;
     harness.sentinel()
 }
 

@@ -279,7 +279,7 @@ impl Client {
     fn finish_close(&mut self) {
         let Some(until) = self.closing_until.filter(|_| !self.is_closed) else { return };
         let is_idle = self.acquires.is_empty() && self.releases.is_empty() && self.tickets.is_empty();
-        if !is_idle && Instant::now() < until {
+        if (!is_idle || self.is(Fault::LingersAfterClose)) && Instant::now() < until {
             return;
         }
         self.is_closed = true;

@@ -111,6 +111,8 @@ pub(crate) enum Fault {
     AcquiresAfterClose,
     /// Rejects releases after close (`CC-6`).
     RejectsReleasesAfterClose,
+    /// Stays connected for 5 s after close, even with nothing left to send (`CC-6`).
+    LingersAfterClose,
     /// Wraps from the maximum owner to 1 (`CO-1`).
     OwnersWrap,
     /// Compares only these bits of a reply's owner (`CA-13`).

@@ -61,6 +61,22 @@ fn legal_choices_fail_only_should_cases() {
 }
 
 #[test]
+#[ignore = "waits for the 5 s after a close"]
+fn a_closed_client_may_stay_connected_for_5_s() {
+    let selection = Selection { prefixes: vec!["CC-6".to_owned()], ..Selection::default() };
+    let report = Suite::new(|| shim::launch(Fault::LingersAfterClose)).seed(seed()).select(selection).run();
+    assert!(report.is_success(), "{report}");
+}
+
+#[test]
+#[ignore = "waits for the setup to time out"]
+fn setup_error_says_that_a_client_must_connect_when_it_is_opened() {
+    let report = Suite::new(|| shim::launch(Fault::NeverConnects)).timeout(Duration::from_secs(1)).run();
+    let error = report.setup_error.unwrap();
+    assert!(error.contains("connects when it is opened, without waiting for its first call"), "{error}");
+}
+
+#[test]
 #[ignore = "some mutants are detected only by a timeout"]
 fn the_fault_table_detects_its_mutants() {
     let _machine = MACHINE.lock().unwrap_or_else(PoisonError::into_inner);

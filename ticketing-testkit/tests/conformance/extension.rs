@@ -53,6 +53,8 @@ enum Mutant {
     InheritsStamps,
     /// Sends a second copy of a cancel just before the connection's next acquire. That is legal.
     CancelsAgain,
+    /// Selects bits 5 and 6 if they are offered. That is legal.
+    SelectsDescription,
 }
 
 // Choices that the specification allows, but does not recommend.
@@ -348,9 +350,12 @@ impl Mutant {
             Self::CancelsReplacedCopies => cancel_replaced_copies(last_requests),
             Self::InheritsStamps => (Some(inherit_stamp()), None),
             Self::CancelsAgain => (Some(cancel_again()), None),
-            Self::None | Self::AnyMask | Self::OffersNoSecret | Self::Ignores(_) | Self::KeepsTickets => {
-                (None, None)
-            }
+            Self::None
+            | Self::AnyMask
+            | Self::OffersNoSecret
+            | Self::Ignores(_)
+            | Self::KeepsTickets
+            | Self::SelectsDescription => (None, None),
         }
     }
 }
@@ -440,6 +445,15 @@ fn queue_first() -> (Option<Edit>, Option<Edit>) {
     (Some(Box::new(on_request)), Some(Box::new(on_reply)))
 }
 
+/// Returns the mask of bit 0 and of the bits that describe the server of `challenge` (`XN-5`).
+fn mask_with_description(challenge: &str) -> String {
+    const DIGITS: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+    let offer = challenge.strip_prefix("sha256 Tkt-Ext_").unwrap();
+    let offered = offer.chars().take(2).fold(0, |bits, digit| bits * 64 + DIGITS.find(digit).unwrap());
+    let selected = offered & 0b110_0001;
+    [selected / 64, selected % 64].map(|digit| &DIGITS[digit..=digit]).concat()
+}
+
 /// Copies a stream to its end, applying `edit` to its frames.
 fn relay(mut from: impl Read, mut to: &TcpStream, edit: Option<Edit>) -> io::Result<()> {
     let Some(mut edit) = edit else { return io::copy(&mut from, &mut to).map(drop) };
@@ -487,6 +501,9 @@ fn proxy(mut client: &TcpStream, mut server: &TcpStream, mutant: Mutant) -> io::
     if let (Some(space), Mutant::AnyMask) = (space, mutant) {
         response.replace_range(space.., " AB\n");
     }
+    if let (Some(space), Mutant::SelectsDescription) = (space, mutant) {
+        response.replace_range(space.., &format!(" {}\n", mask_with_description(&challenge)));
+    }
     let last_requests = Arc::new(Mutex::new(Vec::new()));
     let (on_request, on_reply) =
         if space.is_some() { mutant.edits(Arc::clone(&last_requests)) } else { (None, None) };
@@ -531,7 +548,8 @@ fn launch(mutant: Mutant) -> io::Result<Shim> {
                 | Mutant::Reply(..)
                 | Mutant::Repeats(_)
                 | Mutant::InheritsStamps
-                | Mutant::CancelsAgain,
+                | Mutant::CancelsAgain
+                | Mutant::SelectsDescription,
                 Some(Value::Array(addresses)),
             ) = (mutant, command.get_mut("addresses"))
             {
@@ -717,6 +735,15 @@ fn a_late_copy_of_a_cancel_is_not_taken_for_the_next_cancel() {
     let selection =
         Selection { prefixes: vec!["client/extension/give-up".to_owned()], ..Selection::default() };
     let report = client::Suite::new(|| launch(Mutant::CancelsAgain)).seed(seed()).select(selection).run();
+    assert_eq!(report.cases[0].outcome, Outcome::Passed, "{report}");
+}
+
+#[test]
+fn a_client_may_select_the_bits_that_describe_the_server() {
+    let selection =
+        Selection { prefixes: vec!["client/extension/negotiation".to_owned()], ..Selection::default() };
+    let suite = client::Suite::new(|| launch(Mutant::SelectsDescription));
+    let report = suite.seed(seed()).select(selection).run();
     assert_eq!(report.cases[0].outcome, Outcome::Passed, "{report}");
 }
 

@@ -58,7 +58,7 @@ pub(super) const CASES: &[Case<Harness>] = &[
     Case::new(
         "client/close/ends-its-connections",
         &["CC-6"],
-        "A closed client disconnects once it has nothing left to send.",
+        "A closed client disconnects within 5 s.",
         close_ends_connections,
     ),
     Case::new(
@@ -181,7 +181,7 @@ fn close_ends_connections(harness: &mut Harness) -> Verdict {
     let close = harness.close()?;
     for peer in peers {
         let eof_at = harness.wait_for_eof(peer)?;
-        harness.not_after("the disconnect", eof_at, close.at)?;
+        harness.not_after("the disconnect", eof_at, close.at + secs(5))?;
     }
     harness.expect(&close, "closed").map(drop)
 }

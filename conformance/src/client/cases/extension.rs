@@ -157,7 +157,7 @@ pub(super) fn open(harness: &mut Harness) -> Verdict {
 }
 
 fn negotiation(harness: &mut Harness) -> Verdict {
-    const RESERVED: u16 = 0xfe0;
+    const RESERVED: u16 = 0xf00;
     harness.open_requiring("extension", Greeting::Offer(EXTENSION | RESERVED))?;
     harness.expect_selection(EXTENSION)?;
     let (ticket, set, token) =
