@@ -124,7 +124,7 @@ impl Model<'_> {
             return self.expect(call, b'C', &[0], "XA-5", "C, nothing changed");
         };
         let hold = &self.state.holds[index];
-        // `XA-5` requires the release only of a grant that the named copy has received and not used.
+        // The model insists on the release only for a grant that the named copy has received and not used.
         let may_keep = hold.has_reported || hold.may_be_renewed() || !self.names(call, hold.call);
         if may_keep && self.accept(call, b'C', &[0]) {
             return Ok(());
