@@ -59,7 +59,8 @@ func (c *Client) acquire(ctx context.Context, keys []string, options Options) (*
 		return nil, ctx.Err()
 	case cancelErr := <-cancelled:
 		if cancelErr != nil {
-			err = failure(ErrIndeterminate, fmt.Errorf("%w; cancel failed: %w", err, cancelErr))
+			causes := withOneHint(fmt.Sprintf("%v; cancel failed: %v", err, cancelErr))
+			err = failure(ErrIndeterminate, errors.New(causes))
 		}
 		return nil, err
 	}
@@ -154,7 +155,7 @@ func (a *acquisition) awaitGrant(ctx context.Context, now time.Duration) (*reply
 		r, inDoubt, err := a.client.transport.call(ctx, limit, request{"acquire", a.build, isGrant, anyCode})
 		a.inDoubt = a.inDoubt || inDoubt
 		if err != nil {
-			return nil, a.client.transport.unavailable(err)
+			return nil, failure(ErrUnavailable, err)
 		}
 		switch r.Code {
 		case "":

@@ -30,9 +30,10 @@ type Config struct {
 	CAFile string
 	// Poll is the longest that one request waits, from 1 to 20 s. The default is 10 s.
 	Poll time.Duration
-	// Logger receives a warning at most once a minute while requests fail, and as often for each node whose proxy
-	// refuses batches. It receives one warning if the URLs are probably wrong, and one if a certificate in CAFile
-	// is damaged. Jobs log a superseded number, and a result that may not be recorded. The default is [slog.Default].
+	// Logger receives a warning at most once a minute while requests fail, and as often for a leader's lost terms
+	// and for each node whose proxy refuses batches. It receives one warning if the URLs are probably wrong, and one
+	// if a certificate in CAFile is damaged. Jobs log a superseded number, and a result that may not be recorded.
+	// The default is [slog.Default].
 	Logger *slog.Logger
 }
 

@@ -55,6 +55,7 @@ type mock struct {
 
 	mutex     sync.Mutex
 	refusing  bool
+	dead      []string // the hosts that refuse connections
 	suspended time.Duration
 	resolver  func(context.Context, string) ([]string, error) // By default, a name is its own address.
 	// Each of these idle connections fails one request, with a reset or by never responding.
@@ -111,6 +112,18 @@ func (m *mock) suspend(d time.Duration) {
 	m.suspended += d
 }
 
+func (m *mock) setDead(hosts ...string) {
+	m.mutex.Lock()
+	defer m.mutex.Unlock()
+	m.dead = hosts
+}
+
+func (m *mock) isDead(host string) bool {
+	m.mutex.Lock()
+	defer m.mutex.Unlock()
+	return slices.Contains(m.dead, host)
+}
+
 func (m *mock) reserve(*batch) connection {
 	p := &post{mock: m, response: make(chan response, 1)}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
@@ -138,7 +151,7 @@ func (p *post) send(b *batch) {
 
 func (p *post) roundTrip(b *batch) response {
 	m := p.mock
-	if m.refusing {
+	if m.refusing || m.isDead(b.node.endpoint.host) {
 		return response{err: errors.New("connection refused")}
 	}
 	ip, err := b.transport.locate(p.ctx, b.node)

@@ -281,7 +281,7 @@ func (j *job) advance(ctx context.Context, ticket *Ticket, content report) (inDo
 	inDoubt = inDoubt || unanswered
 	switch {
 	case err != nil:
-		return inDoubt, cmp.Or(ticket.interruption(ctx), t.unavailable(err))
+		return inDoubt, cmp.Or(ticket.interruption(ctx), failure(ErrUnavailable, err))
 	case r.Code == "not_held":
 		ticket.lose(ErrNotHeld)
 		return inDoubt, ErrNotHeld

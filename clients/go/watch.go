@@ -130,7 +130,7 @@ func (c *Client) query(ctx context.Context, q query) (_ *reply, timedOut bool, _
 	case c.interruption(ctx) != nil:
 		return nil, false, c.interruption(ctx)
 	case err != nil:
-		return nil, true, c.transport.unavailable(err)
+		return nil, true, failure(ErrUnavailable, err)
 	}
 	// At the timeout, call returns a refusal of the secret that it was still retrying.
 	err = r.err()
