@@ -139,7 +139,7 @@ final class Batch {
     /** Closes the connection, so that the calls make new attempts. */
     void abort() {
         end();
-        fail("no response");
+        fail(Diagnosis.NO_RESPONSE);
     }
 
     private long overdueAt() {

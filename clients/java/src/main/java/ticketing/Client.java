@@ -185,9 +185,9 @@ public final class Client implements AutoCloseable {
      * in the options. Followers can learn the leader's label from {@link #watch}.
      *
      * <p>It signals {@code leader} as {@link #withLock} does, and queues again once the leader has finished.
-     * It also queues again if the release reveals a loss, and logs what a deposed leader threw. Otherwise it
-     * returns or throws as {@code leader} did. It retries during an outage, and throws errors that a retry
-     * would not fix.
+     * It also queues again if the release reveals a loss. It logs what a deposed leader threw, or else, at
+     * most once a minute, a term that expired or is not held. Without a loss, it returns or throws as
+     * {@code leader} did. It retries during an outage, and throws errors that a retry would not fix.
      *
      * @throws InterruptedException if interrupted, once {@code leader} has been interrupted and has finished
      */

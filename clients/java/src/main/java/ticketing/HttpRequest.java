@@ -91,7 +91,7 @@ final class HttpRequest {
         if (connection != null && connection.isSuspended()) {
             return Transport.BUSY + " with TLS handshakes, which include any revocation checks";
         }
-        return "no response";
+        return Diagnosis.NO_RESPONSE;
     }
 
     void cancel() {

@@ -25,7 +25,7 @@ final class Session {
     private final Registry<CompletableFuture<?>> pending = new Registry<>();
     private volatile boolean isClosed;
 
-    /** The result of a release, cancel or report. The reply is null unless it succeeded. */
+    /** The result of a release, cancel or report. It has a reply if it succeeded, or else a failure. */
     record Settled(Reply reply, boolean inDoubt, String failure) { }
 
     /** A cancel in flight. */
@@ -116,10 +116,14 @@ final class Session {
     }
 
     private static Settled settled(Call call, Reply reply, Throwable error) {
-        if (reply != null && reply.code != null) {
+        if (reply == null) {
+            String failure = error == null ? call.describeFailure() : error.getMessage();
+            return new Settled(null, call.inDoubt(), failure);
+        }
+        if (reply.code != null) {
             return new Settled(null, call.inDoubt(), reply.message());
         }
-        return new Settled(reply, call.inDoubt(), error == null ? call.lastFailure : error.getMessage());
+        return new Settled(reply, call.inDoubt(), null);
     }
 
     void close() {
