@@ -25,10 +25,10 @@ export interface Config {
   /** The longest that one request waits, from 1 to 20 s. Default: 10 s. */
   pollMs?: number;
   /**
-   * Receives a warning while requests fail or a proxy refuses batches, each at most once a minute, and once
-   * for each kind of unfinished result that work returns, or if the URLs are probably wrong or a certificate
-   * in `caFile` is damaged. Jobs report a superseded number, a result that may not be recorded, an exit
-   * during their work, and zone rules that differ from the system's. Default: `process.emitWarning`.
+   * Receives a warning while requests fail, a leader loses terms or a proxy refuses batches, each at most once a
+   * minute. It receives one for each kind of unfinished result that work returns, or if the URLs are probably wrong
+   * or a certificate in `caFile` is damaged. Jobs report a superseded number, a result that may not be recorded, an
+   * exit during their work, and zone rules that differ from the system's. Default: `process.emitWarning`.
    */
   onWarning?: (message: string) => void;
 }

@@ -102,6 +102,11 @@ export function invalid(message: string): TicketingError {
   return new TicketingError("invalid", message);
 }
 
+/** @internal Returns the error for a call that got no final response. */
+export function unavailable(failure: string): TicketingError {
+  return new TicketingError("unavailable", `lock service unavailable: ${failure}`);
+}
+
 /** @internal Where every acquire passes, throw {@link invalid} instead, which formats no unused message. */
 export function check(condition: unknown, message: string): asserts condition {
   if (!condition) throw invalid(message);

@@ -271,7 +271,8 @@ test("a release reveals a loss unless an earlier copy may have succeeded", async
 });
 
 test("an error hints at the URL if no server has responded", async (t) => {
-  const { client } = await start(t);
+  const { client, server } = await start(t);
+  server.on("connection", (socket) => socket.destroy());
   await assert.rejects(client.holders("k"), { code: "unavailable", message: /listen-http/ });
 });
 
