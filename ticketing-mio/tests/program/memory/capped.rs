@@ -99,8 +99,12 @@ impl Server {
         peak.trim_end_matches("kB").trim().parse().expect("a number")
     }
 
-    pub(crate) fn stop(mut self, signal: Signal) -> ExitStatus {
+    pub(crate) fn signal(&self, signal: Signal) {
         kill(Pid::from_raw(self.child.id().cast_signed()), signal).expect("signal sent");
+    }
+
+    pub(crate) fn stop(mut self, signal: Signal) -> ExitStatus {
+        self.signal(signal);
         self.child.wait().expect("the server exits")
     }
 }

@@ -1,6 +1,7 @@
 //! Floods a server process that has little memory.
 
 mod capped;
+mod every_client;
 mod floods;
 mod full_server;
 mod peer;

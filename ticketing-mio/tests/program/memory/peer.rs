@@ -28,6 +28,11 @@ pub(crate) fn long_key(number: u64) -> String {
     format!("{number:0128}")
 }
 
+/// Returns two requests that are answered immediately, and that the server does not remember.
+pub(crate) fn two_queries() -> Vec<u8> {
+    [1, 2].map(|id| messages::query(id, "free", None, 0)).concat()
+}
+
 pub(crate) struct Peer {
     pub(crate) stream: TcpStream,
     decoder: Decoder<FromServer>,
@@ -85,8 +90,23 @@ impl Peer {
     }
 
     /// Sends `requests`, and passes on replies until `expected` have arrived and a ping after them is answered.
-    pub(crate) fn call(&mut self, requests: &[u8], expected: usize, mut each: impl FnMut(Reply<'_>)) {
+    pub(crate) fn call(&mut self, requests: &[u8], expected: usize, each: impl FnMut(Reply<'_>)) {
+        self.send(requests);
+        self.receive(expected, each);
+    }
+
+    /// Sends three requests at once, and awaits their replies.
+    pub(crate) fn exchange_batch(&mut self) {
+        self.call(&two_queries(), 2, |_| {});
+    }
+
+    /// Sends `requests` and a ping.
+    pub(crate) fn send(&mut self, requests: &[u8]) {
         self.stream.write_all(&[requests, &messages::ping(SENTINEL)].concat()).expect("the server is alive");
+    }
+
+    /// Passes on replies until `expected` have arrived and the ping of [`send`](Self::send) is answered.
+    pub(crate) fn receive(&mut self, expected: usize, mut each: impl FnMut(Reply<'_>)) {
         let mut received = 0;
         let mut has_pong = false;
         let mut buffer = [0; 16 * 1024];
