@@ -53,8 +53,10 @@ pub(super) struct Proposals {
     pub(super) aborted: Notify,
     /// The number of proposals in flight.
     in_flight: AtomicU64,
-    /// Set whenever a batch commits in time, and after each page of a new cluster's checkpoints.
-    pub(super) has_served: AtomicBool,
+    /// Set whenever a batch commits in time.
+    pub(super) has_committed_batch: AtomicBool,
+    /// Set after each page of a new cluster's checkpoints, which precede its first epoch.
+    pub(super) has_committed_seeds: AtomicBool,
 }
 
 /// Counts a proposal as in flight until dropped, which also covers a cancelled future.
@@ -104,7 +106,8 @@ impl Proposals {
             limit,
             aborted: Notify::new(),
             in_flight: AtomicU64::new(0),
-            has_served: AtomicBool::new(false),
+            has_committed_batch: AtomicBool::new(false),
+            has_committed_seeds: AtomicBool::new(false),
         })
     }
 
@@ -160,7 +163,7 @@ impl Proposals {
             drop(guard);
             let proposal = match outcome {
                 Ok(written) if written.data => {
-                    self.has_served.store(true, Ordering::Relaxed);
+                    self.has_committed_batch.store(true, Ordering::Relaxed);
                     return Proposal::Committed;
                 }
                 Ok(_) => Proposal::NotProposed { leader: None },

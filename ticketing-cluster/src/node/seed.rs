@@ -102,7 +102,7 @@ impl NodeContext {
                 }
             }
             // The leader must not resign as stalled, because the next one would start again from the first page.
-            self.proposals.has_served.store(true, Ordering::Relaxed);
+            self.proposals.has_committed_seeds.store(true, Ordering::Relaxed);
         }
     }
 

@@ -5,6 +5,9 @@
 //! leader resigns by falling silent for a few election timeouts. If no other node can win, the term does not
 //! change and replication continues afterwards, so a needless resignation costs little.
 //!
+//! On a lossy link, a leader commits some batches in epochs that are too short to serve its clients. It resigns too,
+//! unless another leader is unlikely to do better.
+//!
 //! A new leader also applies nothing while it copies the holds, and resigning discards the copy. A node that is slow
 //! to copy therefore resigns only once. If it is elected again before another leader has issued a token, it
 //! finishes the copy.
@@ -33,6 +36,10 @@ struct Stall {
     since_commit: Duration,
     /// How long the heartbeats have reached no quorum, without interruption.
     without_quorum: Duration,
+    /// Whether a batch has committed in time, in an epoch that was too short to end the stall.
+    has_short_epochs: bool,
+    /// The end of the silence, if this stall follows a resignation that left this node the leader.
+    silent_until: Option<Instant>,
     /// Whether the log says that this node is finishing its copy of the holds.
     has_logged_copy: bool,
 }
@@ -53,7 +60,6 @@ impl NodeContext {
         // An idle leader appends an entry after one `IDLE_ENTRY_INTERVAL`, or up to a quarter of that later.
         let limit = self.proposal_timeout.saturating_add(2 * IDLE_ENTRY_INTERVAL);
         let mut stall = Stall::default();
-        let mut silent_until = Instant::now();
         let mut last_applied = None;
         let mut epoch = (None, Instant::now());
         // The last token at the time when this node resigned during a copy of the holds.
@@ -76,11 +82,19 @@ impl NodeContext {
             if leadership.is_none() || leadership != epoch.0 {
                 epoch = (leadership, Instant::now());
             }
-            // The small entry that starts an epoch proves nothing if the batches after it time out and end
-            // the epoch.
-            let is_idle_and_healthy = has_committed && epoch.1.elapsed() > self.proposal_timeout;
-            if self.proposals.has_served.swap(false, Ordering::Relaxed) || is_idle_and_healthy {
+            let has_committed_batch = self.proposals.has_committed_batch.swap(false, Ordering::Relaxed);
+            let has_committed_seeds = self.proposals.has_committed_seeds.swap(false, Ordering::Relaxed);
+            // Entries that were in flight must not cancel a resignation.
+            if stall.silent_until.is_some_and(|until| Instant::now() < until) {
+                continue;
+            }
+            // The first commits of an epoch prove nothing if a lost quorum or a timeout then ends it.
+            let is_healthy = has_committed && epoch.1.elapsed() > self.proposal_timeout;
+            stall.has_short_epochs |= has_committed_batch;
+            if is_healthy || has_committed_seeds {
                 self.connector.resignation.clear();
+                stall = Stall::default();
+            } else if has_committed_batch && !self.may_have_better_successor(limit) {
                 stall = Stall::default();
             } else if !self.reaches_quorum() {
                 stall.without_quorum += CHECK_INTERVAL;
@@ -89,7 +103,7 @@ impl NodeContext {
                 if stall.without_quorum >= self.timing.resignation() {
                     stall = Stall::default();
                 }
-            } else if silent_until <= Instant::now() {
+            } else {
                 stall.without_quorum = Duration::ZERO;
                 if has_committed {
                     stall.since_commit = Duration::ZERO;
@@ -104,8 +118,14 @@ impl NodeContext {
                 }
             }
             if stall.since_commit.max(stall.duration / 2) >= limit {
-                self.connector.resignation.begin(term, self.timing.resignation());
-                silent_until = Instant::now() + self.timing.resignation();
+                // If a quorum needs this node, the silence probably only prolongs the outage.
+                let silence = if self.others_are_quorum(limit) || stall.silent_until.is_some() {
+                    self.timing.long_resignation()
+                } else {
+                    self.timing.resignation()
+                };
+                self.connector.resignation.begin(term, silence);
+                let silent_until = Some(Instant::now() + silence);
                 if self.state.is_copying() {
                     copy_abandoned_at = Some(self.state.last_given());
                     tracing::warn!(
@@ -114,15 +134,20 @@ impl NodeContext {
                         stall.duration.as_secs()
                     );
                 } else {
-                    self.explain_resignation(stall.duration).await;
+                    self.explain_resignation(&stall).await;
                 }
-                stall = Stall::default();
+                stall = Stall { silent_until, ..Stall::default() };
             }
         }
     }
 
-    async fn explain_resignation(&self, stalled: Duration) {
-        let (symptom, advice) = if self.has_quorum() {
+    async fn explain_resignation(&self, stall: &Stall) {
+        let (symptom, advice) = if stall.has_short_epochs && stall.since_commit < self.proposal_timeout {
+            (
+                "every leader epoch has ended early",
+                "check this node's link to the other nodes for packet loss and delay, and its CPU",
+            )
+        } else if self.has_quorum() {
             (
                 "heartbeats reach a quorum, but entries have not committed in time",
                 "check name resolution, the firewall and the MTU on this node, and the other nodes' disks",
@@ -135,7 +160,7 @@ impl NodeContext {
         };
         let cause = self.find_expired_certificate().await;
         let advice = cause.as_deref().unwrap_or(advice);
-        tracing::warn!("{symptom} for {} s; resigning as the leader; {advice}", stalled.as_secs());
+        tracing::warn!("{symptom} for {} s; resigning as the leader; {advice}", stall.duration.as_secs());
     }
 
     /// Returns the term if this node is the leader and the other voters are enough for a quorum.
@@ -147,25 +172,48 @@ impl NodeContext {
         is_replaceable.then_some(server.vote.leader_id.term)
     }
 
+    /// Returns whether another leader may serve better than one with short epochs.
+    ///
+    /// A successor that needs this node for its quorum would use the same link. If this node is the leader despite a
+    /// recent resignation, the other nodes have had their turn.
+    fn may_have_better_successor(&self, within: Duration) -> bool {
+        !self.connector.resignation.is_recent() && self.others_are_quorum(within)
+    }
+
+    /// Returns whether the peers that are connected or have replied `within` this time can serve without this node.
+    fn others_are_quorum(&self, within: Duration) -> bool {
+        self.majorities(&self.reached_peers(within)).all(|is_majority| is_majority)
+    }
+
     /// Returns whether heartbeats reach a quorum, however late the replies are. Otherwise they prevent no
     /// election, and a silence would only delay the voters that return.
-    ///
-    /// A voter that is receiving a snapshot does not count, because a new leader would start the transfer again.
     fn reaches_quorum(&self) -> bool {
+        let mut reached = self.reached_peers(self.timing.lease());
+        reached.insert(*self.raft.node_id());
+        // During joint consensus, a candidate needs both the old and the new voters, so either can block it.
+        self.majorities(&reached).any(|is_majority| is_majority)
+    }
+
+    /// Returns the peers that are connected, or have replied `within` this time.
+    ///
+    /// A peer that is receiving a snapshot does not count, because a new leader would start the transfer again.
+    fn reached_peers(&self, within: Duration) -> BTreeSet<u64> {
         let status = self.status();
         let links = self.links();
         let is_reached = |member: &MemberStatus| {
             let Some(link) = links.get(&member.id) else { return false };
-            let is_prompt = member.silent_for.is_some_and(|silence| silence < self.timing.lease());
+            let is_prompt = member.silent_for.is_some_and(|silence| silence < within);
             let is_connected = !link.round_trip().is_zero();
             (is_prompt || is_connected) && !link.is_receiving_snapshot()
         };
-        let reached = status.members.iter().filter(|member| member.id == status.id || is_reached(member));
-        let reached: BTreeSet<u64> = reached.map(|member| member.id).collect();
+        let reached = status.members.iter().filter(|member| member.id != status.id && is_reached(member));
+        reached.map(|member| member.id).collect()
+    }
+
+    /// Returns whether `nodes` are a majority, for each set of voters. Joint consensus has two.
+    fn majorities(&self, nodes: &BTreeSet<u64>) -> impl Iterator<Item = bool> {
         let server = self.raft.server_metrics();
-        let server = server.borrow_watched();
-        // During joint consensus, a candidate needs both the old and the new voters, so either can block it.
-        let voter_sets = server.membership_config.membership().get_joint_config();
-        voter_sets.iter().any(|voters| 2 * voters.intersection(&reached).count() > voters.len())
+        let voter_sets = server.borrow_watched().membership_config.membership().get_joint_config().clone();
+        voter_sets.into_iter().map(|voters| 2 * voters.intersection(nodes).count() > voters.len())
     }
 }

@@ -40,6 +40,12 @@ impl Timing {
         self.0 * 3
     }
 
+    /// Like [`resignation`](Self::resignation), but also enough for followers that campaign late because they have
+    /// resigned recently.
+    pub(super) fn long_resignation(self) -> Duration {
+        self.0 * 6
+    }
+
     fn heartbeat(self) -> Duration {
         self.0 / 8
     }

@@ -40,7 +40,7 @@ impl Resignation {
     }
 
     /// Waits until appends may be sent under `ballot`.
-    pub(super) async fn wait(&self, ballot: Ballot) {
+    pub(crate) async fn wait(&self, ballot: Ballot) {
         let state = *self.state();
         if let Some((_, until)) = state.filter(|&(term, _)| term == ballot.term) {
             sleep_until(until).await;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::{EntryPayload, Membership};
 
 use super::*;
@@ -22,6 +23,93 @@ async fn a_leader_whose_batches_always_time_out_is_replaced() {
         sleep(10 * MS).await;
     }
     assert!(epochs > 1);
+}
+
+/// Commits a small batch in the current epoch, which then ends after a second, as on a lossy link. Returns the leader.
+async fn short_epoch(cluster: &Cluster, number: usize) -> u64 {
+    let (leader, leadership) = cluster.leader().await;
+    leader.propose(leadership, grants(number, 1)).await;
+    sleep(SECOND).await;
+    leader.context.proposals.abort_epoch(leadership);
+    sleep(10 * MS).await;
+    leader.status().id
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_commits_only_in_short_epochs_is_replaced() {
+    let cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    cluster.serves().await;
+    let first = cluster.leader().await.0.status().id;
+    let start = Instant::now();
+    let mut epochs = 0;
+    while short_epoch(&cluster, 100 + epochs).await == first {
+        assert!(start.elapsed() < 15 * SECOND, "node {first} is still the leader");
+        epochs += 1;
+    }
+    assert!(epochs >= 10, "the leader resigned after {epochs} epochs");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_with_short_epochs_stays_if_the_quorum_needs_it() {
+    let mut cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    cluster.serves().await;
+    let first = cluster.leader().await.0.status().id;
+    cluster.nodes.remove(&(first % 3 + 1)).unwrap().stop().await;
+    for number in 100..140 {
+        assert_eq!(short_epoch(&cluster, number).await, first);
+        assert!(!cluster.nodes[&first].context.connector.resignation.is_recent());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_node_resigns_at_most_once_if_all_have_short_epochs() {
+    let cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    let mut leaders = Vec::new();
+    for number in 0..100 {
+        leaders.push(short_epoch(&cluster, number).await);
+    }
+    leaders.dedup();
+    assert!((2..=4).contains(&leaders.len()), "{leaders:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_leader_is_replaced_by_a_follower_that_has_resigned_recently() {
+    let mut cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    let first = cluster.leader().await.0.status().id;
+    let _slow = cluster.nodes.remove(&first);
+    for follower in cluster.nodes.values() {
+        follower.context.connector.resignation.defer();
+    }
+    cluster.network.delay(peer(first), 700 * MS);
+    let start = Instant::now();
+    cluster.leader().await;
+    assert!(start.elapsed() < 18 * SECOND, "failover took {:?}", start.elapsed());
+}
+
+/// Returns for how long the leader holds back its appends when it next resigns.
+async fn next_silence(leader: &Node) -> Duration {
+    let resignation = &leader.context.connector.resignation;
+    until("the resignation", 30 * SECOND, || resignation.is_recent()).await;
+    let start = Instant::now();
+    let ballot = leader.context.raft.server_metrics().borrow_watched().vote.into();
+    resignation.wait(ballot).await;
+    resignation.clear();
+    start.elapsed()
+}
+
+/// No node can win here, but the leader cannot know whether the follower that it does not reach is down.
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_the_quorum_needs_is_silent_for_long_only_when_it_resigns_again() {
+    let mut cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    cluster.serves().await;
+    let first = cluster.leader().await.0.status().id;
+    cluster.nodes.remove(&(first % 3 + 1)).unwrap().stop().await;
+    sleep(10 * SECOND).await;
+    let (leader, leadership) = cluster.leader().await;
+    cluster.network.limit_each_connection(peer(first), 2000);
+    drop(leader.propose(leadership, grants(100, 2000)));
+    assert!(next_silence(leader).await <= 3 * SECOND);
+    assert!(next_silence(leader).await > 5 * SECOND);
 }
 
 /// The heartbeats keep the followers from an election, but the replies come too late to count as a quorum.
