@@ -15,7 +15,7 @@ from test_extension import POSITION, Network, Request
 from ticketing_client import AcquireError, AsyncClient, Client
 from ticketing_client._channel import State
 from ticketing_client._frames import GRANT
-from ticketing_client._requests import Link
+from ticketing_client._requests import Link, Query
 
 NO_LEADER = "c:1: node is not serving requests (no_leader)"
 
@@ -28,7 +28,7 @@ class Cluster(Network):
         self.error = b""  # the reply of the other nodes to every request
         self.waiters: list[Request] = []
         self.has_input = False
-        super().__init__("abc", base="abc" if is_base else "")
+        super().__init__("abc", base="abc" if is_base else "", sharing="" if is_base else "abc")
         self.serve = self.answer
 
     def flush(self) -> None:
@@ -54,7 +54,7 @@ class Cluster(Network):
         if request.link.is_extended:
             super().reply(request, op, payload)
         elif request.link.state is State.READY and request.link.session == request.id and op != "Q":
-            body = payload if op == "E" else request.payload + b"k"
+            body = payload if op in "EM" else request.payload + b"k"
             self.broker.handle_data(self.now, request.link, op.encode() + body + b"\n")
 
     def answer(self, request: Request) -> None:
@@ -201,6 +201,36 @@ class Simulated(unittest.TestCase):
         self.assertIn("--max-connections", net.broker.warnings.pop())
         net.broker.cancel(net.now, acquire)
         net.flush()
+        self.assert_only_a_lasting_outage_is_logged(net, net.cancelled_call)
+
+    def test_other_replies_do_not_hide_a_query_that_keeps_failing(self) -> None:
+        net = Cluster()
+        queries: list[Request] = []
+        net.serve = lambda request: queries.append(request) if request.op == "O" else net.reply(request, "R")
+        net.broker.query(net.now, Query(b"k", net.now), net.outcomes.append)
+        for token in range(1, 50):
+            net.pause(0.1)
+            net.broker.release(net.now, b"other", token, net.outcomes.append)
+            net.flush()
+            while queries:
+                net.reply(queries.pop(), "E", b"too_many_connections")
+        self.assertEqual(["--max-connections" in line for line in net.broker.warnings], [True])
+
+    def test_redirects_of_a_rolling_restart_are_not_logged_on_the_base_protocol(self) -> None:
+        net = Cluster(is_base=True)
+
+        def redirect_to(leader: str, request: Request) -> None:
+            if request.link.host == leader:
+                net.answer(request)
+            else:
+                net.reply(request, "M", f"{leader}:1".encode())
+
+        for leader in "bcabca":
+            net.serve = partial(redirect_to, leader)
+            net.timed_out_call()
+            net.pause(3)
+        self.assertEqual(len(net.outcomes), 6)
+        net.serve = net.answer
         self.assert_only_a_lasting_outage_is_logged(net, net.cancelled_call)
 
     def test_quarantine_is_suggested_after_not_active(self) -> None:
