@@ -60,6 +60,7 @@ impl NodeContext {
         // An idle leader appends an entry after one `IDLE_ENTRY_INTERVAL`, or up to a quarter of that later.
         let limit = self.proposal_timeout.saturating_add(2 * IDLE_ENTRY_INTERVAL);
         let mut stall = Stall::default();
+        let mut resigned_in = None;
         let mut last_applied = None;
         let mut epoch = (None, Instant::now());
         // The last token at the time when this node resigned during a copy of the holds.
@@ -93,8 +94,9 @@ impl NodeContext {
             stall.has_short_epochs |= has_committed_batch;
             if is_healthy || has_committed_seeds {
                 self.connector.resignation.clear();
+                resigned_in = None;
                 stall = Stall::default();
-            } else if has_committed_batch && !self.may_have_better_successor(limit) {
+            } else if has_committed_batch && !self.may_have_better_successor(term, resigned_in, limit) {
                 stall = Stall::default();
             } else if !self.reaches_quorum() {
                 stall.without_quorum += CHECK_INTERVAL;
@@ -125,6 +127,7 @@ impl NodeContext {
                     self.timing.resignation()
                 };
                 self.connector.resignation.begin(term, silence);
+                resigned_in = Some(term);
                 let silent_until = Some(Instant::now() + silence);
                 if self.state.is_copying() {
                     copy_abandoned_at = Some(self.state.last_given());
@@ -174,10 +177,12 @@ impl NodeContext {
 
     /// Returns whether another leader may serve better than one with short epochs.
     ///
-    /// A successor that needs this node for its quorum would use the same link. If this node is the leader despite a
-    /// recent resignation, the other nodes have had their turn.
-    fn may_have_better_successor(&self, within: Duration) -> bool {
-        !self.connector.resignation.is_recent() && self.others_are_quorum(within)
+    /// A successor that needs this node for its quorum would use the same link. If this node has been elected again
+    /// soon after it resigned, the other nodes have had their turn.
+    fn may_have_better_successor(&self, term: u64, resigned_in: Option<u64>, within: Duration) -> bool {
+        let has_returned =
+            resigned_in.is_some_and(|earlier| earlier < term) && self.connector.resignation.is_recent();
+        !has_returned && self.others_are_quorum(within)
     }
 
     /// Returns whether the peers that are connected or have replied `within` this time can serve without this node.

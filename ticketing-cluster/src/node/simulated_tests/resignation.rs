@@ -35,18 +35,41 @@ async fn short_epoch(cluster: &Cluster, number: usize) -> u64 {
     leader.status().id
 }
 
+/// Returns the number of short epochs after which another node has replaced `first`.
+async fn short_epochs_until_replaced(cluster: &Cluster, first: u64) -> usize {
+    let start = Instant::now();
+    let mut epochs = 0;
+    while short_epoch(cluster, 100 + epochs).await == first {
+        assert!(start.elapsed() < 15 * SECOND, "node {first} is still the leader");
+        epochs += 1;
+    }
+    epochs
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_commits_only_in_short_epochs_is_replaced() {
     let cluster = Cluster::start(2 * MS, MS, SECOND).await;
     cluster.serves().await;
     let first = cluster.leader().await.0.status().id;
-    let start = Instant::now();
-    let mut epochs = 0;
-    while short_epoch(&cluster, 100 + epochs).await == first {
-        assert!(start.elapsed() < 15 * SECOND, "node {first} is still the leader");
-        epochs += 1;
-    }
+    let epochs = short_epochs_until_replaced(&cluster, first).await;
     assert!(epochs >= 10, "the leader resigned after {epochs} epochs");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_with_short_epochs_is_replaced_although_no_node_won_after_its_last_resignation() {
+    let cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    cluster.serves().await;
+    let (leader, leadership) = cluster.leader().await;
+    let first = leader.status().id;
+    cluster.network.isolate(peer(first % 3 + 1));
+    cluster.network.limit_each_connection(peer(first), 2000);
+    drop(leader.propose(leadership, grants(99, 400)));
+    until("the resignation", 30 * SECOND, || leader.context.connector.resignation.is_recent()).await;
+    cluster.network.limit_each_connection(peer(first), u32::MAX);
+    cluster.network.reset();
+    assert_eq!(short_epoch(&cluster, 98).await, first);
+    cluster.network.heal();
+    short_epochs_until_replaced(&cluster, first).await;
 }
 
 #[tokio::test(start_paused = true)]
