@@ -7,8 +7,8 @@ missing() {
     exit 64
 }
 [ -n "${1-}" ] || missing KEY
-[ -n "${2-}" ] || missing WAIT_SECONDS
-[ -n "${3-}" ] || missing WORK_SECONDS
+[[ ${2-} =~ ^[0-9]+$ ]] || missing "a whole number for WAIT_SECONDS"
+[[ ${3-} =~ ^[0-9]+$ ]] || missing "a whole number for WORK_SECONDS"
 [ -n "${TICKETING_URL-}" ] || missing TICKETING_URL
 
 lease=15
@@ -58,6 +58,7 @@ trap 'post cancel "$id" 10 || true' EXIT
 
 if ! post acquire "$key,$id,\"lease\":$lease" $(($2 + 5)) "$2"; then
     echo "not acquired: $(field code)" >&2
+    [ "$(field code)" != unknown ] || echo "the server gave no definite response; its /readyz may say why" >&2
     exit 75
 fi
 token=$(jq .token <<<"$reply")

@@ -3,6 +3,7 @@
 import json
 import re
 import signal
+import socket
 import subprocess
 import tempfile
 import threading
@@ -118,7 +119,16 @@ class Curl(unittest.TestCase):
             command = ["env", "-u", "TICKETING_URL", f"{EXAMPLES}/lock.sh", *["k", "60", "5"][:count]]
             result = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=False)
             self.assertEqual(result.returncode, 64)
-            self.assertIn(f"missing {name};", result.stderr)
+            self.assertRegex(result.stderr, f"^missing [a-z ]*{name};")
+
+    def test_it_points_to_readyz_without_a_definite_response(self) -> None:
+        with socket.socket() as unused:
+            unused.bind(("127.0.0.1", 0))
+            url = f"TICKETING_URL=http://127.0.0.1:{unused.getsockname()[1]}"
+            command = ["env", url, f"{EXAMPLES}/lock.sh", "k", "0", "1"]
+            result = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=False)
+        self.assertEqual(result.returncode, 75)
+        self.assertIn("/readyz", result.stderr)
 
     def test_it_polls_with_its_position_and_outlasts_a_busy_renewal(self) -> None:
         requests = []
