@@ -38,7 +38,7 @@ struct Stall {
     without_quorum: Duration,
     /// Whether a batch has committed in time, in an epoch that was too short to end the stall.
     has_short_epochs: bool,
-    /// The end of the silence, if this stall follows a resignation that left this node the leader.
+    /// The end of the silence, if this node has resigned and is still the leader.
     silent_until: Option<Instant>,
     /// Whether the log says that this node is finishing its copy of the holds.
     has_logged_copy: bool,
@@ -121,7 +121,7 @@ impl NodeContext {
             }
             if stall.since_commit.max(stall.duration / 2) >= limit {
                 // If a quorum needs this node, the silence probably only prolongs the outage.
-                let silence = if self.others_are_quorum(limit) || stall.silent_until.is_some() {
+                let silence = if self.others_are_quorum(limit) {
                     self.timing.long_resignation()
                 } else {
                     self.timing.resignation()

@@ -120,9 +120,9 @@ async fn next_silence(leader: &Node) -> Duration {
     start.elapsed()
 }
 
-/// No node can win here, but the leader cannot know whether the follower that it does not reach is down.
+/// No other node can win, so the silence only delays the entry that the follower is receiving.
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_the_quorum_needs_is_silent_for_long_only_when_it_resigns_again() {
+async fn a_leader_that_the_quorum_needs_is_silent_only_briefly() {
     let mut cluster = Cluster::start(2 * MS, MS, SECOND).await;
     cluster.serves().await;
     let first = cluster.leader().await.0.status().id;
@@ -131,8 +131,9 @@ async fn a_leader_that_the_quorum_needs_is_silent_for_long_only_when_it_resigns_
     let (leader, leadership) = cluster.leader().await;
     cluster.network.limit_each_connection(peer(first), 2000);
     drop(leader.propose(leadership, grants(100, 2000)));
-    assert!(next_silence(leader).await <= 3 * SECOND);
-    assert!(next_silence(leader).await > 5 * SECOND);
+    for _ in 0..2 {
+        assert!(next_silence(leader).await <= 3 * SECOND);
+    }
 }
 
 /// The heartbeats keep the followers from an election, but the replies come too late to count as a quorum.
