@@ -95,18 +95,23 @@ async fn each_node_resigns_at_most_once_if_all_have_short_epochs() {
     assert!((2..=4).contains(&leaders.len()), "{leaders:?}");
 }
 
+/// The followers are distant, so that the silence must cover their election as well as their wait.
 #[tokio::test(start_paused = true)]
 async fn a_stalled_leader_is_replaced_by_a_follower_that_has_resigned_recently() {
     let mut cluster = Cluster::start(2 * MS, MS, SECOND).await;
-    let first = cluster.leader().await.0.status().id;
-    let _slow = cluster.nodes.remove(&first);
-    for follower in cluster.nodes.values() {
+    cluster.serves().await;
+    let (leader, leadership) = cluster.leader().await;
+    let first = leader.status().id;
+    let stalled = cluster.nodes.remove(&first).unwrap();
+    for (&id, follower) in &cluster.nodes {
         follower.context.connector.resignation.defer();
+        cluster.network.delay(peer(id), 100 * MS);
     }
-    cluster.network.delay(peer(first), 700 * MS);
+    cluster.network.limit_each_connection(peer(first), 2000);
+    drop(stalled.propose(leadership, grants(100, 2000)));
     let start = Instant::now();
     cluster.leader().await;
-    assert!(start.elapsed() < 18 * SECOND, "failover took {:?}", start.elapsed());
+    assert!(start.elapsed() < 12 * SECOND, "failover took {:?}", start.elapsed());
 }
 
 /// Returns for how long the leader holds back its appends when it next resigns.
