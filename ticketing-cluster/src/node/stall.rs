@@ -26,6 +26,16 @@ use super::role::Role;
 use super::status::MemberStatus;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How long after its resignation a node that is elected again tolerates short epochs.
+const TOLERANCE: Duration = Duration::from_secs(600);
+
+/// This node's last resignation.
+struct Resigned {
+    term: u64,
+    at: Instant,
+    /// Whether the node campaigns late only until another leader is elected.
+    defers_once: bool,
+}
 
 /// How long a leader has been sending heartbeats without serving.
 #[derive(Default)]
@@ -45,6 +55,11 @@ struct Stall {
 }
 
 impl Stall {
+    /// Returns whether entries still commit `within` this time, so that the only symptom is the length of the epochs.
+    fn has_only_short_epochs(&self, within: Duration) -> bool {
+        self.has_short_epochs && self.since_commit < within
+    }
+
     fn log_copy(&mut self) {
         if !std::mem::replace(&mut self.has_logged_copy, true) {
             tracing::warn!(
@@ -60,7 +75,7 @@ impl NodeContext {
         // An idle leader appends an entry after one `IDLE_ENTRY_INTERVAL`, or up to a quarter of that later.
         let limit = self.proposal_timeout.saturating_add(2 * IDLE_ENTRY_INTERVAL);
         let mut stall = Stall::default();
-        let mut resigned_in = None;
+        let mut resigned: Option<Resigned> = None;
         let mut last_applied = None;
         let mut epoch = (None, Instant::now());
         // The last token at the time when this node resigned during a copy of the holds.
@@ -70,6 +85,9 @@ impl NodeContext {
             let Some(term) = self.replaceable_term() else {
                 // A later token shows that a leader can serve.
                 copy_abandoned_at.take_if(|token| *token != self.state.last_given());
+                if let Some(resigned) = &mut resigned {
+                    self.end_deference(resigned);
+                }
                 stall = Stall::default();
                 continue;
             };
@@ -94,9 +112,9 @@ impl NodeContext {
             stall.has_short_epochs |= has_committed_batch;
             if is_healthy || has_committed_seeds {
                 self.connector.resignation.clear();
-                resigned_in = None;
+                resigned = None;
                 stall = Stall::default();
-            } else if has_committed_batch && !self.may_have_better_successor(term, resigned_in, limit) {
+            } else if has_committed_batch && !self.may_have_better_successor(term, resigned.as_ref(), limit) {
                 stall = Stall::default();
             } else if !self.reaches_quorum() {
                 stall.without_quorum += CHECK_INTERVAL;
@@ -127,7 +145,8 @@ impl NodeContext {
                     self.timing.resignation()
                 };
                 self.connector.resignation.begin(term, silence);
-                resigned_in = Some(term);
+                let defers_once = stall.has_only_short_epochs(self.proposal_timeout);
+                resigned = Some(Resigned { term, at: Instant::now(), defers_once });
                 let silent_until = Some(Instant::now() + silence);
                 if self.state.is_copying() {
                     copy_abandoned_at = Some(self.state.last_given());
@@ -144,8 +163,18 @@ impl NodeContext {
         }
     }
 
+    /// Lets a node that resigned for short epochs campaign on time again, once it has a successor.
+    ///
+    /// If all links are bad, the successors resign too, and an election that every follower delays outlasts short leases.
+    fn end_deference(&self, resigned: &mut Resigned) {
+        if resigned.defers_once && matches!(*self.role.borrow(), Role::Following { .. }) {
+            resigned.defers_once = false;
+            self.connector.resignation.clear();
+        }
+    }
+
     async fn explain_resignation(&self, stall: &Stall) {
-        let (symptom, advice) = if stall.has_short_epochs && stall.since_commit < self.proposal_timeout {
+        let (symptom, advice) = if stall.has_only_short_epochs(self.proposal_timeout) {
             (
                 "every leader epoch has ended early",
                 "check this node's link to the other nodes for packet loss and delay, and its CPU",
@@ -179,9 +208,8 @@ impl NodeContext {
     ///
     /// A successor that needs this node for its quorum would use the same link. If this node has been elected again
     /// soon after it resigned, the other nodes have had their turn.
-    fn may_have_better_successor(&self, term: u64, resigned_in: Option<u64>, within: Duration) -> bool {
-        let has_returned =
-            resigned_in.is_some_and(|earlier| earlier < term) && self.connector.resignation.is_recent();
+    fn may_have_better_successor(&self, term: u64, resigned: Option<&Resigned>, within: Duration) -> bool {
+        let has_returned = resigned.is_some_and(|last| last.term < term && last.at.elapsed() < TOLERANCE);
         !has_returned && self.others_are_quorum(within)
     }
 

@@ -29,7 +29,7 @@ impl Resignation {
         }
     }
 
-    /// Forgets the resignation, once this node has served as the leader again.
+    /// Forgets the resignation, so that this node campaigns on time again.
     pub(crate) fn clear(&self) {
         *self.state() = None;
     }
