@@ -34,7 +34,7 @@ struct Resigned {
     term: u64,
     at: Instant,
     /// Whether the node campaigns late only until another leader is elected.
-    defers_once: bool,
+    defers_until_replaced: bool,
 }
 
 /// How long a leader has been sending heartbeats without serving.
@@ -85,6 +85,8 @@ impl NodeContext {
             let Some(term) = self.replaceable_term() else {
                 // A later token shows that a leader can serve.
                 copy_abandoned_at.take_if(|token| *token != self.state.last_given());
+                // After several leaders' turns to resign, a return no longer suggests that all links are bad.
+                resigned.take_if(|last| last.at.elapsed() / 8 > limit);
                 if let Some(resigned) = &mut resigned {
                     self.end_deference(resigned);
                 }
@@ -145,8 +147,8 @@ impl NodeContext {
                     self.timing.resignation()
                 };
                 self.connector.resignation.begin(term, silence);
-                let defers_once = stall.has_only_short_epochs(self.proposal_timeout);
-                resigned = Some(Resigned { term, at: Instant::now(), defers_once });
+                let defers_until_replaced = stall.has_only_short_epochs(self.proposal_timeout);
+                resigned = Some(Resigned { term, at: Instant::now(), defers_until_replaced });
                 let silent_until = Some(Instant::now() + silence);
                 if self.state.is_copying() {
                     copy_abandoned_at = Some(self.state.last_given());
@@ -165,10 +167,11 @@ impl NodeContext {
 
     /// Lets a node that resigned for short epochs campaign on time again, once it has a successor.
     ///
-    /// If all links are bad, the successors resign too, and an election that every follower delays outlasts short leases.
+    /// If all links are bad, the successors resign too. Every follower would then campaign late, and short leases would
+    /// expire during the election.
     fn end_deference(&self, resigned: &mut Resigned) {
-        if resigned.defers_once && matches!(*self.role.borrow(), Role::Following { .. }) {
-            resigned.defers_once = false;
+        if resigned.defers_until_replaced && matches!(*self.role.borrow(), Role::Following { .. }) {
+            resigned.defers_until_replaced = false;
             self.connector.resignation.clear();
         }
     }

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::record::Ballot;
 
-/// How long after a resignation the node lets the other voters campaign first.
+/// The longest time after a resignation for which the node lets the other voters campaign first.
 const DEFERENCE: Duration = Duration::from_secs(600);
 
 /// The term in which this node last resigned, and when it may send appends in that term again.

@@ -23,6 +23,8 @@ async fn a_leader_whose_batches_always_time_out_is_replaced() {
         sleep(10 * MS).await;
     }
     assert!(epochs > 1);
+    sleep(10 * SECOND).await;
+    assert!(cluster.nodes[&first].context.connector.resignation.is_recent());
 }
 
 /// Commits a small batch in the current epoch, which then ends after a second, as on a lossy link. Returns the leader.
@@ -70,6 +72,17 @@ async fn a_leader_with_short_epochs_is_replaced_although_no_node_won_after_its_l
     assert_eq!(short_epoch(&cluster, 98).await, first);
     cluster.network.heal();
     short_epochs_until_replaced(&cluster, first).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_with_short_epochs_is_replaced_again_if_its_successor_has_lasted() {
+    let cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    cluster.serves().await;
+    let first = cluster.leader().await.0.status().id;
+    short_epochs_until_replaced(&cluster, first).await;
+    sleep(60 * SECOND).await;
+    cluster.leader().await.0.transfer(first).await.unwrap();
+    assert!(short_epochs_until_replaced(&cluster, first).await >= 10);
 }
 
 #[tokio::test(start_paused = true)]
