@@ -42,12 +42,12 @@ struct Resigned {
 struct Stall {
     /// Counted in checks, so that a pause of this process is not blamed on replication.
     duration: Duration,
+    /// The part of `duration` since a batch last committed in time, in an epoch too short to end the stall.
+    since_batch: Duration,
     /// The part of `duration` since an entry of its term last committed, even if too late to serve.
     since_commit: Duration,
     /// How long the heartbeats have reached no quorum, without interruption.
     without_quorum: Duration,
-    /// Whether a batch has committed in time, in an epoch that was too short to end the stall.
-    has_short_epochs: bool,
     /// The end of the silence, if this node has resigned and is still the leader.
     silent_until: Option<Instant>,
     /// Whether the log says that this node is finishing its copy of the holds.
@@ -55,11 +55,6 @@ struct Stall {
 }
 
 impl Stall {
-    /// Returns whether entries still commit `within` this time, so that the only symptom is the length of the epochs.
-    fn has_only_short_epochs(&self, within: Duration) -> bool {
-        self.has_short_epochs && self.since_commit < within
-    }
-
     fn log_copy(&mut self) {
         if !std::mem::replace(&mut self.has_logged_copy, true) {
             tracing::warn!(
@@ -111,13 +106,12 @@ impl NodeContext {
             }
             // The first commits of an epoch prove nothing if a lost quorum or a timeout then ends it.
             let is_healthy = has_committed && epoch.1.elapsed() > self.proposal_timeout;
-            stall.has_short_epochs |= has_committed_batch;
             if is_healthy || has_committed_seeds {
                 self.connector.resignation.clear();
                 resigned = None;
                 stall = Stall::default();
-            } else if has_committed_batch && !self.may_have_better_successor(term, resigned.as_ref(), limit) {
-                stall = Stall::default();
+            } else if has_committed_batch {
+                stall = Stall { duration: stall.duration + CHECK_INTERVAL, ..Stall::default() };
             } else if !self.reaches_quorum() {
                 stall.without_quorum += CHECK_INTERVAL;
                 // A partition counts as a stall until its connections time out. Voters that return after a
@@ -135,11 +129,16 @@ impl NodeContext {
                     continue;
                 }
                 stall.duration += CHECK_INTERVAL;
+                stall.since_batch += CHECK_INTERVAL;
                 if !has_committed {
                     stall.since_commit += CHECK_INTERVAL;
                 }
             }
-            if stall.since_commit.max(stall.duration / 2) >= limit {
+            let is_stuck = stall.since_commit.max(stall.since_batch / 2) >= limit;
+            // Short epochs count even while no successor is in sight, because a bad link hides healthy peers at times.
+            let should_yield =
+                stall.duration / 2 >= limit && self.may_have_better_successor(term, resigned.as_ref(), limit);
+            if is_stuck || should_yield {
                 // If a quorum needs this node, the silence probably only prolongs the outage.
                 let silence = if self.others_are_quorum(limit) {
                     self.timing.long_resignation()
@@ -147,18 +146,19 @@ impl NodeContext {
                     self.timing.resignation()
                 };
                 self.connector.resignation.begin(term, silence);
-                let defers_until_replaced = stall.has_only_short_epochs(self.proposal_timeout);
-                resigned = Some(Resigned { term, at: Instant::now(), defers_until_replaced });
+                let still_commits = !is_stuck && stall.since_commit < self.proposal_timeout;
+                resigned = Some(Resigned { term, at: Instant::now(), defers_until_replaced: still_commits });
+                let stalled = if is_stuck { stall.since_batch } else { stall.duration };
                 let silent_until = Some(Instant::now() + silence);
                 if self.state.is_copying() {
                     copy_abandoned_at = Some(self.state.last_given());
                     tracing::warn!(
                         "this node has not finished copying the holds after {} s; resigning as the leader, in case \
                          another node is faster; give this node more CPU",
-                        stall.duration.as_secs()
+                        stalled.as_secs()
                     );
                 } else {
-                    self.explain_resignation(&stall).await;
+                    self.explain_resignation(stalled, still_commits).await;
                 }
                 stall = Stall { silent_until, ..Stall::default() };
             }
@@ -176,8 +176,8 @@ impl NodeContext {
         }
     }
 
-    async fn explain_resignation(&self, stall: &Stall) {
-        let (symptom, advice) = if stall.has_only_short_epochs(self.proposal_timeout) {
+    async fn explain_resignation(&self, stalled: Duration, still_commits: bool) {
+        let (symptom, advice) = if still_commits {
             (
                 "every leader epoch has ended early",
                 "check this node's link to the other nodes for packet loss and delay, and its CPU",
@@ -195,7 +195,7 @@ impl NodeContext {
         };
         let cause = self.find_expired_certificate().await;
         let advice = cause.as_deref().unwrap_or(advice);
-        tracing::warn!("{symptom} for {} s; resigning as the leader; {advice}", stall.duration.as_secs());
+        tracing::warn!("{symptom} for {} s; resigning as the leader; {advice}", stalled.as_secs());
     }
 
     /// Returns the term if this node is the leader and the other voters are enough for a quorum.

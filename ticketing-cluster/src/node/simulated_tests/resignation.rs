@@ -85,6 +85,21 @@ async fn a_leader_with_short_epochs_is_replaced_again_if_its_successor_has_laste
     assert!(short_epochs_until_replaced(&cluster, first).await >= 10);
 }
 
+/// A lossy link also breaks connections, so that a follower seems to be down for a while.
+#[tokio::test(start_paused = true)]
+async fn a_leader_with_short_epochs_is_replaced_promptly_although_it_lost_a_follower_in_between() {
+    let cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    cluster.serves().await;
+    let first = cluster.leader().await.0.status().id;
+    cluster.network.isolate(peer(first % 3 + 1));
+    for number in 90..99 {
+        assert_eq!(short_epoch(&cluster, number).await, first);
+    }
+    cluster.network.heal();
+    let epochs = short_epochs_until_replaced(&cluster, first).await;
+    assert!(epochs < 8, "the leader resigned after {epochs} more epochs");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_leader_with_short_epochs_stays_if_the_quorum_needs_it() {
     let mut cluster = Cluster::start(2 * MS, MS, SECOND).await;
