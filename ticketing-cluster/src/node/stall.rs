@@ -146,11 +146,10 @@ impl NodeContext {
                     self.timing.resignation()
                 };
                 self.connector.resignation.begin(term, silence);
-                let still_commits = !is_stuck && stall.since_commit < self.proposal_timeout;
-                resigned = Some(Resigned { term, at: Instant::now(), defers_until_replaced: still_commits });
+                resigned = Some(Resigned { term, at: Instant::now(), defers_until_replaced: !is_stuck });
                 let stalled = if is_stuck { stall.since_batch } else { stall.duration };
                 let silent_until = Some(Instant::now() + silence);
-                if self.state.is_copying() {
+                if is_stuck && self.state.is_copying() {
                     copy_abandoned_at = Some(self.state.last_given());
                     tracing::warn!(
                         "this node has not finished copying the holds after {} s; resigning as the leader, in case \
@@ -158,7 +157,7 @@ impl NodeContext {
                         stalled.as_secs()
                     );
                 } else {
-                    self.explain_resignation(stalled, still_commits).await;
+                    self.explain_resignation(stalled, is_stuck).await;
                 }
                 stall = Stall { silent_until, ..Stall::default() };
             }
@@ -176,8 +175,8 @@ impl NodeContext {
         }
     }
 
-    async fn explain_resignation(&self, stalled: Duration, still_commits: bool) {
-        let (symptom, advice) = if still_commits {
+    async fn explain_resignation(&self, stalled: Duration, is_stuck: bool) {
+        let (symptom, advice) = if !is_stuck {
             (
                 "every leader epoch has ended early",
                 "check this node's link to the other nodes for packet loss and delay, and its CPU",
