@@ -134,7 +134,7 @@ const CLUSTER: &[Mutant] = &[
     mutant(
         "a stalled leader does not resign",
         SEEDS,
-        &[edit("node/stall.rs", "if stall.since_commit", "if !PLANTED && stall.since_commit")],
+        &[edit("node/stall.rs", "is_stuck || should_yield", "!PLANTED && (is_stuck || should_yield)")],
     ),
     in_core(
         "a base grant is sent after its lease has expired",
