@@ -6,7 +6,7 @@
 //! change and replication continues afterwards, so a needless resignation costs little.
 //!
 //! On a lossy link, a leader commits some batches in epochs that are too short to serve its clients. It resigns too,
-//! unless another leader is unlikely to do better.
+//! unless it grants or renews regularly, or another leader is unlikely to do better.
 //!
 //! A new leader also applies nothing while it copies the holds, and resigning discards the copy. A node that is slow
 //! to copy therefore resigns only once. If it is elected again before another leader has issued a token, it
@@ -42,6 +42,9 @@ struct Resigned {
 struct Stall {
     /// Counted in checks, so that a pause of this process is not blamed on replication.
     duration: Duration,
+    /// The part of `duration` since a grant or renewal last committed in time. After it has reached the limit, only
+    /// the end of the stall resets it.
+    unserved: Duration,
     /// The part of `duration` since a batch last committed in time, in an epoch too short to end the stall.
     since_batch: Duration,
     /// The part of `duration` since an entry of its term last committed, even if too late to serve.
@@ -55,6 +58,13 @@ struct Stall {
 }
 
 impl Stall {
+    /// Counts a check in which a batch has committed in time, in a short epoch.
+    fn count_batch(&mut self, has_issued_token: bool, limit: Duration) {
+        let is_regular = has_issued_token && self.unserved < limit;
+        let unserved = if is_regular { Duration::ZERO } else { self.unserved + CHECK_INTERVAL };
+        *self = Self { duration: self.duration + CHECK_INTERVAL, unserved, ..Self::default() };
+    }
+
     fn log_copy(&mut self) {
         if !std::mem::replace(&mut self.has_logged_copy, true) {
             tracing::warn!(
@@ -72,6 +82,7 @@ impl NodeContext {
         let mut stall = Stall::default();
         let mut resigned: Option<Resigned> = None;
         let mut last_applied = None;
+        let mut last_token = 0;
         let mut epoch = (None, Instant::now());
         // The last token at the time when this node resigned during a copy of the holds.
         let mut copy_abandoned_at = None;
@@ -100,6 +111,9 @@ impl NodeContext {
             }
             let has_committed_batch = self.proposals.has_committed_batch.swap(false, Ordering::Relaxed);
             let has_committed_seeds = self.proposals.has_committed_seeds.swap(false, Ordering::Relaxed);
+            // A renewal takes a number from the token counter too.
+            let token = self.state.last_given();
+            let has_issued_token = token > std::mem::replace(&mut last_token, token);
             // Entries that were in flight must not cancel a resignation.
             if stall.silent_until.is_some_and(|until| Instant::now() < until) {
                 continue;
@@ -111,7 +125,7 @@ impl NodeContext {
                 resigned = None;
                 stall = Stall::default();
             } else if has_committed_batch {
-                stall = Stall { duration: stall.duration + CHECK_INTERVAL, ..Stall::default() };
+                stall.count_batch(has_issued_token, limit);
             } else if !self.reaches_quorum() {
                 stall.without_quorum += CHECK_INTERVAL;
                 // A partition counts as a stall until its connections time out. Voters that return after a
@@ -129,6 +143,7 @@ impl NodeContext {
                     continue;
                 }
                 stall.duration += CHECK_INTERVAL;
+                stall.unserved += CHECK_INTERVAL;
                 stall.since_batch += CHECK_INTERVAL;
                 if !has_committed {
                     stall.since_commit += CHECK_INTERVAL;
@@ -136,8 +151,8 @@ impl NodeContext {
             }
             let is_stuck = stall.since_commit.max(stall.since_batch / 2) >= limit;
             // Short epochs count even while no successor is in sight, because a bad link hides healthy peers at times.
-            let should_yield =
-                stall.duration / 2 >= limit && self.may_have_better_successor(term, resigned.as_ref(), limit);
+            let serves_badly = stall.duration / 2 >= limit && stall.unserved >= limit;
+            let should_yield = serves_badly && self.may_have_better_successor(term, resigned.as_ref(), limit);
             if is_stuck || should_yield {
                 // If a quorum needs this node, the silence probably only prolongs the outage.
                 let silence = if self.others_are_quorum(limit) {
@@ -166,8 +181,8 @@ impl NodeContext {
 
     /// Lets a node that resigned for short epochs campaign on time again, once it has a successor.
     ///
-    /// If all links are bad, the successors resign too. Every follower would then campaign late, and short leases would
-    /// expire during the election.
+    /// If all links are bad, the successors resign too. Every follower would then campaign late, which prolongs the
+    /// outage.
     fn end_deference(&self, resigned: &mut Resigned) {
         if resigned.defers_until_replaced && matches!(*self.role.borrow(), Role::Following { .. }) {
             resigned.defers_until_replaced = false;

@@ -148,20 +148,24 @@ fn waiters_that_arrive_during_a_slow_fsync_keep_their_order() {
     }
 }
 
-/// Each stall ends the leader's epoch, so the leaders resign in turn, although they serve their clients.
+/// Each stall ends the leader's epoch, but it serves its clients in between. An election would outlast their leases.
 #[test]
 fn short_leases_are_kept_when_all_links_stall_together() {
     let links = [(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)];
-    let stall = |at| links.map(|(from, to)| (ms(at), Fault::Cut { from, to, lasts: ms(950) }));
-    let faults = (4000..60_000).step_by(1350).flat_map(stall).collect();
-    let holders = [("a", 2000), ("b", 2500), ("c", 3000)];
-    let jobs = holders.map(|(key, starts)| Job { key, ..job(starts, 5, 55_000) }).into();
-    let load = Load { wait: ms(5000), ..try_locks(ROUTES[0], 20, ms(3000)..ms(58_000)) };
-    let report = run(&Plan { jobs, ..plan(vec![load], faults, ms(60_000)) }, false);
-    assert_eq!(report.violation, None);
-    assert!(report.tally.leaderships > 20, "the epochs were not short: {:?}", report.tally);
-    for number in 0..3 {
-        let holder = &report.timelines[&number];
-        assert!(holder.granted.is_some() && holder.lost.is_none(), "holder {number}: {holder:?}");
+    let stall = |at| links.map(|(from, to)| (ms(at), Fault::Cut { from, to, lasts: ms(1200) }));
+    let delays = links.map(|(from, to)| (CHANGE, Fault::SlowLink { from, to, by: ms(80), lasts: FOREVER }));
+    let stalls = (4000..60_000).step_by(2500).flat_map(stall);
+    let faults: Vec<_> = delays.into_iter().chain(stalls).collect();
+    let acquires = Load { wait: ms(5000), ..try_locks(ROUTES[0], 20, ms(3000)..ms(58_000)) };
+    for loads in [vec![acquires], Vec::new()] {
+        let holders = [("a", 2000), ("b", 2500), ("c", 3000)];
+        let jobs = holders.map(|(key, starts)| Job { key, ..job(starts, 5, 55_000) }).into();
+        let report = run(&Plan { jobs, ..plan(loads, faults.clone(), ms(60_000)) }, false);
+        assert_eq!(report.violation, None);
+        assert!(report.tally.leaderships > 15, "the epochs were not short: {:?}", report.tally);
+        for number in 0..3 {
+            let holder = &report.timelines[&number];
+            assert!(holder.granted.is_some() && holder.lost.is_none(), "holder {number}: {holder:?}");
+        }
     }
 }

@@ -27,10 +27,19 @@ async fn a_leader_whose_batches_always_time_out_is_replaced() {
     assert!(cluster.nodes[&first].context.connector.resignation.is_recent());
 }
 
-/// Commits a small batch in the current epoch, which then ends after a second, as on a lossy link. Returns the leader.
+/// Commits an expiry in a short epoch, which serves no client. Returns the leader.
 async fn short_epoch(cluster: &Cluster, number: usize) -> u64 {
+    let key = number.to_string();
+    let keys = Keys::one(KeyRef::new(key.as_bytes()).unwrap());
+    let mut batch = Vec::new();
+    Command::Expire { keys, token: Token::new(1).unwrap() }.write(&mut batch);
+    short_epoch_with(cluster, batch).await
+}
+
+/// Commits a batch in the current epoch, which then ends after a second, as on a lossy link. Returns the leader.
+async fn short_epoch_with(cluster: &Cluster, batch: Vec<u8>) -> u64 {
     let (leader, leadership) = cluster.leader().await;
-    leader.propose(leadership, grants(number, 1)).await;
+    leader.propose(leadership, batch).await;
     sleep(SECOND).await;
     leader.context.proposals.abort_epoch(leadership);
     sleep(10 * MS).await;
@@ -55,6 +64,36 @@ async fn a_leader_that_commits_only_in_short_epochs_is_replaced() {
     let first = cluster.leader().await.0.status().id;
     let epochs = short_epochs_until_replaced(&cluster, first).await;
     assert!(epochs >= 10, "the leader resigned after {epochs} epochs");
+    sleep(SECOND).await;
+    assert!(!cluster.nodes[&first].context.connector.resignation.is_recent(), "it still campaigns late");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_grants_regularly_in_short_epochs_stays() {
+    let cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    cluster.serves().await;
+    let first = cluster.leader().await.0.status().id;
+    for round in 100..110 {
+        assert_eq!(short_epoch_with(&cluster, grants(round, 1)).await, first);
+        for number in 0..4 {
+            assert_eq!(short_epoch(&cluster, number).await, first);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_grants_only_after_a_long_pause_in_short_epochs_is_replaced() {
+    let cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    cluster.serves().await;
+    let first = cluster.leader().await.0.status().id;
+    for number in 0..8 {
+        assert_eq!(short_epoch(&cluster, number).await, first);
+    }
+    let mut leader = first;
+    for number in 100..106 {
+        leader = short_epoch_with(&cluster, grants(number, 1)).await;
+    }
+    assert_ne!(leader, first);
 }
 
 #[tokio::test(start_paused = true)]
