@@ -5,8 +5,8 @@
 //! leader resigns by falling silent for a few election timeouts. If no other node can win, the term does not
 //! change and replication continues afterwards, so a needless resignation costs little.
 //!
-//! On a lossy link, a leader commits some batches in epochs that are too short to serve its clients. It resigns too,
-//! unless it grants or renews regularly, or another leader is unlikely to do better.
+//! On a lossy link, a leader commits some batches in epochs that are too short to serve its clients. It resigns too
+//! once a hold has expired, unless it grants or renews regularly, or another leader is unlikely to do better.
 //!
 //! A new leader also applies nothing while it copies the holds, and resigning discards the copy. A node that is slow
 //! to copy therefore resigns only once. If it is elected again before another leader has issued a token, it
@@ -45,6 +45,8 @@ struct Stall {
     /// The part of `duration` since a grant or renewal last committed in time. After it has reached the limit, only
     /// the end of the stall resets it.
     unserved: Duration,
+    /// Whether a hold has expired during the stall. If none has, `unserved` may only mean that no client was asking.
+    has_expiry: bool,
     /// The part of `duration` since a batch last committed in time, in an epoch too short to end the stall.
     since_batch: Duration,
     /// The part of `duration` since an entry of its term last committed, even if too late to serve.
@@ -62,7 +64,8 @@ impl Stall {
     fn count_batch(&mut self, has_issued_token: bool, limit: Duration) {
         let is_regular = has_issued_token && self.unserved < limit;
         let unserved = if is_regular { Duration::ZERO } else { self.unserved + CHECK_INTERVAL };
-        *self = Self { duration: self.duration + CHECK_INTERVAL, unserved, ..Self::default() };
+        let duration = self.duration + CHECK_INTERVAL;
+        *self = Self { duration, unserved, has_expiry: self.has_expiry, ..Self::default() };
     }
 
     fn log_copy(&mut self) {
@@ -83,11 +86,14 @@ impl NodeContext {
         let mut resigned: Option<Resigned> = None;
         let mut last_applied = None;
         let mut last_token = 0;
+        let mut last_expiries = 0;
         let mut epoch = (None, Instant::now());
         // The last token at the time when this node resigned during a copy of the holds.
         let mut copy_abandoned_at = None;
         loop {
             sleep(CHECK_INTERVAL).await;
+            let expiries = self.state.expiries();
+            stall.has_expiry |= expiries > std::mem::replace(&mut last_expiries, expiries);
             let Some(term) = self.replaceable_term() else {
                 // A later token shows that a leader can serve.
                 copy_abandoned_at.take_if(|token| *token != self.state.last_given());
@@ -151,7 +157,7 @@ impl NodeContext {
             }
             let is_stuck = stall.since_commit.max(stall.since_batch / 2) >= limit;
             // Short epochs count even while no successor is in sight, because a bad link hides healthy peers at times.
-            let serves_badly = stall.duration / 2 >= limit && stall.unserved >= limit;
+            let serves_badly = stall.duration / 2 >= limit && stall.unserved >= limit && stall.has_expiry;
             let should_yield = serves_badly && self.may_have_better_successor(term, resigned.as_ref(), limit);
             if is_stuck || should_yield {
                 // If a quorum needs this node, the silence probably only prolongs the outage.

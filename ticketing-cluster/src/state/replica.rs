@@ -3,7 +3,7 @@
 use std::io;
 
 use ticketing_proto::id::Token;
-use ticketing_proto::lock::{self, Holds, Malformed};
+use ticketing_proto::lock::{self, Command, Holds, Malformed};
 
 use super::witness::Observer;
 use crate::record::{BASE_LEVEL, Change, check_level};
@@ -19,12 +19,15 @@ pub(crate) struct Replica {
     holds: Holds,
     /// The cluster's feature level.
     level: u16,
+    /// The number of expiries that this node has applied. Only this field differs between nodes, and snapshots omit it.
+    expiries: u64,
 }
 
 impl Replica {
     /// Creates the state of a cluster that has not had a leader yet.
     pub(crate) fn new(hash_seed: [u64; 2]) -> Self {
-        Self { leadership: 0, batches: 0, holds: Holds::new(first(1), hash_seed), level: BASE_LEVEL }
+        let holds = Holds::new(first(1), hash_seed);
+        Self { leadership: 0, batches: 0, holds, level: BASE_LEVEL, expiries: 0 }
     }
 
     /// Restores the state from a snapshot's header fields and encoded holds.
@@ -36,7 +39,7 @@ impl Replica {
         hash_seed: [u64; 2],
     ) -> Result<Self, Malformed> {
         let holds = Holds::read(holds, hash_seed)?;
-        Ok(Self { leadership, batches, holds, level })
+        Ok(Self { leadership, batches, holds, level, expiries: 0 })
     }
 
     /// Applies a change, and returns whether it had an effect.
@@ -85,6 +88,10 @@ impl Replica {
                     if let Some(observer) = &mut observer {
                         observer.see(&self.holds, &command);
                     }
+                    if let lock::Change::Base(Command::Expire { .. }) | lock::Change::Expire { .. } = command
+                    {
+                        self.expiries += 1;
+                    }
                     self.holds.apply_change(&command);
                 }
                 self.batches += 1;
@@ -105,6 +112,10 @@ impl Replica {
         self.batches
     }
 
+    pub(crate) const fn expiries(&self) -> u64 {
+        self.expiries
+    }
+
     pub(crate) const fn holds(&self) -> &Holds {
         &self.holds
     }
@@ -118,7 +129,7 @@ fn first(token: u64) -> Token {
 mod tests {
     use ticketing_proto::key::KeyRef;
     use ticketing_proto::limits::LeaseSecs;
-    use ticketing_proto::lock::{Command, Keys};
+    use ticketing_proto::lock::Keys;
 
     use super::*;
 

@@ -81,6 +81,24 @@ async fn a_leader_that_grants_regularly_in_short_epochs_stays() {
     }
 }
 
+/// A pause between grants may only mean that no client was asking.
+#[tokio::test(start_paused = true)]
+async fn a_leader_with_short_epochs_and_few_clients_stays_until_a_hold_expires() {
+    let cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    cluster.serves().await;
+    let first = cluster.leader().await.0.status().id;
+    // A lasting epoch separates this expiry from the stall.
+    short_epoch(&cluster, 0).await;
+    sleep(10 * SECOND).await;
+    for round in 100..105 {
+        assert_eq!(short_epoch_with(&cluster, grants(round, 1)).await, first);
+        for _ in 0..9 {
+            assert_eq!(short_epoch_with(&cluster, Vec::new()).await, first);
+        }
+    }
+    assert!(short_epochs_until_replaced(&cluster, first).await <= 2);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_grants_only_after_a_long_pause_in_short_epochs_is_replaced() {
     let cluster = Cluster::start(2 * MS, MS, SECOND).await;
