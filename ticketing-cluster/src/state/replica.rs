@@ -19,7 +19,7 @@ pub(crate) struct Replica {
     holds: Holds,
     /// The cluster's feature level.
     level: u16,
-    /// The number of expiries that this node has applied. Only this field differs between nodes, and snapshots omit it.
+    /// Counts the expiry commands, even those without an effect. Snapshots omit it, so it differs between nodes.
     expiries: u64,
 }
 
@@ -160,6 +160,20 @@ mod tests {
         assert_eq!(apply(batch(2, 2, "c")), (false, 101, 2), "a batch of an earlier epoch");
         assert_eq!(apply(batch(7, 0, "c")), (true, 102, 3));
         assert_eq!(apply(lead(700, 500)), (true, 499, 3), "`least_token` raises the counter");
+    }
+
+    #[test]
+    fn expiries_of_new_and_renewed_holds_are_counted_but_releases_are_not() {
+        let keys = || Keys::one(KeyRef::new(b"a").unwrap());
+        let token = first(1);
+        let mut commands = Vec::new();
+        Command::Release { keys: keys(), token }.write(&mut commands);
+        Command::Expire { keys: keys(), token }.write(&mut commands);
+        lock::Change::Expire { keys: keys(), token, renewal: first(2) }.write(&mut commands);
+        let mut replica = Replica::new([1, 2]);
+        replica.apply(1, &Change::Lead { first_token: 1, least_token: 0 }).unwrap();
+        replica.apply(2, &Change::Batch { leadership: 1, number: 0, commands: commands.into() }).unwrap();
+        assert_eq!(replica.expiries(), 2);
     }
 
     #[test]

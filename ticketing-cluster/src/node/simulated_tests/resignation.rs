@@ -40,6 +40,11 @@ async fn short_epoch(cluster: &Cluster, number: usize) -> u64 {
 async fn short_epoch_with(cluster: &Cluster, batch: Vec<u8>) -> u64 {
     let (leader, leadership) = cluster.leader().await;
     leader.propose(leadership, batch).await;
+    end_after_a_second(leader, leadership).await
+}
+
+/// Ends an epoch early, and returns its leader.
+async fn end_after_a_second(leader: &Node, leadership: Leadership) -> u64 {
     sleep(SECOND).await;
     leader.context.proposals.abort_epoch(leadership);
     sleep(10 * MS).await;
@@ -84,19 +89,25 @@ async fn a_leader_that_grants_regularly_in_short_epochs_stays() {
 /// A pause between grants may only mean that no client was asking.
 #[tokio::test(start_paused = true)]
 async fn a_leader_with_short_epochs_and_few_clients_stays_until_a_hold_expires() {
-    let cluster = Cluster::start(2 * MS, MS, SECOND).await;
-    cluster.serves().await;
-    let first = cluster.leader().await.0.status().id;
-    // A lasting epoch separates this expiry from the stall.
-    short_epoch(&cluster, 0).await;
-    sleep(10 * SECOND).await;
-    for round in 100..105 {
-        assert_eq!(short_epoch_with(&cluster, grants(round, 1)).await, first);
-        for _ in 0..9 {
-            assert_eq!(short_epoch_with(&cluster, Vec::new()).await, first);
+    for is_new_leader in [false, true] {
+        let cluster = Cluster::start(2 * MS, MS, SECOND).await;
+        cluster.serves().await;
+        // This expiry precedes the stall, so it must not count.
+        let mut first = short_epoch(&cluster, 0).await;
+        sleep(10 * SECOND).await;
+        if is_new_leader {
+            first = first % 3 + 1;
+            cluster.leader().await.0.transfer(first).await.unwrap();
         }
+        for round in 100..105 {
+            assert_eq!(short_epoch_with(&cluster, grants(round, 1)).await, first);
+            for _ in 0..8 {
+                let (leader, leadership) = cluster.leader().await;
+                assert_eq!(end_after_a_second(leader, leadership).await, first);
+            }
+        }
+        assert!(short_epochs_until_replaced(&cluster, first).await <= 2);
     }
-    assert!(short_epochs_until_replaced(&cluster, first).await <= 2);
 }
 
 #[tokio::test(start_paused = true)]
