@@ -10,7 +10,7 @@ from pathlib import Path
 from deployment import ROOT
 
 CLIENTS = ROOT / "clients"
-RELEASES = ("0.1.3", "0.1.4", "0.1.5", "0.1.6", "0.1.7", "0.1.8", "0.1.9", "0.1.10", "0.1.11")
+RELEASES = ("0.1.3", "0.1.4", "0.1.5", "0.1.6", "0.1.7", "0.1.8", "0.1.9", "0.1.10", "0.1.11", "0.1.12")
 MAVEN = ["mvn", "--offline", "--batch-mode", "--quiet"]
 POM = """<project>
   <modelVersion>4.0.0</modelVersion>

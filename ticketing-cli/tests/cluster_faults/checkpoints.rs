@@ -167,6 +167,12 @@ fn a_0_1_11_cluster_keeps_its_results_through_an_upgrade_and_a_rollback() {
     upgrade_and_roll_back_a_cluster("0.1.11");
 }
 
+#[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn a_0_1_12_cluster_keeps_its_results_through_an_upgrade_and_a_rollback() {
+    upgrade_and_roll_back_a_cluster("0.1.12");
+}
+
 /// The feature level stays the same, so the rollback is possible after every node has been upgraded.
 fn upgrade_and_roll_back_a_cluster(release: &str) {
     let released = released(release);
@@ -249,6 +255,12 @@ fn a_standalone_server_keeps_its_results_and_holds_through_an_upgrade_from_0_1_1
 #[ignore = "needs the released binary: .ci/full faults"]
 fn a_standalone_server_keeps_its_results_and_holds_through_an_upgrade_from_0_1_11_and_a_rollback() {
     upgrade_and_roll_back_a_standalone_server("0.1.11");
+}
+
+#[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn a_standalone_server_keeps_its_results_and_holds_through_an_upgrade_from_0_1_12_and_a_rollback() {
+    upgrade_and_roll_back_a_standalone_server("0.1.12");
 }
 
 fn upgrade_and_roll_back_a_standalone_server(release: &str) {

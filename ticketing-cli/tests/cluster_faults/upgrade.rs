@@ -149,6 +149,12 @@ fn renewed_jobs_survive_an_upgrade_from_0_1_11_and_a_rollback() {
     renewed_jobs_survive_an_upgrade_and_a_rollback("0.1.11");
 }
 
+#[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn renewed_jobs_survive_an_upgrade_from_0_1_12_and_a_rollback() {
+    renewed_jobs_survive_an_upgrade_and_a_rollback("0.1.12");
+}
+
 fn renewed_jobs_survive_an_upgrade_and_a_rollback(release: &str) {
     let released = released(release);
     let mut cluster = Cluster::new("election-timeout = 3");
@@ -235,6 +241,12 @@ fn http_holders_and_forwarded_clients_survive_an_upgrade_from_0_1_10() {
 #[ignore = "needs the released binary: .ci/full faults"]
 fn http_holders_and_forwarded_clients_survive_an_upgrade_from_0_1_11() {
     http_holders_and_forwarded_clients_survive_an_upgrade("0.1.11");
+}
+
+#[test]
+#[ignore = "needs the released binary: .ci/full faults"]
+fn http_holders_and_forwarded_clients_survive_an_upgrade_from_0_1_12() {
+    http_holders_and_forwarded_clients_survive_an_upgrade("0.1.12");
 }
 
 fn http_holders_and_forwarded_clients_survive_an_upgrade(release: &str) {

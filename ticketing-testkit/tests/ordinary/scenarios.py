@@ -173,14 +173,14 @@ def serve_upgrade_64_mib(servers, users):
 
 @scenario()
 def mio_upgrade(servers, users):
-    servers.use_release("0.1.11")
+    servers.use_release("0.1.12")
     servers.mio()
     survive(users, servers.upgrade, jobs=10, holds=100)
 
 
 @scenario()
 def cluster_upgrade(servers, users):
-    servers.use_release("0.1.11")
+    servers.use_release("0.1.12")
     servers.cluster()
     survive(users, servers.upgrade, jobs=10, holds=100)
 
