@@ -8,14 +8,19 @@ import unittest
 from collections.abc import Iterator
 from functools import partial
 from typing import Callable
+from unittest import mock
 
 from support import PATIENCE, TERMS, ServerTest
 from test_extension import POSITION, Network, Request
 
 from ticketing_client import AcquireError, AsyncClient, Client
+from ticketing_client._broker import Broker
 from ticketing_client._channel import State
+from ticketing_client._config import Config
+from ticketing_client._driver import Driver
 from ticketing_client._frames import GRANT
-from ticketing_client._requests import Link, Query
+from ticketing_client._requests import Acquire, Link, Query
+from ticketing_client._terms import Terms
 
 NO_LEADER = "c:1: node is not serving requests (no_leader)"
 
@@ -158,6 +163,33 @@ class Simulated(unittest.TestCase):
                 net.pause(61)
             self.assert_only_a_lasting_outage_is_logged(net, call)
 
+    def test_freeze_during_a_short_outage_is_not_logged(self) -> None:
+        for seconds in (2.5, 30):
+            for net, call in self.clusters():
+                net.kill("abc")
+                net.acquire()
+                net.pause(0.5)
+                net.now += seconds
+                net.pause(0.3)
+                self.assertEqual(list(net.broker.warnings), [])
+                self.assert_only_a_lasting_outage_is_logged(net, call)
+
+    def test_freeze_after_a_call_that_gave_up_is_not_logged(self) -> None:
+        for net, call in self.clusters():
+            net.kill("abc")
+            net.cancelled_call(0.3)
+            net.now += 30
+            net.cancelled_call(0.3)
+            self.assert_only_a_lasting_outage_is_logged(net, call)
+
+    def test_outage_across_freezes_is_logged_once_a_minute(self) -> None:
+        net = Cluster()
+        net.kill("abc")
+        for _ in range(15):
+            net.cancelled_call(0.1)
+            net.now += 10
+        self.assertEqual(["connection refused" in line for line in net.broker.warnings], [True] * 3)
+
     def test_queued_base_waiter_ends_the_count_without_a_reply(self) -> None:
         net = Cluster(is_base=True)
         for _ in range(3):
@@ -241,6 +273,46 @@ class Simulated(unittest.TestCase):
             net.pause(8)
             for message in (str(net.outcomes[0]), net.broker.warnings[0]):
                 self.assertIn("(not_active): the server may be starting, stopping or in quarantine", message)
+
+
+class LateDriver(unittest.TestCase):
+    """A driver in simulated time. It starts no thread, so it never connects."""
+
+    def setUp(self) -> None:
+        self.now = 0.0
+        self.broker = Broker(0, Config([("127.0.0.1:1", "127.0.0.1", 1)]))
+        patch = mock.patch.multiple("ticketing_client._driver", now=lambda: self.now, start_thread=mock.DEFAULT)
+        patch.start()
+        self.addCleanup(patch.stop)
+        self.driver = Driver(self.broker)
+        self.addCleanup(self.driver._stop)
+        self.driver._start_job = mock.Mock()
+        self.driver._log_warnings = mock.Mock()
+
+    def resume(self) -> None:
+        """Ends a poll that began at 0 s, in a process that was frozen until 30 s."""
+        self.now = 30
+        self.driver._serve(0)
+
+    def serve_at(self, *times: float) -> None:
+        for at in times:
+            self.now = at
+            self.driver._serve(at)
+
+    def test_outage_counts_from_the_current_time(self) -> None:
+        self.broker.acquire(Acquire(Terms.check("k", 0, 10, 30, 1, False), 30), lambda _: None)
+        self.resume()
+        self.serve_at(30, 31, 31.9)
+        self.assertEqual(list(self.broker.warnings), [])
+        self.serve_at(32)
+        self.assertEqual(["no server available" in line for line in self.broker.warnings], [True])
+
+    def test_deadlines_keep_the_time_before_the_poll(self) -> None:
+        self.serve_at(0)
+        self.resume()
+        self.assertEqual({link.state for link in self.broker.links}, {State.CONNECTING})
+        self.serve_at(30)
+        self.assertEqual({link.state for link in self.broker.links}, {State.WAITING})
 
 
 class Real(ServerTest):

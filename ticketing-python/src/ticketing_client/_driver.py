@@ -246,7 +246,7 @@ class Driver:
         self._obey()
         supervise_at = self.supervise(at)
         self._is_obeying = False
-        self._broker.handle_timeout(at)
+        self._broker.handle_timeout(at, current=now())
         is_master = is_uwsgi_master()
         if is_master and not self._has_warned and self._has_work() and may_fork_unsafely():
             self._has_warned = True
