@@ -233,7 +233,9 @@ func TestCallThatHasNotTriedEveryAddressDoesNotWarn(t *testing.T) {
 
 // campaign starts a campaign whose leader fails when it is deposed, and resigns if it has token 9. It returns a
 // function that ends the campaign.
-func (m *mock) campaign(options Options) (resign func()) {
+func (m *mock) campaign(options Options) (resign func()) { return m.campaignFor("k", options) }
+
+func (m *mock) campaignFor(key string, options Options) (resign func()) {
 	lead := func(ctx context.Context, ticket *Ticket) error {
 		if ticket.Token() == 9 {
 			return nil
@@ -241,7 +243,7 @@ func (m *mock) campaign(options Options) (resign func()) {
 		<-ctx.Done()
 		return errWork
 	}
-	result := spawn(func() (any, error) { return nil, m.client.Campaign(m.Context(), "k", options, lead) })
+	result := spawn(func() (any, error) { return nil, m.client.Campaign(m.Context(), key, options, lead) })
 	return func() {
 		m.Helper()
 		m.expect("acquire").grant(9, 0)
@@ -271,6 +273,36 @@ func TestLostTermHasItsOwnLimitOfOneWarningAMinute(t *testing.T) {
 	})
 }
 
+func TestLostTermsOfAllKeysShareALimitAndNameTheirKey(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		lines := m.captureLog()
+		for _, key := range []string{"a\"\x1b", "b"} {
+			resign := m.campaignFor(key, Options{})
+			m.expect("acquire").grant(7, 0)
+			m.expect("renew").refuse(409, "not_held")
+			m.confirmRelease(false)
+			resign()
+		}
+		// The log handler quotes the whole error again.
+		m.expectOnlyLine(lines, `disk full (key \"a\\\"\\x1b\")"`+"\n")
+	})
+}
+
+func TestStandbyOutlastsTheLongestWaitWithoutAWarning(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		lines := m.captureLog()
+		resign := m.campaign(Options{})
+		for range 3 {
+			poll := m.expect("acquire")
+			m.equal(poll.body["wait"], 65535)
+			m.suspend(MaxWait)
+			poll.respond(409, stillWaiting)
+		}
+		resign()
+		m.expectNoLine(lines)
+	})
+}
+
 func TestTermThatReachesItsMaximumHoldSharesTheLimitOfRetries(t *testing.T) {
 	simulate(t, Config{}, func(m *mock) {
 		lines := m.captureLog()
@@ -283,7 +315,7 @@ func TestTermThatReachesItsMaximumHoldSharesTheLimitOfRetries(t *testing.T) {
 		m.suspend(time.Minute)
 		m.expect("acquire").grant(7, 60)
 		m.confirmRelease(true)
-		m.expectOnlyLine(lines, "maximum hold reached")
+		m.expectOnlyLine(lines, `maximum hold reached; the work failed: disk full (key \"k\")`)
 		resign()
 	})
 }

@@ -134,9 +134,9 @@ const granting = (renew) => (operation) => {
 };
 
 /** Starts a campaign whose leader fails when it is deposed. It ends when the client closes. */
-function campaign(client, options) {
+function campaign(client, options, key = "k") {
   const lead = (signal) => once(signal, "abort").then(() => assert.fail("disk full"));
-  client.campaign("k", options, lead).catch(() => {});
+  client.campaign(key, options, lead).catch(() => {});
 }
 
 test("a lost term has its own limit of one warning a minute", async (t) => {
@@ -153,6 +153,30 @@ test("a lost term has its own limit of one warning a minute", async (t) => {
   assertWarnings(warnings, /^retrying campaign: .*no longer has the hold.*disk full/);
 });
 
+test("lost terms of all keys share a limit and name their key", async (t) => {
+  const { client, warnings, advance } = simulate(t, { a: granting(() => refusal("not_held")) });
+  campaign(client, {}, 'a"\x1b');
+  await advance(5000);
+  campaign(client, {}, "b");
+  await advance(15_000);
+  assertWarnings(warnings, /^retrying campaign: .*disk full \(key "a\\"\\u001b"\)$/);
+});
+
+test("a standby outlasts the longest wait without a warning", async (t) => {
+  const waits = [];
+  const node = (operation) => {
+    if (operation.op !== "acquire") return { released: true };
+    waits.push(operation.wait);
+    if (waits.length > 3) return grant(operation);
+    suspend(65_535_000);
+    return refusal("still_waiting", false);
+  };
+  const { client, warnings, finish } = simulate(t, { a: node });
+  assert.equal(await finish(client.campaign("k", {}, () => "elected")), "elected");
+  assert.deepEqual(waits, Array(4).fill(65_535));
+  assertWarnings(warnings);
+});
+
 test("a term that reaches its maximum hold shares the limit of retries", async (t) => {
   const nodes = { a: DEAD };
   const { client, warnings, advance, giveUpAfter } = simulate(t, nodes);
@@ -163,5 +187,5 @@ test("a term that reaches its maximum hold shares the limit of retries", async (
   await advance(55_000);
   assertWarnings(warnings);
   await advance(10_000);
-  assertWarnings(warnings, /^retrying campaign: .*maximum hold/);
+  assertWarnings(warnings, /^retrying campaign: .*maximum hold.* \(key "k"\)$/);
 });
