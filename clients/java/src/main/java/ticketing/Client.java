@@ -199,9 +199,13 @@ public final class Client implements AutoCloseable {
                 Ticket ticket;
                 try {
                     ticket = scope.acquire(List.of(key), options.waitFor(LockOptions.MAX_WAIT));
-                } catch (TicketingException.Locked | TicketingException.Busy | TicketingException.Unavailable
+                } catch (TicketingException.Locked e) {
+                    // Another leader has outlasted the longest wait, which is not a failure.
+                    Term.pause(scope);
+                    continue;
+                } catch (TicketingException.Busy | TicketingException.Unavailable
                         | TicketingException.Indeterminate | TicketingException.InsufficientLease e) {
-                    Term.pause(session, scope, e.getMessage());
+                    Term.warnAndPause(session, scope, e.getMessage());
                     continue;
                 }
                 if (Term.serve(session, scope, ticket, leader)) {

@@ -146,8 +146,12 @@ class OutageTest extends WarningFixture {
 
     /** The leader resigns with token 9. Otherwise it waits to be deposed, and then fails with token 8. */
     private Future<?> campaign(LockOptions options) {
+        return campaign("k", options);
+    }
+
+    private Future<?> campaign(String key, LockOptions options) {
         return call(() -> {
-            client.runAsLeader("k", options, ticket -> {
+            client.runAsLeader(key, options, ticket -> {
                 if (ticket.token() == 9) {
                     return;
                 }
@@ -205,8 +209,49 @@ class OutageTest extends WarningFixture {
             revokeTerm(token);
         }
         resign(campaign);
-        String failed = "a deposed leader failed";
-        assertEquals(List.of(failed, failed, "retrying campaign: lock lost: NOT_HELD"), allWarnings());
+        String failed = "a deposed leader failed (key \"k\")";
+        String lost = "retrying campaign: lock lost: NOT_HELD (key \"k\")";
+        assertEquals(List.of(failed, failed, lost), allWarnings());
+    }
+
+    @Test
+    void lostTermsOfAllKeysShareALimitAndNameTheirKey() throws Exception {
+        for (String key : List.of("a=\"\033\233", "b")) {
+            var campaign = campaign(key, DEFAULTS);
+            revokeTerm("7");
+            resign(campaign);
+        }
+        String lost = "retrying campaign: lock lost: NOT_HELD (key \"a=\\\"\\u001b?\")";
+        assertEquals(List.of(lost), allWarnings());
+    }
+
+    @Test
+    void standbyWhoseWaitEndsPausesWithoutAWarning() throws Exception {
+        var campaign = campaign(DEFAULTS);
+        var acquire = server.expect("acquire");
+        long refusedAt = System.nanoTime();
+        acquire.refuse(409, "locked");
+        resign(campaign);
+        assertTrue(System.nanoTime() - refusedAt >= TimeUnit.SECONDS.toNanos(1));
+        assertEquals(List.of(), allWarnings());
+    }
+
+    @Test
+    void standbyThatABusyServerRefusesIsLogged() throws Exception {
+        var campaign = campaign(DEFAULTS);
+        server.expect("acquire").refuse(429, "busy");
+        resign(campaign);
+        assertLinesMatch(List.of("retrying campaign: busy.*"), allWarnings());
+    }
+
+    @Test
+    void standbyWhoseWaitEndsInAnOutageIsLogged() throws Exception {
+        var campaign = campaign(DEFAULTS);
+        server.expect("acquire");
+        setClock(LockOptions.MAX_WAIT.toMillis() + Call.SETTLE_TIMEOUT_MS);
+        confirmCancel();
+        resign(campaign);
+        assertLinesMatch(List.of("retrying .*no response.*"), allWarnings());
     }
 
     @Test
