@@ -18,7 +18,7 @@ type Holder struct {
 	Slot, Limit int
 	Label       string
 	Age         time.Duration
-	// Renews reports whether the holder renews its lease.
+	// Renews reports whether the hold has been renewed.
 	Renews bool
 }
 
