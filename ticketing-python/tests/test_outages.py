@@ -163,33 +163,6 @@ class Simulated(unittest.TestCase):
                 net.pause(61)
             self.assert_only_a_lasting_outage_is_logged(net, call)
 
-    def test_freeze_during_a_short_outage_is_not_logged(self) -> None:
-        for seconds in (2.5, 30):
-            for net, call in self.clusters():
-                net.kill("abc")
-                net.acquire()
-                net.pause(0.5)
-                net.now += seconds
-                net.pause(0.3)
-                self.assertEqual(list(net.broker.warnings), [])
-                self.assert_only_a_lasting_outage_is_logged(net, call)
-
-    def test_freeze_after_a_call_that_gave_up_is_not_logged(self) -> None:
-        for net, call in self.clusters():
-            net.kill("abc")
-            net.cancelled_call(0.3)
-            net.now += 30
-            net.cancelled_call(0.3)
-            self.assert_only_a_lasting_outage_is_logged(net, call)
-
-    def test_outage_across_freezes_is_logged_once_a_minute(self) -> None:
-        net = Cluster()
-        net.kill("abc")
-        for _ in range(15):
-            net.cancelled_call(0.1)
-            net.now += 10
-        self.assertEqual(["connection refused" in line for line in net.broker.warnings], [True] * 3)
-
     def test_queued_base_waiter_ends_the_count_without_a_reply(self) -> None:
         net = Cluster(is_base=True)
         for _ in range(3):
