@@ -134,7 +134,11 @@ const CLUSTER: &[Mutant] = &[
     mutant(
         "a stalled leader does not resign",
         SEEDS,
-        &[edit("node/stall.rs", "is_stuck || should_yield", "!PLANTED && (is_stuck || should_yield)")],
+        &[edit(
+            "node/stall/rule.rs",
+            "self.cause_to_resign(seen.now, leader)?",
+            "self.cause_to_resign(seen.now, leader).filter(|_| !PLANTED)?",
+        )],
     ),
     in_core(
         "a base grant is sent after its lease has expired",
@@ -149,9 +153,10 @@ const CLUSTER: &[Mutant] = &[
         "one early commit doubles the time until a resignation",
         "defects::an_earlier_commit_does_not_delay_a_resignation",
         &[edit(
-            "node/stall.rs",
-            "if !has_committed {",
-            "if !has_committed && !(PLANTED && stall.duration > stall.since_commit + CHECK_INTERVAL) {",
+            "node/stall/rule.rs",
+            "if !progress.has_committed {",
+            "if !progress.has_committed
+                && !(PLANTED && self.stuck.since_batch > self.stuck.since_commit + CHECK_INTERVAL) {",
         )],
     ),
     mutant(
