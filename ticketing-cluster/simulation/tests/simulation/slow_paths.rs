@@ -151,11 +151,7 @@ fn waiters_that_arrive_during_a_slow_fsync_keep_their_order() {
 /// Each stall ends the leader's epoch, but it serves its clients in between. An election would outlast their leases.
 #[test]
 fn short_leases_are_kept_when_all_links_stall_together() {
-    let links = [(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)];
-    let stall = |at| links.map(|(from, to)| (ms(at), Fault::Cut { from, to, lasts: ms(1200) }));
-    let delays = links.map(|(from, to)| (CHANGE, Fault::SlowLink { from, to, by: ms(80), lasts: FOREVER }));
-    let stalls = (4000..60_000).step_by(2500).flat_map(stall);
-    let faults: Vec<_> = delays.into_iter().chain(stalls).collect();
+    let faults = stalls_of_all_links(2500, 60_000);
     let acquires = Load { wait: ms(5000), ..try_locks(ROUTES[0], 20, ms(3000)..ms(58_000)) };
     for loads in [vec![acquires], Vec::new()] {
         let holders = [("a", 2000), ("b", 2500), ("c", 3000)];
@@ -168,4 +164,35 @@ fn short_leases_are_kept_when_all_links_stall_together() {
             assert!(holder.granted.is_some() && holder.lost.is_none(), "holder {number}: {holder:?}");
         }
     }
+}
+
+/// The quiet start looks like poor service, and an abandoned hold then expires. Only the epochs that outlast the proposal
+/// timeout keep the leader from resigning.
+#[test]
+fn short_leases_are_kept_after_a_quiet_start_when_all_links_stall_every_few_seconds() {
+    for period in [4500, 5000, 5500, 6000] {
+        for abandoned_at in [50_000, 51_500, 53_000] {
+            let holder = job(40_000, 5, 30_000);
+            let abandoned = Job { key: "abandoned", releases: false, ..job(abandoned_at, 5, 100) };
+            let faults = stalls_of_all_links(period, 72_000);
+            let report =
+                run(&Plan { jobs: vec![holder, abandoned], ..plan(Vec::new(), faults, ms(72_000)) }, false);
+            assert_eq!(report.violation, None);
+            assert!(report.tally.leaderships > 10 && report.tally.expiries > 0, "{:?}", report.tally);
+            let holder = &report.timelines[&0];
+            assert!(
+                holder.granted.is_some() && holder.lost.is_none(),
+                "every {period} ms, {abandoned_at}: {holder:?}"
+            );
+        }
+    }
+}
+
+/// Returns faults that delay every link by 80 ms, and stall all of them for 1.2 s in each `period` until `end`.
+fn stalls_of_all_links(period: usize, end: u64) -> Vec<(Duration, Fault)> {
+    let links = [(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)];
+    let stall = |at| links.map(|(from, to)| (ms(at), Fault::Cut { from, to, lasts: ms(1200) }));
+    let delays = links.map(|(from, to)| (CHANGE, Fault::SlowLink { from, to, by: ms(80), lasts: ms(end) }));
+    let stalls = (4000..end).step_by(period).flat_map(stall);
+    delays.into_iter().chain(stalls).collect()
 }
