@@ -112,6 +112,7 @@ impl Broker {
             renewals: *renewals,
             resumes: acquires.index.resumes,
             lost_tickets: tickets.lost,
+            redirects: links.redirects,
         }
     }
 

@@ -142,4 +142,6 @@ pub struct Stats {
     pub resumes: u64,
     /// Tickets reported by [`Event::Lost`].
     pub lost_tickets: u64,
+    /// Replies that refused a request because the node was not serving, whether or not they named the leader (`RD-1`).
+    pub redirects: u64,
 }

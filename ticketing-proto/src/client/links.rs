@@ -70,6 +70,8 @@ pub(super) struct Links {
     pub(super) sessions: u64,
     /// The number of failed sessions and connection attempts (`CC-3`).
     pub(super) failed_sessions: u64,
+    /// The number of replies that redirected a request.
+    pub(super) redirects: u64,
     /// Whether the client is closed, so that links no longer reconnect.
     is_stopping: bool,
     /// Whether connections select the extension when it is offered.
@@ -115,6 +117,7 @@ impl Links {
             connect_error: None,
             sessions: 0,
             failed_sessions: 0,
+            redirects: 0,
             is_stopping: false,
             allows_extension: false,
             was_extension_offered: false,

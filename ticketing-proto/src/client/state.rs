@@ -276,6 +276,9 @@ impl BrokerState {
         match answered {
             Ok(()) => self.links.accept(link),
             Err(failure) => {
+                if failure == Failure::Redirected && self.links.sender(link).has_unanswered() {
+                    self.links.redirects += 1;
+                }
                 if matches!(failure, Failure::Redirected | Failure::Auth) {
                     self.links.set_moved(link, matches!(reply, Reply::Moved { .. }));
                     self.redirect(now, link);

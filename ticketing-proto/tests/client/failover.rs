@@ -154,3 +154,19 @@ fn the_error_names_a_leader_that_is_not_configured() {
         assert_eq!(redirected(&[moved, later]).unreached().unwrap().unknown_leader, None);
     }
 }
+
+#[test]
+fn a_redirect_is_counted_only_if_it_refuses_a_request() {
+    for (reply, count) in [
+        (Reply::Moved { leader: "b:1" }, 1),
+        (Reply::Error(Reason::NoLeader), 1),
+        (Reply::Error(Reason::NotActive), 1),
+        (Reply::Error(Reason::AuthFailed), 0),
+    ] {
+        let (mut rig, [a, _, idle], ..) = waiting("a:1");
+        rig.reply(idle, reply);
+        assert_eq!(rig.broker.stats().redirects, 0, "{reply:?}");
+        rig.reply(a, reply);
+        assert_eq!(rig.broker.stats().redirects, count, "{reply:?}");
+    }
+}

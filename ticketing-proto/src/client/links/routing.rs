@@ -94,6 +94,7 @@ impl Links {
 
     /// Records that a node is not serving. Call this after `set_leader` if the node named the leader.
     pub(in crate::client) fn note_redirect(&mut self, now: Instant, link: usize, was_moved: bool) {
+        self.redirects += 1;
         if self.is_to_leader(link) {
             self.leader = None;
         }

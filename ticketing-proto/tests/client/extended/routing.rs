@@ -139,6 +139,18 @@ fn a_timeout_without_a_leader_is_definite_and_names_the_cause() {
 }
 
 #[test]
+fn each_redirect_is_counted() {
+    let (mut rig, [a, ..]) = Rig::cluster();
+    let copies = [0; 4].map(|_| rig.lock_on(a, &options(9)).1);
+    rig.answer(a, queued(&copies[0], 0));
+    assert_eq!(rig.broker.stats().redirects, 0);
+    rig.answer(a, Reply::Error { id: copies[1].id, reason: Reason::NotActive });
+    rig.answer(a, Reply::Error { id: copies[2].id, reason: Reason::NoLeader });
+    rig.answer(a, Reply::Moved { id: copies[3].id, leader: "b:1" });
+    assert_eq!(rig.broker.stats().redirects, 3);
+}
+
+#[test]
 fn a_silent_connection_is_pinged_and_then_abandoned() {
     let (mut rig, [a, b, _]) = Rig::cluster();
     rig.pass(secs(60));
