@@ -16,8 +16,9 @@ fn main() {
     let commit = if Path::new(PACKAGED).exists() { packaged() } else { checked_out() };
     let commit: String = commit.unwrap_or_default().chars().take(DIGITS).collect();
     let commit = if commit.is_empty() { "unknown" } else { commit.as_str() };
-    println!("cargo::rustc-env=TICKETING_COMMIT={commit}");
-    println!("cargo::rustc-env=TICKETING_FEATURES={}", features());
+    // `cargo run` also passes these to the server, which warns about unknown variables that start with `TICKETING_`.
+    println!("cargo::rustc-env=BUILD_COMMIT={commit}");
+    println!("cargo::rustc-env=BUILD_FEATURES={}", features());
     println!("cargo::rerun-if-env-changed=TICKETING_PORTABLE");
     println!("cargo::rustc-check-cfg=cfg(portable)");
     let is_linux = env::var("CARGO_CFG_TARGET_OS").is_ok_and(|system| system == "linux");

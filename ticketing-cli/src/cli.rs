@@ -72,9 +72,9 @@ and with 70 for an internal error. See `ticketing COMMAND --help` for other code
 const LONG_VERSION: &str = concat!(
     env!("CARGO_PKG_VERSION"),
     "\ncommit: ",
-    env!("TICKETING_COMMIT"),
+    env!("BUILD_COMMIT"),
     "\nfeatures: ",
-    env!("TICKETING_FEATURES")
+    env!("BUILD_FEATURES")
 );
 
 #[cfg(test)]
