@@ -6,6 +6,7 @@ mod blocker;
 pub(crate) mod client;
 mod longest;
 mod one_service;
+mod outage;
 pub(crate) mod plan;
 mod progress;
 pub(crate) mod report;

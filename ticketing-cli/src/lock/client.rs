@@ -19,6 +19,7 @@ use ticketing_tokio::{
 use tokio::time::sleep;
 
 use super::blocker;
+use super::outage::OutageTimer;
 use super::plan::{Plan, kill_ahead, seconds};
 use super::request::Request;
 use super::unusable::{Unusable, are_all_certificates_rejected};
@@ -32,10 +33,6 @@ const ELECTION_LIMIT: Duration = Duration::from_secs(30);
 
 /// The interval for polling connection failures.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// How long no server must be available before a waiting command prints why, and how often it repeats that.
-const OUTAGE_DELAY: Duration = Duration::from_secs(3);
-const OUTAGE_REPEAT: Duration = Duration::from_secs(60);
 
 /// The error message for servers that respond but grant no locks.
 const NOT_SERVING: &str = "no server is granting locks: a restarted server may be waiting for leases to expire, the cluster \
@@ -138,13 +135,15 @@ impl Client {
 
     /// Acquires the lock. Calls `warn` about outages and persistent connection errors while it waits.
     pub(crate) async fn acquire(&self, request: &Request, warn: &impl Fn(&str)) -> Result<Held, NotAcquired> {
+        let redirects = || self.inner.stats().redirects;
+        let mut timer = OutageTimer::new(now(), redirects());
         tokio::select! {
             biased;
             outcome = self.inner.acquire_with(&request.keys, &request.options) => match outcome {
                 Ok(ticket) => Ok(Held { ticket, client: self.inner.clone(), since: now() }),
-                Err(error) => Err(self.describe_failure(error, request)),
+                Err(error) => Err(self.describe_failure(error, request, timer.is_redirected(now()))),
             },
-            never = self.report_outages(warn), if request.may_wait() => match never {},
+            never = self.report_outages(&mut timer, redirects, warn), if request.may_wait() => match never {},
             why = self.all_certificates_rejected(warn) => Err(NotAcquired::Other(Failure::new(exit::AUTH, why))),
         }
     }
@@ -207,10 +206,12 @@ impl Client {
             }
             Ok(())
         };
+        let mut timer = OutageTimer::new(now(), 0);
         tokio::select! {
             biased;
             watched = watching => watched,
-            never = self.report_outages(warn) => match never {},
+            // Redirects do not count, because the watch reports them as a stale view.
+            never = self.report_outages(&mut timer, || 0, warn) => match never {},
             why = self.all_certificates_rejected(warn) => Err(Failure::new(exit::AUTH, why)),
         }
     }
@@ -244,22 +245,34 @@ impl Client {
         }
     }
 
+    /// Explains why the servers redirect requests.
+    fn redirection(&self) -> String {
+        match self.inner.unknown_leader() {
+            _ if self.is_leader_full() => FULL.to_owned(),
+            Some(leader) => unlisted(&leader).message,
+            None => NOT_SERVING.to_owned(),
+        }
+    }
+
     fn is_leader_full(&self) -> bool {
         self.inner.last_failure() == Some(ticketing_tokio::Failure::TooManyConnections)
     }
 
     /// Warns while no server is available, so that the user does not mistake an outage for a held lock.
-    async fn report_outages(&self, warn: &impl Fn(&str)) -> Infallible {
-        let mut due = now() + OUTAGE_DELAY;
+    async fn report_outages(
+        &self,
+        timer: &mut OutageTimer,
+        redirects: impl Fn() -> u64,
+        warn: &impl Fn(&str),
+    ) -> Infallible {
         loop {
             sleep(POLL_INTERVAL).await;
+            let is_reached = self.is_ready() && !self.is_leader_full();
             // `all_certificates_rejected` reports the servers that respond but cannot be used.
-            let is_served = self.is_ready() && !self.is_leader_full();
-            if is_served || !Unusable::among(&self.inner.failures(), self.has_secret).is_empty() {
-                due = due.max(now() + OUTAGE_DELAY);
-            } else if now() >= due {
-                warn(&format!("{}; retrying", self.outage()));
-                due = now() + OUTAGE_REPEAT;
+            let is_reported = !Unusable::among(&self.inner.failures(), self.has_secret).is_empty();
+            if timer.poll(now(), !is_reached && !is_reported, redirects()) {
+                let cause = if timer.is_redirected(now()) { self.redirection() } else { self.outage() };
+                warn(&format!("{cause}; retrying"));
             }
         }
     }
@@ -392,7 +405,7 @@ impl Client {
         }
     }
 
-    fn describe_failure(&self, error: AcquireError, request: &Request) -> NotAcquired {
+    fn describe_failure(&self, error: AcquireError, request: &Request, is_redirected: bool) -> NotAcquired {
         let code = match error {
             AcquireError::Timeout { unreached: Some(Unreached { unknown_leader: Some(leader), .. }) } => {
                 return NotAcquired::Other(unlisted(&leader));
@@ -437,7 +450,8 @@ impl Client {
                      lease expires";
                 let is_refused = self.inner.last_failure() == Some(ticketing_tokio::Failure::Auth);
                 let cause = if is_refused { "the server refused the secret, and " } else { "" };
-                return NotAcquired::Other(Failure::new(exit::UNKNOWN, format_args!("{cause}{why}")));
+                let outage = if is_redirected { format!("; {}", self.redirection()) } else { String::new() };
+                return NotAcquired::Other(Failure::new(exit::UNKNOWN, format_args!("{cause}{why}{outage}")));
             }
             _ => exit::INTERNAL,
         };

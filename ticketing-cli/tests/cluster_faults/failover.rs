@@ -1,6 +1,7 @@
 //! Jobs that must not notice a failover.
 
 use std::env;
+use std::fs::{self, File};
 use std::process::Stdio;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -102,6 +103,35 @@ fn a_failover_orphans_no_grant() {
     }
     jobs.into_iter().for_each(|finish| finish());
     assert!(cluster.lock("shared").is_null());
+}
+
+#[test]
+#[ignore = "real-time faults: .ci/full faults"]
+fn waiters_print_nothing_through_failovers() {
+    let mut cluster = Cluster::running("");
+    let holder = Holder::start(&cluster, "queue");
+    let errors = cluster.path("errors");
+    let waiters = [(); 8].map(|()| {
+        let mut command = cluster.client("run --wait 250 queue -- true");
+        command.stderr(File::options().append(true).create(true).open(&errors).unwrap());
+        Process::start(command)
+    });
+    for fault in 0..6 {
+        wait_until("the waiters are queued", || cluster.lock("queue")["waiters"] == waiters.len());
+        let leader = cluster.leader();
+        match fault % 3 {
+            0 => restart(&mut cluster, leader, Signal::SIGKILL),
+            1 => restart(&mut cluster, leader, Signal::SIGTERM),
+            _ => assert!(cluster.admin(leader, "cluster transfer --yes").status.success()),
+        }
+        // Failovers that follow each other within a second count as one outage.
+        sleep(Duration::from_secs(2));
+    }
+    holder.finish();
+    for mut waiter in waiters {
+        assert!(waiter.0.wait().unwrap().success());
+    }
+    assert_eq!(fs::read_to_string(errors).unwrap(), "");
 }
 
 #[test]

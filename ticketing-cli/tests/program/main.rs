@@ -36,6 +36,7 @@ mod new_state;
 mod once;
 mod one_service;
 mod operate;
+mod outages;
 mod outcome;
 mod owners;
 mod packaging;
