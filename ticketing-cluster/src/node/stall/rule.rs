@@ -18,7 +18,7 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) struct Limits {
     /// A commit proves that the leader is not stuck only once its epoch is older than this. A lost quorum or a
     /// timeout may still end a younger epoch.
-    short_epoch: Duration,
+    lasting_epoch: Duration,
     /// A leader is stuck after this long without any commit.
     without_commit: Duration,
     /// A leader whose entries commit late is stuck after this long without a batch that committed in time.
@@ -48,7 +48,7 @@ impl Limits {
         // An idle leader appends an entry after one `IDLE_ENTRY_INTERVAL`, or up to a quarter of that later.
         let without_commit = proposal_timeout.saturating_add(2 * IDLE_ENTRY_INTERVAL);
         Self {
-            short_epoch: proposal_timeout,
+            lasting_epoch: proposal_timeout,
             without_commit,
             without_batch: without_commit.saturating_mul(2),
             without_quorum: timing.resignation(),
@@ -134,7 +134,7 @@ struct Stuck {
     since_batch: Duration,
     /// The time since an entry last committed.
     since_commit: Duration,
-    /// How long the heartbeats have reached no quorum, without interruption.
+    /// How long the heartbeats have reached no quorum, without interruption. At its limit, both counts are cleared.
     without_quorum: Duration,
     /// Whether [`Action::FinishCopy`] has been returned.
     has_reported_copy: bool,
@@ -261,8 +261,8 @@ impl Rule {
         if self.silent_until.is_some_and(|until| seen.now < until) {
             return None;
         }
-        let is_short = progress.epoch_age <= self.limits.short_epoch;
-        if (progress.has_committed && !is_short) || leader.has_committed_seeds {
+        let is_lasting = progress.epoch_age > self.limits.lasting_epoch;
+        if (progress.has_committed && is_lasting) || leader.has_committed_seeds {
             self.clear_counts();
             self.resigned = None;
             return Some(Action::CampaignOnTime);

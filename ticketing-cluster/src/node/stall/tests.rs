@@ -19,6 +19,8 @@ enum Step {
     ShortWithGrants(f64),
     /// One epoch, in which a batch without a grant commits at each check. It is of age 0 at its first check.
     Epoch(f64),
+    /// One epoch, in which nothing commits.
+    IdleEpoch(f64),
     /// The node commits pages of a new cluster's checkpoints.
     Seeds(f64),
     Copying(f64),
@@ -80,6 +82,7 @@ impl Player {
             | Short(seconds)
             | ShortWithGrants(seconds)
             | Epoch(seconds)
+            | IdleEpoch(seconds)
             | Seeds(seconds)
             | Copying(seconds)
             | NoQuorum(seconds)
@@ -110,7 +113,8 @@ impl Player {
         if matches!(step, ShortWithGrants(_)) {
             self.seen.last_token += 1;
         }
-        self.leader.epoch = has_batch.then_some(self.last_epoch);
+        let is_in_epoch = has_batch || matches!(step, IdleEpoch(_));
+        self.leader.epoch = is_in_epoch.then_some(self.last_epoch);
         self.leader.has_committed_batch = has_batch;
         self.leader.has_committed_seeds = matches!(step, Seeds(_));
         self.leader.is_copying = matches!(step, Copying(_));
@@ -137,18 +141,21 @@ fn times_of(wanted: Action, steps: &[Step]) -> Vec<f64> {
     actions(steps).into_iter().filter(|&(_, action)| action == wanted).map(|(at, _)| at).collect()
 }
 
-/// Checks that the node resigns at exactly the given times in each row, always for `expected_cause`.
+/// Returns the time and the cause of each resignation.
+fn resignations(steps: &[Step]) -> Vec<(f64, Cause)> {
+    let resignation = |(at, action)| match action {
+        Action::Resign { cause, .. } => Some((at, cause)),
+        _ => None,
+    };
+    actions(steps).into_iter().filter_map(resignation).collect()
+}
+
+/// Checks that the node resigns at exactly the given times in each row, always for `cause`.
 #[track_caller]
-fn assert_resignations(expected_cause: Cause, table: &[(&[Step], &[f64])]) {
-    for &(steps, expected) in table {
-        let mut times = Vec::new();
-        for (at, action) in actions(steps) {
-            if let Action::Resign { cause, .. } = action {
-                assert_eq!(cause, expected_cause, "at {at} s of {steps:?}");
-                times.push(at);
-            }
-        }
-        assert_eq!(times, expected, "{steps:?}");
+fn assert_resignations(cause: Cause, table: &[(&[Step], &[f64])]) {
+    for &(steps, times) in table {
+        let expected: Vec<_> = times.iter().map(|&at| (at, cause)).collect();
+        assert_eq!(resignations(steps), expected, "{steps:?}");
     }
 }
 
@@ -160,6 +167,7 @@ fn a_stuck_leader_resigns_after_6_s_without_a_commit_or_12_s_without_a_batch() {
             (&[Epoch(60.0)], &[]),
             (&[Nothing(5.75)], &[]),
             (&[Nothing(6.0)], &[6.0]),
+            (&[IdleEpoch(6.0)], &[6.0]),
             (&[Nothing(4.0), LateCommits(0.25), Nothing(6.0)], &[10.25]),
             (&[LateCommits(12.0)], &[12.0]),
             (&[LateCommits(11.0), Short(0.25), LateCommits(12.0)], &[23.25]),
@@ -168,7 +176,7 @@ fn a_stuck_leader_resigns_after_6_s_without_a_commit_or_12_s_without_a_batch() {
             (&[Nothing(5.0), Following(1.0), Nothing(6.0)], &[12.0]),
             (&[Nothing(1.0), Paused(60.0), Nothing(5.0)], &[66.0]),
             (&[Successors(false), Nothing(6.0)], &[6.0]),
-            (&[Nothing(6.0), Following(10.0), Nothing(6.0)], &[6.0, 22.0]),
+            (&[Nothing(6.0), Following(1.0), Nothing(6.0)], &[6.0, 13.0]),
         ],
     );
 }
@@ -320,4 +328,17 @@ fn a_node_that_is_slow_to_copy_resigns_again_only_after_another_leader_has_issue
     assert_resignations(Cause::SlowCopy, &[(&returns, &[6.0]), (&follows_a_fast_node, &[6.0, 22.0])]);
     assert_eq!(times_of(Action::FinishCopy, &returns), [16.25]);
     assert_eq!(times_of(Action::FinishCopy, &follows_a_fast_node), []);
+}
+
+#[test]
+fn an_abandoned_copy_excuses_only_a_later_copy() {
+    let stuck_later = resignations(&[Copying(6.0), Following(10.0), Nothing(6.0)]);
+    assert_eq!(stuck_later, [(6.0, Cause::SlowCopy), (22.0, Cause::Stuck)]);
+    let stuck_earlier = resignations(&[Nothing(6.0), Following(10.0), Copying(6.0)]);
+    assert_eq!(stuck_earlier, [(6.0, Cause::Stuck), (22.0, Cause::SlowCopy)]);
+}
+
+#[test]
+fn a_leader_that_returns_after_being_stuck_also_tolerates_short_epochs() {
+    assert_eq!(resignations(&[Nothing(6.0), Following(10.0), Expiry, Short(60.0)]), [(6.0, Cause::Stuck)]);
 }
