@@ -141,7 +141,7 @@ impl Client {
             biased;
             outcome = self.inner.acquire_with(&request.keys, &request.options) => match outcome {
                 Ok(ticket) => Ok(Held { ticket, client: self.inner.clone(), since: now() }),
-                Err(error) => Err(self.describe_failure(error, request, timer.is_redirected(now()))),
+                Err(error) => Err(self.describe_failure(error, request, &timer)),
             },
             never = self.report_outages(&mut timer, redirects, warn), if request.may_wait() => match never {},
             why = self.all_certificates_rejected(warn) => Err(NotAcquired::Other(Failure::new(exit::AUTH, why))),
@@ -245,10 +245,12 @@ impl Client {
         }
     }
 
-    /// Explains why the servers redirect requests.
-    fn redirection(&self) -> String {
+    /// Like [`outage`](Self::outage), but names the cause of redirects even while other connections are down.
+    fn outage_of_waiter(&self, timer: &OutageTimer) -> String {
+        if self.is_leader_full() || !timer.is_redirected(now()) {
+            return self.outage();
+        }
         match self.inner.unknown_leader() {
-            _ if self.is_leader_full() => FULL.to_owned(),
             Some(leader) => unlisted(&leader).message,
             None => NOT_SERVING.to_owned(),
         }
@@ -271,8 +273,7 @@ impl Client {
             // `all_certificates_rejected` reports the servers that respond but cannot be used.
             let is_reported = !Unusable::among(&self.inner.failures(), self.has_secret).is_empty();
             if timer.poll(now(), !is_reached && !is_reported, redirects()) {
-                let cause = if timer.is_redirected(now()) { self.redirection() } else { self.outage() };
-                warn(&format!("{cause}; retrying"));
+                warn(&format!("{}; retrying", self.outage_of_waiter(timer)));
             }
         }
     }
@@ -405,7 +406,7 @@ impl Client {
         }
     }
 
-    fn describe_failure(&self, error: AcquireError, request: &Request, is_redirected: bool) -> NotAcquired {
+    fn describe_failure(&self, error: AcquireError, request: &Request, timer: &OutageTimer) -> NotAcquired {
         let code = match error {
             AcquireError::Timeout { unreached: Some(Unreached { unknown_leader: Some(leader), .. }) } => {
                 return NotAcquired::Other(unlisted(&leader));
@@ -450,8 +451,11 @@ impl Client {
                      lease expires";
                 let is_refused = self.inner.last_failure() == Some(ticketing_tokio::Failure::Auth);
                 let cause = if is_refused { "the server refused the secret, and " } else { "" };
-                let outage = if is_redirected { format!("; {}", self.redirection()) } else { String::new() };
-                return NotAcquired::Other(Failure::new(exit::UNKNOWN, format_args!("{cause}{why}{outage}")));
+                let mut message = format!("{cause}{why}");
+                if timer.is_in_outage(now()) {
+                    message = format!("{message}; {}", self.outage_of_waiter(timer));
+                }
+                return NotAcquired::Other(Failure::new(exit::UNKNOWN, message));
             }
             _ => exit::INTERNAL,
         };

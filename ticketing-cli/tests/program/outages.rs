@@ -99,18 +99,21 @@ fn a_waiter_names_an_unlisted_leader() {
 
 #[test]
 fn a_queued_waiter_whose_wait_ends_in_an_outage_names_the_cause() {
-    let standalone = Standalone::start();
-    let address = standalone.server.address();
-    let mut waiter = Caller::start(&address, "run -w 10 k true");
-    eventually("the waiter is queued", || {
-        let state = ticketing("who").args(["-s", &address, "k"]).output().expect("it starts");
-        stdout(&state).contains("1 waiting")
+    concurrently([(true, NOT_SERVING), (false, "no server could be reached")], |(restarts, cause)| {
+        let standalone = Standalone::start();
+        let address = standalone.server.address();
+        let mut waiter = Caller::start(&address, "run -w 10 k true");
+        eventually("the waiter is queued", || {
+            let state = ticketing("who").args(["-s", &address, "k"]).output().expect("it starts");
+            stdout(&state).contains("1 waiting")
+        });
+        standalone.server.signal(Signal::SIGKILL);
+        let _standalone = if restarts { standalone.crash() } else { standalone };
+        assert_eq!(waiter.process.code(), Some(76));
+        let errors = waiter.errors();
+        let last = errors.lines().last().expect("a line");
+        assert!(last.contains("the outcome is unknown") && last.contains(cause), "{errors}");
     });
-    let _standalone = standalone.crash();
-    assert_eq!(waiter.process.code(), Some(76));
-    let errors = waiter.errors();
-    let last = errors.lines().last().expect("a line");
-    assert!(last.contains("the outcome is unknown") && last.ends_with(NOT_SERVING), "{errors}");
 }
 
 #[test]
