@@ -87,7 +87,7 @@ def check(cluster, page, leader, capture):
     history_and_timeline(page)
     page.says("timeline", "wait granted, behind \u2068migrate")
     capture("timeline")
-    page.at("close").click()
+    page.close_dialog()
 
     cluster.stop(leader)
     page.says("headline", "not safe to stop a node")

@@ -103,6 +103,18 @@ class Page:
         """What has the focus gets it."""
         self.browser.switch_to.active_element.send_keys(*keys)
 
+    def close_dialog(self):
+        self.at("close").click()
+        self.wait_until_closed()
+
+    def wait_until_closed(self):
+        """The browser fires a dialog's `close` event later. Until then, the URL has the key, and a reload opens it."""
+        self.until("the URL without the key", lambda: "#key=" not in self.browser.current_url)
+
+    def wait_until_broken(self, text):
+        self.says("done", text)
+        self.wait_until_closed()
+
 
 def token(page):
     for given, seen in [("another token", "rejected"), (TOKEN, "")]:
@@ -133,10 +145,11 @@ def break_a_lock(page, server, waiting):
     page.until("the first key has the focus", lambda: page.browser.switch_to.active_element.text == "job/17")
     page.press(Keys.ENTER)
     page.says("lock-waiting", "1 waiter")
+    page.until("the permission to break", page.at("ask-break").is_displayed)
     page.at("ask-break").send_keys(Keys.ENTER)
     page.press("Ada", Keys.TAB)
     page.press("its host is gone", Keys.ENTER)
-    page.says("done", "Broke the lock job/17")
+    page.wait_until_broken("Broke the lock job/17")
     assert waiting.read(1) == b"A", "who waits gets the lock"
     def told():
         lines = server.log.read_text().splitlines(keepends=True)
@@ -179,7 +192,7 @@ def unusual_keys(page: Page, server: Server) -> None:
         assert server.acquire(0, [key]).read(1) == b"A"
         page.until(shown, lambda shown=shown: page.keys() == [shown])
         submit_break(page)
-        page.says("done", "Broke the lock")
+        page.wait_until_broken("Broke the lock")
     page.says("range", "No locks are held")
 
 
@@ -197,7 +210,7 @@ def labels(page: Page, server: Server) -> None:
         page.says("lock-facts", holder)
         page.says("lock-waiters", waiter)
         assert not page.browser.find_elements(By.TAG_NAME, "i")
-        page.at("close").click()
+        page.close_dialog()
 
 
 def key_links(page: Page, server: Server) -> None:
@@ -207,15 +220,16 @@ def key_links(page: Page, server: Server) -> None:
     home = page.browser.current_url
     page.browser.find_element(By.XPATH, f"//*[@id='locks']//button[text()='{key}']").click()
     link = page.browser.current_url
-    page.at("close").click()
-    page.until("the URL without the key", lambda: page.browser.current_url == home)
+    page.close_dialog()
+    assert page.browser.current_url == home
     for show in (lambda: page.browser.get(link), page.browser.refresh):
         show()
         page.says("lock-key", key)
         page.says("lock-facts", "Token")
+    page.until("the permission to break", page.at("ask-break").is_displayed)
     page.at("ask-break").click()
     page.at("reason").send_keys("test", Keys.ENTER)
-    page.says("done", "Broke the lock")
+    page.wait_until_broken("Broke the lock")
 
 
 def read_only_token(page: Page) -> None:
@@ -231,11 +245,11 @@ def read_only_token(page: Page) -> None:
     page.browser.find_element(By.CSS_SELECTOR, "#locks .key").click()
     page.says("lock-facts", "<i>holder</i>")
     assert not any(button.is_displayed() for button in page.browser.find_elements(By.CLASS_NAME, "danger"))
-    page.at("close").click()
+    page.close_dialog()
     page.at("change-token").click()
     sign_in(TOKEN)
     submit_break(page)
-    page.says("done", "Broke the lock k")
+    page.wait_until_broken("Broke the lock k")
     page.says("history", "<i>holder</i>")
 
 
@@ -259,7 +273,7 @@ def sharing(page: Page, server: Server) -> None:
         page.says("locks", "reserved for a multi-key acquire that needs gpu")
         page.browser.find_element(By.XPATH, "//*[@id='locks']//button[text()='spare']").click()
         page.says("lock-waiters", "set")
-        page.at("close").click()
+        page.close_dialog()
         page.browser.find_element(By.XPATH, "//*[@id='locks']//button[text()='gpu']").click()
         page.says("lock-holders", "strict")
         page.browser.find_elements(By.CSS_SELECTOR, "#lock-holders .danger")[1].click()
@@ -269,7 +283,7 @@ def sharing(page: Page, server: Server) -> None:
         for waiter in waiters:
             waiter.kill()
             waiter.wait()
-    page.says("done", "Broke the lock gpu")
+    page.wait_until_broken("Broke the lock gpu")
     page.until("the other holders", lambda: all(name in page.at("locks").text for name in ["lenient", "third"]))
 
 
@@ -340,7 +354,7 @@ def job_dialog(page: Page, server: Server) -> None:
     page.says("job-facts", "3 failures")
     with server.acquire_labeled("z/failed", "retry"):
         page.says("job-facts", "running\n3 failures")
-        page.at("close").click()
+        page.close_dialog()
         page.at("previous-jobs").click()
         page.says("checkpoints", "running")
         assert "z/failed\u2069 (failed)" in page.at("job-problems").text
@@ -352,7 +366,7 @@ def job_dialog(page: Page, server: Server) -> None:
     admin = ["--admin", server.admin, "--admin-token-file", server.log.with_name("token")]
     subprocess.run([program, "checkpoints", "forget", "z", "--yes", *admin], check=True)
     page.until("no job", lambda: not page.at("job").is_displayed())
-    page.at("close").click()
+    page.close_dialog()
 
 
 def phone(page: Page, server: Server) -> None:
