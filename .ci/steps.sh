@@ -56,11 +56,14 @@ enforce_time_limit() {
     return 1
 }
 
-# Prints the names of the first Rust tests that failed in the current step, for logs that keep only the summary.
+# Prints the first Rust tests, or lines of Python tests, that failed in the current step, for logs that keep only the
+# summary.
 failed_tests() {
     local log=$scratch/$current_step.tests
     [ -e "$log" ] || return 0
-    sed -n 's/^test \(.*\) \.\.\. FAILED$/\1/p' "$log" | sed -n 1,10p | paste --serial --delimiters ' ' -
+    local rust='s/^test \(.*\) \.\.\. FAILED$/\1/p'
+    local python='s/^  File ".*\/tests\/\(.*\)", line \([0-9]*\), .*/\1:\2/p'
+    sed -n -e "$rust" -e "$python" "$log" | sed -n 1,10p | paste --serial --delimiters ' ' -
 }
 
 # Runs each step in a subshell and records its result. A failed step does not stop later ones.
