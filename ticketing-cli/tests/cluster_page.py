@@ -83,6 +83,8 @@ def check(cluster, page, leader, capture):
     assert waiter.wait() == 0
     assert cluster.start("run", "--once", "1", "--label", "web-1", "report", "--", "true").wait() == 0
     assert cluster.start("acquire", "--label", "keeper", "kept").wait() == 0
+    page.says("locks", "keeper")
+    page.says("checkpoints", "report")
     page.says("history", "job succeeded")
     history_and_timeline(page)
     page.says("timeline", "wait granted, behind \u2068migrate")

@@ -35,8 +35,8 @@ class Server:
         self.log = directory / "log"
         token = directory / "token"
         token.write_text(TOKEN)
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            self.admin = "127.0.0.1:%d" % free.getsockname()[1]
+        with socket.create_server(("127.0.0.3", 0)) as free:
+            self.admin = "127.0.0.3:%d" % free.getsockname()[1]
         self.command = [program, "serve", "--listen", "127.0.0.2:0", "--admin", self.admin, "--admin-token-file", token]
         (directory / "read-token").write_text(READ_TOKEN)
         self.command += ["--admin-read-token-file", directory / "read-token"]
@@ -104,7 +104,8 @@ class Page:
         self.browser.switch_to.active_element.send_keys(*keys)
 
     def close_dialog(self):
-        self.at("close").click()
+        # The dialog grows while it loads, so a click could miss its buttons.
+        self.at("close").send_keys(Keys.ENTER)
         self.wait_until_closed()
 
     def wait_until_closed(self):
@@ -128,6 +129,7 @@ def token(page):
 
 def pages_and_search(page):
     names = ["job/%02d" % number for number in range(55)]
+    page.says("readiness", "Ready")
     page.until("the first page", lambda: page.keys() == names[:50])
     page.at("next").click()
     page.until("the second page", lambda: page.keys() == names[50:])
@@ -145,7 +147,6 @@ def break_a_lock(page, server, waiting):
     page.until("the first key has the focus", lambda: page.browser.switch_to.active_element.text == "job/17")
     page.press(Keys.ENTER)
     page.says("lock-waiting", "1 waiter")
-    page.until("the permission to break", page.at("ask-break").is_displayed)
     page.at("ask-break").send_keys(Keys.ENTER)
     page.press("Ada", Keys.TAB)
     page.press("its host is gone", Keys.ENTER)
@@ -227,7 +228,7 @@ def key_links(page: Page, server: Server) -> None:
         page.says("lock-key", key)
         page.says("lock-facts", "Token")
     page.until("the permission to break", page.at("ask-break").is_displayed)
-    page.at("ask-break").click()
+    page.at("ask-break").send_keys(Keys.ENTER)
     page.at("reason").send_keys("test", Keys.ENTER)
     page.wait_until_broken("Broke the lock")
 
@@ -271,12 +272,13 @@ def sharing(page: Page, server: Server) -> None:
         page.says("queues", "blocked by 3 holders")
         waiters.append(acquire("--label", "set", "--key", "gpu", "spare"))
         page.says("locks", "reserved for a multi-key acquire that needs gpu")
+        page.says("queues", "spare")
         page.browser.find_element(By.XPATH, "//*[@id='locks']//button[text()='spare']").click()
         page.says("lock-waiters", "set")
         page.close_dialog()
         page.browser.find_element(By.XPATH, "//*[@id='locks']//button[text()='gpu']").click()
         page.says("lock-holders", "strict")
-        page.browser.find_elements(By.CSS_SELECTOR, "#lock-holders .danger")[1].click()
+        page.browser.find_elements(By.CSS_SELECTOR, "#lock-holders .danger")[1].send_keys(Keys.ENTER)
         page.at("reason").send_keys("test", Keys.ENTER)
         assert waiters[0].wait(PATIENCE) == 0
     finally:
