@@ -13,7 +13,7 @@ from unittest import mock
 from support import PATIENCE, TERMS, ServerTest
 from test_extension import POSITION, Network, Request
 
-from ticketing_client import AcquireError, AsyncClient, Client
+from ticketing_client import AcquireError, AsyncClient, Client, Unavailable
 from ticketing_client._broker import Broker
 from ticketing_client._channel import State
 from ticketing_client._config import Config
@@ -184,6 +184,20 @@ class Simulated(unittest.TestCase):
                         if gap:
                             net.pause(gap)
                     self.assertEqual([NO_LEADER in line for line in net.broker.warnings], [True])
+
+    def test_redirect_is_the_cause_of_a_timeout_until_every_node_is_down(self) -> None:
+        for is_base in (False, True):
+            for dead, cause in (("ab", "no_leader"), ("abc", "connection refused")):
+                with self.subTest(is_base=is_base, dead=dead):
+                    net = Cluster(is_base)
+                    net.error = b"no_leader"
+                    net.acquire(wait=10)
+                    net.pause(1)
+                    net.kill(dead)
+                    net.pause(20)
+                    [error] = net.outcomes
+                    self.assertIsInstance(error, Unavailable)
+                    self.assertIn(cause, str(error))
 
     def test_busy_renewal_is_logged_although_an_outage_just_was(self) -> None:
         net = Cluster()

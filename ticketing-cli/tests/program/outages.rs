@@ -28,6 +28,16 @@ impl Caller {
         Self { process: Running::spawn(command), files }
     }
 
+    /// Starts a caller that waits 10 s for the held key `k`, and returns once it is queued.
+    fn queue(server: &str) -> Self {
+        let waiter = Self::start(server, "run -w 10 k true");
+        eventually("the waiter is queued", || {
+            let state = ticketing("who").args(["-s", server, "k"]).output().expect("it starts");
+            stdout(&state).contains("1 waiting")
+        });
+        waiter
+    }
+
     fn errors(&self) -> String {
         self.files.read("errors")
     }
@@ -101,12 +111,7 @@ fn a_waiter_names_an_unlisted_leader() {
 fn a_queued_waiter_whose_wait_ends_in_an_outage_names_the_cause() {
     concurrently([(true, NOT_SERVING), (false, "no server could be reached")], |(restarts, cause)| {
         let standalone = Standalone::start();
-        let address = standalone.server.address();
-        let mut waiter = Caller::start(&address, "run -w 10 k true");
-        eventually("the waiter is queued", || {
-            let state = ticketing("who").args(["-s", &address, "k"]).output().expect("it starts");
-            stdout(&state).contains("1 waiting")
-        });
+        let mut waiter = Caller::queue(&standalone.server.address());
         standalone.server.signal(Signal::SIGKILL);
         let _standalone = if restarts { standalone.crash() } else { standalone };
         assert_eq!(waiter.process.code(), Some(76));
@@ -114,6 +119,17 @@ fn a_queued_waiter_whose_wait_ends_in_an_outage_names_the_cause() {
         let last = errors.lines().last().expect("a line");
         assert!(last.contains("the outcome is unknown") && last.contains(cause), "{errors}");
     });
+}
+
+#[test]
+fn a_queued_waiter_names_a_stopped_server_and_not_its_last_redirect() {
+    let standalone = Standalone::start();
+    let mut waiter = Caller::queue(&standalone.server.address());
+    standalone.server.signal(Signal::SIGTERM);
+    assert_eq!(waiter.process.code(), Some(69));
+    let errors = waiter.errors();
+    let last = errors.lines().last().expect("a line");
+    assert!(last.contains("not acquired") && last.contains("no server could be reached"), "{errors}");
 }
 
 #[test]

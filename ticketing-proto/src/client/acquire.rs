@@ -375,12 +375,13 @@ impl Acquire {
     /// the error gives that cause, which is more useful than a plain timeout.
     pub(super) fn timeout_error(&self, links: &Links) -> AcquireError {
         let failure = links.last_failure();
+        // The last node that received the acquire redirected it.
+        let was_redirected = self.pauses > 0;
         match failure.filter(|_| !links.is_any_ready()) {
             _ if links.is_locked_out() => AcquireError::Auth,
             Some(Failure::Protocol(error)) => AcquireError::Protocol(error),
             Some(Failure::Tls(error)) => AcquireError::Protocol(error.into()),
-            // The last node that received the acquire redirected it.
-            _ if self.pauses > 0 => {
+            _ if was_redirected && !links.are_all_down() => {
                 let unreached = Unreached {
                     connect_error: None,
                     failure: links.restriction().or(Some(Failure::Redirected)),
@@ -389,7 +390,7 @@ impl Acquire {
                 AcquireError::Timeout { unreached: Some(unreached) }
             }
             _ => {
-                let is_unreached = self.sessions_before == Some(links.sessions);
+                let is_unreached = was_redirected || self.sessions_before == Some(links.sessions);
                 let connect_error = links.connect_error.clone();
                 let unknown_leader = links.unknown_leader().filter(|_| failure == Some(Failure::Redirected));
                 let unreached = Unreached { connect_error, failure, unknown_leader };

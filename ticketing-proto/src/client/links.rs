@@ -148,6 +148,13 @@ impl Links {
             .or_else(|| failures().next())
     }
 
+    /// Returns whether every link was lost or could not connect. An earlier redirect then explains nothing.
+    pub(super) fn are_all_down(&self) -> bool {
+        self.links.iter().all(|link| {
+            matches!(link.failure, Some(Failure::Lost | Failure::ClosedEarly | Failure::HandshakeTimeout))
+        })
+    }
+
     pub(super) fn is_any_ready(&self) -> bool {
         self.links.iter().any(Link::is_ready)
     }
@@ -490,7 +497,8 @@ impl Links {
     /// Returns the address that nodes redirect to, if it is not configured.
     pub(super) fn unknown_leader(&self) -> Option<Arc<str>> {
         let hint = self.hint.as_ref()?;
-        (!self.is_configured(hint) && self.links.iter().any(|link| link.was_moved)).then(|| Arc::clone(hint))
+        let is_redirected = self.links.iter().any(|link| link.was_moved) && !self.are_all_down();
+        (is_redirected && !self.is_configured(hint)).then(|| Arc::clone(hint))
     }
 
     pub(super) fn probe(&mut self, link: usize) -> &mut Probe {

@@ -155,6 +155,37 @@ fn the_error_names_a_leader_that_is_not_configured() {
     }
 }
 
+/// The first of two nodes redirects an acquire, and then the `down` nodes refuse connections until its deadline.
+fn redirected_before_a_stop(reply: Reply<'_>, down: &[usize]) -> (Rig, AcquireError) {
+    let mut rig = Rig::new(&["a:1", "b:1"]);
+    let first = rig.newest(0);
+    rig.greet(first);
+    let id = rig.acquire("k", wait(secs(5)));
+    rig.reply(first, reply);
+    for _ in 0..6 {
+        rig.pass(secs(1));
+        for &address in down {
+            let connection = rig.newest(address);
+            rig.reset(connection);
+        }
+    }
+    let error = rig.error(id);
+    (rig, error)
+}
+
+#[test]
+fn a_redirect_is_the_cause_of_a_timeout_until_every_node_is_down() {
+    for reply in [Reply::Moved { leader: "elsewhere:5225" }, Reply::Error(Reason::NotActive)] {
+        let (_, error) = redirected_before_a_stop(reply, &[1]);
+        assert!(error.unreached().unwrap().is_unserved(), "{error}");
+
+        let (rig, error) = redirected_before_a_stop(reply, &[0, 1]);
+        assert!(error.is_certain());
+        assert!(error.to_string().contains("no server could be reached"), "{error}");
+        assert_eq!(rig.broker.unknown_leader(), None);
+    }
+}
+
 #[test]
 fn a_redirect_is_counted_only_if_it_refuses_a_request() {
     for (reply, count) in [
