@@ -12,7 +12,8 @@ pub(crate) const NO_RESPONSE: &str = "timed out waiting for a response";
 pub(crate) const CLOSED: &str = "the server closed the connection";
 /// A server that refuses a connection sends no reason (`AD-4`).
 pub(crate) const REFUSED: &str = "the server closed the connection before its handshake; it may be at \
-                                  --max-connections, short of memory, or down behind a proxy; see `ticketing status`";
+                                  --max-connections or short of memory, or a proxy may have no ready server; \
+                                  see `ticketing status`";
 
 /// The number of reads allowed after a deadline, and the timeout of each.
 const LATE_READS: u8 = 16;

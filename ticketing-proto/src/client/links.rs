@@ -148,7 +148,7 @@ impl Links {
             .or_else(|| failures().next())
     }
 
-    /// Returns whether every link was lost or could not connect. An earlier redirect then explains nothing.
+    /// Returns whether every link was lost or could not connect. An earlier redirect is then no longer the cause.
     pub(super) fn are_all_down(&self) -> bool {
         self.links.iter().all(|link| {
             matches!(link.failure, Some(Failure::Lost | Failure::ClosedEarly | Failure::HandshakeTimeout))
