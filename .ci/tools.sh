@@ -5,7 +5,7 @@
 tools=${TICKETING_CI_TOOLS:-${XDG_CACHE_HOME:-$HOME/.cache}/ticketing-ci}
 mkdir -p "$tools"
 # shellcheck disable=SC2034 # Used by the scripts that source this file.
-last_release=0.1.12
+last_release=0.1.13
 
 # need_debian CHECK PACKAGE...: installs the packages unless the shell command CHECK succeeds.
 need_debian() {
