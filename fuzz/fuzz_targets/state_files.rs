@@ -57,7 +57,7 @@ fn holds(data: &[u8]) {
     let holds = Some(Box::new(holds));
     let stored = Stored::Parts { reserves_tokens: false, leases: Some(MAX_LEASE), holds, checkpoints: None };
     let mut hub = restore(stored).expect("decoded holds are restored");
-    let left = hub.locks().left(START).holds.expect("the server knows its holds");
+    let left = hub.locks().left(START, None).holds.expect("the server knows its holds");
     let left = Holds::read(&left, [5, 6]).expect("saved holds load");
     assert_eq!((left.len(), left.last_given()), expected);
     while hub.poll_timeout().is_some_and(|due| due <= START + EXPIRED) {

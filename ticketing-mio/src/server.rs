@@ -15,7 +15,7 @@ use mio::net::TcpListener;
 use mio::{Events, Poll, Registry, Token, Waker};
 use ticketing_host::server::history::History;
 use ticketing_host::server::{Listening, Log, Parts, Recorder};
-use ticketing_proto::lock::Locks as _;
+use ticketing_proto::lock::Backend as _;
 use ticketing_proto::server::{Server as Core, Wire};
 
 use handle::Shared;

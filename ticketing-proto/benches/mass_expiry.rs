@@ -8,7 +8,7 @@ use std::time::{Duration, Instant as Clock};
 use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::Key;
 use ticketing_proto::limits::{LeaseSecs, Limits};
-use ticketing_proto::lock::{Acquire, Locks as _, Outcome, Table, TableConfig, TokenRange};
+use ticketing_proto::lock::{Acquire, Backend as _, Locks as _, Outcome, Table, TableConfig, TokenRange};
 use ticketing_proto::time::Instant;
 
 const LEASES: u64 = 1_000_000;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use ticketing_cluster::network::Stream;
 use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::limits::READ_BUFFER_LEN;
-use ticketing_proto::lock::{Leader, Locks, TokenRange};
+use ticketing_proto::lock::{Backend, Leader, TokenRange};
 use ticketing_proto::server::{Connection, Hub, Refused, Role, ServerConfig};
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::auth::{NONCE_LEN, Secret};
@@ -186,7 +186,7 @@ impl Upstream {
     }
 }
 
-impl<L: Locks> Shared<L> {
+impl<L: Backend> Shared<L> {
     /// Calls the hub, then wakes the affected tasks.
     pub(crate) fn call<T>(&self, call: impl FnOnce(&mut Hub<L>) -> T) -> T {
         self.with(|core| call(&mut core.hub))

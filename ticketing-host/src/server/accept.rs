@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ticketing_proto::lock::Locks;
+use ticketing_proto::lock::Backend;
 use ticketing_proto::server::Wire;
 
 use super::fresh_nonce;
@@ -14,7 +14,7 @@ use crate::runtime::{Runtime, Stream as _, sleep, yield_now};
 use crate::socket::{self, ACCEPT_PAUSE, ACCEPTS_PER_TURN};
 
 /// Accepts connections until the future is dropped.
-pub(super) async fn accept<R: Runtime, L: Locks + Send + 'static>(
+pub(super) async fn accept<R: Runtime, L: Backend + Send + 'static>(
     wire: Wire,
     listener: R::Listener,
     shared: Arc<Shared<L>>,
@@ -36,7 +36,7 @@ pub(super) async fn accept<R: Runtime, L: Locks + Send + 'static>(
 }
 
 /// Spawns a task for an accepted connection, or closes the connection if it is rejected or cannot be set up.
-fn admit<R: Runtime, L: Locks + Send + 'static>(
+fn admit<R: Runtime, L: Backend + Send + 'static>(
     shared: &Arc<Shared<L>>,
     wire: Wire,
     stream: R::Stream,

@@ -4,14 +4,14 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 
-use ticketing_proto::lock::Locks;
+use ticketing_proto::lock::Backend;
 
 use super::history::History;
 use super::shared::Shared;
 use crate::runtime::{Alarm, Runtime, sleep, yield_now};
 
 /// Expires leases and waits at their deadlines. Never returns.
-pub(super) async fn run_timer<R: Runtime>(shared: Arc<Shared<impl Locks>>) {
+pub(super) async fn run_timer<R: Runtime>(shared: Arc<Shared<impl Backend>>) {
     let mut alarm = Alarm::<R::Timer>::new();
     loop {
         let deadline = shared.handle_timeout();

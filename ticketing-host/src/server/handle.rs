@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ticketing_proto::lock::{HoldCheck, LockAdmin, Locks, ShutdownState, Usage};
+use ticketing_proto::lock::{Backend, HoldCheck, LockAdmin, ShutdownState, Usage};
 use ticketing_proto::server::{Credentials, Hub, NotReady, Statistics};
 use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::Secret;
@@ -29,7 +29,7 @@ pub struct ServerHandle {
 
 impl ServerHandle {
     pub(super) fn new(
-        shared: Arc<Shared<impl Locks + LockAdmin + Send + 'static>>,
+        shared: Arc<Shared<impl Backend + LockAdmin + Send + 'static>>,
         local: Arc<Backlog>,
     ) -> Self {
         Self { server: shared, local }
@@ -161,15 +161,15 @@ trait Control: ServerAdmin {
     fn spill_left(&self, spill: &mut dyn FnMut(&[u8])) -> Option<ShutdownState>;
 }
 
-impl<L: Locks + LockAdmin + Send> Control for Shared<L> {
+impl<L: Backend + LockAdmin + Send> Control for Shared<L> {
     fn left(&self) -> Option<ShutdownState> {
         let now = self.clock.now();
-        (!self.is_serving()).then(|| self.read(|hub| hub.locks().left(now)))
+        (!self.is_serving()).then(|| self.read(|hub| hub.locks().left(now, None)))
     }
 
     fn spill_left(&self, spill: &mut dyn FnMut(&[u8])) -> Option<ShutdownState> {
         let now = self.clock.now();
-        (!self.is_serving()).then(|| self.read(|hub| hub.locks().spill_left(now, spill)))
+        (!self.is_serving()).then(|| self.read(|hub| hub.locks().left(now, Some(spill))))
     }
 
     fn shut_down(&self) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use ticketing_proto::id::Token;
-use ticketing_proto::lock::{Format, Holds, Inheritance, Leader, Locks as _};
+use ticketing_proto::lock::{Backend as _, Format, Holds, Inheritance, Leader};
 use ticketing_proto::server::{Credential, Role};
 
 use super::history::History;

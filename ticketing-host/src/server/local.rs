@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker, ready};
 
 use ticketing_proto::limits::READ_BUFFER_LEN;
-use ticketing_proto::lock::Locks;
+use ticketing_proto::lock::Backend;
 use ticketing_proto::server::Connection;
 
 use super::addresses::Via;
@@ -60,7 +60,7 @@ impl Drop for LocalListener {
 }
 
 /// Accepts connections until it is dropped.
-pub(super) async fn accept<R: Runtime, L: Locks + Send + 'static>(
+pub(super) async fn accept<R: Runtime, L: Backend + Send + 'static>(
     listener: LocalListener,
     shared: Arc<Shared<L>>,
 ) {
@@ -98,7 +98,7 @@ pub(super) async fn accept<R: Runtime, L: Locks + Send + 'static>(
 }
 
 /// The server side of a local connection.
-struct Peer<R: Runtime, L: Locks> {
+struct Peer<R: Runtime, L: Backend> {
     shared: Arc<Shared<L>>,
     /// Taken on drop.
     connection: Option<Connection>,
@@ -110,7 +110,7 @@ struct Peer<R: Runtime, L: Locks> {
     waker: Option<Waker>,
 }
 
-impl<R: Runtime, L: Locks> Peer<R, L> {
+impl<R: Runtime, L: Backend> Peer<R, L> {
     /// Runs one bounded turn: input, output, then timeouts.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let Self { shared, connection: Some(connection), stream, via, alarm, batch, waker } = self else {
@@ -174,7 +174,7 @@ impl<R: Runtime, L: Locks> Peer<R, L> {
     }
 }
 
-impl<R: Runtime, L: Locks> Drop for Peer<R, L> {
+impl<R: Runtime, L: Backend> Drop for Peer<R, L> {
     fn drop(&mut self) {
         if let Some(connection) = self.connection.take() {
             self.shared.disconnect(connection);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
 use ticketing_proto::limits::READ_BUFFER_LEN;
-use ticketing_proto::lock::{Locks, Table};
+use ticketing_proto::lock::{Backend, Table};
 use ticketing_proto::server::{CloseReason, Connection, Credential};
 
 use super::forward::Upstream;
@@ -33,7 +33,7 @@ thread_local! {
 
 /// Serves one connection until it closes. Dropping the task at any point removes the connection from the hub.
 #[derive(Debug)]
-pub(super) struct Task<R: Runtime, L: Locks = Table> {
+pub(super) struct Task<R: Runtime, L: Backend = Table> {
     shared: Arc<Shared<L>>,
     /// `None` once the connection has closed.
     peer: Option<Peer<R>>,
@@ -55,7 +55,7 @@ struct Peer<R: Runtime> {
     _memory: SocketMemory,
 }
 
-impl<R: Runtime, L: Locks> Task<R, L> {
+impl<R: Runtime, L: Backend> Task<R, L> {
     pub(super) fn new(
         shared: Arc<Shared<L>>,
         connection: Connection,
@@ -78,7 +78,7 @@ impl<R: Runtime, L: Locks> Task<R, L> {
     }
 }
 
-impl<R: Runtime, L: Locks> Future for Task<R, L> {
+impl<R: Runtime, L: Backend> Future for Task<R, L> {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
@@ -99,7 +99,7 @@ impl<R: Runtime, L: Locks> Future for Task<R, L> {
     }
 }
 
-impl<R: Runtime, L: Locks> Drop for Task<R, L> {
+impl<R: Runtime, L: Backend> Drop for Task<R, L> {
     fn drop(&mut self) {
         if let Some(peer) = self.peer.take() {
             self.shared.disconnect(peer.connection);
@@ -109,7 +109,7 @@ impl<R: Runtime, L: Locks> Drop for Task<R, L> {
 
 impl<R: Runtime> Peer<R> {
     /// Runs one bounded turn. Returns `Ready` when the connection has closed or the transport has failed.
-    fn poll(&mut self, shared: &Shared<impl Locks>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll(&mut self, shared: &Shared<impl Backend>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.register(shared, context);
         if shared.is_aborted() {
             // An abort just before the waker was registered did not wake this task.
@@ -158,7 +158,7 @@ impl<R: Runtime> Peer<R> {
     }
 
     /// Exchanges bytes with the leader, and returns whether that changed the connection.
-    fn forward(&mut self, shared: &Shared<impl Locks>, context: &mut Context<'_>) -> bool {
+    fn forward(&mut self, shared: &Shared<impl Backend>, context: &mut Context<'_>) -> bool {
         if self.upstream.is_none() && self.connection.is_open() {
             self.upstream = Some(Box::new(Upstream::open(shared.forwarder.get())));
         }
@@ -166,7 +166,7 @@ impl<R: Runtime> Peer<R> {
         upstream.exchange(&mut self.connection, shared.clock, context)
     }
 
-    fn register(&mut self, shared: &Shared<impl Locks>, context: &Context<'_>) {
+    fn register(&mut self, shared: &Shared<impl Backend>, context: &Context<'_>) {
         let waker = context.waker();
         if !self.waker.as_ref().is_some_and(|known| known.will_wake(waker)) {
             shared.register(self.connection.id(), waker.clone());
@@ -177,7 +177,7 @@ impl<R: Runtime> Peer<R> {
     /// Reads once, passes the input to the hub, and returns the number of bytes read.
     fn poll_receive(
         &mut self,
-        shared: &Shared<impl Locks>,
+        shared: &Shared<impl Backend>,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
         let mut buf = READ_BUFFER.take();
@@ -191,7 +191,7 @@ impl<R: Runtime> Peer<R> {
     }
 
     /// Passes `bytes` to the hub. An empty slice means EOF.
-    fn receive(&mut self, shared: &Shared<impl Locks>, bytes: &[u8]) {
+    fn receive(&mut self, shared: &Shared<impl Backend>, bytes: &[u8]) {
         // Decrypt before taking the lock.
         let opened = (!bytes.is_empty()).then(|| self.connection.open(bytes));
         let now = shared.clock.now();
@@ -219,7 +219,7 @@ impl<R: Runtime> Peer<R> {
     /// After a pause of this process, the runtime may report the timer before the socket's readiness. This
     /// method therefore writes and reads directly first, so that only a peer that really made no progress
     /// times out.
-    fn handle_timeout(&mut self, shared: &Shared<impl Locks>) -> io::Result<()> {
+    fn handle_timeout(&mut self, shared: &Shared<impl Backend>) -> io::Result<()> {
         let Some(deadline) = self.connection.poll_timeout() else { return Ok(()) };
         let now = shared.clock.now();
         if now < deadline {
@@ -239,7 +239,7 @@ impl<R: Runtime> Peer<R> {
     /// Reads pending input while `is_wanted` holds, up to a limit. Ignores the runtime's cached readiness.
     fn read_pending(
         &mut self,
-        shared: &Shared<impl Locks>,
+        shared: &Shared<impl Backend>,
         is_wanted: impl Fn(&Connection) -> bool,
     ) -> io::Result<()> {
         let mut buf = READ_BUFFER.take();
@@ -256,13 +256,13 @@ impl<R: Runtime> Peer<R> {
     }
 
     /// Writes pending output until none is left or the socket is full.
-    fn flush(&mut self, shared: &Shared<impl Locks>, context: &mut Context<'_>) -> io::Result<()> {
+    fn flush(&mut self, shared: &Shared<impl Backend>, context: &mut Context<'_>) -> io::Result<()> {
         self.write(shared, |stream, batch, is_followed| stream.poll_write(context, batch, is_followed))
     }
 
     fn write(
         &mut self,
-        shared: &Shared<impl Locks>,
+        shared: &Shared<impl Backend>,
         mut write: impl FnMut(&mut R::Stream, &[u8], bool) -> Poll<io::Result<usize>>,
     ) -> io::Result<()> {
         let now = shared.clock.now();

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use ticketing_proto::limits::ZeroLimit;
-use ticketing_proto::lock::{Leader, LockAdmin, Locks, Table};
+use ticketing_proto::lock::{Backend, Leader, LockAdmin, Table};
 use ticketing_proto::server::{Credentials, Hub, Role, ServerConfig as CoreConfig, Wire};
 use ticketing_proto::time::Instant;
 
@@ -24,7 +24,7 @@ use crate::runtime::{Runtime, Task};
 /// node.
 ///
 /// With tokio, either runtime flavor works. The I/O and time drivers must be enabled.
-pub struct Server<R: Runtime, L: Locks = Table> {
+pub struct Server<R: Runtime, L: Backend = Table> {
     listeners: Vec<(Wire, R::Listener)>,
     local: LocalListener,
     addresses: Vec<SocketAddr>,
@@ -121,7 +121,7 @@ impl<R: Runtime> Server<R, Leader> {
     }
 }
 
-impl<R: Runtime, L: Locks + LockAdmin + Send + 'static> Server<R, L> {
+impl<R: Runtime, L: Backend + LockAdmin + Send + 'static> Server<R, L> {
     fn listen(
         addresses: impl ToSocketAddrs,
         credentials: Option<Credentials>,
@@ -142,7 +142,7 @@ impl<R: Runtime, L: Locks + LockAdmin + Send + 'static> Server<R, L> {
             Listening::open(addresses, &listen)?.with_footprint(footprint)?;
         let listeners = sockets.into_iter().map(|(wire, socket)| Ok((wire, R::listen(socket)?)));
         let listeners = listeners.collect::<io::Result<_>>()?;
-        hub.with(clock.now(), Locks::keep_history);
+        hub.with(clock.now(), Backend::keep_history);
         let mut shared = Shared::new(clock, hub);
         shared.history = Arc::new(history.with_capacity(footprint.max_events));
         if is_overseen {
@@ -198,7 +198,7 @@ impl<R: Runtime, L: Locks + LockAdmin + Send + 'static> Server<R, L> {
     }
 }
 
-impl<R: Runtime, L: Locks> fmt::Debug for Server<R, L> {
+impl<R: Runtime, L: Backend> fmt::Debug for Server<R, L> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Server").field("addresses", &self.addresses).finish_non_exhaustive()
     }
@@ -206,7 +206,7 @@ impl<R: Runtime, L: Locks> fmt::Debug for Server<R, L> {
 
 /// Waits until a condition holds, checking it whenever [`Shared::changed`] is notified. Fails if the hub has
 /// panicked.
-pub(super) async fn wait_until<L: Locks>(
+pub(super) async fn wait_until<L: Backend>(
     shared: &Shared<L>,
     condition: impl Fn(&Shared<L>) -> bool,
 ) -> io::Result<()> {
@@ -222,9 +222,9 @@ pub(super) async fn wait_until<L: Locks>(
 }
 
 /// Closes all connections on drop.
-struct AbortOnDrop<L: Locks>(Arc<Shared<L>>);
+struct AbortOnDrop<L: Backend>(Arc<Shared<L>>);
 
-impl<L: Locks> Drop for AbortOnDrop<L> {
+impl<L: Backend> Drop for AbortOnDrop<L> {
     fn drop(&mut self) {
         self.0.is_serving.store(false, Ordering::Release);
         self.0.abort();

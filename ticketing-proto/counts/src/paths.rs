@@ -8,8 +8,8 @@ use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::label::Label;
 use ticketing_proto::limits::{Lease, LeaseSecs, Limits};
 use ticketing_proto::lock::{
-    Acquire, Caller, Command, Effect, Grant, Holds, Keys, Locks as _, Operation, Outcome, Release, Resumable,
-    Status, Table, TableConfig, TokenRange,
+    Acquire, Backend as _, Caller, Command, Effect, Grant, Holds, Keys, Locks as _, Operation, Outcome,
+    Release, Resumable, Status, Table, TableConfig, TokenRange,
 };
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::extended::{self, Features};

@@ -144,12 +144,9 @@ pub trait LockAdmin {
     fn remember_holders(&mut self);
 
     /// Returns the last 100 expired holds and the last 100 broken ones, newest first. Returns `None` before
-    /// [`remember_holders`](Self::remember_holders), and in the default implementation.
+    /// [`remember_holders`](Self::remember_holders).
     #[must_use]
-    fn lost_holds(&self, now: Instant) -> Option<Vec<LostHold>> {
-        let _ = now;
-        None
-    }
+    fn lost_holds(&self, now: Instant) -> Option<Vec<LostHold>>;
 
     /// Appends up to 1024 held locks whose keys start with `prefix`, and returns the next cursor if more
     /// remain. Start with `from` at 0. Each call does bounded work.
@@ -163,13 +160,9 @@ pub trait LockAdmin {
     #[must_use]
     fn inspect(&self, now: Instant, key: KeyRef<'_>, at_most: usize) -> Option<(HoldView, Vec<WaiterView>)>;
 
-    /// Returns the first `at_most` holds on `key` whose tokens are above `after`, oldest first. The default
-    /// implementation returns none.
+    /// Returns the first `at_most` holds on `key` whose tokens are above `after`, oldest first.
     #[must_use]
-    fn holders(&self, now: Instant, key: KeyRef<'_>, after: u64, at_most: usize) -> Vec<(HoldView, Holder)> {
-        let _ = (now, key, after, at_most);
-        Vec::new()
-    }
+    fn holders(&self, now: Instant, key: KeyRef<'_>, after: u64, at_most: usize) -> Vec<(HoldView, Holder)>;
 
     /// Returns what blocks the queue of `key`, and its first `at_most` waiters with their limits. Unlike
     /// [`inspect`](Self::inspect), this includes a free key that has waiters. Returns `None` for an unused key.
@@ -179,52 +172,32 @@ pub trait LockAdmin {
         now: Instant,
         key: KeyRef<'_>,
         at_most: usize,
-    ) -> Option<(Blocker, Vec<(WaiterView, Limit)>)> {
-        let _ = (now, key, at_most);
-        None
-    }
+    ) -> Option<(Blocker, Vec<(WaiterView, Limit)>)>;
 
     /// Returns the other keys that a key set at the head of the queue of `key` is waiting for (`WA-1`).
     #[must_use]
-    fn needs(&self, key: KeyRef<'_>) -> Vec<Key> {
-        let _ = key;
-        Vec::new()
-    }
+    fn needs(&self, key: KeyRef<'_>) -> Vec<Key>;
 
     /// Appends the free keys with waiters among the entries that [`list`](Self::list) visits from this cursor.
-    fn list_reserved(&self, now: Instant, from: u32, prefix: &[u8], out: &mut Vec<ReservedView>) {
-        let _ = (now, from, prefix, out);
-    }
+    fn list_reserved(&self, now: Instant, from: u32, prefix: &[u8], out: &mut Vec<ReservedView>);
 
-    /// Returns the number of holds on `key`. The default implementation returns 0.
+    /// Returns the number of holds on `key`.
     #[must_use]
-    fn holder_count(&self, key: KeyRef<'_>) -> u16 {
-        let _ = key;
-        0
-    }
+    fn holder_count(&self, key: KeyRef<'_>) -> u16;
 
     /// Applies `check` to the holds of a standalone server. A cluster node reads its replica instead.
     #[doc(hidden)] // Not public API.
     #[must_use]
-    fn check_holds(&self, check: HoldCheck<'_>) -> bool {
-        let _ = check;
-        false
-    }
+    fn check_holds(&self, check: HoldCheck<'_>) -> bool;
 
     /// Returns the label of `hold` (`XA-8`), or `None` if it has none or has ended.
     #[must_use]
-    fn hold_label(&self, hold: &HoldView) -> Option<Label> {
-        let _ = hold;
-        None
-    }
+    fn hold_label(&self, hold: &HoldView) -> Option<Label>;
 
     /// Returns the labels of the first `at_most` waiters for `key`, in the order of
-    /// [`inspect`](Self::inspect). The default implementation returns an empty list.
+    /// [`inspect`](Self::inspect).
     #[must_use]
-    fn waiter_labels(&self, key: KeyRef<'_>, at_most: usize) -> Vec<Option<Label>> {
-        let _ = (key, at_most);
-        Vec::new()
-    }
+    fn waiter_labels(&self, key: KeyRef<'_>, at_most: usize) -> Vec<Option<Label>>;
 
     /// Returns the number of waiters for a free key that is reserved for a multi-key acquire.
     #[must_use]
@@ -239,10 +212,8 @@ pub trait LockAdmin {
     /// Returns the checkpoints, including changes that are not durable yet.
     ///
     /// # Errors
-    /// Fails if this node cannot serve checkpoints, as the default implementation does.
-    fn checkpoints(&self) -> Result<&Checkpoints, CheckpointError> {
-        Err(CheckpointError::Unsupported)
-    }
+    /// Fails if this node cannot serve checkpoints.
+    fn checkpoints(&self) -> Result<&Checkpoints, CheckpointError>;
 
     /// Returns the first `at_most` checkpoints whose keys start with `prefix` and follow `after`. A standalone table
     /// returns what it last synced. A leader's page needs a commit, which also confirms its leadership (`CP-3`).
@@ -254,23 +225,15 @@ pub trait LockAdmin {
         prefix: &[u8],
         after: Option<KeyRef<'_>>,
         at_most: usize,
-    ) -> Result<Listing, CheckpointError> {
-        let _ = (prefix, after, at_most);
-        Err(CheckpointError::Unsupported)
-    }
+    ) -> Result<Listing, CheckpointError>;
 
-    /// Returns whether checkpoints can have job fields (`JB-14`). An import otherwise omits them. The default
-    /// implementation returns `false`.
+    /// Returns whether checkpoints can have job fields (`JB-14`). An import otherwise omits them.
     #[must_use]
-    fn stores_results(&self) -> bool {
-        false
-    }
+    fn stores_results(&self) -> bool;
 
-    /// Returns the limit on checkpoints (`CP-5`). The default implementation returns 0.
+    /// Returns the limit on checkpoints (`CP-5`).
     #[must_use]
-    fn max_checkpoints(&self) -> u32 {
-        0
-    }
+    fn max_checkpoints(&self) -> u32;
 
     /// Removes the checkpoint of `key` and returns it, if there is one (`CP-6`).
     ///
@@ -280,10 +243,7 @@ pub trait LockAdmin {
         &mut self,
         now: Instant,
         key: KeyRef<'_>,
-    ) -> Result<(Option<Checkpoint>, Receipt), CheckpointError> {
-        let _ = (now, key);
-        Err(CheckpointError::Unsupported)
-    }
+    ) -> Result<(Option<Checkpoint>, Receipt), CheckpointError>;
 
     /// Removes the failure, start and due time of `key`, and returns the checkpoint as it was, if any (`JB-11`).
     ///
@@ -293,10 +253,7 @@ pub trait LockAdmin {
         &mut self,
         now: Instant,
         key: KeyRef<'_>,
-    ) -> Result<(Option<Checkpoint>, Receipt), CheckpointError> {
-        let _ = (now, key);
-        Err(CheckpointError::Unsupported)
-    }
+    ) -> Result<(Option<Checkpoint>, Receipt), CheckpointError>;
 
     /// Creates or raises checkpoints without their tokens, and returns how many changed (`CP-6`). The work is
     /// linear in the size of `from`.
@@ -307,17 +264,11 @@ pub trait LockAdmin {
         &mut self,
         now: Instant,
         from: &Checkpoints,
-    ) -> Result<(usize, Receipt), CheckpointError> {
-        let _ = (now, from);
-        Err(CheckpointError::Unsupported)
-    }
+    ) -> Result<(usize, Receipt), CheckpointError>;
 
     /// Returns whether the change with this receipt is durable.
     #[must_use]
-    fn durability(&self, receipt: Receipt) -> Durability {
-        let _ = receipt;
-        Durability::Unknown
-    }
+    fn durability(&self, receipt: Receipt) -> Durability;
 
     /// Returns the last token issued, or one less than the first if none was.
     #[must_use]

@@ -55,7 +55,7 @@ pub enum Outcome {
     NotHeld,
     /// The token holds a different set of keys. Nothing was released.
     OtherKeys,
-    /// A retry replaced this request ([`Locks::acquire_once`](super::Locks::acquire_once)). The client
+    /// A retry replaced this request ([`Backend::acquire_once`](super::Backend::acquire_once)). The client
     /// receives the same reply as for [`Busy`](Self::Busy) and may retry.
     TakenOver,
     /// The result is indeterminate: the request may have been applied, or may be later (`CL-10`).

@@ -10,18 +10,20 @@ use core::time::Duration;
 
 use self::backlog::Backlog;
 use self::postponed::Kind;
+use super::backend::{Backend, Features, ShutdownState, unavailable};
 use super::encoding::Format;
 use super::finished::Horizon;
 use super::history::{Ending, Notable};
 use super::journal::Journal;
 use super::leases::Inheritance;
-use super::locks::{Locks, unavailable};
+use super::locks::Locks;
 use super::operation::{Caller, Cancelled, Completion, Detail, Operation, OperationKind, Status};
 use super::results::{Pending, Reply, Results};
+use super::stream::Spill;
 use super::table::{LockStatistics, Table, TableConfig, Usage};
 use super::{
-    Acquire, Answer, CheckpointError, Checkpoints, Durability, GateUsage, Grant, HoldView, Keys, Listing,
-    LockAdmin, LostHold, Notice, Outcome, Receipt, Release, RequestKind, ReservedView, WaiterView,
+    Acquire, Answer, CheckpointError, Checkpoints, Durability, GateUsage, Grant, HoldCheck, HoldView, Keys,
+    Listing, LockAdmin, LostHold, Notice, Outcome, Receipt, Release, RequestKind, ReservedView, WaiterView,
 };
 use crate::checkpoint::Checkpoint;
 use crate::id::{ConnectionId, Token};
@@ -385,23 +387,42 @@ impl Locks for Leader {
         )
     }
 
-    fn acquire_once(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome> {
-        if self.must_postpone() {
-            self.postpone(now, acquire, &[key], Kind::Once);
-            return None;
-        }
-        let outcome = self.table.acquire_once(now, acquire, key)?;
-        self.withhold_if_needed(
-            now,
-            (acquire.connection, acquire.id),
-            RequestKind::Acquire,
-            (key, false),
-            outcome,
-        )
+    #[inline]
+    fn poll_answer(&mut self) -> Option<Answer> {
+        self.collect();
+        let answer = self.ready.pop_answer()?;
+        Some(if self.is_leading { self.table.recheck(answer) } else { answer })
     }
 
-    fn supports_extension(&self) -> bool {
-        self.table.supports_extension()
+    fn answered(&mut self, count: usize) {
+        self.table.answered(count);
+    }
+
+    fn take_back(&mut self, now: Instant, grant: Grant) {
+        if self.is_leading {
+            self.table.take_back(now, grant);
+        } else {
+            self.returned.push(grant);
+        }
+    }
+
+    fn poll_timeout(&self) -> Option<Instant> {
+        let due = if self.backlog.is_due() { Some(self.table.now()) } else { self.table.poll_timeout() };
+        due.filter(|_| self.is_leading)
+    }
+
+    fn handle_timeout(&mut self, now: Instant) {
+        if self.is_leading {
+            self.table.handle_timeout(now);
+            self.resume_postponed(now);
+        }
+    }
+
+    fn disconnect(&mut self, now: Instant, connection: ConnectionId, mut each: impl FnMut(u64)) {
+        self.table.disconnect(now, connection, &mut each);
+        let postponed = self.backlog.turns.remove(connection);
+        self.table.answered(postponed.len());
+        postponed.into_iter().for_each(each);
     }
 
     fn execute(&mut self, now: Instant, caller: Caller<'_>, operation: &Operation<'_>) -> Option<Status> {
@@ -438,90 +459,8 @@ impl Locks for Leader {
         self.ready.pop_completion()
     }
 
-    fn supports_sharing(&self) -> bool {
-        self.table.supports_sharing()
-    }
-
-    fn supports_jobs(&self) -> bool {
-        self.table.supports_jobs()
-    }
-
-    fn supports_checkpoints(&self) -> bool {
-        self.table.supports_checkpoints()
-    }
-
     fn take_detail(&mut self, connection: ConnectionId, id: u64) -> Option<Detail> {
         self.table.take_detail(connection, id)
-    }
-
-    fn remove_queries(&mut self, connection: ConnectionId, each: &mut dyn FnMut(u64)) {
-        self.table.remove_queries(connection, each);
-    }
-
-    fn watchers(&self) -> usize {
-        self.table.watchers()
-    }
-
-    fn horizon(&self) -> Horizon {
-        self.table.horizon()
-    }
-
-    fn take_back(&mut self, now: Instant, grant: Grant) {
-        if self.is_leading {
-            self.table.take_back(now, grant);
-        } else {
-            self.returned.push(grant);
-        }
-    }
-
-    fn disconnect(&mut self, now: Instant, connection: ConnectionId, mut each: impl FnMut(u64)) {
-        self.table.disconnect(now, connection, &mut each);
-        let postponed = self.backlog.turns.remove(connection);
-        self.table.answered(postponed.len());
-        postponed.into_iter().for_each(each);
-    }
-
-    fn finish_input(&mut self, now: Instant, connection: ConnectionId) {
-        if self.is_leading {
-            self.resume_through_last(now, connection, |_| true);
-        }
-    }
-
-    fn refuse(&mut self) {
-        self.table.refuse();
-    }
-
-    fn answered(&mut self, count: usize) {
-        self.table.answered(count);
-    }
-
-    #[inline]
-    fn poll_answer(&mut self) -> Option<Answer> {
-        self.collect();
-        let answer = self.ready.pop_answer()?;
-        Some(if self.is_leading { self.table.recheck(answer) } else { answer })
-    }
-
-    fn poll_timeout(&self) -> Option<Instant> {
-        let due = if self.backlog.is_due() { Some(self.table.now()) } else { self.table.poll_timeout() };
-        due.filter(|_| self.is_leading)
-    }
-
-    fn handle_timeout(&mut self, now: Instant) {
-        if self.is_leading {
-            self.table.handle_timeout(now);
-            self.resume_postponed(now);
-        }
-    }
-
-    fn handle_deadlines(&mut self, now: Instant) {
-        if self.is_leading {
-            self.table.handle_deadlines(now);
-        }
-    }
-
-    fn has_entry(&self) -> bool {
-        self.is_leading && (self.is_needed || !self.table.journal().0.is_empty())
     }
 
     fn watch(&mut self, is_watched: bool) {
@@ -531,14 +470,77 @@ impl Locks for Leader {
     fn take_notices(&mut self) -> Vec<Notice> {
         self.table.take_notices()
     }
+}
 
-    fn take_labeled_notices(&mut self) -> Vec<(Notice, Label)> {
-        self.table.take_labeled_notices()
+impl Backend for Leader {
+    #[inline]
+    fn features(&self) -> Features {
+        self.table.features()
+    }
+
+    fn acquire_once(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome> {
+        if self.must_postpone() {
+            self.postpone(now, acquire, &[key], Kind::Once);
+            return None;
+        }
+        let outcome = self.table.acquire_once(now, acquire, key)?;
+        self.withhold_if_needed(
+            now,
+            (acquire.connection, acquire.id),
+            RequestKind::Acquire,
+            (key, false),
+            outcome,
+        )
+    }
+
+    fn refuse(&mut self) {
+        self.table.refuse();
+    }
+
+    fn horizon(&self) -> Horizon {
+        self.table.horizon()
+    }
+
+    fn handle_deadlines(&mut self, now: Instant) {
+        if self.is_leading {
+            self.table.handle_deadlines(now);
+        }
+    }
+
+    fn remove_queries(&mut self, connection: ConnectionId, each: &mut dyn FnMut(u64)) {
+        self.table.remove_queries(connection, each);
+    }
+
+    fn finish_input(&mut self, now: Instant, connection: ConnectionId) {
+        if self.is_leading {
+            self.resume_through_last(now, connection, |_| true);
+        }
+    }
+
+    fn has_entry(&self) -> bool {
+        self.is_leading && (self.is_needed || !self.table.journal().0.is_empty())
+    }
+
+    fn has_unsaved_checkpoints(&self) -> bool {
+        false
+    }
+
+    fn is_unrecorded(&self) -> bool {
+        false
+    }
+
+    /// A cluster keeps its holds in the Raft log.
+    fn left(&self, _: Instant, _: Option<Spill<'_>>) -> ShutdownState {
+        ShutdownState { longest: Duration::ZERO, holds: None }
     }
 
     /// Holds and jobs are left to the replica, which sees only those that commit.
     fn keep_history(&mut self) {
         self.table.collect_waits();
+    }
+
+    fn note_long_waits(&mut self, now: Instant) {
+        self.table.record_long_waits(now);
     }
 
     #[inline]
@@ -552,10 +554,6 @@ impl Locks for Leader {
             confirmed.push(wait);
         }
         confirmed
-    }
-
-    fn note_long_waits(&mut self, now: Instant) {
-        self.table.record_long_waits(now);
     }
 
     fn tokens_left(&self) -> u64 {
@@ -572,6 +570,10 @@ impl Locks for Leader {
 
     fn statistics(&self) -> &LockStatistics {
         self.table.statistics()
+    }
+
+    fn watchers(&self) -> usize {
+        self.table.watchers()
     }
 }
 
@@ -620,6 +622,10 @@ impl LockAdmin for Leader {
         if self.is_leading { self.table.holder_count(key) } else { 0 }
     }
 
+    fn check_holds(&self, _: HoldCheck<'_>) -> bool {
+        false
+    }
+
     fn hold_label(&self, hold: &HoldView) -> Option<Label> {
         if self.is_leading { self.table.hold_label(hold) } else { None }
     }
@@ -654,7 +660,7 @@ impl LockAdmin for Leader {
     }
 
     fn stores_results(&self) -> bool {
-        self.supports_jobs()
+        self.features().jobs
     }
 
     fn clear_checkpoint(

@@ -4,10 +4,12 @@ use core::time::Duration;
 
 use crate::id::{ConnectionId, Token};
 use crate::key::Key;
+use crate::label::Label;
 use crate::limits::LeaseSecs;
 
 /// A lock event, with its key and origin.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub struct Notice {
     /// The lock's key.
     pub key: Key,
@@ -15,6 +17,8 @@ pub struct Notice {
     pub connection: Option<ConnectionId>,
     /// The event.
     pub event: Event,
+    /// The client's label, which may be empty.
+    pub label: Label,
 }
 
 /// The kind of event in a [`Notice`].

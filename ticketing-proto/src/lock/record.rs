@@ -42,7 +42,7 @@ impl Record {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Owner {
     Anonymous,
-    /// Granted to [`acquire_once`](super::Locks::acquire_once). Not replicated.
+    /// Granted to [`acquire_once`](super::Backend::acquire_once). Not replicated.
     Retryable {
         id: u64,
         connection: ConnectionId,

@@ -11,7 +11,7 @@ const CHECKSUM_LEN: usize = 32;
 pub(super) const CHUNK_LEN: usize = 8 * 1024;
 
 /// Receives the chunks of an encoding, in order.
-pub(super) type Spill<'a> = &'a mut dyn FnMut(&[u8]);
+pub type Spill<'a> = &'a mut dyn FnMut(&[u8]);
 
 /// Appends items and then their SHA-256 to a buffer.
 pub(super) struct Writer<'a, 'b> {

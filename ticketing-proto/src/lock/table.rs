@@ -1,4 +1,4 @@
-//! The lock table, and its implementation of [`Locks`] as adapters for the paths in the submodules.
+//! The lock table, and its implementations of [`Locks`] and [`Backend`] as adapters for the paths in the submodules.
 
 // Rustdoc lists methods in the order of these declarations.
 mod constructors;
@@ -28,18 +28,20 @@ use alloc::vec::Vec;
 
 use super::TokenRange;
 use super::admission::{Gate, GateUsage};
+use super::backend::{Backend, Features, ShutdownState, unavailable};
 use super::column::Column;
 use super::encoding::Format;
 use super::finished::{Finished, Horizon};
 use super::history::{Ending, Notable};
 use super::journal::Journal;
 use super::leases::{Inheritance, Leases};
-use super::locks::{Locks, ShutdownState, unavailable};
+use super::locks::Locks;
 use super::memory::MemoryGate;
 use super::operation::{Caller, Completion, Detail, Operation, Status};
 use super::record::KeyId;
 use super::request::{Kind, Request};
 use super::results::{Pending, Reply, Results, outcome_of};
+use super::stream::Spill;
 use super::waiting::Waiting;
 use super::watchers::Watchers;
 use super::{Acquire, Answer, Grant, Keys, Notice, Outcome, Release};
@@ -47,7 +49,6 @@ use crate::checkpoint::{MAX_NUMBER, Report, RunResult};
 use crate::histogram::Histogram;
 use crate::id::{ConnectionId, Token};
 use crate::key::KeyRef;
-use crate::label::Label;
 use crate::limits::{LeaseSecs, Limits};
 use crate::time::Instant;
 
@@ -113,14 +114,14 @@ pub struct Table<J = ()> {
     sweep: Sweep,
     bound: LeaseBound,
     /// The lock events not yet taken, each with its client's label, if the table is watched.
-    events: Option<Vec<(Notice, Label)>>,
+    events: Option<Vec<Notice>>,
     history: Collector,
     statistics: LockStatistics,
     /// The connection of each hold's latest grant or renewal, if tracked.
     connections: Option<Column<Option<ConnectionId>>>,
     /// Recent expiries and breaks, if they are tracked for the admin API.
     lost: Option<lost::LostHolds>,
-    /// The open connections that have used [`acquire_once`](Locks::acquire_once).
+    /// The open connections that have used [`acquire_once`](Backend::acquire_once).
     retrying: BTreeSet<ConnectionId>,
     supports_extension: bool,
     /// The newest format that the journal accepts.
@@ -284,102 +285,12 @@ impl<J: Journal> Locks for Table<J> {
         outcome_of(self.release_keys(now, caller, release.token, keys.as_slice(), true))
     }
 
-    fn acquire_once(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome> {
-        self.acquire_base(now, Request { acquire, keys: &[key], kind: Kind::Once })
+    fn poll_answer(&mut self) -> Option<Answer> {
+        self.results.pop_answer()
     }
 
-    fn supports_extension(&self) -> bool {
-        self.supports_extension
-    }
-
-    #[cfg_attr(not(ticketing_small), inline(always))]
-    fn execute(&mut self, now: Instant, caller: Caller<'_>, operation: &Operation<'_>) -> Option<Status> {
-        if !self.supports_extension {
-            return Some(unavailable(self, operation));
-        }
-        let now = self.leases.advance_clock(now);
-        match *operation {
-            Operation::Acquire(ref copy)
-                if copy.limit.is_exclusive()
-                    || self.supports_sharing() && copy.keys.as_slice().len() == 1 =>
-            {
-                let status = match copy.is_shared() && self.is_metering() {
-                    true => self.acquire_metered(now, caller, copy),
-                    false => self.acquire_copy(now, caller, copy),
-                };
-                self.confirm(caller, operation, status, copy.lease)
-            }
-            Operation::Release { token, key } => Some(self.release_keys(now, caller, token, &[key], false)),
-            Operation::Renew { request, token, lease, key } => {
-                let status = self.renew(now, caller, (request, token), lease, key);
-                self.confirm(caller, operation, status, lease)
-            }
-            Operation::Cancel { request }
-                if self.is_metering() && !self.admit_cancel(now, caller, request) =>
-            {
-                Some(Status::Throttled)
-            }
-            Operation::Cancel { request } => Some(self.cancel(now, caller, request)),
-            Operation::Withdraw { request, acquire, token } => {
-                Some(self.withdraw(now, caller, request, acquire, token))
-            }
-            Operation::Query { key, version, wait, connection_limit } if self.supports_sharing() => {
-                self.query(now, caller, key, version, wait, connection_limit)
-            }
-            Operation::Stop { query } => Some(self.stop(caller.connection, query)),
-            Operation::Advance { request, token, number, time, key }
-                if self.supports_checkpoints() && number.max(time) <= MAX_NUMBER =>
-            {
-                let report = Report::new(RunResult::Success, number, time, 0);
-                self.advance(now, caller, (request, token), &report, key, Detail::Checkpoint)
-            }
-            Operation::Report { request, token, key, ref report }
-                if self.supports_jobs() && report.is_in_range() =>
-            {
-                self.advance(now, caller, (request, token), report, key, Detail::Job)
-            }
-            _ => Some(unavailable(self, operation)),
-        }
-    }
-
-    #[inline]
-    fn poll_completion(&mut self) -> Option<Completion> {
-        self.results.pop_completion()
-    }
-
-    fn supports_sharing(&self) -> bool {
-        self.supports_extension && self.format >= Format::Sharing
-    }
-
-    fn supports_checkpoints(&self) -> bool {
-        self.supports_extension && self.format >= Format::Checkpoints
-    }
-
-    fn supports_jobs(&self) -> bool {
-        self.supports_extension && self.format >= Format::Jobs
-    }
-
-    fn has_unsaved_checkpoints(&self) -> bool {
-        matches!(&self.storage, Storage::Host(unsaved) if unsaved.has_batch())
-    }
-
-    #[cfg_attr(not(ticketing_small), inline(always))]
-    fn take_detail(&mut self, connection: ConnectionId, id: u64) -> Option<Detail> {
-        if self.details.is_empty() { None } else { self.remove_detail((connection, id)) }
-    }
-
-    fn remove_queries(&mut self, connection: ConnectionId, each: &mut dyn FnMut(u64)) {
-        while let Some(watcher) = self.watchers.pop_of(connection, None) {
-            each(watcher.id);
-        }
-    }
-
-    fn watchers(&self) -> usize {
-        self.watchers.len()
-    }
-
-    fn horizon(&self) -> Horizon {
-        self.finished.horizon()
+    fn answered(&mut self, count: usize) {
+        self.acquires.lower(count as u64);
     }
 
     fn take_back(&mut self, now: Instant, grant: Grant) {
@@ -387,29 +298,6 @@ impl<J: Journal> Locks for Table<J> {
         if let Some(hold) = self.leases.find_grant(grant) {
             self.revoke(now, hold);
         }
-    }
-
-    fn disconnect(&mut self, now: Instant, connection: ConnectionId, mut each: impl FnMut(u64)) {
-        self.leases.advance_clock(now);
-        self.retrying.remove(&connection);
-        while let Some(waiter) = self.waiting.waiter_of(connection) {
-            each(self.waiting.origin(waiter).1);
-            self.record_wait(waiter, Ending::Disconnected);
-            self.remove_waiter(waiter);
-            self.acquires.lower(1);
-        }
-    }
-
-    fn refuse(&mut self) {
-        self.acquires.raise();
-    }
-
-    fn answered(&mut self, count: usize) {
-        self.acquires.lower(count as u64);
-    }
-
-    fn poll_answer(&mut self) -> Option<Answer> {
-        self.results.pop_answer()
     }
 
     /// Returns the next deadline. Lease deadlines are included only while there are waiters or watchers, or key
@@ -443,18 +331,75 @@ impl<J: Journal> Locks for Table<J> {
         }
     }
 
-    /// Like [`handle_timeout`](Self::handle_timeout), but does not reclaim memory.
-    fn handle_deadlines(&mut self, now: Instant) {
+    fn disconnect(&mut self, now: Instant, connection: ConnectionId, mut each: impl FnMut(u64)) {
+        self.leases.advance_clock(now);
+        self.retrying.remove(&connection);
+        while let Some(waiter) = self.waiting.waiter_of(connection) {
+            each(self.waiting.origin(waiter).1);
+            self.record_wait(waiter, Ending::Disconnected);
+            self.remove_waiter(waiter);
+            self.acquires.lower(1);
+        }
+    }
+
+    #[cfg_attr(not(ticketing_small), inline(always))]
+    fn execute(&mut self, now: Instant, caller: Caller<'_>, operation: &Operation<'_>) -> Option<Status> {
+        if !self.supports_extension {
+            return Some(unavailable(self, operation));
+        }
         let now = self.leases.advance_clock(now);
-        self.process_due(now);
+        match *operation {
+            Operation::Acquire(ref copy)
+                if copy.limit.is_exclusive()
+                    || self.features().sharing && copy.keys.as_slice().len() == 1 =>
+            {
+                let status = match copy.is_shared() && self.is_metering() {
+                    true => self.acquire_metered(now, caller, copy),
+                    false => self.acquire_copy(now, caller, copy),
+                };
+                self.confirm(caller, operation, status, copy.lease)
+            }
+            Operation::Release { token, key } => Some(self.release_keys(now, caller, token, &[key], false)),
+            Operation::Renew { request, token, lease, key } => {
+                let status = self.renew(now, caller, (request, token), lease, key);
+                self.confirm(caller, operation, status, lease)
+            }
+            Operation::Cancel { request }
+                if self.is_metering() && !self.admit_cancel(now, caller, request) =>
+            {
+                Some(Status::Throttled)
+            }
+            Operation::Cancel { request } => Some(self.cancel(now, caller, request)),
+            Operation::Withdraw { request, acquire, token } => {
+                Some(self.withdraw(now, caller, request, acquire, token))
+            }
+            Operation::Query { key, version, wait, connection_limit } if self.features().sharing => {
+                self.query(now, caller, key, version, wait, connection_limit)
+            }
+            Operation::Stop { query } => Some(self.stop(caller.connection, query)),
+            Operation::Advance { request, token, number, time, key }
+                if self.features().checkpoints && number.max(time) <= MAX_NUMBER =>
+            {
+                let report = Report::new(RunResult::Success, number, time, 0);
+                self.advance(now, caller, (request, token), &report, key, Detail::Checkpoint)
+            }
+            Operation::Report { request, token, key, ref report }
+                if self.features().jobs && report.is_in_range() =>
+            {
+                self.advance(now, caller, (request, token), report, key, Detail::Job)
+            }
+            _ => Some(unavailable(self, operation)),
+        }
     }
 
-    fn has_entry(&self) -> bool {
-        self.bound.needs_write()
+    #[inline]
+    fn poll_completion(&mut self) -> Option<Completion> {
+        self.results.pop_completion()
     }
 
-    fn is_unrecorded(&self) -> bool {
-        self.bound.is_failing()
+    #[cfg_attr(not(ticketing_small), inline(always))]
+    fn take_detail(&mut self, connection: ConnectionId, id: u64) -> Option<Detail> {
+        if self.details.is_empty() { None } else { self.remove_detail((connection, id)) }
     }
 
     fn watch(&mut self, is_watched: bool) {
@@ -462,11 +407,63 @@ impl<J: Journal> Locks for Table<J> {
     }
 
     fn take_notices(&mut self) -> Vec<Notice> {
-        self.take_labeled_notices().into_iter().map(|(notice, _)| notice).collect()
+        self.events.as_mut().map(core::mem::take).unwrap_or_default()
+    }
+}
+
+impl<J: Journal> Backend for Table<J> {
+    #[inline]
+    fn features(&self) -> Features {
+        let allows = |format| self.supports_extension && self.format >= format;
+        Features {
+            extension: self.supports_extension,
+            sharing: allows(Format::Sharing),
+            checkpoints: allows(Format::Checkpoints),
+            jobs: allows(Format::Jobs),
+        }
     }
 
-    fn take_labeled_notices(&mut self) -> Vec<(Notice, Label)> {
-        self.events.as_mut().map(core::mem::take).unwrap_or_default()
+    fn acquire_once(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome> {
+        self.acquire_base(now, Request { acquire, keys: &[key], kind: Kind::Once })
+    }
+
+    fn refuse(&mut self) {
+        self.acquires.raise();
+    }
+
+    fn horizon(&self) -> Horizon {
+        self.finished.horizon()
+    }
+
+    /// Like [`handle_timeout`](Self::handle_timeout), but does not reclaim memory.
+    fn handle_deadlines(&mut self, now: Instant) {
+        let now = self.leases.advance_clock(now);
+        self.process_due(now);
+    }
+
+    fn remove_queries(&mut self, connection: ConnectionId, each: &mut dyn FnMut(u64)) {
+        while let Some(watcher) = self.watchers.pop_of(connection, None) {
+            each(watcher.id);
+        }
+    }
+
+    /// A table postpones no acquires.
+    fn finish_input(&mut self, _: Instant, _: ConnectionId) {}
+
+    fn has_entry(&self) -> bool {
+        self.bound.needs_write()
+    }
+
+    fn has_unsaved_checkpoints(&self) -> bool {
+        matches!(&self.storage, Storage::Host(unsaved) if unsaved.has_batch())
+    }
+
+    fn is_unrecorded(&self) -> bool {
+        self.bound.is_failing()
+    }
+
+    fn left(&self, now: Instant, spill: Option<Spill<'_>>) -> ShutdownState {
+        self.remaining(now, spill)
     }
 
     fn keep_history(&mut self) {
@@ -474,17 +471,11 @@ impl<J: Journal> Locks for Table<J> {
         self.collect_holds_and_jobs();
     }
 
+    fn note_long_waits(&mut self, _: Instant) {}
+
     #[inline]
     fn take_history(&mut self) -> Vec<Notable> {
         core::mem::take(&mut self.history.events)
-    }
-
-    fn left(&self, now: Instant) -> ShutdownState {
-        self.remaining(now, None)
-    }
-
-    fn spill_left(&self, now: Instant, spill: &mut dyn FnMut(&[u8])) -> ShutdownState {
-        self.remaining(now, Some(spill))
     }
 
     fn tokens_left(&self) -> u64 {
@@ -497,5 +488,9 @@ impl<J: Journal> Locks for Table<J> {
 
     fn statistics(&self) -> &LockStatistics {
         &self.statistics
+    }
+
+    fn watchers(&self) -> usize {
+        self.watchers.len()
     }
 }

@@ -33,7 +33,7 @@ pub(super) struct Waiting {
     /// The waiters without a deadline.
     untimed: List,
     linked: BTreeMap<u32, Linked>,
-    /// The waiters of [`acquire_once`](super::Locks::acquire_once), by key and id.
+    /// The waiters of [`acquire_once`](super::Backend::acquire_once), by key and id.
     retryable: BTreeMap<(KeyId, u64), u32>,
     connections: Slab<Connection>,
     by_id: Index,

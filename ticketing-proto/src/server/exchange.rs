@@ -17,7 +17,7 @@ pub(super) trait Codec {
     /// closes the connection, which affects all pending requests (`RD-1`, `CL-10`).
     const REJECTS_PER_REQUEST: bool;
     /// Whether an acquire that repeats an earlier ID is a retry. See
-    /// [`Locks::acquire_once`](crate::lock::Locks::acquire_once).
+    /// [`Backend::acquire_once`](crate::lock::Backend::acquire_once).
     const RETRIES_BY_ID: bool;
     /// The keys of a set. Protocols without sets use an uninhabited type, which compiles out the code for
     /// sets.

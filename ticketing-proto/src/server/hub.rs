@@ -23,10 +23,9 @@ use super::stats::Statistics;
 use super::storage::Storage;
 use super::wires::{Wire, Wires};
 use crate::id::{ConnectionId, Token};
-use crate::label::Label;
 use crate::limits::Limits;
 use crate::lock::history::Notable;
-use crate::lock::{Completion, Locks, MemoryGate, Notice, RequestKind, Table};
+use crate::lock::{Backend, Completion, MemoryGate, Notice, RequestKind, Table};
 use crate::time::Instant;
 use crate::tls::ServerTls;
 use crate::wire::auth::NONCE_LEN;
@@ -98,7 +97,7 @@ impl Hub {
     }
 }
 
-impl<L: Locks> Hub<L> {
+impl<L: Backend> Hub<L> {
     /// Accepts a text-protocol connection from a gateway in the same process.
     ///
     /// It authenticates like any other, but never uses TLS. Because it carries the requests of many callers,
@@ -142,16 +141,16 @@ impl<L: Locks> Hub<L> {
         self.next_id += 1;
         self.peers.open(id, origin == Origin::Socket);
         let place = self.wires.place(self.address.as_deref());
-        let is_offered = self.extension.is_offered && self.locks.supports_extension();
+        let is_offered = self.extension.is_offered && self.locks.features().extension;
         let can_forward = self.extension.offers_forwarding
             && origin == Origin::Socket
             && matches!(self.role, Role::Moved { .. });
         let features = if can_forward { Features::FORWARDED } else { Features::EXTENDED };
         let features =
-            if self.locks.supports_sharing() { features.union(Features::SHARING) } else { features };
+            if self.locks.features().sharing { features.union(Features::SHARING) } else { features };
         let features =
-            if self.locks.supports_checkpoints() { features.union(Features::CHECKPOINTS) } else { features };
-        let features = if self.locks.supports_jobs() { features.union(Features::JOBS) } else { features };
+            if self.locks.features().checkpoints { features.union(Features::CHECKPOINTS) } else { features };
+        let features = if self.locks.features().jobs { features.union(Features::JOBS) } else { features };
         let features = if is_restricted { features.union(Features::RESTRICTED) } else { features };
         let is_standalone = self.is_standalone && matches!(self.role, Role::Active | Role::NotActive);
         let features = if is_standalone { features.union(Features::STANDALONE) } else { features };
@@ -279,14 +278,7 @@ impl<L: Locks> Hub<L> {
         self.locks.take_notices()
     }
 
-    /// See [`Locks::take_labeled_notices`].
-    #[doc(hidden)]
-    #[must_use]
-    pub fn take_labeled_notices(&mut self) -> Vec<(Notice, Label)> {
-        self.locks.take_labeled_notices()
-    }
-
-    /// See [`Locks::take_history`].
+    /// See [`Backend::take_history`].
     #[doc(hidden)]
     #[inline]
     #[must_use]
@@ -459,7 +451,7 @@ impl<L: Locks> Hub<L> {
 
 /// Stores a reply for its connection. If the connection is gone, drops the reply and revokes its grant.
 #[inline]
-fn store_reply<L: Locks>(
+fn store_reply<L: Backend>(
     locks: &mut L,
     peers: &mut Peers,
     statistics: &mut Statistics,
@@ -482,7 +474,7 @@ fn store_reply<L: Locks>(
 
 /// Removes a connection's waiting queries, and answers each as a node in `wire_role` would (`WA-7`).
 fn refuse_queries(
-    locks: &mut impl Locks,
+    locks: &mut impl Backend,
     now: Instant,
     connection: &mut Connection,
     wire_role: WireRole<'_>,

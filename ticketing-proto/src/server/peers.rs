@@ -6,7 +6,7 @@ use core::ops::Bound;
 
 use super::{exchange, extended};
 use crate::id::ConnectionId;
-use crate::lock::{Answer, Completion, Detail, Grant, Locks, OperationKind, RequestKind, Status};
+use crate::lock::{Answer, Backend, Completion, Detail, Grant, OperationKind, RequestKind, Status};
 
 /// The deferred result of a request.
 #[derive(PartialEq, Eq, Debug)]
@@ -17,12 +17,12 @@ pub(super) enum Deferred {
 
 impl Deferred {
     #[inline]
-    pub(super) fn poll_extended(locks: &mut impl Locks) -> Option<Self> {
+    pub(super) fn poll_extended(locks: &mut impl Backend) -> Option<Self> {
         locks.poll_completion().map(|completion| Self::with_detail(locks, completion))
     }
 
     #[inline]
-    pub(super) fn with_detail(locks: &mut impl Locks, completion: Completion) -> Self {
+    pub(super) fn with_detail(locks: &mut impl Backend, completion: Completion) -> Self {
         match completion.status {
             // A detail belongs to the final result.
             Status::Queued(_) => Self::Extended(completion, None),

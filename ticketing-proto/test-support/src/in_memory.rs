@@ -1,7 +1,7 @@
 //! Drives a server connection in memory.
 
 use ticketing_proto::id::Token;
-use ticketing_proto::lock::{Locks, TokenRange};
+use ticketing_proto::lock::{Backend, TokenRange};
 use ticketing_proto::server::{Connection, Hub, ServerConfig};
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::auth::{self, Secret};
@@ -26,7 +26,7 @@ impl InMemoryServer {
         let tokens = TokenRange { next: token(1), last: token(u64::MAX) };
         let config = ServerConfig::new(Secret::default(), tokens, [1, 2]);
         let mut hub = Hub::new(NOW, config).expect("no limit is 0");
-        hub.with(NOW, Locks::keep_history);
+        hub.with(NOW, Backend::keep_history);
         hub.offer_extension(features != Features::NONE);
         let connection = hub.accept(NOW, [7; auth::NONCE_LEN]).expect("below the connection limit");
         let mut server = Self { hub, connection, out: Vec::new() };

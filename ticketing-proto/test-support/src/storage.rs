@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ticketing_proto::id::Token;
-use ticketing_proto::lock::{Checkpoints, Holds, Locks as _, TokenRange};
+use ticketing_proto::lock::{Backend as _, Checkpoints, Holds, TokenRange};
 use ticketing_proto::server::{Hub, ServerConfig, Store, StoreResult, Stored};
 use ticketing_proto::time::Instant;
 
@@ -110,7 +110,7 @@ impl Storage {
     /// `Hub::poll_store`.
     pub fn close(&mut self, now: Instant, hub: &Hub, outcome: Outcome) {
         let Self::Parts(parts) = self else { return };
-        let left = hub.locks().left(now);
+        let left = hub.locks().left(now, None);
         if outcome != Outcome::Failed {
             parts.holds = left.holds;
         }

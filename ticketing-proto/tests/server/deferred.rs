@@ -1,12 +1,16 @@
 //! Deferred replies and role changes, as in a cluster.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::limits::Limits;
+use ticketing_proto::lock::history::Notable;
 use ticketing_proto::lock::{
-    Acquire, Answer, GateUsage, Grant, Keys, LockStatistics, Locks, Outcome, Release, RequestKind, Usage,
+    Acquire, Answer, Backend, Caller, Completion, Detail, Features, GateUsage, Grant, Horizon, Keys,
+    LockStatistics, Locks, Notice, Operation, Outcome, Release, RequestKind, ShutdownState, Spill, Status,
+    Usage,
 };
 use ticketing_proto::server::{CloseReason, Connection, Hub, NotReady, Role, TimeoutReason};
 use ticketing_proto::time::Instant;
@@ -48,30 +52,16 @@ impl Locks for DeferredLocks {
         self.release(now, release, keys.as_slice()[0])
     }
 
-    fn acquire_once(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome> {
-        self.acquire(now, acquire, key)
-    }
-
-    fn take_back(&mut self, _: Instant, grant: Grant) {
-        self.revoked.push(grant.token.value());
-    }
-
-    fn disconnect(&mut self, _: Instant, connection: ConnectionId, each: impl FnMut(u64)) {
-        let left: Vec<_> = self.waiters.extract_if(.., |waiter| waiter.0 == connection).collect();
-        self.in_flight -= left.len();
-        left.into_iter().map(|(_, id)| id).for_each(each);
-    }
-
-    fn refuse(&mut self) {
-        self.in_flight += 1;
+    fn poll_answer(&mut self) -> Option<Answer> {
+        self.answers.pop_front()
     }
 
     fn answered(&mut self, count: usize) {
         self.in_flight -= count;
     }
 
-    fn poll_answer(&mut self) -> Option<Answer> {
-        self.answers.pop_front()
+    fn take_back(&mut self, _: Instant, grant: Grant) {
+        self.revoked.push(grant.token.value());
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
@@ -80,7 +70,77 @@ impl Locks for DeferredLocks {
 
     fn handle_timeout(&mut self, _: Instant) {}
 
+    fn disconnect(&mut self, _: Instant, connection: ConnectionId, each: impl FnMut(u64)) {
+        let left: Vec<_> = self.waiters.extract_if(.., |waiter| waiter.0 == connection).collect();
+        self.in_flight -= left.len();
+        left.into_iter().map(|(_, id)| id).for_each(each);
+    }
+
+    fn execute(&mut self, _: Instant, _: Caller<'_>, _: &Operation<'_>) -> Option<Status> {
+        unreachable!("this backend does not offer the extended protocol")
+    }
+
+    fn poll_completion(&mut self) -> Option<Completion> {
+        None
+    }
+
+    fn take_detail(&mut self, _: ConnectionId, _: u64) -> Option<Detail> {
+        None
+    }
+
+    fn watch(&mut self, _: bool) {}
+
+    fn take_notices(&mut self) -> Vec<Notice> {
+        Vec::new()
+    }
+}
+
+impl Backend for DeferredLocks {
+    fn features(&self) -> Features {
+        Features::default()
+    }
+
+    fn acquire_once(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome> {
+        self.acquire(now, acquire, key)
+    }
+
+    fn refuse(&mut self) {
+        self.in_flight += 1;
+    }
+
+    fn horizon(&self) -> Horizon {
+        Horizon::default()
+    }
+
     fn handle_deadlines(&mut self, _: Instant) {}
+
+    fn remove_queries(&mut self, _: ConnectionId, _: &mut dyn FnMut(u64)) {}
+
+    fn finish_input(&mut self, _: Instant, _: ConnectionId) {}
+
+    fn has_entry(&self) -> bool {
+        false
+    }
+
+    fn has_unsaved_checkpoints(&self) -> bool {
+        false
+    }
+
+    fn is_unrecorded(&self) -> bool {
+        false
+    }
+
+    fn left(&self, _: Instant, _: Option<Spill<'_>>) -> ShutdownState {
+        ShutdownState { longest: Duration::ZERO, holds: None }
+    }
+
+    fn keep_history(&mut self) {}
+
+    fn note_long_waits(&mut self, _: Instant) {}
+
+    fn take_history(&mut self) -> Vec<Notable> {
+        Vec::new()
+    }
 
     fn tokens_left(&self) -> u64 {
         1
@@ -93,6 +153,10 @@ impl Locks for DeferredLocks {
 
     fn statistics(&self) -> &LockStatistics {
         &self.statistics
+    }
+
+    fn watchers(&self) -> usize {
+        0
     }
 }
 

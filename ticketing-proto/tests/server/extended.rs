@@ -1,7 +1,7 @@
 //! The extended protocol on a standalone server.
 
 use ticketing_proto::limits::{Limits, MAX_OWED, READ_BUFFER_LEN};
-use ticketing_proto::lock::Locks;
+use ticketing_proto::lock::Backend;
 use ticketing_proto::server::{Hub, Wire};
 use ticketing_proto::wire::Reason;
 use ticketing_proto::wire::auth::Secret;
@@ -11,7 +11,7 @@ use crate::server::deferred::Node;
 use crate::server::forwarding::output;
 use crate::server::rig::{self as base, Id, Rig, START, config, millis, secs};
 
-impl<L: Locks> Rig<L> {
+impl<L: Backend> Rig<L> {
     pub(crate) fn change<R>(&mut self, change: impl FnOnce(&mut Hub<L>) -> R) -> R {
         let result = self.server.change(self.now, change);
         self.pump();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ticketing_proto::id::{ConnectionId, Owner, Token};
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::limits::{Lease, Limits, READ_BUFFER_LEN, Wait};
-use ticketing_proto::lock::{Locks, Table, TokenRange};
+use ticketing_proto::lock::{Backend, Table, TokenRange};
 use ticketing_proto::server::{
     CloseReason, Hub, Refused, Server, ServerConfig, ServerEvent, ServerTimeoutReason, TimeoutReason, Wire,
 };
@@ -164,7 +164,7 @@ impl Rig {
     }
 }
 
-impl<L: Locks> Rig<L> {
+impl<L: Backend> Rig<L> {
     pub(crate) fn with_locks(config: ServerConfig, locks: L) -> Self {
         let secret = config.secret.clone();
         let server = Server::with_hub(Hub::with_locks(START, config, locks).expect("limits above 0"));

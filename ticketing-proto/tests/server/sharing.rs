@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::limits::{Lease, Limits};
-use ticketing_proto::lock::{LockAdmin as _, Locks};
+use ticketing_proto::lock::{Backend, LockAdmin as _};
 use ticketing_test_support::messages::*;
 
 use crate::server::rig::{self as base, Id, Rig, millis, secs};
 
 pub(crate) const SHARED: u16 = u16::MAX;
 
-impl<L: Locks> Rig<L> {
+impl<L: Backend> Rig<L> {
     pub(crate) fn login_sharing(&mut self) -> Id {
         let id = self.connect();
         let selection = [self.response(id).trim_ascii_end(), b" AF\n"].concat();

@@ -1,7 +1,7 @@
 //! Queries and watches (`WA`).
 
 use ticketing_proto::limits::Limits;
-use ticketing_proto::lock::{Format, Leader, Locks};
+use ticketing_proto::lock::{Backend, Format, Leader};
 use ticketing_proto::server::{Credential, Credentials, Role};
 use ticketing_proto::sharing::Version;
 use ticketing_proto::wire::auth::Secret;
@@ -18,7 +18,7 @@ fn watch(id: u64) -> Vec<u8> {
     query(id, "k", Some(Version::of(token(1), 1)), 60)
 }
 
-fn watchers<L: Locks>(rig: &Rig<L>) -> usize {
+fn watchers<L: Backend>(rig: &Rig<L>) -> usize {
     rig.server.hub().locks().watchers()
 }
 

@@ -8,8 +8,8 @@ use crate::id::{ConnectionId, RequestId};
 use crate::key::KeyRef;
 use crate::lock::results::{Pending, Reply};
 use crate::lock::{
-    Acquire, Answer, Caller, Completion, Locks as _, Operation, OperationKind, Outcome, RequestKind,
-    Resumable, Status,
+    Acquire, Answer, Backend as _, Caller, Completion, Locks as _, Operation, OperationKind, Outcome,
+    RequestKind, Resumable, Status,
 };
 use crate::time::Instant;
 

@@ -16,7 +16,7 @@ use crate::lock::record::{KeyId, Record, Terms};
 use crate::lock::request::{Kind, Request};
 use crate::lock::results::{Reply, outcome_of};
 use crate::lock::{
-    Acquire, Answer, Caller, Grant, Journal, Locks as _, Outcome, RequestKind, Resumable, Status, Work,
+    Acquire, Answer, Backend as _, Caller, Grant, Journal, Outcome, RequestKind, Resumable, Status, Work,
 };
 use crate::time::Instant;
 

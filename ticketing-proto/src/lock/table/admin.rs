@@ -12,8 +12,8 @@ use crate::key::{Key, KeyRef};
 use crate::label::Label;
 use crate::lock::record::{KeyId, Record};
 use crate::lock::{
-    CheckpointError, Checkpoints, Durability, Grant, HoldCheck, HoldView, Journal, Listing, LockAdmin,
-    Locks as _, LostHold, Receipt, ReservedView, WaiterView,
+    Backend as _, CheckpointError, Checkpoints, Durability, Grant, HoldCheck, HoldView, Journal, Listing,
+    LockAdmin, LostHold, Receipt, ReservedView, WaiterView,
 };
 use crate::sharing::{Blocker, Holder, Limit};
 use crate::time::Instant;
@@ -193,7 +193,7 @@ impl<J: Journal> LockAdmin for Table<J> {
     }
 
     fn stores_results(&self) -> bool {
-        self.supports_jobs()
+        self.features().jobs
     }
 
     fn clear_checkpoint(

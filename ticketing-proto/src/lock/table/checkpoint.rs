@@ -13,7 +13,7 @@ use crate::key::KeyRef;
 use crate::lock::record::Record;
 use crate::lock::results::{Pending, Reply};
 use crate::lock::{
-    Caller, Change, CheckpointError, Checkpoints, Completion, Detail, Journal, Listing, Locks as _,
+    Backend as _, Caller, Change, CheckpointError, Checkpoints, Completion, Detail, Journal, Listing,
     OperationKind, Receipt, Status, Work,
 };
 use crate::time::Instant;
@@ -39,7 +39,7 @@ impl<J: Journal> Table<J> {
     /// advances fail with [`Status::NoStateDir`]. For a table in a hub, use
     /// [`Hub::restore`](crate::server::Hub::restore) instead.
     ///
-    /// While [`has_unsaved_checkpoints`](crate::lock::Locks::has_unsaved_checkpoints) is true, the host must
+    /// While [`has_unsaved_checkpoints`](crate::lock::Backend::has_unsaved_checkpoints) is true, the host must
     /// save the result of [`take_checkpoint_changes`](Self::take_checkpoint_changes).
     pub fn keep_checkpoints(&mut self, stored: Checkpoints) {
         self.leases.holds.checkpoints = stored;
@@ -159,7 +159,7 @@ impl<J: Journal> Table<J> {
 
     pub(super) fn usable_checkpoints(&self) -> Result<&Checkpoints, CheckpointError> {
         match self.storage {
-            _ if !self.supports_checkpoints() => Err(CheckpointError::Unsupported),
+            _ if !self.features().checkpoints => Err(CheckpointError::Unsupported),
             Storage::None => Err(CheckpointError::NoStateDir),
             Storage::Journal | Storage::Host(_) => Ok(&self.leases.holds.checkpoints),
         }
@@ -232,7 +232,7 @@ impl<J: Journal> Table<J> {
         for (key, checkpoint) in from.iter() {
             if self.leases.holds.checkpoints.is_below(key, checkpoint.number) {
                 let checkpoint =
-                    if self.supports_jobs() { checkpoint } else { checkpoint.without_job_fields() };
+                    if self.features().jobs { checkpoint } else { checkpoint.without_job_fields() };
                 self.set_checkpoint(key, Some(&imported(checkpoint)));
                 changed += 1;
             }

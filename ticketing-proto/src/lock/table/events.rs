@@ -40,7 +40,7 @@ impl<J: Journal> Table<J> {
         let connection = Some(self.waiting.origin(waiter).0);
         let keys = self.waiting.keys_of(waiter).map(|key| self.leases.holds.key(key).clone());
         let label = self.waiting.label_of(waiter);
-        events.extend(keys.map(|key| (Notice { key, connection, event }, label.clone())));
+        events.extend(keys.map(|key| Notice { key, connection, event, label: label.clone() }));
     }
 
     /// Reports the release or expiry of a hold that is about to be removed.
@@ -61,7 +61,7 @@ impl<J: Journal> Table<J> {
         let Some(events) = &mut self.events else { return };
         let keys = self.leases.holds.keys(&hold).iter().map(|&key| self.leases.holds.key(key).clone());
         let label = self.leases.holds.label(hold).cloned().unwrap_or_default();
-        events.extend(keys.map(|key| (Notice { key, connection, event }, label.clone())));
+        events.extend(keys.map(|key| Notice { key, connection, event, label: label.clone() }));
     }
 
     /// Reports `event` for every key of a request.
@@ -74,8 +74,8 @@ impl<J: Journal> Table<J> {
     ) {
         let Some(events) = &mut self.events else { return };
         for key in keys {
-            let notice = Notice { key: key.to_key(), connection: Some(connection), event };
-            events.push((notice, label.cloned().unwrap_or_default()));
+            let label = label.cloned().unwrap_or_default();
+            events.push(Notice { key: key.to_key(), connection: Some(connection), event, label });
         }
     }
 }

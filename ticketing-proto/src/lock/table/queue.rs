@@ -16,7 +16,7 @@ use crate::lock::record::{HoldId, KeyId};
 use crate::lock::request::{Kind, Request};
 use crate::lock::results::{Pending, Reply, outcome_of};
 use crate::lock::waiting::{QueuedCopy, Recipient};
-use crate::lock::{Answer, Completion, Journal, Locks as _, OperationKind, RequestKind, Status, Work};
+use crate::lock::{Answer, Backend as _, Completion, Journal, OperationKind, RequestKind, Status, Work};
 use crate::sharing::Limit;
 use crate::time::Instant;
 

@@ -6,7 +6,7 @@ use crate::id::{ConnectionId, RequestId};
 use crate::key::KeyRef;
 use crate::limits::LeaseSecs;
 use crate::lock::record::Record;
-use crate::lock::{Caller, Event, Journal, Locks as _, Status};
+use crate::lock::{Backend as _, Caller, Event, Journal, Status};
 use crate::time::Instant;
 
 impl<J: Journal> Table<J> {

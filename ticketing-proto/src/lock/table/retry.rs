@@ -7,7 +7,7 @@ use super::release::{End, Live};
 use crate::id::RequestId;
 use crate::lock::record::{KeyId, Owner};
 use crate::lock::request::{Kind, Request};
-use crate::lock::{Acquire, Format, Journal, Locks as _, Resumable, Status};
+use crate::lock::{Acquire, Backend as _, Format, Journal, Resumable, Status};
 use crate::time::Instant;
 
 impl<J: Journal> Table<J> {
@@ -70,7 +70,7 @@ impl<J: Journal> Table<J> {
         }
     }
 
-    /// Answers a retry of [`acquire_once`](crate::lock::Locks::acquire_once). Returns `None` if the request
+    /// Answers a retry of [`acquire_once`](crate::lock::Backend::acquire_once). Returns `None` if the request
     /// is new.
     pub(super) fn retry_once(
         &mut self,

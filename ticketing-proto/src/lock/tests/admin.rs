@@ -1,7 +1,7 @@
 //! Inspecting and breaking holds.
 
 use super::*;
-use crate::lock::{HoldView, LockAdmin as _};
+use crate::lock::{Backend as _, HoldView, LockAdmin as _};
 
 /// Returns a complete listing, and the number of calls that it took.
 fn listed(fixture: &Fixture, prefix: &str) -> (Vec<HoldView>, usize) {

@@ -1,6 +1,7 @@
 //! The limits on keys, waiters and acquires, and on the length of a queue.
 
 use super::*;
+use crate::lock::Backend as _;
 use alloc::format;
 use alloc::string::String;
 

@@ -1,6 +1,7 @@
 //! Work per call is bounded, and deferred work does not change results.
 
 use super::*;
+use crate::lock::Backend as _;
 use alloc::format;
 use alloc::string::String;
 

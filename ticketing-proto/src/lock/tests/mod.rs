@@ -20,6 +20,7 @@ use super::{
 use crate::id::{ConnectionId, Token};
 use crate::key::KeyRef;
 use crate::limits::{LeaseSecs, Limits};
+use crate::lock::Backend as _;
 use crate::time::Instant;
 
 /// A replica that applies the journal.

@@ -1,7 +1,7 @@
 //! The persisted lease bound, and holds across a restart.
 
 use super::*;
-use crate::lock::{LockAdmin as _, ShutdownState};
+use crate::lock::{Backend as _, LockAdmin as _, ShutdownState};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -108,16 +108,16 @@ fn the_bound_drops_when_longer_leases_are_no_longer_used() {
 #[test]
 fn the_longest_remaining_lease_is_reported() {
     let mut fixture = with_bound(20);
-    assert_eq!(fixture.table.left(fixture.now).longest, secs(20), "holds from before the restart");
+    assert_eq!(fixture.table.left(fixture.now, None).longest, secs(20), "holds from before the restart");
     fixture.sleep(secs(15));
     fixture.take(10, "a");
     let token = fixture.take(20, "b");
-    assert_eq!(fixture.table.left(fixture.now).longest, secs(20));
+    assert_eq!(fixture.table.left(fixture.now, None).longest, secs(20));
     fixture.release(token, "b");
     fixture.sleep(secs(4));
-    assert_eq!(fixture.table.left(fixture.now).longest, secs(6));
+    assert_eq!(fixture.table.left(fixture.now, None).longest, secs(6));
     fixture.sleep(secs(9));
-    assert_eq!(fixture.table.left(fixture.now).longest, Duration::ZERO);
+    assert_eq!(fixture.table.left(fixture.now, None).longest, Duration::ZERO);
 }
 
 /// Returns a server that restarts with the saved holds.
@@ -136,13 +136,13 @@ fn restarted(ShutdownState { longest, holds }: ShutdownState) -> Fixture {
 #[test]
 fn a_graceful_restart_keeps_all_holds() {
     let mut fixture = with_bound(3);
-    assert_eq!(fixture.table.left(fixture.now).holds, None, "unknown holds may be live");
+    assert_eq!(fixture.table.left(fixture.now, None).holds, None, "unknown holds may be live");
     fixture.sleep(secs(3));
     fixture.table.handle_recorded(fixture.now, secs(20));
     let token = fixture.take(20, "k");
     fixture.take(4, "over");
     fixture.sleep(Duration::from_millis(4500));
-    let left = fixture.table.left(fixture.now);
+    let left = fixture.table.left(fixture.now, None);
     assert_eq!(left.longest, Duration::from_millis(15_500));
 
     let mut next = restarted(left);
@@ -151,7 +151,7 @@ fn a_graceful_restart_keeps_all_holds() {
     assert!(next.release(token, "k"));
     assert_eq!(next.take(5, "k"), 1001);
     next.sleep(Duration::from_millis(15_900));
-    assert!(next.table.left(next.now).holds.is_some());
+    assert!(next.table.left(next.now, None).holds.is_some());
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn a_restart_does_not_shorten_a_lease() {
     fixture.sleep(secs(20));
     fixture.take(20, "k");
     fixture.sleep(Duration::from_millis(4500));
-    let mut next = restarted(fixture.table.left(fixture.now));
+    let mut next = restarted(fixture.table.left(fixture.now, None));
     next.sleep(Duration::from_millis(15_900));
     assert_eq!(next.acquire(0, 5, "k"), Reply::TimedOut);
     next.sleep(Duration::from_millis(200));

@@ -1,7 +1,7 @@
 //! Key sets.
 
 use super::*;
-use crate::lock::{HoldView, LockAdmin as _};
+use crate::lock::{Backend as _, HoldView, LockAdmin as _};
 use alloc::string::String;
 use alloc::{format, vec};
 

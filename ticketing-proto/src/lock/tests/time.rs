@@ -1,6 +1,7 @@
 //! Waits and leases end exactly at their deadlines.
 
 use super::*;
+use crate::lock::Backend as _;
 use alloc::format;
 use alloc::string::String;
 

@@ -1,6 +1,7 @@
 //! Token order and exhaustion.
 
 use super::*;
+use crate::lock::Backend as _;
 use alloc::string::String;
 use alloc::{format, vec};
 

@@ -3,13 +3,13 @@
 use core::borrow::BorrowMut;
 
 use super::Hub;
-use crate::lock::{Locks, Malformed, Table};
+use crate::lock::{Backend, Malformed, Table};
 use crate::server::role::Role;
 use crate::server::storage::{Storage, Store, StoreResult, Stored};
 use crate::time::Instant;
 
 /// Persistence for a standalone server, whose backend is a [`Table`] or contains one.
-impl<L: Locks + BorrowMut<Table>> Hub<L> {
+impl<L: Backend + BorrowMut<Table>> Hub<L> {
     /// Makes a new server durable, continuing from what its storage contains. It also
     /// [offers the extension](Self::offer_extension), with checkpoints and jobs.
     ///

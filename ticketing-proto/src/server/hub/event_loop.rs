@@ -4,7 +4,7 @@ use super::Hub;
 use super::serving::{Extension, Serving};
 use crate::id::ConnectionId;
 use crate::limits::ZeroLimit;
-use crate::lock::{Locks, Table};
+use crate::lock::{Backend, Table};
 use crate::server::admission::{Admission, Origin};
 use crate::server::exchange::WireRole;
 use crate::server::peers::Peers;
@@ -26,7 +26,7 @@ impl Hub {
     }
 }
 
-impl<L: Locks> Hub<L> {
+impl<L: Backend> Hub<L> {
     /// Creates a hub with a custom lock backend. Configure `locks` from [`ServerConfig::table`].
     ///
     /// # Errors

@@ -6,7 +6,7 @@ use super::serving::Serving;
 use super::store_reply;
 use crate::id::Token;
 use crate::key::KeyRef;
-use crate::lock::{Caller, Completion, Locks, Operation, OperationKind, RequestKind, Resumable, Status};
+use crate::lock::{Backend, Caller, Completion, Operation, OperationKind, RequestKind, Resumable, Status};
 use crate::server::close::CloseReason;
 use crate::server::credentials::Credential;
 use crate::server::delivery::Delivery;
@@ -18,7 +18,7 @@ use crate::wire::FromClient;
 use crate::wire::extended::{Acquire, Frame, Invalid, Reason, Refused, Reply, Request, parse_release};
 
 /// Executes all complete requests in `input`, and returns whether there were any.
-pub(super) fn serve<L: Locks>(
+pub(super) fn serve<L: Backend>(
     serving: &mut Serving<'_, L>,
     session: &mut Session,
     mut input: &[u8],
@@ -76,7 +76,7 @@ fn covers(scope: &Credential, request: &Request<'_>) -> bool {
     }
 }
 
-impl<L: Locks> Serving<'_, L> {
+impl<L: Backend> Serving<'_, L> {
     #[inline(never)]
     fn serve_acquire(
         &mut self,
@@ -197,9 +197,9 @@ impl<L: Locks> Serving<'_, L> {
     #[inline]
     fn supports(&self, request: &Request<'_>) -> bool {
         match request {
-            Request::AcquireLimited { .. } | Request::Query { .. } => self.locks.supports_sharing(),
-            Request::Advance { .. } => self.locks.supports_checkpoints(),
-            Request::Report { .. } => self.locks.supports_jobs(),
+            Request::AcquireLimited { .. } | Request::Query { .. } => self.locks.features().sharing,
+            Request::Advance { .. } => self.locks.features().checkpoints,
+            Request::Report { .. } => self.locks.features().jobs,
             _ => true,
         }
     }

@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::{Hub, executing, refuse_queries};
-use crate::lock::Locks;
+use crate::lock::Backend;
 use crate::server::close::CloseReason;
 use crate::server::connection::Connection;
 use crate::server::credentials::{Credentials, Keyring};
@@ -11,7 +11,7 @@ use crate::server::exchange::WireRole;
 use crate::time::Instant;
 use crate::wire::auth::Secret;
 
-impl<L: Locks> Hub<L> {
+impl<L: Backend> Hub<L> {
     /// Offers the [extended protocol](crate::wire::extended) to new text-protocol connections, or withdraws
     /// the offer. It is off by default, and is only made while [`Locks::supports_extension`] is true.
     ///

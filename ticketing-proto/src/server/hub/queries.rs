@@ -2,13 +2,13 @@
 
 use super::Hub;
 use crate::id::ConnectionId;
-use crate::lock::{Locks, Usage};
+use crate::lock::{Backend, Usage};
 use crate::server::config::NotReady;
 use crate::server::role::Role;
 use crate::server::stats::Statistics;
 use crate::time::Instant;
 
-impl<L: Locks> Hub<L> {
+impl<L: Backend> Hub<L> {
     /// Returns whether [`shut_down`](Self::shut_down) was called.
     #[must_use]
     pub const fn is_shutting_down(&self) -> bool {

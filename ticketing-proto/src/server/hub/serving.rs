@@ -4,7 +4,7 @@ use super::store_reply;
 use crate::id::ConnectionId;
 use crate::key::KeyRef;
 use crate::limits::Limits;
-use crate::lock::{Acquire, Answer, Locks, Outcome, Release, RequestKind};
+use crate::lock::{Acquire, Answer, Backend, Outcome, Release, RequestKind};
 use crate::server::close::CloseReason;
 use crate::server::credentials::Credential;
 use crate::server::delivery::{Answers, Delivery, Service};
@@ -47,7 +47,7 @@ pub(super) struct Serving<'a, L> {
     pub(super) is_redirected: bool,
 }
 
-impl<L: Locks> Service for Serving<'_, L> {
+impl<L: Backend> Service for Serving<'_, L> {
     fn serve_extended(
         &mut self,
         session: &mut Session,
@@ -128,7 +128,7 @@ fn forbids<C>(answers: &Answers<'_, C>, key: KeyRef<'_>) -> bool {
     answers.scope.is_some_and(|scope| !scope.covers(key))
 }
 
-impl<L: Locks> Serving<'_, L> {
+impl<L: Backend> Serving<'_, L> {
     #[cold]
     fn forbid<C: Codec>(
         &mut self,

@@ -11,7 +11,7 @@ use core::time::Duration;
 use super::snapshot::{Checksum, Snapshot};
 use super::{Store, StoreResult, Stored};
 use crate::id::Token;
-use crate::lock::{Locks as _, Malformed, ShutdownState, Table};
+use crate::lock::{Backend as _, Malformed, ShutdownState, Table};
 use crate::time::Instant;
 
 /// More tokens are reserved when fewer than this remain.
@@ -226,7 +226,7 @@ impl Snapshots {
         let left = if is_drained {
             // The saved holds must stay complete.
             table.withdraw_tokens();
-            table.left(now)
+            table.left(now, None)
         } else {
             ShutdownState { longest: leases.unwrap_or_else(|| table.persisted_lease()), holds: None }
         };

@@ -14,8 +14,9 @@ use ticketing_proto::key::KeyRef;
 use ticketing_proto::label::Label;
 use ticketing_proto::limits::{LeaseSecs, Limits};
 use ticketing_proto::lock::{
-    Acquire, Caller, Cancelled, Change, Checkpoints, Detail, Effect, Format, Grant, Holds, Inheritance, Keys,
-    Leader, LockAdmin as _, Locks as _, Operation, Outcome, Resumable, Status, TableConfig, TokenRange,
+    Acquire, Backend as _, Caller, Cancelled, Change, Checkpoints, Detail, Effect, Format, Grant, Holds,
+    Inheritance, Keys, Leader, LockAdmin as _, Locks as _, Operation, Outcome, Resumable, Status,
+    TableConfig, TokenRange,
 };
 use ticketing_proto::sharing::{KeyState, Limit, Version};
 use ticketing_proto::time::Instant;

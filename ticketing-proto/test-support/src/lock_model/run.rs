@@ -5,7 +5,9 @@ use std::time::Duration;
 use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::limits::{LeaseSecs, Limits};
-use ticketing_proto::lock::{Acquire, Keys, Locks as _, Release, Table, TableConfig, TokenRange};
+use ticketing_proto::lock::{
+    Acquire, Backend as _, Keys, Locks as _, Release, Table, TableConfig, TokenRange,
+};
 use ticketing_proto::time::Instant;
 
 use super::checker::Checker;

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::{Key, KeyRef};
+use ticketing_proto::lock::history::Notable;
 use ticketing_proto::lock::{
-    Acquire, Answer, Caller, Change, Checkpoints, Completion, Detail, Format, Grant, Holds, Horizon,
-    Inheritance, Keys, Leader, LockAdmin, LockStatistics, Locks, Operation, Outcome, Release, RequestKind,
-    Status, Table, TableConfig, Usage,
+    Acquire, Answer, Backend, Caller, Change, Checkpoints, Completion, Detail, Features, Format, Grant,
+    Holds, Horizon, Inheritance, Keys, Leader, LockAdmin, LockStatistics, Locks, Notice, Operation, Outcome,
+    Release, RequestKind, ShutdownState, Spill, Status, Table, TableConfig, Usage,
 };
 use ticketing_proto::server::Role;
 use ticketing_proto::time::Instant;
@@ -76,32 +77,34 @@ impl Locks for ServerLocks {
         each!(mut self.release_set(now, release, keys))
     }
 
-    fn acquire_once(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome> {
-        each!(mut self.acquire_once(now, acquire, key))
+    fn poll_answer(&mut self) -> Option<Answer> {
+        loop {
+            let answer = each!(mut self.poll_answer())?;
+            if answer.connection.value() < sets::FIRST {
+                return Some(answer);
+            }
+            self.for_sets.push(answer);
+        }
     }
 
-    fn supports_extension(&self) -> bool {
-        each!(self.supports_extension())
+    fn answered(&mut self, count: usize) {
+        each!(mut self.answered(count));
     }
 
-    fn supports_sharing(&self) -> bool {
-        each!(self.supports_sharing())
+    fn take_back(&mut self, now: Instant, grant: Grant) {
+        each!(mut self.take_back(now, grant));
     }
 
-    fn supports_checkpoints(&self) -> bool {
-        each!(self.supports_checkpoints())
+    fn poll_timeout(&self) -> Option<Instant> {
+        each!(self.poll_timeout())
     }
 
-    fn supports_jobs(&self) -> bool {
-        each!(self.supports_jobs())
+    fn handle_timeout(&mut self, now: Instant) {
+        each!(mut self.handle_timeout(now));
     }
 
-    fn take_detail(&mut self, connection: ConnectionId, id: u64) -> Option<Detail> {
-        each!(mut self.take_detail(connection, id))
-    }
-
-    fn horizon(&self) -> Horizon {
-        each!(self.horizon())
+    fn disconnect(&mut self, now: Instant, connection: ConnectionId, each: impl FnMut(u64)) {
+        each!(mut self.disconnect(now, connection, each));
     }
 
     fn execute(&mut self, now: Instant, caller: Caller<'_>, operation: &Operation<'_>) -> Option<Status> {
@@ -136,42 +139,64 @@ impl Locks for ServerLocks {
         Some(completion)
     }
 
-    fn take_back(&mut self, now: Instant, grant: Grant) {
-        each!(mut self.take_back(now, grant));
+    fn take_detail(&mut self, connection: ConnectionId, id: u64) -> Option<Detail> {
+        each!(mut self.take_detail(connection, id))
     }
 
-    fn disconnect(&mut self, now: Instant, connection: ConnectionId, each: impl FnMut(u64)) {
-        each!(mut self.disconnect(now, connection, each));
+    fn watch(&mut self, _: bool) {}
+
+    fn take_notices(&mut self) -> Vec<Notice> {
+        Vec::new()
+    }
+}
+
+impl Backend for ServerLocks {
+    fn features(&self) -> Features {
+        each!(self.features())
+    }
+
+    fn acquire_once(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome> {
+        each!(mut self.acquire_once(now, acquire, key))
     }
 
     fn refuse(&mut self) {
         each!(mut self.refuse());
     }
 
-    fn answered(&mut self, count: usize) {
-        each!(mut self.answered(count));
-    }
-
-    fn poll_answer(&mut self) -> Option<Answer> {
-        loop {
-            let answer = each!(mut self.poll_answer())?;
-            if answer.connection.value() < sets::FIRST {
-                return Some(answer);
-            }
-            self.for_sets.push(answer);
-        }
-    }
-
-    fn poll_timeout(&self) -> Option<Instant> {
-        each!(self.poll_timeout())
-    }
-
-    fn handle_timeout(&mut self, now: Instant) {
-        each!(mut self.handle_timeout(now));
+    fn horizon(&self) -> Horizon {
+        each!(self.horizon())
     }
 
     fn handle_deadlines(&mut self, now: Instant) {
         each!(mut self.handle_deadlines(now));
+    }
+
+    fn remove_queries(&mut self, _: ConnectionId, _: &mut dyn FnMut(u64)) {}
+
+    fn finish_input(&mut self, _: Instant, _: ConnectionId) {}
+
+    fn has_entry(&self) -> bool {
+        false
+    }
+
+    fn has_unsaved_checkpoints(&self) -> bool {
+        false
+    }
+
+    fn is_unrecorded(&self) -> bool {
+        false
+    }
+
+    fn left(&self, _: Instant, _: Option<Spill<'_>>) -> ShutdownState {
+        ShutdownState { longest: Duration::ZERO, holds: None }
+    }
+
+    fn keep_history(&mut self) {}
+
+    fn note_long_waits(&mut self, _: Instant) {}
+
+    fn take_history(&mut self) -> Vec<Notable> {
+        Vec::new()
     }
 
     fn tokens_left(&self) -> u64 {
@@ -184,6 +209,10 @@ impl Locks for ServerLocks {
 
     fn statistics(&self) -> &LockStatistics {
         each!(self.statistics())
+    }
+
+    fn watchers(&self) -> usize {
+        0
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::limits::LeaseSecs;
-use ticketing_proto::lock::{Acquire, Answer, Keys, Locks as _, Outcome, Release, RequestKind};
+use ticketing_proto::lock::{Acquire, Answer, Backend as _, Keys, Locks as _, Outcome, Release, RequestKind};
 use ticketing_proto::time::Instant;
 
 use super::clock::Time;

@@ -5,7 +5,7 @@ use sha2::{Digest as _, Sha256};
 use super::failover::cluster;
 use super::*;
 
-impl<L: Locks + LockAdmin> Node<L> {
+impl<L: Backend + LockAdmin> Node<L> {
     fn advance(&mut self, number: u64) -> Option<Status> {
         let advance = Operation::Advance { request: id(1), token: 1, number, time: 9, key: key("k") };
         self.locks.execute(self.now, caller(1), &advance)

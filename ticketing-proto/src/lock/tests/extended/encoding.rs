@@ -157,5 +157,5 @@ fn debug_output_omits_encoded_request_ids() {
     leader.locks.enable_extension(true);
     leader.locks.lead(now, &mut Inheritance::new(now, &Holds::new(token(1), [1, 2]), |_| secs(0), [3, 4]));
     assert_eq!(leader.acquire(secret), None);
-    assert!(!format!("{:?} {:?}", table.locks.left(now), leader.locks).contains("171, 171"));
+    assert!(!format!("{:?} {:?}", table.locks.left(now, None), leader.locks).contains("171, 171"));
 }

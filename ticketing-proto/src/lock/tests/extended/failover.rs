@@ -44,8 +44,8 @@ pub(super) fn cluster() -> (Log, Node<Leader>) {
 
 #[test]
 fn a_journal_sees_no_extended_command_unless_enabled() {
-    assert!(!Leader::new(Instant::ORIGIN, config()).supports_extension());
-    assert!(!Table::with_journal(Instant::ORIGIN, config(), ()).supports_extension());
+    assert!(!Leader::new(Instant::ORIGIN, config()).features().extension);
+    assert!(!Table::with_journal(Instant::ORIGIN, config(), ()).features().extension);
     let (_, mut node) = cluster();
     node.locks.enable_extension(false);
     assert_eq!([node.acquire(copy(2, &["free"])), node.renew(1, 1, 10, "k")], [Some(Status::Unavailable); 2]);

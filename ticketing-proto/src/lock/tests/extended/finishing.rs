@@ -188,7 +188,7 @@ fn a_lower_limit_throttles_sooner_and_forgets_nothing() {
 fn a_graceful_restart_keeps_finished_ids() {
     let mut node = standalone(config());
     node.cancel(1);
-    let holds = Holds::read(&node.locks.left(node.now).holds.unwrap(), [3, 4]).unwrap();
+    let holds = Holds::read(&node.locks.left(node.now, None).holds.unwrap(), [3, 4]).unwrap();
     let mut node = standalone(config());
     node.locks.restore_holds(node.now, holds);
     assert_eq!(node.acquire(shared(1, &["k"])), Some(Status::Finished));

@@ -69,7 +69,7 @@ fn queued(status: Option<Status>) -> Position {
     position
 }
 
-impl<L: Locks + LockAdmin> Node<L> {
+impl<L: Backend + LockAdmin> Node<L> {
     fn acquire(&mut self, copy: Resumable<'_>) -> Option<Status> {
         let number = u128::from_be_bytes(copy.request.expose()) as u64;
         self.locks.execute(self.now, caller(number), &Operation::Acquire(copy))

@@ -162,7 +162,7 @@ fn a_graceful_restart_keeps_the_request_id_label_hold_time_and_queue_order() {
         node.pass(millis(3250));
     }
     let position = queued(node.acquire(copy(2, &["k"])));
-    let left = node.locks.left(node.now);
+    let left = node.locks.left(node.now, None);
     let mut holds = Holds::read(&left.holds.unwrap(), [3, 4]).unwrap();
     holds.skip_to(token(1000));
 

@@ -14,7 +14,7 @@ use ticketing_proto::checkpoint::{Report, RunResult};
 use ticketing_proto::id::{ConnectionId, Position};
 use ticketing_proto::label::Label;
 use ticketing_proto::limits::Lease;
-use ticketing_proto::lock::Locks as _;
+use ticketing_proto::lock::Backend as _;
 use ticketing_proto::server::{NotReady, Role, Server, ServerEvent};
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::FromServer;
