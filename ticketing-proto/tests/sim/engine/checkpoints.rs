@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ticketing_proto::lock::Backend as _;
 use ticketing_proto::checkpoint::{Checkpoint, Report, RunResult};
 use ticketing_proto::client::CallId;
 use ticketing_proto::id::Token;
@@ -76,7 +77,8 @@ impl World {
     /// Starts to write a standalone server's changed checkpoints, if there are any.
     pub(super) fn start_sync(&mut self) {
         let now = self.server_now();
-        let Some(server) = self.host.server.as_mut().filter(|it| it.hub().locks().has_changes()) else {
+        let Some(server) = self.host.server.as_mut().filter(|it| it.hub().locks().has_unsaved_checkpoints())
+        else {
             return;
         };
         self.host.unsynced =

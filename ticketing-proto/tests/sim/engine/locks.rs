@@ -143,10 +143,12 @@ impl Locks for ServerLocks {
         each!(mut self.take_detail(connection, id))
     }
 
-    fn watch(&mut self, _: bool) {}
+    fn watch(&mut self, is_watched: bool) {
+        each!(mut self.watch(is_watched));
+    }
 
     fn take_notices(&mut self) -> Vec<Notice> {
-        Vec::new()
+        each!(mut self.take_notices())
     }
 }
 
@@ -171,32 +173,40 @@ impl Backend for ServerLocks {
         each!(mut self.handle_deadlines(now));
     }
 
-    fn remove_queries(&mut self, _: ConnectionId, _: &mut dyn FnMut(u64)) {}
+    fn remove_queries(&mut self, connection: ConnectionId, each: &mut dyn FnMut(u64)) {
+        each!(mut self.remove_queries(connection, each));
+    }
 
-    fn finish_input(&mut self, _: Instant, _: ConnectionId) {}
+    fn finish_input(&mut self, now: Instant, connection: ConnectionId) {
+        each!(mut self.finish_input(now, connection));
+    }
 
     fn has_entry(&self) -> bool {
-        false
+        each!(self.has_entry())
     }
 
     fn has_unsaved_checkpoints(&self) -> bool {
-        false
+        each!(self.has_unsaved_checkpoints())
     }
 
     fn is_unrecorded(&self) -> bool {
-        false
+        each!(self.is_unrecorded())
     }
 
-    fn left(&self, _: Instant, _: Option<Spill<'_>>) -> ShutdownState {
-        ShutdownState { longest: Duration::ZERO, holds: None }
+    fn left(&self, now: Instant, spill: Option<Spill<'_>>) -> ShutdownState {
+        each!(self.left(now, spill))
     }
 
-    fn keep_history(&mut self) {}
+    fn keep_history(&mut self) {
+        each!(mut self.keep_history());
+    }
 
-    fn note_long_waits(&mut self, _: Instant) {}
+    fn note_long_waits(&mut self, now: Instant) {
+        each!(mut self.note_long_waits(now));
+    }
 
     fn take_history(&mut self) -> Vec<Notable> {
-        Vec::new()
+        each!(mut self.take_history())
     }
 
     fn tokens_left(&self) -> u64 {
@@ -212,7 +222,7 @@ impl Backend for ServerLocks {
     }
 
     fn watchers(&self) -> usize {
-        0
+        each!(self.watchers())
     }
 }
 
@@ -249,11 +259,6 @@ impl ServerLocks {
                 cluster.iter().flat_map(|it| it.holds.shares(key)).map(|it| it.0.token.value()).collect()
             }
         }
-    }
-
-    /// Returns whether there are checkpoints to write.
-    pub(super) fn has_changes(&self) -> bool {
-        each!(self.has_unsaved_checkpoints())
     }
 
     pub(super) fn table(&mut self) -> &mut Table {
