@@ -9,13 +9,10 @@ use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::{Instant, SystemTime};
 
 use mio::net::TcpListener;
 use mio::{Events, Poll, Registry, Token, Waker};
-use ticketing_host::server::history::History;
-use ticketing_host::server::{Listening, Log, Parts, Recorder};
-use ticketing_proto::lock::Backend as _;
+use ticketing_host::server::{Clock, Listening, Prepared, Recorder};
 use ticketing_proto::server::{Server as Core, Wire};
 
 use handle::Shared;
@@ -51,42 +48,13 @@ impl Server {
     /// # Errors
     /// Fails if no address is given, an address cannot be bound, a limit is 0, or the OS random source is
     /// unavailable.
-    pub fn bind(addresses: impl ToSocketAddrs, mut config: ServerConfig) -> io::Result<Self> {
-        let is_base_only = config.is_base_only;
-        let secret = config.secret.clone();
-        let credentials = config.credentials.take();
-        let invalid = |what: &dyn fmt::Display| io::Error::new(io::ErrorKind::InvalidInput, what.to_string());
-        let ServerConfig { max_watchers, max_checkpoints, footprint, .. } = config;
-        let mut recorder = config.take_recorder();
-        let Parts { core: config, listen, wires, is_overseen, .. } = config.into_parts()?;
+    pub fn bind(addresses: impl ToSocketAddrs, config: ServerConfig) -> io::Result<Self> {
         let connections = config.limits.connections;
-        let clock = Clock(Instant::now());
-        let mut core = Core::new(clock.now(), config).map_err(|zero| invalid(&zero))?;
-        let Listening { sockets, addresses, others } =
-            Listening::open(addresses, &listen)?.with_footprint(footprint)?;
+        let Prepared { clock, hub, listening, history, addresses, recorder } =
+            config.into_standalone(addresses)?;
+        let shared = Arc::new(Shared::new(clock, Core::with_hub(hub), history, addresses));
+        let Listening { sockets, addresses, others } = listening;
         let listeners = sockets.into_iter().map(|(wire, socket)| (wire, TcpListener::from_std(socket)));
-        let now = clock.now();
-        core.change(now, |hub| {
-            hub.set_wires(wires);
-            hub.use_small_buffers(footprint.has_small_buffers);
-            hub.limit_memory(footprint.memory);
-            hub.with(now, |locks| {
-                locks.keep_history();
-                locks.limit_watchers(max_watchers);
-                locks.limit_checkpoints(max_checkpoints);
-                locks.limit_finished(footprint.max_finished);
-                locks.limit_memory(footprint.memory);
-            });
-            hub.offer_extension(!is_base_only);
-            hub.set_credentials(secret, credentials);
-            recorder.as_mut().map_or(Ok(()), |recorder| recorder.recall(now, hub, &Log::new()))
-        })?;
-        let history = History::standalone(SystemTime::now(), is_overseen).with_capacity(footprint.max_events);
-        let shared = Shared::new(clock, core, history);
-        if is_overseen {
-            shared.track_holders();
-        }
-        let shared = Arc::new(shared);
         Ok(Self { listeners: listeners.collect(), addresses, others, clock, connections, recorder, shared })
     }
 
@@ -165,15 +133,5 @@ impl Server {
 impl fmt::Debug for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Server").field("addresses", &self.addresses).finish_non_exhaustive()
-    }
-}
-
-/// The monotonic clock that supplies the core's time (`OP-11`).
-#[derive(Clone, Copy, Debug)]
-struct Clock(Instant);
-
-impl Clock {
-    fn now(self) -> ticketing_proto::time::Instant {
-        ticketing_proto::time::Instant::from_origin(self.0.elapsed())
     }
 }

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 use ticketing_proto::limits::READ_BUFFER_LEN;
 use ticketing_proto::server::Connection;
 
-use super::shared::Clock;
+use super::clock::Clock;
 use super::stream::{Forwarder, LocalStream};
 
 /// The server's end of the stream to the leader.

@@ -25,7 +25,11 @@ impl Listening {
     ///
     /// # Errors
     /// Fails if no address is given or an address cannot be bound.
-    pub fn open(addresses: impl ToSocketAddrs, others: &[(Wire, SocketAddr)]) -> io::Result<Self> {
+    pub(super) fn open(
+        addresses: impl ToSocketAddrs,
+        others: &[(Wire, SocketAddr)],
+        footprint: Footprint,
+    ) -> io::Result<Self> {
         let text = addresses.to_socket_addrs()?.map(|address| (Wire::Text, address));
         let sockets = text
             .chain(others.iter().copied())
@@ -40,18 +44,12 @@ impl Listening {
         let mut addresses = Vec::new();
         let mut others = Vec::new();
         for (wire, socket) in &sockets {
+            footprint.limit_input(socket)?;
             match wire {
                 Wire::Text => addresses.push(socket.local_addr()?),
                 _ => others.push((*wire, socket.local_addr()?)),
             }
         }
         Ok(Self { sockets, addresses, others })
-    }
-
-    /// Applies `footprint` to the sockets.
-    #[doc(hidden)] // Not public API.
-    pub fn with_footprint(self, footprint: Footprint) -> io::Result<Self> {
-        self.sockets.iter().try_for_each(|(_, socket)| footprint.limit_input(socket))?;
-        Ok(self)
     }
 }

@@ -16,9 +16,10 @@ use ticketing_proto::wire::{Acquire, Release, Request};
 
 use super::ServerConfig;
 use super::background::run_timer;
+use super::clock::Clock;
 use super::peer::Task;
 use super::serve::wait_until;
-use super::shared::{Clock, Shared};
+use super::shared::Shared;
 use crate::runtime::models::{Model, Script, armed, check, poll_concurrently, run, spawn};
 
 const PEER: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
@@ -28,7 +29,7 @@ const FIRST: u64 = 1;
 fn shared() -> Arc<Shared> {
     let token = |value| Token::new(value).expect("not 0");
     let tokens = TokenRange { next: token(FIRST), last: token(u64::MAX) };
-    let config = ServerConfig::new(Secret::default(), tokens).into_parts().expect("randomness").core;
+    let config = ServerConfig::new(Secret::default(), tokens).core().expect("randomness");
     let clock = Clock::new();
     Arc::new(Shared::new(clock, Hub::new(clock.now(), config).expect("limits above 0")))
 }

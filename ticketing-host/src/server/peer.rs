@@ -12,9 +12,10 @@ use ticketing_proto::limits::READ_BUFFER_LEN;
 use ticketing_proto::lock::{Backend, Table};
 use ticketing_proto::server::{CloseReason, Connection, Credential};
 
+use super::clock::Clock;
 use super::forward::Upstream;
 use super::memory::SocketMemory;
-use super::shared::{Clock, Shared};
+use super::shared::Shared;
 use crate::runtime::{Alarm, Runtime, Stream as _};
 use crate::socket::{READS_OF_OVERDUE, read_now, reset_at_close, set_fast_keepalive, unacknowledged};
 

@@ -103,7 +103,7 @@ impl Recorder {
     ///
     /// # Errors
     /// Fails if the hub rejects the stored state.
-    pub fn recall(&mut self, now: Instant, hub: &mut Hub, log: &Log) -> io::Result<()> {
+    pub(super) fn recall(&mut self, now: Instant, hub: &mut Hub, log: &Log) -> io::Result<()> {
         let Loaded { holds, checkpoints } =
             take(&mut *self.loaded.lock().unwrap_or_else(PoisonError::into_inner));
         let restored = holds.as_ref().map(|holds| holds.len());

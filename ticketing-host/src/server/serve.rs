@@ -1,23 +1,19 @@
-//! The async server, which adds sockets and a clock to the core's [`Hub`].
+//! The async server, which adds sockets and a clock to the core's [`Hub`](ticketing_proto::server::Hub).
 
 use std::fmt;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::SystemTime;
 
-use ticketing_proto::limits::ZeroLimit;
 use ticketing_proto::lock::{Backend, Leader, LockAdmin, Table};
-use ticketing_proto::server::{Credentials, Hub, Role, ServerConfig as CoreConfig, Wire};
-use ticketing_proto::time::Instant;
+use ticketing_proto::server::Wire;
 
 use super::handle::ServerHandle;
-use super::history::History;
 use super::leader::LeaderHandle;
 use super::local::{self, LocalListener};
-use super::shared::{Clock, Shared, StartWrites};
-use super::{Footprint, Listening, Parts, Recorder, ServerConfig, accept, background};
+use super::shared::{Shared, StartWrites};
+use super::{Listening, Prepared, Recorder, ServerConfig, accept, background};
 use crate::runtime::{Runtime, Task};
 
 /// A lock server with bound listeners. `L` is [`Table`] for a standalone server or [`Leader`] for a cluster
@@ -44,28 +40,11 @@ impl<R: Runtime> Server<R> {
     /// # Errors
     /// Fails if no address is given, an address cannot be bound, a limit is 0, the OS random source is
     /// unavailable, or a thread for the storage cannot be started.
-    pub async fn bind(addresses: impl ToSocketAddrs, mut config: ServerConfig) -> io::Result<Self> {
-        let credentials = config.credentials.take();
-        let is_base_only = config.is_base_only;
-        let recorder = config.take_recorder();
-        let max_checkpoints = config.max_checkpoints;
-        let max_watchers = config.max_watchers;
-        let footprint = config.footprint;
-        let parts = config.into_parts()?;
-        let history = History::standalone(SystemTime::now(), parts.is_overseen);
-        let mut server = Self::listen(addresses, credentials, parts, footprint, history, Hub::new)?;
-        server.shared.call(|hub| {
-            hub.offer_extension(!is_base_only);
-            hub.with(server.shared.clock.now(), |locks| {
-                locks.limit_watchers(max_watchers);
-                locks.limit_checkpoints(max_checkpoints);
-                locks.limit_finished(footprint.max_finished);
-                locks.limit_memory(footprint.memory);
-            });
-        });
-        if let Some(mut recorder) = recorder {
-            let Shared { clock, log, .. } = &*server.shared;
-            server.shared.call(|hub| recorder.recall(clock.now(), hub, log))?;
+    pub async fn bind(addresses: impl ToSocketAddrs, config: ServerConfig) -> io::Result<Self> {
+        let mut prepared = config.into_standalone(addresses)?;
+        let recorder = prepared.recorder.take();
+        let mut server = Self::new(prepared)?;
+        if let Some(recorder) = recorder {
             server.start_writes = Some(spawn_writers(recorder, Arc::clone(&server.shared))?);
         }
         Ok(server)
@@ -85,69 +64,31 @@ impl<R: Runtime> Server<R, Leader> {
     /// Binds the server of a cluster node that clients reach at `address`.
     ///
     /// The server rejects or redirects requests until [`LeaderHandle::lead`] is called. The cluster issues the
-    /// fencing tokens, so the range in `config` is ignored. The node keeps a [reserve](Hub::enable_reserve) of
+    /// fencing tokens, so the range in `config` is ignored. The node keeps a [reserve](ticketing_proto::server::Hub::enable_reserve) of
     /// connections for holders.
     ///
     /// # Errors
     /// Fails like [`bind`](Server::bind).
     pub async fn bind_node(
         addresses: impl ToSocketAddrs,
-        mut config: ServerConfig,
+        config: ServerConfig,
         address: &str,
     ) -> io::Result<(Self, LeaderHandle)> {
-        let ServerConfig { is_base_only, max_watchers, max_checkpoints, footprint, .. } = config;
-        let server = Self::listen(
-            addresses,
-            config.credentials.take(),
-            config.into_parts()?,
-            footprint,
-            History::of_node(),
-            |now, config| {
-                let mut locks = Leader::new(now, config.table());
-                locks.limit_watchers(max_watchers);
-                locks.limit_checkpoints(max_checkpoints);
-                locks.limit_finished(footprint.max_finished);
-                locks.limit_memory(footprint.memory);
-                locks.pace_acquires(Leader::MIN_WINDOW);
-                let mut hub = Hub::with_locks(now, config, locks)?;
-                hub.enable_reserve();
-                hub.set_address(address.into());
-                hub.set_role(now, Role::NoLeader);
-                Ok(hub)
-            },
-        )?;
+        let is_base_only = config.is_base_only;
+        let server = Self::new(config.into_node(addresses, address)?)?;
         let lead = LeaderHandle::new(Arc::clone(&server.shared), is_base_only);
         Ok((server, lead))
     }
 }
 
 impl<R: Runtime, L: Backend + LockAdmin + Send + 'static> Server<R, L> {
-    fn listen(
-        addresses: impl ToSocketAddrs,
-        credentials: Option<Credentials>,
-        Parts { core, listen, wires, is_overseen, .. }: Parts,
-        footprint: Footprint,
-        history: History,
-        hub: impl FnOnce(Instant, CoreConfig) -> Result<Hub<L>, ZeroLimit>,
-    ) -> io::Result<Self> {
-        let clock = Clock::new();
-        let secret = core.secret.clone();
-        let mut hub =
-            hub(clock.now(), core).map_err(|zero| io::Error::new(io::ErrorKind::InvalidInput, zero))?;
-        hub.set_wires(wires);
-        hub.use_small_buffers(footprint.has_small_buffers);
-        hub.limit_memory(footprint.memory);
-        hub.set_credentials(secret, credentials);
-        let Listening { sockets, addresses, others } =
-            Listening::open(addresses, &listen)?.with_footprint(footprint)?;
+    fn new(prepared: Prepared<L>) -> io::Result<Self> {
+        let Listening { sockets, addresses, others } = prepared.listening;
         let listeners = sockets.into_iter().map(|(wire, socket)| Ok((wire, R::listen(socket)?)));
         let listeners = listeners.collect::<io::Result<_>>()?;
-        hub.with(clock.now(), Backend::keep_history);
-        let mut shared = Shared::new(clock, hub);
-        shared.history = Arc::new(history.with_capacity(footprint.max_events));
-        if is_overseen {
-            shared.track_holders();
-        }
+        let mut shared = Shared::new(prepared.clock, prepared.hub);
+        shared.history = Arc::new(prepared.history);
+        shared.addresses = prepared.addresses;
         let local = LocalListener::default();
         Ok(Self { listeners, local, addresses, others, shared: Arc::new(shared), start_writes: None })
     }

@@ -115,26 +115,10 @@ impl Leader {
         self.table.allow_format(format);
     }
 
-    /// See [`Table::limit_watchers`].
-    pub const fn limit_watchers(&mut self, limit: u32) {
-        self.table.limit_watchers(limit);
-    }
-
-    /// See [`Table::limit_memory`].
-    #[doc(hidden)] // Not public API.
-    pub const fn limit_memory(&mut self, memory: super::MemoryGate) {
-        self.table.limit_memory(memory);
-    }
-
-    /// See [`Table::limit_finished`].
-    #[doc(hidden)] // Not public API.
-    pub fn limit_finished(&mut self, limit: u32) {
-        self.table.limit_finished(limit);
-    }
-
-    /// See [`Table::limit_checkpoints`].
-    pub const fn limit_checkpoints(&mut self, limit: u32) {
-        self.table.limit_checkpoints(limit);
+    /// Returns the table, to set its limits. Requests must go through the leader.
+    #[doc(hidden)]
+    pub const fn table_mut(&mut self) -> &mut Table<impl Journal> {
+        &mut self.table
     }
 
     /// Starts leading with the committed holds in `with`. The previous state is swapped into `with`, so the

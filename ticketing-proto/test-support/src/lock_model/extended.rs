@@ -506,7 +506,7 @@ impl Run {
             self.leader = Leader::new(self.clock(), self.config);
             self.leader.enable_extension(true);
             self.leader.allow_format(Format::LATEST);
-            self.leader.limit_checkpoints(MAX_CHECKPOINTS);
+            self.leader.table_mut().limit_checkpoints(MAX_CHECKPOINTS);
             self.model.finished.clear();
         }
         let mut snapshot = Vec::new();
