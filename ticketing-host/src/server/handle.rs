@@ -7,11 +7,14 @@ use std::sync::Arc;
 
 use ticketing_proto::lock::{Backend, HoldCheck, LockAdmin, ShutdownState, Usage};
 use ticketing_proto::server::{Credentials, Hub, NotReady, Statistics};
+use ticketing_proto::time::Instant;
 use ticketing_proto::tls::ServerTls;
 use ticketing_proto::wire::auth::Secret;
 
-use super::addresses::Via;
+use super::access::HubAccess;
+use super::addresses::{Addresses, Via};
 use super::admin::ServerAdmin;
+use super::history::History;
 use super::local::Backlog;
 use super::rejections::{RejectedBy, Rejection};
 use super::shared::Shared;
@@ -93,19 +96,19 @@ impl ServerHandle {
     /// Returns the lock table's usage.
     #[must_use]
     pub fn usage(&self) -> Usage {
-        self.server.usage()
+        self.server.overview().usage
     }
 
     /// Returns the number of connections, including those that are closing.
     #[must_use]
     pub fn connections(&self) -> usize {
-        self.server.connections()
+        self.server.overview().connections
     }
 
     /// Returns the statistics collected since the server was bound.
     #[must_use]
     pub fn statistics(&self) -> Statistics {
-        self.server.statistics()
+        self.server.overview().statistics
     }
 
     /// Returns the holds to restore after a restart with
@@ -114,14 +117,14 @@ impl ServerHandle {
     /// Returns `None` while the server is running, because its holds can still change.
     #[must_use]
     pub fn left(&self) -> Option<ShutdownState> {
-        self.server.left()
+        self.server.left(None)
     }
 
     /// Like [`left`](Self::left), but passes the start of the holds to `spill` in chunks and returns only the rest.
     #[doc(hidden)] // Not public API.
     #[must_use]
     pub fn spill_left(&self, spill: &mut dyn FnMut(&[u8])) -> Option<ShutdownState> {
-        self.server.spill_left(spill)
+        self.server.left(Some(spill))
     }
 
     /// Checks whether the server would grant a free lock now.
@@ -146,47 +149,15 @@ impl fmt::Debug for ServerHandle {
     }
 }
 
-/// The operations of [`ServerHandle`], with the lock backend's type erased.
+/// The operations that only the async server has, with the lock backend's type erased.
 trait Control: ServerAdmin {
     fn shut_down(&self);
-    fn reload(&self, tls: Option<ServerTls>, secret: Secret);
-    fn reload_credentials(&self, tls: Option<ServerTls>, secret: Secret, named: Option<Credentials>);
     fn report(&self, peer: SocketAddr, rejection: Rejection<'_>, by: RejectedBy);
-    fn check_holds(&self, check: HoldCheck<'_>) -> bool;
-    fn usage(&self) -> Usage;
-    fn connections(&self) -> usize;
-    fn statistics(&self) -> Statistics;
-    fn readiness(&self) -> Result<(), NotReady>;
-    fn left(&self) -> Option<ShutdownState>;
-    fn spill_left(&self, spill: &mut dyn FnMut(&[u8])) -> Option<ShutdownState>;
 }
 
 impl<L: Backend + LockAdmin + Send> Control for Shared<L> {
-    fn left(&self) -> Option<ShutdownState> {
-        let now = self.clock.now();
-        (!self.is_serving()).then(|| self.read(|hub| hub.locks().left(now, None)))
-    }
-
-    fn spill_left(&self, spill: &mut dyn FnMut(&[u8])) -> Option<ShutdownState> {
-        let now = self.clock.now();
-        (!self.is_serving()).then(|| self.read(|hub| hub.locks().left(now, Some(spill))))
-    }
-
     fn shut_down(&self) {
         self.shut_down();
-    }
-
-    fn reload(&self, tls: Option<ServerTls>, secret: Secret) {
-        self.reload(tls, secret);
-    }
-
-    fn reload_credentials(&self, tls: Option<ServerTls>, secret: Secret, named: Option<Credentials>) {
-        if !self.is_poisoned() {
-            self.call(|hub| {
-                hub.set_tls(tls);
-                hub.set_credentials(secret, named);
-            });
-        }
     }
 
     fn report(&self, peer: SocketAddr, rejection: Rejection<'_>, by: RejectedBy) {
@@ -195,26 +166,36 @@ impl<L: Backend + LockAdmin + Send> Control for Shared<L> {
             self.rejections.count(rejection);
         }
     }
+}
 
-    fn check_holds(&self, check: HoldCheck<'_>) -> bool {
-        self.read(|hub| hub.locks().check_holds(check))
+impl<L: Backend + LockAdmin + Send> HubAccess for Shared<L> {
+    type Locks = L;
+
+    fn read_hub<R>(&self, read: impl FnOnce(Instant, &Hub<L>) -> R) -> R {
+        self.read(|hub| read(self.clock.now(), hub))
     }
 
-    fn usage(&self) -> Usage {
-        self.read(Hub::usage)
+    fn change_hub<R>(&self, change: impl FnOnce(Instant, &mut Hub<L>) -> R) -> Option<R> {
+        (!self.is_poisoned()).then(|| self.call(|hub| change(self.clock.now(), hub)))
     }
 
-    fn connections(&self) -> usize {
-        self.read(Hub::connections)
+    fn is_serving(&self) -> bool {
+        self.is_serving()
     }
 
-    fn statistics(&self) -> Statistics {
-        let mut statistics = self.read(Hub::statistics);
-        self.rejections.add_to(&mut statistics);
-        statistics
+    fn obstacle(&self) -> Option<NotReady> {
+        (!self.is_serving() || self.is_poisoned()).then_some(NotReady::NotServing)
     }
 
-    fn readiness(&self) -> Result<(), NotReady> {
-        self.readiness()
+    fn add_statistics(&self, statistics: &mut Statistics) {
+        self.rejections.add_to(statistics);
+    }
+
+    fn events(&self) -> &History {
+        &self.history
+    }
+
+    fn clients(&self) -> &Addresses {
+        &self.addresses
     }
 }
