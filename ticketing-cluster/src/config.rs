@@ -14,6 +14,7 @@ use std::time::Duration;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use ticketing_host::input::{MAX_CONFIG_FILE, MIN_SECRET, check_address, read_file, read_pem, read_text};
+use ticketing_proto::address::{HostPort, host_of};
 use ticketing_proto::id::Token;
 use ticketing_proto::lock::Checkpoints;
 use ticketing_proto::server::{NodeNames, Nodes};
@@ -454,8 +455,10 @@ fn named_addresses(node: &NodeAddresses) -> impl Iterator<Item = (&'static str, 
 fn check_tcp_addresses(nodes: &[NodeAddresses]) -> Result<(), ClusterConfigError> {
     for (name, address) in nodes.iter().flat_map(named_addresses) {
         // Only the resolver reads a peer address, and it accepts IPv6 without brackets.
-        let is_bare_v6 = address.rsplit_once(':').is_some_and(|(host, port)| {
-            host.parse::<std::net::Ipv6Addr>().is_ok() && matches!(port.parse::<u16>(), Ok(1..))
+        let is_bare_v6 = HostPort::split(address).is_some_and(|HostPort { host, is_bracketed, port }| {
+            !is_bracketed
+                && host.parse::<std::net::Ipv6Addr>().is_ok()
+                && matches!(port.parse::<u16>(), Ok(1..))
         });
         if name == "peer" && is_bare_v6 {
             continue;
@@ -481,14 +484,11 @@ fn check_nodes(nodes: &[NodeAddresses]) -> Result<(), ClusterConfigError> {
             return invalid(format!("id = {}: node ids must be unique and nonzero", node.id));
         }
         for (name, address) in named_addresses(node) {
-            let port = address.rsplit_once(':').filter(|(host, _)| !host.is_empty());
-            if port.is_none_or(|(_, port)| port.parse::<u16>().is_err()) {
+            let parts = HostPort::split(address);
+            if parts.is_none_or(|parts| parts.host.is_empty() || parts.port.parse::<u16>().is_err()) {
                 return invalid(format!("{name} = {address:?}: expected host:port"));
             }
-            let is_any = port.is_some_and(|(host, _)| {
-                host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
-            });
-            if is_any {
+            if host_of(address).parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified()) {
                 return invalid(format!(
                     "{name} = {address:?}: a wildcard address is not reachable; use the address that \
                      others connect to, and set the bind address in the node's own options"
@@ -503,8 +503,7 @@ fn check_nodes(nodes: &[NodeAddresses]) -> Result<(), ClusterConfigError> {
 }
 
 fn is_loopback(address: &str) -> bool {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let host = host.trim_start_matches('[').trim_end_matches(']');
+    let host = host_of(address);
     host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 

@@ -160,6 +160,8 @@ extern crate alloc;
 #[cfg(feature = "std")]
 extern crate std;
 
+#[doc(hidden)]
+pub mod address;
 #[cfg(feature = "arbitrary")]
 mod arbitrary;
 pub mod checkpoint;

@@ -9,6 +9,7 @@ use std::time::Instant;
 
 use ticketing_cluster::{ClusterConfig, NodeAddresses, NodeHandle};
 use ticketing_program::{Failure, FileHealth};
+use ticketing_proto::address::HostPort;
 
 use crate::config::Config;
 use crate::node::NodeSetup;
@@ -118,7 +119,7 @@ impl Restart {
         setup.check_listen(&next.settings, &next.http, &setup.literal_listen(&next.settings))?;
         let next_listeners = listeners(next);
         for address in [&running.peer, &running.client] {
-            let port = address.rsplit(':').next().and_then(|port| port.parse().ok());
+            let port = HostPort::split(address).and_then(|parts| parts.port.parse().ok());
             let has_port = |all: &[SocketAddr]| all.iter().any(|listener| Some(listener.port()) == port);
             if has_port(&self.listeners) && !has_port(&next_listeners) {
                 return Err(Failure::usage(format_args!(

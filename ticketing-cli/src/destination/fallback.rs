@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::Once;
 
 use ticketing_program::Escaped;
+use ticketing_proto::address::host_of;
 use ticketing_proto::limits::DEFAULT_PORT;
 
 use super::SERVERS_VARIABLE;
@@ -45,7 +46,7 @@ pub(crate) fn warn_of_other_admin_api(address: &str) {
 /// Returns whether `address` is one loopback address, with or without a port.
 fn is_on_this_host(address: &str) -> bool {
     let ip = address.parse().map(|address: SocketAddr| address.ip()).or_else(|_| address.parse());
-    let is_localhost = address.split_once(':').map_or(address, |(host, _)| host) == "localhost";
+    let is_localhost = host_of(address) == "localhost";
     ip.is_ok_and(|ip| ip.is_loopback()) || is_localhost && !address.contains(',')
 }
 

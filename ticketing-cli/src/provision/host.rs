@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use serde::Deserialize;
 use ticketing_program::input::check_address;
+use ticketing_proto::address::{HostPort, without_brackets};
 use ticketing_proto::limits::DEFAULT_PORT;
 
 /// The offsets of the admin and peer ports from the client port.
@@ -41,8 +42,7 @@ impl FromStr for Name {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
-        if let Ok(ip) = bare.parse().map(|ip: IpAddr| ip.to_canonical()) {
+        if let Ok(ip) = without_brackets(text).parse().map(|ip: IpAddr| ip.to_canonical()) {
             return match ip.is_unspecified() || ip.is_multicast() || ip == Ipv4Addr::BROADCAST {
                 true => {
                     Err(format!("{ip} is not the address of one host; use the one that clients connect to"))
@@ -152,11 +152,11 @@ impl FromStr for Host {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        match (text.parse(), text.rsplit_once(':')) {
+        match (text.parse(), HostPort::split(text)) {
             (Ok(name), _) => Ok(Self { name, port: DEFAULT_PORT }),
-            (Err(_), Some((name, port))) if !text.ends_with(']') && text.parse::<IpAddr>().is_err() => {
+            (Err(_), Some(HostPort { host, port, .. })) if text.parse::<IpAddr>().is_err() => {
                 check_address(text)?;
-                let name = name.parse()?;
+                let name = host.parse()?;
                 port.parse().ok().and_then(|port| Self::new(name, port)).ok_or_else(|| {
                     format!("the port must be at most {}, because a node uses the next two", u16::MAX - PEER)
                 })

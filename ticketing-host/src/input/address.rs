@@ -2,6 +2,7 @@
 
 use std::net::Ipv6Addr;
 
+use ticketing_proto::address::HostPort;
 use ticketing_proto::limits::DEFAULT_PORT;
 use ticketing_proto::wire::is_address;
 
@@ -17,18 +18,18 @@ pub fn check_address(address: &str) -> Result<(), String> {
     if let Some(stray) = address.chars().find(|&c| !c.is_ascii_alphanumeric() && !"-._:[]%".contains(c)) {
         return expected(&format!(", which cannot contain {stray:?}"));
     }
-    let Some((host, port)) = address.rsplit_once(':').filter(|_| !address.ends_with(']')) else {
+    let Some(HostPort { host, is_bracketed, port }) = HostPort::split(address) else {
         return expected("; add the port");
     };
     if !port.parse::<u16>().is_ok_and(|port| port != 0) {
         return expected(" with a port from 1 to 65535");
     }
-    let is_host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
-        Some(literal) => {
-            literal.split_once('%').map_or(literal, |(ip, _zone)| ip).parse::<Ipv6Addr>().is_ok()
-        }
-        None if host.contains(':') => return expected("; put an IPv6 address in brackets, as in [::1]:5225"),
-        None => is_name_or_ipv4(host),
+    let is_host = if is_bracketed {
+        host.split_once('%').map_or(host, |(ip, _zone)| ip).parse::<Ipv6Addr>().is_ok()
+    } else if host.contains(':') {
+        return expected("; put an IPv6 address in brackets, as in [::1]:5225");
+    } else {
+        is_name_or_ipv4(host)
     };
     if is_host && is_address(address) { Ok(()) } else { expected(" with a valid host name or IP address") }
 }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use hyper::header::{AUTHORIZATION, HOST, HeaderMap, HeaderName, HeaderValue, ORIGIN};
 use hyper::http::uri::Authority;
 use ticketing_host::input::bearer_token;
+use ticketing_proto::address::without_brackets;
 use ticketing_proto::wire::auth::Secret;
 
 /// The header in which browsers report whether a request is cross-site.
@@ -34,8 +35,7 @@ pub fn check_host(headers: &HeaderMap, has_token: bool) -> Result<&[u8], Refusal
     let (Some(given), None) = (hosts.next(), hosts.next()) else { return Err(Refusal::Host) };
     let host = Authority::try_from(given.as_bytes()).map_err(|_| Refusal::Host)?;
     let name = host.host();
-    let literal = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name);
-    let is_known = literal.parse::<IpAddr>().is_ok() || name.eq_ignore_ascii_case("localhost");
+    let is_known = without_brackets(name).parse::<IpAddr>().is_ok() || name.eq_ignore_ascii_case("localhost");
     if is_known || has_token { Ok(given.as_bytes()) } else { Err(Refusal::Host) }
 }
 

@@ -5,6 +5,7 @@ use std::num::{NonZeroU32, NonZeroU64};
 use std::time::Duration;
 
 use ticketing_host::input::parse_duration;
+use ticketing_proto::address::without_brackets;
 use ticketing_proto::limits::{DEFAULT_PORT, LeaseSecs};
 
 /// Splits a list at commas and whitespace, skipping empty items.
@@ -16,7 +17,7 @@ pub fn words(text: &str) -> impl Iterator<Item = &str> {
 
 /// Parses a listen address: an IP address with an optional port.
 fn listen_address(text: &str) -> Result<SocketAddr, String> {
-    let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+    let bare = without_brackets(text);
     text.parse().or_else(|_| bare.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, DEFAULT_PORT))).map_err(
         |_| {
             format!(

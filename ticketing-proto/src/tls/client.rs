@@ -11,6 +11,8 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::time_provider::TimeProvider;
 use rustls::{ConfigBuilder, DigitallySignedStruct, RootCertStore, SignatureScheme, WantsVerifier};
 
+use crate::address::HostPort;
+
 use super::error::{PemInput, TlsConfigError, TlsError};
 use super::pem;
 use super::provider::crypto_provider;
@@ -112,10 +114,12 @@ impl ClientTls {
         if let Some(name) = &self.server_name {
             return Some(name.clone());
         }
-        let (host, _) = address.rsplit_once(':')?;
-        // Certificates name an IPv6 address without brackets or a zone.
-        let literal = host.strip_prefix('[').and_then(|literal| literal.strip_suffix(']'));
-        let host = literal.map_or(host, |literal| literal.split('%').next().unwrap_or(literal));
+        let HostPort { host, is_bracketed, .. } = HostPort::split(address)?;
+        // Certificates name an IPv6 address without its zone.
+        let host = match host.split_once('%') {
+            Some((literal, _zone)) if is_bracketed => literal,
+            _ => host,
+        };
         ServerName::try_from(host).ok().map(|name| name.to_owned())
     }
 

@@ -2,6 +2,7 @@ use alloc::vec::Vec;
 
 use super::frame::encode;
 use super::{Frame, FromServer, Reason};
+use crate::address::HostPort;
 use crate::id::{Owner, Token};
 use crate::key::{InvalidKey, KeyRef};
 
@@ -184,11 +185,8 @@ fn address(body: &[u8]) -> Result<&str, MalformedReply> {
 /// 1 to 65535. The total length is at most 191 bytes.
 #[must_use]
 pub fn is_address(text: &str) -> bool {
-    let Some((host, port)) = text.rsplit_once(':') else { return false };
-    let host_is_plain = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
-        Some(literal) => literal.contains(':') && !literal.contains(['[', ']']),
-        None => !host.is_empty() && !host.contains([':', '[', ']']),
-    };
+    let Some(HostPort { host, is_bracketed, port }) = HostPort::split(text) else { return false };
+    let host_is_plain = !host.is_empty() && host.contains(':') == is_bracketed && !host.contains(['[', ']']);
     text.len() < crate::limits::MAX_FRAME_LEN
         && host_is_plain
         && !host.contains(|letter: char| letter.is_whitespace() || letter.is_control())
