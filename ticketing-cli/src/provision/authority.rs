@@ -100,19 +100,19 @@ impl Authority {
     }
 }
 
-/// Returns whether the first certificate in `pem` was valid at `time` under the first one in `authority`.
+/// Returns whether the first certificate in `chain` was valid at `time` under the first one in `authority`.
 #[cfg(feature = "tls")]
-fn is_signed_by(pem: &[u8], authority: &str, time: Duration) -> bool {
+fn is_signed_by(chain: &[u8], authority: &str, time: Duration) -> bool {
     use ticketing_proto::tls::rustls::RootCertStore;
     use ticketing_proto::tls::rustls::client::verify_server_cert_signed_by_trust_anchor;
-    use ticketing_proto::tls::rustls::pki_types::pem::PemObject as _;
-    use ticketing_proto::tls::rustls::pki_types::{CertificateDer, UnixTime};
+    use ticketing_proto::tls::rustls::pki_types::UnixTime;
     use ticketing_proto::tls::rustls::server::ParsedCertificate;
-    use ticketing_proto::tls::{crypto_provider, normalize_pem};
+    use ticketing_proto::tls::{PemInput, crypto_provider, pem};
 
+    let first = |input, text| pem::certificates(input, text).ok()?.into_iter().next();
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(CertificateDer::from_pem_slice(&normalize_pem(authority.as_bytes())));
-    let Ok(certificate) = CertificateDer::from_pem_slice(pem) else { return false };
+    roots.add_parsable_certificates(first(PemInput::Roots, authority.as_bytes()));
+    let Some(certificate) = first(PemInput::CertificateChain, chain) else { return false };
     let Ok(parsed) = ParsedCertificate::try_from(&certificate) else { return false };
     let algorithms = crypto_provider().signature_verification_algorithms.all;
     let time = UnixTime::since_unix_epoch(time);

@@ -10,11 +10,10 @@ use std::time::Duration;
 use sha2::{Digest as _, Sha256};
 use ticketing_host::calendar::Second;
 use ticketing_proto::address::host_of;
-use ticketing_proto::tls::{PemFault, TlsConfigError, normalize_pem};
+use ticketing_proto::tls::{PemInput, TlsConfigError, pem};
 use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::client::danger::ServerCertVerifier as _;
-use tokio_rustls::rustls::pki_types::pem::{self, PemObject as _};
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use tokio_rustls::rustls::{
@@ -100,12 +99,15 @@ impl PeerTls {
     /// # Errors
     /// Fails if an input is malformed or the key does not match the certificate.
     pub fn from_pem(certificate: &[u8], key: &[u8], authority: &[u8]) -> Result<Self, PeerTlsError> {
-        let chain = certificates(certificate, CERTIFICATE)?;
+        let chain = pem::certificates(PemInput::CertificateChain, certificate)
+            .map_err(|error| malformed(CERTIFICATE, &error))?;
         ParsedCertificate::try_from(&chain[0]).map_err(|_| damaged(CERTIFICATE, 0))?;
-        let key = private_key(key)?;
+        let key = pem::private_key(key).map_err(|error| malformed(KEY, &error))?;
+        let authorities =
+            pem::certificates(PemInput::Roots, authority).map_err(|error| malformed(AUTHORITY, &error))?;
         let mut roots = RootCertStore::empty();
         let mut encoded = BTreeSet::new();
-        for (index, authority) in certificates(authority, AUTHORITY)?.into_iter().enumerate() {
+        for (index, authority) in authorities.into_iter().enumerate() {
             encoded.insert(authority.to_vec());
             roots.add(authority).map_err(|_| damaged(AUTHORITY, index))?;
         }
@@ -274,38 +276,16 @@ fn rejected(error: rustls::Error, name: &ServerName<'_>) -> PeerTlsError {
     PeerTlsError::Rejected(format!("{error}; {remedy}"))
 }
 
-fn certificates(pem: &[u8], what: &'static str) -> Result<Vec<CertificateDer<'static>>, PeerTlsError> {
-    let malformed = |why: String| PeerTlsError::Malformed { what, why };
-    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&normalize_pem(pem)).collect();
-    let certificates = certificates.map_err(|error| malformed(pem_fault(&error)))?;
-    if certificates.is_empty() {
-        Err(malformed("no PEM certificate found".to_owned()))
-    } else {
-        Ok(certificates)
-    }
-}
-
-fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, PeerTlsError> {
-    PrivateKeyDer::from_pem_slice(&normalize_pem(pem)).map_err(|error| {
-        let why = match error {
-            _ if String::from_utf8_lossy(pem).contains("ENCRYPTED") => {
-                TlsConfigError::EncryptedKey.to_string()
-            }
-            pem::Error::NoItemsFound => TlsConfigError::NoPrivateKey.to_string(),
-            _ => pem_fault(&error),
-        };
-        PeerTlsError::Malformed { what: KEY, why }
-    })
-}
-
-/// Describes a syntax error. The parser's own message lists the bytes of a line, which may be part of a key.
-fn pem_fault(error: &pem::Error) -> String {
-    let fault = match error {
-        pem::Error::IllegalSectionStart { .. } => PemFault::Begin,
-        pem::Error::MissingSectionEnd { .. } => PemFault::End,
-        _ => PemFault::Base64,
+/// Describes why the input `what` cannot be parsed.
+fn malformed(what: &'static str, error: &TlsConfigError) -> PeerTlsError {
+    let why = match error {
+        TlsConfigError::MalformedPem { fault, .. } => {
+            format!("{fault}; the file may be truncated or damaged, so copy it again")
+        }
+        TlsConfigError::NoCertificate { .. } => "no PEM certificate found".to_owned(),
+        error => error.to_string(),
     };
-    format!("{fault}; the file may be truncated or damaged, so copy it again")
+    PeerTlsError::Malformed { what, why }
 }
 
 fn damaged(what: &'static str, index: usize) -> PeerTlsError {

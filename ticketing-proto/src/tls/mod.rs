@@ -47,7 +47,8 @@ mod normalize;
 #[cfg(feature = "tls")]
 mod client;
 #[cfg(feature = "tls")]
-mod pem;
+#[doc(hidden)]
+pub mod pem;
 #[cfg(feature = "tls")]
 mod provider;
 #[cfg(feature = "tls")]

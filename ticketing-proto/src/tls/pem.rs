@@ -9,10 +9,10 @@ use super::error::{PemFault, PemInput, TlsConfigError};
 use super::normalize::normalize_pem;
 
 /// Returns all certificates in order, skipping other blocks.
-pub(super) fn certificates(
-    input: PemInput,
-    text: &[u8],
-) -> Result<Vec<CertificateDer<'static>>, TlsConfigError> {
+///
+/// # Errors
+/// Fails if the text is malformed or has no certificate.
+pub fn certificates(input: PemInput, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsConfigError> {
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&normalize_pem(text)).collect();
     let certificates = certificates.map_err(|error| {
         malformed(&error).map_or(TlsConfigError::NoCertificate { input }, |fault| {
@@ -26,7 +26,10 @@ pub(super) fn certificates(
 }
 
 /// Returns the first private key, skipping other blocks.
-pub(super) fn private_key(text: &[u8]) -> Result<PrivateKeyDer<'static>, TlsConfigError> {
+///
+/// # Errors
+/// Fails if the text is malformed, or has no unencrypted key.
+pub fn private_key(text: &[u8]) -> Result<PrivateKeyDer<'static>, TlsConfigError> {
     // The parser would report an encrypted key as missing or as invalid base64.
     if contains(text, b"-----BEGIN ENCRYPTED PRIVATE KEY-----") || contains(text, b"Proc-Type: 4,ENCRYPTED") {
         return Err(TlsConfigError::EncryptedKey);
@@ -39,7 +42,8 @@ pub(super) fn private_key(text: &[u8]) -> Result<PrivateKeyDer<'static>, TlsConf
     })
 }
 
-/// Returns the syntax error, or `None` if the text merely has no matching block.
+/// Returns the syntax error, or `None` if the text merely has no matching block. The parser's own message
+/// lists the bytes of a line, which may be part of a key.
 const fn malformed(error: &pem::Error) -> Option<PemFault> {
     match error {
         pem::Error::NoItemsFound => None,
