@@ -6,8 +6,10 @@ use ticketing_test_support::messages::*;
 
 use crate::server::rig::{Id, Rig, START, millis, secs};
 
-const CLEAN: &[u8] = include_bytes!("released/0.1.6-clean.snapshot");
-const CRASH: &[u8] = include_bytes!("released/0.1.6-crash.snapshot");
+const CLEAN: [&[u8]; 2] =
+    [include_bytes!("released/0.1.6-clean.snapshot"), include_bytes!("released/0.1.13-clean.snapshot")];
+const CRASH: [&[u8]; 2] =
+    [include_bytes!("released/0.1.6-crash.snapshot"), include_bytes!("released/0.1.13-crash.snapshot")];
 const NEXT_TOKEN: u64 = (1 << 20) + 1;
 
 fn restore(snapshot: &[u8]) -> (Rig, Id) {
@@ -38,24 +40,28 @@ fn holders(rig: &mut Rig, id: Id, key: &str) -> String {
 
 #[test]
 fn the_holds_of_a_clean_shutdown_are_restored() {
-    let (mut rig, id) = restore(CLEAN);
-    assert_eq!(holders(&mut rig, id, "started"), "3/0/1/10000/1/63");
-    assert_eq!(holders(&mut rig, id, "x"), "4/0/1/10000/0/");
-    assert_eq!(holders(&mut rig, id, "y"), "4/0/1/10000/0/");
-    assert_eq!(holders(&mut rig, id, "pool"), "5/0/2/10000/0/,6/1/3/10000/0/");
-    rig.advance(millis(19_999));
-    assert_eq!(call(&mut rig, id, &renew(2, 3, 3, "started")), "renewed id=2");
-    rig.advance(millis(1));
-    assert_eq!(holders(&mut rig, id, "pool"), "");
+    for snapshot in CLEAN {
+        let (mut rig, id) = restore(snapshot);
+        assert_eq!(holders(&mut rig, id, "started"), "3/0/1/10000/1/63");
+        assert_eq!(holders(&mut rig, id, "x"), "4/0/1/10000/0/");
+        assert_eq!(holders(&mut rig, id, "y"), "4/0/1/10000/0/");
+        assert_eq!(holders(&mut rig, id, "pool"), "5/0/2/10000/0/,6/1/3/10000/0/");
+        rig.advance(millis(19_999));
+        assert_eq!(call(&mut rig, id, &renew(2, 3, 3, "started")), "renewed id=2");
+        rig.advance(millis(1));
+        assert_eq!(holders(&mut rig, id, "pool"), "");
+    }
 }
 
 #[test]
 fn a_crash_is_followed_by_a_quarantine_of_the_stored_lease() {
-    let (mut rig, id) = restore(CRASH);
-    rig.advance(millis(29_999));
-    assert_eq!(call(&mut rig, id, &acquire(1, 7, "x")), "error id=1 reason=not_active");
-    rig.advance(millis(1));
-    assert!(call(&mut rig, id, &acquire(2, 8, "x")).starts_with("acquired id=2"));
+    for snapshot in CRASH {
+        let (mut rig, id) = restore(snapshot);
+        rig.advance(millis(29_999));
+        assert_eq!(call(&mut rig, id, &acquire(1, 7, "x")), "error id=1 reason=not_active");
+        rig.advance(millis(1));
+        assert!(call(&mut rig, id, &acquire(2, 8, "x")).starts_with("acquired id=2"));
+    }
 }
 
 #[test]
@@ -69,7 +75,7 @@ fn tokens_and_job_results_are_restored() {
         ),
         ("started", "number=8 token=3 time=80 label=63 due=0 last_success=0 started=1 failures=0"),
     ];
-    for snapshot in [CLEAN, CRASH] {
+    for snapshot in [CLEAN, CRASH].concat() {
         for (key, job) in jobs {
             let (mut rig, id) = restore(snapshot);
             rig.advance(secs(30));
