@@ -515,3 +515,31 @@ fn debug_output_shows_neither_peer_bytes_nor_the_nonce() {
     assert!(shown.contains("Handshake"), "{shown}");
     assert!(!shown.contains("115, 101") && !shown.contains("AAAA") && !shown.contains("[0"), "{shown}");
 }
+
+#[test]
+fn rd_1_a_connection_that_is_not_authenticated_gets_no_final_frame() {
+    let mut node = Node::new();
+    let mut peer = node.accept();
+    for role in [Role::NoLeader, moved("db-1.example:5225"), Role::NotActive] {
+        node.set_role(role, &mut [&mut peer]);
+        node.hub.update(START, &mut peer);
+        assert_eq!(transmit(&mut peer), b"");
+    }
+    node.hub.shut_down(START);
+    node.update_woken(&mut [&mut peer]);
+    assert!(peer.is_closed());
+    assert_eq!(transmit(&mut peer), b"");
+}
+
+#[test]
+fn write_half_is_not_shut_down_after_the_connection_has_closed() {
+    let mut node = Node::new();
+    let mut peer = node.login();
+    node.receive(&mut peer, b"?");
+    assert_eq!(transmit(&mut peer), error(Reason::BadOp));
+    assert_eq!(peer.timeout_reason(), Some(TimeoutReason::Linger));
+    let end = peer.poll_timeout().expect("the connection lingers");
+    node.hub.handle_connection_timeout(end, &mut peer);
+    assert!(peer.is_closed());
+    assert!(!peer.poll_shutdown_write());
+}

@@ -2,8 +2,9 @@
 
 mod crashes;
 
-use ticketing_proto::limits::{Lease, Limits};
-use ticketing_proto::lock::{Checkpoints, Holds, Malformed, TokenRange};
+use ticketing_proto::key::{KeyRef, Keys};
+use ticketing_proto::limits::{Lease, LeaseSecs, Limits};
+use ticketing_proto::lock::{Checkpoints, Command, Holds, Malformed, TokenRange};
 use ticketing_proto::server::{Hub, NotReady, Role, ServerConfig, Store, StoreResult, Stored};
 use ticketing_test_support::messages::*;
 
@@ -299,6 +300,31 @@ fn in_parts(last_token: u64) -> (Rig, Id) {
     (rig, id)
 }
 
+/// The lease of a restored hold may exceed the persisted maximum.
+#[test]
+fn in_parts_restored_holds_do_not_raise_the_persisted_lease() {
+    let mut holds = Holds::new(token(1), [1, 2]);
+    let keys = Keys::one(KeyRef::new(b"k").unwrap());
+    holds.apply(&Command::Grant { keys, lease: LeaseSecs::new(30).unwrap() });
+    let holds = Some(Box::new(holds));
+    let mut rig = Rig::new().extended();
+    let parts = Stored::Parts { reserves_tokens: false, leases: Some(secs(0)), holds, checkpoints: None };
+    rig.change(|hub| hub.restore(START, parts)).unwrap();
+    let id = rig.login_extended();
+    assert_eq!(rig.call(id, &acquire(1, 1, "other")), "", "the lease is not stored yet");
+    let store = rig.poll_store().unwrap();
+    assert!(matches!(store, Store::Leases { longest, .. } if longest == secs(30)));
+    assert_eq!(rig.readiness(), Ok(()));
+    rig.stored(store, StoreResult::FailedWith(secs(0)));
+    assert_eq!(rig.replies(id), "error id=1 reason=storage_failed");
+    assert_eq!(rig.readiness(), Err(NotReady::NotRecorded));
+    rig.advance(secs(1));
+    let retry = rig.poll_store().unwrap();
+    assert!(matches!(retry, Store::Leases { longest, .. } if longest == secs(30)));
+    rig.stored(retry, StoreResult::Durable);
+    assert_eq!(rig.readiness(), Ok(()));
+}
+
 #[test]
 fn in_parts_a_slow_write_of_checkpoints_delays_no_lease() {
     let (mut rig, id) = in_parts(BLOCK);
@@ -316,7 +342,6 @@ fn in_parts_a_slow_write_of_checkpoints_delays_no_lease() {
     assert!(matches!(rig.poll_store(), Some(Store::Checkpoints { .. })));
 }
 
-/// The deprecated recorder of `ticketing-host` does this.
 #[test]
 fn in_parts_the_host_can_add_tokens_that_it_has_reserved() {
     let (mut rig, _) = in_parts(9);

@@ -251,3 +251,28 @@ fn r12_an_error_never_echoes_what_the_peer_sent() {
     let shown = format!("{:?} {:?}", rig.server, rig.socket(peer).closed);
     assert!(!shown.contains('\u{1b}'), "debug output holds raw bytes of the peer");
 }
+
+#[test]
+fn write_half_is_not_shut_down_after_disconnect() {
+    let mut rig = Rig::new();
+    let id = rig.login();
+    rig.set_capacity(id, 0);
+    rig.send(id, b"?");
+    // The write of the error is outstanding, so the reset counts it as transmitted.
+    assert!(rig.server.poll_transmit(id, &mut Vec::new()));
+    rig.reset(id);
+    assert!(rig.socket(id).closed.is_some());
+    assert!(!rig.socket(id).is_write_shut);
+}
+
+#[test]
+fn first_close_reason_is_kept() {
+    let mut rig = Rig::new();
+    let id = rig.login();
+    rig.set_capacity(id, 0);
+    rig.send(id, &release(1, "k"));
+    rig.eof(id);
+    assert_eq!(rig.socket(id).closed, None, "a reply is pending");
+    rig.reset(id);
+    assert_eq!(rig.socket(id).closed, Some(CloseReason::Ended));
+}

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use ticketing_proto::lock::Backend as _;
 use ticketing_proto::checkpoint::{Checkpoint, Report, RunResult};
 use ticketing_proto::client::CallId;
 use ticketing_proto::id::Token;
 use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::label::Label;
+use ticketing_proto::lock::Backend as _;
 
 use super::clock::Time;
 use super::facts::{CallNo, Cause, Event};
