@@ -16,9 +16,8 @@ use super::reload::SecretLoader;
 use crate::input::{parse_server_address, read_secret};
 
 const SERVERS: &str = "TICKETING_SERVERS";
-/// The variables of the secret and its file. The second pair has the former names.
-const SECRETS: [(&str, &str); 2] =
-    [("TICKETING_SECRET", "TICKETING_SECRET_FILE"), ("TICKETING_TOKEN", "TICKETING_TOKEN_FILE")];
+const SECRET: &str = "TICKETING_SECRET";
+const SECRET_FILE: &str = "TICKETING_SECRET_FILE";
 const TLS: &str = "TICKETING_TLS";
 const TLS_CA: &str = "TICKETING_TLS_CA";
 const TLS_NAME: &str = "TICKETING_TLS_NAME";
@@ -102,23 +101,20 @@ impl<F: Fn(&str) -> Option<OsString>> Environment<F> {
     }
 
     fn secret(&self) -> io::Result<(Secret, Option<SecretLoader>)> {
-        for (name, file_name) in SECRETS {
-            match (self.value(name)?, self.value(file_name)?) {
-                (None, None) => {}
-                (Some(_), Some(_)) => {
-                    return Err(invalid(name, format_args!("{file_name} is set too; unset one of them")));
-                }
-                (Some(secret), None) => return Ok((Secret::new(secret.into_encoded_bytes()), None)),
-                (None, Some(path)) => {
-                    // The message omits the path, which may be the secret itself in the wrong variable.
-                    let secret = read_secret(Path::new(&path)).map_err(|error| {
-                        io::Error::new(error.kind(), format!("{file_name}: cannot read the file: {error}"))
-                    })?;
-                    return Ok((secret, Some(SecretLoader::rereading(Path::new(&path))?)));
-                }
+        match (self.value(SECRET)?, self.value(SECRET_FILE)?) {
+            (None, None) => Ok((Secret::default(), None)),
+            (Some(_), Some(_)) => {
+                Err(invalid(SECRET, format_args!("{SECRET_FILE} is set too; unset one of them")))
+            }
+            (Some(secret), None) => Ok((Secret::new(secret.into_encoded_bytes()), None)),
+            (None, Some(path)) => {
+                // The message omits the path, which may be the secret itself in the wrong variable.
+                let secret = read_secret(Path::new(&path)).map_err(|error| {
+                    io::Error::new(error.kind(), format!("{SECRET_FILE}: cannot read the file: {error}"))
+                })?;
+                Ok((secret, Some(SecretLoader::rereading(Path::new(&path))?)))
             }
         }
-        Ok((Secret::default(), None))
     }
 
     fn tls(&self) -> io::Result<Option<ClientTls>> {
@@ -215,13 +211,6 @@ mod tests {
             let error = error(&[(name, value)]);
             assert!(error.starts_with(&format!("{name}: ")) && error.contains(cause), "{error}");
         }
-    }
-
-    #[test]
-    fn former_names_of_the_secret_are_a_fallback() {
-        assert!(config(&[("TICKETING_TOKEN", "old")]).secret == Secret::new(*b"old"));
-        let both = [("TICKETING_SECRET", "new"), ("TICKETING_TOKEN_FILE", "/nonexistent")];
-        assert!(config(&both).secret == Secret::new(*b"new"));
     }
 
     #[test]
