@@ -29,6 +29,7 @@ use super::environment::{Inherited, config_from_env};
 use super::key_watch::KeyWatch;
 use super::reload::SecretLoader;
 use super::shared::{Handle, Shared};
+use super::start::{start, start_extended};
 use super::ticket::{Acquiring, Releasing};
 use super::watch::{ClientClosed, ended, ready};
 use crate::names::look_up;
@@ -433,7 +434,7 @@ impl<R: Runtime> ClientBuilder<R> {
             first_owner: self.first_owner,
             ..BrokerConfig::new(self.addresses.iter().cloned(), 0)
         };
-        let shared = if self.base_protocol { super::start(config) } else { super::start_extended(config) }?;
+        let shared = if self.base_protocol { start(config) } else { start_extended(config) }?;
         if !self.base_protocol {
             shared.call(|broker, _| broker.excuse_pauses());
         }

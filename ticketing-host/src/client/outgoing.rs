@@ -166,7 +166,8 @@ mod tests {
     /// The timer thread cannot start at a limit on threads.
     #[test]
     fn driver_fires_the_deadlines_of_watchers() {
-        let shared = crate::client::start(BrokerConfig::new(["a:1"], 0)).expect("valid configuration");
+        let shared =
+            crate::client::internal::start(BrokerConfig::new(["a:1"], 0)).expect("valid configuration");
         let options = AcquireOptions::new(Duration::ZERO);
         let acquire = shared.call(|broker, now| broker.acquire(now, "k", options)).expect("valid options");
         let watcher = ((Token::new(7).expect("not 0"), acquire), 1);
@@ -181,7 +182,8 @@ mod tests {
     /// CD-5, CA-4: a runtime's timer may not advance while the host is suspended.
     #[test]
     fn driver_with_a_deadline_wakes_every_second() {
-        let shared = crate::client::start(BrokerConfig::new(["a:1"], 0)).expect("valid configuration");
+        let shared =
+            crate::client::internal::start(BrokerConfig::new(["a:1"], 0)).expect("valid configuration");
         let deadline = shared.next_timeout().expect("the connect timeout is set");
         let (_, wakes) = shared.exchange(&mut Vec::new(), &mut NoConnections, None, 0, &mut Vec::new());
         let wakes = wakes.expect("a timer is set");
