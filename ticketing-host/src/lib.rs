@@ -54,7 +54,7 @@ pub mod runtime;
 pub mod server;
 pub mod socket;
 mod sync;
-#[doc(hidden)] // Not public API.
+#[doc(hidden)]
 pub mod thread;
 #[cfg(feature = "tls")]
 pub mod tls;

@@ -132,7 +132,7 @@ impl Client {
     ///
     /// # Errors
     /// Returns [`InvalidKey`] if `key` is not a valid key.
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     pub fn report(
         &self,
         key: &str,

@@ -87,7 +87,7 @@ impl ServerHandle {
     }
 
     /// Applies `check` to the holds of a standalone server.
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     #[must_use]
     pub fn check_holds(&self, check: HoldCheck<'_>) -> bool {
         self.server.check_holds(check)
@@ -121,7 +121,7 @@ impl ServerHandle {
     }
 
     /// Like [`left`](Self::left), but passes the start of the holds to `spill` in chunks and returns only the rest.
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     #[must_use]
     pub fn spill_left(&self, spill: &mut dyn FnMut(&[u8])) -> Option<ShutdownState> {
         self.server.left(Some(spill))

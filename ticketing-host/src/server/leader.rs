@@ -147,7 +147,7 @@ impl LeaderHandle {
     }
 
     /// Like [`credentials_in_use`](Self::credentials_in_use), and includes the clients of the last day.
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     #[must_use]
     pub fn recent_credentials(&self) -> Vec<Credential> {
         self.shared.in_use.recent(self.shared.clock.now())

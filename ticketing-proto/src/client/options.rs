@@ -19,7 +19,7 @@ const MAX_DEFAULT_GRACE: Duration = Duration::from_secs(5);
 const SCOPED_RESPONSE_GRACE: Duration = Duration::from_secs(1);
 
 /// Returns the default [grace](LockOptions::grace) of work under `lease` (`SC-3`).
-#[doc(hidden)] // Not public API.
+#[doc(hidden)]
 #[must_use]
 pub fn default_grace(lease: Duration) -> Duration {
     MAX_DEFAULT_GRACE.min(lease / 10)
@@ -27,7 +27,7 @@ pub fn default_grace(lease: Duration) -> Duration {
 
 /// Returns the longest grace of work under a renewing `lease`. The first renewal starts after a third of the lease,
 /// and must be confirmed before the grace starts.
-#[doc(hidden)] // Not public API.
+#[doc(hidden)]
 #[must_use]
 pub fn max_grace(lease: Duration) -> Duration {
     lease / 2
@@ -209,7 +209,7 @@ impl LockOptions {
 
     /// Gives a short wait the 5 s of an immediate attempt until a server has queued it (`XA-3`). Scoped calls, the CLI
     /// and the HTTP API do this.
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     pub fn await_first_reply(self) -> Self {
         Self { awaits_first_reply: true, ..self }
     }

@@ -26,7 +26,7 @@ pub struct Grant {
 }
 
 /// A grant, with the other facts about its ticket that an adapter keeps.
-#[doc(hidden)] // Not public API.
+#[doc(hidden)]
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Issued {
@@ -125,7 +125,7 @@ impl Terms {
 }
 
 /// Subtracts the clock drift allowance of 1000 ppm (`CD-3`).
-#[doc(hidden)] // Not public API.
+#[doc(hidden)]
 #[inline]
 #[must_use]
 pub fn less_drift(span: Duration) -> Duration {

@@ -104,7 +104,7 @@ pub enum CheckpointError {
         needed: usize,
     },
     /// An import would leave too little memory for locks (`AD-4`).
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     #[error(
         "checkpoints take half of the server's memory; restart it with more memory, or with --max-checkpoints"
     )]
@@ -186,7 +186,7 @@ pub trait LockAdmin {
     fn holder_count(&self, key: KeyRef<'_>) -> u16;
 
     /// Applies `check` to the holds of a standalone server. A cluster node reads its replica instead.
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     #[must_use]
     fn check_holds(&self, check: HoldCheck<'_>) -> bool;
 

@@ -50,7 +50,7 @@ impl Checkpoints {
     }
 
     /// Returns the approximate bytes of memory in use.
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     #[must_use]
     pub fn size(&self) -> usize {
         self.encoded_len + self.len() * ENTRY_OVERHEAD

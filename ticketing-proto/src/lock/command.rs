@@ -116,8 +116,8 @@ impl<'a> Command<Keys<'a>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::key::InvalidKeys;
     use crate::key::{InvalidKey, KeyRef};
-    use crate::lock::InvalidKeys;
     use alloc::vec;
 
     fn key(bytes: &[u8]) -> KeyRef<'_> {

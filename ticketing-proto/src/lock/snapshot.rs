@@ -122,7 +122,7 @@ impl Holds {
 
     /// Like [`read`](Self::read), for an encoding that is not in memory. `fill` appends its next bytes to a
     /// buffer, or nothing at the end.
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     pub fn read_chunks(fill: &mut dyn FnMut(&mut Vec<u8>), hash_seed: [u64; 2]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(fill);
         // Another version may have another checksum.
@@ -239,7 +239,8 @@ mod tests {
     use sha2::{Digest, Sha256};
 
     use super::*;
-    use crate::lock::{Command, Effect, InvalidKeys, Keys};
+    use crate::key::InvalidKeys;
+    use crate::lock::{Command, Effect, Keys};
     use alloc::string::ToString;
 
     fn token(value: u64) -> Token {

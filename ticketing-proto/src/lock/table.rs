@@ -189,7 +189,7 @@ impl<J: Journal> Table<J> {
     }
 
     /// Makes new holds, waiters, watchers and checkpoints pass `memory` (`AD-4`).
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     pub const fn limit_memory(&mut self, memory: MemoryGate) {
         self.memory = memory;
     }

@@ -55,7 +55,7 @@ pub enum Refused {
     #[error("the server is shutting down")]
     ShuttingDown,
     /// The host has no memory for another connection (`AD-4`).
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     #[error("memory is short")]
     NoMemory,
 }

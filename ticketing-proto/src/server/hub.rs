@@ -179,13 +179,13 @@ impl<L: Backend> Hub<L> {
     ///
     /// Reading then pauses at 8 KiB of pending output, and queries are answered as busy from 32 KiB. A
     /// [gateway](Self::accept_local) is exempt.
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     pub const fn use_small_buffers(&mut self, is_small: bool) {
         self.has_small_buffers = is_small;
     }
 
     /// Treats new connections as beyond the connection limit while `memory` refuses them (`AD-4`).
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     pub const fn limit_memory(&mut self, memory: MemoryGate) {
         self.admission.memory = memory;
     }

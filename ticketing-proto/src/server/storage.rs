@@ -22,7 +22,7 @@ pub enum Stored<'a> {
     Snapshot(&'a [u8]),
     /// For `ticketing-host`, whose storage keeps each part in its own format. The configuration's tokens are
     /// already reserved, which has also invalidated the stored `holds` for later runs.
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     Parts {
         /// Whether the storage can reserve more tokens.
         reserves_tokens: bool,
@@ -47,15 +47,15 @@ pub enum Store {
         bytes: Vec<u8>,
     },
     /// For [`Stored::Parts`]: reserve the next block of tokens.
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     #[non_exhaustive]
     Tokens {},
     /// For [`Stored::Parts`]: replace the longest lease.
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     #[non_exhaustive]
     Leases { longest: Duration },
     /// For [`Stored::Parts`]: append records for [`Checkpoints::apply`]. This may overlap one of the other writes.
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     #[non_exhaustive]
     Checkpoints { records: Vec<u8> },
 }
@@ -69,10 +69,10 @@ pub enum StoreResult {
     /// The write failed. The storage has either the previous bytes or the new ones.
     Failed,
     /// [`Store::Tokens`] has durably reserved the tokens up to this one.
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     Reserved(Token),
     /// [`Store::Leases`] failed, and this lease is known to be durable.
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     FailedWith(Duration),
 }
 

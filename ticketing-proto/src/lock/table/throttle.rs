@@ -28,7 +28,7 @@ impl<J: Journal> Table<J> {
     /// of [`MAX_REPLICATED_FINISHED`].
     ///
     /// A lower limit throttles credentials sooner (`XO-4`). It never shortens the retention of an id (`XA-4`).
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     pub fn limit_finished(&mut self, limit: u32) {
         self.leases.max_finished = (limit as usize).clamp(MAX_FINISHED, MAX_REPLICATED_FINISHED);
     }

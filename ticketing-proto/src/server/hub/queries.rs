@@ -22,7 +22,7 @@ impl<L: Backend> Hub<L> {
     }
 
     /// Returns whether the connection limit refuses or restricts new connections (`AD-4`).
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     #[must_use]
     pub fn is_at_connection_limit(&self) -> bool {
         self.admission.is_full(&self.peers, &self.limits)
