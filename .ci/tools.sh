@@ -5,7 +5,7 @@
 tools=${TICKETING_CI_TOOLS:-${XDG_CACHE_HOME:-$HOME/.cache}/ticketing-ci}
 mkdir -p "$tools"
 # shellcheck disable=SC2034 # Used by the scripts that source this file.
-last_release=0.1.13
+last_release=$(.ci/last-release)
 
 # need_debian CHECK PACKAGE...: installs the packages unless the shell command CHECK succeeds.
 need_debian() {
@@ -203,7 +203,7 @@ need_compose() {
 }
 
 need_history() {
-    .ci/commit-of 0.1.0 >/dev/null || missing "the full git history (git fetch --unshallow)"
+    .ci/commit-of >/dev/null || missing "the full git history (git fetch --unshallow)"
 }
 
 # use_tool from_release VERSION [PROFILE]: builds the `ticketing` and `ticketing-mio` binaries of a release.

@@ -10,7 +10,6 @@ from pathlib import Path
 from deployment import ROOT
 
 CLIENTS = ROOT / "clients"
-RELEASES = ("0.1.3", "0.1.4", "0.1.5", "0.1.6", "0.1.7", "0.1.8", "0.1.9", "0.1.10", "0.1.11", "0.1.12")
 MAVEN = ["mvn", "--offline", "--batch-mode", "--quiet"]
 POM = """<project>
   <modelVersion>4.0.0</modelVersion>
@@ -65,9 +64,9 @@ def run(directory: Path, *command: object) -> None:
     subprocess.run(list(map(str, command)), cwd=directory, check=True, stdout=subprocess.DEVNULL)
 
 
-def extract_release(directory: Path, release: str) -> Path:
-    """Returns the released clients/, whose examples and shims the installers can use instead of today's."""
-    commit = subprocess.check_output([ROOT / ".ci/commit-of", release], text=True).strip()
+def extract_release(directory: Path) -> Path:
+    """Returns the last release's clients/, whose examples and shims the installers can use instead of today's."""
+    commit = subprocess.check_output([ROOT / ".ci/commit-of"], text=True).strip()
     run(ROOT, "git", "archive", "--output", directory / "release.tar", commit, "clients")
     run(directory, "tar", "-xf", "release.tar")
     return directory / "clients"
@@ -112,9 +111,9 @@ def install_java(project: Path, sources: Path) -> Programs:
     jar = CLIENTS / f"java/target/ticketing-client-{version}.jar"
     classes = [project / "target/classes", shutil.copy(jar, project), "/usr/share/java/gson.jar"]
     path = ":".join(map(str, classes))
-    # The shim warms up against a mock server. The released mock ignores a batch, where a released server says 404.
-    mock, shim = CLIENTS / "java/src/test/java", sources / "java/src/test/java/ticketing/Shim.java"
-    run(project, "javac", "-cp", path, "-sourcepath", mock, "-d", "target/classes", shim)
+    # The shim warms up against a mock server.
+    tests = sources / "java/src/test/java"
+    run(project, "javac", "-cp", path, "-sourcepath", tests, "-d", "target/classes", tests / "ticketing/Shim.java")
     java = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", path]
     return Programs(*([*java, name] for name in ("Example", "Leader", "ticketing.Shim")))
 

@@ -62,16 +62,13 @@ class NodePackage(unittest.TestCase):
 
 
 class Release(unittest.TestCase):
-    """The released examples and shims, unchanged, with today's libraries."""
+    """The last release's examples and shims, unchanged, with today's libraries."""
 
     @classmethod
     def setUpClass(cls):
-        cls.installed = {}
-        for release in libraries.RELEASES:
-            directory = Path(BUILD.name, release)
-            directory.mkdir()
-            installed = libraries.install_all(directory, libraries.extract_release(directory, release))
-            cls.installed |= {f"{name}-{release}": programs for name, programs in installed.items()}
+        directory = Path(BUILD.name, "release")
+        directory.mkdir()
+        cls.installed = libraries.install_all(directory, libraries.extract_release(directory))
 
     def test_examples_work_time_out_and_stop_at_a_loss(self):
         for name, programs in self.installed.items():

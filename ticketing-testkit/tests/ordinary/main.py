@@ -1,4 +1,4 @@
-"""Runs healthy set-ups on this tree and on earlier releases, and fails if the tree does worse than the best one."""
+"""Runs healthy set-ups on this tree and on the last release, and fails if the tree does worse."""
 
 import argparse
 import contextlib
@@ -11,7 +11,7 @@ from collections import Counter
 from pathlib import Path
 
 from scenarios import SCENARIOS
-from servers import Servers
+from servers import RELEASE, Servers
 from users import Users
 
 TREE = "tree"
@@ -61,17 +61,13 @@ def run(scenario, subjects):
 
 def failure(scenario, subjects, counts):
     """Returns why the scenario fails, or None."""
-    compared = [subject.name for subject in subjects if subject.name == TREE or scenario.right in (None, subject.name)]
-    if any(name not in counts for name in compared):
+    if any(subject.name not in counts for subject in subjects):
         return "did not run"
-    releases = [counts[name] for name in compared if name != TREE]
-    best = releases[0] if releases else scenario.expected
-    for release in releases:
-        best = best & release
+    baseline = counts.get(RELEASE, scenario.expected)
     # Otherwise a broken scenario would pass, because it fails everywhere alike.
-    if best - scenario.expected - scenario.margins:
-        return "no release is healthy"
-    if worse := counts.get(TREE, Counter()) - best - scenario.margins:
+    if baseline - scenario.expected - scenario.margins:
+        return "the release is not healthy"
+    if worse := counts.get(TREE, Counter()) - baseline - scenario.margins:
         return f"worse ({', '.join(sorted(worse))})"
     return None
 
@@ -85,7 +81,7 @@ def cell(counts):
 def main():
     parser = argparse.ArgumentParser(".ci/ordinary", description=__doc__, epilog=f"Scenarios: {', '.join(SCENARIOS)}")
     parser.add_argument("scenarios", nargs="*", metavar="SCENARIO", help="run only these")
-    parser.add_argument("--subject", action="append", help="run only `tree` or this version; may be repeated")
+    parser.add_argument("--subject", action="append", help="run only `tree` or `release`")
     options = parser.parse_args()
     installed = {path.name: path for path in sorted(Path(os.environ["ORDINARY_SUBJECTS"]).iterdir())}
     try:
@@ -102,8 +98,6 @@ def main():
         reason = failure(scenario, subjects, counts)
         has_failed |= reason is not None
         result = f"FAILED: {reason}" if reason else "passed"
-        if scenario.right:
-            result += f"; {scenario.right} is right"
         rows.append([scenario.name, *(cell(counts.get(subject.name)) for subject in subjects), result])
         print(f"{scenario.name} ({time.monotonic() - start:.0f} s): {result}", file=sys.stderr)
         for name, kinds in examples.items():

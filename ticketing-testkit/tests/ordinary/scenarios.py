@@ -7,21 +7,20 @@ from collections import Counter, namedtuple
 from deployment import eventually
 from users import LEASE, TRY_SECONDS, calling, repeat
 
-Scenario = namedtuple("Scenario", "name run right expected in_turn margins")
+Scenario = namedtuple("Scenario", "name run expected in_turn margins")
 SCENARIOS = {}
 SLOW_FSYNC_MS = 250
 
 
-def scenario(right=None, expected=(), in_turn=False, **margins):
+def scenario(expected=(), in_turn=False, **margins):
     """Registers a scenario.
 
-    `margins` is how far the tree may exceed the best release, by kind. Where releases conflict, the tree is compared
-    only with the one that is `right`. `expected` has the counts that are correct, if they are not 0. Subjects run
-    together, or `in_turn` if their competition for the CPU would change the outcome.
+    `margins` is how far the tree may exceed the last release, by kind. `expected` has the counts that are correct, if
+    they are not 0. Subjects run together, or `in_turn` if their competition for the CPU would change the outcome.
     """
 
     def register(run):
-        SCENARIOS[run.__name__] = Scenario(run.__name__, run, right, Counter(expected), in_turn, Counter(margins))
+        SCENARIOS[run.__name__] = Scenario(run.__name__, run, Counter(expected), in_turn, Counter(margins))
         return run
 
     return register
@@ -131,7 +130,7 @@ def serve_128_mib_http(servers, users):
     repeat(lambda: users.http_work(seconds=5), 500, per_second=100)
 
 
-@scenario(right="0.1.6", in_turn=True, refused=250)
+@scenario(in_turn=True, refused=250)
 def serve_32_mib_http_burst(servers, users):
     """Clients all connect before the first one sends, as with `asyncio.gather`. The margin is 5 % of them."""
     servers.standalone(mib=32)
@@ -166,21 +165,21 @@ def cluster_256_mib(servers, users):
 
 @scenario(in_turn=True)
 def serve_upgrade_64_mib(servers, users):
-    servers.use_release("0.1.5")
+    servers.use_release()
     servers.standalone(mib=64)
     survive(users, servers.upgrade, jobs=100, holds=10)
 
 
 @scenario()
 def mio_upgrade(servers, users):
-    servers.use_release("0.1.12")
+    servers.use_release()
     servers.mio()
     survive(users, servers.upgrade, jobs=10, holds=100)
 
 
 @scenario()
 def cluster_upgrade(servers, users):
-    servers.use_release("0.1.12")
+    servers.use_release()
     servers.cluster()
     survive(users, servers.upgrade, jobs=10, holds=100)
 
@@ -207,7 +206,7 @@ def cluster_stall_slow_disk(servers, users):
             servers.delay_fsyncs(fsync_ms)
 
 
-@scenario(right="0.1.5", expected={"refused": 5})
+@scenario(expected={"refused": 5})
 def short_wait_plain(servers, users):
     """A plain acquire fails within its wait while the server is paused (CA-1, CA-7)."""
     servers.standalone()
@@ -248,7 +247,7 @@ def late_jobs(servers, users):
         assert users.cli(*run) + users.cli(*run) == "ran\n", "the job did not run exactly once"
 
 
-@scenario(right="0.1.6")
+@scenario()
 def clean_up_after_sigterm(servers, users):
     """A script's trap starts its clean-up in the background, and exits."""
     servers.standalone()

@@ -17,6 +17,7 @@ from local_nodes import LocalNodes, freeze
 # The distances from a node's client port, as `cluster init` assigns them.
 CLIENT, ADMIN, HTTP = 0, 1, 55
 TIMEOUT = 60
+RELEASE = "release"
 
 
 def port(node, service=CLIENT):
@@ -28,7 +29,7 @@ def address(node, service=CLIENT):
 
 
 class Servers(LocalNodes):
-    """`subject` is a directory with `bin` and `python`. Its siblings are the other subjects."""
+    """`subject` is a directory with `bin` and `python`. Its sibling is the other subject."""
 
     def __init__(self, subject):
         super().__init__(subject / "bin/ticketing")
@@ -39,9 +40,9 @@ class Servers(LocalNodes):
         self.tls = None
         self.secret = ""
 
-    def use_release(self, version):
-        """Starts servers and jobs from this release until the upgrade."""
-        self.program = str(self.subject.with_name(version) / "bin/ticketing")
+    def use_release(self):
+        """Starts servers and jobs from the last release until the upgrade."""
+        self.program = str(self.subject.with_name(RELEASE) / "bin/ticketing")
 
     def standalone(self, **host):
         addresses = [f"--listen={address(1)}", f"--admin={address(1, ADMIN)}", f"--listen-http={address(1, HTTP)}"]
@@ -131,7 +132,7 @@ class Servers(LocalNodes):
 
     def upgrade(self):
         """Restarts each node cleanly with the subject's binary."""
-        self.use_release(self.subject.name)
+        self.program = str(self.subject / "bin/ticketing")
         for node, process in list(self.nodes.items()):
             self.stop(node, signal.SIGTERM)
             assert process.returncode == 0, f"node {node} exited with {process.returncode} at SIGTERM"
