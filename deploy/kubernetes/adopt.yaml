@@ -1,4 +1,4 @@
-# Values that match cluster.yaml, the manifest that preceded the chart. See "Adopt an installation from cluster.yaml" in README.md.
+# The values of an installation that Helm adopted from a plain manifest. Pass this file to each of its upgrades.
 secrets:
   existingSecret: ticketing
   monitoring: false

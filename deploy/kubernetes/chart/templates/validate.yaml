@@ -67,7 +67,7 @@
 {{- end }}
 {{- if $installed }}
   {{- if and .Release.IsInstall (not (and .Values.secrets.existingSecret $tls.existingSecret)) }}
-    {{- fail (printf "%s is already installed without this release, and must keep its Secrets: see \"Adopt an installation from cluster.yaml\" in the README" $name) }}
+    {{- fail (printf "%s is already installed without this release, and must keep its Secrets: set secrets.existingSecret and tls.existingSecret" $name) }}
   {{- end }}
   {{- if not (contains (printf "cluster = %q" .Values.clusterName) $installed) }}
     {{- fail (printf "the installed cluster file has %s: set clusterName to that name" (regexFind "cluster = .*" $installed)) }}
