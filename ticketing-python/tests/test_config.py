@@ -70,7 +70,7 @@ class Configuration(ServerTest):
             with mock.patch.dict(os.environ, {f"TICKETING_{k}": v for k, v in variables.items()}, clear=True):
                 return {name: value for name, value in from_environment(overrides)[1].items() if value}
 
-        self.assertEqual(read({}, SECRET="new", TOKEN_FILE="old"), {"secret": b"new"})
+        self.assertEqual(read({}, SECRET="s"), {"secret": b"s"})
         self.assertEqual(read({"secret": "s"}, SECRET_FILE="f", TLS_CA="ca"), {"secret": "s", "tls_ca": "ca"})
         self.assertEqual(read({}, TLS="Off", TLS_CA="ca"), {})
         for variables in ({"SECRET": ""}, {"SECRET": "s", "SECRET_FILE": "f"}, {"TLS": "maybe"}, {"SERVERS": "x:"}):

@@ -215,13 +215,12 @@ def _complete_address(text: str) -> str:
 
 
 def _secret_options() -> dict[str, Any]:
-    for name in ("TICKETING_SECRET", "TICKETING_TOKEN"):
-        secret = _variable(name)
-        file = _variable(f"{name}_FILE")
-        if secret and file:
-            raise ConfigError(f"{name} and {name}_FILE are both set; unset one of them")
-        if secret or file:
-            return {"secret": os.fsencode(secret or ""), "secret_file": file}
+    secret = _variable("TICKETING_SECRET")
+    file = _variable("TICKETING_SECRET_FILE")
+    if secret and file:
+        raise ConfigError("TICKETING_SECRET and TICKETING_SECRET_FILE are both set; unset one of them")
+    if secret or file:
+        return {"secret": os.fsencode(secret or ""), "secret_file": file}
     return {}
 
 

@@ -217,7 +217,7 @@ class Busy(AcquireError):
 class StorageFailed(TicketingError):
     """The server cannot write its state. The request had no effect, and says nothing about other holders.
 
-    From an acquire it is also a `Busy`, and from `renew` an `Unconfirmed`, which is how older servers report it.
+    From an acquire it is also a `Busy`, and from `renew` an `Unconfirmed`, so catch it before those.
     """
 
 
