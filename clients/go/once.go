@@ -30,7 +30,7 @@ type OnceOptions struct {
 	// The default is the current time.
 	At time.Time
 	// ExpectNext is how long after this run the next success is due. The server then reports the job as overdue.
-	// It is a whole number of seconds, up to 50 years. With a server before 0.1.5, the error matches
+	// It is a whole number of seconds, up to 50 years. If the server stores no due times, the error matches
 	// [ErrUnsupported] and the work does not start. The default is no due time.
 	ExpectNext time.Duration
 }
@@ -204,7 +204,7 @@ func (j *job) read(ctx context.Context, ticket *Ticket) error {
 		return err
 	}
 	if !j.hasResults {
-		return fmt.Errorf("%w: ExpectNext needs version 0.1.5; upgrade every server", ErrUnsupported)
+		return fmt.Errorf("%w: ExpectNext needs due times; upgrade every server", ErrUnsupported)
 	}
 	_, err = j.advance(ctx, ticket, report{})
 	return err
@@ -264,29 +264,14 @@ func (j *job) skip(ticket *Ticket) (OnceStatus, error) {
 // advance raises the checkpoint or reads it, and stores it in the result. After an error, inDoubt reports whether
 // the number may be recorded.
 func (j *job) advance(ctx context.Context, ticket *Ticket, content report) (inDoubt bool, _ error) {
-	t := ticket.client.transport
-	// A node that predates checkpoints does not know the route, but another node may.
-	oldNodes := 0
-	isFinal := func(code string) bool {
-		if code != "not_found" {
-			return unlessBusy(code)
-		}
-		oldNodes++
-		// Behind a proxy, this response can follow an attempt that another node executed.
-		inDoubt = true
-		return content.number == 0 && oldNodes >= t.nodeCount()
-	}
 	limit := ticket.client.limit(advanceTimeout)
-	r, unanswered, err := t.call(ctx, limit, j.request(ticket, content, isFinal))
-	inDoubt = inDoubt || unanswered
+	r, inDoubt, err := ticket.client.transport.call(ctx, limit, j.request(ticket, content))
 	switch {
 	case err != nil:
 		return inDoubt, cmp.Or(ticket.interruption(ctx), failure(ErrUnavailable, err))
 	case r.Code == "not_held":
 		ticket.lose(ErrNotHeld)
 		return inDoubt, ErrNotHeld
-	case r.Code == "not_found":
-		return inDoubt, fmt.Errorf("%w: checkpoints need version 0.1.4; upgrade every server", ErrUnsupported)
 	case r.Code == "no_state_dir" || r.Code == "too_many_checkpoints":
 		return inDoubt, errors.Unwrap(r.err())
 	case r.Code != "":

@@ -259,40 +259,20 @@ func TestAtMostOnceStartsOnlyOnItsOwnValidRecord(t *testing.T) {
 func TestRefusedReadRunsNothing(t *testing.T) {
 	for _, c := range []struct {
 		code, advice string
-		nodes        string
 		err          error
 	}{
-		{"no_state_dir", "--state-dir", "a", ErrNoStateDir},
-		{"too_many_checkpoints", "--max-checkpoints", "a", ErrTooManyCheckpoints},
-		{"unsupported", "unsupported", "a", ErrUnsupported},
-		{"storage_failed", "storage_failed", "a", ErrUnavailable},
-		{"not_found", "upgrade", "ab", ErrUnsupported},
+		{"no_state_dir", "--state-dir", ErrNoStateDir},
+		{"too_many_checkpoints", "--max-checkpoints", ErrTooManyCheckpoints},
+		{"unsupported", "unsupported", ErrUnsupported},
+		{"storage_failed", "storage_failed", ErrUnavailable},
 	} {
 		simulate(t, Config{}, func(m *mock) {
 			call := m.once(m.Context(), OnceOptions{}, m.forbidden)
-			for _, node := range c.nodes {
-				e := m.expectAdvance(0)
-				m.equal(e.node, string(node))
-				e.refuse(404, c.code)
-			}
+			m.expectAdvance(0).refuse(404, c.code)
 			m.confirmRelease(true)
 			_, err := call()
 			m.is(err, c.err)
 			m.contains(err, c.advice)
 		})
 	}
-}
-
-func TestRecordingContinuesAfterNotFound(t *testing.T) {
-	simulate(t, Config{}, func(m *mock) {
-		call := m.once(m.Context(), OnceOptions{}, succeed)
-		m.expectAdvance(0).checkpoint(4, 3)
-		for range 5 {
-			m.expectAdvance(5).refuse(404, "not_found")
-		}
-		m.expectAdvance(5).checkpoint(5, 7)
-		m.confirmRelease(true)
-		result, err := call()
-		m.equal([]any{result.Status, err}, []any{Ran, nil})
-	})
 }

@@ -98,7 +98,7 @@ func (j *job) send(ticket *Ticket, reason string) {
 		content.reason = strings.ToValidUTF8(reason[:min(len(reason), maxReason)], "")
 	}
 	t := ticket.client.transport
-	r, _, err := t.call(context.Background(), newLimit(settleTimeout, nil), j.request(ticket, content, unlessBusy))
+	r, _, err := t.call(context.Background(), newLimit(settleTimeout, nil), j.request(ticket, content))
 	if err == nil && r.Code != "" {
 		err = r.err()
 	}
@@ -108,7 +108,7 @@ func (j *job) send(ticket *Ticket, reason string) {
 }
 
 // request returns the advance that carries content. A success without a due time suits any server.
-func (j *job) request(ticket *Ticket, content report, isFinal func(string) bool) request {
+func (j *job) request(ticket *Ticket, content report) request {
 	body := ticket.fields().text("request_id", *ticket.id).number("number", content.number)
 	now := uint64(max(time.Now().Unix(), 0))
 	sendsDue := j.hasResults && j.options.ExpectNext > 0
@@ -127,7 +127,7 @@ func (j *job) request(ticket *Ticket, content report, isFinal func(string) bool)
 		lowest = 0
 	}
 	isComplete := func(r *reply) bool { return r.Token != nil && r.Number != nil && *r.Number >= lowest }
-	return request{"advance", fixed(message{fields: body, timeout: ticket.responseTimeout()}), isComplete, isFinal}
+	return request{"advance", fixed(message{fields: body, timeout: ticket.responseTimeout()}), isComplete, unlessBusy}
 }
 
 func (j *job) log(ticket *Ticket, level slog.Level, message string, attributes ...any) {

@@ -144,16 +144,6 @@ test("a refused record is unrecorded", async (t) => {
   assert.deepEqual([code, cause.reason], ["unrecorded", "not_held"]);
 });
 
-test("recording continues after not_found from every node", async (t) => {
-  const { client, expect, open, release } = await startJobs(t);
-  const pending = client.once("k", 1, String);
-  await open();
-  for (const _ of "aba") (await expect("advance")).refuse(404, "not_found");
-  confirm(await expect("advance"));
-  await release();
-  assert.equal((await pending).status, "ran");
-});
-
 test("lazy work is refused, and not recorded", async (t) => {
   const { client, open, release } = await startJobs(t);
   function* steps() {
@@ -303,16 +293,15 @@ test("atMostOnce starts the work only after its own claim, within the ticket", a
 
 test("a refused read names its cause, and nothing runs", async (t) => {
   const { client, expect, release } = await startJobs(t);
-  for (const [status, refusals, expected] of [
-    [501, ["no_state_dir"], { code: "no_state_dir", message: /--state-dir/ }],
-    [409, ["too_many_checkpoints"], { code: "too_many_checkpoints", message: /--max-checkpoints/ }],
-    [503, ["storage_failed"], { code: "unavailable", message: /storage_failed/ }],
-    [501, ["unsupported"], { code: "unsupported" }],
-    [404, ["not_found", "not_found"], { code: "unsupported", message: /upgrade/ }],
+  for (const [status, code, expected] of [
+    [501, "no_state_dir", { code: "no_state_dir", message: /--state-dir/ }],
+    [409, "too_many_checkpoints", { code: "too_many_checkpoints", message: /--max-checkpoints/ }],
+    [503, "storage_failed", { code: "unavailable", message: /storage_failed/ }],
+    [501, "unsupported", { code: "unsupported" }],
   ]) {
     const failed = assert.rejects(client.once("k", 1, assert.fail), expected);
     (await expect("acquire")).grant();
-    for (const code of refusals) (await expect("advance")).refuse(status, code);
+    (await expect("advance")).refuse(status, code);
     await release();
     await failed;
   }

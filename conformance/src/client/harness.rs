@@ -164,7 +164,7 @@ impl Harness {
             Stop::failed(format!("cannot start the shim: {error}"), "an executable shim command")
         })?;
         self.shim = Some(RunningShim::new(shim, &self.timeline, &self.transcript));
-        let call = self.call("open", |id| Command::Open { id, token: options.secret.clone(), options })?;
+        let call = self.call("open", |id| Command::Open { id, options })?;
         // The setup has shown that the shim starts. The lag monitor does not notice a lack of CPU time for that.
         self.expect(&call, "opened").map(drop).map_err(|stop| match stop {
             Stop::Late(failure) => Stop::Disturbed(failure),

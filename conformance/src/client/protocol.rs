@@ -13,9 +13,6 @@ pub(super) enum Command {
         id: u64,
         #[serde(flatten)]
         options: ClientOptions,
-        /// A copy of the secret under its deprecated name, which older shims read.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        token: Option<String>,
     },
     /// Acquires a lock.
     Acquire(Acquire),
@@ -231,7 +228,7 @@ mod tests {
             ..ClientOptions::default()
         };
         assert_eq!(
-            text(&Command::Open { id: 1, options, token: None }),
+            text(&Command::Open { id: 1, options }),
             r#"{"do":"open","id":1,"addresses":["a:1"],"first_owner":"18446744073709551615"}"#,
         );
         assert_eq!(text(&Command::Drop { id: 2, of: 1 }), r#"{"do":"drop","id":2,"of":1}"#);

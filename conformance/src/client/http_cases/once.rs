@@ -1,4 +1,4 @@
-//! `HC-1` to `HC-4`: checkpoints, running a job once, and its results.
+//! `HC-1`, `HC-2` and `HC-4`: checkpoints, running a job once, and its results.
 
 use serde_json::json;
 
@@ -26,12 +26,6 @@ pub(super) const CASES: &[Case<Harness>] = &[
         &["HC-1", "HC-2"],
         "With `at_most_once`, the work starts only after an advance that this hold is known to have made.",
         at_most_once,
-    ),
-    Case::new(
-        "http/once/old-server",
-        &["HC-3"],
-        "After a 404, a job tries the other addresses. If all are too old, it is `unsupported` and does not start.",
-        old_server,
     ),
     Case::new(
         "http/once/failure",
@@ -204,17 +198,6 @@ fn at_most_once(harness: &mut Harness) -> Verdict {
     job.expect_release(harness, "already_done")?;
 
     Job::start_due(harness, AT_MOST_ONCE)?.expect_after_loss(harness, "not_run")
-}
-
-fn old_server(harness: &mut Harness) -> Verdict {
-    harness.open_http(2)?;
-    let job = Job::start(harness, PLAIN)?;
-    let first = job.next_advance(harness, 0)?;
-    harness.respond(&first, &Response::error("not_found"));
-    let second = job.next_advance(harness, 0)?;
-    second.expect_other_node(&first)?;
-    harness.respond(&second, &Response::error("not_found"));
-    job.expect_release(harness, "unsupported")
 }
 
 fn failure(harness: &mut Harness) -> Verdict {

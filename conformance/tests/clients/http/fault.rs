@@ -137,8 +137,6 @@ pub(crate) enum Fault {
     IgnoresAdvanceToken,
     /// Does not repeat a failed advance (`HC-2`).
     AdvancesOnce,
-    /// Gives up on the first node without checkpoints (`HC-3`).
-    StopsAtOldNode,
     /// Releases without reporting a failure (`HC-4`).
     HidesFailure,
     /// Sends the error's text as the reason (`HC-4`).
@@ -261,7 +259,6 @@ pub(crate) const FAULTS: &[(Fault, &[&str])] = &[
     (Fault::RepeatsJob, &["http/once/steps"]),
     (Fault::IgnoresAdvanceToken, &["http/once/at-most-once"]),
     (Fault::AdvancesOnce, &["http/once/lost-advance"]),
-    (Fault::StopsAtOldNode, &["http/once/old-server"]),
     (Fault::HidesFailure, &["http/once/failure", "http/once/started"]),
     (Fault::RevealsErrorText, &["http/once/failure"]),
     (Fault::ReportChangesResult, &["http/once/failure", "http/once/started"]),

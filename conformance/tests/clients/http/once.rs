@@ -73,12 +73,6 @@ impl Operation<'_> {
         while !call.is_interrupted() {
             match call.send(&body, Duration::ZERO) {
                 Outcome::Success(checkpoint) => return Ok(checkpoint),
-                Outcome::Error(code, _) if code == "not_found" => {
-                    call.next_address();
-                    if call.has_tried_all() || self.has(Fault::StopsAtOldNode) {
-                        return Err("unsupported");
-                    }
-                }
                 Outcome::Error(code, _) => return Err(self.result_of(&code)),
                 Outcome::Failed | Outcome::Unsent if self.has(Fault::AdvancesOnce) => break,
                 Outcome::Failed | Outcome::Unsent => {}

@@ -197,12 +197,6 @@ impl<F: Fn() -> bool> Call<F> {
         outcome
     }
 
-    pub(super) fn next_address(&mut self) {
-        let current = &self.transport.current;
-        current.store((current.load(SeqCst) + 1) % self.transport.addresses.len(), SeqCst);
-        self.failures += 1;
-    }
-
     pub(super) fn pause(&self) {
         if self.transport.fault != Fault::NoBackoff {
             thread::sleep(Duration::from_millis(100));

@@ -58,8 +58,8 @@ public final class OnceOptions {
     }
 
     /**
-     * Sets how long after this run the next success is due. The server then reports the job as overdue. With
-     * a server before 0.1.5, the call throws {@link TicketingException.Unsupported} before the work starts.
+     * Sets how long after this run the next success is due. The server then reports the job as overdue. If
+     * it stores no due times, the call throws {@link TicketingException.Unsupported} before the work starts.
      *
      * @param value a whole number of seconds, from 1 s to 50 years
      */

@@ -19,7 +19,7 @@ record Reporter(Session session, Ticket ticket, String key, long number, OnceOpt
         boolean hasResults, AtomicReference<CompletableFuture<Void>> report) {
     private static final int MAX_REASON_BYTES = 128;
     private static final String STOPPED = "stopped";
-    private static final Set<String> TRANSIENT = Set.of("busy", "storage_failed", "not_found");
+    private static final Set<String> TRANSIENT = Set.of("busy", "storage_failed");
 
     Reporter(Session session, Ticket ticket, String key, long number, OnceOptions options,
             boolean hasResults) {

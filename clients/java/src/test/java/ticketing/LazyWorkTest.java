@@ -175,15 +175,4 @@ class LazyWorkTest extends Fixture {
         confirmRelease();
         assertEquals("row", pending.get().next());
     }
-
-    @Test
-    void recordingContinuesAfterNotFound() throws Exception {
-        var pending = job(ticket -> "done");
-        for (int count = 0; count < 3; count++) {
-            afterPause("advance").refuse(404, "not_found");
-        }
-        afterPause("advance").respond(200, "{'number': 1, 'token': 7, 'label': ''}");
-        confirmRelease();
-        assertEquals(OnceResult.Status.RAN, pending.get().status());
-    }
 }

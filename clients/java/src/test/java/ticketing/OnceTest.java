@@ -204,14 +204,11 @@ class OnceTest extends Fixture {
         var types = Map.of("no_state_dir", TicketingException.NoStateDir.class,
                 "too_many_checkpoints", TicketingException.TooManyCheckpoints.class,
                 "unsupported", TicketingException.Unsupported.class,
-                "storage_failed", TicketingException.Unavailable.class,
-                "not_found", TicketingException.Unsupported.class);
+                "storage_failed", TicketingException.Unavailable.class);
         for (var type : types.entrySet()) {
             var pending = call(() -> client.once("k", 1, ONCE, job));
             server.expect("acquire").grant("7", 30);
-            for (int count = type.getKey().equals("not_found") ? 2 : 1; count > 0; count--) {
-                server.expect("advance").refuse(409, type.getKey());
-            }
+            server.expect("advance").refuse(409, type.getKey());
             confirmRelease();
             failure(type.getValue(), pending);
         }
