@@ -44,6 +44,7 @@ mod ping;
 mod pipes;
 mod provision;
 mod recent;
+mod released_api;
 mod released_files;
 mod reload;
 mod renewal;

@@ -1,4 +1,4 @@
-//! Files that releases 0.1.4 and 0.1.5 wrote. See the README of each `fixtures` directory.
+//! Files that released binaries wrote. See the README of each `fixtures` directory.
 
 use std::fs;
 use std::path::Path;
@@ -38,7 +38,7 @@ fn offline(arguments: &[&str]) -> String {
 #[test]
 fn a_standalone_server_serves_the_released_checkpoints() {
     let files = fixture(STANDALONE);
-    for name in ["0.1.4-clean", "0.1.4-crash", "0.1.5-clean", "0.1.5-crash"] {
+    for name in ["0.1.4-clean", "0.1.4-crash", "0.1.5-clean", "0.1.5-crash", "0.1.13-clean", "0.1.13-crash"] {
         let server = AdminServer::start(&["--state-dir", &files.text(name), "--no-quarantine"]);
         let export = succeeded(&server.run(&["checkpoints", "export"]));
         assert_eq!(export, files.read(&format!("{name}.json")));

@@ -465,6 +465,39 @@ fn released_holds_beside_checkpoints_are_restored() {
 }
 
 #[test]
+fn released_holds_of_every_kind_are_restored_whole() {
+    let dir = fixture("0.1.13-clean");
+    let state = StateDir::open(dir.path()).expect("opened");
+    let holds = state.holds().expect("saved holds");
+    let key = |key: &'static str| KeyRef::new(key.as_bytes()).expect("a key");
+    let hold = |name| holds.hold(key(name)).map(|hold| (hold.token.value(), hold.lease.secs()));
+    assert_eq!([hold("base"), hold("alpha")], [Some((1003, 200)), Some((1010, 250))]);
+    assert_eq!((hold("renewed"), holds.last_renewal(key("renewed"))), (Some((1004, 240)), Token::new(1005)));
+    assert_eq!([hold("left"), hold("right")], [Some((1006, 100)); 2]);
+    assert_eq!([hold("gpu"), hold("catalog")], [Some((1007, 200)), Some((1009, 240))]);
+    assert_eq!((hold("migrate"), holds.last_given()), (None, 1010));
+    // The encoding also has the second hold of `gpu`, the labels and the finished requests.
+    let mut encoded = Vec::new();
+    holds.write(&mut encoded);
+    assert_eq!(encoded, fs::read(dir.path().join(HOLDS)).expect("readable")[8..]);
+}
+
+#[test]
+fn a_released_state_file_with_checkpoints_keeps_its_tokens_and_quarantine() {
+    let dir = fixture("0.1.13-crash");
+    assert_eq!(check(dir.path(), None), Ok(()));
+    let state = StateDir::open(dir.path()).expect("opened");
+    assert!(state.first(None).expect("a token") > 1000 + (1 << 20), "a copy skips ahead");
+    assert_eq!(state.earlier_leases(), secs(250));
+    assert!(state.holds().is_none());
+    let file = Some(FileId { inode: 10_725_456, born: Some(1_799_123_802_988_972_190) });
+    assert_eq!(
+        State { tokens: 999 + (1 << 20), leases: 250, file, has_checkpoints: true }.encode(),
+        include_str!("../../tests/fixtures/0.1.13-crash/tokens")
+    );
+}
+
+#[test]
 fn files_are_compared_by_birth_time_or_else_by_inode() {
     let id = |inode, born| FileId { inode, born };
     assert!(id(1, Some(5)).is_same_file(id(2, Some(5))) && !id(1, Some(5)).is_same_file(id(1, Some(6))));

@@ -315,6 +315,16 @@ mod tests {
     }
 
     #[test]
+    fn released_reports_keep_their_encoding() {
+        let released = include_str!("../../../ticketing-program/tests/fixtures/0.1.13-admin/health.txt");
+        assert_eq!(released.lines().count(), 2);
+        for json in released.lines() {
+            let report: Report = serde_json::from_str(json).unwrap();
+            assert_eq!(serde_json::to_string(&report).unwrap(), json);
+        }
+    }
+
+    #[test]
     fn large_reports_are_requested_less_often() {
         let interval = |len| {
             let others = vec![(2, Ok(vec![0; len])), (3, Err("down".to_owned()))];
