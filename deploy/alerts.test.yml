@@ -78,6 +78,10 @@ tests:
   # Node 1 leads and loses sight of 3 from minute 3 on; it has never seen 2. From minute 20 on nobody leads.
   - interval: 1m
     input_series:
+      - series: 'ticketing_cluster_info{job="ticketing", instance="a", cluster_id="locks"}'
+        values: "1x30"
+      - series: 'ticketing_cluster_info{job="ticketing", instance="b", cluster_id="locks"}'
+        values: "1x30"
       - series: 'ticketing_cluster_leader_known{job="ticketing", instance="a"}'
         values: "1x19 0x10"
       - series: 'ticketing_cluster_leader_known{job="ticketing", instance="b"}'
@@ -95,12 +99,9 @@ tests:
       - eval_time: 25m
         alertname: TicketingClusterWithoutLeader
         exp_alerts:
-          - exp_labels: {severity: critical, job: ticketing, instance: a}
+          - exp_labels: {severity: critical, job: ticketing, cluster_id: locks}
             exp_annotations:
-              summary: "a has no working leader and cannot grant locks. Run `ticketing cluster status`."
-          - exp_labels: {severity: critical, job: ticketing, instance: b}
-            exp_annotations:
-              summary: "b has no working leader and cannot grant locks. Run `ticketing cluster status`."
+              summary: "locks has no working leader and cannot grant locks. Run `ticketing cluster status`."
       - eval_time: 10m
         alertname: TicketingClusterMemberGone
         exp_alerts:

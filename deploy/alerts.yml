@@ -137,16 +137,15 @@ groups:
       # 1 if a node knows a leader and is ready. A leader that commits nothing is known, but no node is ready.
       - record: instance:lock_service_available:bool
         expr: ticketing_cluster_leader_known * ticketing_ready or ticketing_cluster_leader_known
-      # Fires once per cluster. A node of an older version has no cluster id, so it alerts on its own.
+      # Fires once per cluster.
       - alert: TicketingClusterWithoutLeader
         expr: >
           max without (instance, pod) (ticketing_cluster_info * ignoring (cluster_id) group_left () instance:lock_service_available:bool) == 0
-          or (instance:lock_service_available:bool == 0 unless ignoring (cluster_id) ticketing_cluster_info)
         for: 30s
         labels:
           severity: critical
         annotations:
-          summary: "{{ or $labels.cluster_id $labels.instance }} has no working leader and cannot grant locks. Run `ticketing cluster status`."
+          summary: "{{ $labels.cluster_id }} has no working leader and cannot grant locks. Run `ticketing cluster status`."
       - alert: TicketingClusterCertificateEnds
         expr: ticketing_cluster_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
         for: 1h

@@ -50,7 +50,7 @@ pub(crate) fn bench(args: &BenchArgs) -> Result<u8, Failure> {
     let Destination { addresses, secret, secret_path, tls, expects_secret } = destination;
     let tls = tls::client(&tls)?;
     // Create the file first, so that a bad path fails before the run.
-    let plot = args.plot.as_deref().map(|path| Ok((path, create(path)?))).transpose()?;
+    let plot = args.plot.as_deref().map(|path| create(path).map(|file| (path, file))).transpose()?;
 
     let has_secret = !secret.is_empty();
     let servers = Servers { addresses: addresses.clone(), tls, secret, secret_path, wire: plan.wire };

@@ -81,7 +81,7 @@ async fn serve_until_shutdown(mut config: Config, args: &ServeArgs, log: &LogHan
         }
         Ok((listen(Signal::SIGTERM)?, listen(Signal::SIGINT)?, listen(Signal::SIGHUP)?, socket))
     });
-    let (server, (mut term, mut int, hangup, socket)) = started.map_err(internal::failure)?;
+    let (server, (mut term, mut int, hangup, socket)) = started?;
     let server = Arc::new(server);
     // Never drop the server: that would wait for it to stop, and a second signal must exit immediately.
     mem::forget(Arc::clone(&server));
@@ -115,7 +115,7 @@ async fn serve_until_shutdown(mut config: Config, args: &ServeArgs, log: &LogHan
             }
         }
     };
-    notified.and(ended.map(|()| 0).map_err(internal::failure))
+    notified.and(ended.map(|()| 0).map_err(Failure::from))
 }
 
 fn listen(signal: Signal) -> Result<unix::Signal, Failure> {

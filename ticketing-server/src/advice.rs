@@ -1,7 +1,7 @@
 //! Diagnoses cluster problems and suggests remedies, for `cluster status` and the admin API.
 
 use ticketing_cluster::MAX_LAG;
-use ticketing_program::admin::{Cluster, Diagnosed, Finding, MAX_SILENCE, Member, is_slow};
+use ticketing_program::admin::{Cluster, Finding, MAX_SILENCE, Member, is_slow};
 
 /// The remedy for an expired certificate.
 const RENEW: &str = "Renew the certificates, copy them and reload. Do not restart a node first.";
@@ -18,17 +18,17 @@ pub struct QueriedNode {
 
 /// Returns all findings at the Unix time `now`, with the faults first.
 #[must_use]
-pub fn findings(cluster: &Diagnosed<Cluster>, queried: Option<&QueriedNode>, now: u64) -> Vec<Finding> {
-    let local = queried.and_then(|node| local_fault(node, &cluster.inner));
+pub fn findings(cluster: &Cluster, queried: Option<&QueriedNode>, now: u64) -> Vec<Finding> {
+    let local = queried.and_then(|node| local_fault(node, cluster));
     let mut all: Vec<Finding> = local.map(|text| Finding::new(true, text)).into_iter().collect();
-    all.extend(of_members(&cluster.inner));
+    all.extend(of_members(cluster));
     for node in &cluster.diagnostics {
         let id = node.id;
         // Established connections and resumed sessions keep such a cluster working, but a stopped node cannot rejoin.
         if node.peer_certificate_expiry.is_some_and(|end| end < now) {
             all.push(Finding::new(true, format!("The certificate of node {id} has expired. {RENEW}")));
         }
-        let is_voter = cluster.inner.members.iter().any(|member| member.id == id && member.is_voter);
+        let is_voter = cluster.members.iter().any(|member| member.id == id && member.is_voter);
         all.extend(node.faults.iter().map(|fault| Finding::new(is_voter, format!("Node {id} {fault}"))));
     }
     all.sort_by_key(|finding| !finding.is_fault);

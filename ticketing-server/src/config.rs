@@ -59,7 +59,7 @@ impl Config {
 
     /// Makes the server refuse new work while the process's memory is short. See [`Settings::fit_to_memory`].
     pub fn fit_to_memory(&mut self) {
-        let http = self.http.listen.is_some().then_some(&mut self.http);
+        let http = self.http.listen.is_some().then_some(&self.http);
         let given = env::var("TOKIO_WORKER_THREADS").ok().and_then(|count| count.parse().ok());
         let workers = given.or_else(|| thread::available_parallelism().ok()).map_or(1, NonZeroUsize::get);
         let copies = if self.node.is_some() { NODE_COPIES } else { 1 };

@@ -63,14 +63,14 @@ impl From<Failure> for Error {
     }
 }
 
-/// Returns the message and exit code for `error`. A `From` implementation would break type inference for `?` in
-/// programs that use [`Failure`].
-#[must_use]
-pub fn failure(Error { kind, message }: Error) -> Failure {
-    let code = match kind {
-        ErrorKind::Config => USAGE,
-        ErrorKind::System => SYSTEM,
-        ErrorKind::Stopped | ErrorKind::Internal => INTERNAL,
-    };
-    Failure { code, message }
+#[doc(hidden)]
+impl From<Error> for Failure {
+    fn from(Error { kind, message }: Error) -> Self {
+        let code = match kind {
+            ErrorKind::Config => USAGE,
+            ErrorKind::System => SYSTEM,
+            ErrorKind::Stopped | ErrorKind::Internal => INTERNAL,
+        };
+        Self { code, message }
+    }
 }

@@ -62,7 +62,6 @@ pub mod internal {
 
     pub use crate::advice::{QueriedNode, findings, has_expired, majority, tolerance, unhealthy};
     pub use crate::config::Config;
-    pub use crate::error::failure;
     pub use crate::node::{ClusterSource, Membership};
     pub use crate::server::{sample, start};
     pub use crate::wiring::{LockServer, attach, run};

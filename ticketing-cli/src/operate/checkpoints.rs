@@ -17,8 +17,7 @@ use super::endpoint::{AdminClient, encoded};
 use super::json::json;
 use crate::exit::{Failure, NOT_ACQUIRED, STORAGE_FAILED, SYSTEM, UNSUPPORTED, say};
 
-const NO_RESULTS: &str =
-    "the server records no failures or due times; upgrade it, or every node of the cluster";
+const NO_RESULTS: &str = "the server records no failures or due times; they need feature level 7, so check `ticketing cluster status`";
 const NOT_SAVED: &str = "the server cannot save checkpoints and is retrying, so these are the last saved values; check \
                          its disk and log";
 
@@ -182,8 +181,5 @@ fn fetch_key(endpoint: &AdminClient, key: &str) -> Result<Page, Failure> {
 }
 
 fn fetch_page(endpoint: &AdminClient, query: &str) -> Result<Page, Failure> {
-    endpoint.fetch(&format!("/api/checkpoints?{query}")).map_err(|failure| match failure.code {
-        NOT_ACQUIRED => Failure::new(UNSUPPORTED, "the server does not support checkpoints; upgrade it"),
-        _ => failure,
-    })
+    endpoint.fetch(&format!("/api/checkpoints?{query}"))
 }

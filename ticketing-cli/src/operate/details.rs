@@ -1,14 +1,14 @@
 //! Renders one key for `locks show` and `locks break`.
 
-use ticketing_program::admin::{Labeled, LabeledDetails, Lock, ReservedKey, Waiter};
+use ticketing_program::admin::{Lock, LockDetails, ReservedKey, Waiter};
 use ticketing_program::{Escaped, EscapedKey};
 
 use super::table::peer;
 use crate::display::{limit_name, span};
 
 /// Renders a held key with `holds`, which are some or all of its holds.
-pub(super) fn held(found: &LabeledDetails, holds: &[Labeled<Lock>]) -> String {
-    let Lock { key, waiters, .. } = &found.lock.inner;
+pub(super) fn held(found: &LockDetails, holds: &[Lock]) -> String {
+    let Lock { key, waiters, .. } = &found.lock;
     let count = found.lock.sharing.as_ref().map_or(1, |sharing| sharing.holder_count);
     let (holders, gap) =
         if count > 1 { (format!("  holders  {count}\n\n"), "\n") } else { Default::default() };
@@ -21,8 +21,19 @@ pub(super) fn reserved(ReservedKey { key, waiters, needs, queue: first, .. }: &R
     format!("{}\n{}{}", EscapedKey(key), needs.iter().map(need).collect::<String>(), queue(*waiters, first))
 }
 
-fn hold(Labeled { inner: lock, label, via, sharing, .. }: &Labeled<Lock>) -> String {
-    let Lock { token, others, held_since, held_seconds, lease_left_seconds, connection, .. } = lock;
+fn hold(lock: &Lock) -> String {
+    let Lock {
+        token,
+        others,
+        held_since,
+        held_seconds,
+        lease_left_seconds,
+        connection,
+        label,
+        via,
+        sharing,
+        ..
+    } = lock;
     let mut lines = vec![
         format!("token    {token}"),
         format!("held     for {}, since {held_since}", span(*held_seconds)),
@@ -43,9 +54,10 @@ fn hold(Labeled { inner: lock, label, via, sharing, .. }: &Labeled<Lock>) -> Str
     lines.iter().map(|line| format!("  {line}\n")).collect()
 }
 
-fn queue(waiters: u32, first: &[Labeled<Waiter>]) -> String {
+fn queue(waiters: u32, first: &[Waiter]) -> String {
     let mut text = format!("  waiting  {waiters}\n");
-    for Labeled { inner: waiter, label, via, requested_limit, .. } in first {
+    for waiter in first {
+        let Waiter { label, via, requested_limit, .. } = waiter;
         let left = waiter
             .wait_left_seconds
             .map_or_else(|| "no timeout".to_owned(), |left| format!("times out in {}", span(left)));

@@ -2,7 +2,7 @@
 
 use ticketing_program::admin::Diagnostics;
 
-/// Returns the last lines of `status` and `cluster status`. Standalone and older servers have none.
+/// Returns the last lines of `status` and `cluster status`. A standalone server has none.
 pub(super) fn lines(nodes: &[Diagnostics]) -> String {
     let Some(level) = nodes.iter().map(|node| node.feature_level).max() else { return String::new() };
     let mut text = format!("feature level {level}");

@@ -152,7 +152,7 @@ impl AdminClient {
         if status.is_success() {
             return Ok(body);
         }
-        let Fault { error } = self.parse(&body)?;
+        let Fault { error, .. } = self.parse(&body)?;
         Err(match status {
             StatusCode::UNAUTHORIZED if self.token.is_empty() => {
                 Failure::new(AUTH, format_args!("the admin API requires a token; {TOKEN_REMEDY}"))

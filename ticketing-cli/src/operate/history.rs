@@ -1,8 +1,7 @@
 //! `ticketing locks history` and `ticketing locks recent`.
 
-use serde::de::DeserializeOwned;
 use ticketing_program::admin::EndedHolds;
-use ticketing_program::admin::history::{Coverage, Entry, History};
+use ticketing_program::admin::history::{Coverage, Event, History};
 use ticketing_program::{Escaped, EscapedKey, output, try_report, unescape_key, unless_closed};
 
 use super::args::{HistoryArgs, RecentArgs};
@@ -10,7 +9,7 @@ use super::endpoint::{AdminClient, encoded};
 use super::json::json;
 use super::{narrow, table};
 use crate::align::{cell_width, padded};
-use crate::exit::{Failure, NOT_ACQUIRED, UNSUPPORTED, say};
+use crate::exit::{Failure, say};
 
 const HEAD: [&str; 8] = ["START", "END", "DURATION", "EVENT", "KEY", "LABEL", "TOKEN", "DETAILS"];
 
@@ -39,7 +38,7 @@ pub(super) fn history(args: &HistoryArgs) -> Result<(), Failure> {
 
 pub(super) fn recent(args: &RecentArgs) -> Result<(), Failure> {
     let endpoint = AdminClient::new(&args.endpoint)?;
-    let EndedHolds { ended, known_since, warnings, .. } = fetch(&endpoint, "/api/recent")?;
+    let EndedHolds { ended, known_since, warnings, .. } = endpoint.fetch("/api/recent")?;
     let mut lines = Vec::new();
     if args.json {
         lines = ended.iter().map(json).collect::<Result<_, _>>()?;
@@ -67,25 +66,17 @@ pub(super) fn recent(args: &RecentArgs) -> Result<(), Failure> {
 }
 
 /// Fetches the events. A key that contains `\u{HEX}` is taken literally if such a key has any.
-fn find(endpoint: &AdminClient, args: &HistoryArgs) -> Result<History<Entry>, Failure> {
+fn find(endpoint: &AdminClient, args: &HistoryArgs) -> Result<History, Failure> {
     let since = args.since.map(|since| format!("&since={}", since.as_secs_f64().ceil())).unwrap_or_default();
     let path = format!("/api/history?limit={}{since}", args.limit);
-    let Some(key) = &args.key else { return fetch(endpoint, &path) };
-    let of_key = |key: &str| fetch::<History<Entry>>(endpoint, &format!("{path}&key={}", encoded(key)));
+    let Some(key) = &args.key else { return endpoint.fetch(&path) };
+    let of_key = |key: &str| endpoint.fetch::<History>(&format!("{path}&key={}", encoded(key)));
     let decoded = unescape_key(key);
     match of_key(key) {
         Ok(found) if !found.events.is_empty() => Ok(found),
         _ if decoded != *key => of_key(&decoded),
         result => result,
     }
-}
-
-fn fetch<T: DeserializeOwned>(endpoint: &AdminClient, path: &str) -> Result<T, Failure> {
-    endpoint.fetch(path).map_err(|failure| match failure.code {
-        // The path is unknown.
-        NOT_ACQUIRED => Failure::new(UNSUPPORTED, "the server keeps no history; upgrade it"),
-        _ => failure,
-    })
 }
 
 /// Says how far back the events are complete.
@@ -113,26 +104,26 @@ fn notes(coverage: &Coverage) -> Vec<String> {
 }
 
 /// Formats the events for the width of stdout.
-fn fit(events: &[Entry]) -> Vec<String> {
+fn fit(events: &[Event]) -> Vec<String> {
     let lines = render(events);
     let Some(columns) = narrow::exceeded_width(&lines) else { return lines };
     narrow_lines(events, columns)
 }
 
 /// Formats the events for a narrow terminal, where an event's details get an indented line.
-pub(super) fn narrow_lines(events: &[Entry], columns: usize) -> Vec<String> {
-    let rows = events.iter().map(|entry| (narrow_order(cells(entry)), narrow_details(entry)));
+pub(super) fn narrow_lines(events: &[Event], columns: usize) -> Vec<String> {
+    let rows = events.iter().map(|event| (narrow_order(cells(event)), narrow_details(event)));
     narrow::render_events(narrow_order(HEAD), rows, columns)
 }
 
 /// Returns the details, with the end if it is the only known time, because its column may be left out.
-fn narrow_details(entry: &Entry) -> String {
-    let details = details(entry);
-    if entry.event.started_at.is_some() {
+fn narrow_details(event: &Event) -> String {
+    let details = details(event);
+    if event.started_at.is_some() {
         return details;
     }
     let separator = if details.is_empty() { "" } else { "; " };
-    format!("ended {}{separator}{details}", second(&entry.event.ended_at))
+    format!("ended {}{separator}{details}", second(&event.ended_at))
 }
 
 /// Orders the cells of a row for a narrow terminal, without the details.
@@ -140,7 +131,7 @@ fn narrow_order<T>([start, end, duration, event, key, label, token, _]: [T; 8]) 
     [key, label, event, start, duration, token, end]
 }
 
-fn render(events: &[Entry]) -> Vec<String> {
+fn render(events: &[Event]) -> Vec<String> {
     if events.is_empty() {
         return Vec::new();
     }
@@ -156,8 +147,7 @@ fn render(events: &[Entry]) -> Vec<String> {
     rows.iter().map(line).collect()
 }
 
-fn cells(entry: &Entry) -> [String; 8] {
-    let event = &entry.event;
+fn cells(event: &Event) -> [String; 8] {
     let bound = if event.started_at.is_some() { "" } else { ">=" };
     let end = second(&event.ended_at);
     let is_same_day = event.started_at.as_ref().is_some_and(|start| start.get(..10) == end.get(..10));
@@ -169,24 +159,24 @@ fn cells(entry: &Entry) -> [String; 8] {
         keys(&event.keys),
         Escaped(event.label.as_deref().unwrap_or("-")).to_string(),
         event.token.map_or_else(|| "-".to_owned(), |token| token.to_string()),
-        details(entry),
+        details(event),
     ]
 }
 
-fn details(Entry { event, slot, .. }: &Entry) -> String {
+fn details(event: &Event) -> String {
     if let Some(blocker) = &event.blocker {
         let label = Escaped(blocker.label.as_deref().unwrap_or("a holder without a label"));
         format!("behind {label} (token {})", blocker.token)
     } else if let Some(number) = event.number {
         format!("number {number}")
     } else {
-        let slot = slot.map(|slot| format!("slot {slot}"));
+        let slot = event.slot.map(|slot| format!("slot {slot}"));
         let reason = event.reason.as_deref().map(|reason| Escaped(reason).to_string());
         slot.into_iter().chain(reason).collect::<Vec<_>>().join(": ")
     }
 }
 
-fn start(Entry { event, .. }: &Entry) -> &str {
+fn start(event: &Event) -> &str {
     event.started_at.as_ref().unwrap_or(&event.ended_at)
 }
 
@@ -223,7 +213,7 @@ mod tests {
              "ended_at": "2026-12-01T02:20:03.100Z", "seconds": 1203.0, "outcome": "timed_out",
              "blocker": {"label": "x\n", "token": 7}},
         ]);
-        let rendered = render(&serde_json::from_value::<Vec<Entry>>(events).unwrap());
+        let rendered = render(&serde_json::from_value::<Vec<Event>>(events).unwrap());
         let lines = [
             r"START                 END                   DURATION  EVENT           KEY  LABEL   TOKEN  DETAILS",
             r"unknown               2026-12-01T02:20:03Z  >=3h05m   hold expired    a,b  x\u{a}  7",

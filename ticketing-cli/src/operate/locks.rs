@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal as _};
 
-use ticketing_program::admin::{Break, Broken, KeyDetails, Labeled, LabeledLocks, Lock};
+use ticketing_program::admin::{Break, Broken, KeyDetails, Lock, Locks};
 use ticketing_program::{EscapedKey, output, try_report, unless_closed};
 
 use super::args::{BreakArgs, ListArgs, LocksArgs, LocksCommand, ShowArgs};
@@ -11,7 +11,7 @@ use super::endpoint::{AdminClient, encoded};
 use super::json::json;
 use super::keys::{all_holds, find, resolve_key, resolve_prefix, with_remaining};
 use super::{details, history, narrow, table};
-use crate::exit::{Failure, NOT_ACQUIRED, UNSUPPORTED, say};
+use crate::exit::{Failure, NOT_ACQUIRED, say};
 
 /// The admin API's maximum page size.
 const PAGE: u16 = 1000;
@@ -41,18 +41,15 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
     let mut is_headed = args.json;
     let query = format!("holds=all&limit={limit}&prefix={}{order}{label}", encoded(&prefix));
     while let Some(place) = from {
-        let LabeledLocks { locks, next, behind, mut reserved, .. } =
+        let Locks { locks, next, behind, mut reserved, .. } =
             endpoint.fetch(&format!("/api/locks?from={place}&{query}"))?;
         // Scripts take every line for a hold.
         reserved.retain(|_| is_wide && !args.json);
-        if !locks.iter().all(|lock| may_match(lock, args)) {
-            return Err(Failure::new(UNSUPPORTED, "the server cannot search by label; upgrade it"));
-        }
         let mut holds = Vec::new();
-        for first in locks.chunk_by(|one, next| one.inner.key == next.inner.key) {
+        for first in locks.chunk_by(|one, next| one.key == next.key) {
             holds.extend(with_remaining(&endpoint, first.to_vec())?);
         }
-        holds.retain(|hold| may_match(hold, args));
+        holds.retain(|hold| matches_label(hold, args));
         let mut lines = Vec::new();
         if args.json {
             lines = holds.iter().map(json).collect::<Result<_, _>>()?;
@@ -92,8 +89,8 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns whether `lock` matches `--label`. An older server ignores that filter.
-fn may_match(lock: &Labeled<Lock>, args: &ListArgs) -> bool {
+/// Returns whether `lock` matches `--label`. The further holds of a key are fetched without that filter.
+fn matches_label(lock: &Lock, args: &ListArgs) -> bool {
     let lower_case = |text: Option<&str>| {
         text.unwrap_or_default().chars().flat_map(char::to_lowercase).collect::<String>()
     };
@@ -133,7 +130,7 @@ fn break_lock(args: &BreakArgs) -> Result<(), Failure> {
     };
     let path = format!("/api/locks/{}/break", encoded(&key));
     let what = Break { token, by: operator(), reason: args.reason.clone() };
-    let Broken { key, token, others } = endpoint.post(&path, &what)?;
+    let Broken { key, token, others, .. } = endpoint.post(&path, &what)?;
     let mut text = format!("{}: revoked the hold with token {token}\n", EscapedKey(&key));
     for other in &others {
         text += &format!("{}: also revoked (same token)\n", EscapedKey(other));
@@ -145,10 +142,10 @@ fn break_lock(args: &BreakArgs) -> Result<(), Failure> {
 fn confirmed_token(endpoint: &AdminClient, key: &str, args: &BreakArgs) -> Result<u64, Failure> {
     let found = find(endpoint, key)?;
     let mut holds = all_holds(endpoint, &found)?;
-    holds.retain(|hold| args.token.is_none_or(|token| token == hold.inner.token));
+    holds.retain(|hold| args.token.is_none_or(|token| token == hold.token));
     let key = EscapedKey(key);
     let token = match &holds[..] {
-        [hold] => hold.inner.token,
+        [hold] => hold.token,
         [] => return Err(Failure::new(NOT_ACQUIRED, format_args!("this token no longer holds {key}"))),
         _ => {
             return Err(Failure::usage(format_args!(

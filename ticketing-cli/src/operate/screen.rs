@@ -3,10 +3,10 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use ticketing_program::admin::{Labeled, Lock, ReservedKey, Status, Totals};
+use ticketing_program::admin::{Lock, ReservedKey, Status, Totals};
 
 use super::args::Order;
-use super::status::{node_local, readiness};
+use super::status::{node_local, readiness, totals};
 use super::table::{self, Widths};
 use crate::align::shortened;
 use crate::display::span;
@@ -20,12 +20,10 @@ pub(super) struct View<'a> {
     /// The reason why the data is out of date.
     pub(super) error: Option<&'a str>,
     pub(super) status: &'a Status,
-    pub(super) storage_faults: &'a [String],
-    pub(super) totals_scope: &'a str,
     /// The time since the previous sample, and that sample's totals.
     pub(super) before: Option<(Duration, &'a Totals)>,
     pub(super) order: Order,
-    pub(super) locks: &'a [Labeled<Lock>],
+    pub(super) locks: &'a [Lock],
     pub(super) reserved: &'a [ReservedKey],
 }
 
@@ -34,12 +32,7 @@ pub(super) fn lines(view: &View<'_>, columns: u16, rows: u16) -> Vec<String> {
     let status = view.status;
     let mut lines = vec![
         match view.error {
-            None => format!(
-                "ticketing {} on {}: {}",
-                status.version,
-                view.address,
-                readiness(status, view.storage_faults)
-            ),
+            None => format!("ticketing {} on {}: {}", status.version, view.address, readiness(status)),
             Some(error) => format!("OUT OF DATE: {error}"),
         },
         format!(
@@ -61,7 +54,7 @@ pub(super) fn lines(view: &View<'_>, columns: u16, rows: u16) -> Vec<String> {
         true => String::new(),
         false => format!("AT CAPACITY, rejecting new: {}", closed.join(", ")),
     });
-    let held = view.locks.iter().map(|hold| hold.inner.key.as_str());
+    let held = view.locks.iter().map(|hold| hold.key.as_str());
     let reserved = view.reserved.iter().map(|reserved| reserved.key.as_str());
     let widths = Widths::new(columns.into(), held.chain(reserved));
     lines.push(table::short_head(widths));
@@ -86,10 +79,10 @@ pub(super) fn lines(view: &View<'_>, columns: u16, rows: u16) -> Vec<String> {
 fn lock_rows(view: &View<'_>, widths: Widths) -> Vec<String> {
     let mut rows = Vec::new();
     for hold in view.locks {
-        rows.push((hold.inner.waiters, table::short_line(hold, widths)));
+        rows.push((hold.waiters, table::short_line(hold, widths)));
         if let Some(sharing) = hold.sharing.as_ref().filter(|sharing| sharing.has_more) {
             let more = format!("{:37}... {} holders; see `locks show`", "", sharing.holder_count);
-            rows.push((hold.inner.waiters, more));
+            rows.push((hold.waiters, more));
         }
     }
     rows.extend(view.reserved.iter().map(|key| (key.waiters, table::short_reserved_line(key, widths))));
@@ -102,8 +95,7 @@ fn lock_rows(view: &View<'_>, widths: Widths) -> Vec<String> {
 /// Formats the per-second rates since the previous sample.
 fn rates(view: &View<'_>) -> [String; 2] {
     let Some((span, before)) = view.before else { return [String::new(), String::new()] };
-    let now = &view.status.totals;
-    let here = view.totals_scope;
+    let (now, here) = totals(view.status);
     let rate =
         |now: u64, before: u64| format!("{:.0}", now.saturating_sub(before) as f64 / span.as_secs_f64());
     let waited = now.granted_after_wait.saturating_sub(before.granted_after_wait);
@@ -128,6 +120,7 @@ fn rates(view: &View<'_>) -> [String; 2] {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{from_value, json};
     use ticketing_program::admin::Gate;
 
     use super::*;
@@ -145,29 +138,18 @@ mod tests {
             broken: 0,
             wait_seconds: 5.0 * count as f64,
         };
-        let status = Status {
-            version: "0.1.0".to_owned(),
-            is_ready: true,
-            reason: None,
-            keys: gate(9, true),
-            waiters: gate(3, false),
-            acquires: gate(3, false),
-            oldest_wait_seconds: Some(1.5),
-            connections: 4,
-            unauthenticated: 0,
-            last_token: 7,
-            certificate_end: None,
-            node: None,
-            totals: totals(3),
-        };
+        let status = json!({
+            "version": "0.1.0", "is_ready": true, "keys": gate(9, true), "waiters": gate(3, false),
+            "acquires": gate(3, false), "oldest_wait_seconds": 1.5, "connections": 4, "unauthenticated": 0,
+            "last_token": 7, "totals": totals(3),
+        });
+        let status: Status = from_value(status).unwrap();
         let locks: Vec<_> = (0..100).map(|at| table::example(&"k".repeat(128), at)).collect();
         let before = totals(1);
         let view = View {
             address: "127.0.0.1:5226",
             error: None,
             status: &status,
-            storage_faults: &[],
-            totals_scope: "",
             before: Some((Duration::from_secs(2), &before)),
             order: Order::Queue,
             locks: &locks,

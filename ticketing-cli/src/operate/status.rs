@@ -1,8 +1,7 @@
 //! `ticketing status`.
 
-use serde::Deserialize;
-use ticketing_program::admin::{Diagnosed, Gate, Status, Totals};
-use ticketing_program::{FileReport, output};
+use ticketing_program::admin::{Gate, Status, Totals};
+use ticketing_program::output;
 
 use super::args::StatusArgs;
 use super::diagnostics;
@@ -10,46 +9,11 @@ use super::endpoint::AdminClient;
 use crate::display::span;
 use crate::exit::{Failure, NOT_ACQUIRED, STORAGE_FAILED};
 
-/// The fields of `/api/status` that only cluster nodes have.
-#[derive(Deserialize)]
-struct LeaderFigures {
-    knows_locks: Option<bool>,
-    leader_totals: Option<Totals>,
-}
-
-/// The fields of `/api/status` that describe the server's files.
-#[derive(Deserialize)]
-struct Files {
-    #[serde(default)]
-    files: FileReport,
-    #[serde(default)]
-    storage_faults: Vec<String>,
-}
-
-/// A server's status, with the leader's figures in place of a follower's where they are known.
-pub(super) struct Figures {
-    pub(super) status: Status,
-    /// The suffix that says which node `status.totals` describes.
-    pub(super) totals_scope: &'static str,
-    knows_locks: bool,
-    pub(super) storage_faults: Vec<String>,
-}
-
-impl Figures {
-    /// Parses the response of `/api/status`.
-    pub(super) fn parse(endpoint: &AdminClient, body: &str) -> Result<Self, Failure> {
-        let mut status: Status = endpoint.parse(body)?;
-        let leader: LeaderFigures = endpoint.parse(body)?;
-        let is_leading = status.node.as_ref().is_none_or(|node| node.is_leading);
-        let totals_scope = if leader.leader_totals.is_some() { " (leader)" } else { node_local(&status) };
-        status.totals = leader.leader_totals.unwrap_or(status.totals);
-        let Files { storage_faults, .. } = endpoint.parse(body)?;
-        Ok(Self {
-            status,
-            totals_scope,
-            knows_locks: leader.knows_locks.unwrap_or(is_leading),
-            storage_faults,
-        })
+/// Returns the leader's counters if they are known, and otherwise the server's own. The suffix says which they are.
+pub(super) const fn totals(status: &Status) -> (&Totals, &'static str) {
+    match &status.leader_totals {
+        Some(totals) => (totals, " (leader)"),
+        None => (&status.totals, node_local(status)),
     }
 }
 
@@ -57,14 +21,13 @@ impl Figures {
 pub(crate) fn status(args: &StatusArgs) -> Result<u8, Failure> {
     let endpoint = AdminClient::new(&args.endpoint)?;
     let body = endpoint.get("/api/status")?;
-    let Diagnosed::<Status> { inner: status, diagnostics, .. } = endpoint.parse(&body)?;
-    let Files { files, storage_faults } = endpoint.parse(&body)?;
+    let status: Status = endpoint.parse(&body)?;
     if args.json {
         output(format_args!("{}\n", body.trim_end()))?;
     } else {
-        let figures = Figures::parse(&endpoint, &body)?;
-        output(format_args!("{}{}", render(&figures), diagnostics::lines(&diagnostics)))?;
-        for fault in diagnostics.iter().flat_map(|node| node.faults.clone()).chain(files.faults()) {
+        output(format_args!("{}{}", render(&status), diagnostics::lines(&status.diagnostics)))?;
+        let files = status.files.clone().unwrap_or_default();
+        for fault in status.diagnostics.iter().flat_map(|node| node.faults.clone()).chain(files.faults()) {
             output(format_args!("warning: this server {fault}\n"))?;
         }
         if let Some(warning) = files.warning() {
@@ -73,19 +36,19 @@ pub(crate) fn status(args: &StatusArgs) -> Result<u8, Failure> {
     }
     Ok(match status.is_ready {
         false => NOT_ACQUIRED,
-        true if storage_faults.is_empty() => 0,
+        true if status.storage_faults.is_empty() => 0,
         true => STORAGE_FAILED,
     })
 }
 
 /// Formats the server's readiness and the reasons for it.
-pub(super) fn readiness(status: &Status, storage_faults: &[String]) -> String {
+pub(super) fn readiness(status: &Status) -> String {
     let word = match status.is_ready {
         false => "not ready",
-        true if storage_faults.is_empty() => "ready",
+        true if status.storage_faults.is_empty() => "ready",
         true => "degraded",
     };
-    let reasons: Vec<&str> = status.reason.iter().chain(storage_faults).map(String::as_str).collect();
+    let reasons: Vec<&str> = status.reason.iter().chain(&status.storage_faults).map(String::as_str).collect();
     if reasons.is_empty() { word.to_owned() } else { format!("{word}: {}", reasons.join("; ")) }
 }
 
@@ -94,17 +57,18 @@ pub(super) const fn node_local(status: &Status) -> &'static str {
     if status.node.is_some() { " (this node)" } else { "" }
 }
 
-fn render(Figures { status, totals_scope, knows_locks, storage_faults }: &Figures) -> String {
+fn render(status: &Status) -> String {
+    let (totals, totals_scope) = totals(status);
     let here = node_local(status);
     let gate = |gate: &Gate| {
-        if !knows_locks {
+        if status.knows_locks == Some(false) {
             return "unknown without the leader".to_owned();
         }
         let closed = if gate.is_closed { ": at capacity, rejecting new ones" } else { "" };
         format!("{} of {}{closed}", gate.used, gate.limit)
     };
     let Totals { granted_at_once, granted_after_wait, timed_out, busy, released, expired, broken, .. } =
-        status.totals;
+        totals;
     let oldest = status.oldest_wait_seconds.map(|oldest| format!(", longest wait {}", span(oldest)));
     let node = status.node.as_ref().map(|node| {
         let leader = match (node.is_leading, node.leader) {
@@ -125,7 +89,7 @@ fn render(Figures { status, totals_scope, knows_locks, storage_faults }: &Figure
          {timed_out} timed out, {busy} rejected as busy{totals_scope}\n\
          holds        {released} released, {expired} expired, {broken} broken{totals_scope}\n",
         status.version,
-        readiness(status, storage_faults),
+        readiness(status),
         node.unwrap_or_default(),
         gate(&status.keys),
         gate(&status.waiters),

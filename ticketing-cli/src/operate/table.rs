@@ -1,6 +1,6 @@
 //! Locks as table rows. In `locks list`, the key is the last field, where scripts expect it.
 
-use ticketing_program::admin::{EndedHold, Labeled, Lock, ReservedKey};
+use ticketing_program::admin::{EndedHold, Lock, ReservedKey};
 use ticketing_program::{Escaped, EscapedKey};
 
 use crate::align::{max_width, padded, shortened_by, width};
@@ -41,16 +41,15 @@ pub(super) const NARROW_HEAD: [&str; 9] =
     ["KEY", "HOLDER", "HELD", "WAITING", "LEFT", "HOLD", "TOKEN", "OLDEST", "FROM"];
 
 /// Returns the cells for [`NARROW_HEAD`].
-pub(super) fn narrow_cells(hold: &Labeled<Lock>) -> [String; 9] {
-    let Labeled { inner: lock, via, .. } = hold;
-    let from = peer(lock.peer.as_deref(), via.as_deref(), lock.connection);
+pub(super) fn narrow_cells(lock: &Lock) -> [String; 9] {
+    let from = peer(lock.peer.as_deref(), lock.via.as_deref(), lock.connection);
     [
         EscapedKey(&lock.key).to_string(),
-        holder(hold),
+        holder(lock),
         span(lock.held_seconds),
         lock.waiters.to_string(),
         span(lock.lease_left_seconds),
-        notes(hold),
+        notes(lock),
         lock.token.to_string(),
         lock.oldest_wait_seconds.map(span).unwrap_or_default(),
         from,
@@ -58,10 +57,10 @@ pub(super) fn narrow_cells(hold: &Labeled<Lock>) -> [String; 9] {
 }
 
 /// Names a holder by its label, or else by its address.
-fn holder(Labeled { inner: lock, label, via, .. }: &Labeled<Lock>) -> String {
-    match label {
+fn holder(lock: &Lock) -> String {
+    match &lock.label {
         Some(label) => Escaped(label).to_string(),
-        None => peer(lock.peer.as_deref(), via.as_deref(), lock.connection),
+        None => peer(lock.peer.as_deref(), lock.via.as_deref(), lock.connection),
     }
 }
 
@@ -74,10 +73,9 @@ pub(super) fn narrow_reserved_cells(reserved: &ReservedKey) -> [String; 9] {
 }
 
 /// Formats a row for [`head`].
-pub(super) fn line(hold: &Labeled<Lock>, is_wide: bool) -> String {
-    let Labeled { inner: lock, label, via, .. } = hold;
-    let wide = wide_cells(&notes(hold), label.as_deref().unwrap_or_default(), is_wide);
-    let from = peer(lock.peer.as_deref(), via.as_deref(), lock.connection);
+pub(super) fn line(lock: &Lock, is_wide: bool) -> String {
+    let wide = wide_cells(&notes(lock), lock.label.as_deref().unwrap_or_default(), is_wide);
+    let from = peer(lock.peer.as_deref(), lock.via.as_deref(), lock.connection);
     format!("{}  {:<17} {from:<22} {wide}{}", aligned(&times(lock)), lock.token, EscapedKey(&lock.key))
 }
 
@@ -89,8 +87,8 @@ pub(super) fn reserved_line(reserved: &ReservedKey) -> String {
 }
 
 /// Formats a row for [`short_head`]. The [`notes`] come last, so they are cut first.
-pub(super) fn short_line(hold: &Labeled<Lock>, widths: Widths) -> String {
-    short_row(&times(&hold.inner), &hold.inner.key, &holder(hold), &notes(hold), widths)
+pub(super) fn short_line(hold: &Lock, widths: Widths) -> String {
+    short_row(&times(hold), &hold.key, &holder(hold), &notes(hold), widths)
 }
 
 /// Fits a row of `top`. A key that would hide the start of its holder takes the place of OLDEST, and is cut only if
@@ -141,7 +139,7 @@ pub(super) fn short_reserved_line(reserved: &ReservedKey, widths: Widths) -> Str
 }
 
 /// Lists the facts that set a hold apart from a plain lock, such as `blocks, 1/3, renews`.
-pub(super) fn notes(hold: &Labeled<Lock>) -> String {
+pub(super) fn notes(hold: &Lock) -> String {
     let Some(sharing) = &hold.sharing else { return String::new() };
     let notes = [
         (sharing.blocks_queue && sharing.holder_count > 1).then(|| "blocks".to_owned()),
@@ -185,20 +183,13 @@ pub(super) fn peer(peer: Option<&str>, via: Option<&str>, connection: Option<u64
 }
 
 #[cfg(test)]
-pub(super) fn example(key: &str, waiters: u32) -> Labeled<Lock> {
-    let lock = Lock {
-        key: key.to_owned(),
-        token: 1_884_837_828_011_768,
-        others: Vec::new(),
-        held_since: "2026-12-17T15:30:28Z".to_owned(),
-        held_seconds: 12.34,
-        lease_left_seconds: 237.66,
-        waiters,
-        oldest_wait_seconds: (waiters > 0).then_some(3.21),
-        connection: Some(7),
-        peer: Some("192.168.100.200:45208".to_owned()),
-    };
-    Labeled::new(lock, Some("ada@host\n".to_owned()))
+pub(super) fn example(key: &str, waiters: u32) -> Lock {
+    let lock = serde_json::json!({
+        "key": key, "token": 1_884_837_828_011_768_u64, "held_since": "2026-12-17T15:30:28Z", "held_seconds": 12.34,
+        "lease_left_seconds": 237.66, "waiters": waiters, "oldest_wait_seconds": (waiters > 0).then_some(3.21),
+        "connection": 7, "peer": "192.168.100.200:45208", "label": "ada@host\n",
+    });
+    serde_json::from_value(lock).unwrap()
 }
 
 #[cfg(test)]

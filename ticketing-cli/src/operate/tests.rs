@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, from_value, json};
 use ticketing_program::admin::checkpoints::timestamp;
-use ticketing_program::admin::{Labeled, Lock, ReservedKey};
+use ticketing_program::admin::{Lock, ReservedKey};
 
 use super::checkpoints::table as jobs;
 use super::{history, narrow, table};
@@ -41,7 +41,7 @@ impl Row {
     }
 
     /// Returns a plain hold, or that of a renewing semaphore with a queue. A reserved key has none.
-    fn hold(&self) -> Option<Labeled<Lock>> {
+    fn hold(&self) -> Option<Lock> {
         let mut hold = table::example(&self.key, 4444);
         hold.label.clone_from(&self.label);
         if self.kind == 1 {
@@ -170,7 +170,7 @@ fn top_shows_a_key_of_40_characters_and_10_of_its_holder_at_any_age() {
     let mut hold = table::example(&key, 4444);
     hold.label = Some("0123456789abcdef".to_owned());
     for days in [0.0, 12.0, 1000.0] {
-        hold.inner.held_seconds = days * 86_400.0;
+        hold.held_seconds = days * 86_400.0;
         let line = table::short_line(&hold, table::Widths::new(COLUMNS, [key.as_str()]));
         assert!(line.ends_with(&format!(" 237.7s     4444 {key} 0123456789...")), "{line}");
     }

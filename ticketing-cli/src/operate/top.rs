@@ -17,14 +17,14 @@ use crossterm::terminal::{
 };
 use crossterm::{execute, queue};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
-use ticketing_program::admin::{Labeled, LabeledLocks, Lock, ReservedKey, Totals};
+use ticketing_program::admin::{Lock, Locks, ReservedKey, Status, Totals};
 use ticketing_program::start_thread;
 
 use self::listing::Listing;
 use super::args::{Order, TopArgs};
 use super::endpoint::AdminClient;
 use super::screen::{RESERVED_ROWS, View, lines};
-use super::status::Figures;
+use super::status::totals;
 use crate::exit::{self, Failure, SYSTEM};
 use crate::streams::is_closed;
 
@@ -42,8 +42,8 @@ type Answer = Result<Sample, Failure>;
 /// The server's state at one instant.
 struct Sample {
     at: Instant,
-    figures: Figures,
-    locks: Vec<Labeled<Lock>>,
+    status: Status,
+    locks: Vec<Lock>,
     reserved: Vec<ReservedKey>,
 }
 
@@ -80,21 +80,9 @@ pub(crate) fn top(args: &TopArgs) -> Result<u8, Failure> {
         if needs_redraw {
             let (columns, rows) = size().map_err(failed)?;
             let since = before.as_ref().map(|(then, totals)| (sample.at - *then, totals));
-            let Sample {
-                figures: Figures { status, totals_scope, storage_faults, .. }, locks, reserved, ..
-            } = &sample;
+            let Sample { status, locks, reserved, .. } = &sample;
             let error = error.as_deref();
-            let view = View {
-                address: &address,
-                error,
-                status,
-                storage_faults,
-                totals_scope,
-                before: since,
-                order,
-                locks,
-                reserved,
-            };
+            let view = View { address: &address, error, status, before: since, order, locks, reserved };
             terminal.draw(&lines(&view, columns, rows)).map_err(failed)?;
             needs_redraw = false;
         }
@@ -115,7 +103,7 @@ pub(crate) fn top(args: &TopArgs) -> Result<u8, Failure> {
             error = answer
                 .map(|new| {
                     let old = std::mem::replace(&mut sample, new);
-                    before = Some((old.at, old.figures.status.totals));
+                    before = Some((old.at, totals(&old.status).0.clone()));
                 })
                 .err()
                 .map(|failure| failure.message);
@@ -136,7 +124,7 @@ pub(crate) fn top(args: &TopArgs) -> Result<u8, Failure> {
 /// Runs queries on a background thread, so that the user can quit while the server hangs.
 fn spawn_poller(
     endpoint: AdminClient,
-    mut listing: Listing<LabeledLocks>,
+    mut listing: Listing<Locks>,
 ) -> Result<(Sender<Query>, Receiver<Answer>), Failure> {
     let (queries, asked) = channel();
     let (answer, answers) = channel();
@@ -150,18 +138,14 @@ fn spawn_poller(
     Ok((queries, answers))
 }
 
-fn fetch(
-    endpoint: &AdminClient,
-    query: Query,
-    listing: &mut Listing<LabeledLocks>,
-) -> Result<Sample, Failure> {
+fn fetch(endpoint: &AdminClient, query: Query, listing: &mut Listing<Locks>) -> Result<Sample, Failure> {
     let start = Instant::now();
-    let figures = Figures::parse(endpoint, &endpoint.get("/api/status")?)?;
+    let status = endpoint.fetch("/api/status")?;
     let at = Instant::now();
     let (order, limit) = query;
     let scan = || endpoint.fetch(&format!("/api/locks?holds=all&limit={limit}&order={}", order.as_str()));
-    let LabeledLocks { locks, reserved, .. } = listing.refresh(query, at - start, Instant::now, scan)?;
-    Ok(Sample { at, figures, locks, reserved })
+    let Locks { locks, reserved, .. } = listing.refresh(query, at - start, Instant::now, scan)?;
+    Ok(Sample { at, status, locks, reserved })
 }
 
 /// The action bound to a key.

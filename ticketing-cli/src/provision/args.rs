@@ -61,7 +61,7 @@ pub(crate) struct IssueArgs {
     pub(crate) host: Option<Host>,
 
     /// Directory that `cluster init` wrote
-    #[arg(short, long, value_name = "DIR", alias = "out")]
+    #[arg(short, long, value_name = "DIR")]
     pub(crate) dir: PathBuf,
 
     /// ID of the node that the new one replaces
@@ -93,7 +93,7 @@ pub(crate) struct RenewArgs {
     pub(crate) ids: Vec<u64>,
 
     /// Directory that `cluster init` wrote
-    #[arg(short, long, value_name = "DIR", alias = "out")]
+    #[arg(short, long, value_name = "DIR")]
     pub(crate) dir: PathBuf,
 
     #[command(flatten)]

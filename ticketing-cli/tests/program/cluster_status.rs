@@ -6,6 +6,7 @@ use std::process::Output;
 use std::thread;
 
 use serde_json::{Value, json};
+use ticketing_server::internal::{QueriedNode, findings};
 
 use crate::support::{stderr, stdout, ticketing};
 
@@ -41,6 +42,10 @@ fn status(arguments: &[&str], edit: impl Fn(&mut Value) + Send + 'static) -> Out
                 },
             });
             edit(&mut state);
+            let id = state["node"]["id"].as_u64().expect("an id");
+            let queried = QueriedNode { id, is_joint: state["is_joint"] == true, warnings: Vec::new() };
+            let cluster = serde_json::from_value(state.clone()).expect("a cluster");
+            state["findings"] = json!(findings(&cluster, Some(&queried), 0));
             let body = state.to_string();
             write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()).expect("sent");
         }

@@ -23,8 +23,8 @@ fn every_hold_is_shown_and_the_blocking_one_can_be_broken_alone() {
 
     let (page, details) = (fixture.json("/api/locks"), fixture.json("/api/locks/gpu"));
     assert_eq!((&details["blocker"]["label"], &details["holder_count"]), (&json!("strict"), &json!(2)));
-    let page: Locks = serde_json::from_value(page).expect("the released type");
-    let details: LockDetails = serde_json::from_value(details).expect("the released type");
+    let page: Locks = serde_json::from_value(page).expect("valid JSON");
+    let details: LockDetails = serde_json::from_value(details).expect("valid JSON");
     let reported: Vec<_> = page.locks.iter().chain([&details.lock]).map(|lock| json!(lock.token)).collect();
     assert_eq!(reported, [holds[0]["token"].clone(), holds[0]["token"].clone()], "only the oldest hold");
 

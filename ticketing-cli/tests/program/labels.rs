@@ -1,7 +1,5 @@
 //! Labels, renewals and resumes as shown by the admin API and the admin subcommands.
 
-use ticketing_program::admin::{LockDetails, Locks};
-
 use crate::frames::{Frames, field};
 use crate::operate::AdminServer;
 use crate::support::{Server, Wire, eventually, stdout};
@@ -19,8 +17,6 @@ fn labels_are_exact_in_json_and_escaped_on_terminals() {
         [&page["locks"][0]["label"], &lock["label"], &lock["queue"][0]["label"]],
         [holder, holder, waiter]
     );
-    serde_json::from_value::<Locks>(page).expect("the released type still parses it");
-    serde_json::from_value::<LockDetails>(lock).expect("the released type still parses it");
 
     let holder = r#"<b>हिन्दी"\u{a}\u{1b}[2J"#;
     for (arguments, expected) in [

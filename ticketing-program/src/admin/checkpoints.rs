@@ -55,10 +55,8 @@ pub struct Page {
     /// The value of `--max-checkpoints`.
     pub limit: u32,
     /// Whether the server stores results and due times. Otherwise no entry has a state.
-    #[serde(default)]
     pub stores_results: bool,
     /// Whether the server has newer changes that it has failed to save, and is retrying.
-    #[serde(default)]
     pub is_failing: bool,
 }
 

@@ -9,7 +9,7 @@ use ticketing_host::server::Overview;
 use ticketing_proto::histogram::Histogram;
 use ticketing_proto::server::NotReady;
 
-use super::diagnostics::{Diagnosed, Diagnostics};
+use super::diagnostics::{Diagnostics, Finding};
 
 /// An idle leader appends an entry every 2 s, so a healthy follower is never silent for this many seconds.
 pub const MAX_SILENCE: f64 = 5.0;
@@ -19,7 +19,7 @@ pub trait Clustered: Send + Sync {
     /// Returns the node's local status, or `None` if the node has stopped.
     fn look(&self) -> Option<NodeView>;
 
-    /// Queries the status of all members, through the leader if it is reachable.
+    /// Queries the status and diagnostics of all members, through the leader if it is reachable.
     fn survey(&self) -> ClusterFuture<Cluster>;
 
     /// Requests a membership change or leadership transfer from the leader.
@@ -48,12 +48,6 @@ pub trait Clustered: Send + Sync {
     fn ask_members(&self, request: Vec<u8>) -> ClusterFuture<Vec<MemberReply>> {
         drop(request);
         Box::pin(async { Ok(Vec::new()) })
-    }
-
-    /// Like [`survey`](Self::survey), with each member's diagnostics. The default implementation adds none.
-    fn survey_with_diagnostics(&self) -> ClusterFuture<Diagnosed<Cluster>> {
-        let survey = self.survey();
-        Box::pin(async move { Ok(Diagnosed::new(survey.await?, Vec::new())) })
     }
 }
 
@@ -115,8 +109,9 @@ pub struct NodeStatus {
     pub proposals: u64,
 }
 
-/// The response to `GET /api/cluster`. See also [`Diagnosed`].
+/// The response to `GET /api/cluster`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Cluster {
     /// The cluster name.
     pub name: String,
@@ -130,6 +125,34 @@ pub struct Cluster {
     pub members: Vec<Member>,
     /// The cluster fingerprint for V3 clients, in hexadecimal. `None` if the queried node has no V3 listener.
     pub v3_fingerprint: Option<String>,
+    /// One entry per node that responded.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub diagnostics: Vec<Diagnostics>,
+    /// The problems and their remedies, with the most severe first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<Finding>,
+    /// The IDs of the members whose status query timed out although the leader still hears from them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub slow_members: Vec<u64>,
+}
+
+impl Cluster {
+    /// Creates the report that node `by` compiled, without a fingerprint, diagnostics or findings.
+    #[must_use]
+    pub fn new(name: String, by: u64, leader: Option<u64>, term: u64, members: Vec<Member>) -> Self {
+        let slow_members = members.iter().filter(|member| is_slow(member)).map(|member| member.id).collect();
+        Self {
+            name,
+            by,
+            leader,
+            term,
+            members,
+            v3_fingerprint: None,
+            diagnostics: Vec::new(),
+            findings: Vec::new(),
+            slow_members,
+        }
+    }
 }
 
 /// A member in `GET /api/cluster`.
@@ -163,24 +186,6 @@ pub fn is_slow(member: &Member) -> bool {
     // Only the text of an error is sent between nodes.
     let is_late = member.fault.as_ref().is_some_and(|fault| fault.contains("no answer from"));
     is_late && member.silent_seconds.is_some_and(|silence| silence <= MAX_SILENCE)
-}
-
-/// The whole response to `GET /api/cluster`.
-#[derive(Serialize)]
-pub(super) struct ClusterResponse {
-    #[serde(flatten)]
-    cluster: Diagnosed<Cluster>,
-    /// The IDs of the members that are [slow](is_slow). The queried node decides, so the leader may be older.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    slow_members: Vec<u64>,
-}
-
-impl ClusterResponse {
-    pub(super) fn new(cluster: Diagnosed<Cluster>) -> Self {
-        let slow = cluster.inner.members.iter().filter(|member| is_slow(member));
-        let slow_members = slow.map(|member| member.id).collect();
-        Self { cluster, slow_members }
-    }
 }
 
 /// The request body of `POST /api/cluster`, such as `{"change": {"remove": {"id": 3}}}`.
@@ -284,11 +289,10 @@ mod tests {
             let member = json!({
                 "id": 2, "peer": "", "client": "", "is_voter": true, "fault": fault, "silent_seconds": silence,
             });
-            let cluster = json!({"name": "shop", "by": 1, "term": 7, "members": [member]});
-            let cluster: Diagnosed<Cluster> = from_value(cluster).unwrap();
-            let response = to_value(ClusterResponse::new(cluster.clone())).unwrap();
+            let cluster = Cluster::new("shop".to_owned(), 1, None, 7, vec![from_value(member).unwrap()]);
+            let response = to_value(&cluster).unwrap();
             assert_eq!(response.get("slow_members"), expected.as_ref(), "{response}");
-            assert_eq!(from_value::<Diagnosed<Cluster>>(response).unwrap(), cluster);
+            assert_eq!(from_value::<Cluster>(response).unwrap(), cluster);
         }
     }
 }

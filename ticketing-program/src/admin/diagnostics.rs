@@ -42,21 +42,6 @@ impl Diagnostics {
     }
 }
 
-/// A status or [`Cluster`](super::Cluster) response together with its `diagnostics` field.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Diagnosed<T> {
-    /// The other fields of the response.
-    #[serde(flatten)]
-    pub inner: T,
-    /// One entry per node that responded. Empty for a standalone server, or one that predates this field.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub diagnostics: Vec<Diagnostics>,
-    /// For a cluster, the problems and their remedies, with the most severe first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub findings: Vec<Finding>,
-}
-
 /// A problem of a cluster, and its remedy.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -72,12 +57,5 @@ impl Finding {
     #[must_use]
     pub const fn new(is_fault: bool, text: String) -> Self {
         Self { is_fault, text }
-    }
-}
-
-impl<T> Diagnosed<T> {
-    /// Attaches diagnostics to a response.
-    pub const fn new(inner: T, diagnostics: Vec<Diagnostics>) -> Self {
-        Self { inner, diagnostics, findings: Vec::new() }
     }
 }

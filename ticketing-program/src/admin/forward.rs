@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::cluster::{Clustered, NotDone};
 use super::error::{ApiError, Result, internal, unavailable};
 use super::locks::{LockRequest, LockService, Reply, UNKNOWN_REQUEST, to_json};
-use super::schema::{LeaderFigures, Status, Usage};
+use super::schema::{Recent, Status, Usage};
 
 /// How long a follower's status waits for the leader's figures. Status must work during an outage too.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -65,26 +65,23 @@ impl LockTable {
         })
     }
 
-    /// On a follower, replaces the lock figures of `status` with the leader's. Returns the leader's other figures.
-    pub(super) async fn complete(&self, status: &mut Status) -> LeaderFigures {
-        let known = |leader_totals, leader_recent| LeaderFigures {
-            knows_locks: Some(true),
-            leader_totals,
-            leader_recent,
-        };
-        if self.node.is_none() {
-            return LeaderFigures::default();
-        } else if self.local.why_elsewhere().is_none() {
-            return known(Some(status.totals.clone()), None);
+    /// On a cluster node, sets the leader's figures in `status`. On a follower, returns the leader's history.
+    pub(super) async fn complete(&self, status: &mut Status) -> Option<Recent> {
+        self.node.as_ref()?;
+        if self.local.why_elsewhere().is_none() {
+            status.knows_locks = Some(true);
+            status.leader_totals = Some(status.totals.clone());
+            return None;
         }
         let usage = timeout(USAGE_TIMEOUT, self.ask_once(LockRequest::Usage)).await.ok().and_then(Result::ok);
-        let Some(usage) = usage.and_then(|usage| serde_json::from_str::<Usage>(&usage).ok()) else {
-            return LeaderFigures { knows_locks: Some(false), ..LeaderFigures::default() };
-        };
+        let usage = usage.and_then(|usage| serde_json::from_str::<Usage>(&usage).ok());
+        status.knows_locks = Some(usage.is_some());
+        let usage = usage?;
         status.keys = usage.keys;
         status.waiters = usage.waiters;
         status.acquires = usage.acquires;
         status.oldest_wait_seconds = usage.oldest_wait_seconds;
-        known(usage.totals, usage.recent)
+        status.leader_totals = Some(usage.totals);
+        usage.recent
     }
 }

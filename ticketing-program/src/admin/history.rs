@@ -21,9 +21,10 @@ pub const MAX_EVENTS: usize = 10_000;
 
 /// The response to `GET /api/history`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct History<E = Event> {
-    /// The matching events, by descending end time. An [`Entry`] has all their fields.
-    pub events: Vec<E>,
+#[non_exhaustive]
+pub struct History {
+    /// The matching events, by descending end time.
+    pub events: Vec<Event>,
     /// Whether older events were left out of this response.
     pub has_more: bool,
     /// The current time, by the queried server's clock.
@@ -34,8 +35,7 @@ pub struct History<E = Event> {
 }
 
 /// How far back a history is complete.
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Coverage {
     /// All holds and jobs that ended after this time are known. `None` if nothing is.
     pub known_since: Option<String>,
@@ -59,20 +59,9 @@ pub struct Trimmed {
     pub known_since: String,
 }
 
-/// An [`Event`] with the fields that were added after its release.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Entry {
-    /// The other fields.
-    #[serde(flatten)]
-    pub event: Event,
-    /// The slot of a hold with a limit above 1.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub slot: Option<u16>,
-}
-
 /// A hold, wait or job that has ended.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Event {
     /// `hold`, `wait` or `job`.
     pub kind: String,
@@ -99,6 +88,9 @@ pub struct Event {
     /// The hold that a wait was queued behind.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocker: Option<Blocker>,
+    /// The slot of a hold with a limit above 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slot: Option<u16>,
 }
 
 /// The hold that a wait was queued behind.
@@ -142,13 +134,9 @@ pub(super) fn lost() -> Search {
     Search { only_lost: true, limit: KEPT_LOST, ..Search::default() }
 }
 
-/// Returns the expiries and breaks that one node has seen.
-pub(super) fn lost_holds_of(part: Part) -> EndedHolds {
-    lost_holds(merge(vec![part], &lost(), SystemTime::now()))
-}
-
-pub(super) fn lost_holds(history: History<Entry>) -> EndedHolds {
-    let events: Vec<Event> = history.events.into_iter().map(|entry| entry.event).collect();
+/// Converts the result of the search [`lost`].
+pub(super) fn lost_holds(history: History) -> EndedHolds {
+    let events = history.events;
     let last_of = |cause| events.iter().filter(|event| event.outcome == cause).nth(KEPT_LOST - 1);
     let cuts = ["expired", "broken"].into_iter().filter_map(last_of).map(|event| event.ended_at.clone());
     let Coverage { known_since, known_until, mut warnings, .. } = history.coverage;

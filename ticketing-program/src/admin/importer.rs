@@ -12,7 +12,7 @@ use tracing::warn;
 use super::checkpoints::{Capacity, Entry, Import, Imported};
 use super::error::{ApiError, Result, bad_request, internal};
 use super::forward::LockTable;
-use super::locks::{LockRequest, UNKNOWN_REQUEST, to_json};
+use super::locks::{LockRequest, to_json};
 use super::schema::truncated;
 use crate::thread::run_blocking;
 
@@ -47,12 +47,8 @@ impl Importer {
     /// Checks the whole import, and then applies it.
     pub(super) async fn run(self) -> Result<Imported> {
         if self.pages.len() > 1 {
-            match self.check().await {
-                Ok(()) => return self.apply_pages().await,
-                // An older leader can check an import only by applying it whole.
-                Err(ApiError(_, why)) if why == UNKNOWN_REQUEST => {}
-                Err(error) => return Err(error),
-            }
+            self.check().await?;
+            return self.apply_pages().await;
         }
         self.apply(self.pages.concat(), false).await
     }

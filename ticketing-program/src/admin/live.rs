@@ -16,10 +16,9 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use super::State;
 use super::exchange::Exchange;
 use super::forward::LockTable;
-use super::labeled::KeyDetails;
 use super::locks::{LockRequest, to_json};
 use super::samples::Samples;
-use super::schema::{LeaderFigures, Recent, Status};
+use super::schema::{KeyDetails, Recent, Status};
 use super::view;
 
 /// The maximum number of event streams. It leaves most admin connections free for probes, scrapes and the
@@ -31,11 +30,13 @@ const SCAN_DUTY_DIVISOR: u32 = 10;
 
 /// An event of `/api/events`. It is a complete snapshot, independent of earlier events.
 #[derive(Clone, PartialEq, Debug, Serialize)]
-struct Event {
+#[cfg_attr(test, derive(serde::Deserialize))]
+pub(super) struct Event {
     #[serde(flatten)]
     status: Status,
-    #[serde(flatten)]
-    leader: LeaderFigures,
+    /// On a follower, the leader's activity.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    leader_recent: Option<Recent>,
     /// This process's activity in the last five minutes, or since the server started.
     recent: Recent,
     /// The longest queues, each with its first waiters.
@@ -113,12 +114,12 @@ pub(super) async fn run(state: Arc<State>) {
             continue;
         }
         let mut status = view::status(&overview, node, state.credentials().certificate_end);
-        let leader = state.locks.complete(&mut status).await;
+        let leader_recent = state.locks.complete(&mut status).await;
         match status.waiters.used {
             0 => queues.clear(),
             _ => queues.refresh(&state.locks).await,
         }
-        state.live.publish(&Event { status, leader, recent, queues: queues.longest.clone() });
+        state.live.publish(&Event { status, leader_recent, recent, queues: queues.longest.clone() });
     }
 }
 

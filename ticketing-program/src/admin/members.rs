@@ -6,11 +6,11 @@ use super::cluster::{ClusterFuture, NotDone};
 use super::error::{Result, unavailable};
 use super::forward::LockTable;
 use super::history;
-use super::locks::{LockRequest, Reply, UNKNOWN_REQUEST, to_json};
+use super::locks::{LockRequest, Reply, to_json};
 
 impl LockTable {
     /// Returns the merged history of this server and the other members.
-    pub(super) async fn history(&self, search: history::Search) -> Result<history::History<history::Entry>> {
+    pub(super) async fn history(&self, search: history::Search) -> Result<history::History> {
         let request = to_json(&LockRequest::History(search.clone())).into_bytes();
         let others = self.node.as_ref().map(|node| node.ask_members(request));
         let own = self.local.history_part(search.clone()).await?;
@@ -26,14 +26,6 @@ impl LockTable {
         merged.coverage.warnings = warnings;
         Ok(merged)
     }
-
-    /// Returns the latest expiries and breaks.
-    pub(super) async fn recent(&self) -> Result<String> {
-        if !self.local.has_history() {
-            return self.ask(LockRequest::Recent).await;
-        }
-        Ok(to_json(&history::lost_holds(self.history(history::lost()).await?)))
-    }
 }
 
 async fn replies<T>(asked: Option<ClusterFuture<Vec<T>>>) -> Result<Vec<T>> {
@@ -44,7 +36,6 @@ async fn replies<T>(asked: Option<ClusterFuture<Vec<T>>>) -> Result<Vec<T>> {
 fn parse(reply: &[u8]) -> std::result::Result<history::Part, String> {
     match serde_json::from_slice::<Reply>(reply).map_err(|error| error.to_string())? {
         Ok(body) => serde_json::from_str(&body).map_err(|error| error.to_string()),
-        Err((_, why)) if why == UNKNOWN_REQUEST => Err("its release keeps no history".to_owned()),
         Err((_, why)) => Err(why),
     }
 }

@@ -21,8 +21,7 @@ use ticketing_proto::id::ConnectionId;
 use tracing::warn;
 
 use super::checkpoints::Search;
-use super::cluster::{Change, ClusterResponse, Clustered, readiness};
-use super::diagnostics::Diagnosed;
+use super::cluster::{Change, Clustered, readiness};
 use super::error::{ApiError, Result, bad_request, internal};
 use super::exchange::Exchange;
 use super::gate::{check_host, check_page, check_token};
@@ -31,7 +30,7 @@ use super::importer::Importer;
 use super::live::MAX_STREAMS;
 use super::locks::{Listing, LockRequest, ShowParams, parse_key, to_json};
 use super::scan::{Filter, Order};
-use super::schema::{Connection, Connections, Fault, FullStatus, LeaderFigures, truncated};
+use super::schema::{Connection, Connections, Fault, truncated};
 use super::view::{self, peer_of};
 use super::{State, web};
 
@@ -127,16 +126,15 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
             let files = state.check_files().await;
             let (overview, node) = state.snapshot();
             let mut status = view::status(&overview, node, credentials.certificate_end);
-            let leader = LeaderFigures { leader_recent: None, ..state.locks.complete(&mut status).await };
-            let status = Diagnosed::new(status, state.diagnostics().into_iter().collect());
-            let is_joint = state.node.as_ref().map(|node| node.is_joint());
-            let is_read_only =
-                check_token(request.headers(), &credentials.token, &credentials.read_token, false).is_err();
-            let storage_faults = state.storage_faults();
-            json(
-                StatusCode::OK,
-                &FullStatus { status, is_joint, leader, files, storage_faults, is_read_only },
-            )
+            state.locks.complete(&mut status).await;
+            status.diagnostics.extend(state.diagnostics());
+            status.is_joint = state.node.as_ref().map(|node| node.is_joint());
+            status.files = files;
+            status.storage_faults = state.storage_faults();
+            let may_write =
+                check_token(request.headers(), &credentials.token, &credentials.read_token, false);
+            status.is_read_only = Some(may_write.is_err());
+            json(StatusCode::OK, &status)
         }
         "/api/events" => {
             let events = state.live.subscribe(state, exchange.clone()).ok_or_else(|| {
@@ -145,12 +143,12 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
             })?;
             with_body(StatusCode::OK, "text/event-stream", Either::Right(events))
         }
-        "/api/cluster" => {
-            json(StatusCode::OK, &ClusterResponse::new(node(state)?.survey_with_diagnostics().await?))
-        }
+        "/api/cluster" => json(StatusCode::OK, &node(state)?.survey().await?),
         "/api/locks" => ask(state, LockRequest::List(listing(query)?)).await?,
         "/api/history" => json(StatusCode::OK, &state.locks.history(history_search(query)?).await?),
-        "/api/recent" => with_type(StatusCode::OK, "application/json", state.locks.recent().await? + "\n"),
+        "/api/recent" => {
+            json(StatusCode::OK, &history::lost_holds(state.locks.history(history::lost()).await?))
+        }
         "/api/checkpoints" => ask(state, LockRequest::Checkpoints(search(query)?)).await?,
         "/api/connections" => json(StatusCode::OK, &connections(&*state.server, query)?),
         _ => ask(state, LockRequest::Show(show_params(path, query)?)).await?,

@@ -56,10 +56,8 @@ pub(super) struct Filter {
     /// The start of the key.
     pub(super) prefix: String,
     /// A part of the holder's label, in lower case.
-    #[serde(default)]
     label: String,
     /// Whether to list reserved keys, and every hold of a key.
-    #[serde(default)]
     pub(super) has_all: bool,
 }
 

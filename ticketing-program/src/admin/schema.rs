@@ -3,11 +3,12 @@
 use serde::{Deserialize, Serialize};
 
 use super::cluster::NodeStatus;
-use super::diagnostics::Diagnosed;
+use super::diagnostics::Diagnostics;
 use crate::credentials::health::FileReport;
 
 /// The response to `GET /api/locks`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Locks {
     /// One page of held locks.
     pub locks: Vec<Lock>,
@@ -17,10 +18,17 @@ pub struct Locks {
     pub before: Option<u64>,
     /// With `order`: the number of locks that follow this page.
     pub behind: Option<u64>,
+    /// With `holds=all`: keys that have waiters but no hold.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reserved: Vec<ReservedKey>,
+    /// With `holds=all` and `order=key`: the `after` value for the next page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_key: Option<String>,
 }
 
 /// A held lock.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Lock {
     /// The key.
     pub key: String,
@@ -43,20 +51,83 @@ pub struct Lock {
     pub connection: Option<u64>,
     /// The remote address of that connection, while it is open.
     pub peer: Option<String>,
+    /// The client's description of itself. It is arbitrary text, so escape it for display.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
+    /// How a client without a `peer` address reaches the leader: `http` or `follower`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub via: Option<String>,
+    /// The hold's place among the holds of its key. `None` if the hold ended while it was being listed.
+    #[serde(flatten)]
+    pub sharing: Option<Sharing>,
+}
+
+/// The fields that relate a hold to the other holds of its key.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Sharing {
+    /// The hold's slot.
+    pub slot: u16,
+    /// The hold's limit.
+    pub limit: u16,
+    /// Whether the hold has been renewed.
+    pub renews: bool,
+    /// The key's number of holds.
+    pub holder_count: u16,
+    /// Whether the key has waiters, and the limit of this hold or of the first waiter is reached (`SH-2`).
+    pub blocks_queue: bool,
+    /// Whether newer holds of the key were left out after this one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_more: bool,
+}
+
+/// A key without holds, whose first waiter is a key set that waits for other keys.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ReservedKey {
+    /// The key.
+    pub key: String,
+    /// The number of waiters.
+    pub waiters: u32,
+    /// How long the first waiter has waited.
+    pub oldest_wait_seconds: Option<f64>,
+    /// The other keys that the first waiter needs.
+    pub needs: Vec<String>,
+    /// The first waiters, in queue order. Empty in a listing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub queue: Vec<Waiter>,
+}
+
+/// The response to `GET /api/locks/KEY?holds=all`.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum KeyDetails {
+    /// The key has holds.
+    Held(Box<LockDetails>),
+    /// The key has only waiters.
+    Reserved(ReservedKey),
 }
 
 /// The response to `GET /api/locks/KEY`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct LockDetails {
-    /// The lock.
+    /// The key's oldest hold.
     #[serde(flatten)]
     pub lock: Lock,
+    /// One page of the key's holds, oldest first. Empty if it has only one, unless a page was requested.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub holders: Vec<Lock>,
+    /// The hold that blocks the queue, if the key has waiters and several holds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocker: Option<Lock>,
     /// The first 100 waiters, in queue order.
     pub queue: Vec<Waiter>,
 }
 
 /// A queued acquire.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Waiter {
     /// The ID of the waiter's connection.
     pub connection: u64,
@@ -70,6 +141,15 @@ pub struct Waiter {
     pub wait_left_seconds: Option<f64>,
     /// The requested lease.
     pub lease_seconds: u16,
+    /// The client's description of itself. It is arbitrary text, so escape it for display.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
+    /// How a client without a `peer` address reaches the leader: `http` or `follower`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub via: Option<String>,
+    /// The requested limit, if it is above 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requested_limit: Option<u16>,
 }
 
 /// The request body of `POST /api/locks/KEY/break`.
@@ -88,6 +168,7 @@ pub struct Break {
 
 /// The response to `POST /api/locks/KEY/break`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Broken {
     /// The key.
     pub key: String,
@@ -104,7 +185,7 @@ pub struct Broken {
 pub struct EndedHolds {
     /// Recent expiries and breaks, newest first.
     pub ended: Vec<EndedHold>,
-    /// The time since which the server knows of them, if it says.
+    /// The time since which the server knows of them. `None` if no period is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub known_since: Option<String>,
     /// A message for each cluster node that could not be queried.
@@ -133,6 +214,7 @@ pub struct EndedHold {
 
 /// The response to `GET /api/connections`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Connections {
     /// One page of connections, oldest first.
     pub connections: Vec<Connection>,
@@ -142,6 +224,7 @@ pub struct Connections {
 
 /// A client connection.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Connection {
     /// The connection ID.
     pub connection: u64,
@@ -151,8 +234,10 @@ pub struct Connection {
     pub is_authenticated: bool,
 }
 
-/// The response to `GET /api/status`. See also [`Diagnosed`].
+/// The response to `GET /api/status`. An event of `/api/events` has it too, with only `knows_locks` and
+/// `leader_totals` after `totals`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Status {
     /// The server version.
     pub version: String,
@@ -180,39 +265,27 @@ pub struct Status {
     pub node: Option<NodeStatus>,
     /// Counters since the server started.
     pub totals: Totals,
-}
-
-/// [`Status`] with the fields that cannot be added to it without breaking its users.
-#[derive(Serialize)]
-pub(super) struct FullStatus {
-    #[serde(flatten)]
-    pub(super) status: Diagnosed<Status>,
+    /// On a cluster node, one entry with its own warnings and feature levels.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub diagnostics: Vec<Diagnostics>,
     /// On a cluster node, whether a membership change is in joint consensus.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) is_joint: Option<bool>,
-    #[serde(flatten)]
-    pub(super) leader: LeaderFigures,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub is_joint: Option<bool>,
+    /// On a cluster node, whether the lock figures are the leader's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub knows_locks: Option<bool>,
+    /// On a cluster node, the leader's counters, if they are known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leader_totals: Option<Totals>,
     /// Whether the server's files would load, if it checks them.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) files: Option<FileReport>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files: Option<FileReport>,
     /// The writes of a standalone server that fail or are blocked.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(super) storage_faults: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub storage_faults: Vec<String>,
     /// Whether the request's token may only read.
-    pub(super) is_read_only: bool,
-}
-
-/// What a cluster node knows of the leader's figures. A standalone server has none of these fields.
-#[derive(Clone, PartialEq, Default, Debug, Serialize)]
-pub(super) struct LeaderFigures {
-    /// Whether the lock figures of [`Status`] are the leader's.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) knows_locks: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) leader_totals: Option<Totals>,
-    /// The leader's history. Only the events of a follower have it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) leader_recent: Option<Recent>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub is_read_only: Option<bool>,
 }
 
 /// The fields of [`Status`] that describe the lock table, which a follower gets from the leader.
@@ -222,9 +295,8 @@ pub(super) struct Usage {
     pub(super) waiters: Gate,
     pub(super) acquires: Gate,
     pub(super) oldest_wait_seconds: Option<f64>,
-    /// Missing from a leader of release 0.1.3.
-    pub(super) totals: Option<Totals>,
-    /// Also missing from a leader without an admin API, which keeps no history.
+    pub(super) totals: Totals,
+    /// Missing from a leader without an admin API, which keeps no history.
     pub(super) recent: Option<Recent>,
 }
 
@@ -291,13 +363,13 @@ pub(super) struct Graphs {
     pub(super) granted_per_second: Vec<f64>,
     pub(super) keys: Vec<u64>,
     pub(super) waiters: Vec<u64>,
-    /// For each step, whether the server had the lock table. Missing from a leader of release 0.1.4.
-    #[serde(default)]
+    /// For each step, whether the server had the lock table.
     pub(super) known: Vec<bool>,
 }
 
 /// The body of an error response.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Fault {
     /// The error message.
     pub error: String,

@@ -7,19 +7,20 @@ use ticketing_host::server::{KeyView, Overview, Selection, ServerAdmin, Via};
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::label::Label;
-use ticketing_proto::lock::{GateUsage, HoldView, LostHold, WaiterView};
-use ticketing_proto::sharing::Holder;
+use ticketing_proto::lock::{GateUsage, HoldView, WaiterView};
+use ticketing_proto::sharing::{Holder, Limit};
 
 use super::cluster::{NodeView, readiness};
-use super::labeled::{KeyDetails, Labeled, LabeledDetails, ReservedKey, Sharing};
-use super::schema::{EndedHold, Gate, Lock, Status, Totals, Usage, Waiter};
+use super::schema::{
+    Gate, KeyDetails, Lock, LockDetails, ReservedKey, Sharing, Status, Totals, Usage, Waiter,
+};
 
 pub(super) fn names(keys: &[Key]) -> Vec<String> {
     keys.iter().map(|key| key.as_str().to_owned()).collect()
 }
 
-pub(super) fn lock_view(server: &dyn ServerAdmin, hold: &HoldView, label: Option<&Label>) -> Labeled<Lock> {
-    let lock = Lock {
+pub(super) fn lock_view(server: &dyn ServerAdmin, hold: &HoldView, label: Option<&Label>) -> Lock {
+    Lock {
         key: hold.key.as_str().to_owned(),
         token: hold.token.value(),
         others: names(&hold.others),
@@ -30,12 +31,10 @@ pub(super) fn lock_view(server: &dyn ServerAdmin, hold: &HoldView, label: Option
         oldest_wait_seconds: hold.oldest_wait.map(seconds),
         connection: hold.connection.map(ConnectionId::value),
         peer: hold.connection.and_then(|id| peer_of(server, id)),
-    };
-    labeled(lock, label, hold.connection.and_then(|id| via_of(server, id)))
-}
-
-fn labeled<T>(inner: T, label: Option<&Label>, via: Option<String>) -> Labeled<T> {
-    Labeled { via, ..Labeled::new(inner, label_text(label)) }
+        label: label_text(label),
+        via: hold.connection.and_then(|id| via_of(server, id)),
+        sharing: None,
+    }
 }
 
 pub(super) fn label_text(label: Option<&Label>) -> Option<String> {
@@ -43,11 +42,7 @@ pub(super) fn label_text(label: Option<&Label>) -> Option<String> {
 }
 
 /// Converts one of the holds of `key`.
-fn shared_view(
-    server: &dyn ServerAdmin,
-    key: &KeyView,
-    (hold, holder): &(HoldView, Holder),
-) -> Labeled<Lock> {
+fn shared_view(server: &dyn ServerAdmin, key: &KeyView, (hold, holder): &(HoldView, Holder)) -> Lock {
     let sharing = Sharing {
         slot: holder.slot,
         limit: holder.limit.get(),
@@ -56,11 +51,11 @@ fn shared_view(
         blocks_queue: key.is_blocked_by(holder),
         has_more: false,
     };
-    Labeled { sharing: Some(sharing), ..lock_view(server, hold, Some(&holder.label)) }
+    Lock { sharing: Some(sharing), ..lock_view(server, hold, Some(&holder.label)) }
 }
 
 /// Converts the first `at_most` selected holds of `key`, and marks the last one if more were selected.
-pub(super) fn holds(server: &dyn ServerAdmin, key: &KeyView, at_most: usize) -> Vec<Labeled<Lock>> {
+pub(super) fn holds(server: &dyn ServerAdmin, key: &KeyView, at_most: usize) -> Vec<Lock> {
     let mut holds: Vec<_> = key.holds.iter().take(at_most).map(|it| shared_view(server, key, it)).collect();
     if let Some(sharing) = holds.last_mut().and_then(|last| last.sharing.as_mut()) {
         sharing.has_more = key.holds.len() > at_most;
@@ -72,23 +67,20 @@ pub(super) fn holds(server: &dyn ServerAdmin, key: &KeyView, at_most: usize) -> 
 pub(super) fn details(server: &dyn ServerAdmin, key: KeyRef<'_>, selection: Selection) -> Option<KeyDetails> {
     let found = server.describe(key, Selection { holds: selection.holds + 1, ..selection })?;
     let queue: Vec<_> = (found.waiters.iter())
-        .map(|((waiter, label), limit)| Labeled {
-            requested_limit: (!limit.is_exclusive()).then_some(limit.get()),
-            ..labeled(waiter_view(server, waiter), label.as_ref(), via_of(server, waiter.connection))
-        })
+        .map(|((waiter, label), limit)| waiter_view(server, waiter, label.as_ref(), *limit))
         .collect();
     let Some(oldest) = &found.oldest else {
         return Some(KeyDetails::Reserved(ReservedKey {
             key: key.as_str().to_owned(),
             waiters: found.waiting,
-            oldest_wait_seconds: queue.first().map(|first| first.inner.waited_seconds),
+            oldest_wait_seconds: queue.first().map(|first| first.waited_seconds),
             needs: names(&found.needs),
             queue,
         }));
     };
     let is_shared = found.holder_count > 1;
     let has_page = is_shared || selection.after > 0;
-    Some(KeyDetails::Held(Box::new(LabeledDetails {
+    Some(KeyDetails::Held(Box::new(LockDetails {
         lock: shared_view(server, &found, oldest),
         holders: if has_page { holds(server, &found, selection.holds) } else { Vec::new() },
         blocker: found.blocker.as_ref().filter(|_| is_shared).map(|hold| shared_view(server, &found, hold)),
@@ -96,7 +88,7 @@ pub(super) fn details(server: &dyn ServerAdmin, key: KeyRef<'_>, selection: Sele
     })))
 }
 
-fn waiter_view(server: &dyn ServerAdmin, waiter: &WaiterView) -> Waiter {
+fn waiter_view(server: &dyn ServerAdmin, waiter: &WaiterView, label: Option<&Label>, limit: Limit) -> Waiter {
     Waiter {
         connection: waiter.connection.value(),
         peer: peer_of(server, waiter.connection),
@@ -104,17 +96,9 @@ fn waiter_view(server: &dyn ServerAdmin, waiter: &WaiterView) -> Waiter {
         waited_seconds: seconds(waiter.waited),
         wait_left_seconds: waiter.wait_left.map(seconds),
         lease_seconds: waiter.lease.secs(),
-    }
-}
-
-pub(super) fn ended(hold: &LostHold) -> EndedHold {
-    EndedHold {
-        keys: names(&hold.keys),
-        token: hold.token.value(),
-        label: label_text(hold.label.as_ref()),
-        cause: if hold.is_broken { "broken" } else { "expired" }.to_owned(),
-        ended_at: timestamp_before(hold.ago),
-        held_seconds: seconds(hold.held_for),
+        label: label_text(label),
+        via: via_of(server, waiter.connection),
+        requested_limit: (!limit.is_exclusive()).then_some(limit.get()),
     }
 }
 
@@ -128,7 +112,7 @@ pub(super) fn usage(overview: &Overview) -> Usage {
         waiters: gate(overview.usage.waiters),
         acquires: gate(overview.usage.acquires),
         oldest_wait_seconds: overview.oldest_wait.map(seconds),
-        totals: Some(totals(overview)),
+        totals: totals(overview),
         recent: None,
     }
 }
@@ -147,7 +131,7 @@ fn totals(Overview { statistics: stats, .. }: &Overview) -> Totals {
 }
 
 pub(super) fn status(overview: &Overview, node: Option<NodeView>, certificate_end: Option<u64>) -> Status {
-    let Usage { keys, waiters, acquires, oldest_wait_seconds, .. } = usage(overview);
+    let Usage { keys, waiters, acquires, oldest_wait_seconds, totals, .. } = usage(overview);
     let (is_ready, reason) = readiness(overview, node.as_ref());
     Status {
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -162,7 +146,14 @@ pub(super) fn status(overview: &Overview, node: Option<NodeView>, certificate_en
         last_token: overview.last_token,
         certificate_end: certificate_end.map(utc),
         node: node.map(|node| node.status),
-        totals: totals(overview),
+        totals,
+        diagnostics: Vec::new(),
+        is_joint: None,
+        knows_locks: None,
+        leader_totals: None,
+        files: None,
+        storage_faults: Vec::new(),
+        is_read_only: None,
     }
 }
 

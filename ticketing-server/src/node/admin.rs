@@ -5,8 +5,8 @@ use std::time::UNIX_EPOCH;
 
 use ticketing_cluster::{MembersError, NodeHandle, Role, Status, Survey, Surveyed};
 use ticketing_program::admin::{
-    Cluster, ClusterFuture, Clustered, Diagnosed, Diagnostics, LockService, Member, MemberReply, NodeStatus,
-    NodeView, NotDone, Order,
+    Cluster, ClusterFuture, Clustered, Diagnostics, LockService, Member, MemberReply, NodeStatus, NodeView,
+    NotDone, Order,
 };
 use ticketing_program::run_blocking;
 use tokio::runtime::Handle;
@@ -116,11 +116,6 @@ impl Clustered for AdminView {
     }
 
     fn survey(&self) -> ClusterFuture<Cluster> {
-        let survey = self.survey_with_diagnostics();
-        Box::pin(async move { Ok(survey.await?.inner) })
-    }
-
-    fn survey_with_diagnostics(&self) -> ClusterFuture<Diagnosed<Cluster>> {
         let node = self.node.clone();
         let health = Arc::clone(&self.health);
         let v3_fingerprint = self.v3_fingerprint.clone();
@@ -138,15 +133,17 @@ impl Clustered for AdminView {
             };
             let diagnostics = run_blocking("health", diagnose).await;
             let diagnostics = diagnostics.map_err(|error| NotDone::Unknown(error.to_string()))?;
-            let mut diagnosed = Diagnosed::new(surveyed(survey, v3_fingerprint), diagnostics);
+            let mut cluster = surveyed(survey);
+            cluster.v3_fingerprint = v3_fingerprint;
+            cluster.diagnostics = diagnostics;
             let queried = node.status().map(|status| QueriedNode {
                 id: status.id,
                 is_joint: status.is_joint,
                 warnings: status.warnings,
             });
             let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-            diagnosed.findings = findings(&diagnosed, queried.as_ref(), now);
-            Ok(diagnosed)
+            cluster.findings = findings(&cluster, queried.as_ref(), now);
+            Ok(cluster)
         })
     }
 
@@ -210,7 +207,7 @@ fn member_diagnostics(member: &Surveyed) -> Option<Diagnostics> {
     Some(diagnostics)
 }
 
-fn surveyed(survey: Survey, v3_fingerprint: Option<String>) -> Cluster {
+fn surveyed(survey: Survey) -> Cluster {
     let members = survey.members.into_iter().map(|surveyed| {
         let (report, fault) = match surveyed.report {
             Ok(report) => (Some(report), None),
@@ -229,12 +226,6 @@ fn surveyed(survey: Survey, v3_fingerprint: Option<String>) -> Cluster {
             version: report.map(|report| report.version),
         }
     });
-    Cluster {
-        name: survey.cluster,
-        by: survey.by,
-        leader: survey.is_led.then_some(survey.by),
-        term: survey.term,
-        members: members.collect(),
-        v3_fingerprint,
-    }
+    let leader = survey.is_led.then_some(survey.by);
+    Cluster::new(survey.cluster, survey.by, leader, survey.term, members.collect())
 }

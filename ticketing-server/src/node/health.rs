@@ -21,10 +21,8 @@ use tracing::{info, warn};
 use crate::hooks::Hooks;
 use crate::profile::{Accepted, Client, Index, NextAccepted, Profile, WITHOUT_SECRET};
 
-/// The request for a [`Report`]. The lock service of an earlier release rejects it.
+/// The request for a [`Report`].
 pub(super) const REQUEST: &[u8] = br#""health""#;
-/// The feature level of the first release that answers [`REQUEST`].
-const FIRST_LEVEL: u32 = 7;
 /// The shortest interval between the comparisons for the log and the metrics.
 const INTERVAL: Duration = Duration::from_secs(10);
 /// Large reports lengthen the interval, so that they take at most this many bytes per second of a peer link.
@@ -43,7 +41,6 @@ struct Report {
     /// The credentials of the node's connected clients, and of its HTTP callers of the last minutes.
     in_use: Vec<Client>,
     /// The other credentials of the last day. Their clients may have changed their TLS setting since.
-    #[serde(default)]
     idle: Vec<Client>,
 }
 
@@ -213,13 +210,10 @@ impl Reports {
                 node.warnings.extend(self.difference(node.id, reference));
                 node.warnings.extend(files.warning());
             }
-            Some(Err(why)) if node.max_feature_level >= FIRST_LEVEL => node.faults.push(format!(
+            Some(Err(why)) => node.faults.push(format!(
                 "did not report its credentials and files to the queried node ({why}). Check the network \
                  between the two."
             )),
-            Some(Err(_)) => {
-                node.warnings.push("its release does not report credentials and files".to_owned());
-            }
             // It has only just joined.
             None => {}
         }
@@ -290,11 +284,12 @@ mod tests {
 
     use super::*;
 
-    /// Returns the report of a node whose only credential is listed in `field`. 0.1.5 sends no `idle`.
+    /// Returns the report of a node whose only credential is listed in `field`.
     fn report(has_tls: bool, secret: u64, field: &str) -> Report {
         let clients = json!([{"name": "ci", "secret": [secret], "prefixes": [""], "is_read_only": false}]);
         let profile = json!({"clients": clients, "is_open": false, "has_tls": has_tls, "peer_secrets": [0]});
-        let mut report: Value = json!({"files": FileReport::default(), "profile": profile, "in_use": []});
+        let mut report: Value =
+            json!({"files": FileReport::default(), "profile": profile, "in_use": [], "idle": []});
         report[field] = clients;
         serde_json::from_value(report).unwrap()
     }

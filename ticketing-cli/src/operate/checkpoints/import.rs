@@ -42,29 +42,20 @@ pub(super) fn import(args: &ImportArgs) -> Result<(), Failure> {
 /// Imports `given` through the admin API, and returns how many checkpoints changed.
 fn send(endpoint: &AdminClient, mut what: Import, given: &Checkpoints) -> Result<usize, Failure> {
     // A server that rejects the request before reading its large body may close the connection instead.
-    let stores_results = fetch_page(endpoint, "limit=1")?.stores_results;
+    fetch_page(endpoint, "limit=1")?;
     what.checkpoints = given.iter().map(Entry::new).collect();
-    if !stores_results {
-        // An older server would ignore these fields, but count them against its size limits.
-        what.checkpoints.iter_mut().for_each(remove_job_fields);
-    }
     let imported: Imported = endpoint.post_slow("/api/checkpoints/import", &what).map_err(explain_unknown)?;
-    let left_out =
-        given.iter().filter(|(_, checkpoint)| !stores_results && checkpoint.has_job_fields()).count();
+    let left_out = given
+        .iter()
+        .filter(|(_, checkpoint)| !imported.stores_results && checkpoint.has_job_fields())
+        .count();
     if left_out > 0 {
         say(format_args!(
             "warning: the results and due times of {left_out} checkpoints were left out, so those jobs raise no \
-             alert until they run again; storing them needs 0.1.5 on every server"
+             alert until they run again; storing them needs feature level 7, so check `ticketing cluster status`"
         ));
     }
     Ok(imported.changed)
-}
-
-fn remove_job_fields(entry: &mut Entry) {
-    entry.last_success = None;
-    entry.due = 0;
-    entry.started = false;
-    entry.failure = None;
 }
 
 fn explain_unknown(failure: Failure) -> Failure {

@@ -7,9 +7,9 @@
 use std::thread;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use ticketing_program::admin::{Cluster, Diagnosed, Diagnostics, Finding, Member, NodeStatus};
+use ticketing_program::admin::{Cluster, Finding, Member, Status};
 use ticketing_program::output;
-use ticketing_server::internal::{QueriedNode, findings, unhealthy};
+use ticketing_server::internal::unhealthy;
 
 use super::args::StatusArgs;
 use super::{PATH, expiry, table};
@@ -21,40 +21,21 @@ use crate::operate::endpoint::AdminClient;
 const DEADLINE: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 
-/// The queried node's own state, from `/api/status`.
-#[derive(serde::Deserialize)]
-struct Local {
-    node: Option<NodeStatus>,
-    #[serde(default)]
-    is_joint: bool,
-    #[serde(default)]
-    diagnostics: Vec<Diagnostics>,
-}
-
-impl Local {
-    fn queried(&self) -> Option<QueriedNode> {
-        let warnings = self.diagnostics.iter().flat_map(|node| node.warnings.clone()).collect();
-        Some(QueriedNode { id: self.node.as_ref()?.id, is_joint: self.is_joint, warnings })
-    }
-}
-
 /// Prints the cluster's state and returns the exit code.
 pub(super) fn status(args: &StatusArgs) -> Result<u8, Failure> {
     let endpoint = AdminClient::new(&args.endpoint)?;
     let start = Instant::now();
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let mut baseline = u64::MAX;
-    let (body, cluster, diagnostics, findings) = loop {
+    let (body, cluster, findings) = loop {
         // Both values are read before the survey, so that they underestimate the voters' progress.
-        let local: Local = endpoint.fetch("/api/status")?;
+        let local: Status = endpoint.fetch("/api/status")?;
         let elapsed = start.elapsed();
         let applied = local.node.as_ref().map_or(0, |node| node.applied);
 
         let body = endpoint.get(PATH)?;
-        let diagnosed: Diagnosed<Cluster> = endpoint.parse(&body)?;
-        // Servers of earlier releases send no findings.
-        let mut findings = findings(&diagnosed, local.queried().as_ref(), now);
-        let Diagnosed { inner: cluster, diagnostics, .. } = diagnosed;
+        let cluster: Cluster = endpoint.parse(&body)?;
+        let mut findings = cluster.findings.clone();
         if !findings.iter().any(|finding| finding.is_fault) {
             // An entry in flight counts twice in one bound, and an idle leader may not append two in time.
             baseline = baseline.min(leader_log_end(&endpoint, &cluster)?);
@@ -77,7 +58,7 @@ pub(super) fn status(args: &StatusArgs) -> Result<u8, Failure> {
             }
             findings.splice(..0, stalled);
         }
-        break (body, cluster, diagnostics, findings);
+        break (body, cluster, findings);
     };
 
     let faults: Vec<&Finding> = findings.iter().filter(|finding| finding.is_fault).collect();
@@ -87,15 +68,19 @@ pub(super) fn status(args: &StatusArgs) -> Result<u8, Failure> {
             say(format_args!("{}", fault.text));
         }
     } else {
-        output(format_args!("{}{}", table::render(&cluster, &findings), diagnostics::lines(&diagnostics)))?;
-        output(format_args!("{}", expiry::lines(&diagnostics, now)))?;
+        output(format_args!(
+            "{}{}",
+            table::render(&cluster, &findings),
+            diagnostics::lines(&cluster.diagnostics)
+        ))?;
+        output(format_args!("{}", expiry::lines(&cluster.diagnostics, now)))?;
     }
     Ok(if faults.is_empty() { 0 } else { NOT_ACQUIRED })
 }
 
 /// Returns an upper bound on the leader's last log index at the time of the survey, which reports only lags.
 fn leader_log_end(endpoint: &AdminClient, survey: &Cluster) -> Result<u64, Failure> {
-    let local: Local = endpoint.fetch("/api/status")?;
+    let local: Status = endpoint.fetch("/api/status")?;
     Ok(local.node.map_or(0, |node| {
         let lag = survey.members.iter().find(|member| member.id == node.id).and_then(|member| member.lag);
         node.last_entry.saturating_add(lag.unwrap_or(0))

@@ -7,7 +7,7 @@ use crate::display::span;
 
 /// Formats the leader, one row per node, and the advice.
 pub(super) fn render(cluster: &Cluster, advice: &[Finding]) -> String {
-    let Cluster { name, by, leader, term, members, v3_fingerprint } = cluster;
+    let Cluster { name, by, leader, term, members, v3_fingerprint, .. } = cluster;
     let mut text = match leader {
         Some(leader) => format!("{name}: node {leader} leads in term {term}\n"),
         None => format!("{name}: no leader reachable from node {by}; term {term}\n"),
@@ -51,13 +51,13 @@ fn bytes(count: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use ticketing_program::admin::{Diagnosed, Diagnostics};
+    use ticketing_program::admin::Diagnostics;
     use ticketing_server::internal;
 
     use super::*;
 
     fn advice(cluster: &Cluster) -> Vec<Finding> {
-        internal::findings(&Diagnosed::new(cluster.clone(), Vec::new()), None, 0)
+        internal::findings(cluster, None, 0)
     }
 
     fn member(id: u64) -> Member {
@@ -88,7 +88,7 @@ mod tests {
     }
 
     fn cluster(members: Vec<Member>) -> Cluster {
-        Cluster { name: "shop".to_owned(), by: 1, leader: Some(1), term: 7, members, v3_fingerprint: None }
+        Cluster::new("shop".to_owned(), 1, Some(1), 7, members)
     }
 
     fn findings(cluster: &Cluster) -> Vec<(bool, String)> {
@@ -144,7 +144,9 @@ If its disk is lost:
             let mut node = Diagnostics::new(id, Vec::new(), 1, 1);
             node.faults.push("is unwell.".to_owned());
             node.peer_certificate_expiry = expiry;
-            let all = internal::findings(&Diagnosed::new(cluster.clone(), vec![node]), None, 100);
+            let mut cluster = cluster.clone();
+            cluster.diagnostics.push(node);
+            let all = internal::findings(&cluster, None, 100);
             all.into_iter().filter(|finding| finding.is_fault).map(|finding| finding.text).collect::<Vec<_>>()
         };
         assert_eq!(faults(3, Some(100)), ["Node 3 is unwell."]);

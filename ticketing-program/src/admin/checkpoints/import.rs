@@ -79,7 +79,6 @@ pub struct Imported {
     /// The number of checkpoints that were created or raised.
     pub changed: usize,
     /// Whether results and due times are stored. Otherwise they were left out (`JB-13`).
-    #[serde(default)]
     pub stores_results: bool,
 }
 

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use super::part::{MAX_GAP, OPEN, Part, Period, Seen};
-use super::{Coverage, Entry, History, Search, Trimmed, millis, timestamp};
+use super::{Coverage, Event, History, Search, Trimmed, millis, timestamp};
 
 /// A wait that another one continues within this many seconds has resumed.
 const MAX_RESUMPTION: f64 = 30.0;
 
-pub(in crate::admin) fn merge(parts: Vec<Part>, search: &Search, now: SystemTime) -> History<Entry> {
+pub(in crate::admin) fn merge(parts: Vec<Part>, search: &Search, now: SystemTime) -> History {
     let coverage = coverage(&parts);
     // Before this time, some part is incomplete.
     let cut_parts = parts.iter().filter(|part| part.has_more && !search.only_lost);
@@ -19,8 +19,8 @@ pub(in crate::admin) fn merge(parts: Vec<Part>, search: &Search, now: SystemTime
     let mut all: Vec<Seen> = parts.into_iter().flat_map(|part| part.events).collect();
     join_resumed_waits(&mut all);
     let mut events = distinct(all);
-    events.retain(|entry| cut.as_ref().is_none_or(|cut| *cut <= entry.event.ended_at));
-    let exceeds_limit = search.keep_latest(&mut events, |entry| &entry.event);
+    events.retain(|event| cut.as_ref().is_none_or(|cut| *cut <= event.ended_at));
+    let exceeds_limit = search.keep_latest(&mut events, |event| event);
     History { events, has_more: has_more || exceeds_limit, now: timestamp(millis(now)), coverage }
 }
 
@@ -47,10 +47,10 @@ fn join_resumed_waits(all: &mut Vec<Seen>) {
 }
 
 /// Keeps the most precise report of each event, with the details that only some nodes know.
-fn distinct(mut all: Vec<Seen>) -> Vec<Entry> {
+fn distinct(mut all: Vec<Seen>) -> Vec<Event> {
     all.sort_by_key(|seen| Reverse((seen.event.started_at.is_some(), seen.as_leader)));
     let mut positions = BTreeMap::new();
-    let mut entries: Vec<Entry> = Vec::new();
+    let mut events: Vec<Event> = Vec::new();
     for Seen { event, slot, .. } in all {
         let identity = match event.kind.as_str() {
             "hold" => Some((event.token, None)),
@@ -58,20 +58,19 @@ fn distinct(mut all: Vec<Seen>) -> Vec<Entry> {
             // Only one node sees a wait.
             _ => None,
         };
-        let position = identity.map(|identity| *positions.entry(identity).or_insert(entries.len()));
-        match position.and_then(|position| entries.get_mut(position)) {
+        let position = identity.map(|identity| *positions.entry(identity).or_insert(events.len()));
+        match position.and_then(|position| events.get_mut(position)) {
             Some(known) => {
                 known.slot = known.slot.or(slot);
-                known.event.reason = known.event.reason.take().or(event.reason);
+                known.reason = known.reason.take().or(event.reason);
             }
-            None => entries.push(Entry { event, slot }),
+            None => events.push(Event { slot, ..event }),
         }
     }
     // Events often end in the same millisecond. Read backwards, a job precedes its hold, and a hold the wait that
     // it blocked.
-    entries
-        .sort_by_key(|Entry { event, .. }| Reverse((event.token.unwrap_or(u64::MAX), event.kind == "hold")));
-    entries
+    events.sort_by_key(|event| Reverse((event.token.unwrap_or(u64::MAX), event.kind == "hold")));
+    events
 }
 
 fn coverage(parts: &[Part]) -> Coverage {
@@ -106,7 +105,6 @@ fn latest_period<'a>(periods: impl Iterator<Item = &'a Period>, max_gap: u64) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::history::Event;
 
     fn seen(kind: &str, token: u64, end: u64, is_start_known: bool, as_leader: bool) -> Seen {
         let event = Event {
@@ -121,16 +119,17 @@ mod tests {
             number: None,
             reason: None,
             blocker: None,
+            slot: None,
         };
         Seen { event, end, as_leader, slot: None }
     }
 
-    fn merged(parts: Vec<Part>, limit: usize) -> History<Entry> {
+    fn merged(parts: Vec<Part>, limit: usize) -> History {
         merge(parts, &Search { limit, ..Search::default() }, SystemTime::UNIX_EPOCH)
     }
 
-    fn ends(history: &History<Entry>) -> Vec<&str> {
-        history.events.iter().map(|entry| &entry.event.ended_at[20..23]).collect()
+    fn ends(history: &History) -> Vec<&str> {
+        history.events.iter().map(|event| &event.ended_at[20..23]).collect()
     }
 
     #[test]
@@ -161,8 +160,7 @@ mod tests {
             wait(3500, false, "granted", "deploy"),
             wait(3600, false, "granted", "other"),
         ];
-        let entries: [Entry; 2] = merged(parts, 10).events.try_into().unwrap();
-        let [other, deploy] = entries.map(|entry| entry.event);
+        let [other, deploy]: [Event; 2] = merged(parts, 10).events.try_into().unwrap();
         assert_eq!(other.started_at, None);
         assert_eq!(
             (deploy.started_at, deploy.seconds, &*deploy.outcome),
@@ -172,16 +170,15 @@ mod tests {
 
     #[test]
     fn a_slot_and_a_reason_come_from_any_node_that_knows_them() {
-        let older_release = seen("hold", 1, 100, true, true);
+        let leader = seen("hold", 1, 100, true, true);
         let follower = Seen { slot: Some(2), ..seen("hold", 1, 101, true, false) };
         let mut breaker = seen("hold", 1, 102, false, true);
         breaker.event.reason = Some("host lost".to_owned());
-        let parts =
-            [older_release, follower, breaker].map(|seen| Part { events: vec![seen], ..Part::default() });
+        let parts = [leader, follower, breaker].map(|seen| Part { events: vec![seen], ..Part::default() });
         let history = merged(parts.into(), 10);
         assert_eq!(ends(&history), ["100"]);
-        let Entry { event, slot } = &history.events[0];
-        assert_eq!((*slot, event.reason.as_deref()), (Some(2), Some("host lost")));
+        let event = &history.events[0];
+        assert_eq!((event.slot, event.reason.as_deref()), (Some(2), Some("host lost")));
     }
 
     #[test]

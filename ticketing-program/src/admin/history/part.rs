@@ -40,7 +40,7 @@ pub(super) struct Seen {
     pub(super) end: u64,
     /// Whether the server was the leader then, whose times are the most precise.
     pub(super) as_leader: bool,
-    /// Releases before 0.1.6 neither send nor read this.
+    /// The slot, which nodes send beside the event instead of in it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) slot: Option<u16>,
 }
@@ -118,5 +118,6 @@ fn convert(event: &recorded::Event, break_reason: Option<String>) -> Event {
         },
         blocker: (what.blocker.as_ref().filter(|_| what.outcome.kind() == "wait"))
             .map(|holder| Blocker { label: label_text(Some(&holder.label)), token: holder.token.value() }),
+        slot: None,
     }
 }

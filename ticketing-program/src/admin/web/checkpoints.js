@@ -51,7 +51,7 @@ async function loadAll() {
 async function fillPage(problems, prefix) {
   if (problems.next !== null) return problems;
   const rest = await list(false, prefix);
-  // A job can recover between the two requests, and an older leader ignores the filter.
+  // A job can recover between the two requests.
   const others = rest.checkpoints.filter((job) => !problems.checkpoints.some(({ key }) => key === job.key));
   return { ...rest, checkpoints: [...problems.checkpoints, ...others] };
 }
