@@ -15,11 +15,7 @@ use crate::receipt::HeldArgs;
 /// `ticketing acquire` unchanged, in any format. The token is not accepted as an argument, because
 /// other users could see it in the process list and use it to release the lock.
 #[derive(Args, Debug)]
-#[command(
-    after_long_help = EXIT_CODES,
-    // Other subcommands accept --token-file as an alias of --secret-file. Here it is a separate option.
-    mut_arg("secret_file", |argument| argument.alias(None))
-)]
+#[command(after_long_help = EXIT_CODES)]
 pub(crate) struct ReleaseArgs {
     #[command(flatten)]
     held: HeldArgs,

@@ -22,7 +22,7 @@ use crate::receipt::{FormatArgs, HeldArgs, Receipt};
 ///
 /// Prints the token, which does not change, and the remaining lease in seconds.
 #[derive(Args, Debug)]
-#[command(after_long_help = NOTES, mut_arg("secret_file", |argument| argument.alias(None)))]
+#[command(after_long_help = NOTES)]
 pub(crate) struct RenewArgs {
     #[command(flatten)]
     held: HeldArgs,

@@ -56,8 +56,7 @@ fn parse(text: &str, dir: &Path) -> Result<File, toml::de::Error> {
 }
 
 fn find(name: &str) -> Option<Key> {
-    let option = table_flags::all()
-        .find(|option| option.is_of_files() && (option.name == name || option.earlier_name == Some(name)));
+    let option = table_flags::all().find(|option| option.is_of_files() && option.name == name);
     option.map(Key::Server).or_else(|| NodeKey::find(name).map(Key::Node))
 }
 
@@ -261,9 +260,9 @@ mod tests {
             "a port alone"
         );
         assert_eq!(resolved("listen = \"127.0.0.1:7, [::1]:7\"").expect("good").listen.len(), 2);
-        assert!(resolved("listen = \"0.0.0.0:1\"\nallow-no-token = true").expect("good").allow_no_secret);
+        assert!(resolved("listen = \"0.0.0.0:1\"\nallow-no-secret = true").expect("good").allow_no_secret);
         assert!(
-            resolved("token-file = \"/nonexistent\"").expect_err("no file").message.contains("/nonexistent")
+            resolved("secret-file = \"/nonexistent\"").expect_err("no file").message.contains("/nonexistent")
         );
     }
 

@@ -163,7 +163,7 @@ pub(crate) struct ClientArgs {
     /// Alternatively, set TICKETING_SECRET_FILE to the path or TICKETING_SECRET to the secret. The secret
     /// itself is never accepted as an argument. One trailing newline (LF or CRLF) in the file is ignored;
     /// TICKETING_SECRET is used exactly as given. The file is read again if a server refuses the secret.
-    #[arg(long, alias = "token-file", value_name = "FILE", help_heading = "Connection")]
+    #[arg(long, value_name = "FILE", help_heading = "Connection")]
     pub(crate) secret_file: Option<PathBuf>,
 
     #[command(flatten)]

@@ -54,7 +54,6 @@ fn argument(option: &'static ServerOption) -> Arg {
     let parser = OsStringValueParser::new().try_map(move |value| option.check(&value).map(|()| value));
     let argument = Arg::new(option.name)
         .long(option.name)
-        .aliases(option.earlier_name)
         .value_name(option.value_name().unwrap_or("BOOL"))
         .value_parser(parser)
         .help_heading(option.group)
@@ -93,7 +92,7 @@ mod tests {
             "--listen",
             "127.0.0.1:3",
             "--listen=127.0.0.1:4,[::1]:5",
-            "--allow-no-token",
+            "--allow-no-secret",
         ];
         let settings = resolved(&flags).expect("good");
         assert_eq!((settings.limits.keys, settings.listen.len(), settings.allow_no_secret), (9, 3, true));
@@ -102,7 +101,7 @@ mod tests {
         let wrong = resolved(&["--max-keys", "0"]).expect_err("a limit of 0").message;
         assert!(wrong.contains("--max-keys") && wrong.contains("0 is not a whole number from 1"), "{wrong}");
         assert!(
-            resolved(&["--token-file", "/nonexistent"])
+            resolved(&["--secret-file", "/nonexistent"])
                 .expect_err("no file")
                 .message
                 .contains("/nonexistent")

@@ -312,11 +312,9 @@ fn a_shared_secret_from_the_environment_is_named_beside_a_credentials_file() {
     let files = Evidence::new();
     let file = files.write("credentials", format!("a {OLD} a/"));
     let (shared, old) = (files.write("shared", SHARED), files.write("old", OLD));
-    for (variable, other, same) in [
-        ("TICKETING_SECRET_FILE", shared.as_str(), old.as_str()),
-        ("TICKETING_TOKEN_FILE", &shared, &old),
-        ("TICKETING_SECRET", SHARED, OLD),
-    ] {
+    for (variable, other, same) in
+        [("TICKETING_SECRET_FILE", shared.as_str(), old.as_str()), ("TICKETING_SECRET", SHARED, OLD)]
+    {
         let check = |value: &str, arguments: &[&str]| {
             let mut command = ticketing("serve");
             command.args(["--check-config", "--credentials-file", &file]).args(arguments);

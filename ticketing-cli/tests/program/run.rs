@@ -59,9 +59,7 @@ fn the_command_gets_the_key_token_and_expiry_but_no_secret() {
     assert!(fence > 1 << 40, "a fresh counter is derived from the clock");
 
     let mut command = server.run(&["k", "--", "env"]);
-    command
-        .env("TICKETING_SECRET", "sixteen bytes or more")
-        .env("TICKETING_TOKEN", "another of sixteen bytes");
+    command.env("TICKETING_SECRET", "sixteen bytes or more");
     let text = stdout(&command.output().expect("the program starts"));
     assert!(text.contains("TICKETING_FENCE=") && !text.contains("sixteen"), "{text}");
 }
@@ -241,25 +239,6 @@ fn a_wrong_secret_is_77() {
     let text = stderr(&none);
     assert!(text.contains("requires a secret") && text.contains("--secret-file"), "{text}");
     assert_eq!(server.run_to_end(&["--secret-file", &right, "k", "--", "true"]).status.code(), Some(0));
-}
-
-#[test]
-fn the_old_names_for_the_secret_still_work() {
-    const SECRET: &str = "the right secret, 16+";
-    let evidence = Evidence::new();
-    let file = evidence.write("secret", SECRET);
-    let server = Server::with(&["--secret-file", &file]);
-    for (subcommand, rest) in [("ping", &[][..]), ("run", &["k", "--", "true"])] {
-        let [mut flag, mut path, mut value] = [subcommand; 3].map(ticketing);
-        for command in [
-            flag.args(["--token-file", &file]),
-            path.env("TICKETING_TOKEN_FILE", &file),
-            value.env("TICKETING_TOKEN", SECRET),
-        ] {
-            let output = command.args(["-s", &server.address()]).args(rest).output().expect("it starts");
-            assert!(output.status.success(), "{command:?}: {output:?}");
-        }
-    }
 }
 
 #[test]

@@ -6,7 +6,6 @@ mod check_config;
 mod descriptors;
 mod host;
 mod refusals;
-mod released_options;
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _};

@@ -48,6 +48,21 @@ fn a_server_warns_about_a_mistyped_variable_and_missing_state() {
 }
 
 #[test]
+fn a_server_warns_about_unknown_variables_that_were_meant_for_its_secret() {
+    let names = ["TICKETING_TOKEN", "TICKETING_TOKEN_FILE", "TICKETING_ALLOW_NO_TOKEN"];
+    let mut command = ticketing("serve");
+    command.envs(names.map(|name| (name, "hunter2")));
+    let state = Evidence::new();
+    let fixture = AdminServer::spawn(command, Evidence::new(), &["--state-dir", &state.text("")]);
+    // The log is in order, and the admin API's address follows the warnings.
+    let log = fixture.evidence.read("log");
+    for name in names {
+        assert!(log.contains(&format!("WARN ignoring the unknown environment variable {name};")), "{log}");
+    }
+    assert!(log.contains("no secret is set") && !log.contains("hunter2"), "{log}");
+}
+
+#[test]
 fn a_server_started_by_run_accepts_its_variables() {
     let (server, files) = (Server::start(), Evidence::new());
     let mut run = server.run(&["--key", "a", "--key", "b", "--", env!("CARGO_BIN_EXE_ticketing"), "serve"]);

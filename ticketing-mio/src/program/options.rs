@@ -169,7 +169,7 @@ mod tests {
         assert_eq!(error(&["--max-keys"]), "--max-keys requires a value (N)");
         assert!(error(&["--max-keys=0"]).starts_with("--max-keys: 0 is not a whole number"));
         assert!(error(&["--allow-no-secret=maybe"]).starts_with("--allow-no-secret: "));
-        assert!(error(&["--token-file", "/nonexistent"]).contains("/nonexistent"));
+        assert!(error(&["--secret-file", "/nonexistent"]).contains("/nonexistent"));
     }
 
     #[test]
@@ -180,8 +180,6 @@ mod tests {
         let help = help();
         for option in OPTIONS {
             assert!(help.contains(&format!("  --{}", option.name)) && help.contains(&option.variable()));
-            let earlier = option.earlier_name.unwrap_or("no earlier name");
-            assert!(!help.contains(&format!("--{earlier}")), "{earlier} is not shown");
         }
         assert!(help.lines().all(|line| line.len() <= LINE), "lines fit the terminal width");
         assert!(help.contains("[default: 127.0.0.1:5225]\n          IPv4 or IPv6 address"));

@@ -86,7 +86,7 @@ impl KnownVariables {
 }
 
 fn option_variables() -> impl Iterator<Item = String> {
-    OPTIONS.iter().flat_map(ServerOption::variables)
+    OPTIONS.iter().map(ServerOption::variable)
 }
 
 fn normalized(name: &str) -> String {
@@ -139,7 +139,7 @@ mod tests {
         let others = [
             "PATH",
             "TICKETING_TLS_KEY",
-            "TICKETING_ALLOW_NO_TOKEN",
+            "TICKETING_ALLOW_NO_SECRET",
             "TICKETING_SERVICE_HOST=10.0.0.11",
             "TICKETING_SERVICE_PORT=5225",
             "TICKETING_SERVICE_PORT_CLIENTS=5225",

@@ -18,13 +18,9 @@ pub const SECRET_VARIABLE: &str = "TICKETING_SECRET";
 /// The environment variable that contains the path of the secret file.
 #[doc(hidden)]
 pub const SECRET_FILE_VARIABLE: &str = "TICKETING_SECRET_FILE";
-/// All environment variables that supply the secret: the two current names, then their former names.
-///
-/// The former names apply only if neither current one is set. Remove all four from the environment before
-/// running a user's command.
+/// The environment variables that supply the secret. Remove them from the environment before running a user's command.
 #[doc(hidden)]
-pub const SECRET_VARIABLES: [&str; 4] =
-    [SECRET_VARIABLE, SECRET_FILE_VARIABLE, "TICKETING_TOKEN", "TICKETING_TOKEN_FILE"];
+pub const SECRET_VARIABLES: [&str; 2] = [SECRET_VARIABLE, SECRET_FILE_VARIABLE];
 /// The name of the client secret in error messages.
 #[doc(hidden)]
 pub const SECRET: &str = "secret";
@@ -32,15 +28,12 @@ pub const SECRET: &str = "secret";
 #[doc(hidden)]
 pub const ADMIN_TOKEN: &str = "admin token";
 
-/// The name and value of an environment variable that is set.
-type Variable = (&'static str, OsString);
-
-/// The values of the [`SECRET_VARIABLES`] that apply.
+/// The values of the [`SECRET_VARIABLES`].
 #[doc(hidden)]
 #[derive(Default)]
 pub struct SecretVariables {
-    secret: Option<Variable>,
-    file: Option<Variable>,
+    secret: Option<OsString>,
+    file: Option<OsString>,
 }
 
 impl SecretVariables {
@@ -52,18 +45,16 @@ impl SecretVariables {
 
     /// Reads the variables through `lookup`.
     pub fn from_lookup(lookup: impl Fn(&str) -> Option<OsString>) -> Self {
-        let variable = |name| lookup(name).map(|value| (name, value));
-        let [secret, file, old_secret, old_file] = SECRET_VARIABLES.map(variable);
-        if secret.is_some() || file.is_some() {
-            Self { secret, file }
-        } else {
-            Self { secret: old_secret, file: old_file }
-        }
+        Self { secret: lookup(SECRET_VARIABLE), file: lookup(SECRET_FILE_VARIABLE) }
     }
 
     /// Returns the name of the variable that supplies the secret, unless a flag overrides it.
-    pub(crate) fn name(&self) -> Option<&'static str> {
-        self.secret.as_ref().or(self.file.as_ref()).map(|&(name, _)| name)
+    pub(crate) const fn name(&self) -> Option<&'static str> {
+        match (&self.secret, &self.file) {
+            (Some(_), _) => Some(SECRET_VARIABLE),
+            (None, Some(_)) => Some(SECRET_FILE_VARIABLE),
+            (None, None) => None,
+        }
     }
 }
 
@@ -153,16 +144,20 @@ pub fn secret_source(
 ) -> Result<SecretSource, Failure> {
     let file = match (flag, variables.secret, variables.file) {
         (Some(path), _, _) => Some(path.to_owned()),
-        (None, Some((secret, _)), Some((file, _))) => {
-            return Err(Failure::usage(format_args!("{secret} and {file} are both set; unset one of them")));
+        (None, Some(_), Some(_)) => {
+            return Err(Failure::usage(format_args!(
+                "{SECRET_VARIABLE} and {SECRET_FILE_VARIABLE} are both set; unset one of them"
+            )));
         }
-        (None, Some((name, secret)), None) => {
-            return non_empty(secret.into_vec(), name, SECRET).map(SecretSource::Variable);
+        (None, Some(secret), None) => {
+            return non_empty(secret.into_vec(), SECRET_VARIABLE, SECRET).map(SecretSource::Variable);
         }
-        (None, None, Some((name, path))) if path.is_empty() => {
-            return Err(Failure::usage(format_args!("{name} is empty; set it to a path or unset it")));
+        (None, None, Some(path)) if path.is_empty() => {
+            return Err(Failure::usage(format_args!(
+                "{SECRET_FILE_VARIABLE} is empty; set it to a path or unset it"
+            )));
         }
-        (None, None, Some((_, path))) => Some(PathBuf::from(path)),
+        (None, None, Some(path)) => Some(PathBuf::from(path)),
         (None, None, None) => configured.map(Path::to_owned),
     };
     Ok(file.map_or(SecretSource::None, SecretSource::File))
@@ -299,22 +294,5 @@ mod tests {
         assert!(check(Secret::new([b'x'; 15])).is_err());
         assert!(check(Secret::new([b'x'; 16])).is_ok());
         assert!(check(Secret::default()).is_ok());
-    }
-
-    #[test]
-    fn former_variable_names_are_a_fallback() {
-        let found = |set: &[(&str, &str)]| {
-            let lookup =
-                |name: &str| set.iter().find(|(known, _)| *known == name).map(|(_, value)| value.into());
-            find(None, SecretVariables::from_lookup(lookup), None)
-        };
-        assert!(found(&[("TICKETING_TOKEN", "old")]) == Ok(Secret::new(*b"old")));
-        let both =
-            [("TICKETING_SECRET", "new"), ("TICKETING_TOKEN", "old"), ("TICKETING_TOKEN_FILE", "/old")];
-        assert!(found(&both) == Ok(Secret::new(*b"new")));
-        let unusable = found(&[("TICKETING_TOKEN_FILE", "/nonexistent")]).expect_err("the file is missing");
-        assert!(unusable.message.contains("/nonexistent"), "{}", unusable.message);
-        let empty = found(&[("TICKETING_TOKEN", "")]).expect_err("the variable is empty");
-        assert!(empty.message.starts_with("TICKETING_TOKEN contains"), "{}", empty.message);
     }
 }

@@ -31,7 +31,6 @@ impl Default for HttpSettings {
 pub const HTTP_OPTIONS: &[ServerOption] = &[
     ServerOption {
         name: "listen-http",
-        earlier_name: None,
         group: "HTTP lock API",
         summary: "Address for HTTP clients",
         help: "Address for the HTTP lock API. A bare port binds to 127.0.0.1. Clients send their secret as a \
@@ -46,7 +45,6 @@ pub const HTTP_OPTIONS: &[ServerOption] = &[
     },
     ServerOption {
         name: "http-max-connections",
-        earlier_name: None,
         group: "HTTP lock API",
         summary: "Limit on HTTP connections",
         help: "Limit on connections to the HTTP lock API. Each waiting acquire uses one. Unless it is set, \
@@ -60,7 +58,6 @@ pub const HTTP_OPTIONS: &[ServerOption] = &[
     },
     ServerOption {
         name: "http-allow-plaintext",
-        earlier_name: None,
         group: "HTTP lock API",
         summary: "Allow a non-loopback address without TLS",
         help: "Allow --listen-http on a non-loopback address without TLS, for example behind a proxy that \
