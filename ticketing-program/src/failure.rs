@@ -43,16 +43,7 @@ impl Failure {
     }
 }
 
-/// Writes a command's result to stdout and flushes it.
-///
-/// # Errors
-/// Fails with [`SYSTEM`] if stdout cannot be written.
-#[doc(hidden)]
-pub fn report(text: fmt::Arguments<'_>) -> Result<(), Failure> {
-    try_report(text).map_err(|error| unwritable(&error))
-}
-
-/// Like [`report`], but a reader that has closed its pipe, like `head`, is not an error.
+/// Writes a command's result to stdout and flushes it. A reader that has closed its pipe, like `head`, is not an error.
 ///
 /// # Errors
 /// Fails with [`SYSTEM`] on any other error.
@@ -61,7 +52,7 @@ pub fn output(text: fmt::Arguments<'_>) -> Result<(), Failure> {
     unless_closed(try_report(text)).map(drop)
 }
 
-/// Like [`report`], for output whose loss the caller must handle.
+/// Like [`output`], for output whose loss the caller must handle.
 ///
 /// # Errors
 /// Returns the I/O error, including a broken pipe.

@@ -63,8 +63,7 @@ enum Job {
 ///
 /// A background thread writes the lines. New lines are dropped while 1024 are queued, and a later line has their
 /// count. Write errors are ignored, so a stalled or closed stderr never stops the server. Untrusted text is escaped.
-#[doc(hidden)]
-pub struct Log {
+pub(crate) struct Log {
     format: LogFormat,
     /// The current level, as an index into `LEVELS`.
     level: Arc<AtomicUsize>,
@@ -73,7 +72,7 @@ pub struct Log {
     dropped: Arc<AtomicUsize>,
 }
 
-/// A handle for flushing a [`Log`] and changing its level.
+/// A handle for flushing the log and changing its level.
 #[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct LogHandle {
@@ -110,7 +109,7 @@ impl LogHandle {
     }
 
     /// Sets the minimum log level.
-    pub fn set_level(&self, level: Level) {
+    fn set_level(&self, level: Level) {
         let index = LEVELS.iter().position(|&known| known == level).unwrap_or_default();
         self.level.store(index, Ordering::Relaxed);
         // `tracing` caches for each call site whether it is enabled.
@@ -139,7 +138,7 @@ impl Log {
     ///
     /// # Errors
     /// Fails if the writer thread cannot be spawned.
-    pub fn to_stderr(format: LogFormat, level: Level) -> Result<(Self, LogHandle), Failure> {
+    pub(crate) fn to_stderr(format: LogFormat, level: Level) -> Result<(Self, LogHandle), Failure> {
         Self::start(format, level, io::stderr())
     }
 

@@ -21,7 +21,7 @@ pub fn start_thread(name: &str, run: impl FnOnce() + Send + 'static) -> Result<(
 /// # Errors
 /// Fails if no thread can be started, `work` panics, or the runtime shuts down first.
 #[cfg(feature = "admin")]
-#[doc(hidden)] // Not public API.
+#[doc(hidden)]
 pub async fn run_blocking<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,

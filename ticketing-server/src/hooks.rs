@@ -80,8 +80,7 @@ impl Hooks {
     ) -> Result<Option<SocketAddr>, Failure> {
         let Some(address) = settings.admin else { return Ok(None) };
         let access = settings.credentials.access();
-        let admin =
-            Admin::start_with(address, &settings.loaded, access, server.overseen(), self.node.take())?;
+        let admin = Admin::start(address, &settings.loaded, access, server.overseen(), self.node.take())?;
         if let Some(service) = self.lock_service.take() {
             admin.share_history(service);
         }
@@ -91,7 +90,7 @@ impl Hooks {
         }
         self.metrics.drain(..).for_each(|write| admin.add_metrics(write));
         let reloaded = admin.clone();
-        self.on_credentials(move |loaded, access| reloaded.reload_with(loaded, access));
+        self.on_credentials(move |loaded, access| reloaded.reload(loaded, access));
         Ok(Some(self.admin.insert(admin).local_addr()))
     }
 

@@ -57,9 +57,6 @@ pub use self::server::Server;
 /// The parts that only the CLI and the cluster simulation need.
 #[doc(hidden)]
 pub mod internal {
-    #[doc(hidden)] // Not public API.
-    pub use ticketing_program::admin::is_slow;
-
     pub use crate::advice::{QueriedNode, findings, has_expired, majority, tolerance, unhealthy};
     pub use crate::config::Config;
     pub use crate::node::{ClusterSource, Membership};

@@ -128,7 +128,7 @@ async fn run_standalone(config: &Config, hooks: &mut Hooks, link: &Link) -> Resu
         }
     };
     serve(pin!(server.serve()), &local, hooks, link, || local.server.shut_down()).await?;
-    life.finish_with(|spill| local.server.spill_left(spill))
+    life.finish(|spill| local.server.spill_left(spill))
 }
 
 async fn run_node(

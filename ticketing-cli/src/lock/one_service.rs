@@ -51,7 +51,7 @@ pub(super) async fn acquire(
             return acquiring.await;
         }
     };
-    // Older servers, and those without the extension, do not say that they are standalone. A cluster node names its
+    // Servers without the extension, and third-party ones, may not say that they are standalone. A cluster node names its
     // leader before it grants a lock (`RD-3`).
     let is_granted_without_leader = outcome.is_ok() && !client.inner.has_leader_hint();
     let has_failed = matches!(outcome, Err(NotAcquired::Other(_)));

@@ -75,7 +75,7 @@ fn serve(settings: &Settings, log: &LogHandle) -> Result<(), Failure> {
         return served.map_err(Failure::internal);
     };
     let ended =
-        served.map_err(Failure::internal).and_then(|()| life.finish_with(|spill| handle.spill_left(spill)));
+        served.map_err(Failure::internal).and_then(|()| life.finish(|spill| handle.spill_left(spill)));
     announced.and(ended)
 }
 
@@ -105,7 +105,7 @@ fn start(
     let handle = server.handle();
     #[cfg(feature = "admin")]
     let admin = settings.admin.map(|address| {
-        Admin::start_with(address, &settings.loaded, settings.credentials.access(), handle.overseen(), None)
+        Admin::start(address, &settings.loaded, settings.credentials.access(), handle.overseen(), None)
     });
     #[cfg(feature = "admin")]
     let admin = admin.transpose()?;
@@ -126,7 +126,7 @@ fn start(
         let apply = |loaded: Loaded, access: Access| {
             #[cfg(feature = "admin")]
             if let Some(admin) = &admin {
-                admin.reload_with(&loaded, &access);
+                admin.reload(&loaded, &access);
             }
             reloaded.reload_credentials(loaded.tls, loaded.secret, access.named().cloned());
         };

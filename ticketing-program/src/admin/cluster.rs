@@ -25,37 +25,25 @@ pub trait Clustered: Send + Sync {
     /// Requests a membership change or leadership transfer from the leader.
     fn change(&self, order: Order) -> ClusterFuture<()>;
 
-    /// Returns the node's warnings and feature levels. The default implementation returns `None`.
-    fn diagnostics(&self) -> Option<Diagnostics> {
-        None
-    }
+    /// Returns the node's warnings and feature levels, or `None` if the node has stopped.
+    fn diagnostics(&self) -> Option<Diagnostics>;
 
-    /// Returns whether a membership change is in joint consensus. The default implementation returns `false`.
-    fn is_joint(&self) -> bool {
-        false
-    }
+    /// Returns whether a membership change is in joint consensus.
+    fn is_joint(&self) -> bool;
 
     /// Sends a request from this follower to the leader's [`LockService::answer`](super::LockService::answer), and
-    /// returns its response. The default implementation returns `None`, so that only the leader lists locks.
-    fn ask_leader(&self, request: Vec<u8>) -> Option<ClusterFuture<Vec<u8>>> {
-        drop(request);
-        None
-    }
+    /// returns its response.
+    fn ask_leader(&self, request: Vec<u8>) -> ClusterFuture<Vec<u8>>;
 
     /// Sends a request to the [`LockService::answer`](super::LockService::answer) of every other member, and returns
-    /// their replies. The default implementation knows no members.
-    #[doc(hidden)]
-    fn ask_members(&self, request: Vec<u8>) -> ClusterFuture<Vec<MemberReply>> {
-        drop(request);
-        Box::pin(async { Ok(Vec::new()) })
-    }
+    /// their replies.
+    fn ask_members(&self, request: Vec<u8>) -> ClusterFuture<Vec<MemberReply>>;
 }
 
 /// The future result of a cluster request.
 pub type ClusterFuture<T> = Pin<Box<dyn Future<Output = Result<T, NotDone>> + Send>>;
 
 /// A member's id, and its response or the reason for none.
-#[doc(hidden)]
 pub type MemberReply = (u64, Result<Vec<u8>, String>);
 
 /// The error of a cluster request.

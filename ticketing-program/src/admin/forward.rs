@@ -51,7 +51,7 @@ impl LockTable {
             let why = "the request is too large to forward; send it to the leader, which `ticketing cluster status` names";
             return Err(ApiError(StatusCode::PAYLOAD_TOO_LARGE, why.to_owned()));
         }
-        let asked = self.node.as_ref().and_then(|node| node.ask_leader(encoded));
+        let asked = self.node.as_ref().map(|node| node.ask_leader(encoded));
         let reply = match asked.ok_or_else(|| no_state(&format!("{why}; query the leader")))?.await {
             Ok(reply) => serde_json::from_slice::<Reply>(&reply).map_err(|error| internal(&error))?,
             Err(unknown @ NotDone::Unknown(_)) if request.is_change() => {

@@ -17,7 +17,7 @@ pub(super) use self::part::Part;
 use super::schema::{EndedHold, EndedHolds};
 
 /// The most events in one response.
-pub const MAX_EVENTS: usize = 10_000;
+pub(super) const MAX_EVENTS: usize = 10_000;
 
 /// The response to `GET /api/history`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]

@@ -214,24 +214,22 @@ pub struct EndedHold {
 
 /// The response to `GET /api/connections`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Connections {
+pub(super) struct Connections {
     /// One page of connections, oldest first.
-    pub connections: Vec<Connection>,
+    pub(super) connections: Vec<Connection>,
     /// The `from` value for the next page. `None` on the last page.
-    pub next: Option<u64>,
+    pub(super) next: Option<u64>,
 }
 
 /// A client connection.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Connection {
+pub(super) struct Connection {
     /// The connection ID.
-    pub connection: u64,
+    pub(super) connection: u64,
     /// The remote address.
-    pub peer: Option<String>,
+    pub(super) peer: Option<String>,
     /// Whether the client has authenticated.
-    pub is_authenticated: bool,
+    pub(super) is_authenticated: bool,
 }
 
 /// The response to `GET /api/status`. An event of `/api/events` has it too, with only `knows_locks` and

@@ -16,8 +16,7 @@ use crate::failure::Failure;
 #[doc(hidden)]
 pub const SECRET_VARIABLE: &str = "TICKETING_SECRET";
 /// The environment variable that contains the path of the secret file.
-#[doc(hidden)]
-pub const SECRET_FILE_VARIABLE: &str = "TICKETING_SECRET_FILE";
+pub(crate) const SECRET_FILE_VARIABLE: &str = "TICKETING_SECRET_FILE";
 /// The environment variables that supply the secret. Remove them from the environment before running a user's command.
 #[doc(hidden)]
 pub const SECRET_VARIABLES: [&str; 2] = [SECRET_VARIABLE, SECRET_FILE_VARIABLE];
@@ -44,7 +43,7 @@ impl SecretVariables {
     }
 
     /// Reads the variables through `lookup`.
-    pub fn from_lookup(lookup: impl Fn(&str) -> Option<OsString>) -> Self {
+    pub(crate) fn from_lookup(lookup: impl Fn(&str) -> Option<OsString>) -> Self {
         Self { secret: lookup(SECRET_VARIABLE), file: lookup(SECRET_FILE_VARIABLE) }
     }
 

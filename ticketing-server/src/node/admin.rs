@@ -164,9 +164,9 @@ impl Clustered for AdminView {
         self.ask(&self.history_requests, async move { Ok(health::ask_members(&node, &request).await) })
     }
 
-    fn ask_leader(&self, request: Vec<u8>) -> Option<ClusterFuture<Vec<u8>>> {
+    fn ask_leader(&self, request: Vec<u8>) -> ClusterFuture<Vec<u8>> {
         let node = self.node.clone();
-        Some(self.ask(&self.lock_requests, async move { node.ask_leader(request).await.map_err(not_done) }))
+        self.ask(&self.lock_requests, async move { node.ask_leader(request).await.map_err(not_done) })
     }
 }
 

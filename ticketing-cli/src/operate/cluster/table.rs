@@ -1,7 +1,7 @@
 //! Formats the output of `cluster status`.
 
-use ticketing_program::admin::{Cluster, Finding, Member};
-use ticketing_server::internal::{has_expired, is_slow};
+use ticketing_program::admin::{Cluster, Finding, Member, is_slow};
+use ticketing_server::internal::has_expired;
 
 use crate::display::span;
 
