@@ -51,8 +51,8 @@ pub(super) async fn acquire(
             return acquiring.await;
         }
     };
-    // Servers without the extension, and third-party ones, may not say that they are standalone. A cluster node names its
-    // leader before it grants a lock (`RD-3`).
+    // Servers without the extension, and third-party ones, may not say that they are standalone. A cluster node names
+    // its leader before it grants a lock (`RD-3`).
     let is_granted_without_leader = outcome.is_ok() && !client.inner.has_leader_hint();
     let has_failed = matches!(outcome, Err(NotAcquired::Other(_)));
     if has_failed || !(is_standalone() || is_granted_without_leader) {

@@ -17,7 +17,8 @@ use super::endpoint::{AdminClient, encoded};
 use super::json::json;
 use crate::exit::{Failure, NOT_ACQUIRED, STORAGE_FAILED, SYSTEM, UNSUPPORTED, say};
 
-const NO_RESULTS: &str = "the server records no failures or due times; they need feature level 7, so check `ticketing cluster status`";
+const NO_RESULTS: &str = "the server records no failures or due times; they need feature level 7, so check \
+                          `ticketing cluster status`";
 const NOT_SAVED: &str = "the server cannot save checkpoints and is retrying, so these are the last saved values; check \
                          its disk and log";
 

@@ -88,7 +88,7 @@ impl<'de> Visitor<'de> for Table<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<File, A::Error> {
         let mut file = File::default();
         let dir = self.dir;
-        while let Some(key) = map.next_key_seed(Name { source: &file.options })? {
+        while let Some(key) = map.next_key_seed(Name)? {
             match key {
                 Key::Server(option) => {
                     map.next_value_seed(Value { option, dir, source: &mut file.options })?;
@@ -100,12 +100,10 @@ impl<'de> Visitor<'de> for Table<'_> {
     }
 }
 
-/// Deserializes an option's name and rejects duplicates.
-struct Name<'a> {
-    source: &'a Source,
-}
+/// Deserializes an option's name.
+struct Name;
 
-impl<'de> DeserializeSeed<'de> for Name<'_> {
+impl<'de> DeserializeSeed<'de> for Name {
     type Value = Key;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
@@ -113,7 +111,7 @@ impl<'de> DeserializeSeed<'de> for Name<'_> {
     }
 }
 
-impl Visitor<'_> for Name<'_> {
+impl Visitor<'_> for Name {
     type Value = Key;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -121,13 +119,7 @@ impl Visitor<'_> for Name<'_> {
     }
 
     fn visit_str<E: Error>(self, name: &str) -> Result<Self::Value, E> {
-        let key = find(name).ok_or_else(|| E::custom(unknown(name)))?;
-        if let Key::Server(option) = key
-            && self.source.has(option)
-        {
-            return Err(E::custom(format_args!("`{}` is set twice; remove one entry", option.name)));
-        }
-        Ok(key)
+        find(name).ok_or_else(|| E::custom(unknown(name)))
     }
 }
 
@@ -294,7 +286,8 @@ mod tests {
         for name in ["state_dir", "stateDir", "--state-dir", "TICKETING_STATE_DIR", "stat-dri"] {
             assert!(error(&format!("{name} = 's'")).contains("did you mean `state-dir`?"), "{name}");
         }
-        assert!(error("token-file = \"a\"\nsecret-file = \"b\"").contains("`secret-file` is set twice"));
+        assert!(error("secret-file = \"a\"\nsecret-file = \"b\"").contains("duplicate key"));
+        assert!(error("token-file = \"a\"").contains("unknown option `token-file`"));
     }
 
     /// Generates a valid, almost valid or random line.
