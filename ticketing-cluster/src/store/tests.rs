@@ -310,6 +310,17 @@ fn fixture(name: &str) -> TempDir {
     directory
 }
 
+/// Asserts that this build decodes the lock commands of an entry, and encodes them identically.
+pub(crate) fn assert_commands_round_trip(record: &Record) {
+    let Content::Change(Change::Batch { commands, .. }) = &record.content else { return };
+    let mut rest = &commands[..];
+    let mut encoded = Vec::new();
+    while !rest.is_empty() {
+        ticketing_proto::lock::Change::read(&mut rest).unwrap().write(&mut encoded);
+    }
+    assert_eq!(encoded, *commands);
+}
+
 /// Applies the entries after the snapshot.
 async fn replay(opened: &mut Opened) {
     let applied = opened.machine.applied();
@@ -320,9 +331,14 @@ async fn replay(opened: &mut Opened) {
 
 #[tokio::test]
 async fn encoding_the_live_state_gives_the_same_snapshot_as_replaying_the_log() {
-    for name in
-        ["0.1.1/with-snapshot", "0.1.2/log-only", "0.1.3/log-only", "0.1.4/log-only", "0.1.5/log-only"]
-    {
+    for name in [
+        "0.1.1/with-snapshot",
+        "0.1.2/log-only",
+        "0.1.3/log-only",
+        "0.1.4/log-only",
+        "0.1.5/log-only",
+        "0.1.13/level-7/log-only",
+    ] {
         assert_snapshots_agree(name).await;
     }
 }

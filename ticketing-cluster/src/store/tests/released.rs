@@ -46,7 +46,6 @@ async fn opens_a_released_snapshot_and_the_log_after_it() {
     assert_eq!(totals(&opened), (64, 318_124));
 }
 
-/// A rollback depends on this.
 #[test]
 fn the_base_level_is_written_in_the_released_format() {
     assert_rewrites_identically("0.1.1/with-snapshot");
@@ -102,7 +101,6 @@ async fn opens_released_extended_holds() {
     }
 }
 
-/// A rollback to 0.1.2 depends on this.
 #[test]
 fn level_3_is_written_in_the_released_format() {
     assert_rewrites_identically("0.1.2/with-snapshot");
@@ -135,7 +133,6 @@ fn a_released_watermark_still_detects_lost_entries() {
     assert!(error.contains("synced"), "{error}");
 }
 
-/// A rollback to 0.1.3 depends on this.
 #[test]
 fn level_5_is_written_in_the_released_format() {
     assert_rewrites_identically("0.1.3/with-snapshot");
@@ -156,14 +153,79 @@ async fn opens_released_holds_beside_checkpoints() {
     }
 }
 
-/// A rollback to 0.1.4 depends on this.
 #[test]
 fn level_6_is_written_in_the_released_format() {
     assert_rewrites_identically("0.1.4/with-snapshot");
 }
 
-/// A rollback to 0.1.5 depends on this.
 #[test]
 fn level_7_is_written_in_the_released_format() {
     assert_rewrites_identically("0.1.5/with-snapshot");
+}
+
+#[test]
+fn the_commands_in_released_logs_keep_their_encoding() {
+    for release in ["0.1.1", "0.1.2", "0.1.3", "0.1.4", "0.1.5", "0.1.13/level-1", "0.1.13/level-7"] {
+        let directory = fixture(&format!("{release}/log-only"));
+        let records = entries(&mut reopen(directory.path()).unwrap());
+        let is_batch = |record: &Record| matches!(record.content, Content::Change(Change::Batch { .. }));
+        assert!(records.iter().any(is_batch), "{release}");
+        records.iter().for_each(assert_commands_round_trip);
+    }
+}
+
+#[tokio::test]
+async fn opens_level_1_of_0_1_13() {
+    for (name, delta) in [("log-only", None)] {
+        let directory = fixture(&format!("0.1.13/level-1/{name}"));
+        let mut opened = reopen(directory.path()).unwrap();
+        // Only a snapshot has holds before the replay.
+        assert_eq!(hold(&opened, "alpha").is_some(), delta.is_some(), "{name}");
+        replay(&mut opened).await;
+        assert_eq!(opened.machine.view().level(), BASE_LEVEL, "{name}");
+        let holds = ["alpha", "beta", "gamma", "delta"].map(|key| hold(&opened, key));
+        assert_eq!(holds, [Some((1000, 250)), None, Some((1002, 240)), delta], "{name}");
+        let (_, members) = opened.machine.applied_state().await.unwrap();
+        assert!(members.voter_ids().eq([1, 2, 3]), "{name}");
+        assert_eq!(members.membership().get_node(&3).unwrap().instance, opened.instance, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn opens_level_7_of_0_1_13() {
+    let request = 0x0001_0203_0405_0607_0809_0a0b_0c0d_0e0f_u128.to_be_bytes();
+    let key = |key: &'static str| KeyRef::new(key.as_bytes()).unwrap();
+    for (name, delta) in [("log-only", None), ("with-snapshot", Some((284_340, 200)))] {
+        let directory = fixture(&format!("0.1.13/level-7/{name}"));
+        let mut opened = reopen(directory.path()).unwrap();
+        assert_eq!(opened.machine.view().level(), 7, "{name}");
+        replay(&mut opened).await;
+        let holds =
+            ["alpha", "base", "left", "right", "gpu", "catalog"].map(|key| hold(&opened, key).unwrap());
+        assert_eq!(holds, [(1000, 250), (1001, 250), (1002, 240), (1002, 240), (1004, 230), (1006, 220)]);
+        assert_eq!(
+            ["broken", "migrate", "delta"].map(|key| hold(&opened, key)),
+            [None, None, delta],
+            "{name}"
+        );
+        let mut encoded = Vec::new();
+        opened.machine.view().inspect(|holds, _| {
+            assert_eq!(holds.last_renewal(key("left")), Token::new(1003), "{name}");
+            let numbers = ["failed", "forgotten", "migrate", "seeded"]
+                .map(|job| holds.checkpoints().get(key(job)).map(|checkpoint| checkpoint.number));
+            assert_eq!(numbers, [Some(0), None, Some(42), Some(5)], "{name}");
+            holds.write(&mut encoded);
+        });
+        for field in
+            [&request[..], b"gateway", b"pair", b"first", b"second", b"reader", b"nightly", b"exit code 1"]
+        {
+            assert!(encoded.windows(field.len()).any(|bytes| bytes == field), "{name}: {field:?}");
+        }
+    }
+}
+
+/// A rollback depends on this.
+#[test]
+fn both_levels_are_written_in_the_formats_of_0_1_13() {
+    assert_rewrites_identically("0.1.13/level-7/with-snapshot");
 }
