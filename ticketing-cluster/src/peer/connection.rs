@@ -1,9 +1,9 @@
 //! An outgoing peer connection with many requests in flight.
 //!
 //! Requests have no deadline of their own, because a slow link or disk can delay a response for arbitrarily
-//! long. The connection fails if responses are outstanding and nothing arrives. From protocol 2 on, a peer
-//! that is still receiving or processing a request sends [`Response::Busy`]. So does a peer whose disk hangs,
-//! which [`Connection::busy_timeout`] detects.
+//! long. The connection fails if responses are outstanding and nothing arrives. A peer that is still receiving or
+//! processing a request sends [`Response::Busy`]. So does a peer whose disk hangs, which
+//! [`Connection::busy_timeout`] detects.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
@@ -28,7 +28,7 @@ pub(super) struct Connection {
     /// The negotiated protocol version.
     pub(super) protocol: u16,
     /// How long the peer may be silent while responses are outstanding.
-    pub(super) stall_timeout: Duration,
+    stall_timeout: Duration,
     /// How long a busy peer may leave the oldest request unanswered, plus 1 ms per byte for slow links.
     pub(super) busy_timeout: Option<Duration>,
     /// When the oldest unanswered request became the oldest.
@@ -125,7 +125,7 @@ impl Connection {
                 if self.outstanding.keys().next().is_none_or(|&oldest| number < oldest) {
                     self.oldest_since = self.progress_at;
                 }
-                return Poll::Ready(Ok(Numbered { number, body: body.upgrade() }));
+                return Poll::Ready(Ok(Numbered { number, body }));
             }
         }
         if self.frames.read_buffer().len() != buffered {
