@@ -1,17 +1,20 @@
 //! Copies one stream of a trunk, within its flow-control window.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, split};
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::time::timeout;
 
-use super::Message;
+use super::{Message, Purpose};
 use crate::network::Stream;
-use crate::peer::half_close::both_directions;
-use crate::peer::purpose::Purpose;
 
+/// How long a stream may stay half-closed.
+const LINGER: Duration = Duration::from_secs(5);
 /// The size of each stream's read buffer.
 pub(crate) const CHUNK: usize = 2 << 10;
 
@@ -85,4 +88,19 @@ pub(super) fn attach(
         id
     };
     (endpoint, copy)
+}
+
+/// Runs both directions of a stream. Each returns whether the other may continue for a while.
+async fn both_directions(inbound: impl Future<Output = bool>, outbound: impl Future<Output = bool>) {
+    let mut inbound = pin!(inbound);
+    let mut outbound = pin!(outbound);
+    tokio::select! {
+        biased;
+        lingers = &mut inbound => if lingers {
+            drop(timeout(LINGER, outbound).await);
+        },
+        lingers = &mut outbound => if lingers {
+            drop(timeout(LINGER, inbound).await);
+        },
+    }
 }

@@ -1,6 +1,4 @@
-//! Byte streams from any node to the leader's lock server, for gateways and forwarded clients.
-//!
-//! They share one [trunk](super::trunk).
+//! A node's end of all trunks: the one that it opens to the leader, and the targets of the streams that it accepts.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -8,46 +6,43 @@ use std::sync::{Arc, Mutex};
 use futures_util::SinkExt as _;
 use ticketing_host::server::Limiter;
 
-use super::connection::Connection;
-use super::handshake::Frames;
-use super::message::{Numbered, Request, Response, encode};
-use super::purpose::{Purpose, refused};
-use super::trunk::{self, Trunk};
+use super::{Purpose, Trunk, refused};
 use crate::network::Stream;
+use crate::peer::connection::Connection;
+use crate::peer::handshake::Frames;
+use crate::peer::message::{Numbered, Request, Response, encode};
 
 type Connect = Arc<dyn Fn() -> io::Result<Stream> + Send + Sync>;
 
-/// The destinations and limits of a node's streams.
-pub(crate) struct Tunnels {
-    /// By [`Purpose::target`].
+/// Connects gateways and forwarded clients to the leader's lock server.
+#[derive(Default)]
+pub(crate) struct Forwarder {
+    /// By [`Purpose`].
     targets: Mutex<[Option<Connect>; 2]>,
     /// The outgoing trunk, with the id of its leader.
     trunk: Mutex<Option<(u64, Trunk)>>,
     pub(crate) warnings: Limiter<1>,
 }
 
-impl Tunnels {
-    pub(super) fn new() -> Self {
-        Self { targets: Mutex::default(), trunk: Mutex::default(), warnings: Limiter::default() }
-    }
-
+impl Forwarder {
     pub(crate) fn set_target(&self, purpose: Purpose, connect: Connect) {
-        self.targets.lock().expect("not poisoned")[purpose.target()] = Some(connect);
+        self.targets.lock().expect("not poisoned")[purpose as usize] = Some(connect);
     }
 
     pub(crate) fn connect_locally(&self, purpose: Purpose) -> io::Result<Stream> {
-        let connect = self.targets.lock().expect("not poisoned")[purpose.target()].clone();
+        let connect = self.targets.lock().expect("not poisoned")[purpose as usize].clone();
         connect.ok_or_else(|| refused("the node does not accept tunnels"))?()
     }
 
     /// Responds to request `number`, then carries the trunk until it closes.
-    pub(super) async fn serve(&self, mut frames: Frames, number: u64) -> io::Result<()> {
+    pub(in crate::peer) async fn serve(&self, mut frames: Frames, number: u64) -> io::Result<()> {
         frames.send(encode(&Numbered { number, body: Response::Trunk })).await?;
-        trunk::serve(frames, |purpose| self.connect_locally(purpose)).await
+        super::serve(frames, |purpose| self.connect_locally(purpose)).await
     }
 
-    /// Opens a stream to node `id`. It closes when a future from `until` resolves.
-    pub(super) async fn open<C, U>(
+    /// Opens a stream to node `id`. `connect` and `until` are called only if that needs a new trunk, which
+    /// closes when the future from `until` resolves.
+    pub(in crate::peer) async fn open<C, U>(
         &self,
         id: u64,
         purpose: Purpose,
