@@ -23,14 +23,10 @@ pub trait Backend: Send + Sync + 'static {
     /// Connects to the current leader, waiting for one if necessary. The gateway applies its own timeout.
     ///
     /// The stream should close when another node becomes the leader. The gateway then connects again.
-    fn connect(&self) -> Connecting;
-
-    /// Like [`connect`](Self::connect), for a stream that carries only renewals, releases and cancels.
     ///
-    /// Implement this if other streams can delay such a stream. The default implementation calls `connect`.
-    fn connect_for_holders(&self) -> Connecting {
-        self.connect()
-    }
+    /// The gateway opens up to six streams for each credential in use. Renewals, releases and cancels have streams of
+    /// their own, so one stream should not delay another.
+    fn connect(&self) -> Connecting;
 
     /// Checks whether a load balancer should send requests to this gateway.
     ///

@@ -1,27 +1,50 @@
 //! Requests that keep or end a hold do not share a connection with acquires and watches.
 #![cfg(unix)]
 
-use std::future::pending;
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
 
 use ticketing_http::{Access, Backend, Connecting, Gateway, Transport};
 use ticketing_proto::server::Keyring;
 use ticketing_tokio::{Secret, Server, ServerConfig, fresh_tokens};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, copy, duplex, split};
 use tokio::net::TcpStream;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
-/// A leader that only holders can reach.
-struct Congested(SocketAddr);
+/// A leader that receives nothing more from a stream once the stream has named the key `stuck`.
+struct Congested {
+    leader: SocketAddr,
+    /// Receives each stalled stream's unsent bytes, whenever they grow.
+    stalled: UnboundedSender<String>,
+}
+
+async fn relay(gateway: DuplexStream, leader: TcpStream, stalled: UnboundedSender<String>) {
+    let (mut requests, mut to_gateway) = split(gateway);
+    let (mut replies, mut to_leader) = leader.into_split();
+    tokio::spawn(async move { copy(&mut replies, &mut to_gateway).await });
+    let mut buffer = [0; 4096];
+    let mut unsent = Vec::new();
+    while let Ok(len @ 1..) = requests.read(&mut buffer).await {
+        unsent.extend_from_slice(&buffer[..len]);
+        let text = String::from_utf8_lossy(&unsent).into_owned();
+        if text.contains("stuck") {
+            drop(stalled.send(text));
+        } else {
+            to_leader.write_all(&unsent).await.unwrap();
+            unsent.clear();
+        }
+    }
+}
 
 impl Backend for Congested {
     fn connect(&self) -> Connecting {
-        Box::pin(pending())
-    }
-
-    fn connect_for_holders(&self) -> Connecting {
-        let address = self.0;
-        Box::pin(async move { Ok(Box::new(TcpStream::connect(address).await?) as Box<dyn Transport>) })
+        let leader = self.leader;
+        let stalled = self.stalled.clone();
+        Box::pin(async move {
+            let (near, far) = duplex(4096);
+            tokio::spawn(relay(far, TcpStream::connect(leader).await?, stalled));
+            Ok(Box::new(near) as Box<dyn Transport>)
+        })
     }
 
     fn readiness(&self) -> Result<(), String> {
@@ -33,8 +56,9 @@ impl Backend for Congested {
 async fn holders_get_through_while_other_requests_are_stuck() {
     let config = ServerConfig::new(Secret::default(), fresh_tokens().unwrap());
     let server = Server::bind("127.0.0.1:0", config).await.unwrap();
-    let (backend, access) =
-        (Congested(server.local_addrs()[0]), Access::new(Keyring::new(Secret::default(), None), None));
+    let (sender, mut stalled) = unbounded_channel();
+    let backend = Congested { leader: server.local_addrs()[0], stalled: sender };
+    let access = Access::new(Keyring::new(Secret::default(), None), None);
     tokio::spawn(server.serve());
     let gateway = Gateway::start(([127, 0, 0, 1], 0).into(), NonZeroU32::MAX, access, backend).unwrap();
     let send = async |operation: &str, body: &str| {
@@ -44,14 +68,19 @@ async fn holders_get_through_while_other_requests_are_stuck() {
         stream.write_all(request.as_bytes()).await.unwrap();
         stream
     };
-    let _stuck =
-        [send("acquire", r#"{"key": "k", "wait": 60}"#).await, send("watch", r#"{"key": "k"}"#).await];
+    let mut stuck = Vec::new();
+    for (operation, key, rest) in
+        [("acquire", "stuck-acquire", r#", "wait": 60"#), ("watch", "stuck-watch", "")]
+    {
+        stuck.push(send(operation, &format!(r#"{{"key": "{key}"{rest}}}"#)).await);
+        while !stalled.recv().await.unwrap().contains(key) {}
+    }
     let id = r#""request_id": "7d444840-9dc0-41d1-b245-5ffdce74fad2""#;
     for (operation, body, expected) in [
-        ("renew", format!(r#"{{"key": "k", "token": 1, {id}}}"#), r#""code":"not_held""#),
-        ("release", r#"{"key": "k", "token": 1}"#.to_owned(), r#""released":false"#),
+        ("renew", format!(r#"{{"key": "held", "token": 1, {id}}}"#), r#""code":"not_held""#),
+        ("release", r#"{"key": "held", "token": 1}"#.to_owned(), r#""released":false"#),
         ("cancel", format!("{{{id}}}"), r#""cancelled":"nothing""#),
-        ("advance", format!(r#"{{"key": "k", "token": 1, "number": 0, {id}}}"#), r#""definite":true"#),
+        ("advance", format!(r#"{{"key": "held", "token": 1, "number": 0, {id}}}"#), r#""definite":true"#),
     ] {
         let mut response = String::new();
         send(operation, &body).await.read_to_string(&mut response).await.unwrap();
@@ -63,8 +92,11 @@ async fn holders_get_through_while_other_requests_are_stuck() {
         stream.read_to_string(&mut response).await.unwrap();
         response
     };
-    let stuck = batch(r#""op": "acquire", "key": "k", "wait": 60"#).await;
+    let stuck = batch(r#""op": "acquire", "key": "stuck-batch", "wait": 60"#).await;
     assert!(stuck.starts_with("HTTP/1.1 200") && stuck.contains(r#""code":"unavailable""#), "{stuck}");
     let cancelled = batch(r#""op": "cancel""#).await;
     assert!(cancelled.contains(r#""cancelled":"nothing""#), "{cancelled}");
+    while let Ok(unsent) = stalled.try_recv() {
+        assert!(!unsent.contains("held"), "{unsent}");
+    }
 }

@@ -12,7 +12,6 @@ use ticketing_proto::wire::auth::Secret;
 use ticketing_tokio::runtime::Tokio;
 use tokio::time::sleep;
 
-use super::Lane;
 use super::stream::BackendConnector;
 use crate::backend::Backend;
 use crate::batch::{Batch, Results};
@@ -39,7 +38,6 @@ impl Client {
     pub(super) fn new(
         backend: Arc<dyn Backend>,
         secret: Secret,
-        lane: Lane,
         max_in_flight: usize,
     ) -> io::Result<(Self, impl Future<Output = ()> + Send + 'static)> {
         let config = BrokerConfig { secret, max_in_flight, ..BrokerConfig::new([LEADER], 0) };
@@ -48,7 +46,7 @@ impl Client {
         let driver = drive::<Tokio, _>(
             Arc::clone(&shared),
             vec![LEADER.into()],
-            BackendConnector(Arc::clone(&backend), lane),
+            BackendConnector(Arc::clone(&backend)),
         );
         let (driver, task) = Eager::new(driver);
         let used_at = Mutex::new(clock::now());

@@ -41,9 +41,8 @@ impl Pool {
         if by_secret.len() >= KEPT_CLIENTS {
             by_secret.retain(|_, client| Arc::strong_count(client) > 1 || client.was_used_recently());
         }
-        let (client, driver) =
-            Client::new(Arc::clone(&self.backend), secret.clone(), lane, self.max_in_flight)
-                .map_err(Problem::unavailable)?;
+        let (client, driver) = Client::new(Arc::clone(&self.backend), secret.clone(), self.max_in_flight)
+            .map_err(Problem::unavailable)?;
         while drivers.try_join_next().is_some() {}
         drivers.spawn(driver);
         Ok(Arc::clone(by_secret.entry(secret.expose().into()).or_insert(Arc::new(client))))

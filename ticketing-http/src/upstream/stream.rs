@@ -10,10 +10,9 @@ use ticketing_host::names::Turns;
 use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
 use tracing::debug;
 
-use super::Lane;
 use crate::backend::{self, Backend};
 
-pub(super) struct BackendConnector(pub(super) Arc<dyn Backend>, pub(super) Lane);
+pub(super) struct BackendConnector(pub(super) Arc<dyn Backend>);
 
 impl Connector for BackendConnector {
     type Transport = Stream;
@@ -25,7 +24,7 @@ impl Connector for BackendConnector {
     const DELAYS_WRITES: bool = false;
 
     fn connect(&self, _: &str, _: &Turns) -> Connecting<Stream> {
-        let connecting = if self.1 == Lane::Other { self.0.connect() } else { self.0.connect_for_holders() };
+        let connecting = self.0.connect();
         Box::pin(async move {
             let inner = connecting.await;
             let inner =
