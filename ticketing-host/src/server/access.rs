@@ -2,7 +2,7 @@
 
 use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::KeyRef;
-use ticketing_proto::lock::{Backend, HoldCheck, LockAdmin, LostHold, ShutdownState, Spill};
+use ticketing_proto::lock::{Backend, HoldCheck, LockAdmin, ShutdownState, Spill};
 use ticketing_proto::server::{Credentials, Hub, NotReady, Statistics};
 use ticketing_proto::time::Instant;
 use ticketing_proto::tls::ServerTls;
@@ -66,12 +66,8 @@ impl<S: HubAccess> ServerAdmin for S {
         self.read_hub(|_, hub| hub.locks().kept_for(key))
     }
 
-    fn lost_holds(&self) -> Option<Vec<LostHold>> {
-        self.read_hub(|now, hub| hub.locks().lost_holds(now))
-    }
-
-    fn history(&self) -> Option<&History> {
-        Some(self.events())
+    fn history(&self) -> &History {
+        self.events()
     }
 
     fn break_hold(&self, key: KeyRef<'_>, token: Token) -> Result<bool, NotReady> {

@@ -91,9 +91,7 @@ impl SecretSource {
     pub fn read_token(&self, what: &str) -> Result<Secret, Failure> {
         let secret = self.read(what)?;
         let is_sendable = |token: &[u8]| token.iter().all(|&byte| byte == b'\t' || !byte.is_ascii_control());
-        // Leading bytes are kept where possible, because earlier servers compare them.
-        let token = Some(secret.expose().trim_ascii_end()).filter(|token| is_sendable(token));
-        let cause = match token.unwrap_or(bearer_token(secret.expose())) {
+        let cause = match bearer_token(secret.expose()) {
             [] if !secret.is_empty() => "is blank",
             token if is_sendable(token) => return Ok(Secret::new(token)),
             [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "is in UTF-16",

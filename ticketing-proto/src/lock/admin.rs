@@ -61,24 +61,6 @@ pub struct ReservedView {
     pub oldest_wait: Option<Duration>,
 }
 
-/// A hold that expired or was broken, for the admin API.
-#[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-pub struct LostHold {
-    /// The hold's keys.
-    pub keys: Vec<Key>,
-    /// The hold's fencing token.
-    pub token: Token,
-    /// The holder's label.
-    pub label: Option<Label>,
-    /// Whether an operator broke the hold. Otherwise its lease expired.
-    pub is_broken: bool,
-    /// The time from the grant to the end.
-    pub held_for: Duration,
-    /// The time since the end.
-    pub ago: Duration,
-}
-
 /// The reason why an admin operation on checkpoints was refused. Nothing was changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -142,11 +124,6 @@ pub enum Durability {
 pub trait LockAdmin {
     /// Starts tracking the connection that acquires each lock, at a cost of 16 bytes per lock.
     fn remember_holders(&mut self);
-
-    /// Returns the last 100 expired holds and the last 100 broken ones, newest first. Returns `None` before
-    /// [`remember_holders`](Self::remember_holders).
-    #[must_use]
-    fn lost_holds(&self, now: Instant) -> Option<Vec<LostHold>>;
 
     /// Appends up to 1024 held locks whose keys start with `prefix`, and returns the next cursor if more
     /// remain. Start with `from` at 0. Each call does bounded work.

@@ -23,7 +23,7 @@ use super::stream::Spill;
 use super::table::{LockStatistics, Table, TableConfig, Usage};
 use super::{
     Acquire, Answer, CheckpointError, Checkpoints, Durability, GateUsage, Grant, HoldCheck, HoldView, Keys,
-    Listing, LockAdmin, LostHold, Notice, Outcome, Receipt, Release, RequestKind, ReservedView, WaiterView,
+    Listing, LockAdmin, Notice, Outcome, Receipt, Release, RequestKind, ReservedView, WaiterView,
 };
 use crate::checkpoint::Checkpoint;
 use crate::id::{ConnectionId, Token};
@@ -565,10 +565,6 @@ impl Backend for Leader {
 impl LockAdmin for Leader {
     fn remember_holders(&mut self) {
         self.table.remember_holders();
-    }
-
-    fn lost_holds(&self, now: Instant) -> Option<Vec<LostHold>> {
-        self.table.lost_holds(now)
     }
 
     fn list(&self, now: Instant, from: u32, prefix: &[u8], out: &mut Vec<HoldView>) -> Option<u32> {

@@ -10,7 +10,6 @@ mod checkpoint;
 mod deadlines;
 mod events;
 mod history;
-mod lost;
 mod persistence;
 mod query;
 mod queue;
@@ -119,8 +118,6 @@ pub struct Table<J = ()> {
     statistics: LockStatistics,
     /// The connection of each hold's latest grant or renewal, if tracked.
     connections: Option<Column<Option<ConnectionId>>>,
-    /// Recent expiries and breaks, if they are tracked for the admin API.
-    lost: Option<lost::LostHolds>,
     /// The open connections that have used [`acquire_once`](Backend::acquire_once).
     retrying: BTreeSet<ConnectionId>,
     supports_extension: bool,

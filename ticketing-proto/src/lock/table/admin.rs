@@ -13,7 +13,7 @@ use crate::label::Label;
 use crate::lock::record::{KeyId, Record};
 use crate::lock::{
     Backend as _, CheckpointError, Checkpoints, Durability, Grant, HoldCheck, HoldView, Journal, Listing,
-    LockAdmin, LostHold, Receipt, ReservedView, WaiterView,
+    LockAdmin, Receipt, ReservedView, WaiterView,
 };
 use crate::sharing::{Blocker, Holder, Limit};
 use crate::time::Instant;
@@ -83,11 +83,6 @@ impl<J: Journal> Table<J> {
 impl<J: Journal> LockAdmin for Table<J> {
     fn remember_holders(&mut self) {
         self.connections.get_or_insert_default();
-        self.lost.get_or_insert_default();
-    }
-
-    fn lost_holds(&self, now: Instant) -> Option<Vec<LostHold>> {
-        Some(self.lost.as_ref()?.newest_first(self.clamped(now)))
     }
 
     fn list(&self, now: Instant, from: u32, prefix: &[u8], out: &mut Vec<HoldView>) -> Option<u32> {

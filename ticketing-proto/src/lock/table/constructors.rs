@@ -52,7 +52,6 @@ impl<J: Journal> Table<J> {
             history: Collector::OFF,
             statistics: LockStatistics::default(),
             connections: None,
-            lost: None,
             retrying: BTreeSet::new(),
             supports_extension: false,
             format: Format::Extended,

@@ -71,9 +71,6 @@ impl<J: Journal> Table<J> {
             End::Broken => Ending::Broken,
             End::Released(_) | End::Revoked | End::Replaced => Ending::Released,
         };
-        if outcome != Ending::Released {
-            self.note_lost(hold, outcome == Ending::Broken, ended, held);
-        }
         if outcome == Ending::Broken && self.supports_extension {
             self.leases.mark_broken(hold);
         }

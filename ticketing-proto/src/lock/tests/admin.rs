@@ -93,24 +93,3 @@ fn breaking_needs_the_current_token_and_promotes_the_next_waiter() {
     assert!(!fixture.table.break_hold(fixture.now, key("k"), token(last)), "the hold had expired");
     assert_eq!((fixture.table.statistics().broken, fixture.table.statistics().expired), (2, 1));
 }
-
-#[test]
-fn recent_expiries_are_bounded_and_do_not_displace_a_break() {
-    let mut fixture = Fixture::new();
-    assert_eq!(fixture.table.lost_holds(fixture.now), None);
-    fixture.table.remember_holders();
-    fixture.take(30, "broken");
-    fixture.take(30, "released");
-    assert!(fixture.release(2, "released"));
-    assert!(fixture.table.break_hold(fixture.now, key("broken"), token(1)));
-    for _ in 0..151 {
-        fixture.take(1, "expired");
-        fixture.sleep(millis(1_500));
-    }
-    fixture.take(1, "expired");
-
-    let lost = fixture.table.lost_holds(fixture.now).unwrap();
-    let (newest, oldest) = (&lost[0], &lost[lost.len() - 1]);
-    assert_eq!((lost.len(), oldest.keys[0].as_str(), oldest.is_broken), (101, "broken", true));
-    assert_eq!((newest.token, newest.held_for, newest.ago), (token(153), millis(1_000), millis(500)));
-}
