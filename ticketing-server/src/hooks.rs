@@ -80,7 +80,7 @@ impl Hooks {
     ) -> Result<Option<SocketAddr>, Failure> {
         let Some(address) = settings.admin else { return Ok(None) };
         let access = settings.credentials.access();
-        let admin = Admin::start(address, &settings.loaded, access, server.overseen(), self.node.take())?;
+        let admin = Admin::start(address, &settings.loaded, access, server.admin(), self.node.take())?;
         if let Some(service) = self.lock_service.take() {
             admin.share_history(service);
         }

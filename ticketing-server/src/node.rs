@@ -91,7 +91,7 @@ pub(crate) async fn start(
     hooks.on_credentials(move |loaded, _| report_expiry(loaded));
     info!(node = id, "node started");
 
-    let service = LockService::new(server.handle().overseen());
+    let service = LockService::new(server.handle().admin());
     let health = track_health(settings, &node, &node_server, hooks);
     tokio::spawn(Arc::clone(&health).compare_periodically());
     tokio::spawn(log_long_waits(node_server.lead.clone()));

@@ -165,8 +165,8 @@ impl ServerHandle {
         with_each!(self, handle => handle.readiness())
     }
 
-    pub fn overseen(&self) -> Arc<dyn ServerAdmin> {
-        with_each!(self, handle => handle.overseen())
+    pub fn admin(&self) -> Arc<dyn ServerAdmin> {
+        with_each!(self, handle => handle.admin())
     }
 }
 

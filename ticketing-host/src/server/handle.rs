@@ -138,7 +138,7 @@ impl ServerHandle {
 
     /// Returns the server's admin interface.
     #[must_use]
-    pub fn overseen(&self) -> Arc<dyn ServerAdmin> {
+    pub fn admin(&self) -> Arc<dyn ServerAdmin> {
         Arc::clone(&self.server) as Arc<dyn ServerAdmin>
     }
 }

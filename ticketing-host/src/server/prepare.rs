@@ -40,7 +40,7 @@ impl ServerConfig {
         let mut hub = Hub::new(clock.now(), self.core()?).map_err(invalid)?;
         hub.offer_extension(!self.is_base_only);
         hub.with(clock.now(), |table| self.limit(table));
-        let history = History::standalone(SystemTime::now(), self.is_overseen);
+        let history = History::standalone(SystemTime::now(), self.has_admin);
         let mut prepared = self.prepare(clock, hub, history, addresses)?;
         // Restoring starts the quarantine, so it follows the binding, which fails while an earlier server still runs.
         prepared.recorder = self.into_recorder();
@@ -102,7 +102,7 @@ impl ServerConfig {
         hub.with(clock.now(), Backend::keep_history);
         let history = history.with_capacity(self.footprint.max_events);
         let addresses = Addresses::default();
-        if self.is_overseen {
+        if self.has_admin {
             addresses.remember();
             hub.with(clock.now(), LockAdmin::remember_holders);
         }

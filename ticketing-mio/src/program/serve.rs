@@ -105,7 +105,7 @@ fn start(
     let handle = server.handle();
     #[cfg(feature = "admin")]
     let admin = settings.admin.map(|address| {
-        Admin::start(address, &settings.loaded, settings.credentials.access(), handle.overseen(), None)
+        Admin::start(address, &settings.loaded, settings.credentials.access(), handle.admin(), None)
     });
     #[cfg(feature = "admin")]
     let admin = admin.transpose()?;

@@ -54,7 +54,7 @@ fn start(adapter: Adapter) -> (Running, Client) {
 }
 
 fn break_lock(server: &Running, key: &str, token: Token) {
-    assert_eq!(server.handle.overseen().break_hold(KeyRef::for_client(key).unwrap(), token), Ok(true));
+    assert_eq!(server.handle.admin().break_hold(KeyRef::for_client(key).unwrap(), token), Ok(true));
 }
 
 async fn renewal_outlasts_the_lease_and_survives_the_loss_of_another_lock(adapter: Adapter) {
