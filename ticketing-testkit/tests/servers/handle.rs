@@ -82,8 +82,8 @@ fn a_stopped_server_refuses_to_break_a_hold(adapter: Adapter) {
     for server in Running::of_each_flavour(adapter, config) {
         let mut peer = server.peer();
         let tokens = ["a", "b"].map(|key| Token::new(peer.acquire(0, 60, 1, key)).unwrap());
-        let overseen = server.handle.admin();
-        let break_hold = |key: &[u8], token| overseen.break_hold(KeyRef::new(key).unwrap(), token);
+        let admin = server.handle.admin();
+        let break_hold = |key: &[u8], token| admin.break_hold(KeyRef::new(key).unwrap(), token);
         assert_eq!(break_hold(b"a", tokens[0]), Ok(true));
         server.handle.shut_down();
         peer.receive_all();

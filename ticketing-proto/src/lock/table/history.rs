@@ -65,7 +65,7 @@ impl<J: Journal> Table<J> {
 
     /// Records a long, expired or broken hold that is about to be removed.
     #[cold]
-    pub(super) fn record_hold(&mut self, hold: Record, reason: End, ended: Instant, held: Duration) {
+    pub(super) fn record_hold(&mut self, hold: Record, reason: End, ended: Instant) {
         let outcome = match reason {
             End::Expired => Ending::Expired,
             End::Broken => Ending::Broken,

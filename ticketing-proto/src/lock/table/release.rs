@@ -67,7 +67,7 @@ impl<J: Journal> Table<J> {
             self.announce_end(hold, reason, Duration::from_nanos(held));
         }
         if held >= self.history.min_hold || matches!(reason, End::Expired | End::Broken) {
-            self.record_hold(hold, reason, ended, Duration::from_nanos(held));
+            self.record_hold(hold, reason, ended);
         }
         self.statistics.holds.record(held);
         self.statistics.expired += u64::from(is_expired);
