@@ -102,12 +102,6 @@ impl LogHandle {
         }
     }
 
-    /// Returns the current minimum log level.
-    #[must_use]
-    pub fn level(&self) -> Level {
-        level_of(&self.level)
-    }
-
     /// Sets the minimum log level.
     fn set_level(&self, level: Level) {
         let index = LEVELS.iter().position(|&known| known == level).unwrap_or_default();

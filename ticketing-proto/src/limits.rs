@@ -22,26 +22,19 @@ pub const READ_BUFFER_LEN: usize = 4096;
 #[doc(hidden)]
 pub const MAX_BATCH: usize = 64;
 /// The time allowed from a request's first byte to its LF (`FR-6`).
-#[doc(hidden)]
-pub const FRAME_PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const FRAME_PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval between sweeps for expired holds on a standalone server (`EX-1`).
-#[doc(hidden)]
-pub const EXPIRY_SWEEP: Duration = Duration::from_secs(5);
+pub(crate) const EXPIRY_SWEEP: Duration = Duration::from_secs(5);
 /// The time allowed from accept until authentication completes (`TR-7`).
-#[doc(hidden)]
-pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time allowed for flushing replies before a close (`TR-8`, `TR-10`).
-#[doc(hidden)]
-pub const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a server discards input after shutting down its write half (`TR-9`).
-#[doc(hidden)]
-pub const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long pending output may make no progress before the server closes the connection (`AD-6`).
-#[doc(hidden)]
-pub const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long sent data may go unacknowledged before the server pauses writing (`AD-6`).
-#[doc(hidden)]
-pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a client may be silent before its waiters leave their queues (`XF-5`, `TR-11`).
 pub const SILENT_WAITER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of unsent bytes in the kernel per connection (`AD-6`).
@@ -207,7 +200,7 @@ impl WorkBudget {
 
     /// Returns the value as a [`Duration`].
     #[must_use]
-    pub const fn duration(self) -> Duration {
+    pub(crate) const fn duration(self) -> Duration {
         self.0
     }
 }

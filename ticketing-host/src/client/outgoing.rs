@@ -38,7 +38,7 @@ impl Default for Outgoing {
 impl Outgoing {
     /// Returns whether the transport is writable.
     #[must_use]
-    pub const fn can_write(&self) -> bool {
+    pub(crate) const fn can_write(&self) -> bool {
         self.can_write
     }
 
@@ -49,7 +49,7 @@ impl Outgoing {
 
     /// Appends the next batch to `output`, and returns whether there is one. Appends nothing while the
     /// transport is full.
-    pub fn take_offer(
+    pub(crate) fn take_offer(
         &mut self,
         broker: &mut Broker,
         now: Instant,
@@ -81,7 +81,7 @@ impl Outgoing {
     }
 
     /// Reports the result of the write to the broker. A failed write counts as zero bytes.
-    pub fn report(&mut self, broker: &mut Broker, now: Instant, id: ConnectionId) {
+    pub(crate) fn report(&mut self, broker: &mut Broker, now: Instant, id: ConnectionId) {
         match self.written.take() {
             None => {}
             Some(Written::Accepted(len)) => broker.handle_transmitted(now, id, len),

@@ -26,7 +26,7 @@ impl SecretLoader {
     /// Reads a secret file, and returns the secret with a loader for the same file.
     ///
     /// # Errors
-    /// Fails like [`read_secret`], with the path in the message.
+    /// Fails if the file cannot be read or is empty, with the path in the message.
     pub fn of_file(path: &Path) -> io::Result<(Secret, Self)> {
         let secret = read_secret(path).map_err(|error| with_path(path, &error))?;
         Ok((secret, Self::rereading(path)?))

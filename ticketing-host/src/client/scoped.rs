@@ -303,7 +303,7 @@ pub fn watch_signal(ticket: &Ticket) -> LossWatch {
 }
 
 /// Ends the ticket of work that has stopped, if the work was signalled, so that its watchers learn of the loss.
-pub fn end_work(ticket: &Ticket) {
+pub(crate) fn end_work(ticket: &Ticket) {
     if let Some(reason) = ticket.signal() {
         ticket.lose(reason);
     }

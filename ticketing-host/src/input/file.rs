@@ -13,7 +13,7 @@ pub const MAX_SECRET_FILE: u64 = 4096;
 /// The size limit of a configuration, cluster or credentials file, in bytes.
 pub const MAX_CONFIG_FILE: u64 = 1 << 20;
 /// The size limit of a PEM file, in bytes.
-pub const MAX_PEM_FILE: u64 = 4 << 20;
+pub(crate) const MAX_PEM_FILE: u64 = 4 << 20;
 
 /// Reads a file, pipe or device of at most `limit` bytes. Uses blocking I/O.
 ///
@@ -55,7 +55,7 @@ pub fn read_text_from(reader: impl Read, limit: u64) -> io::Result<String> {
 /// Reads a PEM file and [normalizes](normalize_pem) it. Text between the blocks need not be UTF-8.
 ///
 /// # Errors
-/// Fails like [`read_file`] with a limit of [`MAX_PEM_FILE`].
+/// Fails like [`read_file`] with a limit of `MAX_PEM_FILE`.
 pub fn read_pem(path: &Path) -> io::Result<Vec<u8>> {
     Ok(normalize_pem(&decode(read_file(path, MAX_PEM_FILE)?)?))
 }

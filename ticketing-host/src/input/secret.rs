@@ -14,7 +14,7 @@ pub const MIN_SECRET: usize = 16;
 ///
 /// # Errors
 /// Fails like [`read_file`] with a limit of [`MAX_SECRET_FILE`], or if the secret is empty.
-pub fn read_secret(path: &Path) -> io::Result<Secret> {
+pub(crate) fn read_secret(path: &Path) -> io::Result<Secret> {
     let bytes = read_file(path, MAX_SECRET_FILE)?;
     match bytes.strip_suffix(b"\r\n").or_else(|| bytes.strip_suffix(b"\n")).unwrap_or(&bytes) {
         [] => Err(io::Error::new(io::ErrorKind::InvalidData, "the secret is empty")),
@@ -22,7 +22,7 @@ pub fn read_secret(path: &Path) -> io::Result<Secret> {
     }
 }
 
-/// Reads a secret file again, like [`read_secret`].
+/// Reads a secret file again, like `read_secret`.
 ///
 /// # Errors
 /// Also fails for a pipe or terminal, where a second read would block or take another reader's input.

@@ -32,8 +32,7 @@ struct Origins {
 
 impl Addresses {
     /// Enables tracking for connections accepted from now on.
-    #[doc(hidden)]
-    pub fn remember(&self) {
+    pub(crate) fn remember(&self) {
         self.lock().get_or_insert_default();
     }
 

@@ -101,7 +101,7 @@ impl History {
 
     /// Sets the number of events to keep. Call it before recording any.
     #[must_use]
-    pub fn with_capacity(self, events: u32) -> Self {
+    pub(crate) fn with_capacity(self, events: u32) -> Self {
         if let Some(buffer) = &mut self.state().buffer {
             buffer.capacity = Some(events as usize);
         }
@@ -189,7 +189,7 @@ impl History {
     }
 
     /// Reports whether a node is the leader from `now` on.
-    pub fn set_leading(&self, now: SystemTime, is_leading: bool) {
+    pub(crate) fn set_leading(&self, now: SystemTime, is_leading: bool) {
         let waits = &mut self.state().waits;
         // A leader that was frozen or cut off was deposed soon after its last entry, not now.
         let is_recent = waits.end().is_some_and(|end| now <= end + MAX_SILENCE);

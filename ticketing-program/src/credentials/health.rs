@@ -109,7 +109,7 @@ impl FileHealth {
     }
 
     /// Reads the files, unless another call is blocked on them, and logs a change of the verdict.
-    pub fn check(&self) {
+    pub(crate) fn check(&self) {
         {
             // A check in progress may have read the files before the caller changed them.
             let is_checking = |state: &mut State| state.checking_since.is_some();
@@ -136,7 +136,7 @@ impl FileHealth {
 
     /// Returns the results of the last reload and check.
     #[must_use]
-    pub fn latest(&self) -> FileReport {
+    pub(crate) fn latest(&self) -> FileReport {
         let state = self.state();
         let mut report = state.report.clone();
         if state.checking_since.is_some_and(|start| start.elapsed() > MAX_CHECK) {

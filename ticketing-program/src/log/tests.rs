@@ -75,7 +75,7 @@ fn level_changes_at_runtime_and_keys_stay_quoted() {
     tracing::subscriber::with_default(log, || {
         emit(1);
         handle.log_more();
-        assert_eq!(handle.level(), Level::DEBUG);
+        assert_eq!(level_of(&handle.level), Level::DEBUG);
         emit(2);
         handle.log_as_before();
         emit(3);

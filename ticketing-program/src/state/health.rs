@@ -19,7 +19,7 @@ pub struct StorageHealth {
 impl StorageHealth {
     /// Describes each file that cannot be written. Never blocks on the disk.
     #[must_use]
-    pub fn faults(&self) -> Vec<String> {
+    pub(crate) fn faults(&self) -> Vec<String> {
         let now = Instant::now();
         let tokens = self.tokens.fault(now).map(|why| format!("cannot save tokens and leases ({why})"));
         let checkpoints = self.checkpoints.fault(now).map(|why| format!("cannot save checkpoints ({why})"));

@@ -20,7 +20,7 @@ use crate::sharing::Holder;
 pub const MIN_DURATION: Duration = Duration::from_secs(1);
 
 /// A leader reports a wait of this length before it ends, because a crash would leave no trace of it.
-pub const LONG_WAIT: Duration = Duration::from_secs(10);
+pub(crate) const LONG_WAIT: Duration = Duration::from_secs(10);
 
 /// A hold, wait or job that has ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -66,7 +66,7 @@ pub enum Ending {
     Disconnected,
     /// A waiter lost its leader. It may have resumed with the next one.
     Interrupted,
-    /// A wait has lasted for [`LONG_WAIT`], and goes on.
+    /// A wait has lasted for `LONG_WAIT`, and goes on.
     Waiting,
     /// A job recorded this number.
     Succeeded(u64),

@@ -46,7 +46,7 @@ impl MemoryGate {
     /// Returns whether to admit `work`, of which the server has `count` items.
     #[inline]
     #[must_use]
-    pub fn admits(&self, work: Work, count: usize) -> bool {
+    pub(crate) fn admits(&self, work: Work, count: usize) -> bool {
         count < Self::ALWAYS_ADMITTED || self.has_room.is_none_or(|has_room| has_room(work))
     }
 }

@@ -6,7 +6,8 @@ mod frame;
 mod reply;
 mod request;
 
-pub use auth::{Greeting, PROOF_LEN, Place, REJECTION, SINGLE_FINGERPRINT, WELCOME};
+pub(crate) use auth::REJECTION;
+pub use auth::{Greeting, PROOF_LEN, Place, WELCOME};
 pub use frame::{Decoder, Frame, Malformed};
 pub use reply::{ErrorCode, Reply};
 pub use request::{Acquire, Refused, Release, Request};
@@ -14,4 +15,4 @@ pub use request::{Acquire, Refused, Release, Request};
 /// The maximum frame length in bytes: a release of 16 keys of 128 bytes each.
 pub const MAX_FRAME_LEN: usize = 2084;
 /// The node index for an unknown leader or a standalone server.
-pub const NO_SLOT: u8 = 255;
+pub(crate) const NO_SLOT: u8 = 255;
