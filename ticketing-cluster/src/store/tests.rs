@@ -337,6 +337,7 @@ async fn encoding_the_live_state_gives_the_same_snapshot_as_replaying_the_log() 
         "0.1.3/log-only",
         "0.1.4/log-only",
         "0.1.5/log-only",
+        "0.1.13/level-1/with-snapshot",
         "0.1.13/level-7/log-only",
     ] {
         assert_snapshots_agree(name).await;

@@ -176,11 +176,12 @@ fn the_commands_in_released_logs_keep_their_encoding() {
 
 #[tokio::test]
 async fn opens_level_1_of_0_1_13() {
-    for (name, delta) in [("log-only", None)] {
+    for (name, delta) in [("log-only", None), ("with-snapshot", Some((313_676, 200)))] {
         let directory = fixture(&format!("0.1.13/level-1/{name}"));
         let mut opened = reopen(directory.path()).unwrap();
         // Only a snapshot has holds before the replay.
         assert_eq!(hold(&opened, "alpha").is_some(), delta.is_some(), "{name}");
+        assert_eq!(hold(&opened, "epsilon"), delta.map(|_| (297_835, 250)), "{name}");
         replay(&mut opened).await;
         assert_eq!(opened.machine.view().level(), BASE_LEVEL, "{name}");
         let holds = ["alpha", "beta", "gamma", "delta"].map(|key| hold(&opened, key));
@@ -227,5 +228,6 @@ async fn opens_level_7_of_0_1_13() {
 /// A rollback depends on this.
 #[test]
 fn both_levels_are_written_in_the_formats_of_0_1_13() {
+    assert_rewrites_identically("0.1.13/level-1/with-snapshot");
     assert_rewrites_identically("0.1.13/level-7/with-snapshot");
 }
