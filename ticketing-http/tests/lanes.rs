@@ -93,7 +93,7 @@ async fn holders_get_through_while_other_requests_are_stuck() {
         response
     };
     let stuck = batch(r#""op": "acquire", "key": "stuck-batch", "wait": 60"#).await;
-    assert!(stuck.starts_with("HTTP/1.1 200") && stuck.contains(r#""code":"unavailable""#), "{stuck}");
+    assert!(stuck.starts_with("HTTP/1.1 200") && stuck.contains(r#""code":"still_waiting""#), "{stuck}");
     let cancelled = batch(r#""op": "cancel""#).await;
     assert!(cancelled.contains(r#""cancelled":"nothing""#), "{cancelled}");
     while let Ok(unsent) = stalled.try_recv() {
