@@ -19,7 +19,7 @@ mod eager;
 mod exchange;
 mod fields;
 #[cfg(fuzzing)]
-#[doc(hidden)] // Not public API.
+#[doc(hidden)]
 pub mod fuzzing;
 mod gateway;
 mod json;
@@ -37,7 +37,6 @@ mod upstream;
 pub use access::Access;
 pub use backend::{Backend, Connecting, Transport};
 pub use gateway::Gateway;
-pub use limits::BACKEND_CONNECTIONS;
 pub use ticketing_host::server::{RejectedBy, Rejection};
 
 /// The sans-IO request handling, for the cluster simulation.

@@ -45,8 +45,3 @@ pub(crate) const RESPONSE_GRACE: Duration = Duration::from_secs(3);
 pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(6);
 /// The number of clients in a lane from which idle ones are closed.
 pub(crate) const KEPT_CLIENTS: usize = 64;
-/// The number of file descriptors to reserve for [`Backend`](crate::Backend) connections to another host, if they
-/// do not share a socket.
-///
-/// The gateway opens up to six connections for each credential in use, so it can exceed this number.
-pub const BACKEND_CONNECTIONS: usize = 2 * KEPT_CLIENTS + 16;

@@ -71,7 +71,7 @@ impl Config {
     /// # Errors
     /// Fails if no descriptor would be left for clients.
     pub fn reserve_descriptors(&mut self) -> Result<(), Failure> {
-        let http = http::descriptors(&mut self.http, &mut self.settings, self.node.is_some());
+        let http = http::descriptors(&mut self.http, &mut self.settings);
         // The reserve for holders grows with the connection limit, which cannot exceed the open file limit.
         let mut limits = self.settings.limits;
         let files = getrlimit(Resource::Nofile).maximum;

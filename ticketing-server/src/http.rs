@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::num::NonZeroU32;
 
 use rustix::process::{Resource, getrlimit};
-use ticketing_http::{Access, BACKEND_CONNECTIONS, Gateway};
+use ticketing_http::{Access, Gateway};
 use ticketing_program::{Failure, HttpSettings, Loaded, SYSTEM, Settings};
 use tracing::info;
 
@@ -40,7 +40,7 @@ pub(crate) fn check(http: &HttpSettings, settings: &Settings, is_node: bool) -> 
 }
 
 /// Returns the number of descriptors to reserve, after lowering the connection limit if it does not fit.
-pub(crate) fn descriptors(http: &mut HttpSettings, settings: &mut Settings, is_node: bool) -> u64 {
+pub(crate) fn descriptors(http: &mut HttpSettings, settings: &mut Settings) -> u64 {
     if http.listen.is_none() {
         return 0;
     }
@@ -55,8 +55,7 @@ pub(crate) fn descriptors(http: &mut HttpSettings, settings: &mut Settings, is_n
         ));
         http.max_connections = share;
     }
-    let tunnels = if is_node { BACKEND_CONNECTIONS as u64 } else { 0 };
-    u64::from(http.max_connections) + LISTENER_DESCRIPTORS + tunnels
+    u64::from(http.max_connections) + LISTENER_DESCRIPTORS
 }
 
 /// Starts the gateway if it is enabled, and registers it for reloads, metrics and shutdown. Returns its address.

@@ -22,8 +22,6 @@ const STORAGE_DESCRIPTORS: usize = 32;
 const HANDSHAKE_DESCRIPTORS: usize = 32;
 /// Descriptors for the long-lived connections to and from one peer.
 const PEER_DESCRIPTORS: usize = 5;
-/// Descriptors for forwarding clients to a leader of an older release, which needs a connection for each.
-const FORWARDING_DESCRIPTORS: usize = 64;
 
 /// The source of a cluster's configuration.
 #[derive(Clone, Debug)]
@@ -134,9 +132,7 @@ impl NodeSetup {
         let to_leader = CLUSTER_REQUESTS * nodes * nodes + LOCK_REQUESTS * nodes;
         // Health and history requests go directly from each node to all others. One health request is periodic.
         let requests = to_leader + 2 * (CLUSTER_REQUESTS + HISTORY_REQUESTS + 1) * (nodes - 2);
-        let forwarding = if self.cluster.nodes.len() > 1 { FORWARDING_DESCRIPTORS } else { 0 };
-        (STORAGE_DESCRIPTORS + HANDSHAKE_DESCRIPTORS + forwarding + PEER_DESCRIPTORS * nodes + requests)
-            as u64
+        (STORAGE_DESCRIPTORS + HANDSHAKE_DESCRIPTORS + PEER_DESCRIPTORS * nodes + requests) as u64
     }
 
     /// Performs the checks of `--check-config`, including that of the Raft log.
