@@ -45,7 +45,7 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Applies `check` to the holds that this process knows. The result only decides whether an acquire that gets no
     /// waiting place is sent to the leader, so it may be stale. The default implementation knows no holds.
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     fn check_holds(&self, check: HoldCheck<'_>) -> bool {
         matches!(check, HoldCheck::HasRoom(..))
     }

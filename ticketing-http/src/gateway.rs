@@ -49,7 +49,7 @@ impl Gateway {
     }
 
     /// Like [`start`](Self::start), for a host that may have little memory.
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     pub fn start_with(
         address: SocketAddr,
         max_connections: NonZeroU32,
@@ -98,14 +98,14 @@ impl Gateway {
     }
 
     /// Like [`credentials_in_use`](Self::credentials_in_use), and includes the callers of the last day.
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     #[must_use]
     pub fn recent_credentials(&self) -> Vec<ticketing_proto::server::Credential> {
         self.state.in_use.recent(clock::now())
     }
 
     /// Returns whether the connection limit delays a connection, or refuses requests that would wait.
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     #[must_use]
     pub fn is_at_limit(&self) -> bool {
         let State { connections, capacity, .. } = &*self.state;

@@ -49,7 +49,7 @@ impl NodeHandle {
     }
 
     /// Applies `check` to this node's replica, which can lag behind the leader.
-    #[doc(hidden)] // Not public API.
+    #[doc(hidden)]
     #[must_use]
     pub fn check_holds(&self, check: HoldCheck<'_>) -> bool {
         let Some(context) = self.context() else { return false };

@@ -146,7 +146,7 @@ fn read(directory: &Path, config: &NodeConfig) -> io::Result<Scan> {
     let snapshot = SnapshotFile::new(directory);
     let applied = snapshot.verify().map_err(at(&snapshot.path()))?;
     check_complete(scan.is_used, scan.purged, applied).map_err(at(directory))?;
-    // After a rollback, a release that ignores the watermark may have created another log here.
+    // A release before 0.1.3 ignored the watermark, and may have created another log here after a rollback.
     let is_for_log = |mark: &Mark| scan.header.as_ref().is_none_or(|header| header.instance == mark.instance);
     let synced = mark.filter(is_for_log).map_or(0, |mark| mark.position);
     check_synced(scan.end.unwrap_or(0), synced).map_err(at(directory))?;
