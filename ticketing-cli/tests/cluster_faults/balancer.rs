@@ -6,7 +6,6 @@ use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::Duration;
 
-use nix::sys::signal::Signal;
 use ticketing_proto::wire::extended::{Features, offered};
 use ticketing_testkit::certificates::Authority;
 use ticketing_testkit::peer::Peer;
@@ -15,7 +14,7 @@ use ticketing_testkit::process::Process;
 use ticketing_tokio::{ClientBuilder, LockOptions};
 use tokio::runtime::Runtime;
 
-use crate::cluster::{Cluster, IDS, current, others, released, wait_until};
+use crate::cluster::{Cluster, IDS, current, others, wait_until};
 use crate::jobs::Holder;
 
 /// The lease of every holder, including those in `balancer.py`.
@@ -220,17 +219,4 @@ fn a_thousand_clients_keep_their_locks_when_the_leader_freezes() {
     let tickets: Vec<_> = tasks.into_iter().map(|task| runtime.block_on(task).unwrap()).collect();
     freeze_leader(&mut cluster);
     assert_eq!(tickets.iter().filter(|ticket| ticket.remaining().is_zero()).count(), 0);
-}
-
-#[test]
-#[ignore = "needs release 0.1.2: .ci/full faults"]
-fn an_upgraded_follower_forwards_to_a_leader_without_trunks() {
-    let mut cluster = Cluster::new("");
-    cluster.start_all(&released("0.1.2"));
-    let [follower, _] = others(cluster.leader());
-    cluster.stop(follower, Signal::SIGTERM);
-    cluster.start(follower, &current());
-    cluster.wait_until_healthy();
-    Holder::start(&cluster, &format!("--server {} job", cluster.node(follower).client.address())).finish();
-    assert_ne!(cluster.leader(), follower);
 }

@@ -1,12 +1,14 @@
 //! A leader that has reached `--max-connections`.
 
-use std::process::Output;
+use std::io::{BufRead as _, BufReader};
+use std::process::{Output, Stdio};
 use std::thread::sleep;
 use std::time::Duration;
 
 use ticketing_testkit::peer::Peer;
+use ticketing_testkit::process::Process;
 
-use crate::cluster::{Cluster, current, others, released, wait_until};
+use crate::cluster::{Cluster, current, others};
 use crate::gateways::Gateways;
 use crate::jobs::Holder;
 
@@ -29,7 +31,7 @@ fn server(cluster: &Cluster, id: usize) -> String {
 }
 
 #[test]
-#[ignore = "outlasts a lease, and needs the released binary: .ci/full faults"]
+#[ignore = "outlasts a lease: .ci/full faults"]
 fn holders_reconnect_to_a_new_leader_that_is_full() {
     let (cluster, gateways) = start();
     let leader = cluster.leader();
@@ -37,14 +39,8 @@ fn holders_reconnect_to_a_new_leader_that_is_full() {
     let _idle = fill(&cluster, successor);
     let http_holders = gateways.hold(&[follower], 1, LEASE);
     let mut holders = Vec::new();
-    for (program, name) in [(&current(), "new"), (&released("0.1.3"), "old")] {
-        for (route, servers) in [("direct", String::new()), ("forwarded", server(&cluster, follower) + " ")] {
-            holders.push(Holder::start_with(
-                &cluster,
-                program,
-                &format!("{servers}--lease {LEASE} {name}-{route}"),
-            ));
-        }
+    for (route, servers) in [("direct", String::new()), ("forwarded", server(&cluster, follower) + " ")] {
+        holders.push(Holder::start(&cluster, &format!("{servers}--lease {LEASE} {route}")));
     }
     let transfer = cluster.admin(leader, &format!("cluster transfer --yes {successor}"));
     assert!(transfer.status.success(), "{transfer:?}");
@@ -60,7 +56,7 @@ fn holders_reconnect_to_a_new_leader_that_is_full() {
 }
 
 #[test]
-#[ignore = "waits for several timeouts, and needs the released binary: .ci/full faults"]
+#[ignore = "waits for several timeouts: .ci/full faults"]
 fn a_full_leader_is_named_as_the_cause() {
     let (cluster, gateways) = start();
     let leader = cluster.leader();
@@ -88,13 +84,12 @@ fn a_full_leader_is_named_as_the_cause() {
     assert!(cluster.log(leader).contains("max-connections is reached"));
     gateways.take(others(leader)[0], "http", 1);
 
-    // A released client is not told the cause, but keeps trying until there is room.
-    let refused = || cluster.log(leader).lines().filter(|line| line.contains("max-connections is")).count();
-    sleep(Duration::from_secs(1));
-    let before = refused();
-    let mut old = cluster.client_of(&released("0.1.3"), &format!("run {forwarded} --wait 60 k -- true"));
-    let mut old = old.spawn().unwrap();
-    wait_until("the client has been refused repeatedly", || refused() >= before + 2);
+    // A client keeps trying until the leader has capacity.
+    let mut command = cluster.client(&format!("run {forwarded} --wait 60 k -- true"));
+    command.stderr(Stdio::piped());
+    let mut patient = Process::start(command);
+    let mut messages = BufReader::new(patient.0.stderr.take().unwrap()).lines();
+    assert!(messages.any(|line| line.unwrap().contains("retrying")));
     drop(idle);
-    assert!(old.wait().unwrap().success());
+    assert!(patient.0.wait().unwrap().success());
 }

@@ -17,9 +17,8 @@ pub(crate) fn current() -> PathBuf {
     env::var_os("TICKETING_UNDER_TEST").map_or(env!("CARGO_BIN_EXE_ticketing").into(), PathBuf::from)
 }
 
-pub(crate) fn released(version: &str) -> PathBuf {
-    let variable = format!("TICKETING_RELEASE_{}", version.replace('.', "_"));
-    env::var_os(&variable).unwrap_or_else(|| panic!("{variable} is not set")).into()
+pub(crate) fn last_release() -> PathBuf {
+    env::var_os("TICKETING_LAST_RELEASE").expect("TICKETING_LAST_RELEASE is not set").into()
 }
 
 pub(crate) fn others(id: usize) -> [usize; 2] {

@@ -48,6 +48,15 @@ fn response(mut stream: TcpStream) -> io::Result<Value> {
 pub(crate) struct Gateways([Port; 3]);
 
 impl Gateways {
+    /// Chooses the ports, for nodes that the caller starts.
+    pub(crate) fn reserve() -> Self {
+        Self(IDS.map(|_| Port::reserve()))
+    }
+
+    pub(crate) fn address(&self, id: usize) -> SocketAddr {
+        self.0[id - 1].address()
+    }
+
     pub(crate) fn start() -> (Cluster, Self) {
         let mut cluster = Cluster::new("");
         let gateways = Self::start_in(&mut cluster, &current(), &[]);
@@ -55,7 +64,7 @@ impl Gateways {
     }
 
     pub(crate) fn start_in(cluster: &mut Cluster, program: &Path, options: &[&str]) -> Self {
-        let gateways = Self(IDS.map(|_| Port::reserve()));
+        let gateways = Self::reserve();
         for id in IDS {
             cluster.start_with(id, program, &[options, &[&gateways.option(id)]].concat());
         }
@@ -65,12 +74,12 @@ impl Gateways {
 
     /// Returns the option that starts the gateway of node `id`.
     pub(crate) fn option(&self, id: usize) -> String {
-        format!("--listen-http={}", self.0[id - 1].address())
+        format!("--listen-http={}", self.address(id))
     }
 
     /// Sends a request to node `id`, and returns a function that reads the response.
     pub(crate) fn send(&self, id: usize, operation: &str, body: &Value) -> impl FnOnce() -> Value + use<> {
-        let stream = post(self.0[id - 1].address(), 0, operation, body).unwrap();
+        let stream = post(self.address(id), 0, operation, body).unwrap();
         move || response(stream).expect("a response")
     }
 
@@ -94,7 +103,7 @@ impl Gateways {
 
     /// Holds one key with each of `count` credentials, through `nodes`. Returns once all are held.
     pub(crate) fn hold(&self, nodes: &[usize], count: usize, lease: u64) -> HttpHolders {
-        let addresses: Vec<_> = nodes.iter().map(|id| self.0[id - 1].address()).collect();
+        let addresses: Vec<_> = nodes.iter().map(|&id| self.address(id)).collect();
         let (acquired, all_acquired) = mpsc::channel::<()>();
         let start = |credential| {
             let (mut caller, acquired) =

@@ -12,7 +12,7 @@ use ticketing_tokio::{ClientBuilder, LockOptions};
 use tokio::runtime::Runtime;
 
 use crate::checkpoints::{failed, listed, succeeded};
-use crate::cluster::{Cluster, IDS, current, others, released, wait_until};
+use crate::cluster::{Cluster, IDS, current, last_release, others, wait_until};
 use crate::jobs::Holder;
 
 fn longest_key(job: usize) -> String {
@@ -20,7 +20,7 @@ fn longest_key(job: usize) -> String {
 }
 
 /// Writes an export with the longest keys and labels, and returns the arguments that import it.
-fn write_export(cluster: &Cluster, count: usize, has_failures: bool) -> String {
+pub(crate) fn write_export(cluster: &Cluster, count: usize, has_failures: bool) -> String {
     let text = "x".repeat(128);
     let entries = (0..count).map(|job| {
         let mut entry = json!({ "key": longest_key(job), "number": 7, "time": 1_796_066_487, "label": text });
@@ -120,7 +120,7 @@ fn an_interrupted_import_says_that_it_is_partial_and_can_be_repeated() {
     assert_eq!(listed(&cluster, other, &longest_key(COUNT - 1))["number"], 7);
 }
 
-/// The 0.1.4 CLI waits for 20 s, and a proxy may give up too.
+/// A proxy may give up on the request.
 #[test]
 #[ignore = "real-time faults: .ci/full faults"]
 fn an_import_outlives_its_connection() {
@@ -146,9 +146,9 @@ fn an_import_stops_waiting_for_a_frozen_node() {
 }
 
 #[test]
-#[ignore = "needs the released binary: .ci/full faults"]
-fn imports_work_between_0_1_4_and_this_release_and_warn_of_lost_results() {
-    let released = released("0.1.4");
+#[ignore = "needs the last release: .ci/full faults"]
+fn imports_work_between_the_last_release_and_this_one() {
+    let released = last_release();
     let mut cluster = Cluster::new("election-timeout = 5");
     cluster.start(1, &released);
     cluster.start(2, &current());
@@ -163,11 +163,10 @@ fn imports_work_between_0_1_4_and_this_release_and_warn_of_lost_results() {
             for program in [&current(), &released] {
                 let arguments = format!("{import} --admin {}", cluster.node(id).admin.address());
                 let output = cluster.client_of(program, &arguments).output().unwrap();
-                let has_warned = String::from_utf8_lossy(&output.stderr).contains("left out");
-                assert_eq!(has_warned, *program != released, "{output:?}");
+                assert!(!String::from_utf8_lossy(&output.stderr).contains("left out"), "{output:?}");
                 succeeded(output);
                 let entry = listed(&cluster, id, &last);
-                assert!(entry["number"] == 7 && entry["failure"].is_null(), "{entry}");
+                assert!(entry["number"] == 7 && entry["failure"]["count"] == 2, "{entry}");
                 succeeded(cluster.admin(id, &format!("checkpoints forget --yes {last}")));
             }
         }
@@ -180,23 +179,16 @@ fn warnings(cluster: &Cluster, id: usize) -> String {
     status["diagnostics"][0]["warnings"].to_string()
 }
 
+/// A node that joined under 0.1.4 can have such a directory.
 #[test]
-#[ignore = "needs the released binary: .ci/full faults"]
-fn a_node_that_joined_under_0_1_4_warns_until_its_checkpoints_are_imported() {
-    let released = released("0.1.4");
-    let mut cluster = Cluster::new("");
-    let import = write_export(&cluster, 3, false);
-    let offline = format!("{import} --state-dir {}", cluster.path("3").display());
-    succeeded(cluster.client_of(&released, &offline).output().unwrap());
-    cluster.configure(2, "election-timeout = 3");
-    cluster.start(1, &released);
-    cluster.start(2, &released);
+#[ignore = "three server processes: .ci/full faults"]
+fn a_member_warns_until_the_checkpoints_in_its_directory_are_imported() {
+    let mut cluster = Cluster::running("election-timeout = 3");
     cluster.acquire("served", 60);
-    cluster.configure(3, "election-timeout = 3");
-    cluster.start(3, &released);
-    for change in [format!("add --yes 3 {}", cluster.relay(3).address), "promote --yes 3".to_owned()] {
-        wait_until(&change, || cluster.admin(1, &format!("cluster {change}")).status.success());
-    }
+    let import = write_export(&cluster, 3, false);
+    let offline = format!("{import} --state-dir {}", cluster.path("offline").display());
+    succeeded(cluster.client(&offline).output().unwrap());
+    fs::copy(cluster.path("offline/checkpoints"), cluster.path("3/checkpoints")).unwrap();
     let restart = |cluster: &mut Cluster| {
         cluster.stop(3, Signal::SIGTERM);
         cluster.start(3, &current());

@@ -4,7 +4,7 @@ use std::fs;
 
 use nix::sys::signal::Signal;
 
-use crate::cluster::{Cluster, IDS, current, released, wait_until};
+use crate::cluster::{Cluster, IDS, current, wait_until};
 use crate::jobs::run_jobs;
 
 const RELOADED: &str = "peer secrets reloaded";
@@ -63,26 +63,4 @@ fn the_peer_secret_rotates_without_an_election() {
     wait_until("the old secret is rejected", || {
         cluster.log(3).contains("rejected by the peer: authentication failed")
     });
-}
-
-#[test]
-#[ignore = "needs the released binary: .ci/full faults"]
-fn a_released_node_takes_part_in_a_rotation() {
-    let mut cluster = Cluster::new("election-timeout = 5");
-    for (id, program) in [(1, current()), (2, current()), (3, released("0.1.1"))] {
-        cluster.start(id, &program);
-    }
-    // The new nodes offer the extension only until they meet the released one.
-    for id in [1, 2] {
-        wait_until("the offer is withdrawn", || cluster.offers_extension(id) == Some(false));
-    }
-    let finish = run_jobs(&cluster, "--wait 60", "job");
-    cluster.wait_until_healthy();
-    reload(&mut cluster, &[1, 2], STEPS[0]);
-    reload(&mut cluster, &[1, 2], STEPS[1]);
-    cluster.stop(3, Signal::SIGTERM);
-    configure(&cluster, STEPS[2]);
-    cluster.start(3, &released("0.1.1"));
-    reload(&mut cluster, &[1, 2], STEPS[2]);
-    finish();
 }
