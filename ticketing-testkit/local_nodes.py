@@ -70,7 +70,9 @@ class LocalNodes(contextlib.ExitStack):
         command = [self.program, "serve", *options]
         if self.is_cluster:
             command += ["--cluster=cluster.toml", f"--node={node}", f"--state-dir={node}"]
-        self.nodes[node] = self.spawn(f"node{node}", command)
+        # Unlike the flag, the variable does not stop a released server that lacks the option.
+        has_state = any(word.startswith("--state-dir") for word in command)
+        self.nodes[node] = self.spawn(f"node{node}", command, **({} if has_state else {"TICKETING_IN_MEMORY": "true"}))
 
     def stop(self, node: int, how: signal.Signals = signal.SIGKILL) -> None:
         process = self.nodes.pop(node)

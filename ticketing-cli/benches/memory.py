@@ -50,7 +50,7 @@ def resident(server):
 
 def main():
     subcommand = [] if sys.argv[1].endswith("ticketing-mio") else ["serve"]
-    command = [sys.argv[1], *subcommand, "--listen", "127.0.0.1:0", "--log-level", "error"]
+    command = [sys.argv[1], *subcommand, "--in-memory", "--listen", "127.0.0.1:0", "--log-level", "error"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:
         port = int(server.stdout.readline().rsplit(":")[-1])
         before = start = resident(server)

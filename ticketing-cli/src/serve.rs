@@ -60,6 +60,7 @@ fn configure(args: &ServeArgs) -> Result<Config, Failure> {
     let settings = resolve(&args.options.0, |name| env::var_os(name), &file.options)?;
     let http = resolve_http(&args.options.0, |name| env::var_os(name), &file.options)?;
     let mut config = Config::new(settings, http, membership)?;
+    config.settings.check_safe_defaults()?;
     config.file.clone_from(&args.config);
     Ok(config)
 }

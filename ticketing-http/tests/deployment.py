@@ -23,6 +23,8 @@ from local_nodes import LocalNodes
 ROOT = Path(__file__).resolve().parents[2]
 SECRET = secrets.token_hex(16)
 HEADERS = {"Authorization": f"Bearer {SECRET}", "Content-Type": "application/json"}
+ADMIN_TOKEN = secrets.token_hex(16)
+ADMIN_HEADERS = {**HEADERS, "Authorization": f"Bearer {ADMIN_TOKEN}"}
 TIMEOUT = 120
 # An address that belongs to this process, so that the fixed ports below are free.
 HOST = f"127.8.{os.getpid() >> 8 & 255}.{os.getpid() & 255}"
@@ -81,6 +83,8 @@ class Deployment(LocalNodes):
         self.options = ["--credentials-file=credentials"] if has_secret else []
         self.tls: ssl.SSLContext | None = None
         (self.dir / "credentials").write_text(f"tests {SECRET} *\n")
+        (self.dir / "admin.token").write_text(ADMIN_TOKEN)
+        self.options.append("--admin-token-file=admin.token")
         if tls:
             self.issue_certificate()
             self.options += ["--tls-cert=cert.pem", "--tls-key=key.pem"]
@@ -166,7 +170,8 @@ class Deployment(LocalNodes):
         """Sends a request, and returns a function that reads the response."""
         connection = self.connect(port)
         self.callback(connection.close)
-        connection.request("POST" if body else "GET", path, json.dumps(body) if body else None, HEADERS)
+        headers = ADMIN_HEADERS if ADMIN < port < HTTP else HEADERS
+        connection.request("POST" if body else "GET", path, json.dumps(body) if body else None, headers)
 
         def receive() -> Any:
             with contextlib.closing(connection):

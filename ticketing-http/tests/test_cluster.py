@@ -88,6 +88,7 @@ class Forwarding(unittest.TestCase):
             site.start_node(4, has_http=False)
             for change in (f"add 4 {HOST}:{PEER + 4}", "promote 4", "transfer 4"):
                 command = f"ticketing cluster {change} --yes --admin {HOST}:{ADMIN + 1} --tls-ca ca.pem".split()
+                command.append("--admin-token-file=admin.token")
                 eventually(lambda command=command: site.spawn("change", command).wait(TIMEOUT) == 0)
             self.assertEqual(site.leader(), 4)
             self.assert_granted_in_order(site, HTTP + 1, held, waiting)

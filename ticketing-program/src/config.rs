@@ -6,6 +6,7 @@
 pub(crate) mod descriptors;
 pub(crate) mod memory;
 pub(crate) mod options;
+mod safe_defaults;
 pub(crate) mod settings;
 pub(crate) mod sources;
 pub(crate) mod values;

@@ -487,6 +487,19 @@ pub(crate) fn check_for_node(path: &Path) -> Result<Option<StandaloneState>, Fai
     Ok(read(path)?.map(|found| StandaloneState { path: path.to_owned(), found, lock: None }))
 }
 
+/// Rejects a path that would create a directory for a `~` that no shell has expanded. An existing one may hold state.
+pub(crate) fn check_expanded(path: &Path) -> Result<(), Failure> {
+    let is_tilde = |dir: &Path| dir.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"~"));
+    let is_missing = |dir: &Path| matches!(dir.try_exists(), Ok(false));
+    if !path.ancestors().any(|dir| is_tilde(dir) && is_missing(dir)) {
+        return Ok(());
+    }
+    Err(Failure::usage(format_args!(
+        "the state directory {} contains a `~` that no shell has expanded; write an absolute path",
+        path.display()
+    )))
+}
+
 /// Checks that the directory is usable, or could be created along with at most `max_missing - 1` parents.
 fn check_access(path: &Path, max_missing: usize) -> Result<(), Failure> {
     let anchored = Path::new(".").join(path);

@@ -73,9 +73,10 @@ class Server:
     """`ticketing serve` on a port of its own."""
 
     def __init__(self, *options: str, address: str = "127.0.0.1:0") -> None:
-        self.process = subprocess.Popen(
-            [PROGRAM, "serve", "--listen", address, "--log-level", "error", *options], stdout=subprocess.PIPE, text=True
-        )
+        command = [PROGRAM, "serve", "--listen", address, "--log-level", "error", *options]
+        if "--state-dir" not in options:
+            command.append("--in-memory")
+        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
         assert self.process.stdout
         self.address = self.process.stdout.readline().split()[-1]
 

@@ -29,11 +29,13 @@ def raising(error: BaseException):
 
 class JobTest(OnceTest):
     def serve(self, *options: str, address: str = "127.0.0.1:0") -> str:
-        self.admin = self.dead_address()
-        return super().serve(*options, "--admin", self.admin, address=address)
+        admin_token = self.files / "admin.token"
+        admin_token.write_text("the token of the operators")
+        self.admin = ("--admin", self.dead_address(), "--admin-token-file", str(admin_token))
+        return super().serve(*options, *self.admin, address=address)
 
     def job(self) -> dict:
-        command = [PROGRAM, "checkpoints", "list", "--json", "--admin", self.admin]
+        command = [PROGRAM, "checkpoints", "list", "--json", *self.admin]
         return json.loads(subprocess.run(command, check=True, capture_output=True).stdout)
 
     def outcome(self) -> tuple:
@@ -192,7 +194,7 @@ class StoppedWork(JobTest):
 
     def test_broken_lock_is_a_warning_while_the_work_still_hangs(self) -> None:
         def hang(*_):
-            command = [PROGRAM, "locks", "break", "--yes", "--admin", self.admin, "k"]
+            command = [PROGRAM, "locks", "break", "--yes", *self.admin, "k"]
             subprocess.run(command, check=True, capture_output=True)
             until(lambda: "the failure of job 'k', number 1, may not be recorded" in str(logs.output))
 

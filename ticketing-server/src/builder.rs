@@ -6,8 +6,9 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use ticketing_cluster::ClusterConfig;
-use ticketing_program::{Failure, HTTP_OPTIONS, OPTIONS, Source, resolve, resolve_http};
+use ticketing_program::{Failure, HTTP_OPTIONS, OPTIONS, Settings, Source, resolve, resolve_http};
 use ticketing_tokio::Secret;
+use tracing::warn;
 
 use crate::config::Config;
 use crate::error::Error;
@@ -15,11 +16,13 @@ use crate::node::{ClusterSource, Membership};
 use crate::server::{self, Server};
 
 /// The options of the shared table that configure the `ticketing` process rather than its server.
-const PROCESS_OPTIONS: [&str; 3] = ["check-config", "log-format", "log-level"];
+const PROCESS_OPTIONS: [&str; 4] = ["check-config", "in-memory", "log-format", "log-level"];
 
 /// Configures and starts a [`Server`]. [`start`](Self::start) validates all options.
 ///
-/// The defaults are those of `ticketing serve`, except for the address and the number of threads.
+/// The defaults are those of `ticketing serve`, except for the address and the number of threads. Unlike that command,
+/// the builder also starts a server without a state directory, or with an admin API that has no TLS or, on loopback, no
+/// token.
 #[derive(Clone, Default, Debug)]
 #[must_use = "a builder does nothing until `start` is called"]
 pub struct Builder {
@@ -130,6 +133,7 @@ impl Builder {
         let mut config = self.resolve()?;
         config.worker_threads = Some(self.worker_threads.unwrap_or(NonZeroUsize::MIN));
         config.settings.log_warnings();
+        warn_if_unsafe(&config.settings);
         config.read_again = Some(Box::new(move || self.resolve()));
         Ok(server::start(config, || Ok(()))?.0)
     }
@@ -164,9 +168,23 @@ impl Builder {
     }
 }
 
+fn warn_if_unsafe(settings: &Settings) {
+    if settings.state_dir.is_none() {
+        warn!(
+            "no state directory is set, so a restart forgets held locks and can grant them again; set --state-dir"
+        );
+    }
+    if let Some(admin) = settings.admin
+        && settings.check_encrypted("--admin", admin).is_err()
+    {
+        warn!(%admin, "the admin token is sent unencrypted; set --tls-cert and --tls-key");
+    }
+}
+
 fn unknown(name: &str) -> Failure {
     let advice = match name {
         "cluster" | "node" => "call `Builder::cluster_file`",
+        "in-memory" => "it keeps its state in memory unless you call `Builder::state_dir`",
         "listen-peers" => "call `Builder::listen_peers`",
         "secret" => "call `Builder::secret`",
         "log-format" | "log-level" => "configure your program's `tracing` subscriber",

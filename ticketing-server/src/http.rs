@@ -30,13 +30,7 @@ pub(crate) fn check(http: &HttpSettings, settings: &Settings, is_node: bool) -> 
         settings.check_distinct(&[&settings.listen[..], &[address]].concat())?;
     }
     settings.check_open(&[address])?;
-    if !address.ip().to_canonical().is_loopback() && settings.loaded.tls.is_none() && !http.allow_plaintext {
-        return Err(Failure::usage(format_args!(
-            "--listen-http {address} is not loopback, and bearer tokens would be sent unencrypted; set \
-             --tls-cert and --tls-key, or pass --http-allow-plaintext on a trusted network"
-        )));
-    }
-    Ok(())
+    settings.check_encrypted("--listen-http", address)
 }
 
 /// Returns the number of descriptors to reserve, after lowering the connection limit if it does not fit.

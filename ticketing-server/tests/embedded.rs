@@ -188,6 +188,7 @@ fn invalid_options_are_errors_that_name_the_cause() {
         ClusterConfig::new("test".into(), Vec::new(), Security::Secret(Secret::new(SECRET.as_bytes())));
     for (builder, cause) in [
         (new().option("max-kyes", "5"), "no option `max-kyes`"),
+        (new().option("in-memory", "true"), "`Builder::state_dir`"),
         (new().option("log-level", "debug"), "`tracing` subscriber"),
         (new().option("check-config", "true"), "no option `check-config`"),
         (new().option("max-keys", "0"), "--max-keys: 0 is not"),

@@ -18,6 +18,8 @@ use crate::relay::Relay;
 
 /// The ids of a three-node cluster.
 pub const IDS: [usize; 3] = [1, 2, 3];
+/// The token of [`Cluster::require_admin_token`].
+pub const ADMIN_TOKEN: &str = "the token of the operators";
 
 /// Polls until the condition holds. Panics after a minute.
 #[track_caller]
@@ -54,6 +56,7 @@ pub struct Cluster {
     program: PathBuf,
     /// Environment variables for clients.
     pub client_env: Vec<(&'static str, PathBuf)>,
+    admin_token_file: Option<PathBuf>,
 }
 
 impl Cluster {
@@ -85,7 +88,8 @@ impl Cluster {
             Node { process: None, peer, client, admin, relay: None }
         };
         let nodes = hosts.iter().map(node).collect();
-        let cluster = Self { nodes, directory, program: program.into(), client_env: Vec::new() };
+        let program = program.into();
+        let cluster = Self { nodes, directory, program, client_env: Vec::new(), admin_token_file: None };
         fs::write(cluster.path("peers.secret"), format!("{:032x}", fastrand::u128(..))).expect("written");
         cluster
     }
@@ -97,6 +101,13 @@ impl Cluster {
             node.relay = Some(Relay::to(node.peer.address()));
         }
         self
+    }
+
+    /// Gives an admin token to the nodes and clients that start from now on. Nodes with a client secret need one.
+    pub fn require_admin_token(&mut self) {
+        let file = self.path("admin.token");
+        fs::write(&file, ADMIN_TOKEN).expect("written");
+        self.admin_token_file = Some(file);
     }
 
     /// Writes a cluster file with these settings and the first `count` nodes.
@@ -135,6 +146,9 @@ impl Cluster {
     pub fn serve(&self, id: usize, program: &Path) -> Command {
         let mut command = self.serve_without_admin(id, program);
         command.args(["--admin", &self.node(id).admin.address().to_string()]);
+        if let Some(file) = &self.admin_token_file {
+            command.arg("--admin-token-file").arg(file);
+        }
         command
     }
 
@@ -197,6 +211,9 @@ impl Cluster {
         let mut command = isolated_command(program);
         command.args(arguments.split(' ')).env("TICKETING_SERVERS", self.addresses().join(","));
         command.envs(self.client_env.clone());
+        if let Some(file) = &self.admin_token_file {
+            command.env("TICKETING_ADMIN_TOKEN_FILE", file);
+        }
         command
     }
 

@@ -40,7 +40,8 @@ tls:
   extraNames: []
   # An upgrade that raises this number renews the certificate that Helm generated. The CA stays the same.
   renewal: 0
-  # Whether the client, HTTP and admin ports use TLS. The peer port always does.
+  # Whether the client, HTTP and admin ports use TLS. The peer port always does. With false, the admin tokens cross the network
+  # unencrypted.
   clients: true
   # A Secret like existingSecret, to use another certificate on those three ports.
   clientSecret: ""

@@ -182,6 +182,7 @@ fn tls_and_scoped_credentials_apply_through_a_follower() {
         fs::write(cluster.path(name), text).unwrap();
     }
     let options = ["--tls-cert", "cert.pem", "--tls-key", "key.pem", "--credentials-file", "credentials"];
+    cluster.require_admin_token();
     IDS.into_iter().for_each(|id| cluster.start_with(id, &current(), &options));
     cluster.client_env =
         vec![("TICKETING_TLS_CA", cluster.path("ca.pem")), ("TICKETING_SECRET_FILE", cluster.path("right"))];

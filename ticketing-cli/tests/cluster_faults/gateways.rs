@@ -27,6 +27,7 @@ pub(crate) fn credentials(cluster: &mut Cluster, count: usize) -> &'static str {
     fs::write(cluster.path("credentials"), lines).unwrap();
     fs::write(cluster.path("client.secret"), secret(0)).unwrap();
     cluster.client_env = vec![("TICKETING_SECRET_FILE", cluster.path("client.secret"))];
+    cluster.require_admin_token();
     "--credentials-file=credentials"
 }
 

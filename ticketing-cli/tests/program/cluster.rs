@@ -56,6 +56,11 @@ impl Cluster {
         self.base.configure(count, "election-timeout = 20");
     }
 
+    /// Gives an admin token to the nodes that start from now on, and to [`ask`](Self::ask).
+    pub(crate) fn require_admin_token(&mut self) {
+        self.base.require_admin_token();
+    }
+
     /// Returns a node's peer address.
     pub(crate) fn peer(&self, id: usize) -> String {
         self.base.node(id).peer.address().to_string()

@@ -317,7 +317,7 @@ fn a_shared_secret_from_the_environment_is_named_beside_a_credentials_file() {
     {
         let check = |value: &str, arguments: &[&str]| {
             let mut command = ticketing("serve");
-            command.args(["--check-config", "--credentials-file", &file]).args(arguments);
+            command.args(["--check-config", "--in-memory", "--credentials-file", &file]).args(arguments);
             command.env(variable, value).output().expect("it starts")
         };
         assert_exit(&check(other, &[]), 0, &format!("warning: {variable} sets a shared secret"));

@@ -15,7 +15,7 @@ const COMMANDS: [&str; 5] = ["run --quiet k -- true", "acquire k", "ping", "who 
 fn warnings(home: &Evidence, options: &str, variables: &str, line: &str) -> Vec<String> {
     let script = format!(
         r#"ip link set lo up && mkfifo "$HOME/ready" || exit
-        "$0" serve --admin 5226 --log-level error {options} >"$HOME/ready" &
+        "$0" serve --in-memory --log-level error {options} >"$HOME/ready" &
         head -n 1 "$HOME/ready" >&2
         rm "$HOME/ready"
         {variables} "$0" {line}"#
@@ -48,7 +48,7 @@ fn every_command_warns_once_of_a_variable_or_an_unused_secret() {
         assert_one(&warnings(&home, "", &both, line), "TICKETING_URL is set", "TICKETING_SERVERS");
         assert_one(&warnings(&home, "", &secret, line), "does not ask for", "TICKETING_SERVERS");
     }
-    let status = warnings(&home, "", "TICKETING_SERVERS=locks.example", "status");
+    let status = warnings(&home, "--admin 5226", "TICKETING_SERVERS=locks.example", "status");
     assert_one(&status, "TICKETING_SERVERS is set", "TICKETING_ADMIN_SERVERS");
 }
 

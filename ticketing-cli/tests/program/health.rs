@@ -13,6 +13,7 @@ use nix::sys::signal::Signal;
 use nix::sys::stat::Mode;
 use serde_json::json;
 use ticketing_proto::server::{Credential, Credentials};
+use ticketing_testkit::cluster::ADMIN_TOKEN;
 use ticketing_testkit::peer::{Received, Reply};
 use ticketing_testkit::port::Port;
 
@@ -21,7 +22,7 @@ use crate::credentials::{NEW, OLD, reload, scoped};
 use crate::input::assert_exit;
 use crate::members::is_healthy;
 use crate::operate::AdminServer;
-use crate::support::{Evidence, Server, Wire, eventually, eventually_within, stdout, ticketing};
+use crate::support::{Evidence, Server, Wire, eventually, eventually_within, stdout};
 
 const RANDOM: &str = "3f9c2a7be1d04c58a6b7f0e2d9c81a45";
 
@@ -38,22 +39,21 @@ impl Fixture {
     }
 
     fn with(credentials: &str) -> Self {
-        Self::configured(|files, id| {
+        let mut cluster = Cluster::empty(3);
+        cluster.require_admin_token();
+        Self::configured(cluster, |files, id| {
             files.write(&format!("credentials{id}"), credentials);
             format!("credentials-file = 'credentials{id}'\n")
         })
     }
 
     fn open() -> Self {
-        Self::configured(|_, _| String::new())
+        Self::configured(Cluster::empty(3), |_, _| String::new())
     }
 
-    fn configured(config: impl Fn(&Evidence, usize) -> String) -> Self {
-        let mut fixture = Self {
-            cluster: Cluster::empty(3),
-            http: [(); 3].map(|()| Port::reserve()),
-            entries: AtomicU64::new(1),
-        };
+    fn configured(cluster: Cluster, config: impl Fn(&Evidence, usize) -> String) -> Self {
+        let mut fixture =
+            Self { cluster, http: [(); 3].map(|()| Port::reserve()), entries: AtomicU64::new(1) };
         for id in 1..=3 {
             let files = &fixture.cluster.evidence;
             files.write(&format!("{id}.toml"), config(files, id));
@@ -73,10 +73,7 @@ impl Fixture {
     }
 
     fn status(&self) -> Output {
-        ticketing("cluster")
-            .args(["status", "--admin", &self.cluster.endpoint(1)])
-            .output()
-            .expect("it starts")
+        self.cluster.ask("cluster", &["status", "--admin", &self.cluster.endpoint(1)])
     }
 
     /// Without a fault, `cluster status` waits up to 5 s for a new log entry. An idle leader appends one only every 2 s.
@@ -95,7 +92,8 @@ impl Fixture {
     fn append_entry(&self) {
         let number = self.entries.fetch_add(1, Ordering::Relaxed);
         let body = json!({"checkpoints": [{"key": "entries", "number": number}]}).to_string();
-        let headers = format!("Content-Type: application/json\r\nContent-Length: {}\r\n", body.len());
+        let headers =
+            format!("{}Content-Type: application/json\r\nContent-Length: {}\r\n", admin_header(), body.len());
         request(&self.cluster.endpoint(1), "POST /api/checkpoints/import", &headers, &body);
     }
 
@@ -118,8 +116,12 @@ impl Fixture {
     }
 
     fn metrics(&self, id: usize) -> String {
-        request(&self.cluster.endpoint(id), "GET /metrics", "", "")
+        request(&self.cluster.endpoint(id), "GET /metrics", &admin_header(), "")
     }
+}
+
+fn admin_header() -> String {
+    format!("Authorization: Bearer {ADMIN_TOKEN}\r\n")
 }
 
 fn request(address: &str, line: &str, headers: &str, body: &str) -> String {
@@ -185,12 +187,11 @@ fn a_client_that_has_left_counts_until_the_rotation_is_complete() {
 #[test]
 fn a_voter_that_needs_a_secret_fails_the_status_while_clients_have_none() {
     let mut cluster = Cluster::start();
-    let status = |cluster: &Cluster| {
-        ticketing("cluster").args(["status", "--admin", &cluster.endpoint(1)]).output().expect("it starts")
-    };
+    let status = |cluster: &Cluster| cluster.ask("cluster", &["status", "--admin", &cluster.endpoint(1)]);
     let follower = (cluster.leader() + 1) % 3 + 1;
     cluster.acquire("job");
     cluster.nodes[follower - 1] = None;
+    cluster.require_admin_token();
     let mut command = cluster.command(follower);
     command.args(["--secret-file", &cluster.evidence.write("secret", RANDOM)]);
     cluster.nodes[follower - 1] = Some(Server::spawn(command));
@@ -210,8 +211,10 @@ fn an_open_cluster_gets_a_secret_one_node_at_a_time() {
     let leader = fixture.cluster.leader() + 1;
     let first = leader % 3 + 1;
     run(&fixture);
+    fixture.cluster.require_admin_token();
     for id in 1..=3 {
-        fixture.cluster.evidence.write(&format!("{id}.toml"), "secret-file = 'secret'\n");
+        let config = "secret-file = 'secret'\nadmin-token-file = 'admin.token'\n";
+        fixture.cluster.evidence.write(&format!("{id}.toml"), config);
     }
     for id in [first, first % 3 + 1, leader] {
         eventually("no other problem", || {

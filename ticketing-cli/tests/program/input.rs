@@ -3,7 +3,7 @@
 use std::process::Output;
 
 use crate::operate::AdminServer;
-use crate::support::{Evidence, Wire, stderr, stdout, ticketing};
+use crate::support::{Evidence, Wire, in_memory_by_default, stderr, stdout, ticketing};
 
 const TOKEN: &str = "sixteen bytes or more";
 
@@ -13,7 +13,9 @@ pub(crate) fn assert_exit(output: &Output, code: i32, message: &str) {
 }
 
 pub(crate) fn check_config(arguments: &[&str]) -> Output {
-    ticketing("serve").arg("--check-config").args(arguments).output().expect("it starts")
+    in_memory_by_default(ticketing("serve").arg("--check-config").args(arguments))
+        .output()
+        .expect("it starts")
 }
 
 #[test]
@@ -73,7 +75,7 @@ fn endless_files_are_rejected() {
 fn the_configuration_file_accepts_a_bom_units_and_upper_case() {
     let files = Evidence::new();
     let text = "\u{feff}log-level = 'INFO'\r\nt2-max-lease = '2m'\r\nadmin = 'http://127.0.0.1:5226/'\r\n";
-    assert_exit(&check_config(&["--config", &files.write("serve.toml", text)]), 0, "");
+    assert_exit(&check_config(&["--in-memory", "--config", &files.write("serve.toml", text)]), 0, "");
 }
 
 #[test]

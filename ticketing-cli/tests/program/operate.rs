@@ -3,19 +3,26 @@
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
+use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use ticketing_testkit::certificates::Authority;
+use ticketing_testkit::cluster::ADMIN_TOKEN;
 
-use crate::support::{Evidence, Running, Server, TEST_TIMEOUT, Wire, eventually, stderr, stdout, ticketing};
+use crate::support::{
+    Evidence, Running, Server, TEST_TIMEOUT, Wire, add_required_admin_token, eventually, stderr, stdout,
+    ticketing,
+};
 
 /// A server with the admin API enabled. It logs to the file `log`.
 pub(crate) struct AdminServer {
     pub(crate) server: Server,
     pub(crate) admin: String,
     pub(crate) evidence: Evidence,
+    /// The file of the admin token, if the fixture has added one.
+    token_file: Option<PathBuf>,
 }
 
 impl AdminServer {
@@ -29,6 +36,7 @@ impl AdminServer {
 
     pub(crate) fn spawn(mut command: Command, evidence: Evidence, arguments: &[&str]) -> Self {
         command.args(["--listen", "127.0.0.1:0", "--admin", "0"]).args(arguments);
+        let token_file = add_required_admin_token(&mut command, &evidence);
         command.stderr(Stdio::from(fs::File::create(evidence.path("log")).expect("made")));
         let server = Server::spawn(command);
         let mut admin = String::new();
@@ -39,7 +47,7 @@ impl AdminServer {
             admin = text.map(|(address, _)| address.to_owned()).unwrap_or_default();
             !admin.is_empty()
         });
-        Self { server, admin, evidence }
+        Self { server, admin, evidence, token_file }
     }
 
     /// Sends an HTTP request and returns the response's status and body.
@@ -55,7 +63,11 @@ impl AdminServer {
     }
 
     pub(crate) fn get(&self, path: &str) -> (u16, String) {
-        self.ask(&format!("GET {path} HTTP/1.1\r\nHost: {}", self.admin), "")
+        let mut head = format!("GET {path} HTTP/1.1\r\nHost: {}", self.admin);
+        if self.token_file.is_some() {
+            head.extend(["\r\nAuthorization: Bearer ", ADMIN_TOKEN]);
+        }
+        self.ask(&head, "")
     }
 
     pub(crate) fn json(&self, path: &str) -> Value {
@@ -74,6 +86,7 @@ impl AdminServer {
         ticketing(subcommand)
             .args(arguments)
             .args(["--admin", &self.admin])
+            .envs(self.token_file.iter().map(|file| ("TICKETING_ADMIN_TOKEN_FILE", file)))
             .output()
             .expect("the program starts")
     }

@@ -24,9 +24,14 @@ fn assert_quiet(words: &[&str], code: i32) {
 
 #[test]
 fn help_and_generated_text_end_quietly() {
-    for words in
-        ["--version", "--help", "help run", "locks break -h", "completions bash", "serve --check-config"]
-    {
+    for words in [
+        "--version",
+        "--help",
+        "help run",
+        "locks break -h",
+        "completions bash",
+        "serve --check-config --in-memory",
+    ] {
         assert_quiet(&words.split(' ').collect::<Vec<_>>(), 0);
     }
 }

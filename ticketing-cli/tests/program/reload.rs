@@ -127,7 +127,7 @@ fn the_socket_is_private_and_replaces_only_a_stale_one() {
     let files = Evidence::new();
     let serve = || {
         let mut command = in_unit(ticketing("serve"), &files);
-        command.args(["--listen", "127.0.0.1:0"]);
+        command.args(["--in-memory", "--listen", "127.0.0.1:0"]);
         command
     };
     files.write("reload", "not a socket");

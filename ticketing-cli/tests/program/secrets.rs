@@ -100,7 +100,8 @@ fn help_and_errors_show_no_secret() {
             .expect("it starts");
         assert!(!stdout(&output).contains(SECRET) && !stderr(&output).contains(SECRET), "{subcommand}");
     }
-    let output = ticketing("serve").args(["--secret-file", &file]).output().expect("it starts");
+    let output =
+        ticketing("serve").args(["--in-memory", "--secret-file", &file]).output().expect("it starts");
     assert_eq!(output.status.code(), Some(64));
     assert!(!stderr(&output).contains("short-secret"), "{}", stderr(&output));
 }

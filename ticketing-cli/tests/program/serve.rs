@@ -6,6 +6,7 @@ mod check_config;
 mod descriptors;
 mod host;
 mod refusals;
+mod safe_defaults;
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _};
@@ -19,7 +20,8 @@ use ticketing_testkit::port::Port;
 
 use crate::cluster::Cluster;
 use crate::support::{
-    Evidence, Server, TEST_TIMEOUT, Wire, eventually, pid, quiet_serve, stderr, stdout, stop, ticketing,
+    Evidence, Server, TEST_TIMEOUT, Wire, eventually, in_memory_by_default, pid, quiet_serve, stderr, stdout,
+    stop, ticketing,
 };
 
 /// Returns the files of a one-node cluster that has not been started.
@@ -33,7 +35,7 @@ pub(crate) fn single_node() -> Cluster {
 }
 
 fn serve(arguments: &[&str]) -> Output {
-    ticketing("serve").args(arguments).output().expect("the program starts")
+    in_memory_by_default(ticketing("serve").args(arguments)).output().expect("the program starts")
 }
 
 #[test]
@@ -244,7 +246,9 @@ fn an_empty_short_or_oversized_secret_is_rejected() {
         assert_eq!(serve(&["--secret-file", &file]).status.code(), Some(64), "{name}");
     }
     assert_eq!(serve(&["--secret-file", "/nonexistent"]).status.code(), Some(64));
-    let with = |name: &str, value: &str| ticketing("serve").env(name, value).output().expect("it starts");
+    let with = |name: &str, value: &str| {
+        ticketing("serve").arg("--in-memory").env(name, value).output().expect("it starts")
+    };
     for (name, value) in
         [("TICKETING_SECRET", ""), ("TICKETING_SECRET_FILE", ""), ("TICKETING_SECRET", "short")]
     {
@@ -275,7 +279,7 @@ fn precedence_is_flag_then_environment_then_file_then_default() {
         |listen: &str| evidence.write("config.toml", format!("listen = [\"{listen}\"]\nmax-keys = 5\n"));
     let start = |file: &str, variable: Option<&str>, flag: Option<&str>| {
         let mut command = quiet_serve();
-        command.args(["--config", file]);
+        command.args(["--in-memory", "--config", file]);
         if let Some(variable) = variable {
             command.env("TICKETING_LISTEN", variable);
         }
@@ -293,7 +297,7 @@ fn precedence_is_flag_then_environment_then_file_then_default() {
     let denied = |variable: Option<&str>, flag: &[&str]| {
         let file = evidence.write("limits.toml", "listen = [\"127.0.0.1:0\"]\nmax-keys = 1\n");
         let mut command = quiet_serve();
-        command.args(["--config", &file]).args(flag);
+        command.args(["--in-memory", "--config", &file]).args(flag);
         if let Some(variable) = variable {
             command.env("TICKETING_MAX_KEYS", variable);
         }
@@ -376,7 +380,11 @@ fn check_config_checks_and_does_not_serve() {
             assert!(stderr(&output).contains(why), "{}", stderr(&output));
         }
     }
-    let variable = ticketing("serve").env("TICKETING_CHECK_CONFIG", "true").output().expect("it starts");
+    let variable = ticketing("serve")
+        .arg("--in-memory")
+        .env("TICKETING_CHECK_CONFIG", "true")
+        .output()
+        .expect("it starts");
     assert_eq!(variable.status.code(), Some(0));
 }
 
@@ -425,7 +433,7 @@ fn serves_a_hundred(server: &Server) {
 fn the_open_file_limit_is_raised_for_max_connections() {
     // The server raises the soft open file limit, which is often only 1024.
     let limited = format!(
-        "ulimit -Sn 64; exec '{}' serve --listen 127.0.0.1:0 --max-connections 400",
+        "ulimit -Sn 64; exec '{}' serve --in-memory --listen 127.0.0.1:0 --max-connections 400",
         env!("CARGO_BIN_EXE_ticketing")
     );
     let mut command = Command::new("sh");

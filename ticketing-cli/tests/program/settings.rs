@@ -4,7 +4,7 @@ use ticketing_program::{Form, OPTIONS};
 
 use crate::input::{assert_exit, check_config};
 use crate::operate::AdminServer;
-use crate::support::{Evidence, Server, eventually, stderr, ticketing};
+use crate::support::{Evidence, Server, stderr, ticketing};
 
 #[test]
 fn an_empty_server_path_is_refused_from_every_source() {
@@ -37,14 +37,14 @@ fn an_empty_client_path_is_refused() {
 }
 
 #[test]
-fn a_server_warns_about_a_mistyped_variable_and_missing_state() {
-    let output = ticketing("serve").arg("--check-config").env("TICKETING_STATEDIR", "hunter2").output();
+fn a_server_warns_about_a_mistyped_variable() {
+    let output = ticketing("serve")
+        .args(["--check-config", "--in-memory"])
+        .env("TICKETING_STATEDIR", "hunter2")
+        .output();
     let output = output.expect("it starts");
     assert_exit(&output, 0, "TICKETING_STATEDIR; did you mean TICKETING_STATE_DIR?");
-    assert_exit(&output, 0, "no state directory");
     assert!(!stderr(&output).contains("hunter2"));
-    let fixture = AdminServer::start(&[]);
-    eventually("a warning", || fixture.evidence.read("log").contains("no state directory"));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::ffi::{OsString, c_int};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
@@ -14,7 +15,7 @@ use nix::sys::signal::{SigHandler, Signal, kill, signal};
 use nix::unistd::{AccessFlags, Pid, access};
 use tempfile::TempDir;
 use ticketing_proto::wire::auth::Secret;
-use ticketing_testkit::cluster::isolated_command;
+use ticketing_testkit::cluster::{ADMIN_TOKEN, isolated_command};
 use ticketing_testkit::peer::{Peer, Received, Request, release, response};
 pub(crate) use ticketing_testkit::peer::{Reply, TEST_TIMEOUT};
 
@@ -69,6 +70,34 @@ pub(crate) fn quiet_serve() -> Command {
     command
 }
 
+/// Returns whether an argument or a variable of `command` sets the server option `name`.
+fn has_option(command: &Command, name: &str) -> bool {
+    let flag = format!("--{name}");
+    let variable = format!("TICKETING_{}", name.replace('-', "_").to_uppercase());
+    command.get_args().any(|argument| argument.to_string_lossy().contains(&flag))
+        || command.get_envs().any(|(key, value)| *key == *variable && value.is_some())
+}
+
+/// Lets a server run in memory, unless it has a state directory or a configuration file that can name one.
+pub(crate) fn in_memory_by_default(command: &mut Command) -> &mut Command {
+    if !["in-memory", "state-dir", "config"].iter().any(|name| has_option(command, name)) {
+        command.arg("--in-memory");
+    }
+    command
+}
+
+/// Gives a server [`ADMIN_TOKEN`] if its client secret requires a token and it has none. Returns the token's file.
+pub(crate) fn add_required_admin_token(command: &mut Command, files: &Evidence) -> Option<PathBuf> {
+    let has_secret = has_option(command, "secret-file") || has_option(command, "credentials-file");
+    if !has_secret || has_option(command, "admin-token-file") {
+        return None;
+    }
+    let file = files.write("admin.token", ADMIN_TOKEN);
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).expect("it is ours");
+    command.args(["--admin-token-file", &file]);
+    Some(file.into())
+}
+
 /// `ticketing serve` on a free port.
 pub(crate) struct Server {
     pub(crate) child: Child,
@@ -93,6 +122,7 @@ impl Server {
     }
 
     pub(crate) fn spawn(mut command: Command) -> Self {
+        in_memory_by_default(&mut command);
         let mut child = command.stdout(Stdio::piped()).spawn().expect("the program starts");
         let mut ready_line = String::new();
         let stdout = child.stdout.take().expect("a pipe");

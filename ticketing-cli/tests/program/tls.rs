@@ -189,7 +189,7 @@ fn a_run_that_refuses_the_certificate_leaves_one_warning() {
 fn an_expired_server_certificate_is_reported() {
     let tls = TlsFixture::new();
     let names = ["127.0.0.1"];
-    let check = || output(ticketing("serve").arg("--check-config").args(tls.arguments()));
+    let check = || output(ticketing("serve").args(["--check-config", "--in-memory"]).args(tls.arguments()));
     tls.write(&tls.authority.identity(&names));
     let good = tls.serve(&[]);
     tls.write(&tls.authority.expired(&names));
@@ -292,7 +292,9 @@ fn a_tls_mismatch_is_explained() {
 fn wrong_certificates_and_keys_are_refused_at_the_start_with_their_reason() {
     let tls = TlsFixture::new();
     let own = tls.authority.identity(&["127.0.0.1"]);
-    let check = |arguments: &[String]| output(ticketing("serve").arg("--check-config").args(arguments));
+    let check = |arguments: &[String]| {
+        output(ticketing("serve").args(["--check-config", "--in-memory"]).args(arguments))
+    };
     let all = tls.arguments();
     assert_fails(&check(&all), 64, "cannot be read");
     tls.write(&own);

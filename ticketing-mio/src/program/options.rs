@@ -53,7 +53,9 @@ pub(crate) fn parse(
         };
         flags.add(option, value, flag);
     }
-    resolve(&flags, variable, &Source::default()).map(|settings| Command::Serve(Box::new(settings)))
+    let settings = resolve(&flags, variable, &Source::default())?;
+    settings.check_safe_defaults()?;
+    Ok(Command::Serve(Box::new(settings)))
 }
 
 /// Splits `--flag=value` at the first `=`. The name is `None` if it is not UTF-8.
@@ -146,7 +148,7 @@ mod tests {
     }
 
     fn settings(arguments: &[&str], environment: &[(&str, &str)]) -> Settings {
-        match parsed(arguments, environment) {
+        match parsed(&[arguments, &["--in-memory"]].concat(), environment) {
             Ok(Command::Serve(settings)) => *settings,
             other => panic!("{other:?}"),
         }

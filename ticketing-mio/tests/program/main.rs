@@ -22,8 +22,12 @@ use ticketing_mio::{AcquireError, AcquireOptions, Client, ClientBuilder, Release
 const SECRET: &str = "sixteen bytes or more";
 const OPTIONS: AcquireOptions = AcquireOptions::new(Duration::from_secs(1)).wait(Duration::from_secs(30));
 
+/// Returns a server's command, which has `--in-memory` unless `arguments` has `--state-dir`.
 fn program(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ticketing-mio"));
+    if !arguments.contains(&"--state-dir") {
+        command.arg("--in-memory");
+    }
     command.args(arguments).env_clear();
     command
 }
@@ -466,12 +470,11 @@ fn a_shutdown_that_cannot_save_its_holds_fails() {
 }
 
 #[test]
-fn empty_mistyped_and_missing_settings_are_reported() {
+fn empty_and_mistyped_settings_are_reported() {
     for (variable, value, code, message) in [
         ("TICKETING_STATE_DIR", "", 64, "TICKETING_STATE_DIR: the path is empty"),
         ("TICKETING_STATEDIR", "state", 0, "did you mean TICKETING_STATE_DIR?"),
         ("TICKETING_CLUSTER", "cluster.toml", 0, "unknown environment variable TICKETING_CLUSTER"),
-        ("TICKETING_LOG_LEVEL", "info", 0, "no state directory"),
     ] {
         let output = program(&["--check-config"]).env(variable, value).output().expect("the program starts");
         let has_message = String::from_utf8_lossy(&output.stderr).contains(message);

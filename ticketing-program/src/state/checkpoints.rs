@@ -166,6 +166,7 @@ pub fn create_checkpoints(path: &Path, checkpoints: &Checkpoints) -> Result<(), 
     if has_node_log(path) {
         return refuse("a cluster node's Raft log");
     }
+    super::check_expanded(path)?;
     let is_new = !path.exists();
     let _locked = StateDir::open(path)?;
     if is_new {

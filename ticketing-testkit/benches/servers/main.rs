@@ -145,7 +145,7 @@ fn start_all(files: &[PathBuf; 2]) -> io::Result<Vec<Running>> {
     for program in Program::ALL {
         for tls in [None, Some(files)] {
             let mut command = program.command();
-            command.env_clear().args(["--listen", ANY_PORT]);
+            command.env_clear().args(["--in-memory", "--listen", ANY_PORT]);
             if let Some([certificate, key]) = tls {
                 command.arg("--tls-cert").arg(certificate).arg("--tls-key").arg(key);
             }

@@ -74,6 +74,7 @@ impl Server {
         match kind {
             Kind::Program(program) => {
                 let mut command = program.command();
+                command.arg("--in-memory");
                 command.args([format!("--listen-v3={v3}"), format!("--listen-t2={t2}")]);
                 command.arg(format!("--v3-early-timeout={EARLY}"));
                 if let Some(most) = terms.waiters_per_key {

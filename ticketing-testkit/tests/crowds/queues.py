@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import libraries
 from cgroups import memory_cgroup, peak_mib, within
-from deployment import ADMIN, HOST, HTTP, PROXY, SECRET, Deployment
+from deployment import ADMIN, ADMIN_HEADERS, HOST, HTTP, PROXY, SECRET, Deployment
 from shim import Shim
 
 # The nodes, the MiB of each, and their options. `failover200` loses its leader while the key is held.
@@ -95,7 +95,7 @@ class Site(Deployment):
     def refusals(self, node):
         connection = self.connect(ADMIN + node)
         self.callback(connection.close)
-        connection.request("GET", "/metrics")
+        connection.request("GET", "/metrics", headers=ADMIN_HEADERS)
         page = connection.getresponse().read()
         return int(re.search(rb'ticketing_http_responses_total{code="unavailable"} (\d+)', page)[1])
 

@@ -9,6 +9,7 @@ mod openssl;
 mod raw;
 mod refusals;
 mod reload;
+mod safe_defaults;
 mod servers;
 mod startup;
 mod wrong_protocol;

@@ -88,7 +88,7 @@ fn start(program: Program, address: SocketAddr, settings: Settings<'_>) -> io::R
     let files = tempfile::tempdir()?;
     let log = files.path().join("log");
     let mut command = program.command();
-    command.env_clear().args(["--listen", &address.to_string()]);
+    command.env_clear().args(["--in-memory", "--listen", &address.to_string()]);
     command.args(settings.written(files.path())?).stdin(Stdio::null()).stdout(Stdio::piped());
     let mut child = Process(command.stderr(File::create(&log)?).spawn()?);
     let mut line = String::new();

@@ -23,7 +23,7 @@ fn the_server_runs_before_it_prints_the_ready_line() {
 
         let log = NamedTempFile::new().unwrap();
         let mut command = program.command();
-        command.env_clear().args(["--listen", "127.0.0.1:0"]);
+        command.env_clear().args(["--in-memory", "--listen", "127.0.0.1:0"]);
         command.stdout(OwnedFd::from(stdout)).stderr(log.reopen().unwrap());
         let _server = Process::start(command);
         eventually("the server runs", || fs::read_to_string(&log).unwrap().contains("serving addresses="));

@@ -24,10 +24,12 @@
     "TICKETING_TLS_KEY" (print $directory "/tls.key")
     "TICKETING_TLS_CA" (print $directory "/ca.crt")
     "TICKETING_TLS_NAME" $host) }}
+{{- else }}
+  {{- /* The admin API listens on the pod's address even if the HTTP API is off. */}}
+  {{- $_ := set $env "TICKETING_HTTP_ALLOW_PLAINTEXT" "true" }}
 {{- end }}
 {{- if .Values.http.enabled }}
   {{- $_ := set $env "TICKETING_LISTEN_HTTP" (print $wildcard ":5280") }}
-  {{- if not .Values.tls.clients }}{{ $_ := set $env "TICKETING_HTTP_ALLOW_PLAINTEXT" "true" }}{{ end }}
 {{- end }}
 {{- range $key, $value := .Values.env }}
   {{- if hasPrefix $wildcard (get $env $key) }}

@@ -95,7 +95,8 @@ fn check_config_requires_a_secret_and_tls_beyond_loopback_unless_waived() {
         (&["--listen-http=127.0.0.1:5225"], Some("127.0.0.1:5225")),
         (&["--listen-http=127.0.0.1:5280", "--base-protocol"], Some("--base-protocol")),
     ] {
-        let output = ticketing("serve").arg("--check-config").args(arguments).output().unwrap();
+        let output =
+            ticketing("serve").args(["--check-config", "--in-memory"]).args(arguments).output().unwrap();
         assert_eq!(output.status.success(), error.is_none(), "{arguments:?}: {}", stderr(&output));
         assert!(stderr(&output).contains(error.unwrap_or_default()), "{}", stderr(&output));
     }
@@ -103,7 +104,7 @@ fn check_config_requires_a_secret_and_tls_beyond_loopback_unless_waived() {
 
 #[test]
 fn a_low_open_file_limit_is_shared_with_tcp_clients() {
-    let script = "ulimit -n 900 && exec \"$0\" serve --check-config --listen-http 127.0.0.1:0";
+    let script = "ulimit -n 900 && exec \"$0\" serve --check-config --in-memory --listen-http 127.0.0.1:0";
     let output = Command::new("sh").args(["-c", script, env!("CARGO_BIN_EXE_ticketing")]).output().unwrap();
     let warnings = stderr(&output);
     assert!(warnings.contains("--http-max-connections from 10000 to 300"), "{warnings}");

@@ -7,9 +7,10 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::thread;
 
 use serde_json::{Value, json};
+use ticketing_testkit::cluster::ADMIN_TOKEN;
 
 use crate::cluster::Cluster;
-use crate::support::{Evidence, Server, TEST_TIMEOUT, eventually, ticketing};
+use crate::support::{Evidence, Server, TEST_TIMEOUT, add_required_admin_token, eventually, ticketing};
 
 pub(super) const ID: &str = "7d444840-9dc0-41d1-b245-5ffdce74fad2";
 pub(super) const OTHER_ID: &str = "e902893a-9d22-4c7e-a7b8-d6e313b71d9f";
@@ -32,6 +33,7 @@ impl Api {
         let mut command = ticketing("serve");
         command.args(["--listen=127.0.0.1:0", "--listen-http=127.0.0.1:0", "--log-level=trace"]);
         command.args(["--admin", &admin]).args(arguments).stderr(File::create(files.path("log")).unwrap());
+        add_required_admin_token(&mut command, files);
         let server = Server::spawn(command);
         let api = Self::of(&server, &admin);
         (server, api)
@@ -93,13 +95,16 @@ impl Api {
     }
 
     pub(super) fn admin(&self, path: &str) -> Sent {
-        Sent::to(self.admin, &format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n"))
+        let headers = format!("Host: localhost\r\nAuthorization: Bearer {ADMIN_TOKEN}");
+        Sent::to(self.admin, &format!("GET {path} HTTP/1.1\r\n{headers}\r\n\r\n"))
     }
 
     /// Runs `ticketing locks` against the admin API, and returns its output.
     pub(super) fn locks(&self, arguments: &[&str]) -> String {
         let admin = format!("--admin={}", self.admin);
-        let output = ticketing("locks").args(arguments).arg(admin).output().unwrap();
+        let files = Evidence::new();
+        let token = format!("--admin-token-file={}", files.write("token", ADMIN_TOKEN));
+        let output = ticketing("locks").args(arguments).args([admin, token]).output().unwrap();
         String::from_utf8(output.stdout).unwrap()
     }
 

@@ -55,7 +55,8 @@ fn a_leader_full_of_idle_clients_keeps_its_reserve() {
 #[test]
 fn a_limit_below_the_reserve_fails_the_check_and_the_start() {
     for check in ["--check-config=true", "--check-config=false"] {
-        let mut command = limited(64, ticketing("serve").args(["--listen=127.0.0.1:0", "--admin=0", check]));
+        let mut command =
+            limited(64, ticketing("serve").args(["--in-memory", "--listen=127.0.0.1:0", "--admin=0", check]));
         let mut process = Running::spawn_piped(&mut command);
         assert_eq!(process.code(), Some(71), "{check}");
         assert!(process.stderr().contains("the open file limit is 64"), "{check}");

@@ -9,8 +9,8 @@ pub const READY: &str =
 #[doc(hidden)]
 pub const ENDING: &str = "\
 SIGTERM or SIGINT starts a clean shutdown: the server stops accepting connections, notifies its clients and \
-exits with code 0 within 6 s. A second signal exits immediately. With --state-dir, the next start restores \
-the held locks; without it, they are lost.
+exits with code 0 within 6 s. A second signal exits immediately. The next start restores the held locks, \
+except with --in-memory.
 
 SIGHUP reloads the certificate, key, secret, credentials file and admin tokens. Existing client connections \
 stay open, except that with --credentials-file, removing a secret closes its connections. If a file is \

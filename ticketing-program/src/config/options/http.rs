@@ -14,15 +14,13 @@ pub struct HttpSettings {
     pub listen: Option<SocketAddr>,
     /// The limit on concurrent connections.
     pub max_connections: u32,
-    /// Whether a non-loopback address is allowed without TLS.
-    pub allow_plaintext: bool,
     /// Whether `max_connections` was set explicitly.
     pub(crate) is_limit_given: bool,
 }
 
 impl Default for HttpSettings {
     fn default() -> Self {
-        Self { listen: None, max_connections: 10_000, allow_plaintext: false, is_limit_given: false }
+        Self { listen: None, max_connections: 10_000, is_limit_given: false }
     }
 }
 
@@ -55,14 +53,5 @@ pub const HTTP_OPTIONS: &[ServerOption] = &[
             Ok(())
         }),
         default: Some("10000"),
-    },
-    ServerOption {
-        name: "http-allow-plaintext",
-        group: "HTTP lock API",
-        summary: "Allow a non-loopback address without TLS",
-        help: "Allow --listen-http on a non-loopback address without TLS, for example behind a proxy that \
-               terminates TLS. Secrets then cross the network unencrypted",
-        kind: ValueKind::Switch(|draft| &mut draft.http.allow_plaintext),
-        default: None,
     },
 ];

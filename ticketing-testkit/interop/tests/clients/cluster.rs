@@ -52,6 +52,7 @@ async fn locks_survive_the_loss_of_each_node() {
     }
     fs::write(cluster.path("cluster.toml"), file).unwrap();
     fs::write(cluster.path("secret"), SECRET).unwrap();
+    cluster.require_admin_token();
     for id in IDS {
         start(&mut cluster, id, &v3_at[id - 1], &t2_at[id - 1]);
     }
