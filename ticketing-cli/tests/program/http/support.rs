@@ -3,10 +3,12 @@
 use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::thread;
 
 use serde_json::{Value, json};
+use tempfile::TempDir;
 use ticketing_testkit::cluster::ADMIN_TOKEN;
 
 use crate::cluster::Cluster;
@@ -21,6 +23,8 @@ pub(super) struct Api {
     address: SocketAddr,
     admin: SocketAddr,
     headers: String,
+    /// The directory of a standalone server, whose reloads read the admin token from it.
+    files: Option<Arc<TempDir>>,
 }
 
 impl Api {
@@ -35,7 +39,7 @@ impl Api {
         command.args(["--admin", &admin]).args(arguments).stderr(File::create(files.path("log")).unwrap());
         add_required_admin_token(&mut command, files);
         let server = Server::spawn(command);
-        let api = Self::of(&server, &admin);
+        let api = Self { files: Some(Arc::clone(&files.0)), ..Self::of(&server, &admin) };
         (server, api)
     }
 
@@ -49,6 +53,7 @@ impl Api {
             address: server.addresses[1],
             admin: admin.parse().unwrap(),
             headers: "Host: localhost".into(),
+            files: None,
         }
     }
 
@@ -99,11 +104,13 @@ impl Api {
         Sent::to(self.admin, &format!("GET {path} HTTP/1.1\r\n{headers}\r\n\r\n"))
     }
 
-    /// Runs `ticketing locks` against the admin API, and returns its output.
+    /// Runs `ticketing locks` against the admin API of a server with a secret, and returns its output.
     pub(super) fn locks(&self, arguments: &[&str]) -> String {
         let admin = format!("--admin={}", self.admin);
-        let files = Evidence::new();
-        let token = format!("--admin-token-file={}", files.write("token", ADMIN_TOKEN));
+        let token = format!(
+            "--admin-token-file={}",
+            self.files.as_ref().unwrap().path().join("admin.token").display()
+        );
         let output = ticketing("locks").args(arguments).args([admin, token]).output().unwrap();
         String::from_utf8(output.stdout).unwrap()
     }
