@@ -38,6 +38,7 @@ use crate::connection::{Connection, Failed};
 use crate::destination::Destination;
 use crate::destination::fallback::warn_of_unused_secret;
 use crate::exit::{self, Failure, say};
+use crate::streams::create_output;
 use crate::tls;
 
 /// The CPU utilization above which the load generator may be the bottleneck.
@@ -156,7 +157,7 @@ fn cpu_time() -> Duration {
 }
 
 fn create(path: &Path) -> Result<File, Failure> {
-    File::create(path).map_err(|error| not_written(path, exit::USAGE, &error))
+    create_output(path).map_err(|error| not_written(path, exit::USAGE, &error))
 }
 
 fn write(path: &Path, mut file: File, svg: &str) -> Result<(), Failure> {

@@ -33,6 +33,8 @@ pub(crate) const UNRECORDED: u8 = 82;
 pub(crate) const NOT_RUN: u8 = 83;
 /// A job's recorded number is in the future.
 pub(crate) const CLOCK_AHEAD: u8 = 84;
+/// The command succeeded, but its background work had to be stopped.
+pub(crate) const LEFTOVERS: u8 = 85;
 /// The command was found and could not be executed.
 pub(crate) const NOT_EXECUTABLE: u8 = 126;
 /// The command was not found.

@@ -28,7 +28,7 @@ const CLIENT_OPTIONS: [(&[&str], &str); 2] =
 const SUBCOMMANDS: [(&[&str], &str); 4] = [
     (&["lock"], "use `ticketing run KEY -- COMMAND`, or `ticketing acquire KEY` in a script"),
     (&["unlock"], "use `ticketing release KEY`"),
-    (&["elect"], "use `ticketing run --renew --label ADDRESS KEY -- COMMAND`"),
+    (&["elect"], "use `ticketing run --label ADDRESS KEY -- COMMAND`"),
     (&["watch"], "use `ticketing who --watch KEY`"),
 ];
 

@@ -1,8 +1,28 @@
 //! The state of the standard streams and their terminal.
 
+use std::fs::File;
+use std::io;
 use std::os::fd::AsFd;
+use std::path::Path;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+
+/// Creates or truncates an output file, unless `path` names an inherited descriptor.
+///
+/// Opening `/dev/stderr` again would erase the log that it is redirected to, and fails for a socket.
+pub(crate) fn create_output(path: &Path) -> io::Result<File> {
+    let descriptor =
+        ["/dev/fd", "/proc/self/fd"].iter().find_map(|list| path.strip_prefix(list).ok()?.to_str());
+    if path == Path::new("/dev/stdout") || descriptor == Some("1") {
+        io::stdout().as_fd().try_clone_to_owned().map(File::from)
+    } else if path == Path::new("/dev/stderr") || descriptor == Some("2") {
+        io::stderr().as_fd().try_clone_to_owned().map(File::from)
+    } else if descriptor.is_some() {
+        File::options().append(true).open(path)
+    } else {
+        File::create(path)
+    }
+}
 
 /// Returns whether a stream's terminal has hung up, or the reader of its pipe has gone.
 pub(crate) fn is_closed(stream: impl AsFd) -> bool {

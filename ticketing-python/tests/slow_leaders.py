@@ -31,7 +31,7 @@ class Leaders(ServerTest):
         }
 
     def lead(self, service: str, **options: Any) -> None:
-        command = [PROGRAM, "run", "--lease", "15", *RECIPE.split(), sys.executable, "-um", *service.split()]
+        command = [PROGRAM, "run", "--renew", "--lease=15", *RECIPE.split(), sys.executable, "-um", *service.split()]
         with self.log.open("w") as log:
             self.leader = subprocess.Popen(
                 command, env=self.env, stdout=log, stderr=log, start_new_session=True, **options

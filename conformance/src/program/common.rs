@@ -2,7 +2,7 @@
 
 use std::error::Error;
 use std::fs;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -157,16 +157,20 @@ fn check_creatable(path: &Path) -> Result<()> {
 }
 
 fn write(path: &Path, text: &str) -> Result<()> {
-    if path == Path::new("-") {
-        let mut stdout = io::stdout().lock();
-        let written = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());
-        return match written {
-            // A reader such as `head` closed the pipe early.
-            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-            written => written.map_err(|error| format!("cannot write to standard output: {error}").into()),
-        };
+    // Opening a standard stream again would erase the log that it is redirected to.
+    let (mut stream, name): (Box<dyn io::Write>, _) = match path.to_str() {
+        Some("-" | "/dev/stdout" | "/dev/fd/1" | "/proc/self/fd/1") => (Box::new(io::stdout()), "output"),
+        Some("/dev/stderr" | "/dev/fd/2" | "/proc/self/fd/2") => (Box::new(io::stderr()), "error"),
+        _ => {
+            return fs::write(path, text)
+                .map_err(|error| format!("cannot write {}: {error}", path.display()).into());
+        }
+    };
+    match stream.write_all(text.as_bytes()).and_then(|()| stream.flush()) {
+        // A reader such as `head` closed the pipe early.
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        written => written.map_err(|error| format!("cannot write to standard {name}: {error}").into()),
     }
-    fs::write(path, text).map_err(|error| format!("cannot write {}: {error}", path.display()).into())
 }
 
 /// Arguments of the `table` subcommand.

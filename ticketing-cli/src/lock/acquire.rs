@@ -209,7 +209,8 @@ impl Acquisition<'_> {
                     "{key} was granted too late: after {waited}, {left} of the lease remained, but \
                      the command needs {needed}"
                 );
-                if self.plan.may_come_too_late() && !is_extended {
+                let plan = self.request.fallback.as_ref().map_or(self.plan, |fallback| fallback.plan);
+                if plan.may_come_too_late() && !is_extended {
                     self.verbosity.warn(format_args!(
                         "{problem}; waiting counts against the lease, so set --lease higher than \
                          --wait plus --budget"

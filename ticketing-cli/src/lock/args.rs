@@ -21,7 +21,7 @@ pub(crate) struct LockArgs {
     /// N is 1 to 65535, and defaults to 1. Each holder gets a slot from 0 to N - 1. If clients disagree on the
     /// limit, the lowest one among the holders applies.
     #[arg(long, value_name = "N", value_parser = limit, allow_negative_numbers = true, help_heading = "Lock")]
-    limit: Option<Limit>,
+    pub(crate) limit: Option<Limit>,
 
     /// Share the key with other readers (read lock)
     ///
@@ -45,6 +45,8 @@ pub(crate) struct LockArgs {
     no_wait: bool,
 
     /// Lease duration, 1 to 250 [default: 250, or 30 with renewal]
+    ///
+    /// `run` renews a lease that is given here only with --renew or --max-hold, or for a job.
     ///
     /// On the base protocol, time spent waiting counts against the lease. To allow the full wait there, set
     /// it higher than --wait plus --budget.

@@ -61,6 +61,8 @@ pub(crate) struct Held {
     ticket: Ticket,
     client: ticketing_tokio::Client,
     pub(crate) since: Instant,
+    /// The plan of the request's fallback, if that acquired the lock.
+    pub(crate) fallback: Option<Plan>,
 }
 
 /// The lock was not acquired.
@@ -139,12 +141,24 @@ impl Client {
         let mut timer = OutageTimer::new(now(), redirects());
         tokio::select! {
             biased;
-            outcome = self.inner.acquire_with(&request.keys, &request.options) => match outcome {
-                Ok(ticket) => Ok(Held { ticket, client: self.inner.clone(), since: now() }),
-                Err(error) => Err(self.describe_failure(error, request, &timer)),
-            },
+            outcome = self.acquire_or_fall_back(request) => {
+                outcome.map_err(|error| self.describe_failure(error, request, &timer))
+            }
             never = self.report_outages(&mut timer, redirects, warn), if request.may_wait() => match never {},
             why = self.all_certificates_rejected(warn) => Err(NotAcquired::Other(Failure::new(exit::AUTH, why))),
+        }
+    }
+
+    async fn acquire_or_fall_back(&self, request: &Request) -> Result<Held, AcquireError> {
+        let begun = now();
+        let held = |ticket, fallback| Held { ticket, client: self.inner.clone(), since: now(), fallback };
+        match (self.inner.acquire_with(&request.keys, &request.options).await, &request.fallback) {
+            // The server has taken no lock (`XN-3`).
+            (Err(AcquireError::Unsupported), Some(fallback)) => {
+                let options = fallback.options_after(now().saturating_since(begun));
+                Ok(held(self.inner.acquire_with(&request.keys, &options).await?, Some(fallback.plan)))
+            }
+            (outcome, _) => Ok(held(outcome?, None)),
         }
     }
 

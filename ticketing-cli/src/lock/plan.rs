@@ -12,6 +12,8 @@ use crate::exit::Failure;
 const DEFAULT_BUDGET: Duration = Duration::from_secs(10);
 /// The longest wait with renewal (`XA-9`).
 const MAX_RENEWED_WAIT: Duration = Duration::from_secs(65_535);
+/// The time that a chosen lease leaves for the grant to arrive with the whole budget.
+const GRANT_ALLOWANCE: Duration = Duration::from_millis(500);
 
 /// The validated durations of one run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,6 +51,20 @@ impl Plan {
         plan.map_err(Failure::usage)
     }
 
+    /// Like [`renewed`](Self::renewed), with the shortest lease that fits, from the default up.
+    pub(crate) fn renewed_to_fit(
+        wait: Duration,
+        budget: Option<Duration>,
+        grace: Option<Duration>,
+        max_hold: Option<Duration>,
+    ) -> Result<Self, String> {
+        let with_lease = |lease| Self::renewed(wait, Some(lease), budget, grace, max_hold);
+        let leases = (Lease::DEFAULT.duration().as_secs()..MAX_LEASE.as_secs()).map(Duration::from_secs);
+        let mut plans = leases.filter_map(|lease| with_lease(lease).ok());
+        let shortest = plans.find(|plan| plan.budget + GRANT_ALLOWANCE <= less_drift(plan.lease));
+        shortest.map_or_else(|| with_lease(MAX_LEASE), Ok)
+    }
+
     pub(crate) fn renewed(
         wait: Duration,
         lease: Option<Duration>,
@@ -73,7 +89,7 @@ impl Plan {
             let grace = seconds(plan.grace);
             let lease = seconds(plan.lease);
             return Err(format!(
-                "--grace is {grace}; with --renew it can be at most half of --lease ({lease})"
+                "--grace is {grace}; with renewal it can be at most half of --lease ({lease})"
             ));
         }
         if let Some(max_hold) = max_hold.filter(|&max_hold| max_hold <= plan.budget) {
@@ -96,7 +112,7 @@ impl Plan {
             let lease = seconds(self.lease);
             let usable = seconds(usable);
             return Err(format!(
-                "--hold-at-least is {wanted}; the maximum for a lease of {lease} is {usable} without --renew"
+                "--hold-at-least is {wanted}; the maximum for a lease of {lease} is {usable} without renewal"
             ));
         }
         Ok(Self { hold_at_least, ..self })
@@ -146,7 +162,7 @@ pub(crate) fn suggest(flag: &str, args: &LockArgs, error: String) -> String {
     if Wait::new(args.wait()).is_err() {
         format!("{error}; use {flag} to wait longer")
     } else if args.lease.is_some_and(|lease| lease > MAX_LEASE) {
-        format!("{error}; use {flag} to hold the lock longer")
+        format!("{error}; use {flag} in place of --lease to hold the lock longer")
     } else {
         error
     }
@@ -203,6 +219,18 @@ mod tests {
         assert!(plan.held_at_least(s(3600)).is_ok());
         assert!(Plan::renewed(s(65_536), None, None, None, None).is_err());
         assert!(Plan::renewed(s(1), None, None, Some(s(16)), None).is_err(), "no time to renew");
+    }
+
+    #[test]
+    fn the_lease_is_the_shortest_that_fits_the_budget_and_the_grace() {
+        let lease = |budget, grace| Plan::renewed_to_fit(s(1), budget, grace, None).map(|plan| plan.lease);
+        assert_eq!(lease(None, None), Ok(s(30)));
+        assert_eq!(lease(Some(s(29)), Some(s(15))), Ok(s(30)));
+        assert_eq!(lease(Some(Duration::from_millis(29_960)), None), Ok(s(31)), "the grant takes time");
+        assert_eq!(lease(Some(s(60)), None), Ok(s(61)));
+        assert_eq!(lease(Some(s(60)), Some(s(40))), Ok(s(80)));
+        assert_eq!(lease(Some(s(249)), Some(s(125))), Ok(s(250)));
+        assert!(lease(None, Some(s(126))).is_err());
     }
 
     #[test]

@@ -3,8 +3,6 @@
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Write as _};
-use std::os::fd::AsFd as _;
-use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::ExitStatus;
@@ -16,6 +14,7 @@ use ticketing_program::{Escaped, Json};
 use ticketing_tokio::{Blocker, Checkpoint, Token};
 
 use crate::exit::Failure;
+use crate::streams::create_output;
 
 /// The fields of the report. `None` means unknown or not applicable.
 #[derive(Default)]
@@ -67,10 +66,7 @@ pub(crate) struct Report(File);
 impl Report {
     /// Creates or truncates the file. `-` means stdout.
     pub(crate) fn create(path: &Path) -> Result<Self, Failure> {
-        let file = match path.as_os_str().as_bytes() {
-            b"-" => io::stdout().as_fd().try_clone_to_owned().map(File::from),
-            _ => File::create(path),
-        };
+        let file = create_output(if path.as_os_str() == "-" { Path::new("/dev/stdout") } else { path });
         file.map(Self).map_err(|error| {
             let shown = path.to_string_lossy();
             Failure::usage(format_args!("cannot write the report to {}: {error}", Escaped(&shown)))

@@ -26,6 +26,24 @@ pub(crate) struct Request {
     pub(crate) sharing_option: Option<&'static str>,
     /// The label, unless the user chose one.
     pub(crate) default_label: Option<String>,
+    /// The acquire to make instead if the server cannot renew.
+    pub(crate) fallback: Option<Box<Fallback>>,
+}
+
+/// An acquire with a fixed lease.
+#[derive(Debug)]
+pub(crate) struct Fallback {
+    pub(crate) plan: Plan,
+    options: LockOptions,
+}
+
+impl Fallback {
+    /// Returns the options, less the whole seconds of the wait that have `elapsed`.
+    pub(crate) fn options_after(&self, elapsed: Duration) -> LockOptions {
+        let wait = self.plan.wait.as_secs();
+        let left = wait.saturating_sub(elapsed.as_secs()).max(wait.min(1));
+        self.options.clone().wait(Duration::from_secs(left))
+    }
 }
 
 impl Request {
@@ -84,7 +102,14 @@ impl Request {
         if let Some((limit, _)) = sharing {
             options = options.limit(limit.get().into());
         }
-        Ok(Self { keys, options: options.explain_timeout(), extended_feature, sharing_option, default_label })
+        let options = options.explain_timeout();
+        Ok(Self { keys, options, extended_feature, sharing_option, default_label, fallback: None })
+    }
+
+    /// Makes the acquire use the fixed lease of `plan` if the server cannot renew.
+    pub(crate) fn or_fixed(self, args: &LockArgs, plan: Plan, holder: Pid) -> Result<Self, Failure> {
+        let Self { options, extended_feature, .. } = Self::new(Some(self.key()), args, plan, holder)?;
+        Ok(Self { extended_feature, fallback: Some(Fallback { plan, options }.into()), ..self })
     }
 
     pub(crate) const fn may_wait(&self) -> bool {

@@ -2,12 +2,11 @@
 
 use std::env;
 use std::ffi::OsString;
-use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::Args;
 use clap::builder::ArgPredicate::IsPresent;
-use clap::{ArgGroup, Args};
 use ticketing_program::Escaped;
 
 use super::job::OnceArgs;
@@ -23,12 +22,13 @@ use crate::options::value_parsers::seconds;
 ///
 /// Acquires the lock KEY, runs COMMAND, releases the lock, and exits with the command's code.
 ///
-/// WITHOUT --renew, THE COMMAND IS STOPPED AFTER 250 S, or after --lease. It and all its descendants receive
-/// SIGTERM shortly before the lease expires (--grace) and SIGKILL at expiry. The lock is then released.
+/// The lease is renewed after each third of its length, for as long as the command runs, and the token stays
+/// the same. If no renewal is confirmed in time, the command and all its descendants receive SIGTERM shortly
+/// before the lease expires (--grace) and SIGKILL at expiry. If the server reports that the lock is lost,
+/// SIGTERM is sent immediately. Suspending `ticketing run` (Ctrl-Z) also suspends renewal.
 ///
-/// With --renew, the lease is renewed after each third of its length, and the token stays the same. If no
-/// renewal is confirmed in time, the command is stopped in the same way. If the server reports that the lock
-/// is lost, SIGTERM is sent immediately. Suspending `ticketing run` (Ctrl-Z) also suspends renewal.
+/// --lease WITHOUT --renew IS A FIXED LEASE, at whose end the command is stopped in the same way. With
+/// --base-protocol, or a server that cannot renew, the lease is also fixed, and defaults to 250 s.
 ///
 /// With --schedule, --once or --once-per, the command is a job, which runs one time across all hosts: it is
 /// skipped if the server has recorded that it already succeeded. A job implies --renew, and does not wait
@@ -50,13 +50,14 @@ use crate::options::value_parsers::seconds;
 /// If both processes are killed, only the command's process group is killed, and the lock expires with its
 /// lease.
 ///
-/// When the command exits, its remaining descendants get 2 s to finish, and are then terminated in the same
-/// way before the lock is released. Only if it succeeds without having been asked to exit do descendants that
-/// leave its process group, such as daemons, keep running. A process that has been asked to exit gets no
-/// further SIGTERM.
+/// When the command succeeds, the lock is kept until the rest of its process group has exited, for up to 30 s
+/// or --grace. Processes that are still running then are terminated, and the exit code is 85. Descendants that
+/// leave the group, such as daemons, keep running.
+///
+/// When the command fails or was asked to exit, all its remaining descendants get 2 s to finish, and are then
+/// terminated before the lock is released. A process that has been asked to exit gets no further SIGTERM.
 #[derive(Args, Debug)]
 #[command(after_long_help = RUN_EXIT_CODES, override_usage = "ticketing run [OPTIONS] <KEY> <COMMAND>...")]
-#[command(group = ArgGroup::new("renewing").args(["renew", "schedule", "once", "once_per"]).multiple(true))]
 #[command(mut_arg("wait", |wait| wait.default_value_ifs(["schedule", "once", "once_per"].map(|job| (job, IsPresent, "0")))))]
 pub(crate) struct RunArgs {
     /// Lock name: 1 to 128 bytes of UTF-8, without spaces or line breaks
@@ -65,14 +66,16 @@ pub(crate) struct RunArgs {
     #[arg(value_name = "KEY")]
     key: String,
 
-    /// Renew the lease for as long as the command runs
+    /// Renew the lease even if --lease is given
+    ///
+    /// Without --lease, renewal is the default. This option then only refuses to fall back to a fixed lease.
     #[arg(short, long, conflicts_with = "base_protocol", help_heading = "Lock")]
     renew: bool,
 
-    /// With --renew, limit the total time that the lock is held
+    /// Limit the total time that the lock is held
     ///
-    /// The command is stopped as if its lease expired at that time.
-    #[arg(long, value_name = "SECS", requires = "renewing", value_parser = seconds, help_heading = "Lock")]
+    /// The command is stopped as if its lease expired at that time. Implies --renew.
+    #[arg(long, value_name = "SECS", conflicts_with = "base_protocol", value_parser = seconds, help_heading = "Lock")]
     pub(crate) max_hold: Option<Duration>,
 
     #[command(flatten)]
@@ -81,25 +84,32 @@ pub(crate) struct RunArgs {
     /// Minimum remaining lease needed to start the command
     ///
     /// Includes the grace period and is never shorter than it. Defaults to 10, or half of --lease if that is
-    /// less.
+    /// less. Without --lease, a budget that does not fit 30 s selects the shortest lease that it fits.
     #[arg(long, value_name = "SECS", value_parser = seconds, help_heading = "Lock")]
     pub(crate) budget: Option<Duration>,
 
     /// Send SIGTERM this long before the lease expires
     ///
-    /// Defaults to 5, or a tenth of --lease or --max-hold if that is less. With --renew, it can be at most
-    /// half the lease.
+    /// Defaults to 5, or a tenth of --lease or --max-hold if that is less. With renewal, it can be at most
+    /// half the lease. Without --lease, the lease grows to fit, and above 125 it is a fixed one of 250 s.
     ///
-    /// If the command exits because a signal asked it to, this is also how long its remaining descendants may
-    /// clean up while the lock is valid. That time defaults to 30.
+    /// If the command succeeds, or exits because a signal asked it to, this is also how long the processes that
+    /// it leaves may take to finish while the lock is valid. That time defaults to 30.
     #[arg(long, value_name = "SECS", value_parser = seconds, help_heading = "Lock")]
     pub(crate) grace: Option<Duration>,
+
+    /// Stop the processes that the command leaves, and keep its exit code
+    ///
+    /// For a script that leaves a helper running, such as `kubectl port-forward &`. The processes get 2 s to
+    /// finish, and are then terminated without a warning. A job still counts as done.
+    #[arg(long, help_heading = "Lock")]
+    pub(crate) stop_leftovers: bool,
 
     /// Hold the lock this long even if the command exits sooner
     ///
     /// Prevents a short scheduled job from running again on a host whose clock is behind, though --schedule
     /// does that better. `ticketing run` keeps running until the time has passed. If it receives a signal or is
-    /// killed, the lock is released early. With --renew, the lease is extended to cover the remaining time, up to
+    /// killed, the lock is released early. With renewal, the lease is extended to cover the remaining time, up to
     /// 250 s ahead, so that an outage does not end the hold. If the lock is lost anyway, a successful command
     /// results in exit code 80.
     #[arg(long, value_name = "SECS", default_value = "0", value_parser = seconds, help_heading = "Lock")]
@@ -131,8 +141,8 @@ pub(crate) struct RunArgs {
     /// --limit or --shared), `lease_left` (at the grant), `lost` (while the command ran), `lease_over`,
     /// `min_hold_kept` (only with --hold-at-least), `command_code` (126 or 127 if the command could not be
     /// executed), `command_signal` and `code` (the exit code). Times are in seconds. Unknown or inapplicable
-    /// values are null. The file is truncated before the lock is requested and filled with a single write on
-    /// exit.
+    /// values are null. The file is truncated before the lock is requested, unless it is an inherited descriptor
+    /// such as /dev/stderr, and filled with a single write on exit.
     ///
     /// A job adds `number`, `result` and `checkpoint`. The result is "ran", "already_done", "forced",
     /// "running_elsewhere", "failed", "unrecorded" (exit code 82), "not_run" (83), or null after another error. The
@@ -145,7 +155,8 @@ pub(crate) struct RunArgs {
 
     /// Command to run, with its arguments
     ///
-    /// Everything after the command name is passed to the command. The `--` separator is optional.
+    /// Everything after the command name is passed to the command. The `--` separator is optional, but
+    /// without it a key that looks like part of the command, such as `nice` or `DRY_RUN=1`, is an error.
     #[arg(trailing_var_arg = true, required_unless_present = "keys", value_name = "COMMAND")]
     command: Vec<OsString>,
 }
@@ -160,7 +171,8 @@ Environment of the command:
                          lower than the highest it has seen
   TICKETING_SLOT         a number below --limit that no other holder of the
                          key has, and 0 for an exclusive lock. With --limit,
-                         the resource must compare tokens per slot
+                         the resource must compare tokens per slot. Without
+                         --limit, an inherited value is kept
   TICKETING_VALID_UNTIL  lease expiry in Unix seconds, rounded down. Use it
                          only for planning: it is computed once from the wall
                          clock and is invalid after a clock change or suspend.
@@ -187,8 +199,8 @@ Exit codes:
        its lease expires
   77   wrong or missing secret, or every server's certificate was rejected
        (reported without waiting), or the secret does not cover a key
-  78   the server does not support --renew, --key, --label, --limit, --shared,
-       --expect-next or jobs, or needs --state-dir for jobs
+  78   the server does not support --renew, --max-hold, --key, --label, --limit,
+       --shared, --expect-next or jobs, or needs --state-dir for jobs
   79   the command was stopped because the lease expired, --max-hold was
        reached or the lock was lost. Also used if it left processes of another
        user running. A command that exited on its own keeps its code, even if
@@ -203,50 +215,60 @@ Exit codes:
   84   with --schedule or --once-per: the recorded number is in the future,
        because some host's clock or time zone is wrong, or the job's period or
        numbering has changed
+  85   the command succeeded, but left processes that had to be stopped, so
+       its work may be incomplete. A job records a failure
   126  the command cannot be executed
   127  the command was not found";
 
 impl RunArgs {
-    /// Validates the durations.
-    pub(super) fn plan(&self) -> Result<Plan, Failure> {
+    /// Validates the durations. Returns the plan, and the one to use if the server cannot renew.
+    pub(super) fn plans(&self) -> Result<(Plan, Option<Plan>), Failure> {
+        let Self { budget, grace, max_hold, hold_at_least, .. } = *self;
         let wait = self.lock.wait();
         let lease = self.lock.lease;
-        let plan = if self.renew || self.once.flag().is_some() {
-            Plan::renewed(wait, lease, self.budget, self.grace, self.max_hold)
-        } else {
-            Plan::of(wait, lease, self.budget, self.grace).map_err(|why| suggest("--renew", &self.lock, why))
+        let fixed = Plan::of(wait, lease, budget, grace)
+            .map_err(|why| suggest("--renew", &self.lock, why))
+            .and_then(|plan| plan.held_at_least(hold_at_least));
+        let renewed = match lease {
+            Some(_) => Plan::renewed(wait, lease, budget, grace, max_hold),
+            None => Plan::renewed_to_fit(wait, budget, grace, max_hold),
         };
-        plan.and_then(|plan| plan.held_at_least(self.hold_at_least)).map_err(Failure::usage)
+        let renewed = renewed.and_then(|plan| plan.held_at_least(hold_at_least));
+        let plans = if self.renew || max_hold.is_some() || self.once.flag().is_some() {
+            renewed.map(|plan| (plan, None))
+        } else if lease.is_some() || self.lock.base_protocol || (renewed.is_err() && fixed.is_ok()) {
+            fixed.map(|plan| (plan, None))
+        } else {
+            renewed.map(|plan| (plan, fixed.ok()))
+        };
+        plans.map_err(Failure::usage)
     }
 
     /// Returns the positional key, if there is one, and the command.
     ///
     /// In `run -- WORD…`, clap takes the first word as KEY. Scripts rely on that for keys that start with a
-    /// dash, so the form is rejected only if the key is a program and the command does not exist.
-    pub(super) fn key_and_command(
-        &self,
-        warn: impl FnOnce(fmt::Arguments<'_>),
-    ) -> Result<(Option<&str>, Vec<OsString>), Failure> {
+    /// dash, so the form is rejected only if the key is a program.
+    pub(super) fn key_and_command(&self) -> Result<(Option<&str>, Vec<OsString>), Failure> {
         let mut before_command = env::args_os().rev().skip(self.command.len());
         let follows_separator =
             [&self.key, "--"].iter().all(|word| before_command.next().is_some_and(|given| given == **word));
         if follows_separator && !self.lock.keys.is_empty() {
             return Ok((None, [&[self.key.clone().into()], &self.command[..]].concat()));
         }
-        let Some(program) = self.command.first() else {
+        if self.command.is_empty() {
             return Err(Failure::usage(format_args!("missing COMMAND; {FORM}")));
-        };
+        }
         if follows_separator && find(self.key.as_ref()).is_some() {
-            let key = Escaped(&self.key);
-            if find(program).is_none() {
-                return Err(Failure::usage(format_args!("missing KEY before `-- {key}`; {FORM}")));
-            }
-            warn(format_args!("warning: `{key}` is used as the key, not as the command; {FORM}"));
-        } else if !follows_separator
+            return Err(Failure::usage(format_args!(
+                "missing KEY before `-- {}`; {FORM}",
+                Escaped(&self.key)
+            )));
+        }
+        if !follows_separator
             && env::args_os().rev().nth(self.command.len()).is_some_and(|word| word != "--")
-            && let Some(warning) = mistakes::warning(&self.key, &self.command, !self.lock.keys.is_empty())
+            && let Some(mistake) = mistakes::in_key(&self.key, &self.command, !self.lock.keys.is_empty())
         {
-            warn(format_args!("warning: {warning}"));
+            return Err(Failure::usage(mistake));
         }
         Ok((Some(&self.key), self.command.clone()))
     }

@@ -1,17 +1,16 @@
 //! The steps after the command has exited: the minimum hold, the release, and the messages and exit code.
 
-use std::collections::BTreeSet;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 
 use nix::sys::signal::Signal;
-use ticketing_program::Escaped;
 use ticketing_tokio::now;
 
 use super::context::{End, Run};
 use super::guard::Guard;
 use super::hold::{HoldEnd, MinimumHold};
 use super::once::JobRun;
+use super::processes::list;
 use super::work::{self, Leftovers};
 use crate::exit;
 use crate::lock::client::{Held, Outcome};
@@ -21,8 +20,6 @@ use crate::lock::signals::Signals;
 
 /// The consequence of a minimum hold that ended early.
 const RERUN: &str = "another host may run the job again";
-/// The most process names in one warning.
-const MAX_NAMES: usize = 10;
 
 impl Run<'_> {
     /// Completes the minimum hold, releases the lock and determines the exit code.
@@ -60,22 +57,14 @@ impl Run<'_> {
             }
             self.hold_and_release(held, end, guard, signals, fields).await
         };
-        // The end of the lease has its own message, and another remedy.
-        if let Some(names) = &end.stopped
-            && end.others == Leftovers::None
-            && !end.lease_over
-        {
-            self.warn(&format!(
-                "the command left processes running, which were stopped{}; it must wait for its work, and \
-                 helpers that other jobs share must start outside `ticketing run`",
-                list(names)
-            ));
-        }
+        self.report_leftovers(end);
         stop_message.inspect(|message| self.warn(message));
         let exit_code = if end.lease_over {
             exit::LEASE_OVER
         } else if let Some(interrupt) = end.interrupted {
             return End::Interrupted(interrupt);
+        } else if end.is_incomplete {
+            exit::LEFTOVERS
         } else if fields.result == Some(JobResult::Unrecorded) {
             exit::UNRECORDED
         } else if (has_failed_hold || fields.lost == Some(true)) && end.status.success() {
@@ -87,6 +76,26 @@ impl Run<'_> {
             code(end.status)
         };
         if end.failed_after_ctrl_c { End::CodeAfterCtrlC(exit_code) } else { End::Code(exit_code) }
+    }
+
+    /// Names the leftover processes that were stopped. The end of the lease has its own message, and another remedy.
+    fn report_leftovers(&self, end: &work::End) {
+        let Some(names) = end.stopped.as_ref().filter(|_| !end.lease_over) else { return };
+        let stopped = format!("the command left processes running, which were stopped{}", list(names));
+        if end.is_incomplete {
+            self.warn(&format!(
+                "{stopped}, so its work may be incomplete; make it wait for its work, or add --stop-leftovers if \
+                 they are only helpers; if it starts a daemon, redirect the daemon's output (>/dev/null 2>&1), \
+                 which otherwise keeps a logger such as tee alive"
+            ));
+        } else if self.args.stop_leftovers {
+            self.detail(&stopped);
+        } else if end.others == Leftovers::None {
+            self.warn(&format!(
+                "{stopped}; it must wait for its work, and helpers that other jobs share must start outside \
+                 `ticketing run`"
+            ));
+        }
     }
 
     /// Returns whether the lock was lost, or expired, while it was kept for `--hold-at-least`.
@@ -204,6 +213,10 @@ impl Run<'_> {
             (cause, "")
         } else if self.plan.renews {
             ("the lease could not be renewed in time", "")
+        } else if held.fallback.is_some() || self.args.lock.base_protocol {
+            ("the lease expired", "; the base protocol cannot renew it")
+        } else if self.args.lock.lease.is_none() {
+            ("the lease expired", "; lower --grace to let it be renewed")
         } else {
             ("the lease expired", "; use --renew for longer jobs")
         };
@@ -216,16 +229,6 @@ impl Run<'_> {
         };
         format!("{cause} and {became} ({}){advice}", end.status)
     }
-}
-
-/// Returns process names in parentheses after a space, if there are any.
-fn list(names: &BTreeSet<String>) -> String {
-    if names.is_empty() {
-        return String::new();
-    }
-    let shown: Vec<_> = names.iter().take(MAX_NAMES).map(|name| Escaped(name).to_string()).collect();
-    let rest = if names.len() > MAX_NAMES { " and others" } else { "" };
-    format!(" ({}{rest})", shown.join(", "))
 }
 
 /// Converts an exit status to an exit code as shells do.

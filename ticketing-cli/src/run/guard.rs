@@ -34,10 +34,10 @@ pub(super) use self::handle::{Guard, State};
 use self::message::{Event, Instruction, Message as _};
 pub(crate) use self::witness::IDLE;
 use self::witness::Witness;
-use super::lease::{Deadlines, StopSchedule, StopSignal};
+use super::lease::{Deadlines, StopSchedule, StopSignal, WindDown};
 use super::processes::{GUARD_NAME, pid};
 use super::reaper::Change;
-use super::release::{ReleaseRequest, failure, success, take};
+use super::release::{KILLED, LEFTOVERS, ReleaseRequest, failure, success, take};
 use super::target::{KillMode, Target};
 use super::terminal::Terminal;
 use super::{pipe, reaper, start};
@@ -97,6 +97,8 @@ fn guard(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
         hangup: Hangup::default(),
         was_interrupted: false,
         has_signalled: false,
+        awaits_leftovers: false,
+        has_stopped_leftovers: false,
         is_childless: false,
         job: None,
         next_due: None,
@@ -160,6 +162,10 @@ struct Supervisor {
     was_interrupted: bool,
     /// The guard has signalled the command.
     has_signalled: bool,
+    /// The command has succeeded, and the processes that it left are part of its work.
+    awaits_leftovers: bool,
+    /// The guard has signalled the processes that the command left.
+    has_stopped_leftovers: bool,
     is_childless: bool,
     /// The number of the job that the command runs, unless that is a forced repeat.
     job: Option<u64>,
@@ -204,7 +210,10 @@ impl Supervisor {
     fn job_result(&self) -> Option<Report> {
         let number = self.job?;
         match self.target.kill_mode {
-            KillMode::All => Some(failure(number)),
+            KillMode::All => Some(failure(number, KILLED)),
+            KillMode::Group if self.awaits_leftovers && self.has_stopped_leftovers => {
+                Some(failure(number, LEFTOVERS))
+            }
             KillMode::Group => self.next_due.map(|due| success(number, due)),
         }
     }
@@ -219,7 +228,10 @@ impl Supervisor {
                     *until = valid_until.max(*until);
                 }
                 Ok(Some(Instruction::Stop)) => self.watch.stop_now(now),
-                Ok(Some(Instruction::WindDown(clean_up))) => self.watch.wind_down(now, clean_up),
+                Ok(Some(Instruction::WindDown(how))) => {
+                    self.awaits_leftovers |= matches!(how, WindDown::Finish(_));
+                    self.watch.wind_down(now, how);
+                }
                 Ok(Some(Instruction::Request(request))) => self.target.requests.record(request),
                 Ok(Some(Instruction::Terminated)) => self.target.note_terminated(),
                 Ok(Some(Instruction::Job(number))) => self.job = Some(number),
@@ -230,10 +242,9 @@ impl Supervisor {
                 Ok(Some(Instruction::Exit)) => return false,
                 Err(_) => {
                     self.instructions = None;
-                    match self.next_due {
-                        // The job will be recorded, so its leftover processes keep their time to finish.
-                        Some(_) => self.watch.wind_down(now, None),
-                        None => self.watch.stop_now(now),
+                    // The background work of a success, or of a job that will be recorded, keeps its time.
+                    if !self.awaits_leftovers && self.next_due.is_none() {
+                        self.watch.stop_now(now);
                     }
                 }
             }
@@ -305,6 +316,9 @@ impl Supervisor {
         if self.status.is_none() && !mem::replace(&mut self.has_signalled, true) {
             // Report first, so that `run` knows why the command exited.
             self.report(Event::Terminating);
+        }
+        if self.status.is_some() && !mem::replace(&mut self.has_stopped_leftovers, true) {
+            self.report(Event::StoppingLeftovers);
         }
         if act == StopSignal::Term {
             self.report(Event::Terminated);

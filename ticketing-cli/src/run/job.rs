@@ -80,7 +80,8 @@ pub(crate) struct OnceArgs {
 
     /// The scheduler's time zone [default: TZ, or the system's]
     ///
-    /// An IANA name such as Europe/Berlin, for --schedule and --once-per.
+    /// An IANA name such as Europe/Berlin, for --schedule and --once-per. Use the same one on every host. --schedule
+    /// needs it unless the local zone is UTC, or no zone changes the schedule, as for '*/5 * * * *'.
     #[arg(long, value_name = "NAME", requires = "timed", conflicts_with = "once", help_heading = "Once")]
     zone: Option<String>,
 
@@ -151,7 +152,7 @@ impl OnceArgs {
         let options = self.options();
         let mut trigger = None;
         let job = if let Some(schedule) = &self.schedule {
-            let zone = zone::find(self.zone.as_deref())?;
+            let zone = zone::find(self.zone.as_deref(), schedule)?;
             let time = self.at.unwrap_or_else(SystemTime::now);
             let number = occurrence(schedule, &zone, time);
             trigger = Some(Trigger { schedule: schedule.clone(), zone, time });

@@ -8,8 +8,8 @@ use crate::clock::{before, sleep_interval};
 use crate::lock::plan::kill_ahead;
 
 /// How long leftover processes may finish by themselves, as a script's logger does, before they get SIGTERM.
-const LINGER: Duration = Duration::from_secs(2);
-/// How long leftover processes may clean up after a requested stop, unless `--grace` is given.
+pub(crate) const LINGER: Duration = Duration::from_secs(2);
+/// How long leftover processes may take after a success or a requested stop, unless `--grace` is given.
 pub(crate) const CLEAN_UP: Duration = Duration::from_secs(30);
 /// How often to check on processes that were asked to exit.
 const TERM_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -46,6 +46,17 @@ pub(crate) enum StopSignal {
     Kill,
 }
 
+/// The time that the processes which the command has left get to exit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum WindDown {
+    /// They get SIGTERM after [`LINGER`].
+    Linger,
+    /// They are the background work of a successful command, and get SIGTERM only after this time.
+    Finish(Duration),
+    /// The command was asked to exit, and they have this time in all.
+    CleanUp(Duration),
+}
+
 /// Decides when to stop the work. It returns `Term` once, and `Kill` on every call after the deadline.
 #[derive(Debug)]
 pub(crate) struct StopSchedule {
@@ -70,13 +81,15 @@ impl StopSchedule {
         self.stop_by(now, now + self.lease.grace);
     }
 
-    /// Schedules the stop of the processes that the command has left. After a requested stop, they have
-    /// `clean_up` in all. The lease still applies, with its renewals.
-    pub(crate) fn wind_down(&mut self, now: Instant, clean_up: Option<Duration>) {
-        match clean_up {
-            Some(time) => self.stop_by(now + LINGER.min(time / 2), now + time),
-            None => self.stop_by(now + LINGER, now + LINGER + self.lease.grace),
-        }
+    /// Schedules the stop of the processes that the command has left. The lease still applies, with its renewals,
+    /// and so does any earlier schedule.
+    pub(crate) fn wind_down(&mut self, now: Instant, how: WindDown) {
+        let term_at = match how {
+            WindDown::Linger => now + LINGER,
+            WindDown::Finish(time) => now + LINGER.max(time),
+            WindDown::CleanUp(time) => return self.stop_by(now + LINGER.min(time / 2), now + time),
+        };
+        self.stop_by(term_at, term_at + self.lease.grace);
     }
 
     fn stop_by(&mut self, term_at: Instant, kill_at: Instant) {
@@ -203,16 +216,27 @@ mod tests {
     #[test]
     fn leftovers_linger_and_then_get_the_grace_period() {
         let mut watch = StopSchedule::new(deadlines());
-        watch.wind_down(at(1000), None);
+        watch.wind_down(at(1000), WindDown::Linger);
         assert_eq!((watch.act(at(2999)), watch.next_signal()), (None, StopSignal::Term));
         assert_eq!((watch.act(at(3000)), watch.next()), (Some(StopSignal::Term), at(5000)));
+    }
+
+    #[test]
+    fn background_work_gets_its_time_within_the_lease() {
+        for (time, renewal, term_at) in [(30, 60, 31_000), (30, 0, 8000), (4, 0, 5000), (0, 0, 3000)] {
+            let mut watch = StopSchedule::new(deadlines());
+            watch.wind_down(at(1000), WindDown::Finish(Duration::from_secs(time)));
+            assert!(watch.extend(Duration::from_secs(renewal)));
+            assert_eq!(watch.act(at(term_at - 1)), None);
+            assert_eq!((watch.act(at(term_at)), watch.next()), (Some(StopSignal::Term), at(term_at + 2000)));
+        }
     }
 
     #[test]
     fn a_clean_up_outlasts_the_lease_only_if_that_is_renewed() {
         for (renewal, kill_at) in [(0, 10_000), (10, 20_000), (60, 31_000)] {
             let mut watch = StopSchedule::new(deadlines());
-            watch.wind_down(at(1000), Some(CLEAN_UP));
+            watch.wind_down(at(1000), WindDown::CleanUp(CLEAN_UP));
             assert_eq!(watch.act(at(3000)), Some(StopSignal::Term));
             assert!(watch.extend(Duration::from_secs(renewal)));
             assert_eq!(watch.act(at(kill_at - 1)), None);
@@ -224,9 +248,9 @@ mod tests {
     #[test]
     fn a_lost_lock_leaves_only_the_grace_period_for_a_clean_up() {
         let mut watch = StopSchedule::new(deadlines());
-        watch.wind_down(at(1000), Some(CLEAN_UP));
+        watch.wind_down(at(1000), WindDown::CleanUp(CLEAN_UP));
         watch.stop_now(at(1500));
-        watch.wind_down(at(1500), Some(CLEAN_UP));
+        watch.wind_down(at(1500), WindDown::CleanUp(CLEAN_UP));
         assert_eq!((watch.act(at(1500)), watch.next()), (Some(StopSignal::Term), at(3500)));
     }
 

@@ -1,4 +1,4 @@
-//! Detects command lines that are valid but probably not what the user meant.
+//! Detects a key that was probably meant as part of the command.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -14,8 +14,8 @@ pub(super) const FORM: &str = "use `ticketing run KEY -- COMMAND`";
 const WRAPPERS: &str = "bash busybox chronic chroot chrt dash doas env exec flock ionice ksh nice node nohup perl php \
     python python3 ruby runuser setpriv setsid sh stdbuf strace sudo taskset time timeout unshare xargs zsh";
 
-/// Returns a warning for `run KEY COMMAND…` without `--` between the two. `has_key_option` means `--key`.
-pub(super) fn warning(key: &str, command: &[OsString], has_key_option: bool) -> Option<String> {
+/// Returns the error, if any, for `run KEY COMMAND…` without `--` between the two. `has_key_option` means `--key`.
+pub(super) fn in_key(key: &str, command: &[OsString], has_key_option: bool) -> Option<String> {
     let program = command.first()?;
     if Path::new(key).file_name() == Path::new(program).file_name() {
         return None;
@@ -26,18 +26,17 @@ pub(super) fn warning(key: &str, command: &[OsString], has_key_option: bool) -> 
     let is_wrapper = WRAPPERS.split(' ').any(|wrapper| wrapper == name);
     let shown = Escaped(key);
     let program = program.to_string_lossy();
+    let advice = "or put `--` after it to lock it";
     if is_assignment(key) {
         Some(format!(
-            "`{shown}` is used as a key, not as a variable; use `ticketing run KEY -- env {shown} COMMAND`"
+            "`{shown}` would be a key, not a variable; use `ticketing run KEY -- env {shown} COMMAND`, {advice}"
         ))
     } else if has_key_option && (is_program || is_wrapper) {
-        Some(format!(
-            "`{shown}` is used as a key, not as the command; put `--` before it to run it, or after it to lock it"
-        ))
+        Some(format!("`{shown}` would be a key, not the command; put `--` before it to run it, {advice}"))
     } else if is_wrapper || (is_program && is_missing) {
-        Some(format!("`{shown}` is used as the key, not as the command; {FORM}"))
+        Some(format!("`{shown}` would be the key, not the command; {FORM}, {advice}"))
     } else if is_missing && command.iter().any(|word| word == "--") {
-        Some(format!("`{}` is used as the command, not as a key; add keys with --key", Escaped(&program)))
+        Some(format!("`{}` would be the command, not a key; add keys with --key", Escaped(&program)))
     } else {
         None
     }

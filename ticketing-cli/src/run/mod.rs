@@ -12,8 +12,8 @@
 //!   `run` before signalling a live command, so `run` can distinguish expiry (exit code 79) from a normal
 //!   exit however late it is scheduled.
 //! - **`run`** ([`work`]) takes over if the guard is killed or stopped, and is a subreaper for that purpose.
-//!   When the command exits, both terminate the remaining processes ([`target`]), and `run` releases the
-//!   lock. SIGKILL can take time, so it waits for that until the lease expires.
+//!   When the command exits, both wait for the remaining processes or terminate them ([`target`]), and `run`
+//!   releases the lock. SIGKILL can take time, so it waits for that until the lease expires.
 //! - **The command** ([`start`]) also starts as this binary, and calls `exec` directly to preserve inherited
 //!   signal state ([`crate::dispositions`]). Its process group ID is the guard's pid. `run` reaps the guard last, so
 //!   the ID cannot be reused while it may still be signalled.
@@ -30,7 +30,8 @@
 //!
 //! # If `run` is killed
 //!
-//! The guard sees EOF on its pipe and terminates the command and its descendants. Once they are dead, it
+//! The guard sees EOF on its pipe and terminates the command and its descendants, unless `run` was waiting for
+//! the background work of a successful command: that keeps its time to finish. Once they are dead, the guard
 //! records a job's result and releases the lock ([`release`]), retrying during a leader election. Addresses,
 //! secret, request ID and TLS options reach the guard through the pipe, never through arguments or the
 //! environment, and its core dumps are disabled.
@@ -68,6 +69,7 @@ mod terminal;
 mod work;
 mod zone;
 
+use std::env;
 use std::io::{self, PipeWriter};
 use std::ops::ControlFlow::{Break, Continue};
 
@@ -81,14 +83,14 @@ use self::context::{End, Run, end_after_signal, is_job_in_foreground};
 use self::guard::Guard;
 use self::hold::MinimumHold;
 use self::job::PlannedJob;
-use self::lease::{CLEAN_UP, StopSchedule};
+use self::lease::{CLEAN_UP, Deadlines, StopSchedule};
 use self::once::JobRun;
 use self::processes::ProcessTable;
 use self::reaper::Reaper;
 use self::release::ReleaseRequest;
-use self::start::LockInfo;
+use self::start::{LockInfo, SLOT};
 use self::terminal::Terminal;
-use self::work::{Interrupt, Work, interrupt_own_job};
+use self::work::{Interrupt, LeftoverRule, Work, interrupt_own_job};
 use crate::clock::wall_clock;
 use crate::destination::Destination;
 use crate::exit::{self, Failure};
@@ -103,14 +105,17 @@ use crate::system;
 pub(crate) fn run(args: &RunArgs) -> Result<u8, Failure> {
     // Truncate the report first, so that an earlier run's report is never mistaken for this one's.
     let report = args.report.as_deref().map(Report::create).transpose()?;
-    let plan = args.plan()?;
+    let (plan, fallback) = args.plans()?;
     let verbosity = Verbosity::new(args.quiet, args.verbose);
-    let (key, command) = args.key_and_command(|warning| verbosity.warn(warning))?;
-    let request = Request::new(key, &args.lock, plan, getpid())?;
+    let (key, command) = args.key_and_command()?;
+    let mut request = Request::new(key, &args.lock, plan, getpid())?;
+    if let Some(fixed) = fallback {
+        request = request.or_fixed(&args.lock, fixed, getpid())?;
+    }
     let job = args.once.job(&request)?;
     let (destination, origin) = Destination::resolve(&args.client, |warning| verbosity.detail(warning))?;
     verbosity.detail(format_args!("{}", destination.describe(&origin)));
-    let run = Run { args, request, job, command, plan, verbosity, destination: &destination };
+    let mut run = Run { args, request, job, command, plan, verbosity, destination: &destination };
     let mut fields = ReportFields {
         wants_blocker: report.is_some(),
         has_min_hold: !plan.hold_at_least.is_zero(),
@@ -165,7 +170,7 @@ struct Processes<'a> {
 
 impl Run<'_> {
     async fn run_to_completion(
-        &self,
+        &mut self,
         client: &Client,
         mut processes: Processes<'_>,
         signals: &mut Signals,
@@ -177,7 +182,9 @@ impl Run<'_> {
         let mut granted_until = Instant::ORIGIN;
         let send_lock = |held: &Held| {
             granted_until = held.valid_until();
-            processes.guard.send_lock(self.deadlines(granted_until), &self.release_request(held));
+            let plan = held.fallback.unwrap_or(self.plan);
+            let deadlines = Deadlines::of(granted_until, plan.lease, plan.grace);
+            processes.guard.send_lock(deadlines, &self.release_request(held));
         };
         let held = match acquisition.acquire(client, signals, fields, send_lock).await {
             Ok(held) => held,
@@ -189,6 +196,10 @@ impl Run<'_> {
                 };
             }
         };
+        if let Some(fixed) = held.fallback {
+            self.plan = fixed;
+            self.detail("the server cannot renew, so the lease is fixed");
+        }
         let end = match self.check_job(&held, &processes.guard, &mut granted_until, signals, fields).await {
             Continue(job) => {
                 self.work_and_conclude(held, job, granted_until, &mut processes, signals, fields).await
@@ -266,11 +277,14 @@ impl Run<'_> {
         let terminal = Terminal::open();
         let foreground = terminal.as_ref().is_some_and(|terminal| terminal.is_foreground(getpgrp()))
             && terminal::should_start_in_foreground();
+        // The slot of an enclosing semaphore still selects the command's device.
+        let keeps_slot =
+            self.args.lock.limit.is_none() && env::var_os(SLOT).is_some_and(|slot| !slot.is_empty());
         let info = LockInfo {
             key: self.request.key(),
             keys: &self.request.keys,
             fence: held.token().value(),
-            slot: held.slot(),
+            slot: (!keeps_slot).then(|| held.slot()),
             valid_until: wall_clock(held.valid_until()),
             number: self.job.as_ref().map(PlannedJob::number),
         };
@@ -285,11 +299,11 @@ impl Run<'_> {
         // This fails only if the process has been killed, which `finish` then reports.
         drop(start::launch(launch, &self.command, &info, self.deadlines(held.valid_until()), foreground));
         let on_success = |guard: &Guard| self.share_success(held, guard);
-        work.finish(self.args.grace.unwrap_or(CLEAN_UP), signals, lease_stop, on_success, &|text| {
-            self.warn(text);
-        })
-        .await
-        .map_err(|error| Failure::internal(format_args!("cannot wait for the command: {error}")))
+        let rule =
+            LeftoverRule { time: self.args.grace.unwrap_or(CLEAN_UP), is_work: !self.args.stop_leftovers };
+        work.finish(rule, signals, lease_stop, on_success, &|text| self.warn(text))
+            .await
+            .map_err(|error| Failure::internal(format_args!("cannot wait for the command: {error}")))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Reads the process table from `/proc`, on systems that have one.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::ffi::CStr;
 use std::fs;
 use std::path::Path;
@@ -8,6 +8,7 @@ use std::process::Child;
 
 use nix::unistd::{Pid, getpid};
 use rustix::process::{Signal, kill_process};
+use ticketing_program::Escaped;
 use ticketing_tokio::now;
 
 use crate::system::{Handle, TRACKS_DESCENDANTS};
@@ -19,6 +20,9 @@ const PF_EXITING: u32 = 0x4;
 const TICK_MILLIS: u64 = 10;
 /// The size of the highest pid (`PID_MAX_LIMIT`).
 const PID_BITS: u32 = 22;
+
+/// The most process names in one message.
+const MAX_NAMES: usize = 10;
 
 /// The name of a guard process. It must not match `pkill -f ticketing`, which would kill both supervisors.
 pub(super) const GUARD_NAME: &CStr = c"lock-guard";
@@ -174,6 +178,16 @@ impl ProcessTable {
 fn all_processes() -> impl Iterator<Item = Process> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| Process::read(Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)))
+}
+
+/// Returns process names in parentheses after a space, if there are any.
+pub(super) fn list(names: &BTreeSet<String>) -> String {
+    if names.is_empty() {
+        return String::new();
+    }
+    let shown: Vec<_> = names.iter().take(MAX_NAMES).map(|name| Escaped(name).to_string()).collect();
+    let rest = if names.len() > MAX_NAMES { " and others" } else { "" };
+    format!(" ({}{rest})", shown.join(", "))
 }
 
 /// Returns a child's pid.

@@ -20,7 +20,9 @@ use crate::options::flags::TlsArgs;
 const MAX_LEN: usize = 1 << 24;
 
 /// The reason for the failure of a job whose `run` has died.
-const KILLED: &str = "ticketing run was killed";
+pub(super) const KILLED: &str = "ticketing run was killed";
+/// The reason for the failure of a job whose background work had to be stopped.
+pub(super) const LEFTOVERS: &str = "background work was stopped";
 
 /// A held lock and the connection settings needed to release it.
 pub(crate) struct ReleaseRequest {
@@ -111,8 +113,8 @@ impl ReleaseRequest {
 }
 
 /// Returns the report of a job's failure. It needs no due time, because the read before the work stored one (`JB-9`).
-pub(super) fn failure(number: u64) -> Report {
-    Report::new(RunResult::Failure(Label::truncated(KILLED)), number, unix_time(), 0)
+pub(super) fn failure(number: u64, reason: &str) -> Report {
+    Report::new(RunResult::Failure(Label::truncated(reason)), number, unix_time(), 0)
 }
 
 /// Returns the report of a job's success.

@@ -17,6 +17,7 @@ const FIELDS: &str = "minute, hour, day of month, month and day of week";
 const LAST_VALUES: [u8; 5] = [59, 23, 31, 12, 6];
 /// The longest that a trigger may fire before its occurrence.
 const MARGIN: SignedDuration = SignedDuration::from_secs(10);
+const QUARTER_HOUR: SignedDuration = SignedDuration::from_mins(15);
 const DAY: SignedDuration = SignedDuration::from_hours(24);
 /// Every date falls on every day of the week within this many days, even February 29.
 const SEARCHED_DAYS: usize = 41 * 366;
@@ -177,6 +178,15 @@ impl Schedule {
             locals.filter_map(|local| instant(zone, local, pass)).find(|&instant| instant > time)
         };
         self.passes().iter().filter_map(first).min()
+    }
+
+    /// Returns whether some zone has other occurrences than UTC. Every zone's offset is a multiple of 15 minutes.
+    pub(crate) fn depends_on_zone(&self) -> bool {
+        let is_daily = self.months.len() == 12
+            && self.days.len() == 31
+            && (0..7).all(|weekday| self.weekdays.contains(&weekday));
+        let recurs = |time: &Time| self.times.binary_search(&time.wrapping_add(QUARTER_HOUR)).is_ok();
+        !(is_daily && self.is_wildcard && self.times.iter().all(recurs))
     }
 
     const fn passes(&self) -> &'static [Pass] {

@@ -28,15 +28,12 @@ use crate::system;
 /// The first argument that makes the program start a command.
 pub(crate) const START: &str = "__start";
 
+/// The variable with the holder's slot.
+pub(super) const SLOT: &str = "TICKETING_SLOT";
+
 /// The variables that describe the lock, in the order in which [`launch`] sends their values. An empty one is not set.
-const VARIABLES: [&str; 6] = [
-    "TICKETING_KEY",
-    "TICKETING_KEYS",
-    "TICKETING_FENCE",
-    "TICKETING_SLOT",
-    "TICKETING_VALID_UNTIL",
-    "TICKETING_NUMBER",
-];
+const VARIABLES: [&str; 6] =
+    ["TICKETING_KEY", "TICKETING_KEYS", "TICKETING_FENCE", SLOT, "TICKETING_VALID_UNTIL", "TICKETING_NUMBER"];
 
 /// The lock details passed to the command in its environment.
 #[derive(Debug)]
@@ -44,7 +41,8 @@ pub(crate) struct LockInfo<'a> {
     pub(crate) key: &'a str,
     pub(crate) keys: &'a [String],
     pub(crate) fence: u64,
-    pub(crate) slot: u16,
+    /// `None` keeps the inherited value.
+    pub(crate) slot: Option<u16>,
     pub(crate) valid_until: u64,
     pub(crate) number: Option<u64>,
 }
@@ -69,9 +67,9 @@ pub(super) fn launch(
     let mut fields = Vec::new();
     put(&mut fields, to_argument(deadlines.term_at).as_bytes());
     put(&mut fields, &[foreground, was_ignored(Signal::SIGPIPE as i32)].map(u8::from));
-    let [fence, slot, until] =
-        [info.fence, info.slot.into(), info.valid_until].map(|number| number.to_string());
-    let number = info.number.map(|number| number.to_string()).unwrap_or_default();
+    let numbers = [Some(info.fence), info.slot.map(u64::from), Some(info.valid_until), info.number];
+    let [fence, slot, until, number] =
+        numbers.map(|number| number.map(|it| it.to_string()).unwrap_or_default());
     for value in [info.key, &info.keys.join(" "), &fence, &slot, &until, &number] {
         put(&mut fields, value.as_bytes());
     }

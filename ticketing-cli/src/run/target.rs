@@ -182,10 +182,13 @@ impl Target {
 
     /// Returns whether the process group has no live member.
     pub(super) fn is_group_empty(&self) -> bool {
-        let has_only_zombies = || {
+        let zombies = || {
             let members = self.members();
-            !members.is_empty() && members.iter().all(|member| !member.is_alive)
+            members.iter().map(|member| (!member.is_alive).then_some(member.pid)).collect::<Option<Vec<_>>>()
         };
+        // One scan can miss the child of a member that forks and exits meanwhile.
+        let has_only_zombies =
+            || zombies().is_some_and(|first| !first.is_empty() && zombies() == Some(first));
         is_gone(self.group) || has_only_zombies() || is_gone(self.group)
     }
 

@@ -18,8 +18,8 @@ use tokio::task::yield_now;
 use tokio::time::sleep;
 
 use super::guard::{Guard, State};
-use super::lease::{StopSchedule, StopSignal};
-use super::processes::{Moment, Process};
+use super::lease::{LINGER, StopSchedule, StopSignal, WindDown};
+use super::processes::{Moment, Process, list};
 use super::reaper::{Change, Reaper, change};
 use super::requests::ExitRequest;
 use super::target::{KillMode, Target, is_gone};
@@ -54,8 +54,19 @@ pub(crate) struct End {
     pub(crate) others: Leftovers,
     /// The known names of the leftover processes that had to be signalled, if there were any.
     pub(crate) stopped: Option<BTreeSet<String>>,
+    /// The command succeeded, but its background work had to be signalled.
+    pub(crate) is_incomplete: bool,
     /// The command ran as another user, so it could not be signalled.
     pub(crate) out_of_reach: bool,
+}
+
+/// How to treat the processes that the command leaves.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LeftoverRule {
+    /// How long they may take after a success or a requested stop.
+    pub(crate) time: Duration,
+    /// After a success, they are part of the command's work, and not helpers to stop.
+    pub(crate) is_work: bool,
 }
 
 /// The outcome for the other processes that had to exit with the command.
@@ -106,6 +117,10 @@ pub(crate) struct Work<'a> {
     is_lost: bool,
     /// See [`End::stopped`].
     stopped: Option<BTreeSet<String>>,
+    /// When `run` began to wait for the background work of a successful command.
+    awaited_since: Option<Instant>,
+    /// One of `run`'s own signals has reached the processes that the command left.
+    has_stopped_leftovers: bool,
     /// No work is left.
     finished: bool,
 }
@@ -158,16 +173,18 @@ impl<'a> Work<'a> {
             hangup: Hangup::default(),
             is_lost: false,
             stopped: None,
+            awaited_since: None,
+            has_stopped_leftovers: false,
             finished: false,
         }
     }
 
     /// Waits until the command and the processes that must exit with it have exited. Notifies `lease_stop` as soon as
-    /// the command has been signalled because of the lease. After a requested stop, the processes that the command
-    /// leaves have `clean_up` to exit. Calls `on_success` before waiting for them if the command succeeded by itself.
+    /// the command has been signalled because of the lease, or its background work has been signalled. Calls
+    /// `on_success` before waiting for the other processes if the command succeeded by itself.
     pub(crate) async fn finish(
         mut self,
-        clean_up: Duration,
+        rule: LeftoverRule,
         signals: &mut Signals,
         lease_stop: &Notify,
         on_success: impl FnOnce(&Guard),
@@ -177,7 +194,7 @@ impl<'a> Work<'a> {
             Ok(end) => end,
             Err(error) => {
                 self.stop_now();
-                self.sweep(signals, warn).await;
+                self.sweep(signals, lease_stop, warn).await;
                 return Err(error);
             }
         };
@@ -193,7 +210,6 @@ impl<'a> Work<'a> {
         self.is_stop_requested |= self.guard.observed.was_interrupted || self.hangup.explains_exit(seen_at);
         self.was_interrupted |= self.is_stop_requested;
         self.target.kill_mode = KillMode::after(status, self.was_interrupted || lease_over);
-        self.wind_down(clean_up);
         let foreground = self.terminal.as_ref().and_then(Terminal::foreground_group);
         self.take_terminal_back(foreground, status);
         signals.restore_job_control();
@@ -203,11 +219,22 @@ impl<'a> Work<'a> {
             yield_now().await;
             signals.note_pending().await;
             self.was_interrupted = signals.has_exit_request;
-            if !self.was_interrupted {
-                on_success(self.guard);
-            }
         }
-        let others = self.sweep(signals, warn).await;
+        let has_succeeded = self.target.kill_mode == KillMode::Group && !self.was_interrupted;
+        if has_succeeded && rule.is_work {
+            self.awaited_since = Some(seen_at);
+            self.wind_down(WindDown::Finish(rule.time));
+        } else {
+            self.wind_down(if self.is_stop_requested {
+                WindDown::CleanUp(rule.time)
+            } else {
+                WindDown::Linger
+            });
+        }
+        if has_succeeded {
+            on_success(self.guard);
+        }
+        let others = self.sweep(signals, lease_stop, warn).await;
         if self.target.kill_mode == KillMode::All {
             // A descendant's job may have had the terminal.
             self.take_terminal_back(foreground, status);
@@ -215,7 +242,12 @@ impl<'a> Work<'a> {
         let lease_over = lease_over || others == Leftovers::StillRunning;
         self.finished = true;
         let Self { was_interrupted, out_of_reach, .. } = self;
-        let stopped = self.stopped.take();
+        let is_incomplete = self.is_incomplete();
+        let mut stopped = self.stopped.take();
+        if self.awaited_since.is_some() {
+            // A deadline can pass while `run` is suspended, so only a signal shows that the work was cut short.
+            stopped = is_incomplete.then(|| stopped.unwrap_or_default());
+        }
         Ok(End {
             status,
             lease_over,
@@ -225,6 +257,7 @@ impl<'a> Work<'a> {
             seen_at,
             others,
             stopped,
+            is_incomplete,
             out_of_reach,
         })
     }
@@ -380,10 +413,15 @@ impl<'a> Work<'a> {
 
     /// Makes both supervisors stop the processes that the command has left. With `hidepid`, only the guard can list
     /// its children.
-    fn wind_down(&mut self, clean_up: Duration) {
-        let clean_up = self.is_stop_requested.then_some(clean_up);
-        self.watch.wind_down(now(), clean_up);
-        self.guard.wind_down(clean_up);
+    fn wind_down(&mut self, how: WindDown) {
+        self.watch.wind_down(now(), how);
+        self.guard.wind_down(how);
+    }
+
+    /// Returns whether a supervisor has signalled the background work of a successful command.
+    fn is_incomplete(&self) -> bool {
+        self.awaited_since.is_some()
+            && (self.has_stopped_leftovers || self.guard.observed.has_stopped_leftovers)
     }
 
     /// Sends a signal of the schedule, which the guard then does not repeat.
@@ -535,10 +573,11 @@ impl<'a> Work<'a> {
 
     /// Terminates the remaining processes in scope. Waits until they have exited or the lease has expired,
     /// because a killed process can take time to die.
-    async fn sweep(&mut self, signals: &mut Signals, warn: &impl Fn(&str)) -> Leftovers {
+    async fn sweep(&mut self, signals: &mut Signals, lease_stop: &Notify, warn: &impl Fn(&str)) -> Leftovers {
         // The guard's signal can end a process before `run` wakes up, so read the names ahead of each deadline.
         let mut upcoming = None;
         let mut has_warned = false;
+        let mut announce_at = self.awaited_since.map(|since| since + LINGER);
         loop {
             let state = self.observe(signals);
             if state == State::Stopped {
@@ -556,10 +595,21 @@ impl<'a> Work<'a> {
                 self.stopped.get_or_insert_default().extend(names);
             }
             if is_finished {
+                // The guard reports before it signals, so this finds a signal that has just ended the processes.
+                self.observe(signals);
                 return Leftovers::None;
             }
+            if announce_at.take_if(|at| now >= *at).is_some()
+                && let Some(names) = &upcoming
+            {
+                warn(&format!("waiting for the processes that the command left running{}", list(names)));
+            }
             if let Some(act) = act.filter(|&act| act == StopSignal::Kill || state == State::Dead) {
+                self.has_stopped_leftovers = true;
                 self.apply(act);
+            }
+            if self.is_incomplete() {
+                lease_stop.notify_one();
             }
             if self.watch.is_kill_overdue(now) {
                 let is_still_running = self.target.has_others_out_of_reach();
@@ -573,11 +623,14 @@ impl<'a> Work<'a> {
                     return if is_still_running { Leftovers::StillRunning } else { Leftovers::Dying };
                 }
             }
-            // A clean-up can be long, and a second request may cut it short. Otherwise signals are only recorded.
-            if let Some(SignalEvent::Forward(signal)) = self.next_signal(signals, now).await
-                && self.is_stop_requested
-            {
-                self.forward(signal);
+            match self.next_signal(signals, now).await {
+                // A clean-up can be long, and a second request may cut it short.
+                Some(SignalEvent::Forward(signal)) if self.is_stop_requested => self.forward(signal),
+                // A forwarded signal would end background work unnoticed, so the request only shortens the wait.
+                Some(SignalEvent::Forward(signal)) if signal.is_exit_request() => {
+                    self.wind_down(WindDown::Linger)
+                }
+                _ => {}
             }
         }
     }

@@ -16,7 +16,7 @@ use ticketing_testkit::job_server::{Answer, JobServer};
 
 use crate::input::assert_exit;
 use crate::operate::AdminServer;
-use crate::support::{Evidence, Running, eventually, reset_signals, stderr, stdout, ticketing};
+use crate::support::{Evidence, Running, concurrently, eventually, reset_signals, stderr, stdout, ticketing};
 
 /// A server with a state directory, whose jobs use the key `k`.
 struct Jobs(AdminServer);
@@ -31,6 +31,12 @@ fn command(address: &str, options: &str) -> Command {
 
 fn second(time: &str) -> i64 {
     time.parse::<Timestamp>().unwrap().as_second()
+}
+
+/// Returns a version 1 `TZif` file without transitions, nine hours east of UTC.
+fn tokyo() -> Vec<u8> {
+    let counts = [0_u32, 0, 0, 0, 1, 4].map(u32::to_be_bytes).concat();
+    [b"TZif", &[0; 16][..], &counts, &32_400_u32.to_be_bytes(), b"\0\0JST\0"].concat()
 }
 
 impl Jobs {
@@ -93,7 +99,7 @@ impl Jobs {
         files.write("helper", "trap 'echo > swept' TERM; echo > up; while [ -e helper ]; do sleep 0.1; done");
         let script = "sh helper & until [ -e up ]; do sleep 0.1; done";
         reset_signals();
-        let mut command = self.command(&format!("{options} --lease 120 --grace 60"));
+        let mut command = self.command(&format!("{options} --stop-leftovers --lease 120 --grace 60"));
         let mut run = Running::spawn_piped(command.args(["sh", "-c", script]).current_dir(files.path("")));
         files.line("swept");
         run.signal(signal);
@@ -244,8 +250,8 @@ fn max_hold_is_a_failure_even_if_the_command_ignores_sigterm() {
 fn max_hold_is_no_failure_if_the_command_had_already_exited() {
     let jobs = Jobs::start(&[]);
     // The leftover is killed after 16 s, and half of the grace before the maximum hold has passed after 13 s.
-    let output = jobs.run("--once 1 --at-most-once --max-hold 20 --grace 14", "trap '' TERM; sleep 60 &");
-    assert_exit(&output, 0, "the command left processes running");
+    let options = "--once 1 --at-most-once --stop-leftovers --max-hold 20 --grace 14";
+    assert_exit(&jobs.run(options, "trap '' TERM; sleep 60 &"), 0, "");
     assert_eq!(jobs.summary(), json!(["ok", 1, null, null]));
 }
 
@@ -441,12 +447,94 @@ fn cron_tz_needs_an_explicit_zone_unless_it_is_the_local_one() {
         |zone: &str, options: &str| jobs.command(options).env("CRON_TZ", zone).arg("true").output().unwrap();
     assert_exit(&run("Asia/Tokyo", "--schedule @daily"), 64, "--zone");
     assert_exit(&run("UTC", "--schedule @daily"), 0, "");
+    assert_exit(&run("Etc/UTC", "--schedule @daily"), 0, "");
+    assert_exit(&run("Asia/Tokyo", "--schedule */5_*_*_*_*"), 64, "CRON_TZ");
     assert_exit(&run("Asia/Tokyo", "--schedule @daily --zone Asia/Tokyo"), 0, "");
 }
 
 #[test]
-fn a_job_warns_that_its_background_work_was_stopped() {
-    assert_exit(&Jobs::start(&[]).run("--once 1", "sleep 60 &"), 0, "left processes running");
+fn a_schedule_needs_a_zone_unless_the_local_one_is_utc_or_none_changes_it() {
+    let jobs = Jobs::start(&[]);
+    let run = |tz: &str, schedule: &str| {
+        jobs.command(&format!("--schedule {schedule} -q")).env("TZ", tz).arg("false").output().unwrap()
+    };
+    let output = run("Europe/Berlin", "30_4_*_*_*");
+    assert_exit(&output, 64, "the local zone is Europe/Berlin");
+    assert_exit(
+        &output,
+        64,
+        "add `--zone Europe/Berlin`, and put the same --zone on every host, also those on UTC",
+    );
+    // Some zones are 30 or 45 minutes off, and cron repeats only a wildcard's times when the clock is set back.
+    for schedule in [
+        "@hourly",
+        "*/10_*_*_*_*",
+        "*/5_9-17_*_*_*",
+        "*_*_*_*_1-5",
+        "*_*_1_*_*",
+        "*_*_*_1_*",
+        "0-59_0-23_*_*_*",
+    ] {
+        assert_exit(&run("Europe/London", schedule), 64, "needs --zone");
+        assert_exit(&run("Etc/UTC", schedule), 1, "");
+    }
+    for schedule in ["*_*_*_*_*", "*/5_*_*_*_*", "7,22,37,52_*_*_*_0-6"] {
+        assert_exit(&run("Asia/Kathmandu", schedule), 1, "");
+    }
+}
+
+#[test]
+fn hosts_in_different_zones_run_the_manuals_crontab_once_a_day() {
+    let manual = include_str!("../../../docs/once.md");
+    let line = manual.lines().find(|line| line.starts_with("30 4 * * * ")).expect("the crontab");
+    let (_, rest) = line.split_once(" run ").expect("the subcommand");
+    let (options, _) = rest.split_once(" nightly-report ").expect("the key");
+    let options = options.replace("'30 4 * * *'", "30_4_*_*_*");
+    let jobs = Jobs::start(&[]);
+    // The clocks change on the second day.
+    for (day, offset) in [(28, "+01:00"), (29, "+02:00"), (30, "+02:00")] {
+        let outputs = [("Europe/Berlin", offset), ("UTC", "Z")].map(|(tz, offset)| {
+            let mut run = jobs.command(&format!("{options} --at 2026-03-{day}T04:30:00{offset}"));
+            let output = run.env("TZ", tz).args(["echo", "ran"]).output().unwrap();
+            assert_exit(&output, 0, "");
+            stdout(&output)
+        });
+        assert_eq!(outputs, ["ran\n", ""]);
+    }
+}
+
+#[test]
+fn a_job_fails_if_its_background_work_is_stopped() {
+    let jobs = Jobs::start(&[]);
+    assert_exit(&jobs.run("--once 1 --grace 1", "sleep 60 &"), 85, "left processes running");
+    assert_eq!(jobs.summary(), json!(["failed", 0, 1, "background work was stopped"]));
+    // SIGKILL comes as the hold ends, which is too late for a record.
+    assert_exit(&jobs.run("--once 1 --max-hold 9 --grace 6", "trap '' TERM; sleep 60 &"), 85, "");
+    assert_eq!(jobs.summary(), json!(["failed", 0, 2, "stopped by --max-hold"]));
+    assert_eq!(stdout(&jobs.run("--once 1", "(sleep 3; echo late) &")), "late\n");
+    assert_eq!(jobs.summary(), json!(["ok", 1, null, null]));
+}
+
+#[test]
+fn the_guard_records_whether_the_background_work_of_a_killed_run_finished() {
+    let finished = json!(["ok", 1, null, null]);
+    let stopped = json!(["failed", 0, 1, "background work was stopped"]);
+    concurrently([(60, finished), (8, stopped)], |(grace, summary)| {
+        let jobs = Jobs::start(&[]);
+        let files = Evidence::new();
+        let work = files.write("work", "");
+        let mut command = jobs.command(&format!("--once 1 --grace {grace}"));
+        command.args(["sh", "-c", &format!("while [ -e {work} ]; do sleep 0.1; done &")]);
+        command.stderr(fs::File::create(files.path("log")).unwrap());
+        let run = Running::spawn(command);
+        assert!(files.line("log").contains("waiting for the processes"));
+        run.signal(Signal::SIGKILL);
+        if summary[0] == "ok" {
+            fs::remove_file(&work).unwrap();
+        }
+        jobs.wait_for_the_release();
+        assert_eq!(jobs.summary(), summary);
+    });
 }
 
 #[test]
@@ -462,6 +550,10 @@ fn a_command_that_cannot_start_fails_without_using_its_number() {
         (jobs.executable("crlf", "#!/bin/sh\r\n"), 126, "interpreter /bin/sh\\u{d} not found"),
         (jobs.executable("indirect", &format!("#!{plain}\n")), 126, "Permission denied"),
         (jobs.executable("searched", "#!/usr/bin/env no-such-shell\n"), 127, "no-such-shell: not found"),
+        (jobs.executable("words", "#!/usr/bin/env sh -e\n"), 126, "use `env -S sh -e`"),
+        (jobs.executable("options", "#!/usr/bin/env -i\tsh \n"), 126, "as one argument"),
+        (jobs.executable("variable", "#!/usr/bin/env A=1 sh\n"), 126, "as one argument"),
+        (jobs.executable("marked", "\u{feff}#!/bin/sh\n"), 126, "byte order mark"),
     ];
     for (count, (program, code, message)) in (1..).zip(cases) {
         assert_exit(
@@ -478,6 +570,17 @@ fn a_command_that_cannot_start_fails_without_using_its_number() {
     assert_exit(&output, 0, "");
     assert_eq!(jobs.summary(), json!(["ok", 1, null, null]));
     assert_exit(&jobs.command("--once 1 --at-most-once").arg(files.text("plain")).output().unwrap(), 0, "");
+    let valid = [
+        "/usr/bin/env -S sh -e",
+        "/usr/bin/env -vS sh -e",
+        "/usr/bin/env --split-string=sh -e",
+        " /usr/bin/env  sh ",
+    ];
+    for (number, line) in (2..).zip(valid) {
+        let script = jobs.executable(&format!("valid-{number}"), &format!("#!{line}\necho ran\n"));
+        let output = jobs.command(&format!("--once {number} --at-most-once")).arg(script).output().unwrap();
+        assert_eq!(stdout(&output), "ran\n", "{output:?}");
+    }
 }
 
 #[test]
@@ -572,10 +675,7 @@ fn a_timeout_that_names_no_holder_is_not_running_elsewhere() {
 fn every_form_of_tz_is_honoured_or_refused() {
     let jobs = Jobs::start(&[]);
     let files = &jobs.0.evidence;
-    // A version 1 TZif file without transitions, nine hours east of UTC.
-    let counts = [0_u32, 0, 0, 0, 1, 4].map(u32::to_be_bytes).concat();
-    let file = files
-        .write("zone", [b"TZif", &[0; 16][..], &counts, &32_400_u32.to_be_bytes(), b"\0\0JST\0"].concat());
+    let file = files.write("zone", tokyo());
     let run = |tz: &str, options: &str| {
         let mut run = jobs.command(&format!("{options} --at 2026-03-02T20:00:00Z --report -"));
         run.env("TZ", tz).arg("false").output().unwrap()
@@ -583,7 +683,7 @@ fn every_form_of_tz_is_honoured_or_refused() {
     let number =
         |tz, options| serde_json::from_slice::<Value>(&run(tz, options).stdout).unwrap()["number"].take();
     for tz in ["Asia/Tokyo", ":Asia/Tokyo", "JST-9", "<+09>-9", "/usr/share/zoneinfo/Asia/Tokyo", &file] {
-        assert_eq!(number(tz, "--schedule @daily"), second("2026-03-03T00:00+09"), "{tz}");
+        assert_exit(&run(tz, "--schedule @daily"), 64, "UTC+09:00");
         assert_eq!(number(tz, "--once-per 1d"), second("2026-03-03T00:00Z"), "{tz}");
     }
     for tz in ["", "UTC", ":UTC", "UTC0", "Etc/UTC"] {
@@ -602,7 +702,7 @@ fn every_form_of_tz_is_honoured_or_refused() {
 
 #[test]
 #[ignore = "needs root, for a mount namespace"]
-fn a_damaged_system_zone_is_refused_and_missing_tzdata_does_not_matter() {
+fn the_system_zone_is_the_content_of_its_file_and_needs_no_tzdata() {
     let jobs = Jobs::start(&[]);
     let run = |setup: &str, options: &str| {
         let job = jobs.command(&format!("{options} --at 2026-03-02T20:00:00Z"));
@@ -622,12 +722,30 @@ fn a_damaged_system_zone_is_refused_and_missing_tzdata_does_not_matter() {
             assert_exit(&run(setup, options), 64, "/etc/localtime");
         }
     }
-    for (setup, occurrence) in [
-        ("true", "2026-03-02T00:00Z"),
-        ("export TZ=Asia/Tokyo", "2026-03-03T00:00+09"),
-        ("ln -s /usr/share/zoneinfo/Asia/Tokyo /etc/localtime", "2026-03-03T00:00+09"),
-    ] {
-        assert_eq!(stdout(&run(setup, "--schedule @daily")), second(occurrence).to_string(), "{setup}");
+    assert_eq!(stdout(&run("true", "--schedule @daily")), second("2026-03-02T00:00Z").to_string());
+    for setup in ["export TZ=Asia/Tokyo", "ln -s /usr/share/zoneinfo/Asia/Tokyo /etc/localtime"] {
+        assert_exit(&run(setup, "--schedule @daily"), 64, "--zone Asia/Tokyo");
+        assert_eq!(stdout(&run(setup, "--once-per 1d")), second("2026-03-03T00:00Z").to_string(), "{setup}");
+    }
+    // Docker's mount of /etc/localtime follows the link, and covers the file of UTC.
+    let tokyo = jobs.0.evidence.write("tokyo", tokyo());
+    for name in ["UTC", "Etc/UTC"] {
+        let mounted = format!(
+            "mkdir -p /usr/share/zoneinfo/Etc && ln -s /usr/share/zoneinfo/{name} /etc/localtime && \
+             cp {tokyo} /usr/share/zoneinfo/{name}"
+        );
+        for (variable, zone, day) in [
+            ("true", "", "03"),
+            ("export TZ=:/etc/localtime", "", "03"),
+            ("export TZ=Etc/UTC", "", "02"),
+            ("true", " --zone UTC", "02"),
+            ("true", " --zone Etc/UTC", "02"),
+        ] {
+            let output = run(&format!("{mounted} && {variable}"), &format!("--once-per 1d{zone}"));
+            let number = second(&format!("2026-03-{day}T00:00Z"));
+            assert_eq!(stdout(&output), number.to_string(), "{name} {variable} {zone}");
+        }
+        assert_exit(&run(&mounted, "--schedule @daily"), 64, "the local zone is JST, UTC+09:00");
     }
 }
 

@@ -1,5 +1,6 @@
 //! The processes that a command leaves get time to finish, and are asked to exit only once.
 
+use std::io::{BufRead as _, BufReader};
 use std::process::Command;
 
 use nix::sys::signal::Signal;
@@ -265,14 +266,102 @@ fn a_script_keeps_the_end_of_its_log() {
 }
 
 #[test]
-fn the_warning_names_the_stopped_processes_after_a_success_or_a_failure() {
+fn the_message_names_the_stopped_processes_after_a_success_or_a_failure() {
     let server = Server::start();
     let names = if cfg!(portable) { "" } else { " (sleep, tail)" };
-    for code in [0, 3] {
+    let run = |options: &[&str], code| {
         let script = format!("sleep 600 & sleep 601 & tail -f /dev/null & exit {code}");
-        let output = server.run_to_end(&["k", "--", "sh", "-c", &script]);
-        assert_exit(&output, code, &format!("which were stopped{names}; it must wait for its work"));
-        assert_exit(&output, code, "must start outside `ticketing run`");
+        server.run_to_end(&[options, &["k", "--", "sh", "-c", &script]].concat())
+    };
+    let output = run(&[], 3);
+    assert_exit(&output, 3, &format!("which were stopped{names}; it must wait for its work"));
+    assert_exit(&output, 3, "must start outside `ticketing run`");
+    let output = run(&["--grace", "5"], 0);
+    assert_exit(&output, 85, &format!("waiting for the processes that the command left running{names}\n"));
+    assert_exit(&output, 85, &format!("which were stopped{names}, so its work may be incomplete"));
+    assert_exit(&output, 85, "--stop-leftovers");
+    for code in [0, 3] {
+        let output = run(&["--stop-leftovers"], code);
+        assert_eq!((output.status.code(), &output.stderr[..]), (Some(code), &b""[..]));
+    }
+}
+
+/// A script that succeeds while its tool is still working.
+const BACKGROUND: &str = "sh tool & echo > sentinel.up; echo $$ > script.pid";
+
+impl Stop {
+    /// Starts [`BACKGROUND`], and returns once `run` has said that it is waiting.
+    fn start_waiting(options: &[&str]) -> Self {
+        let mut stop = Self::start(options, BACKGROUND);
+        let mut line = String::new();
+        BufReader::new(stop.run.0.stderr.as_mut().expect("a pipe")).read_line(&mut line).expect("UTF-8");
+        assert!(line.contains("waiting for the processes"), "{line}");
+        stop
+    }
+}
+
+#[test]
+fn background_work_keeps_the_lock_even_if_run_is_killed() {
+    concurrently([None, Some(Signal::SIGKILL)], |signal| {
+        let mut stop = Stop::start_waiting(&[]);
+        signal.inspect(|&signal| stop.run.signal(signal));
+        let mut waiter = Wire::connect(&stop.server.address(), b"");
+        waiter.acquire(1, 1, 1, "k");
+        assert_eq!(waiter.acquired("k").0, b'T');
+        assert_eq!(stop.finish(), "clean\n");
+        assert_eq!(stop.run.code(), signal.is_none().then_some(0));
+        eventually("the lock is free", || !stop.is_held());
+    });
+}
+
+#[test]
+fn background_work_ends_with_a_fixed_lease_even_while_run_is_suspended() {
+    concurrently([false, true], |is_suspended| {
+        let mut stop = Stop::start_waiting(&["--lease", "12"]);
+        if is_suspended {
+            stop.run.stop();
+        }
+        eventually("the lock is free", || !stop.is_held());
+        assert!(!stop.is_alive("tool"));
+        stop.run.signal(Signal::SIGCONT);
+        assert_eq!(stop.run.code(), Some(85));
+    });
+}
+
+#[test]
+fn background_work_that_finishes_while_run_is_suspended_is_complete() {
+    let mut stop = Stop::start_waiting(&["--lease", "12"]);
+    stop.run.stop();
+    assert_eq!(stop.finish(), "clean\n");
+    eventually("the lease expires", || !stop.is_held());
+    stop.run.signal(Signal::SIGCONT);
+    assert_eq!(stop.run.code(), Some(0));
+    assert!(!stop.run.stderr().contains("stopped"));
+}
+
+#[test]
+fn a_request_to_exit_ends_the_wait_for_background_work() {
+    let mut stop = Stop::start_waiting(&["--grace", "120"]);
+    stop.run.signal(Signal::SIGTERM);
+    stop.evidence.line("signals");
+    assert_eq!(stop.finish(), "TERM\nclean\n");
+    assert_eq!(stop.run.code(), Some(85));
+}
+
+#[test]
+fn a_daemon_keeps_a_logger_alive_unless_its_output_is_redirected() {
+    let server = Server::start();
+    for (redirection, grace, code) in [("", "1", 85), (">/dev/null 2>&1", "30", 0)] {
+        let evidence = Evidence::new();
+        evidence.write("daemon", "echo $$ > pid; while [ -e daemon ]; do sleep 0.1; done");
+        let script = format!(
+            "exec > >(tee log) 2>&1; setsid sh daemon {redirection} & until [ -e pid ]; do sleep 0.1; done"
+        );
+        let mut run = server.run(&["--grace", grace, "k", "--", "bash", "-c", &script]);
+        let output = run.current_dir(evidence.path("")).output().expect("the program");
+        assert_exit(&output, code, if code == 0 { "" } else { "redirect the daemon's output" });
+        let daemon = Pid::from_raw(evidence.line("pid").parse().expect("a pid"));
+        assert!(!matches!(process_state(daemon), None | Some('Z' | 'X')));
     }
 }
 

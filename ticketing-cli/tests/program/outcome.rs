@@ -1,7 +1,10 @@
 //! The exit codes, messages and reports of `ticketing run`.
 
+use std::io;
 use std::net::TcpListener;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -9,10 +12,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
+use ticketing_testkit::cluster::isolated_command;
 
+use crate::input::assert_exit;
 use crate::support::{
-    Evidence, Reply, Running, Server, Wire, eventually, forked, guard_of, reset_signals, stderr, stdout,
-    ticketing,
+    Evidence, Reply, Running, Server, Wire, eventually, forked, guard_of, program, reset_signals, stderr,
+    stdout, ticketing,
 };
 
 /// Binds a listener for a fake server.
@@ -142,52 +147,82 @@ fn a_forgotten_key_is_not_replaced_by_the_command_name() {
     let output = server.run_to_end(&["--", "echo", "no-such-program"]);
     assert_eq!(output.status.code(), Some(64));
     assert!(stderr(&output).contains("missing KEY"), "{output:?}");
-    for (arguments, key, warns) in [
-        (&["--", "-dashed"][..], "-dashed", false),
-        (&["--", "env"], "env", true),
-        (&["env", "--"], "env", false),
-        (&["--key", "a", "--"], "a", false),
-    ] {
+    for (arguments, key) in
+        [(&["--", "-dashed"][..], "-dashed"), (&["env", "--"], "env"), (&["--key", "a", "--"], "a")]
+    {
         let output = server.run_to_end(&[arguments, &["printenv", "TICKETING_KEYS"]].concat());
-        assert_eq!((stdout(&output).trim(), !output.stderr.is_empty()), (key, warns), "{output:?}");
+        assert_eq!((stdout(&output).trim(), stderr(&output).as_str()), (key, ""), "{output:?}");
     }
     assert_eq!(server.run_to_end(&["--key", "a", "--", "true"]).status.code(), Some(0));
     assert_eq!(server.run_to_end(&["--key", "a", "true"]).status.code(), Some(64));
 }
 
 #[test]
-fn a_key_that_looks_like_part_of_the_command_is_locked_with_a_warning() {
+fn a_key_that_looks_like_part_of_the_command_needs_the_separator() {
     let server = Server::start();
-    for (line, keys, warning) in [
-        ("--key a nice", "nice a", "`nice` is used as a key"),
-        ("-k a -k b cat", "cat a b", "`cat` is used as a key"),
-        ("--key a /bin/sh", "/bin/sh a", "`/bin/sh` is used as a key"),
-        ("--key a nice -n", "nice a", "`nice` is used as a key"),
-        ("--key a LANG=C", "LANG=C a", "not as a variable"),
-        ("nice", "nice", "`nice` is used as the key"),
-        ("--key a nice --", "nice a", ""),
-        ("--key a -- nice", "a", ""),
-        ("--key a db/users", "db/users a", ""),
-        ("--key a /etc/passwd", "/etc/passwd a", ""),
-        ("--key a printenv", "printenv a", ""),
-        ("--quiet --key a nice", "nice a", ""),
-        ("sync", "sync", ""),
-        ("tenant=7", "tenant=7", ""),
+    let run = |line: &str| {
+        server.run_to_end(&line.split(' ').chain(["printenv", "TICKETING_KEYS"]).collect::<Vec<_>>())
+    };
+    for (line, error) in [
+        ("--key a nice", "`nice` would be a key"),
+        ("-k a -k b cat", "`cat` would be a key"),
+        ("--key a /bin/sh", "`/bin/sh` would be a key"),
+        ("--key a nice -n", "`nice` would be a key"),
+        ("--key a LANG=C", "-- env LANG=C COMMAND"),
+        ("--quiet --key a nice", "put `--` before it"),
+        ("nice", "`nice` would be the key"),
+        ("-- env", "missing KEY before `-- env`"),
+        ("timeout 60", "`timeout` would be the key"),
+        ("cat no-such-file", "`cat` would be the key"),
+        ("a second-key --", "add keys with --key"),
     ] {
-        let output =
-            server.run_to_end(&line.split(' ').chain(["printenv", "TICKETING_KEYS"]).collect::<Vec<_>>());
+        let output = run(line);
+        assert_exit(&output, 64, error);
+        assert_eq!(stdout(&output), "", "{line}");
+    }
+    for (line, keys) in [
+        ("--key a nice --", "nice a"),
+        ("LANG=C --", "LANG=C"),
+        ("--key a -- nice", "a"),
+        ("--key a db/users", "db/users a"),
+        ("--key a /etc/passwd", "/etc/passwd a"),
+        ("--key a printenv", "printenv a"),
+        ("sync", "sync"),
+        ("tenant=7", "tenant=7"),
+    ] {
+        let output = run(line);
         assert_eq!((output.status.code(), stdout(&output).trim()), (Some(0), keys), "{line}");
-        let text = stderr(&output);
-        assert!(text.contains(warning) && text.is_empty() == warning.is_empty(), "{line}: {text}");
+        assert_eq!(stderr(&output), "", "{line}");
     }
-    for (line, warning) in [
-        ("timeout 60 true", "`timeout` is used as the key"),
-        ("cat no-such-file", "`cat` is used as the key"),
-        ("a second-key -- true", "add keys with --key"),
-    ] {
-        let output = server.run_to_end(&line.split(' ').collect::<Vec<_>>());
-        assert!(output.status.code() == Some(127) && stderr(&output).contains(warning), "{output:?}");
+}
+
+#[test]
+fn output_to_an_inherited_descriptor_keeps_its_log() {
+    let server = Server::start();
+    let evidence = Evidence::new();
+    let log_of = |line: String| {
+        let script = format!("echo yesterday > log; {{ \"$0\" {line}; echo tomorrow; }} >> log 2>&1 3>&1");
+        let mut shell = isolated_command(Path::new("sh"));
+        shell.args(["-c", &script]).arg(program()).env("TICKETING_SERVERS", server.address());
+        assert!(shell.current_dir(evidence.path("")).status().expect("a shell").success());
+        evidence.read("log")
+    };
+    for file in ["/dev/stdout", "/dev/stderr", "/dev/fd/2", "/proc/self/fd/1", "/dev/fd/3"] {
+        let log = log_of(format!("run --report {file} k -- echo today"));
+        assert!(
+            log.starts_with("yesterday\ntoday\n{\"key\"") && log.ends_with("}\ntomorrow\n"),
+            "{file}: {log}"
+        );
     }
+    let log = log_of("bench --duration 1 --rate 10 --plot /dev/stderr".to_owned());
+    assert!(log.starts_with("yesterday\n") && log.contains("</svg>"), "{log}");
+
+    // A service's stderr is a socket, which cannot be opened by its path.
+    let (mut journal, socket) = UnixStream::pair().expect("a socket");
+    let status =
+        server.run(&["--report", "/dev/stderr", "k", "--", "true"]).stderr(OwnedFd::from(socket)).status();
+    assert!(status.expect("it starts").success());
+    assert!(io::read_to_string(&mut journal).expect("UTF-8").ends_with("\"code\":0}\n"));
 }
 
 #[test]

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use serde_json::Value;
 use ticketing_testkit::peer::Peer;
 use ticketing_testkit::port::Port;
 
 use crate::cluster::Cluster;
 use crate::operate::AdminServer;
 use crate::support::{
-    Evidence, Running, Server, Wire, eventually, guard_of, pid, process_state, stderr, stdout, stop,
+    Evidence, Running, Server, Wire, eventually, guard_of, pid, process_state, program, stderr, stdout, stop,
     ticketing,
 };
 
@@ -62,6 +63,48 @@ fn acquire_k(server: &Server, wait: u8, lease: u8) -> bool {
     let mut wire = Wire::connect(&server.address(), b"");
     wire.acquire(wait, lease, 1, "k");
     wire.acquired("k").1.is_some()
+}
+
+/// Returns whether a run with these options renews, and its lease at the grant, rounded up.
+fn terms(server: &Server, options: &str) -> (bool, f64) {
+    let mut run = server.run(&["--report", "-"]);
+    run.args(options.split_whitespace()).args(["k", "--"]).arg(program());
+    let output = run.args(["who", "--json", "--server", &server.address(), "k"]).output().expect("it starts");
+    let lines: Vec<Value> = stdout(&output).lines().map(|line| line.parse().expect("JSON")).collect();
+    let report = lines.last().unwrap_or_else(|| panic!("{options}: {output:?}"));
+    let lease = report["lease_left"].as_f64().unwrap_or_else(|| panic!("{options}: {output:?}"));
+    (lines[0]["holders"][0]["renews"] == true, lease.ceil())
+}
+
+#[test]
+fn the_lease_is_renewed_unless_it_is_given_or_none_fits() {
+    let server = Server::start();
+    for (options, renews, lease) in [
+        ("", true, 30.0),
+        ("--wait 10m", true, 30.0),
+        ("--max-hold 1h", true, 30.0),
+        ("--max-hold 1h --lease 60", true, 60.0),
+        ("--grace 40", true, 80.0),
+        ("--renew --grace 40", true, 80.0),
+        ("--grace 126", false, 250.0),
+        ("--lease 250", false, 250.0),
+        ("--base-protocol", false, 250.0),
+    ] {
+        let (does_renew, left) = terms(&server, options);
+        assert!(
+            does_renew == renews && (lease - 5.0..=lease).contains(&left),
+            "{options}: {does_renew} {left}"
+        );
+    }
+}
+
+#[test]
+fn a_server_that_cannot_renew_grants_the_longest_fixed_lease() {
+    let server = Server::with(&["--base-protocol"]);
+    let output = server.run_to_end(&["--report", "-", "k", "--", "true"]);
+    assert_eq!((output.status.code(), stderr(&output).as_str()), (Some(0), ""));
+    let report: Value = stdout(&output).parse().expect("JSON");
+    assert!(report["lease_left"].as_f64() > Some(200.0), "{report}");
 }
 
 #[test]
@@ -224,7 +267,7 @@ fn operators_see_the_label_on_every_key() {
 
 #[test]
 fn extended_options_fail_against_a_base_server_without_a_request() {
-    for option in ["--renew", "--label=x", "--key=l"] {
+    for option in ["--renew", "--max-hold=1h", "--wait=10m", "--label=x", "--key=l"] {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("bound").to_string();
         let mut run = Running::spawn_piped(ticketing("run").args(["-s", &address, option, "k", "true"]));
@@ -243,8 +286,9 @@ fn impossible_options_are_usage_errors() {
     let many: Vec<_> = (0..16).map(|n| format!("--key={n}")).collect();
     for (options, why) in [
         ("--lease 10m", "use --renew"),
-        ("--wait 10m", "use --renew"),
-        ("--max-hold 10m", "--renew"),
+        ("--lease 60 --wait 10m", "use --renew"),
+        ("--max-hold 10m --base-protocol", "--base-protocol"),
+        ("--renew --grace 126", "at most half"),
         ("--renew --base-protocol", "--base-protocol"),
         ("--key l --base-protocol", "--base-protocol"),
         (&format!("--label {}", "x".repeat(129)), "the limit is 128"),

@@ -365,8 +365,8 @@ fn leftover_processes_are_terminated_before_the_release() {
     assert!(stderr(&output).contains("left processes running"), "{}", stderr(&output));
 
     // Otherwise a forgotten `wait` would pass for a success.
-    let output = server.run_to_end(&["k", "--", "sh", "-c", &format!("sleep {mark} &")]);
-    assert_eq!(output.status.code(), Some(0));
+    let output = server.run_to_end(&["--grace", "1", "k", "--", "sh", "-c", &format!("sleep {mark} &")]);
+    assert_eq!(output.status.code(), Some(85));
     assert!(stderr(&output).contains("left processes running, which were stopped"), "{}", stderr(&output));
 
     // A leftover process that ignores SIGTERM gets the grace period.
@@ -396,10 +396,10 @@ fn progress_is_printed_only_with_verbose() {
 fn help_says_when_a_command_is_stopped_and_how_to_renew() {
     let help = stdout(&ticketing("run").arg("--help").output().expect("it starts"));
     let help = help.split_whitespace().collect::<Vec<_>>().join(" ");
-    let first =
-        help.find("WITHOUT --renew, THE COMMAND IS STOPPED AFTER 250 S").expect("when a command is stopped");
+    let first = help.find("The lease is renewed").expect("the default");
     assert!(first < 150, "in the first lines");
-    for text in ["--renew", "TICKETING_VALID_UNTIL", "leave", "75", "76", "79", "80", "127"] {
+    let fixed = "--lease WITHOUT --renew IS A FIXED LEASE";
+    for text in [fixed, "TICKETING_VALID_UNTIL", "leave", "75", "76", "79", "80", "85", "127"] {
         assert!(help.contains(text), "{text} is missing in:\n{help}");
     }
 }

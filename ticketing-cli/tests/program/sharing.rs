@@ -75,11 +75,20 @@ fn a_semaphore_admits_its_limit_and_reuses_the_lowest_slot() {
 }
 
 #[test]
-fn an_exclusive_lock_has_slot_0_even_inside_a_semaphore() {
+fn only_a_limit_replaces_an_inherited_slot() {
     let server = Server::start();
-    let output = server.run(&["k", "--", "printenv", "TICKETING_SLOT"]).env("TICKETING_SLOT", "7").output();
-    let output = output.expect("it starts");
-    assert_eq!((stdout(&output), stderr(&output)), ("0\n".to_owned(), String::new()));
+    for (options, inherited, slot) in [
+        (&[][..], Some("7"), "7\n"),
+        (&["--shared"], Some("7"), "7\n"),
+        (&["--limit", "2"], Some("7"), "0\n"),
+        (&["--limit", "1"], Some("7"), "0\n"),
+        (&[], Some(""), "0\n"),
+        (&[], None, "0\n"),
+    ] {
+        let mut run = server.run(&[options, &["k", "--", "printenv", "TICKETING_SLOT"]].concat());
+        let output = run.envs(inherited.map(|slot| ("TICKETING_SLOT", slot))).output().expect("it starts");
+        assert_eq!((stdout(&output).as_str(), stderr(&output).as_str()), (slot, ""), "{options:?}");
+    }
 }
 
 #[test]

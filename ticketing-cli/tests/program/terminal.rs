@@ -368,7 +368,7 @@ fn a_process_gets_sigterm_unless_the_terminal_asked_it_to_exit() {
 #[ignore = "needs timeout of coreutils"]
 fn an_interrupt_reaches_a_command_under_the_time_limits_of_the_manual() {
     let server = Server::start();
-    for limit in ["--renew --max-hold 200 k --", "k -- timeout --foreground 200"] {
+    for limit in ["--max-hold 200 k --", "k -- timeout --foreground 200"] {
         interrupt(&format!("run {limit} sh -c 'echo up; read line'"), "up", &server);
     }
 }

@@ -133,6 +133,12 @@ fn every_trigger_of_a_year_runs_once() {
             let schedule = expression.parse().unwrap_or_else(|error| panic!("`{expression}`: {error}"));
             let job = Job { expression, schedule, zone: &zone };
             assert!(cron.len() + kubernetes.len() > 0, "`{expression}` never fired in {name}");
+            if !job.schedule.depends_on_zone() {
+                for &Trigger { time, .. } in &kubernetes {
+                    let in_utc = job.schedule.occurrence(&TimeZone::UTC, time);
+                    assert_eq!(Some(job.number(time)), in_utc, "{}", job.at(time));
+                }
+            }
             job.check_runs(Scheduler::Cron, &cron, &mut tally);
             job.check_runs(Scheduler::Kubernetes, &kubernetes, &mut tally);
             // Kubernetes rejects 7 for Sunday, but its rule for the day fields still gives numbers.

@@ -22,7 +22,7 @@ use tokio::net::unix::pipe::Receiver;
 use super::message::{Event, Instruction, Message as _};
 use crate::clock::to_argument;
 use crate::dispositions::set_mask;
-use crate::run::lease::Deadlines;
+use crate::run::lease::{Deadlines, WindDown};
 use crate::run::pipe;
 use crate::run::processes::{GUARD_NAME, pid};
 use crate::run::reaper::{self, Change};
@@ -52,6 +52,8 @@ pub(in crate::run) struct Observed {
     pub(in crate::run) was_terminated: bool,
     /// The guard has sent the one SIGTERM, before or after the command exited.
     pub(in crate::run) has_sent_term: bool,
+    /// The guard has signalled the processes that the command left.
+    pub(in crate::run) has_stopped_leftovers: bool,
     /// The command exited after a hangup, or an interrupt from the terminal.
     pub(in crate::run) was_interrupted: bool,
     /// The terminal's requests to exit.
@@ -142,6 +144,7 @@ impl Guard {
             match Event::read(events) {
                 Ok(Some(Event::Terminating)) => self.observed.was_terminated = true,
                 Ok(Some(Event::Terminated)) => self.observed.has_sent_term = true,
+                Ok(Some(Event::StoppingLeftovers)) => self.observed.has_stopped_leftovers = true,
                 Ok(Some(Event::Interrupted)) => self.observed.was_interrupted = true,
                 Ok(Some(Event::Request(request))) => self.observed.requests.push(request),
                 Ok(Some(Event::Suspended(signal))) => self.observed.suspended = signal,
@@ -193,8 +196,8 @@ impl Guard {
     }
 
     /// Makes the guard stop the processes that the command has left.
-    pub(in crate::run) fn wind_down(&self, clean_up: Option<Duration>) {
-        drop(Instruction::WindDown(clean_up).write(&self.instructions));
+    pub(in crate::run) fn wind_down(&self, how: WindDown) {
+        drop(Instruction::WindDown(how).write(&self.instructions));
     }
 
     /// Reports that `run` is about to forward a request to exit.

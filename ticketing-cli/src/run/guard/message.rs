@@ -14,6 +14,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::{Pid, read};
 use ticketing_tokio::Instant;
 
+use crate::run::lease::WindDown;
 use crate::run::processes::Moment;
 use crate::run::requests::ExitRequest;
 
@@ -27,8 +28,8 @@ pub(super) enum Instruction {
     Extend(Instant),
     /// The lock is lost, or `run` cannot wait for the command.
     Stop,
-    /// The command has exited. If it was asked to, the processes that it left have this long to clean up.
-    WindDown(Option<Duration>),
+    /// The command has exited.
+    WindDown(WindDown),
     /// `run` is about to forward this request.
     Request(ExitRequest),
     /// `run` is about to send the one SIGTERM in the guard's place.
@@ -52,6 +53,8 @@ pub(super) enum Event {
     Ready(Pid),
     /// The guard is about to signal the command, which is still alive.
     Terminating,
+    /// The guard is about to signal the processes that the command has left.
+    StoppingLeftovers,
     /// The guard is about to send the one SIGTERM.
     Terminated,
     /// The command was stopped by this signal, or has resumed.
@@ -93,33 +96,35 @@ pub(super) trait Message: Copy {
 impl Message for Instruction {
     fn encode(self) -> (u8, i64) {
         match self {
-            Self::Extend(until) => (0, i64::try_from(until.since_origin().as_nanos()).unwrap_or_default()),
+            Self::Extend(until) => (0, encode_duration(until.since_origin())),
             Self::Stop => (1, 0),
             Self::Interrupted => (2, 0),
             Self::Exit => (3, 0),
             Self::Hangup => (4, 0),
-            Self::WindDown(None) => (5, 0),
-            Self::WindDown(Some(time)) => (6, i64::try_from(time.as_nanos()).unwrap_or_default()),
+            Self::WindDown(WindDown::Linger) => (5, 0),
+            Self::WindDown(WindDown::CleanUp(time)) => (6, encode_duration(time)),
             Self::Request(request) => (7, encode_request(request)),
             Self::Terminated => (8, 0),
             Self::Job(number) => (9, number.cast_signed()),
             Self::Succeeded(due) => (10, due.cast_signed()),
+            Self::WindDown(WindDown::Finish(time)) => (11, encode_duration(time)),
         }
     }
 
     fn decode(tag: u8, value: i64) -> Option<Self> {
         Some(match tag {
-            0 => Self::Extend(Instant::from_origin(Duration::from_nanos(value.try_into().ok()?))),
+            0 => Self::Extend(Instant::from_origin(decode_duration(value)?)),
             1 => Self::Stop,
             2 => Self::Interrupted,
             3 => Self::Exit,
             4 => Self::Hangup,
-            5 => Self::WindDown(None),
-            6 => Self::WindDown(Some(Duration::from_nanos(value.try_into().ok()?))),
+            5 => Self::WindDown(WindDown::Linger),
+            6 => Self::WindDown(WindDown::CleanUp(decode_duration(value)?)),
             7 => Self::Request(decode_request(value)?),
             8 => Self::Terminated,
             9 => Self::Job(value.cast_unsigned()),
             10 => Self::Succeeded(value.cast_unsigned()),
+            11 => Self::WindDown(WindDown::Finish(decode_duration(value)?)),
             _ => return None,
         })
     }
@@ -137,6 +142,7 @@ impl Message for Event {
             Self::Interrupted => (6, 0),
             Self::Terminated => (7, 0),
             Self::Request(request) => return (8, encode_request(request)),
+            Self::StoppingLeftovers => (9, 0),
         };
         (tag, value.into())
     }
@@ -153,9 +159,18 @@ impl Message for Event {
             6 => Self::Interrupted,
             7 => Self::Terminated,
             8 => Self::Request(decode_request(value)?),
+            9 => Self::StoppingLeftovers,
             _ => return None,
         })
     }
+}
+
+fn encode_duration(time: Duration) -> i64 {
+    i64::try_from(time.as_nanos()).unwrap_or_default()
+}
+
+fn decode_duration(value: i64) -> Option<Duration> {
+    value.try_into().ok().map(Duration::from_nanos)
 }
 
 const fn encode_request(request: ExitRequest) -> i64 {

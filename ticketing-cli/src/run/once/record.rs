@@ -20,6 +20,7 @@ use crate::lock::signals::Signals;
 use crate::run::context::Run;
 use crate::run::guard::Guard;
 use crate::run::job::PlannedJob;
+use crate::run::release::LEFTOVERS;
 use crate::run::work;
 
 /// How long the record of a finished command is attempted in spite of a signal.
@@ -52,8 +53,13 @@ impl Run<'_> {
     ) -> bool {
         let Some(mut job) = job else { return false };
         let number = job.planned.number();
-        let failure =
-            if end.lease_over { Some(self.lease_reason(held).to_owned()) } else { failure(end.status) };
+        let failure = if end.lease_over {
+            Some(self.lease_reason(held).to_owned())
+        } else if end.is_incomplete {
+            Some(LEFTOVERS.to_owned())
+        } else {
+            failure(end.status)
+        };
         if let Some(reason) = failure {
             self.record_failure(held, &mut job, &reason).await;
             return false;
