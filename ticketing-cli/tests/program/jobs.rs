@@ -320,7 +320,7 @@ fn a_trigger_long_after_its_occurrence_names_the_zone_unless_that_is_expected() 
     let jobs = Jobs::start(&[]);
     let now = Timestamp::now();
     let hour = (now.in_tz("Asia/Tokyo").unwrap().hour() + 18) % 24;
-    let schedule = format!("--schedule 0_{hour}_*_*_*");
+    let schedule = format!("--schedule 0_{hour}_*_*_* --zone Asia/Tokyo");
     let run = |options: &str| jobs.command(options).env("TZ", "Asia/Tokyo").arg("false").output().unwrap();
     let output = run(&schedule);
     for text in [&format!("{hour:02}:00 in the zone Asia/Tokyo"), "--zone", "--at or --expect-next"] {

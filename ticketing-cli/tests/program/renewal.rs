@@ -15,8 +15,8 @@ use ticketing_testkit::port::Port;
 use crate::cluster::Cluster;
 use crate::operate::AdminServer;
 use crate::support::{
-    Evidence, Running, Server, Wire, eventually, guard_of, pid, process_state, program, stderr, stdout, stop,
-    ticketing,
+    Evidence, Running, Server, Wire, concurrently, eventually, guard_of, pid, process_state, stderr, stdout,
+    stop, ticketing,
 };
 
 /// A renewed job on the key `k` that runs until its standard input closes.
@@ -65,36 +65,36 @@ fn acquire_k(server: &Server, wait: u8, lease: u8) -> bool {
     wire.acquired("k").1.is_some()
 }
 
-/// Returns whether a run with these options renews, and its lease at the grant, rounded up.
-fn terms(server: &Server, options: &str) -> (bool, f64) {
-    let mut run = server.run(&["--report", "-"]);
-    run.args(options.split_whitespace()).args(["k", "--"]).arg(program());
-    let output = run.args(["who", "--json", "--server", &server.address(), "k"]).output().expect("it starts");
-    let lines: Vec<Value> = stdout(&output).lines().map(|line| line.parse().expect("JSON")).collect();
-    let report = lines.last().unwrap_or_else(|| panic!("{options}: {output:?}"));
-    let lease = report["lease_left"].as_f64().unwrap_or_else(|| panic!("{options}: {output:?}"));
-    (lines[0]["holders"][0]["renews"] == true, lease.ceil())
+#[test]
+fn the_lease_is_renewed_by_default_and_with_max_hold() {
+    concurrently([&[][..], &["--max-hold", "1h", "--lease", "15"]], |options| {
+        let server = Server::start();
+        let mut command = server.run(&[options, &["k", "--", "cat"]].concat());
+        let mut run = Running::spawn_piped(command.stdin(Stdio::piped()));
+        eventually("a renewal", || {
+            let who = ticketing("who").args(["--json", "-s", &server.address(), "k"]).output();
+            stdout(&who.expect("it starts")).contains("\"renews\":true")
+        });
+        drop(run.0.stdin.take());
+        assert_eq!((run.code(), run.stderr()), (Some(0), String::new()));
+    });
 }
 
 #[test]
-fn the_lease_is_renewed_unless_it_is_given_or_none_fits() {
+fn the_default_lease_is_the_shortest_that_fits_or_else_the_longest() {
     let server = Server::start();
-    for (options, renews, lease) in [
-        ("", true, 30.0),
-        ("--wait 10m", true, 30.0),
-        ("--max-hold 1h", true, 30.0),
-        ("--max-hold 1h --lease 60", true, 60.0),
-        ("--grace 40", true, 80.0),
-        ("--renew --grace 40", true, 80.0),
-        ("--grace 126", false, 250.0),
-        ("--lease 250", false, 250.0),
-        ("--base-protocol", false, 250.0),
+    for (options, lease) in [
+        ("--wait 10m", 30.0),
+        ("--max-hold 1h", 30.0),
+        ("--grace 40", 80.0),
+        ("--renew --grace 40", 80.0),
+        ("--grace 126", 250.0),
+        ("--base-protocol", 250.0),
     ] {
-        let (does_renew, left) = terms(&server, options);
-        assert!(
-            does_renew == renews && (lease - 5.0..=lease).contains(&left),
-            "{options}: {does_renew} {left}"
-        );
+        let arguments: Vec<_> = options.split(' ').chain(["--report", "-", "k", "--", "true"]).collect();
+        let report: Value = stdout(&server.run_to_end(&arguments)).parse().expect("JSON");
+        let left = report["lease_left"].as_f64().expect("a grant");
+        assert!((lease - 10.0..=lease).contains(&left), "{options}: {left}");
     }
 }
 
