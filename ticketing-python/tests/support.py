@@ -142,12 +142,12 @@ class ServerTest(unittest.TestCase):
         self.addCleanup(stop_all, process)
         return process
 
-    def run_program(self, address: str, program: str, prelude: str = "", **env: str) -> str:
+    def run_program(self, address: str, program: str, prelude: str = "", status: int = 0, **env: str) -> str:
         """Runs a program with a module-level `client`, and returns its stderr."""
         setup = "import signal; from support import *\nfrom ticketing_client import *\nclient = Client.from_env()"
         source = f"{prelude}\n{setup}\n{textwrap.dedent(program)}"
         process = self.spawn(address, "-c", source, env=env, stderr=subprocess.PIPE)
         _, errors = process.communicate(timeout=2 * PATIENCE)
-        self.assertEqual(process.returncode, 0, errors)
+        self.assertEqual(process.returncode, status, errors)
         self.assertNotIn("Traceback", errors)
         return errors

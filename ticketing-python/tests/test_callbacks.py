@@ -35,7 +35,7 @@ class LossCallbacks(ServerTest):
         for callback, text in (
             (lambda _: fail(KeyboardInterrupt()), "KeyboardInterrupt"),
             (lambda _: 1 / 0, "ZeroDivisionError"),
-            (lambda _: (yield), "generator"),
+            (lambda _: (row for row in "a"), "generator"),
             (lambda _: rows(), "async_generator"),
         ):
             with self.subTest(text), self.assertLogs("ticketing_client") as logs, mock.patch("threading.excepthook"):
@@ -44,6 +44,14 @@ class LossCallbacks(ServerTest):
                 client.release("k", ticket.token)
                 until(lambda logs=logs, text=text: text in "".join(logs.output))
                 until(lambda: all(thread.name != "ticketing-callback" for thread in threading.enumerate()))
+
+    def test_generator_function_is_refused(self) -> None:
+        async def rows(_):
+            yield 1
+
+        with self.client(self.serve()).acquire("k", **TERMS) as ticket:
+            for callback in (lambda _: (yield), rows):
+                self.assertRaisesRegex(TypeError, "generator function", ticket.on_lost, callback)
 
     def test_blocked_callback_delays_no_other_and_signals_are_not_blocked(self) -> None:
         client, masks, unblock = self.client(self.serve()), queue.SimpleQueue(), threading.Event()
@@ -101,6 +109,7 @@ class LossCallbacks(ServerTest):
             ticket = client.acquire("k", **TERMS)
             ticket.on_lost(lambda loss: (time.sleep(0.2), print("finished with", loss, file=sys.stderr)))
             ticket.on_lost(lambda _: time.sleep(LEASE))
+            client._engine.driver.order(lambda broker, at: broker.revoke(at, [ticket._hold]))  # yields to no greenlet
         """
         self.assertRegex(self.run_program(self.serve(), program), r"(?s)with Loss.CLOSED.*exiting before .* finished")
         self.assertRegex(self.run_program(self.serve(), program, PATCH), "exiting before .* has started")
@@ -224,7 +233,7 @@ class ExitFromCallback(ServerTest):
         self.check(program, 3, "cleaned up\nfinished\n")
 
     def test_closing_the_client_does_not_change_the_exit_status(self) -> None:
-        self.check("ticket = acquire()", 0, "")
+        self.check("ticket = acquire()\nclient.close()", 0, "")
         self.check("ticket = acquire()\nclient.close()\nprint('continued')", 0, "continued\n")
 
 

@@ -13,6 +13,7 @@ import unittest
 import warnings
 import weakref
 from contextlib import suppress
+from unittest import mock
 
 import anyio
 from support import PATIENCE, until
@@ -330,12 +331,15 @@ class Abandonment(CallTest):
         self.addCleanup(started[0].close)
         self.await_release()
 
-    def test_discarded_loop_releases(self) -> None:
+    def test_lease_expires_after_the_loop_is_discarded(self) -> None:
+        drops = []
         with warnings.catch_warnings():
             warnings.simplefilter("ignore", ResourceWarning)
-            for call in self.calls(self.idle):
-                self.start(call)
-                until(lambda: gc.collect() >= 0 and not self.other.holders("k"))
+            for call in self.calls(self.idle, lease=2):
+                with mock.patch("ticketing_client._base.BaseTicket.drop", lambda _: drops.append(True)):
+                    self.start(call)
+                    until(lambda: gc.collect() >= 0 and not self.other.holders("k"))
+        self.assertEqual(drops, [])
 
     def test_call_without_a_reference_keeps_its_lock_while_the_loop_can_resume(self) -> None:
         loop, _ = self.start(self.calls(self.idle, lease=3)[0])

@@ -84,10 +84,10 @@ class Configuration(ServerTest):
         ):
             with self.subTest(value), mock.patch.dict(os.environ, TICKETING_SERVERS=value):
                 self.assertEqual(from_environment({})[0], expected)
-        for value in (",", "a:0", "65536", "tcp://a", "a,a:5225"):
+        for value in (",", "a:0", "65536", "tcp://a"):
             with self.subTest(value), mock.patch.dict(os.environ, TICKETING_SERVERS=value):
                 self.assertRaisesRegex(ConfigError, "TICKETING_SERVERS", from_environment, {})
 
     def test_server_variable_may_be_separated_by_whitespace(self) -> None:
-        servers = f"{self.dead_address()} {self.dead_address()}\n{self.serve()}"
+        servers = f"{self.dead_address()} {self.dead_address()}\n{self.serve('--base-protocol')}"
         self.run_program(servers, "client.acquire('k', **TERMS).release()")

@@ -91,11 +91,6 @@ class Runtime(ServerTest):
         self.assert_held(self.other, "k")
         tickets[0].drop()
 
-    def test_without_a_list_of_threads_an_exit_leaves_its_locks_to_expire(self) -> None:
-        errors = self.run_program(self.address, "ticket = client.acquire('k', **TERMS)\ndel sys._current_frames")
-        self.assertRegex(errors, r"(?s)cannot use sys._current_frames.*1 lock\(s\) stay held")
-        self.assert_held(self.other, "k")
-
     def test_without_finalizers_a_worker_leaves_its_locks_to_expire(self) -> None:
         program = """
             import multiprocessing

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import subprocess
+import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -13,7 +15,7 @@ from datetime import timedelta
 
 from relay import Relay
 from support import PATIENCE, PROGRAM, until
-from test_once import DONE, RAN, TEN, WAIT, OnceTest, clock, fail, token
+from test_once import DONE, RAN, TEN, WAIT, OnceTest, after, clock, fail, token
 
 from ticketing_client import AsyncClient, ClockAhead, InvalidJob, LockLost, Unrecorded
 
@@ -140,6 +142,33 @@ class StoppedWork(JobTest):
                 self.assertRegex(logs.output[0], f"^WARNING.*{name} instead of returning; number 1 stays due")
                 self.assertEqual(self.outcome(), ("failed", 0, count, name))
 
+    def test_only_a_successful_exit_of_a_job_that_repeats_gets_another_code(self) -> None:
+        cases = ((0, False, 82), (None, False, 82), (3, False, 3), ("why", False, "why"), (0, True, 0))
+        for number, ((code, at_most_once, expected), form) in enumerate(itertools.product(cases, range(4)), 1):
+            with self.assertLogs("ticketing_client"), self.assertRaises(SystemExit) as raised:
+                self.calls(number, raising(SystemExit(code)), at_most_once=at_most_once)[form]()
+            self.assertEqual(raised.exception.code, expected)
+
+    def test_exit_before_the_record_is_confirmed_gets_another_code(self) -> None:
+        with (
+            self.assertLogs("ticketing_client"),
+            self.assertRaises(SystemExit) as raised,
+            after("record", lambda _: sys.exit(0)),
+        ):
+            self.jobs.once("k", 1, token, **WAIT)
+        self.assertEqual(raised.exception.code, 82)
+
+    def test_exit_that_stops_the_event_loop_gets_another_code(self) -> None:
+        program = """
+            async def work(_):
+                asyncio.get_running_loop().call_soon(sys.exit, 0)
+                await asyncio.sleep(LEASE)
+
+            asyncio.run(AsyncClient.from_env().once("k", 1, work, wait=PATIENCE))
+        """
+        self.assertIn("number 1 stays due", self.run_program(self.address, program, status=82))
+        self.assertEqual(self.outcome(), ("failed", 0, 1, "stopped"))
+
     def test_exit_with_at_most_once_warns_that_the_number_is_used(self) -> None:
         with self.assertLogs("ticketing_client") as logs, self.assertRaises(SystemExit):
             self.jobs.once("k", 1, raising(SystemExit(0)), at_most_once=True, **WAIT)
@@ -156,11 +185,11 @@ class StoppedWork(JobTest):
             ),
             1,
         ):
-            self.assertIn("number 1 stays due", self.run_program(self.address, program))
+            self.assertIn("number 1 stays due", self.run_program(self.address, program, status=82))
             self.assertEqual(self.outcome(), ("failed", 0, count, "SystemExit"))
 
     def test_exit_of_a_forked_child_is_no_failure(self) -> None:
-        program = 'client.once("k", 1, lambda *_: os.waitpid(os.fork() or sys.exit(0), 0), wait=PATIENCE)'
+        program = 'client.once("k", 1, lambda *_: os.waitpid(os.fork() or sys.exit(0), 0)[1] and 1 / 0, wait=PATIENCE)'
         self.assertNotIn("stays due", self.run_program(self.address, program))
         self.assertEqual(self.outcome(), ("ok", 1, None, None))
 

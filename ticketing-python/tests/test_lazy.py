@@ -1,4 +1,4 @@
-"""A job awaits or refuses work that returns before it has finished. Other scoped calls only warn."""
+"""Scoped calls, jobs and decorators await or refuse work that returns before it has finished."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ import unittest
 from concurrent.futures import Future, ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
+from types import SimpleNamespace
 from unittest import mock
 
 from support import PATIENCE, until
@@ -21,6 +22,7 @@ from test_once import RAN, WAIT, OnceTest, fail
 
 from ticketing_client import AsyncClient, LockLost
 
+WRAP = "wrap it in an object"
 LONG = {**WAIT, "lease": 250}
 
 
@@ -198,54 +200,29 @@ class BufferedMap(LazyTest):
             self.check_map_with_unknown_calls(partial(self.threads.map, buffersize=2))
 
 
-class ScopedCalls(LazyTest):
-    def setUp(self) -> None:
-        super().setUp()
-        patch = mock.patch("ticketing_client._lazy._warned", set(), create=True)
-        patch.start()
-        self.addCleanup(patch.stop)
-
-    def finished_later(self) -> Future:
-        """Returns a future that ends a call which wrongly waits for it."""
-        future = Future()
-        timer = threading.Timer(PATIENCE / 10, future.cancel)
-        timer.start()
-        self.addCleanup(timer.cancel)
-        return future
-
-    def test_blocking_call_returns_a_future_and_warns_once(self) -> None:
-        finished = Future()
-        finished.set_exception(ZeroDivisionError())
-        with self.assertLogs("ticketing_client") as logs:
-            for value in (finished, self.finished_later(), self.finished_later(), iter("a"), Deferred(fail)):
-                self.assertIs(self.jobs.with_lock("k", lambda *_, value=value: value, **LONG), value)
-                self.assertFalse(self.other.holders("k"))
-        self.assertEqual(len(logs.output), 1)
-        self.assertRegex(logs.output[0], "Future.*without the lock")
-
-    def test_blocking_call_refuses_generators_and_coroutines(self) -> None:
-        for make in (generator, async_generator, lambda: asyncio.sleep(0)):
-            self.assertRaises(TypeError, self.jobs.with_lock, "k", lambda *_, make=make: make(), **LONG)
-
-    def test_async_call_returns_everything_and_warns_once_per_type(self) -> None:
-        async def main():
-            coroutine = asyncio.sleep(0)
-            values = (self.finished_later(), asyncio.Future(), generator(), async_generator(), coroutine)
-            async with AsyncClient(self.address, secret_file=self.secret) as locks:
-                for value in values * 2:
-                    self.assertIs(await locks.with_lock("k", lambda _, it=value: asyncio.sleep(0, it), **LONG), value)
-            await coroutine
-            self.assertEqual(list(values[2]), [None])
-
-        with self.assertLogs("ticketing_client") as logs:
-            asyncio.run(main())
-        self.assertEqual(["without the lock" in line for line in logs.output], [True] * 5)
-
-
 class Blocking(LazyTest):
     def job(self, make):
         """Runs the next job, whose work returns `make()`."""
         return self.jobs.once("k", next(self.numbers), lambda *_: make(), **LONG).value
+
+    def test_wrapped_work_is_returned_unfinished(self) -> None:
+        for value in ({"future": Future()}, SimpleNamespace(rows=generator())):
+            self.assertIs(self.job(lambda value=value: value), value)
+            self.assertFalse(self.other.holders("k"))
+
+    def test_unknown_calls_of_a_map_leave_the_lock_to_expire(self) -> None:
+        with mock.patch("inspect.getgeneratorlocals", return_value={}), self.assertLogs("ticketing_client") as logs:
+            self.job(lambda: [self.threads.map(int, "1")])
+            until(lambda: "to expire" in str(logs.output))
+        self.assert_held(self.other, "k")
+
+    def test_interrupted_wait_keeps_the_lock_until_the_future_has_ended(self) -> None:
+        future = Future()
+        with mock.patch("ticketing_client._lazy.wait", side_effect=KeyboardInterrupt):
+            self.assertRaises(KeyboardInterrupt, self.job, lambda: future)
+        self.locked_step()
+        future.set_result(None)
+        until(lambda: not self.other.holders("k"))
 
     def test_future_finishes_under_the_lock(self) -> None:
         self.assertEqual(self.job(lambda: self.threads.submit(self.locked_step)).result(0), 7)
@@ -283,13 +260,13 @@ class Blocking(LazyTest):
 
     def test_async_generators_and_awaitables_are_refused(self) -> None:
         for make in (*LAZY, lambda: self.threads.submit(generator), lambda: Deferred(fail)):
-            self.assertRaises(TypeError, self.job, make)
+            self.assertRaisesRegex(TypeError, WRAP, self.job, make)
         self.assertIs(self.next_status(), RAN)
 
     def test_task_of_the_blocked_loop_is_refused_and_never_runs(self) -> None:
         async def main():
             task = asyncio.create_task(asyncio.sleep(0))
-            self.assertRaises(TypeError, self.job, lambda: task)
+            self.assertRaisesRegex(TypeError, WRAP, self.job, lambda: task)
             await asyncio.wait([task])
             self.assertTrue(task.cancelled())
 
@@ -361,7 +338,7 @@ class Blocking(LazyTest):
         self.assertEqual(list(self.job(lambda: enumerate(map(self.locked_step, "a")))), [(0, 7)])
         groups = self.job(lambda: itertools.groupby("ab", self.locked_step))
         self.assertEqual([(key, list(group)) for key, group in groups], [(7, ["a", "b"])])
-        with mock.patch("ticketing_client._lazy.MAX_ITEMS", 10), self.assertRaises(TypeError):
+        with mock.patch("ticketing_client._lazy.MAX_ITEMS", 10), self.assertRaisesRegex(TypeError, WRAP):
             self.job(itertools.count)
 
     def test_generator_is_not_resumed_after_a_loss(self) -> None:
@@ -402,6 +379,16 @@ class Blocking(LazyTest):
             self.locked_step()
             future.set_result(None)
         until(lambda: not self.other.holders("k"))
+
+
+class BlockingWithLock(Blocking):
+    def job(self, make):
+        return self.jobs.with_lock("k", lambda *_: make(), **LONG)
+
+
+class BlockingDecorator(Blocking):
+    def job(self, make):
+        return self.jobs.lock("k", min_work_budget=0, **LONG)(lambda: make())()
 
 
 class Async(LazyTest):
@@ -462,7 +449,7 @@ class Async(LazyTest):
         async def test():
             for kind, makers in ((ZeroDivisionError, self.futures(self.late_failure)), (TypeError, LAZY)):
                 for make in makers:
-                    with self.assertRaises(kind):
+                    with self.assertRaisesRegex(kind, WRAP if kind is TypeError else ""):
                         await self.job(make)
 
         self.check(test)
@@ -499,3 +486,20 @@ class Async(LazyTest):
 
         self.check(test)
         self.assertIs(self.next_status(), RAN)
+
+
+class AsyncWithLock(Async):
+    async def job(self, make):
+        async def work(_):
+            return make()
+
+        return await self.locks.with_lock("k", work, **LONG)
+
+
+class AsyncDecorator(Async):
+    async def job(self, make):
+        @self.locks.lock("k", min_work_budget=0, **LONG)
+        async def work():
+            return make()
+
+        return await work()

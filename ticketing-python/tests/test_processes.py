@@ -85,7 +85,7 @@ class Processes(ServerTest):
             client.acquire("dropped", **TERMS).drop()
         """
         address = self.serve()
-        self.assertIn("2 lock(s) stay held", self.run_program(address, program))
+        self.assertIn("2 lock(s) held", self.run_program(address, program))
         client = self.client(address)
         self.assert_held(client, "own")
         self.assert_held(client, "passed")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import queue
 import subprocess
 import threading
@@ -15,7 +16,17 @@ from unittest import mock
 
 from support import PACKAGE, PATIENCE, TERMS, ServerTest, until, warm_up
 
-from ticketing_client import AsyncClient, Client, Forbidden, LockLost, Loss, Released, Timeout, Unsupported
+from ticketing_client import (
+    AsyncClient,
+    Client,
+    Forbidden,
+    LockLost,
+    Loss,
+    Released,
+    Timeout,
+    UnreleasedTicketWarning,
+    Unsupported,
+)
 
 
 class Tickets(ServerTest):
@@ -42,6 +53,45 @@ class Tickets(ServerTest):
     def test_collected_ticket_warns_under_default_filters(self) -> None:
         errors = self.run_program(self.serve(), "if client.acquire('k', **TERMS): pass")
         self.assertIn("<string>:5: UnreleasedTicketWarning", errors)
+
+    def test_collected_ticket_is_not_released(self) -> None:
+        address = self.serve()
+        other = self.client(address)
+
+        async def main() -> None:
+            async with AsyncClient(address, secret_file=self.secret) as client:
+                with self.assertWarns(UnreleasedTicketWarning):
+                    await client.acquire("async", **TERMS)
+                    await asyncio.sleep(0)
+
+        with self.client(address) as client, self.assertWarns(UnreleasedTicketWarning):
+            client.acquire("blocking", **TERMS)
+        asyncio.run(main())
+        for key in ("blocking", "async"):  # closing has finished every release
+            self.assert_held(other, key)
+
+    def test_collected_ticket_stops_renewing_and_reports_its_loss(self) -> None:
+        client = self.client(self.serve())
+        losses = queue.SimpleQueue()
+        with self.assertWarns(UnreleasedTicketWarning):
+            client.acquire("k", auto_renew=True, **{**TERMS, "lease": 3}).on_lost(losses.put)
+        self.assertIs(losses.get(timeout=PATIENCE), Loss.EXPIRED)
+        self.assertTrue(self.is_free(client, "k"))
+
+    def test_collected_lock_releases_no_block_that_may_be_open(self) -> None:
+        address = self.serve()
+        client = self.client(address)
+        lock = client.lock("k", limit=2, **TERMS)
+        for _ in range(2):
+            with ThreadPoolExecutor(1) as thread:
+                thread.submit(lock.__enter__).result()
+        with self.assertLogs("ticketing_client"):
+            lock.__exit__(None, None, None)
+        with self.assertWarns(UnreleasedTicketWarning):
+            del lock
+            gc.collect()
+        client.close()
+        self.assertEqual(self.client(address).holders("k").holder_count, 2)
 
     @mock.patch("ticketing_client._broker.CLOSE_TIMEOUT", PATIENCE)
     def test_close_releases_only_the_callers_tickets(self) -> None:
@@ -91,7 +141,7 @@ class Tickets(ServerTest):
         async def rows() -> AsyncIterator[int]:
             yield 1
 
-        for wrapper in (lambda: asyncio.sleep(0), lambda: (lambda: (yield))(), lambda: rows()):
+        for wrapper in (lambda: asyncio.sleep(0), lambda: rows()):
             self.assertRaises(TypeError, lock(wrapper))
         self.assertRaises(TypeError, bool, lock)
 

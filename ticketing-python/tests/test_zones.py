@@ -73,11 +73,25 @@ class Zones(OnceTest):
 
     def test_unusable_variable_is_an_error_only_where_the_number_depends_on_it(self) -> None:
         (self.files / "cut").write_bytes((SYSTEM / "Asia/Tokyo").read_bytes()[:100])
-        for value in ("Mars/Olympus", "JST", "Asia", "+09:00", "Asia/Tokyo ", "CET-1CEST", str(self.files / "cut")):
+        for value in (
+            "Mars/Olympus",
+            "JST",
+            "BST",
+            "Asia",
+            "+09:00",
+            "Asia/Tokyo ",
+            "CET-1CEST",
+            str(self.files / "cut"),
+        ):
             with self.subTest(value), local_zone(value):
                 self.assertRaisesRegex(InvalidJob, "local zone .* from TZ", self.jobs.once_per("k", 86400)(fail))
                 self.assertRaisesRegex(InvalidJob, "local zone", number, at=datetime(2025, 7, 1), period=60)
                 self.assertEqual((number(period=3600), number("Asia/Tokyo")), (SUMMER, expected(9)))
+
+    def test_abbreviation_that_is_no_iana_name_is_an_error(self) -> None:
+        for name in ("BST", "IST", "PST", "CEST"):
+            self.assertRaisesRegex(InvalidJob, f"unknown zone '{name}'", number, name)
+        self.assertEqual(number("CET"), expected(2))
 
     def test_without_tzdata_only_utc_and_rules_work(self) -> None:
         with self.without_system_zones("Asia/Tokyo"):

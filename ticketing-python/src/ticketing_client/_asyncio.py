@@ -20,7 +20,7 @@ from ._direct import Direct
 from ._driver import Driver, Question
 from ._holds import Hold
 from ._internals import calling_frame
-from ._lazy import finish_async, outlast, warn_if_unfinished
+from ._lazy import finish_async, outlast
 from ._lock import BaseLock, ExitMethod
 from ._once import NO_WORK, BaseOnce, Job, OnceOptions, OnceResult, PeriodOptions, Run
 from ._periods import Period
@@ -144,9 +144,9 @@ class AsyncClient(BaseClient):
         """Holds a lock with automatic renewal while `await work(ticket)` runs as a task, and returns its result.
 
         The task is cancelled once when the lock is lost, the grace begins, the client starts to close or this call is
-        cancelled. The lock is released only after the task has finished. Other tasks that `work` starts or
-        returns are not cancelled, and should stop when `ticket.wait_lost()` returns, which it also does on release. The
-        options are those of `Client.with_lock`.
+        cancelled. The lock is released only after the task has finished. Tasks that `work` returns are part of
+        it. Other tasks that it starts are not cancelled, and should stop when `ticket.wait_lost()` returns, which it
+        also does on release. The options are those of `Client.with_lock`.
 
         If the task outlives its lock and its grace, the client logs a warning and lets further cancellations through.
         From 10 s after the lock has gone, it cancels the task every second, except inside a shielded anyio scope.
@@ -158,7 +158,7 @@ class AsyncClient(BaseClient):
         """
 
         async def run() -> T:
-            return warn_if_unfinished(await work(ticket))
+            return cast("T", await finish_async(work(ticket), scope))
 
         if not callable(work):
             raise wrong_type("work", "callable", work)
@@ -386,7 +386,7 @@ class AsyncTicket(BaseTicket):
     """A held lock.
 
     As a context manager, it releases the lock on exit and raises `LockLost` if the hold had already ended.
-    A garbage-collected ticket is released in the background, with an `UnreleasedTicketWarning`.
+    A garbage-collected ticket stops renewing and expires, with an `UnreleasedTicketWarning`.
     """
 
     def release(self) -> asyncio.Future[Released]:
@@ -482,9 +482,7 @@ class AsyncTicket(BaseTicket):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        if kind is GeneratorExit or self._engine.driver.is_inherited:
-            self.drop()  # the garbage collector may be closing the generator, and cannot await
-        elif not self._is_given_back:
+        if self._leave_block(kind):
             try:
                 self._judge(await self.release(), error is not None)
             except Rejected as refusal:
@@ -585,14 +583,15 @@ class AsyncLock(BaseLock[AsyncTicket]):
             await ticket.__aexit__(kind, error, traceback)
 
     def __call__(self, function: F) -> F:
-        """Returns a coroutine function that holds the lock during each call of `function`."""
+        """Returns a coroutine function that holds the lock during each call, and while the call's result completes."""
         if not inspect.iscoroutinefunction(function):
             raise TypeError("function must be an `async def` without `yield`; use Client.lock for regular functions")
 
         @functools.wraps(function)
         async def locked(*args: Any, **kwargs: Any) -> Any:
-            async with self:
-                return await function(*args, **kwargs)
+            scope = Scope()
+            async with self as scope.ticket:
+                return await finish_async(function(*args, **kwargs), scope)
 
         return cast(F, locked)
 

@@ -74,7 +74,7 @@ class Engine:
         weakref.finalize(self, self.driver.order, Broker.close).atexit = False
 
     def cancel(self, acquire: Acquire) -> None:
-        self.driver.order(lambda broker, at: broker.cancel(at, acquire))
+        self.driver.dispose(lambda broker, at: broker.cancel(at, acquire))
 
     def stop(self, query: Query) -> None:
         if not query.is_over:
@@ -141,7 +141,7 @@ class BaseClient(Handle):
     def from_env(cls: type[C], **options: Any) -> C:
         """Creates a client from the environment variables of the `ticketing` CLI. `options` override them.
 
-        Without `TICKETING_SERVERS`, it uses 127.0.0.1:5225, and logs a warning at any sign of another configuration.
+        Without `TICKETING_SERVERS`, it uses 127.0.0.1:5225, but raises `ConfigError` at any sign of another server.
         """
         addresses, options = from_environment(options)
         return cls(addresses, **options)
@@ -198,7 +198,7 @@ class BaseClient(Handle):
             log.warning("closing the client releases %d lock(s) that the caller still holds", count)
 
         def close(broker: Broker, at: float, tell: Tell[None]) -> None:
-            broker.abandon(at, idle, release=True)
+            broker.revoke(at, idle)
             if len(idle) == len(own):
                 broker.close(at, tell)
             else:  # the caller has yet to leave its `with` block
@@ -267,6 +267,7 @@ class BaseTicket(Handle):
         hold.owner = owner
         self._outcome: Released | None = None
         self._has_begun = False  # the work of a scoped call
+        self._outlives_block = False
         self._was_revoked = False  # a release found no hold while the ticket would still have been valid
         self._is_given_back = False
         if hold.terms.auto_renew and not hold.terms.is_scoped:
@@ -320,7 +321,7 @@ class BaseTicket(Handle):
         if not self._is_given_back or self._outcome is Released.UNCONFIRMED:
             hold = self._hold
             self._invalidate()
-            self._engine.driver.order(lambda broker, at: broker.discard(at, hold, is_dropped=True))
+            self._engine.driver.dispose(lambda broker, at: broker.discard(at, hold, is_dropped=True))
             self._is_given_back = True  # set last, so that an interrupted call can be repeated
 
     def _invalidate(self) -> None:
@@ -336,6 +337,25 @@ class BaseTicket(Handle):
             raise hold.lost_error(self.loss)
         hold.owner = owner
         hold.is_entered = True
+
+    def _outlive_block(self) -> None:
+        """Keeps the lock after its `with` block, until `drop` is called."""
+        self._outlives_block = True
+        self._hold.is_abandoned = None
+
+    def _leave_block(self, kind: type[BaseException] | None) -> bool:
+        """Ends a `with` block, and returns whether the caller must still release the lock and wait for that."""
+        if self._outlives_block:
+            return False
+        if kind is GeneratorExit or self._engine.driver.is_inherited:
+            self.drop()  # a finalizer may be closing the generator, and can neither block nor await
+        elif self._hold.doubts:
+            self.drop()  # lets the lease expire
+            if kind is None:
+                self._check_signal()
+        else:
+            return not self._is_given_back
+        return False
 
     def _renew(self, lease: Duration | None) -> Question[TicketingError | None]:
         hold = self._hold
@@ -453,11 +473,13 @@ class BaseTicket(Handle):
     def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
         if self._is_given_back or is_finalizing() or self._hold.loss is Loss.CLOSED:
             return
+        hold = self._hold
         was_valid = self.remaining() > 0
-        self.drop()
-        if was_valid and not self._hold.terms.is_scoped:
+        self._engine.broker.holds.remove(hold)  # immediately, so that closing the client does not release it
+        self._engine.driver.order(lambda *_: hold.lose(Loss.EXPIRED))  # stops the renewals, and tells the watchers
+        if was_valid and not hold.terms.is_scoped:
             # The text is constant so that Python shows it once per call site. This raises where warnings are errors.
-            message = "a ticket was garbage-collected, so its lock is no longer held; use `with client.acquire(...):`"
+            message = "a ticket was garbage-collected, so its lock is left to expire; use `with client.acquire(...):`"
             warnings.warn(message, UnreleasedTicketWarning, stacklevel=2)
 
     def __repr__(self) -> str:

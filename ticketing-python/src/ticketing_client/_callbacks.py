@@ -32,6 +32,8 @@ class LossCallback:
             raise TypeError(f"callback must be callable, not {type(callback).__name__}")
         if loop is None and inspect.iscoroutinefunction(callback):
             raise TypeError("callback must be a regular function; use AsyncClient for a coroutine function")
+        if inspect.isgeneratorfunction(callback) or inspect.isasyncgenfunction(callback):
+            raise TypeError("callback must not be a generator function, because calling it would not run its body")
         self._hold = hold
         self._callback = callback
         self._loop = loop
@@ -85,7 +87,7 @@ class LossCallback:
             if not (isinstance(error, SystemExit) and self._uses_thread):
                 self._supervise_exit(error, loss)
                 raise  # for `threading.excepthook`, the loop or the hub; the last two also act on SystemExit
-            if loss is not Loss.CLOSED:  # a normal exit closes the client, and must keep its status
+            if loss is not Loss.CLOSED:  # a program closes its client on a normal exit, which keeps its status
                 exit_program(error, None if self._hold.is_released else self._hold.owner)
         finally:
             if self._task is None:

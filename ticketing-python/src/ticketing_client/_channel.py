@@ -9,9 +9,11 @@ from functools import partial
 from typing import Any, Callable, NamedTuple
 
 from ._config import Config
+from ._default import default_refusal
 from ._frames import BASE, FORWARDED, JOBS, NO_SECRET, RESTRICTED, SHARING, STANDALONE, select, selection
 from ._names import Name
 from ._probe import Probe
+from ._results import WrongService
 from ._wire import ProtocolError, response, take_line
 
 # How long an unreachable address is tried last, because each attempt can take 3 s (CC-4).
@@ -42,6 +44,7 @@ class Kind(enum.Enum):
     HANDSHAKE = enum.auto()
     PROTOCOL = enum.auto()
     AUTH = enum.auto()
+    WRONG_SERVICE = enum.auto()  # XN-6
     REDIRECTED = enum.auto()
     OVERDUE = enum.auto()
     UNRESPONSIVE = enum.auto()
@@ -151,7 +154,6 @@ class Channel:
         self.named_leader: str | None = None  # the last address in an L on this connection
         self.probe = Probe()
         self.features = BASE  # the mask selected in the handshake
-        self.description = BASE  # what the server said about itself (XN-5)
         self.is_extended = False
         self.is_forwarded = False
         self.step_started_at = 0.0  # of the handshake
@@ -163,13 +165,13 @@ class Channel:
         while (line := take_line(self.input)) is not None:
             if self.is_forwarded and line in (b"Eauth_failed", b"Eno_leader"):
                 return line[1:].decode()
+            self._check_service(line, config)
             self.secret = config.secret.value
             if self.wants_forwarding and not self.is_forwarded and select(line, FORWARDED) == FORWARDED:
                 self.is_forwarded = True
                 self.write(response(self.secret, line, selection(FORWARDED)))
                 continue
             self.features = BASE if config.base_protocol else select(line, SHARING | JOBS | RESTRICTED)
-            self.description = select(line, STANDALONE | NO_SECRET)
             self.is_extended = self.features != BASE
             self.write(response(self.secret, line, selection(self.features)))
             self.state = State.READY
@@ -179,6 +181,16 @@ class Channel:
             self.name.reset_timeout()
             break
         return None
+
+    def _check_service(self, challenge: bytes, config: Config) -> None:
+        """Raises `WrongService` if the server's description of itself (XN-5) does not fit the configuration."""
+        if len(config.addresses) > 1 and select(challenge, STANDALONE) == STANDALONE:  # XN-6
+            raise WrongService(
+                f"the server list has several entries, but {self.address} is standalone and shares its locks with no "
+                "other server; list one entry, or only the nodes of one cluster"
+            )
+        if config.is_default and config.secret.value and select(challenge, NO_SECRET) == NO_SECRET:
+            raise WrongService(default_refusal("a secret is set that this server does not ask for"))
 
     def supports(self, features: int) -> bool:
         return self.features & features == features

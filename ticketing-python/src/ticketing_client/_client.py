@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast, overload
 
 from ._base import BaseClient, BaseTicket, acquiring, advancing, check_budget, claim, querying, refreshing, unwrap
 from ._internals import calling_frame, has_thread_ended
-from ._lazy import check_eager, finish, refuse_lazy, warn_if_unfinished
+from ._lazy import check_eager, finish
 from ._lock import BaseLock, ExitMethod
 from ._once import NO_WORK, BaseOnce, Job, OnceOptions, OnceResult, PeriodOptions, Run
 from ._periods import Period
@@ -64,9 +64,9 @@ class Client(BaseClient):
         """Holds a lock with automatic renewal while `work(ticket, stop)` runs in this thread, and returns its result.
 
         `stop` is set when the lock is lost, the grace begins or the client starts to close. It is also set when `work`
-        ends, before the release, for any threads that `work` has left behind. The lock does not cover a future that
-        `work` returns. The other options are those of `acquire`, except that a `wait` below 5 s tries once, and then
-        queues for the remainder.
+        ends, before the release, for any threads that `work` has left behind. If `work` returns futures or a lazy
+        iterator, the call completes them under the lock. The other options are those of `acquire`, except that a `wait`
+        below 5 s tries once, and then queues for the remainder.
 
         Args:
             grace: How long before the ticket's validity ends to set `stop`, if no renewal is confirmed. It is at most
@@ -81,7 +81,7 @@ class Client(BaseClient):
         acquires = scoped_acquires(key, min_work_budget, wait, lease, label, max_hold, limit, shared, grace)
         with Scope() as scope:
             ticket = self._acquire_any(acquires, scope)
-            return ticket._run(lambda stop: warn_if_unfinished(refuse_lazy(work(ticket, stop))), scope)
+            return ticket._run(lambda stop: finish(work(ticket, stop), scope), scope)
 
     @overload
     def once(
@@ -94,9 +94,10 @@ class Client(BaseClient):
     def once(self, key: str, number: int, work: Any = NO_WORK, **options: Any) -> object:
         """Runs `work(ticket, stop)` as `with_lock` does, unless some client has recorded `number` or a higher one.
 
-        The number, from 1 to 2^53 - 1, is recorded when the work returns. If the work raises, even `SystemExit(0)`,
-        or its host dies, the next caller runs it. With `at_most_once=True` the number is recorded first, so a failed
-        run is not repeated. The server also records each failure, with the exception's type as its reason.
+        The number, from 1 to 2^53 - 1, is recorded when the work returns. If the work raises or its host dies, the
+        next caller runs it. That includes `sys.exit(0)`, whose code therefore becomes 82. With `at_most_once=True` the
+        number is recorded first, so a failed run is not repeated and keeps its exit code. The server also records each
+        failure, with the exception's type as its reason.
 
         With `expect_next`, a whole number of seconds, the job is overdue unless it succeeds again within that time.
         The other options are `wait`, `lease`, `min_work_budget`, `max_hold`, `grace` and `label`, which defaults to
@@ -347,7 +348,7 @@ class Ticket(BaseTicket):
     """A held lock.
 
     As a context manager, it releases the lock on exit and raises `LockLost` if the hold had already ended.
-    A garbage-collected ticket is released in the background, with an `UnreleasedTicketWarning`.
+    A garbage-collected ticket stops renewing and expires, with an `UnreleasedTicketWarning`.
     """
 
     def release(self) -> Released:
@@ -436,9 +437,7 @@ class Ticket(BaseTicket):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        if kind is GeneratorExit or self._engine.driver.is_inherited:
-            self.drop()  # the garbage collector may be closing the generator, and must not block
-        elif not self._is_given_back:
+        if self._leave_block(kind):
             try:
                 self._judge(self.release(), error is not None)
             except Rejected as refusal:
@@ -498,14 +497,18 @@ class Lock(BaseLock[Ticket]):
             ticket.__exit__(kind, error, traceback)
 
     def __call__(self, function: F) -> F:
-        """Returns a function that holds the lock during each call of `function`."""
+        """Returns a function that holds the lock during each call of `function`, and while its result completes."""
         check_eager("function", function)
 
         @functools.wraps(function)
         def locked(*args: Any, **kwargs: Any) -> Any:
-            with self:
-                result = function(*args, **kwargs)
-            return refuse_lazy(result)
+            with Scope() as scope, self as ticket:
+                scope.ticket = ticket
+                try:
+                    return finish(function(*args, **kwargs), scope)
+                finally:
+                    if scope.is_running:  # the wait for a future was interrupted, and the scope releases after it
+                        ticket._outlive_block()
 
         return cast(F, locked)
 

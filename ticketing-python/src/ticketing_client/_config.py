@@ -73,12 +73,12 @@ class Config:
     max_in_flight: int = 1024
     first_owner: int = 1
     base_protocol: bool = False
-    is_default: bool = False  # `from_env` found no address, and has not warned about that
+    is_default: bool = False  # `from_env` found no address
 
 
 def check_addresses(arguments: Iterable[object]) -> list[tuple[str, str, int]]:
-    """Returns the lower-case text, host and port of each address."""
-    found: dict[str, tuple[str, str, int]] = {}
+    """Returns the lower-case text, host and port of each distinct address."""
+    found: dict[tuple[str, int], tuple[str, str, int]] = {}
     for address in _split(arguments):
         parsed = parse_address(address)
         if "://" in address:
@@ -87,10 +87,8 @@ def check_addresses(arguments: Iterable[object]) -> list[tuple[str, str, int]]:
             raise ConfigError(
                 f"the address {address!r} is not host:port (enclose IPv6 literals in brackets; ports are 1 to 65535)"
             )
-        folded = address.lower()  # CC-2
-        if folded in found:
-            raise ConfigError(f"duplicate address {address!r}; list each node once")
-        found[folded] = (folded, *parsed)
+        host, port = parsed
+        found.setdefault((host.lower(), port), (address.lower(), host, port))  # CC-2
     if not found:
         raise ConfigError("no server address; pass at least one host:port, or use from_env()")
     return list(found.values())

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from ._runtime import log
+from ._results import ConfigError
 
 DEFAULT_PORT = 5225
 DEFAULT_ADDRESS = f"127.0.0.1:{DEFAULT_PORT}"
@@ -22,17 +22,15 @@ class UnconfirmedDefault(str):
 
 
 def default_address() -> str:
-    """Returns the default address, after a warning if a variable or file suggests other servers."""
-    sign = _find_sign()
-    if sign is None:
-        return UnconfirmedDefault(DEFAULT_ADDRESS)
-    log.warning("%s", default_warning(sign))
-    return DEFAULT_ADDRESS
+    """Returns the default address. Raises `ConfigError` if a variable or file suggests other servers."""
+    if sign := _find_sign():
+        raise ConfigError(default_refusal(sign))
+    return UnconfirmedDefault(DEFAULT_ADDRESS)
 
 
-def default_warning(sign: str) -> str:
+def default_refusal(sign: str) -> str:
     return (
-        f"using the default server {DEFAULT_ADDRESS}, although {sign}; "
+        f"refusing the default server {DEFAULT_ADDRESS}, because {sign}; "
         "set TICKETING_SERVERS to the servers that you mean"
     )
 

@@ -172,7 +172,7 @@ class Direct:
         connection = self._take() if self._driver.is_idle and broker.is_idle else None
         if connection is None:
             return None
-        if not connection.link.supports(acquire.features):
+        if not connection.link.supports(acquire.features) or broker.is_exiting or broker.links.wrong_service():
             self._idle.append(connection)
             return None
         sent_at = now()

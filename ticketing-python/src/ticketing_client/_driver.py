@@ -25,13 +25,13 @@ from ._runtime import (
     ForkGuard,
     Mailbox,
     forget_parent,
-    has_other_threads,
     log,
     now,
     open_socket,
     pause_until,
     start_thread,
     thread_id,
+    unwind_greenlets,
     wait_ready,
 )
 from ._sessions import Action, Do
@@ -75,6 +75,7 @@ class Driver:
         self._orders: deque[Order] = deque()
         self._is_over = False
         self._is_obeying = False
+        self._is_exiting = False  # the exit handler has run
         self._has_warned = False  # about a uWSGI master
         self._is_parked = False  # the thread is blocked and does not need the GIL
         self._naps: set[object] = set()  # identifies the thread's current wait, until a caller has ended it
@@ -112,6 +113,18 @@ class Driver:
         self._post(order)
         if is_uwsgi_master():
             self.settle()
+
+    def dispose(self, order: Order) -> None:
+        """Orders a background release or cancel. After the exit handler has run, it waits for the result too."""
+        self.order(order)
+        if self._is_exiting and not (self.is_inherited or sys.is_finalizing() or thread_id() == self._thread):
+            pause_until(self._has_finished, CLOSE_TIMEOUT)
+            self._is_exiting = self._has_finished()  # an outage delays the exit only once
+
+    def _has_finished(self) -> bool:
+        """Returns whether no release, cancel or close is pending."""
+        broker = self._broker
+        return self._is_over or (self.is_idle and broker.is_idle and bool(broker.holds or not broker.is_closing))
 
     def _post(self, order: Order) -> None:
         if self.is_inherited:
@@ -396,25 +409,23 @@ class Driver:
 
 @atexit.register
 def _end_all() -> None:
-    """Closes every client at exit. Live tickets are released only if no thread can still be working under them."""
-    release = not has_other_threads()
+    """Finishes pending releases and cancels at exit.
 
-    def close(broker: Broker, at: float, tell: Tell[None]) -> None:
-        broker.abandon(at, broker.holds.snapshot(), release)
-        broker.close(at, tell)
-
-    closing: list[Mailbox[None]] = []
-    for driver in [driver for driver in _running.copy() if not driver.is_inherited]:
-        count = 0 if release else sum(hold.remaining(now()) > 0 for hold in driver._broker.holds.snapshot())
-        if count:
-            log.warning(
-                "exiting while other threads are running; %d lock(s) stay held until their leases expire", count
-            )
-        # Blocking the gevent hub keeps other greenlets from running after their locks are released.
-        closing.append(Mailbox(is_cooperative=False))
-        driver.ask(close, closing[-1].put)
-    for closed in closing:
-        closed.wait(CLOSE_TIMEOUT + 1)
+    Live tickets keep renewing, because child processes, later handlers and unflushed files may still need their locks.
+    """
+    drivers = [driver for driver in _running.copy() if not (driver.is_inherited or driver._is_exiting)]
+    for driver in drivers:
+        driver._is_exiting = True
+        driver.order(Broker.prepare_exit)
+    pause_until(lambda: all(driver._has_finished() for driver in drivers), CLOSE_TIMEOUT + 1)
+    holds = [hold for driver in drivers for hold in driver._broker.holds.snapshot()]
+    unwind_greenlets([hold.owner for hold in holds if hold.is_entered], CLOSE_TIMEOUT)
+    if count := sum(hold.remaining(now()) > 0 for hold in holds):
+        log.warning(
+            "exiting with %d lock(s) held; unless a later exit handler releases them, they stay held until their "
+            "leases expire; use `with` to release a lock when its work ends",
+            count,
+        )
     finish_callbacks()
     pause_until(lambda: os.getpid() not in _logging.copy().values(), LOG_TIMEOUT)
 
@@ -432,6 +443,6 @@ def _end_with_worker() -> None:
 
 
 def _end_all_of_worker() -> None:
-    """Closes the clients, unless a non-daemon thread may still be using a lock. Its lease then expires instead."""
+    """Runs the exit handler, unless a non-daemon thread may still need a client. The worker joins it only later."""
     if all(thread.daemon or thread is threading.current_thread() for thread in threading.enumerate()):
         _end_all()

@@ -80,31 +80,12 @@ def task_frames(flags: int, task: asyncio.Task[Any] | None) -> list[FrameId]:
 # Threads. `threading` does not list those that an embedding program, such as uWSGI, has started.
 
 
-def _thread_frames() -> dict[int, FrameType] | None:
-    try:
-        return sys._current_frames()
-    except Exception:  # also from an audit hook
-        _warn_once("sys._current_frames", "the locks of finished threads stay held, and those left at exit expire")
-        return None
-
-
 def has_thread_ended(thread: int) -> bool:
-    frames = _thread_frames()
-    return frames is not None and thread not in frames
-
-
-def has_threads_besides(thread: int, function: Callable[..., object]) -> bool:
-    """Returns whether any thread may be running other than `thread` and those that were started with `function`."""
-
-    def is_started_with_function(frame: FrameType) -> bool:
-        while frame.f_back:
-            frame = frame.f_back
-        return frame.f_code is function.__code__
-
-    frames = _thread_frames()
-    if frames is None:
-        return True
-    return any(other != thread and not is_started_with_function(frame) for other, frame in frames.items())
+    try:
+        return thread not in sys._current_frames()
+    except Exception:  # also from an audit hook
+        _warn_once("sys._current_frames", "the locks of finished threads stay held")
+        return False
 
 
 def forget_thread(thread: int) -> None:
@@ -137,7 +118,7 @@ def at_worker_exit(function: Callable[[], None]) -> None:
         # A negative priority runs after the worker has joined its own children.
         Finalize(None, function, exitpriority=-1)
     except (ImportError, TypeError):
-        _warn_once("multiprocessing.util.Finalize", "the locks that a worker leaves held expire after it exits")
+        _warn_once("multiprocessing.util.Finalize", "a worker's exit does not wait for its background releases")
 
 
 # `concurrent.futures`.

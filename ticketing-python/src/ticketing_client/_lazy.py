@@ -1,4 +1,4 @@
-"""Work that returns before it has finished. A job waits for the rest of it or refuses it, and `with_lock` warns."""
+"""Work that returns before it has finished. A scoped call or decorator waits for the rest of it, or refuses it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import Any, TypeVar, cast
 
 from ._base import BaseTicket
 from ._internals import executor_buffer, executor_futures, is_executor_iterator
-from ._runtime import LONGEST_SLEEP, log, running_loop
+from ._runtime import LONGEST_SLEEP, running_loop
 from ._scope import Scope
 from ._terms import wrong_type
 
@@ -20,11 +20,9 @@ T = TypeVar("T")
 
 MAX_ITEMS = 1_000_000  # of a lazy iterator, which may be endless
 
-_LAZY = "a generator or coroutine would run after the lock is released; use `with` inside it, or AsyncClient"
-_UNKNOWN_CALLS = "the job cannot wait for the remaining calls of the `Executor.map` that it returned"
+_UNKNOWN_CALLS = "the client cannot wait for the remaining calls of the returned `Executor.map`"
 _FUTURES = (Future, asyncio.Future)
 _PLAIN = {str, bytes, int, float, dict, type(None)}  # skipped quickly, because a result may have millions
-_warned: set[type] = set()
 
 
 def check_eager(name: str, function: object) -> None:
@@ -33,44 +31,17 @@ def check_eager(name: str, function: object) -> None:
         raise wrong_type(name, "callable", function)
     inner = inspect.unwrap(function)
     if inspect.isgeneratorfunction(inner) or inspect.isasyncgenfunction(inner) or inspect.iscoroutinefunction(function):
-        raise TypeError(_LAZY)
+        raise _refusal("a generator or coroutine would run without the lock; use `with` inside it, or AsyncClient")
 
 
-def refuse_lazy(value: T) -> T:
-    """Returns `value`, unless it is a coroutine or a generator."""
-    if inspect.iscoroutine(value):
-        value.close()
-        raise TypeError(_LAZY)
-    if inspect.isgenerator(value) or inspect.isasyncgen(value):
-        raise TypeError(_LAZY)
-    return value
-
-
-def warn_if_unfinished(value: T) -> T:
-    """Returns the result of `with_lock`'s work, and warns once per type if some of it may be left to run."""
-    kind = type(value)
-    if _is_unfinished(value) and kind not in _warned:
-        _warned.add(kind)
-        log.warning(
-            "the work of with_lock returned an unfinished %s.%s; whatever it has left to do runs without the lock",
-            kind.__module__,
-            kind.__qualname__,
-        )
-    return value
-
-
-def _is_unfinished(value: object) -> bool:
-    if isinstance(value, _FUTURES):
-        return not value.done()
-    if inspect.isgenerator(value):
-        return value.gi_frame is not None
-    if inspect.iscoroutine(value):
-        return value.cr_frame is not None
-    return inspect.isasyncgen(value) and value.ag_frame is not None
+def _refusal(reason: str) -> TypeError:
+    return TypeError(f"{reason}; to return unfinished work on purpose, wrap it in an object, such as a dict")
 
 
 def finish(value: T, scope: Scope) -> T:
-    """Returns the result of a blocking job's work once nothing in it is left to run."""
+    """Returns the result of blocking work once nothing in it is left to run."""
+    if type(value) in _PLAIN:
+        return value
     _wait_for_parts(value, scope)
     if not _is_lazy_iterator(value):
         return value
@@ -83,11 +54,13 @@ def finish(value: T, scope: Scope) -> T:
 
 
 async def finish_async(started: Any, scope: Scope) -> Any:
-    """Awaits what a call of a job's async work has returned, and then treats its result as `finish` does."""
+    """Awaits what a call of async work has returned, and then treats its result as `finish` does."""
     if isinstance(started, Future):
         await _await_parts(started, scope)
         return started.result()
     value = await started
+    if type(value) in _PLAIN:
+        return value
     if inspect.isawaitable(value) and not isinstance(value, (Coroutine, asyncio.Future)):
         value = await value  # the caller gets the result, because another `await` could repeat the work
     await _await_parts(value, scope)
@@ -130,7 +103,7 @@ def _evaluate(iterator: Any, items: list[object], scope: Scope) -> None:
             items.append(item)
             ticket._check_signal()
             if len(items) > MAX_ITEMS:
-                raise TypeError(f"the returned iterator is lazy and has over {MAX_ITEMS} items; return a list instead")
+                raise _refusal(f"the returned iterator is lazy and has over {MAX_ITEMS} items; return a list instead")
     except Exception:  # an interrupt could have come between the start of a call and its entry into the buffer
         if buffer is not None:
             items.extend(_abandon(call) for call in {*calls, *buffer})
@@ -149,7 +122,7 @@ def _abandon(call: Future[Any]) -> Future[None]:
 
 
 class _Parts:
-    """The futures and other awaitables in a job's result. It keeps the first error until all of them have ended."""
+    """The futures and other awaitables in the work's result. It keeps the first error until all of them have ended."""
 
     def __init__(self, value: object, scope: Scope) -> None:
         self._hold = cast(BaseTicket, scope.ticket)._hold
@@ -178,7 +151,7 @@ class _Parts:
             self.fail(error)
         else:
             if _is_lazy_iterator(future.result()):
-                self.fail(TypeError("the iterator in the returned future would run without the lock; return a list"))
+                self.fail(_refusal("the iterator in the returned future would run without the lock; return a list"))
             self._search(future.result())
 
     def _search(self, result: object) -> None:
@@ -196,9 +169,9 @@ class _Parts:
                 values.extend(futures or ())
             elif isinstance(value, Coroutine):
                 value.close()
-                self.fail(TypeError("the returned coroutine would run without the lock; await it, with AsyncClient"))
+                self.fail(_refusal("the returned coroutine would run without the lock; await it, with AsyncClient"))
             elif inspect.isasyncgen(value):
-                self.fail(TypeError("the returned async generator would run without the lock; return a list"))
+                self.fail(_refusal("the returned async generator would run without the lock; return a list"))
             elif isinstance(value, Future) or inspect.isawaitable(value):
                 self._found.append(value)
 
@@ -230,7 +203,7 @@ def _end_of(part: object) -> Future[Any]:
     if isinstance(part, Future):
         return part
     if not isinstance(part, asyncio.Future):
-        raise TypeError("a blocking call cannot await the returned awaitable; use AsyncClient")
+        raise _refusal("a blocking call cannot await the returned awaitable; use AsyncClient")
     end: Future[object] = Future()
     loop = part.get_loop()
     if part.done():
@@ -240,7 +213,7 @@ def _end_of(part: object) -> Future[Any]:
     else:
         with suppress(RuntimeError):  # the loop is closed
             part.cancel()
-        raise TypeError("the returned asyncio future cannot finish during a blocking call; use AsyncClient")
+        raise _refusal("the returned asyncio future cannot finish during a blocking call; use AsyncClient")
     return end
 
 

@@ -198,7 +198,14 @@ class BaseLock(Handle, Generic[K]):
 
     def _defer(self, block: Block[K], others: list[Block[K]]) -> None:
         """Releases the ticket of `block` once `others` have exited too, because any of them may still be using it."""
-        weakref.finalize(block, block.ticket.drop).atexit = False
+        lock = weakref.ref(self)
+        ticket = block.ticket
+
+        def drop() -> None:
+            if lock() is not None:  # otherwise the others were garbage-collected with the lock, and have not exited
+                ticket.drop()
+
+        weakref.finalize(block, drop).atexit = False
         for other in others:
             other.kept.append(block)
         if not self._has_warned:

@@ -41,6 +41,7 @@ T = TypeVar("T")
 K = TypeVar("K", bound=BaseTicket)
 
 MAX_EXPECT_NEXT = 50 * 366 * 86400  # JB-9
+EXIT_UNRECORDED = 82  # as in the CLI
 STOPPED = b"stopped"  # the reason of work that was told to stop, in every library
 
 NO_WORK = object()
@@ -174,6 +175,7 @@ class Run:
         self._checkpoint: Checkpoint | None = None
         self._value: object = None
         self._is_working = False
+        self._worker_pid: int | None = None  # the process that started the work
         self._has_finished = False  # the work returned without a signal
         self._outcome: OnceResult[Any] | TicketingError | None = None
 
@@ -234,6 +236,7 @@ class Run:
                 self._report(driver, hold, Result.FAILURE, STOPPED)
 
         self._is_working = True
+        self._worker_pid = os.getpid()
         ticket._watch(tell)
         try:
             yield
@@ -313,9 +316,12 @@ class Run:
         except LockLost:
             if self._outcome is None:
                 raise
-        except BaseException:
+        except BaseException as error:
             if isinstance(self._outcome, (Unrecorded, NotRun)):
                 log.warning("%s", self._outcome)  # an interrupt or a cancellation must reach the caller
+            may_repeat = not (self._job.at_most_once or isinstance(self._outcome, OnceResult))
+            if may_repeat and self._worker_pid == os.getpid():
+                _fail_exit(error)
             raise
 
     def result(self) -> OnceResult[Any]:
@@ -328,6 +334,18 @@ class Run:
             status += f", because the higher number {result.checkpoint.number} is recorded"
         log.info("job %r, number %d: %s", self._job.key, self._number, status)
         return result
+
+
+def _fail_exit(error: BaseException) -> None:
+    """Replaces the code of a successful exit that has cut a job short.
+
+    An exit from a signal handler or another task stops the event loop, and `asyncio.run` cancels the job while it
+    handles that exit. Raising a new exception would then abort the cleanup of the other tasks.
+    """
+    cause = error.__context__ if isinstance(error, asyncio.CancelledError) else error
+    if isinstance(cause, SystemExit) and (cause.code is None or cause.code == 0):
+        cause.code = EXIT_UNRECORDED
+        cause.args = (EXIT_UNRECORDED,)
 
 
 def _may_start(ticket: BaseTicket) -> bool:

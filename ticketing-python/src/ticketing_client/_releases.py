@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from collections import deque
 from collections.abc import Container
 
@@ -117,6 +118,12 @@ class Releases:
                 self.expired += 1
                 self.report(release, error)
             self._end(release, error)
+
+    def reject_unsent(self, error: AcquireError) -> None:
+        """Fails the unsent releases by key and token. Those of this client's own holds continue."""
+        for release in list(self._releases.values()):
+            if not (release.links or release.origin or release.is_extended):
+                self.reject(release, copy.copy(error))
 
     def report(self, release: Release, error: AcquireError) -> None:
         """Logs the first refusal of a release that no caller receives as an exception."""

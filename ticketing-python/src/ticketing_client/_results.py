@@ -43,7 +43,7 @@ class Loss(enum.Enum):
 
 
 class UnreleasedTicketWarning(RuntimeWarning):
-    """A ticket was garbage-collected, which released its lock."""
+    """A ticket was garbage-collected without a release, so its lock is left to expire."""
 
 
 class TicketingError(Exception):
@@ -144,6 +144,10 @@ class AcquireError(TicketingError):
 
     is_certain = True
     """Whether it is certain that no lock is held, apart from a grant that is already being released."""
+
+
+class WrongService(ConfigError, AcquireError):
+    """The `ConfigError` of a call whose server does not fit the configuration. No ticket was obtained."""
 
 
 class Timeout(AcquireError, TimeoutError):

@@ -22,7 +22,7 @@ from functools import partial
 from types import ModuleType
 from typing import Any, Callable, Generic, TypeVar
 
-from ._internals import forget_thread, has_threads_besides
+from ._internals import forget_thread
 
 T = TypeVar("T")
 
@@ -61,6 +61,23 @@ def active_gevent() -> Any:
         return None
     is_patched = getattr(sys.modules["gevent.monkey"], "is_module_patched", None)
     return sys.modules["gevent"] if is_patched and (is_patched("socket") or is_patched("threading")) else None
+
+
+def unwind_greenlets(owners: list[object], timeout: float) -> None:
+    """Kills this thread's suspended greenlets among `owners`, and waits until they have left their `with` blocks.
+
+    Unlike `asyncio.run`, gevent leaves them suspended at exit, as in a quick shutdown of gunicorn.
+    """
+    gevent = active_gevent()
+    if not (gevent and owners):
+        return
+    alive = {owner() for owner in owners if isinstance(owner, weakref.ref)} - {gevent.getcurrent()}
+    greenlets = [each for each in alive if getattr(each, "parent", None) is gevent.get_hub()]
+    for greenlet in greenlets:
+        gevent.kill(greenlet)
+    deadline = now() + timeout
+    while not all(greenlet.dead for greenlet in greenlets) and now() < deadline:
+        gevent.sleep(0.001)
 
 
 def running_loop() -> asyncio.AbstractEventLoop | None:
@@ -108,11 +125,6 @@ def _client_thread(function: Callable[..., object], arguments: tuple[object, ...
         function(*arguments)
     finally:
         forget_thread(thread_id())
-
-
-def has_other_threads() -> bool:
-    """Returns whether the application may have a running OS thread besides the current one."""
-    return has_threads_besides(thread_id(), _client_thread)
 
 
 class Mailbox(Generic[T]):

@@ -135,7 +135,7 @@ class Sessions:
         if link.state is State.GREETING and not (link.is_forwarded or link.input):
             if failure.kind is Kind.LOST and now - link.connected_at < REFUSAL_TIME:
                 failure = Failure(failure.kind, f"{failure.text} ({REFUSED})")
-            elif failure.kind is not Kind.PROTOCOL and not link.is_secure:
+            elif failure.kind not in (Kind.PROTOCOL, Kind.WRONG_SERVICE) and not link.is_secure:
                 failure = Failure(failure.kind, f"{failure.text} ({NO_CHALLENGE})")
         has_lived = link.state in (State.READY, State.DRAINING) and now - link.ready_at >= 1
         self.hang_up(link)

@@ -66,7 +66,7 @@ class _Ending(asyncio.Future[None]):
 class Supervisor(Generic[T]):
     """The task of one scoped call.
 
-    Only the loop and the caller reference it strongly, so the ticket of a discarded loop is collected and released.
+    Only the loop and the caller reference it strongly, so the ticket of a discarded loop is collected and expires.
     """
 
     _task: asyncio.Task[T | None]
@@ -140,9 +140,6 @@ class Supervisor(Generic[T]):
                 return await work()
             finally:
                 self._ticket._end_work()
-        except GeneratorExit:
-            self._ticket.drop()
-            raise
         except (KeyboardInterrupt, SystemExit) as error:
             # From a task these would stop the loop, and bypass the caller's handlers.
             self._ticket.drop()
