@@ -31,6 +31,8 @@ type attempt struct {
 	status int
 	reply  *reply
 	err    error
+	// mismatch tells why the reply is from the wrong service, if it is.
+	mismatch string
 
 	isBlocking bool // Its keys are counted in lane.blocked.
 	isDone     bool // It has a result or was withdrawn.
@@ -66,6 +68,12 @@ func (t *transport) classify(a *attempt, isComplete func(*reply) bool) (inDoubt 
 	switch {
 	case a.err != nil:
 		return a.wasSent
+	case r != nil && a.mismatch != "" && (a.operation == "acquire" || a.operation == "watch"):
+		// The other operations concern an earlier acquire, and must be able to cancel it.
+		inDoubt = !r.isDefinite()
+		*r = reply{Code: wrongService, Detail: a.mismatch}
+		a.status = http.StatusMisdirectedRequest
+		a.err = r.err()
 	case r != nil && a.status == http.StatusOK && r.Code == "" && isComplete(r):
 	case r == nil || a.status < http.StatusBadRequest || !r.isError():
 		a.reply = nil

@@ -148,6 +148,7 @@ type outcome struct {
 	status     int
 	replies    []reply // one for each attempt, or nil if the content is not the API's
 	hasResults bool    // The replies are the attempts' own, not copies of one.
+	mismatch   string  // why this is the wrong service, if it is
 	err        error
 }
 
@@ -159,7 +160,7 @@ func (o outcome) isFromAPI() bool {
 }
 
 // finish passes a response, or the error that prevented one, to the attempts.
-func (b *batch) finish(status int, content []byte, err error) {
+func (b *batch) finish(status int, header http.Header, content []byte, err error) {
 	t := b.transport
 	t.mutex.Lock()
 	route := b.route
@@ -168,6 +169,7 @@ func (b *batch) finish(status int, content []byte, err error) {
 	o := outcome{status: status, hasResults: route == batchRoute && status == http.StatusOK, err: err}
 	if route != "" && err == nil {
 		o.replies = decode(content, count, o.hasResults)
+		o.mismatch = t.expects.findMismatch(b.node.endpoint.url, header)
 	}
 
 	t.mutex.Lock()
@@ -205,6 +207,7 @@ func (b *batch) deliver(o outcome) {
 		a.isDone = true
 		a.status = o.status
 		a.err = o.err
+		a.mismatch = o.mismatch
 		if o.replies != nil {
 			a.reply = &o.replies[i]
 			if o.hasResults && a.reply.Code != "" {

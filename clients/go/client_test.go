@@ -253,6 +253,31 @@ func TestRefusedSecretIsReadAgain(t *testing.T) {
 	})
 }
 
+func TestRelativeSecretFileIsReadAgainAfterAChangeOfDirectory(t *testing.T) {
+	root := t.TempDir()
+	path := filepath.Join(root, "releases", "secret")
+	current := filepath.Join(root, "current")
+	if err := errors.Join(
+		os.MkdirAll(filepath.Join(root, "releases", "1"), 0o700),
+		os.Symlink(filepath.Join("releases", "1"), current),
+		os.WriteFile(path, []byte("old\n"), 0o600),
+	); err != nil {
+		t.Fatal(err)
+	}
+	t.Chdir(current)
+	simulate(t, Config{SecretFile: "../secret"}, func(m *mock) {
+		m.is(os.Chdir(root), nil)
+		m.is(os.WriteFile(path, []byte("new\n"), 0o600), nil)
+		result := m.acquire(Options{})
+		m.expect("acquire").refuse(401, "unauthorized")
+		e := m.expect("acquire")
+		m.equal(e.secret, "new")
+		e.grant(7, 0)
+		_, err := result()
+		m.is(err, nil)
+	})
+}
+
 func TestOnlyAnAcceptedSecretIsRetriedAndOnlyForAWhile(t *testing.T) {
 	simulate(t, Config{}, func(m *mock) {
 		go func() {

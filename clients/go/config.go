@@ -20,20 +20,21 @@ const byteOrderMark = "\ufeff"
 // Config configures a [Client].
 type Config struct {
 	// URLs lists one standalone server, the nodes of one cluster, or a load balancer. Each IP address of a host
-	// name counts as a node. The default is http://127.0.0.1:5280.
+	// name counts as a node. With several entries, a call that reaches a standalone server fails with [ErrInvalid].
+	// The default is http://127.0.0.1:5280, which is invalid if there is a sign of another server.
 	URLs []string
 	// Secret is the shared secret, or a secret from the server's credentials file.
 	Secret string
-	// SecretFile names a file with the secret. The client reads it again when a server refuses the secret.
+	// SecretFile names a file with the secret. The client reads it again when a server refuses the secret. A relative
+	// path starts at the working directory at the time of [New].
 	SecretFile string
 	// CAFile names a PEM file of the CAs to trust instead of the system's.
 	CAFile string
 	// Poll is the longest that one request waits, from 1 to 20 s. The default is 10 s.
 	Poll time.Duration
 	// Logger receives a warning at most once a minute while requests fail, and as often for a leader's lost terms
-	// and for each node whose proxy refuses batches. It receives one warning if the URLs are probably wrong, and one
-	// if a certificate in CAFile is damaged. Jobs log a superseded number, and a result that may not be recorded.
-	// The default is [slog.Default].
+	// and for each node whose proxy refuses batches. It receives one warning if a certificate in CAFile is damaged.
+	// Jobs log a superseded number, and a result that may not be recorded. The default is [slog.Default].
 	Logger *slog.Logger
 }
 

@@ -9,7 +9,7 @@ import (
 // Errors from operations. Test for them with [errors.Is]. After an acquire fails with any of them
 // except ErrIndeterminate, nothing is held.
 var (
-	// ErrInvalid means that an argument or setting is invalid. Nothing was sent.
+	// ErrInvalid means that an argument or setting is invalid, or that the URLs lead to the wrong service.
 	ErrInvalid = errors.New("invalid argument")
 	// ErrLocked means that the lock did not become free within the wait. See [ServerError.Blocker].
 	ErrLocked = errors.New("lock is held")

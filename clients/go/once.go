@@ -106,7 +106,7 @@ func (c *Client) OncePer(
 	}
 	s := schedule{period, cmp.Or(options.Zone, time.Local)}
 	if period > time.Hour {
-		if err := c.checkZone(s.zone); err != nil {
+		if err := checkZone(s.zone); err != nil {
 			return OnceResult{}, err
 		}
 	}

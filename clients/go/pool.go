@@ -164,7 +164,7 @@ func (s *socket) run(first *batch) {
 	t := first.transport
 	if err := s.connect(t); err != nil {
 		b := s.endBatch(false)
-		b.finish(0, nil, err)
+		b.finish(0, nil, nil, err)
 		return
 	}
 	s.send(first)
@@ -174,14 +174,14 @@ func (s *socket) run(first *batch) {
 	reader := bufio.NewReaderSize(limited, 16<<10)
 	for {
 		limited.N = maxResponse
-		status, content, isLast, err := s.readResponse(t, reader)
-		isReusable := err == nil && !isLast && reader.Buffered() == 0
+		response, content, err := readResponse(reader)
+		isReusable := err == nil && !response.Close && reader.Buffered() == 0
 		expiry.Reset(idleTimeout)
 		b := s.endBatch(isReusable)
 		if b == nil {
 			return
 		}
-		b.finish(status, content, err)
+		b.finish(response.StatusCode, response.Header, content, err)
 		if !isReusable {
 			return
 		}
@@ -203,21 +203,21 @@ func (s *socket) endBatch(isReusable bool) *batch {
 	return b
 }
 
-func (s *socket) readResponse(t *transport, reader *bufio.Reader) (status int, content []byte, isLast bool, _ error) {
+// readResponse returns an empty response with an error.
+func readResponse(reader *bufio.Reader) (_ *http.Response, content []byte, _ error) {
 	for {
 		response, err := http.ReadResponse(reader, nil)
 		if err != nil {
-			return 0, nil, true, err
+			return &http.Response{}, nil, err
 		}
 		size := min(max(response.ContentLength, 0), maxResponse)
 		body := bytes.NewBuffer(make([]byte, 0, size+bytes.MinRead))
 		if _, err := body.ReadFrom(response.Body); err != nil {
-			return 0, nil, true, err
+			return &http.Response{}, nil, err
 		}
 		response.Body.Close()
 		if response.StatusCode >= http.StatusOK {
-			t.checkService(s.node.endpoint, response.Header)
-			return response.StatusCode, body.Bytes(), response.Close, nil
+			return response, body.Bytes(), nil
 		}
 	}
 }

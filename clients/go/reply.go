@@ -8,6 +8,9 @@ import (
 // timerMargin leaves time for the loss timer to fire before the server can grant the key again.
 const timerMargin = 50 * time.Millisecond
 
+// wrongService is the code of the reply that the client substitutes for one from the wrong service.
+const wrongService = "wrong_service"
+
 // requestIDAdvice matches advice that the client itself follows.
 var requestIDAdvice = regexp.MustCompile(`; [a-z ]+ a new request_id$`)
 
@@ -62,6 +65,9 @@ func (r *reply) validUntil() time.Duration {
 }
 
 func (r *reply) err() error {
+	if r.Code == wrongService {
+		return invalid("%s", r.Detail)
+	}
 	err := &ServerError{Code: r.Code, Detail: requestIDAdvice.ReplaceAllString(r.Detail, "")}
 	if r.Blocker != nil {
 		err.Blocker = &r.Blocker.Blocker

@@ -3,8 +3,11 @@ package ticketing
 import (
 	"context"
 	"os"
+	"path/filepath"
+	"runtime"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 )
 
@@ -27,9 +30,26 @@ func newSecret(config Config) (*secret, error) {
 	if err != nil {
 		return nil, err
 	}
+	config.SecretFile, err = absolute(config.SecretFile)
+	if err != nil {
+		return nil, invalid("cannot locate the secret file: %v", err)
+	}
 	s := &secret{reread: config.rereadSecret}
 	s.current.Store(&value)
 	return s, nil
+}
+
+// absolute makes a path independent of the working directory. On Unix, [filepath.Abs] would name another file if
+// ".." follows a symbolic link, also one in $PWD.
+func absolute(path string) (string, error) {
+	if path == "" || filepath.IsAbs(path) {
+		return path, nil
+	}
+	if runtime.GOOS == "windows" {
+		return filepath.Abs(path)
+	}
+	directory, err := syscall.Getwd()
+	return directory + "/" + path, err
 }
 
 // rereadSecret fails if there is no file, or if the file is a pipe or is being rewritten.

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync/atomic"
 )
 
 const (
@@ -20,34 +19,34 @@ const (
 	howToSetURLs    = "set Config.URLs, or set TICKETING_URL and use ConfigFromEnv"
 )
 
-// expectations are what the configuration implies about the service. Each is cleared by its warning.
+// expectations are what the configuration implies about the service.
 type expectations struct {
-	cluster atomic.Bool // There are several URLs.
-	secret  atomic.Bool // The URL is only the default, and a secret is set.
+	cluster bool // There are several URLs.
+	secret  bool // The URL is only the default, and a secret is set.
 }
 
-// checkConfig warns if the default URL is probably wrong, and sets the expectations.
-func (t *transport) checkConfig(config Config, urls []string) {
-	t.expects.cluster.Store(slices.ContainsFunc(urls, func(url string) bool { return !strings.EqualFold(url, urls[0]) }))
+// newExpectations fails if the URL is only the default, and there is a sign of another server.
+func newExpectations(config Config, urls []string) (expectations, error) {
 	if len(config.URLs) > 0 {
-		return
+		isOther := func(url string) bool { return !strings.EqualFold(url, urls[0]) }
+		return expectations{cluster: slices.ContainsFunc(urls, isOther)}, nil
 	}
 	if sign := findOtherConfig(); sign != "" {
-		t.warnOfDefault(sign)
-		return
+		return expectations{}, invalid("%s", refuseDefault(sign))
 	}
-	t.expects.secret.Store(*t.secret.current.Load() != "")
+	return expectations{secret: config.Secret != "" || config.SecretFile != ""}, nil
 }
 
-// checkService warns if the header of a response contradicts an expectation.
-func (t *transport) checkService(e *endpoint, header http.Header) {
-	if t.expects.cluster.Load() && describesAs(header, "standalone") && t.expects.cluster.Swap(false) {
-		t.warn("standalone servers do not share locks, so a key can have two holders; list one server, or the "+
-			"nodes of one cluster", fmt.Errorf("%s is standalone, but the client lists several servers", e.url))
+// findMismatch describes how the header of a response contradicts an expectation, or returns "".
+func (e expectations) findMismatch(url string, header http.Header) string {
+	switch {
+	case e.cluster && describesAs(header, "standalone"):
+		return "the URL list has several entries, but the server at " + url + " is standalone and shares its locks " +
+			"with no other; list one entry, or only the nodes of one cluster"
+	case e.secret && describesAs(header, "no-secret"):
+		return refuseDefault("a secret is set that this server does not ask for")
 	}
-	if t.expects.secret.Load() && describesAs(header, "no-secret") && t.expects.secret.Swap(false) {
-		t.warnOfDefault("a secret is set that this server does not ask for")
-	}
+	return ""
 }
 
 func describesAs(header http.Header, word string) bool {
@@ -55,8 +54,8 @@ func describesAs(header http.Header, word string) bool {
 	return slices.Contains(strings.Fields(strings.ReplaceAll(list, ",", " ")), word)
 }
 
-func (t *transport) warnOfDefault(sign string) {
-	t.warn("using the default URL "+defaultURL+"; to choose the servers, "+howToSetURLs, errors.New(sign))
+func refuseDefault(sign string) string {
+	return fmt.Sprintf("refusing the default URL %s, because %s; to choose the servers, %s", defaultURL, sign, howToSetURLs)
 }
 
 // findOtherConfig describes a variable or file that suggests other servers than the default, or returns "".

@@ -27,7 +27,7 @@ func exitReason(unwinder string) string {
 }
 
 // localZoneOrigin tells by the name of the local zone whether Go fell back to UTC, or loaded the system's zone. If
-// the names change, a job warns that it cannot check the zone, and uses it.
+// the names change, a job refuses the local zone unless its offset is that of the zone in TZ.
 func localZoneOrigin(local *time.Location) (isFallback, isSystems bool) {
 	return local.String() == "UTC", local.String() == "Local"
 }

@@ -1,7 +1,6 @@
 package ticketing
 
 import (
-	"log/slog"
 	"os"
 	"regexp"
 	"strings"
@@ -18,23 +17,19 @@ var (
 
 // checkZone fails if zone is the local one, and is not what the environment asks for. Go silently uses UTC for a
 // zone that it cannot load, and reads TZ only once.
-func (c *Client) checkZone(zone *time.Location) error {
+func checkZone(zone *time.Location) error {
 	if zone != startupZone || zone == time.UTC {
 		return nil
 	}
 	name, isSet := os.LookupEnv("TZ")
 	name = strings.TrimPrefix(name, ":")
 	isFallback, isSystems := localZoneOrigin(zone)
-	if !isFallback && !isSystems {
-		// A zone that was loaded from TZ has that name.
-		if zone.String() != name {
-			c.transport.log(slog.LevelWarn, "cannot tell whether the local time zone is the one that TZ or the system "+
-				"asks for; set OnceOptions.Zone", "zone", zone.String())
-		}
+	// A zone that was loaded from TZ has that name.
+	if !isFallback && zone.String() == name {
 		return nil
 	}
 	if !isSet || name == systemZoneFile {
-		if !isFallback {
+		if isSystems {
 			return nil
 		}
 		// A system without the link, such as an empty container, runs on UTC.

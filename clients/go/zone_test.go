@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"testing"
-	"testing/synctest"
 	"time"
 )
 
@@ -19,9 +18,9 @@ func TestLocalZoneThatGoCannotLoadIsInvalid(t *testing.T) {
 		return
 	}
 	for want, zones := range map[string][]string{
-		"valid":   {"", "utc", "UTC0", ":Etc/UTC", "Asia/Tokyo", ":Asia/Tokyo", ":/etc/localtime"},
-		"invalid": {"Asia/Tokio", "JST-9", "GMT+8", "+09:00", "CET-1CEST,M3.5.0,M10.5.0/3", "/missing"},
-		"late":    {"UTC"},
+		"valid":   {"", "utc", "UTC0", ":Etc/UTC", "Asia/Tokyo", ":Asia/Tokyo", ":/etc/localtime", "CET", "EST", "Etc/GMT+1"},
+		"invalid": {"Asia/Tokio", "JST-9", "GMT+8", "+09:00", "CET-1CEST,M3.5.0,M10.5.0/3", "/missing", "BST", "IST", "PST"},
+		"late":    {"UTC", "Europe/Berlin"},
 	} {
 		for _, zone := range zones {
 			child := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
@@ -33,23 +32,16 @@ func TestLocalZoneThatGoCannotLoadIsInvalid(t *testing.T) {
 	}
 }
 
-func TestLocalZoneWithAnUnknownNameCausesAWarning(t *testing.T) {
+func TestLocalZoneWithAnUnknownNameIsInvalid(t *testing.T) {
 	original := startupZone
 	t.Cleanup(func() { startupZone = original })
 	t.Setenv("TZ", "Asia/Tokio")
-	simulate(t, Config{}, func(m *mock) {
-		lines := m.captureLog()
-		for _, name := range []string{"UTC", "Local"} {
-			startupZone = time.FixedZone(name, 0)
-			m.is(m.client.checkZone(startupZone), ErrInvalid)
+	for name, want := range map[string]error{"UTC": ErrInvalid, "Local": ErrInvalid, "renamed": ErrInvalid, "Asia/Tokio": nil} {
+		startupZone = time.FixedZone(name, 0)
+		if err := checkZone(startupZone); !errors.Is(err, want) {
+			t.Errorf("%s: got %v, want %v", name, err, want)
 		}
-		for _, name := range []string{"Asia/Tokio", "renamed"} {
-			startupZone = time.FixedZone(name, 0)
-			m.is(m.client.checkZone(startupZone), nil)
-			synctest.Wait()
-		}
-		m.expectLog(lines, `set OnceOptions.Zone" zone=renamed`)
-	})
+	}
 }
 
 func checkLocalZone(t *testing.T, want string) {

@@ -309,6 +309,25 @@ class Features(unittest.TestCase):
                 shim.process.send_signal(signal.SIGCONT)
                 shim.expect(acquires[name], "ticket")
 
+    def test_a_standalone_server_among_several_entries_is_refused_and_keeps_nothing(self):
+        with Deployment() as site:
+            site.start(1)
+            site.call(HTTP + 1, "/v1/acquire", key="held", lease=250)
+            for name, shim in self.shims(site, [HTTP + 2, HTTP + 1], secret=SECRET).items():
+                with self.subTest(name):
+                    for call in (
+                        shim.start_acquire(key=name, lease_ms=250_000),
+                        shim.start_acquire(key="held"),
+                        shim.start_acquire(key="held", wait_ms=600_000),
+                        shim.start("watch", key="held"),
+                        shim.start("once", key=f"{name}/job", number=1, lease_ms=250_000),
+                    ):
+                        self.assertIn("list one entry", shim.expect(call, "invalid")["detail"])
+                    self.assertIn("token", site.call(HTTP + 1, "/v1/acquire", keys=[name, f"{name}/job"]))
+                    self.assertEqual(site.call(ADMIN + 1, "/api/locks/held")["waiting"], 0)
+            for name, shim in self.shims(site, [HTTP + 1, HTTP + 1], secret=SECRET).items():
+                shim.acquire(key=f"{name}/repeated")
+
     def test_each_poll_replaces_the_wait_so_that_an_endless_wait_keeps_its_position(self):
         with Deployment() as site:
             site.start(1)

@@ -13,12 +13,17 @@ const BEGIN_CERTIFICATE = "-----BEGIN CERTIFICATE-----";
 /** The settings of a client. */
 export interface Config {
   /**
-   * One standalone server, the nodes of one cluster, or a load balancer. Default: `http://127.0.0.1:5280`.
+   * One standalone server, the nodes of one cluster, or a load balancer. With several entries, a call that reaches
+   * a standalone server is `invalid`. Default: `http://127.0.0.1:5280`, which is `invalid` if there is a sign of
+   * another server.
    */
   urls?: readonly string[];
   /** The shared secret, or a secret from the server's credentials file. */
   secret?: string;
-  /** A file with the secret. The client reads it again when a server refuses the secret. */
+  /**
+   * A file with the secret. The client reads it again when a server refuses the secret. A relative path starts at
+   * the working directory in which the client is created.
+   */
   secretFile?: string;
   /** A PEM file of the CAs to trust instead of Node's. */
   caFile?: string;
@@ -26,9 +31,9 @@ export interface Config {
   pollMs?: number;
   /**
    * Receives a warning while requests fail, a leader loses terms or a proxy refuses batches, each at most once a
-   * minute. It receives one for each kind of unfinished result that work returns, or if the URLs are probably wrong
-   * or a certificate in `caFile` is damaged. Jobs report a superseded number, a result that may not be recorded, an
-   * exit during their work, and zone rules that differ from the system's. Default: `process.emitWarning`.
+   * minute. It receives one if a certificate in `caFile` is damaged. Jobs report a superseded number, a result that
+   * may not be recorded, an exit during their work, and zone rules that differ from the system's. Default:
+   * `process.emitWarning`.
    */
   onWarning?: (message: string) => void;
 }

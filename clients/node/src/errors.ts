@@ -1,6 +1,6 @@
 /** After an acquire fails with any code except `indeterminate`, nothing is held. */
 export type ErrorCode =
-  /** An argument or setting is invalid, and nothing was sent. Or the work returned before it had run. */
+  /** An argument or setting is invalid, the URLs lead to the wrong service, or the work returned before it had run. */
   | "invalid"
   /** The lock did not become free within the wait. */
   | "locked"

@@ -1,51 +1,47 @@
 import { lstatSync } from "node:fs";
 import { dirname, isAbsolute, join } from "node:path";
 import { type Config, configFromEnv, DEFAULT_URL, HOW_TO_SET_URLS } from "./config.js";
+import { invalid } from "./errors.js";
 import { isPermitted } from "./runtime.js";
-import type { Warnings } from "./warnings.js";
 
 const SYSTEM_DIRECTORY = "/etc/ticketing";
 const VARIABLES = ["TICKETING_SERVERS", "TICKETING_ADMIN_SERVERS"];
 /** The client files of `cluster init`, also where a copy of their whole directory puts them. */
 const FILES = ["client.toml", "client.env", "env", "client/client.toml"];
 
-/** Warns once if a client's URLs are probably wrong. */
+/** What a client's configuration implies about its service. */
 export class Expectations {
-  readonly #warnings: Warnings;
   /** There are several URLs. */
-  #expectsCluster: boolean;
+  readonly #expectsCluster: boolean;
   /** The URL is only the default, and a secret is set. */
-  #expectsSecret = false;
+  readonly #expectsSecret: boolean;
 
-  constructor(config: Config, urls: string[], warnings: Warnings) {
-    this.#warnings = warnings;
+  /** Throws if the URL is only the default, and there is a sign of another server. */
+  constructor(config: Config, urls: string[]) {
+    const isDefault = config.urls === undefined;
+    const sign = isDefault && (findVariable() ?? findFile());
+    if (sign) throw invalid(refuseDefault(sign));
     this.#expectsCluster = new Set(urls.map((url) => url.toLowerCase())).size > 1;
-    if (config.urls !== undefined) return;
-    const sign = findVariable() ?? findFile();
-    if (sign) this.#warnOfDefault(sign);
-    else this.#expectsSecret = Boolean(config.secret || config.secretFile);
+    this.#expectsSecret = isDefault && Boolean(config.secret || config.secretFile);
   }
 
-  /** Checks the `Ticketing-Service` header of a response (HT-8). */
-  check(url: URL, service: string | undefined): void {
+  /** Describes how the `Ticketing-Service` header of a response contradicts an expectation, if it does (HT-8). */
+  findMismatch(url: URL, service: string | undefined): string | undefined {
     if (this.#expectsCluster && lists(service, "standalone")) {
-      this.#expectsCluster = false;
-      this.#warnings.log(
-        `${url.origin} is standalone, but the client lists several servers; standalone servers do not share ` +
-          "locks, so a key can have two holders; list one server, or the nodes of one cluster",
+      return (
+        `the URL list has several entries, but the server at ${url} is standalone and shares its locks ` +
+        "with no other; list one entry, or only the nodes of one cluster"
       );
     }
     if (this.#expectsSecret && lists(service, "no-secret")) {
-      this.#expectsSecret = false;
-      this.#warnOfDefault("a secret is set that this server does not ask for");
+      return refuseDefault("a secret is set that this server does not ask for");
     }
+    return undefined;
   }
+}
 
-  #warnOfDefault(sign: string): void {
-    this.#warnings.log(
-      `using the default URL ${DEFAULT_URL}, although ${sign}; to choose the servers, ${HOW_TO_SET_URLS}`,
-    );
-  }
+function refuseDefault(sign: string): string {
+  return `refusing the default URL ${DEFAULT_URL}, because ${sign}; to choose the servers, ${HOW_TO_SET_URLS}`;
 }
 
 function lists(service: string | undefined, word: string): boolean {

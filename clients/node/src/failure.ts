@@ -5,14 +5,14 @@ export const STOPPED = "stopped";
 const MAX_REASON_BYTES = 128;
 
 /** The jobs share one listener, because Node warns of a leak when an event has more than 10. */
-const exitHandlers = new Set<() => void>();
+const exitHandlers = new Set<(code: number) => void>();
 
-function onExit(): void {
-  for (const handler of exitHandlers) handler();
+function onExit(code: number | string): void {
+  for (const handler of exitHandlers) handler(Number(code));
 }
 
 /** Runs `work`, and calls `handler` if the process exits first. */
-export async function noticingExit<T>(work: () => Promise<T>, handler: () => void): Promise<T> {
+export async function noticingExit<T>(work: () => Promise<T>, handler: (code: number) => void): Promise<T> {
   if (exitHandlers.size === 0) process.on("exit", onExit);
   exitHandlers.add(handler);
   try {

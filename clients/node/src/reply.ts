@@ -1,4 +1,4 @@
-import { type Blocker, type ErrorCode, TicketingError } from "./errors.js";
+import { type Blocker, type ErrorCode, invalid, TicketingError } from "./errors.js";
 
 /** The fields of every response of the HTTP API. Each request checks those that it requires. */
 export interface Reply {
@@ -96,6 +96,9 @@ export function validUntil(reply: Reply): number {
   return reply.sent + (reply.waited + reply.valid_for) * 1000 - TIMER_MARGIN_MS;
 }
 
+/** The code that the client gives a reply from the wrong service. */
+export const WRONG_SERVICE = "wrong_service";
+
 const CODES = new Map<string | undefined, ErrorCode>([
   ["locked", "locked"],
   ["busy", "busy"],
@@ -116,6 +119,7 @@ export function serializable<T extends { token?: bigint }>(value: T): T {
 }
 
 export function toError({ code, detail, blocker }: Reply): TicketingError {
+  if (code === WRONG_SERVICE) return invalid(String(detail));
   let explanation: Blocker | undefined;
   if (blocker) {
     const { age, ...rest } = blocker;

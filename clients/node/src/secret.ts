@@ -1,4 +1,5 @@
 import { readFile, stat } from "node:fs/promises";
+import { isAbsolute, resolve } from "node:path";
 import { type Config, parseSecretFile, readSecret } from "./config.js";
 import { now } from "./time.js";
 import { settledWithin } from "./trigger.js";
@@ -19,7 +20,7 @@ export class Secret {
 
   constructor(config: Config) {
     this.value = readSecret(config);
-    this.#file = config.secretFile;
+    this.#file = config.secretFile && absolute(config.secretFile);
   }
 
   /**
@@ -50,4 +51,10 @@ export class Secret {
     }
     this.#reload = undefined;
   }
+}
+
+/** Makes a path independent of the working directory. On Unix, `resolve` would misread `..` after a symbolic link. */
+function absolute(path: string): string {
+  if (process.platform === "win32") return resolve(path);
+  return isAbsolute(path) ? path : `${process.cwd()}/${path}`;
 }

@@ -3,23 +3,10 @@
 
 import type { Agent, ClientRequest } from "node:http";
 import { PassThrough, type Stream, Writable } from "node:stream";
-import { inspect } from "node:util";
-
-/**
- * Reads the state from the text of `inspect`, because `then` would mark a rejection as handled. If that text
- * changes, every promise counts as pending, which causes a warning.
- */
-export function mayBePending(promise: Promise<unknown>): boolean {
-  return showsPending(promise) || !showsPending(new Promise(() => {}));
-}
-
-function showsPending(promise: Promise<unknown>): boolean {
-  return /^[^{]*\{\s*<pending>/.test(inspect(promise, { depth: 0, colors: false, customInspect: false }));
-}
 
 /**
  * `pipe` listens for `unpipe` on its destination until it has finished. If it stops doing so, every open writable
- * stream counts as unfinished, which causes a warning or fails a job.
+ * stream counts as unfinished, so work that returns one fails.
  */
 export function mayBePipedTo(stream: Stream): boolean {
   if (showsPipe(stream)) return true;

@@ -2,15 +2,15 @@
 
 import { isReadable, type Readable, Stream, type Transform } from "node:stream";
 import { types } from "node:util";
-import { check } from "./errors.js";
+import { check, invalid } from "./errors.js";
 import type { Ticket } from "./ticket.js";
-import { mayBePending, mayBePipedTo } from "./undocumented.js";
-import type { Warnings } from "./warnings.js";
+import { mayBePipedTo } from "./undocumented.js";
 
 export type Work<T> = (ticket: Ticket, signal: AbortSignal) => T | Promise<T>;
 
-const LAZY = "whose work would run without the lock; consume it inside an async function";
-const STREAM = "an unfinished stream";
+const LAZY =
+  "whose work would run without the lock; consume it inside an async function, " +
+  "or wrap it in an object to return it unfinished";
 
 /** @internal */
 export function checkWork(work: unknown, usage: string): void {
@@ -18,20 +18,11 @@ export function checkWork(work: unknown, usage: string): void {
   check(!types.isGeneratorFunction(work), `the function returns a generator, ${LAZY}`);
 }
 
-/** @internal Returns the result of a scoped call unchanged, because what it has left to do may need no lock. */
-export async function finishWork<T>(returned: T | Promise<T>, warnings: Warnings): Promise<T> {
+/** @internal Waits for what work has returned, or refuses it. */
+export async function finishWork<T>(returned: T | Promise<T>): Promise<T> {
   const value = await returned;
-  // The traps of a proxy may throw.
-  const kind = types.isProxy(value) ? undefined : unfinishedKind(value);
-  if (kind) warnings.unfinished(kind);
-  return value;
-}
-
-/** @internal Waits for the result of a job, or refuses it, because a record is permanent. */
-export async function finishJob<T>(returned: T | Promise<T>): Promise<T> {
-  const value = await returned;
-  const kind = lazyKind(value);
-  check(!kind, `the function returned ${kind}, ${LAZY}`);
+  const kind = lazyKindUnlessOpaque(value);
+  if (kind) throw invalid(`the function returned ${kind}, ${LAZY}`);
   const promises = promisesIn(value);
   // Waiting marks a rejection as handled, so it must be thrown.
   await Promise.allSettled(promises);
@@ -39,9 +30,13 @@ export async function finishJob<T>(returned: T | Promise<T>): Promise<T> {
   return value;
 }
 
-function unfinishedKind(value: unknown): string | undefined {
-  if (promisesIn(value).some(mayBePending)) return "pending promises";
-  return lazyKind(value);
+function lazyKindUnlessOpaque(value: unknown): string | undefined {
+  try {
+    return lazyKind(value);
+  } catch {
+    // It is a proxy whose traps refuse unknown properties.
+    return undefined;
+  }
 }
 
 /** Describes a value that does its work as it is read. */
@@ -49,7 +44,7 @@ function lazyKind(value: unknown): string | undefined {
   if (typeof value !== "object" || value === null) return undefined;
   if (value instanceof Stream) {
     const isUnfinished = mayBePipedTo(value) || hasOutputLeft(value as Transform);
-    return isUnfinished ? STREAM : undefined;
+    return isUnfinished ? "an unfinished stream" : undefined;
   }
   // `isReadable` is false for a web stream that has ended, and null for what is not a stream.
   if (Symbol.asyncIterator in value) {

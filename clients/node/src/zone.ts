@@ -14,6 +14,8 @@ export type Warn = (message: string) => void;
 const SYSTEM_FILE = "/etc/localtime";
 /** A POSIX rule: a name, the time to add to get UTC, and any daylight saving. */
 const RULE = /^(?:[A-Za-z]{3,}|<[^>]+>)([+-]?)(\d{1,2})(?::(\d\d))?([A-Za-z<].*)?$/;
+/** Three letters that are not an IANA name. ICU accepts some, and reads `BST` as Bangladesh. */
+const ABBREVIATION = /^(?!CET|EET|EST|GMT|HST|MET|MST|PRC|ROC|ROK|UCT|UTC|WET)[A-Z]{3}$/i;
 /** January and July of a year that is past every announced change of rules. */
 const FUTURE = [Date.UTC(2100, 0, 15), Date.UTC(2100, 6, 15)];
 /** The same for a year that every supported runtime knows, whatever the age of its zone data. */
@@ -64,6 +66,7 @@ function isInEffect(variable: string | undefined | null, warn?: Warn): boolean {
 }
 
 function findZone(timeZone: string): Zone | undefined {
+  if (ABBREVIATION.test(timeZone)) return undefined;
   let format: Intl.DateTimeFormat;
   try {
     format = new Intl.DateTimeFormat("en-US", { timeZone, timeZoneName: "longOffset" });

@@ -221,6 +221,26 @@ test("a refused secret is read again", async (t) => {
   await failed;
 });
 
+test("a relative secret file is read again after a change of directory", async (t) => {
+  const directory = mkdtempSync(join(os.tmpdir(), "ticketing-"));
+  const original = process.cwd();
+  t.after(() => {
+    process.chdir(original);
+    rmSync(directory, { recursive: true });
+  });
+  process.chdir(directory);
+  writeFileSync("secret", "old\n");
+  const { client, expect } = await start(t, { secretFile: "secret" });
+  writeFileSync("secret", "new\n");
+  process.chdir(original);
+  const pending = client.acquire("k");
+  (await expect("acquire")).refuse(401, "unauthorized");
+  const retry = await Promise.race([expect("acquire"), pending]);
+  assert.equal(retry.authorization, "Bearer new");
+  retry.grant();
+  await pending;
+});
+
 test("only an accepted secret is retried, and only for a while", async (t) => {
   const { client, expect, expectSilence } = await start(t);
   for (const isAccepted of [false, true]) {

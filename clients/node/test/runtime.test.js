@@ -278,13 +278,25 @@ function execute(script, parameters, TZ) {
   return promisify(execFile)(runtime, [...flags, path, ...parameters], { env });
 }
 
-test("work that exits the process causes a warning, and is not recorded", async (t) => {
+test("work that exits the process is not recorded, and exits 82 instead of 0 if it may run again", async (t) => {
   const { urls, expect, expectSilence } = await start(t);
-  const output = execute("job-worker.js", [urls[0]], "UTC");
-  (await expect("acquire")).grant();
-  (await expect("advance")).respond(200, { number: 0, token: 0, due: 0 });
-  assert.match((await output).stderr, /TicketingWarning: the process is exiting during number \d+ of 'k'/);
-  await expectSilence();
+  for (const [requested, mode, expected] of [
+    [0, "repeats", 82],
+    [3, "repeats", 3],
+    [0, "at-most-once", 0],
+  ]) {
+    const output = execute("job-worker.js", [urls[0], requested, mode], "UTC").catch((error) => error);
+    (await expect("acquire")).grant();
+    (await expect("advance")).respond(200, { number: 0, token: 0, due: 0 });
+    if (mode === "at-most-once") {
+      const claim = await expect("advance");
+      claim.respond(200, { number: claim.body.number, token: 7, due: 0 });
+    }
+    const { code = 0, stderr } = await output;
+    assert.equal(code, expected);
+    assert.match(stderr, /TicketingWarning: the process is exiting during number \d+ of 'k'/);
+    await expectSilence();
+  }
 });
 
 test("the local zone is that of TZ, or else invalid", async () => {
@@ -293,11 +305,14 @@ test("the local zone is that of TZ, or else invalid", async () => {
     ...["", "UTC", "utc", "UTC0", ":Etc/UTC"].map((TZ) => [TZ, "0,0"]),
     [":Europe/Berlin", "1,2"],
     ["Europe/Dublin", "0,1"],
-    ["Asia/Tokio", "invalid"],
+    ["CET", "1,2"],
+    ["EST", "-5,-5"],
+    ["Etc/GMT+1", "-1,-1"],
+    ...["Asia/Tokio", "BST", ":IST", "JST", "PST"].map((TZ) => [TZ, "invalid"]),
     ["/missing", "invalid"],
     ["CET-1CEST,M3.5.0,M10.5.0/3", "invalid"],
     ["/usr/share/zoneinfo/Europe/Berlin", "1,2", "invalid"],
-    ...["asia/tokyo", "JST", "JST-9", "+09:00"].map((TZ) => [TZ, "9,9", "invalid"]),
+    ...["asia/tokyo", "JST-9", "+09:00"].map((TZ) => [TZ, "9,9", "invalid"]),
     ["IST-5:30", "5.5,5.5", "invalid"],
     ["GMT+8", "-8,-8", "invalid"],
   ]) {

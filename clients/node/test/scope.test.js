@@ -165,17 +165,20 @@ test("a generator function is refused as work", async (t) => {
   }
 });
 
-/** Returns the value from the work of two scoped calls, and returns the warnings. */
-async function warningsFor(t, value) {
-  const warnings = [];
-  const { client, expect } = await start(t, { onWarning: (message) => warnings.push(message) });
-  for (const scope of [(work) => client.withLock("k", work), (work) => client.campaign("k", {}, work)]) {
-    const result = scope(() => value);
+const SCOPES = [
+  (client, work) => client.withLock("k", work),
+  (client, work) => client.campaign("k", {}, work),
+];
+
+/** Returns the value from the work of each scoped call, and passes the call's promise to `verify`. */
+async function returnFromScopes(t, value, verify) {
+  const { client, expect } = await start(t);
+  for (const scope of SCOPES) {
+    const verified = verify(scope(client, () => value));
     (await expect("acquire")).grant();
     released(await expect("release"));
-    assert.equal(await result, value);
+    await verified;
   }
-  return warnings;
 }
 
 for (const [kind, create] of [
@@ -183,36 +186,38 @@ for (const [kind, create] of [
   ["an async iterable", steps],
   ["an unfinished stream", () => Readable.from([1])],
   ["an unfinished stream", () => new PassThrough().pipe(new Writable())],
-  ["pending promises", () => [1, Promise.resolve(), latch()]],
 ]) {
-  test(`a scoped call returns ${kind} immediately, and warns once`, async (t) => {
-    const warnings = await warningsFor(t, create());
-    assert.equal(warnings.length, 1);
-    assert.match(warnings[0], new RegExp(`${kind}.*without the lock`));
+  test(`a scoped call refuses ${kind}`, async (t) => {
+    const message = new RegExp(`${kind}.*wrap it in an object`);
+    await returnFromScopes(t, create(), (call) => assert.rejects(call, { code: "invalid", message }));
   });
 }
 
-test("finished results cause no warning", async (t) => {
-  const rejected = Promise.reject(failure);
-  rejected.catch(() => {});
-  const strict = new Proxy({}, { has: assert.fail });
-  for (const value of [[1].values(), [Promise.resolve("<pending>"), rejected], new Writable(), strict]) {
-    assert.deepEqual(await warningsFor(t, value), []);
+test("a scoped call keeps its lock until the promises that its work returns have settled", async (t) => {
+  const { client, expect, expectSilence } = await start(t);
+  for (const scope of SCOPES) {
+    const [started, pending] = [latch(), latch()];
+    const work = () => {
+      started.open();
+      return [1, Promise.reject(failure), pending];
+    };
+    const failed = assert.rejects(scope(client, work), failure);
+    (await expect("acquire")).grant();
+    await started;
+    await expectSilence();
+    await expectSilence();
+    pending.open();
+    released(await expect("release"));
+    await failed;
   }
 });
 
-test("each kind of result has its own warning, even after a retry warning", async (t) => {
-  const warnings = [];
-  const { client, expect } = await start(t, { onWarning: (message) => warnings.push(message) });
-  for (const create of [rows, steps]) {
-    const result = client.campaign("k", {}, (_, { token }) => (token === 9n ? create() : undefined));
-    (await expect("acquire")).grant(7n);
-    (await expect("release")).respond(200, { released: false });
-    (await expect("acquire")).grant(9n);
-    released(await expect("release"));
-    await result;
+test("finished and wrapped results are returned unchanged", async (t) => {
+  const strict = new Proxy({}, { has: assert.fail });
+  const wrapped = { rows: rows(), pending: [latch()] };
+  for (const value of [[1].values(), [Promise.resolve()], new Writable(), strict, wrapped]) {
+    await returnFromScopes(t, value, async (call) => assert.equal(await call, value));
   }
-  assert.match(warnings.join("\n"), /^retrying.*\n.*a generator.*\n.*an async iterable.*$/);
 });
 
 test("a release that is delayed past the validity is not a loss", async (t) => {

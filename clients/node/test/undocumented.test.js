@@ -3,9 +3,8 @@ import assert from "node:assert/strict";
 import http from "node:http";
 import { PassThrough, Writable } from "node:stream";
 import { test } from "node:test";
-import util from "node:util";
 import undocumented from "../dist/cjs/undocumented.js";
-import { latch, released, start } from "./mock.js";
+import { released, start } from "./mock.js";
 
 const NEVER = { number: 0, token: 0, label: "", time: 0 };
 
@@ -16,27 +15,6 @@ async function startJob({ client, expect }, work) {
   (await expect("advance")).respond(200, NEVER);
   return { outcome };
 }
-
-test("if inspect hides a promise's state, a scoped call warns and a job keeps its lock", async (t) => {
-  const warnings = [];
-  const mock = await start(t, { onWarning: (message) => warnings.push(message) });
-  const { client, expect, expectSilence } = mock;
-  const inspect = t.mock.method(util, "inspect", () => "Promise {}");
-  const pending = latch();
-  const result = client.withLock("k", () => [pending]);
-  (await expect("acquire")).grant();
-  released(await expect("release"));
-  await result;
-  assert.notEqual(inspect.mock.callCount(), 0);
-  assert.match(warnings.join(), /pending promises.*without the lock/);
-
-  const { outcome } = await startJob(mock, () => [pending]);
-  await expectSilence();
-  pending.open();
-  (await expect("advance")).respond(200, { ...NEVER, number: 1, token: 7 });
-  released(await expect("release"));
-  assert.equal((await outcome).status, "ran");
-});
 
 test("if pipe leaves no listener, a job that returns its destination fails", async (t) => {
   const mock = await start(t);

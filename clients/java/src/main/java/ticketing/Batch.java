@@ -206,7 +206,6 @@ final class Batch {
             handleForeign(request.route + " failed: " + failure, true);
             return;
         }
-        transport.expectations.check(node.endpoint.url, response.service());
         int status = response.status();
         List<Reply> replies = Reply.parse(response, isEnveloped, attempts.size());
         if (replies.isEmpty()) {
@@ -215,6 +214,8 @@ final class Batch {
         } else if (isEnveloped && (status == 404 || status == 405)) {
             fallBack();
         } else {
+            String mismatch = transport.expectations.findMismatch(node.endpoint.url, response.service());
+            replies.forEach(reply -> reply.mismatch = mismatch);
             deliver(status, replies, secret);
         }
     }

@@ -70,12 +70,18 @@ public final class Client implements AutoCloseable {
      * {@link Ticket#lost}, which is also done when the work has finished, before the release is sent.
      *
      * <p>The lock covers only what the work finishes before it returns, and the client cannot find the rest.
-     * It logs a warning if the result is an unfinished {@code Future} or {@code CompletionStage}, a
-     * {@code java.util.stream} stream or a reactive publisher.
+     * Work that returns a {@code Future} or {@code CompletionStage}, or one of the JDK's collections or
+     * streams of them, has finished once they are done. An interruption does not end that wait, but ends
+     * {@link Ticket#lost}. A stream of the JDK is evaluated under the lock, and replaced by one with its
+     * elements. Any other result is returned as it is, so wrap a value in an object, such as an
+     * {@link Optional}, to return it unfinished.
      *
      * @throws TicketingException.Lost if the work was signalled or the hold ended before the work did, with
      *     what the work threw as its cause
      * @throws TicketingException.Locked if the lock does not become free within the wait
+     * @throws CompletionException if a returned future fails
+     * @throws IllegalArgumentException if the work returns a reactive publisher, or a {@code ScheduledFuture}
+     *     that may be periodic, which is also cancelled
      */
     public <T, E extends Exception> T withLock(String key, LockOptions options, Work<T, E> work)
             throws E, InterruptedException {
@@ -88,7 +94,7 @@ public final class Client implements AutoCloseable {
         Objects.requireNonNull(work, "work");
         try (var scope = new Scope(session)) {
             Ticket ticket = scope.acquire(keys, options);
-            return scope.run(ticket, work).<E>get();
+            return scope.run(ticket, held -> LazyResults.finish(work.run(held), held)).<E>get();
         }
     }
 
@@ -103,12 +109,6 @@ public final class Client implements AutoCloseable {
      * least {@code number}. It records the number once the work has returned. If the work throws, or returns
      * with its thread interrupted, the call throws and the number stays due. The server then records a
      * failure, within 5 s, with the exception's class and never its message.
-     *
-     * <p>Work that returns a {@code Future} or {@code CompletionStage}, or one of the JDK's collections or
-     * streams of them, has finished once they are done. A failure causes a {@link CompletionException}. An
-     * interruption does not end that wait, but ends {@link Ticket#lost}. A returned stream of the JDK is
-     * evaluated under the lock, and a reactive publisher causes an {@link IllegalArgumentException}. Any
-     * other result counts as finished, even if the work has left something running.
      *
      * @param number from 1 to 2^53 - 1; a higher number supersedes all lower ones
      * @throws TicketingException.Unrecorded if the work returned, but the number may not be recorded

@@ -34,7 +34,10 @@ public final class Config {
     Path caFile;
     long pollSeconds = 10;
 
-    /** Creates the settings for a local server without a secret. */
+    /**
+     * Creates the settings for a local server without a secret. Unless {@link #urls} is set, a client refuses
+     * them if there is a sign of another server.
+     */
     public Config() { }
 
     /**
@@ -55,7 +58,10 @@ public final class Config {
                 .caFile(read.apply("TLS_CA").map(Path::of).orElse(null));
     }
 
-    /** Sets the URL of one standalone server or load balancer, or those of the nodes of one cluster. */
+    /**
+     * Sets the URL of one standalone server or load balancer, or those of the nodes of one cluster. With
+     * several, a call that reaches a standalone server throws {@link IllegalArgumentException}.
+     */
     public Config urls(String... values) {
         return with(copy -> copy.urls = List.of(values));
     }

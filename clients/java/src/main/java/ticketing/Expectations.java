@@ -11,53 +11,52 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
-import java.util.function.Consumer;
 
-/** Warns once if a client's URLs are probably wrong. After its construction, it runs on the {@link Loop}. */
+/** What a client's configuration implies about its service. */
 final class Expectations {
     private static final Path SYSTEM_DIRECTORY = Path.of("/etc/ticketing");
     /** The client files of {@code cluster init}, also where a copy of their whole directory puts them. */
     private static final List<String> FILES =
             List.of("client.toml", "client.env", "env", "client/client.toml");
 
-    private final Consumer<String> log;
     /** There are several URLs. */
-    private boolean expectsCluster;
+    private final boolean expectsCluster;
     /** The URL is only the default, and a secret is set. */
-    private boolean expectsSecret;
+    private final boolean expectsSecret;
 
-    Expectations(Config config, Map<String, String> env, Consumer<String> log) {
-        this.log = log;
+    /** Throws if the URL is only the default, and there is a sign of another server. */
+    Expectations(Config config, Map<String, String> env) {
+        boolean isDefault = config.urls == null;
+        if (isDefault) {
+            Optional<String> sign = findVariable(env).or(() -> findFile(env));
+            if (sign.isPresent()) {
+                throw new IllegalArgumentException(refuseDefault(sign.get()));
+            }
+        }
         List<String> urls = config.baseUrls();
         expectsCluster = !urls.stream().allMatch(urls.get(0)::equalsIgnoreCase);
-        if (config.urls == null) {
-            Optional<String> sign = findVariable(env).or(() -> findFile(env));
-            sign.ifPresent(this::warnOfDefault);
-            expectsSecret = sign.isEmpty() && (config.secretFile != null || !config.secret.isEmpty());
-        }
+        expectsSecret = isDefault && (config.secretFile != null || !config.secret.isEmpty());
     }
 
-    /** Checks the {@code Ticketing-Service} header of a response (HT-8). */
-    void check(Url url, String service) {
+    /** Describes how a {@code Ticketing-Service} header contradicts an expectation, or returns null. */
+    String findMismatch(Url url, String service) {
         if (expectsCluster && lists(service, "standalone")) {
-            expectsCluster = false;
-            log.accept(url.text() + " is standalone, but the client lists several servers; standalone "
-                    + "servers do not share locks, so a key can have two holders; list one server, or the "
-                    + "nodes of one cluster");
+            return "the URL list has several entries, but the server at " + url.text() + " is standalone and "
+                    + "shares its locks with no other; list one entry, or only the nodes of one cluster";
         }
         if (expectsSecret && lists(service, "no-secret")) {
-            expectsSecret = false;
-            warnOfDefault("a secret is set that this server does not ask for");
+            return refuseDefault("a secret is set that this server does not ask for");
         }
+        return null;
     }
 
     private static boolean lists(String service, String word) {
         return !service.isEmpty() && List.of(service.split("[, \t]+")).contains(word);
     }
 
-    private void warnOfDefault(String sign) {
-        log.accept("using the default URL " + Config.DEFAULT_URL + ", although " + sign
-                + "; to choose the servers, " + Config.HOW_TO_SET_URLS);
+    private static String refuseDefault(String sign) {
+        return "refusing the default URL " + Config.DEFAULT_URL + ", because " + sign
+                + "; to choose the servers, " + Config.HOW_TO_SET_URLS;
     }
 
     private static Optional<String> findVariable(Map<String, String> env) {

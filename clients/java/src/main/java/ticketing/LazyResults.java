@@ -1,21 +1,25 @@
 package ticketing;
 
+import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collection;
 import java.util.List;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Flow;
 import java.util.concurrent.Future;
+import java.util.concurrent.RunnableScheduledFuture;
+import java.util.concurrent.ScheduledFuture;
 import java.util.stream.BaseStream;
 import java.util.stream.DoubleStream;
 import java.util.stream.IntStream;
 import java.util.stream.LongStream;
 import java.util.stream.Stream;
 
-/** Futures, streams and publishers, which would run after the release. A job finishes or refuses them. */
+/** Finishes or refuses the futures, streams and publishers that would run after the release. */
 final class LazyResults {
     private static final ClassValue<Boolean> IS_PUBLISHER = new ClassValue<>() {
         @Override
@@ -28,21 +32,25 @@ final class LazyResults {
 
     private LazyResults() { }
 
-    /** Returns true unless the value is known to have nothing left to run. */
-    static boolean mayBeUnfinished(Object value) {
-        if (value instanceof CompletionStage || value instanceof Future) {
-            try {
-                return !futureOf(value).isDone();
-            } catch (RuntimeException e) {
-                return true; // The answer only decides on a warning, and must not fail work that succeeded.
-            }
+    /**
+     * Returns the result of work once nothing of it is left to run.
+     *
+     * @throws CompletionException if a future fails
+     * @throws IllegalArgumentException for a value that cannot be waited for
+     */
+    static <T> T finish(T returned, Ticket ticket) {
+        var streamed = new ArrayList<Object>();
+        T value = evaluate(returned, streamed);
+        RuntimeException failure = await(streamed.isEmpty() ? value : streamed, ticket::notifyFollowers);
+        if (failure != null) {
+            throw failure;
         }
-        return value instanceof BaseStream || value != null && IS_PUBLISHER.get(value.getClass());
+        return value;
     }
 
     /** Evaluates a stream, and returns one with its elements, which it also adds to a list. */
     @SuppressWarnings("unchecked")
-    static <T> T evaluate(T value, List<Object> elements) {
+    private static <T> T evaluate(T value, List<Object> elements) {
         // Another library's stream cannot be replaced by one of the same type.
         if (!(value instanceof BaseStream<?, ?> lazy) || lazy.getClass().getClassLoader() != null) {
             return value;
@@ -56,17 +64,15 @@ final class LazyResults {
     /**
      * Waits for a future or a collection of them, and returns the first failure or null. Cancelling a future
      * would not show that its work has stopped, so an interruption only runs a task, and stays pending.
-     *
-     * @throws IllegalArgumentException for a reactive publisher, which starts only when it has a subscriber
      */
-    static Throwable await(Object value, Runnable onInterrupt) {
+    private static RuntimeException await(Object value, Runnable onInterrupt) {
         // Another library's collection may load its elements lazily.
         if (!(value instanceof Collection<?> elements) || elements.getClass().getClassLoader() != null) {
             return awaitOne(value, onInterrupt);
         }
-        Throwable first = null;
+        RuntimeException first = null;
         for (Object element : elements.toArray()) {
-            Throwable failure = awaitOne(element, onInterrupt);
+            RuntimeException failure = awaitOne(element, onInterrupt);
             if (first == null) {
                 first = failure;
             }
@@ -74,10 +80,15 @@ final class LazyResults {
         return first;
     }
 
-    private static Throwable awaitOne(Object value, Runnable onInterrupt) {
+    private static RuntimeException awaitOne(Object value, Runnable onInterrupt) {
+        if (value instanceof ScheduledFuture<?> scheduled && mayBePeriodic(scheduled)) {
+            scheduled.cancel(false); // The caller never gets the future, so nothing else could stop it.
+            return refusal(value, "a scheduled future that may be periodic, and is now cancelled");
+        }
         Future<?> future = futureOf(value);
         if (future == null) {
-            return null;
+            boolean isPublisher = value != null && IS_PUBLISHER.get(value.getClass());
+            return isPublisher ? refusal(value, "a publisher that would run without the lock") : null;
         }
         boolean isInterrupted = false;
         try {
@@ -90,9 +101,9 @@ final class LazyResults {
                 }
             }
         } catch (ExecutionException e) {
-            return e.getCause() == null ? e : e.getCause();
+            return new CompletionException(e.getCause() == null ? e : e.getCause());
         } catch (CancellationException e) {
-            return e;
+            return new CompletionException(e);
         } finally {
             if (isInterrupted) {
                 Thread.currentThread().interrupt();
@@ -113,14 +124,18 @@ final class LazyResults {
             });
             return future;
         }
-        if (value instanceof Future<?> future) {
-            return future;
-        }
-        if (value != null && IS_PUBLISHER.get(value.getClass())) {
-            throw new IllegalArgumentException("the work returned a publisher, " + value.getClass().getName()
-                    + ", which would run without the lock; wait for it, or return it as a future");
-        }
-        return null;
+        return value instanceof Future<?> future ? future : null;
+    }
+
+    /** Only the futures of a {@code ScheduledThreadPoolExecutor} reveal whether they repeat. */
+    private static boolean mayBePeriodic(ScheduledFuture<?> future) {
+        return !(future instanceof RunnableScheduledFuture<?> task) || task.isPeriodic();
+    }
+
+    private static IllegalArgumentException refusal(Object value, String description) {
+        return new IllegalArgumentException("the work returned " + value.getClass().getName() + ", "
+                + description + "; finish it inside the work, or wrap it in an object to return it "
+                + "unfinished");
     }
 
     private static BaseStream<?, ?> load(BaseStream<?, ?> lazy, List<Object> elements) {

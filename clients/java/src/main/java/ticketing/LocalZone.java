@@ -9,6 +9,7 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Instant;
+import java.time.ZoneId;
 import java.time.zone.ZoneRules;
 import java.util.List;
 import java.util.Objects;
@@ -24,6 +25,10 @@ import java.util.regex.Pattern;
  */
 final class LocalZone {
     private static final String OPTION = "-Duser.timezone=";
+    private static final String ADVICE =
+            "use an IANA name such as Europe/Berlin in TZ, or in OnceOptions.zone";
+    /** The JVM's other short ids are its own: it reads BST as Bangladesh. */
+    private static final List<String> IANA_SHORT_IDS = List.of("EST", "HST", "MST");
     private static final Path SYSTEM_FILE = Path.of("/etc/localtime");
     private static final Pattern UTC = Pattern.compile("(?i)((Etc/)?(UTC|GMT)|Z)?");
     /** A POSIX rule: a name, the time to add to get UTC, and any daylight saving. */
@@ -42,6 +47,8 @@ final class LocalZone {
     /** Throws if other programs on this host, which follow TZ or else /etc/localtime, use another zone. */
     static void verify() {
         TimeZone zone = TimeZone.getDefault();
+        check(!ZoneId.SHORT_IDS.containsKey(zone.getID()) || IANA_SHORT_IDS.contains(zone.getID()),
+                "the JVM's time zone " + zone.getID() + " is an ambiguous abbreviation; " + ADVICE);
         // The JVM sets this property to the id that it has found. TimeZone.setDefault does not.
         String id = System.getProperty("user.timezone");
         if (id == null || !TimeZone.getTimeZone(id).getID().equals(zone.getID())) {
@@ -82,7 +89,7 @@ final class LocalZone {
 
     private static void require(boolean isFollowed, Object setting, TimeZone zone) {
         check(isFollowed, "the JVM uses the time zone " + zone.getID() + ", which is not that of " + setting
-                + "; use an IANA name such as Europe/Berlin in TZ, or in OnceOptions.zone");
+                + "; " + ADVICE);
     }
 
     static boolean followsSetting(TimeZone zone, String value) {

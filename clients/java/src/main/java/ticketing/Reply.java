@@ -18,6 +18,8 @@ final class Reply {
     /** When the attempt that got this reply was sent. */
     transient long sent;
     transient long received;
+    /** Why this reply is from the wrong service, or null. */
+    transient String mismatch;
     BigInteger token;
     int slot;
     @SerializedName("request_id") String requestId;
@@ -92,6 +94,10 @@ final class Reply {
     /** Returns true for an error after which the operation may still take effect. */
     boolean isUnfinished() {
         return code != null && !Boolean.TRUE.equals(definite);
+    }
+
+    void checkService() {
+        LockOptions.check(mismatch == null, mismatch);
     }
 
     boolean hasValidity() {

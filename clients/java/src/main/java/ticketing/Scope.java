@@ -81,9 +81,6 @@ final class Scope implements AutoCloseable {
             failure = e;
         }
         Loss loss = finish(ticket, failure);
-        if (LazyResults.mayBeUnfinished(value)) {
-            session.transport.warnOfLazyResult(value.getClass());
-        }
         return new Outcome<>(value, failure, loss);
     }
 

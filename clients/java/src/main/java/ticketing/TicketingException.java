@@ -6,7 +6,7 @@ import java.util.OptionalLong;
 
 /**
  * A failed operation. After an acquire throws any subclass except {@link Indeterminate}, nothing is held.
- * Invalid arguments cause an {@link IllegalArgumentException} instead, before anything is sent.
+ * Invalid arguments, and URLs that lead to the wrong service, cause an {@link IllegalArgumentException}.
  */
 @SuppressWarnings("serial")
 public abstract class TicketingException extends RuntimeException {

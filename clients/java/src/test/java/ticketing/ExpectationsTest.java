@@ -1,99 +1,140 @@
 package ticketing;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotNull;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
+import static org.junit.jupiter.api.Assertions.fail;
 
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
-import java.util.concurrent.LinkedBlockingQueue;
-import java.util.concurrent.locks.LockSupport;
-import java.util.logging.Logger;
+import java.util.concurrent.Callable;
+import java.util.concurrent.Future;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /** No request goes to the default URL, whose port may belong to any program. */
 class ExpectationsTest extends Fixture {
     private static final String OPEN = "standalone, no-secret";
+    private static final String SERVERS = "TICKETING_SERVERS";
 
     @TempDir
     Path home;
 
-    /** Returns the warnings after two responses with the header. */
-    private List<String> warnings(Config config, String servers, String header) {
-        return warnings(config, "TICKETING_SERVERS", servers, header);
+    private Expectations create(Config config, String variable, String value) {
+        return new Expectations(config, Map.of("HOME", home.toString(), variable, value));
     }
 
-    private List<String> warnings(Config config, String variable, String value, String header) {
-        var warnings = new ArrayList<String>();
-        var env = Map.of("HOME", home.toString(), variable, value);
-        var expectations = new Expectations(config, env, warnings::add);
-        Url url = Url.parse(config.baseUrls().get(0));
-        expectations.check(url, header);
-        expectations.check(url, header);
-        return warnings;
+    private String mismatch(Config config, String header) {
+        return create(config, SERVERS, "").findMismatch(Url.parse(config.baseUrls().get(0)), header);
     }
 
-    private static void assertOne(String text, List<String> warnings) {
-        assertTrue(warnings.size() == 1 && warnings.get(0).contains(text), warnings::toString);
+    private void assertRefused(String sign, String variable, String value) {
+        var error = assertThrows(IllegalArgumentException.class, () -> create(new Config(), variable, value));
+        assertContains(sign, error.getMessage());
+        assertContains("set TICKETING_URL and use Config.fromEnv()", error.getMessage());
+    }
+
+    private static void assertContains(String part, String message) {
+        assertTrue(message.contains(part), message);
+    }
+
+    private MockServer.Exchange expectAtStandalone(String operation) throws InterruptedException {
+        MockServer.Exchange exchange = server.expect(operation);
+        exchange.http().getResponseHeaders().add("Ticketing-Service", "new, standalone");
+        return exchange;
+    }
+
+    private void assertSeveralRefused(Future<?> call) {
+        String message = failure(IllegalArgumentException.class, call).getMessage();
+        assertTrue(message.matches(".*several entries.*/a is standalone.*list one entry.*"), message);
+    }
+
+    private void confirmCancel(MockServer.Exchange acquire) throws Exception {
+        MockServer.Exchange cancel = expectAtStandalone("cancel");
+        assertEquals(acquire.node(), cancel.node());
+        assertEquals(acquire.field("request_id"), cancel.field("request_id"));
+        cancel.respond(200, "{'cancelled': 'hold'}");
     }
 
     @Test
-    void standaloneServerAmongSeveralCausesOneWarning() {
-        var several = new Config().urls("http://a", "http://b");
-        assertOne("http://a is standalone", warnings(several, "", "new, standalone"));
-        assertEquals(List.of(), warnings(several, "", "no-secret"));
-        assertEquals(List.of(), warnings(new Config().urls("http://a", "http://A/"), "", OPEN));
+    void acquireRefusesAStandaloneServerAmongSeveralAndLeavesNothingThere() throws Exception {
+        List<Callable<?>> calls = List.of(
+                () -> client.tryAcquire("k", DEFAULTS),
+                () -> client.withLock("k", DEFAULTS.waitFor(LockOptions.MAX_WAIT), ticket -> fail()),
+                () -> client.once("k", 1, new OnceOptions(), ticket -> fail()),
+                () -> client.lock("k", DEFAULTS).tryLock(),
+                () -> {
+                    client.runAsLeader("k", DEFAULTS, ticket -> fail());
+                    return null;
+                });
+        for (Callable<?> task : calls) {
+            Future<?> pending = call(task);
+            MockServer.Exchange acquire = expectAtStandalone("acquire");
+            acquire.grant("7", 30);
+            confirmCancel(acquire);
+            assertSeveralRefused(pending);
+            for (String code : List.of("still_waiting", "unavailable")) {
+                pending = call(task);
+                acquire = expectAtStandalone("acquire");
+                acquire.respond(409, "{'code': '" + code + "', 'definite': false}");
+                confirmCancel(acquire);
+                assertSeveralRefused(pending);
+            }
+            for (var refusal : Map.of(409, "locked", 401, "unauthorized").entrySet()) {
+                pending = call(task);
+                expectAtStandalone("acquire").refuse(refusal.getKey(), refusal.getValue());
+                assertSeveralRefused(pending);
+            }
+        }
     }
 
     @Test
-    void defaultUrlCausesOneWarningAtAnySignOfAnotherConfiguration() throws Exception {
-        var withSecret = new Config().secret("secret");
-        assertEquals(List.of(), warnings(new Config(), "", OPEN));
-        assertEquals(List.of(), warnings(withSecret, "", "standalone"));
-        assertOne("does not ask for", warnings(withSecret, "", OPEN));
-        assertOne("TICKETING_SERVERS is set", warnings(withSecret, "locks.example", OPEN));
+    void queryOrWatchRefusesAStandaloneServerAmongSeveral() throws Exception {
+        Watch watch = client.watch("k");
+        List<Callable<?>> calls = List.of(() -> client.holders("k"), watch::next, watch::nextOrStale);
+        for (Callable<?> task : calls) {
+            Future<?> pending = call(task);
+            expectAtStandalone("watch").respond(200, "{'version': '1', 'holders': []}");
+            assertSeveralRefused(pending);
+        }
+    }
 
+    @Test
+    void oneEntryARepeatedEntryAndAClusterAreAccepted() {
+        assertNull(mismatch(new Config().urls("http://localhost"), OPEN));
+        assertNull(mismatch(new Config().urls("http://a", "http://A/"), OPEN));
+        assertNull(mismatch(new Config().urls("http://a", "http://b"), "no-secret"));
+    }
+
+    @Test
+    void defaultUrlIsRefusedAtAnySignOfAnotherConfiguration() throws Exception {
+        assertRefused("TICKETING_SERVERS is set", SERVERS, "locks.example");
         Path file = Files.createDirectories(home.resolve(".config/ticketing")).resolve("client.toml");
         Files.createFile(file);
-        assertOne(file + " exists", warnings(withSecret, "", OPEN));
-        assertEquals(List.of(), warnings(withSecret.urls(Config.DEFAULT_URL), "locks.example", OPEN));
+        assertRefused(file + " exists", SERVERS, "");
+        assertNotNull(create(new Config().urls(Config.DEFAULT_URL), SERVERS, "locks.example"));
     }
 
     @Test
-    void unreadUrlVariableCausesOneWarningUnlessItNamesTheDefault() {
+    void unreadUrlVariableIsRefusedUnlessItNamesTheDefault() {
         String variable = "TICKETING_URL";
         String urls = Config.DEFAULT_URL + ",https://locks.example";
-        assertOne("TICKETING_URL is set", warnings(new Config(), variable, urls, OPEN));
-        assertOne("use Config.fromEnv()", warnings(new Config(), variable, urls, OPEN));
-        assertEquals(List.of(), warnings(Config.from(Map.of(variable, urls)), variable, urls, ""));
-        assertEquals(List.of(), warnings(new Config(), variable, " HTTP://127.0.0.1:5280/,", OPEN));
-        assertEquals(List.of(), warnings(new Config(), variable, "", OPEN));
+        assertRefused("TICKETING_URL is set", variable, urls);
+        assertNotNull(create(Config.from(Map.of(variable, urls)), variable, urls));
+        assertNotNull(create(new Config(), variable, " HTTP://127.0.0.1:5280/,"));
+        assertNotNull(create(new Config(), variable, ""));
     }
 
     @Test
-    void headerOfAResponseReachesTheLoggerBeforeTheClientHasClosed() throws Exception {
-        var messages = new LinkedBlockingQueue<String>();
-        Logger logger = Logger.getLogger("ticketing");
-        logger.setFilter(entry -> {
-            if (entry.getMessage().contains("standalone")) {
-                LockSupport.parkNanos(200_000_000);
-                messages.add(entry.getMessage());
-            }
-            return false;
-        });
-        try {
-            var pending = call(() -> client.holders("k"));
-            MockServer.Exchange exchange = server.expect("watch");
-            exchange.http().getResponseHeaders().add("Ticketing-Service", OPEN);
-            exchange.respond(200, "{'version': '1', 'holders': []}");
-            pending.get();
-            client.close();
-            assertOne(server.port() + "/a is standalone", List.copyOf(messages));
-        } finally {
-            logger.setFilter(null);
-        }
+    void defaultServerThatDoesNotAskForTheSecretIsRefused() {
+        var withSecret = new Config().secret("secret");
+        assertContains("does not ask for", mismatch(withSecret, OPEN));
+        assertNull(mismatch(new Config(), OPEN));
+        assertNull(mismatch(withSecret, "standalone"));
+        assertNull(mismatch(withSecret.urls(Config.DEFAULT_URL), OPEN));
     }
 }

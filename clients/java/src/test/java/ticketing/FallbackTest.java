@@ -12,6 +12,7 @@ import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.locks.LockSupport;
 import java.util.logging.Logger;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
@@ -173,5 +174,19 @@ class FallbackTest extends Fixture {
         }
         String message = failure(TicketingException.Unavailable.class, pending).getMessage();
         assertTrue(message.contains("/v1/watch"), message);
+    }
+
+    @Test
+    void warningReachesASlowLoggerBeforeTheClientHasClosed() throws Exception {
+        var capture = logger.getFilter();
+        logger.setFilter(entry -> {
+            LockSupport.parkNanos(200_000_000);
+            return capture.isLoggable(entry);
+        });
+        var pending = acquire();
+        denyBatch(403, "<html>");
+        finish(expectSingle(), pending);
+        client.close();
+        assertEquals(1, warnings.size());
     }
 }

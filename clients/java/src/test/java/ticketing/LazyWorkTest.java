@@ -8,15 +8,16 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.io.IOException;
 import java.lang.reflect.Proxy;
 import java.util.List;
+import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
-import java.util.concurrent.CompletionStage;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Executors;
 import java.util.concurrent.Flow;
 import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
-import java.util.concurrent.LinkedBlockingQueue;
-import java.util.logging.Logger;
+import java.util.concurrent.ScheduledFuture;
+import java.util.concurrent.TimeUnit;
 import java.util.stream.IntStream;
 import java.util.stream.LongStream;
 import java.util.stream.Stream;
@@ -49,58 +50,73 @@ class LazyWorkTest extends Fixture {
         return pending;
     }
 
-    @Test
-    void scopedCallReturnsALazyResultUnchangedAndWarns() throws Exception {
-        var warnings = new LinkedBlockingQueue<String>();
-        Logger logger = Logger.getLogger("ticketing");
-        logger.setFilter(entry -> {
-            if (entry.getMessage().contains("runs without the lock")) {
-                warnings.add(entry.getMessage());
-            }
-            return false;
-        });
-        try {
-            for (Object lazy : List.of(new FutureTask<>(() -> "done"), Stream.generate(() -> 1), publisher)) {
-                var pending = scope(DEFAULTS, returning(lazy));
-                confirmRelease();
-                assertSame(lazy, pending.get());
-                assertTrue(warnings.take().contains(lazy.getClass().getName()));
-            }
-        } finally {
-            logger.setFilter(null);
-        }
-    }
-
-    @Test
-    void minimalStageIsAResultLikeAnyOther() throws Exception {
-        var finished = CompletableFuture.completedStage("done");
-        var failed = CompletableFuture.failedStage(new IOException("disk full"));
-        var unfinished = future.minimalCompletionStage();
-        for (Object stage : List.of(finished, failed, unfinished)) {
-            var pending = scope(DEFAULTS, returning(stage));
-            confirmRelease();
-            assertSame(stage, pending.get());
-            assertEquals(stage == unfinished, LazyResults.mayBeUnfinished(stage));
-        }
-        var job = job(returning(finished));
-        server.expect("advance").respond(200, "{'number': 1, 'token': 7, 'label': ''}");
+    private void assertRefused(Object value) throws Exception {
+        var scoped = scope(DEFAULTS, returning(value));
         confirmRelease();
-        assertSame(finished, job.get().value().orElseThrow());
-        client.close(); // It waits for the warning, which another test would see.
+        String message = failure(IllegalArgumentException.class, scoped).getMessage();
+        assertTrue(message.contains("wrap it in an object"), message);
+        var job = job(returning(value));
+        confirmRelease();
+        assertEquals(message, failure(IllegalArgumentException.class, job).getMessage());
     }
 
     @Test
-    void resultThatCannotBeProbedIsReturned() throws Exception {
-        for (Class<?> type : List.of(CompletionStage.class, Future.class)) {
-            Object opaque = Proxy.newProxyInstance(null, new Class<?>[] {type}, (proxy, method, values) -> {
-                throw new UnsupportedOperationException();
-            });
-            var pending = scope(DEFAULTS, returning(opaque));
+    void scopedCallKeepsItsLockUntilItsFuturesAreDone() throws Exception {
+        var task = new FutureTask<>(() -> "done");
+        var futures = List.of(task, future.minimalCompletionStage());
+        var pending = scope(DEFAULTS, returning(futures));
+        task.run();
+        renew(working.get());
+        future.complete("done");
+        confirmRelease();
+        assertSame(futures, pending.get());
+    }
+
+    @Test
+    void lossReachesTheFuturesWorkAndFailsTheScopedCall() throws Exception {
+        var pending = scope(DEFAULTS, returning(future));
+        working.get().lost().thenRun(() -> future.complete("stopped early"));
+        clock.addAndGet(10_000);
+        server.expect("renew").refuse(409, "not_held");
+        confirmRelease();
+        failure(TicketingException.Lost.class, pending);
+    }
+
+    @Test
+    void scopedCallEvaluatesAStreamUnderTheLock() throws Exception {
+        var pending = scope(DEFAULTS, ticket -> Stream.of(ticket).map(held -> held.remaining().toMillis()));
+        confirmRelease();
+        assertEquals(List.of(29_950L), pending.get().toList());
+    }
+
+    @Test
+    void wrappedResultIsReturnedUnfinished() throws Exception {
+        for (Object lazy : List.of(future, Stream.generate(() -> 1), publisher)) {
+            var pending = scope(DEFAULTS, returning(Optional.of(lazy)));
             confirmRelease();
-            assertSame(opaque, pending.get());
-            assertTrue(LazyResults.mayBeUnfinished(opaque));
+            assertSame(lazy, pending.get().orElseThrow());
         }
-        client.close(); // It waits for the warnings, which another test would see.
+    }
+
+    @Test
+    void scheduledFutureIsRefusedAndCancelledUnlessItRunsOnce() throws Exception {
+        var timer = Executors.newSingleThreadScheduledExecutor();
+        try {
+            var periodic = timer.scheduleAtFixedRate(() -> { }, 1, 1, TimeUnit.HOURS);
+            assertRefused(periodic);
+            assertTrue(periodic.isCancelled());
+            // Another library's wrapper does not reveal whether it repeats.
+            var hidden = timer.scheduleAtFixedRate(() -> { }, 1, 1, TimeUnit.HOURS);
+            Object wrapper = Proxy.newProxyInstance(null, new Class<?>[] {ScheduledFuture.class},
+                    (proxy, method, values) -> method.invoke(hidden, values));
+            assertRefused(List.of(publisher, wrapper));
+            assertTrue(hidden.isCancelled());
+            var pending = scope(DEFAULTS, ticket -> timer.schedule(() -> "done", 50, TimeUnit.MILLISECONDS));
+            confirmRelease();
+            assertTrue(pending.get().isDone());
+        } finally {
+            timer.shutdownNow();
+        }
     }
 
     @Test
@@ -125,7 +141,7 @@ class LazyWorkTest extends Fixture {
     }
 
     @Test
-    void failedFutureIsNotRecordedAndStaysTheResultOfAScopedCall() throws Exception {
+    void failedFutureFailsAJobAndAScopedCall() throws Exception {
         var error = new IOException("disk full");
         future.completeExceptionally(error);
         var job = job(returning(future));
@@ -133,7 +149,7 @@ class LazyWorkTest extends Fixture {
         assertSame(error, failure(CompletionException.class, job).getCause());
         var scoped = scope(DEFAULTS, returning(future));
         confirmRelease();
-        assertSame(future, scoped.get());
+        assertSame(error, failure(CompletionException.class, scoped).getCause());
     }
 
     @Test
@@ -164,9 +180,7 @@ class LazyWorkTest extends Fixture {
 
     @Test
     void publisherIsRefused() throws Exception {
-        var job = job(returning(publisher));
-        confirmRelease();
-        failure(IllegalArgumentException.class, job);
+        assertRefused(publisher);
     }
 
     @Test

@@ -78,6 +78,18 @@ class LocalZoneTest {
         }
     }
 
+    @Test
+    void abbreviationIsValidOnlyIfItIsAnIanaName() throws IOException {
+        expect("invalid", "BST", "");
+        expect("invalid", ":IST", "");
+        expect("invalid", "UTC", "PST");
+        expect("invalid", "UTC", "", "CST");
+        expect("CET", "CET", "");
+        expect("-01:00", "Etc/GMT+1", "");
+        // Newer JDKs map this name to a region with the same offset.
+        expect(TimeZone.getTimeZone("EST").toZoneId().normalized().getId(), "EST", "");
+    }
+
     /** Compiles Berlin's rules, as they would be if its clocks stopped changing in 2026. */
     private static String amendedBerlin(Path directory, String format) throws Exception {
         Path source = Files.writeString(directory.resolve("source"), """
