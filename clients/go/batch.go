@@ -160,16 +160,16 @@ func (o outcome) isFromAPI() bool {
 }
 
 // finish passes a response, or the error that prevented one, to the attempts.
-func (b *batch) finish(status int, header http.Header, content []byte, err error) {
+func (b *batch) finish(response httpResponse, err error) {
 	t := b.transport
 	t.mutex.Lock()
 	route := b.route
 	count := len(b.attempts)
 	t.unlock()
-	o := outcome{status: status, hasResults: route == batchRoute && status == http.StatusOK, err: err}
+	o := outcome{status: response.status, hasResults: route == batchRoute && response.status == http.StatusOK, err: err}
 	if route != "" && err == nil {
-		o.replies = decode(content, count, o.hasResults)
-		o.mismatch = t.expects.findMismatch(b.node.endpoint.url, header)
+		o.replies = decode(response.content, count, o.hasResults)
+		o.mismatch = t.expects.findMismatch(b.node.endpoint.url, response.header)
 	}
 
 	t.mutex.Lock()

@@ -145,7 +145,7 @@ func (p *post) send(b *batch) {
 	go func() {
 		r := p.roundTrip(b)
 		p.mock.count(-1)
-		b.finish(r.status, nil, []byte(r.content), r.err)
+		b.finish(httpResponse{status: r.status, content: []byte(r.content)}, r.err)
 	}()
 }
 

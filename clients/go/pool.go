@@ -164,7 +164,7 @@ func (s *socket) run(first *batch) {
 	t := first.transport
 	if err := s.connect(t); err != nil {
 		b := s.endBatch(false)
-		b.finish(0, nil, nil, err)
+		b.finish(httpResponse{}, err)
 		return
 	}
 	s.send(first)
@@ -174,14 +174,14 @@ func (s *socket) run(first *batch) {
 	reader := bufio.NewReaderSize(limited, 16<<10)
 	for {
 		limited.N = maxResponse
-		response, content, err := readResponse(reader)
-		isReusable := err == nil && !response.Close && reader.Buffered() == 0
+		response, err := readResponse(reader)
+		isReusable := err == nil && !response.isLast && reader.Buffered() == 0
 		expiry.Reset(idleTimeout)
 		b := s.endBatch(isReusable)
 		if b == nil {
 			return
 		}
-		b.finish(response.StatusCode, response.Header, content, err)
+		b.finish(response, err)
 		if !isReusable {
 			return
 		}
@@ -203,21 +203,28 @@ func (s *socket) endBatch(isReusable bool) *batch {
 	return b
 }
 
-// readResponse returns an empty response with an error.
-func readResponse(reader *bufio.Reader) (_ *http.Response, content []byte, _ error) {
+// An httpResponse is a final response that has been read to its end.
+type httpResponse struct {
+	status  int
+	header  http.Header
+	content []byte
+	isLast  bool // The server closes the connection.
+}
+
+func readResponse(reader *bufio.Reader) (httpResponse, error) {
 	for {
 		response, err := http.ReadResponse(reader, nil)
 		if err != nil {
-			return &http.Response{}, nil, err
+			return httpResponse{}, err
 		}
 		size := min(max(response.ContentLength, 0), maxResponse)
 		body := bytes.NewBuffer(make([]byte, 0, size+bytes.MinRead))
 		if _, err := body.ReadFrom(response.Body); err != nil {
-			return &http.Response{}, nil, err
+			return httpResponse{}, err
 		}
 		response.Body.Close()
 		if response.StatusCode >= http.StatusOK {
-			return response, body.Bytes(), nil
+			return httpResponse{response.StatusCode, response.Header, body.Bytes(), response.Close}, nil
 		}
 	}
 }
