@@ -81,7 +81,7 @@ final class LazyResults {
     }
 
     private static RuntimeException awaitOne(Object value, Runnable onInterrupt) {
-        if (value instanceof ScheduledFuture<?> scheduled && mayBePeriodic(scheduled)) {
+        if (value instanceof ScheduledFuture<?> scheduled && mayNeverEnd(scheduled)) {
             scheduled.cancel(false); // The caller never gets the future, so nothing else could stop it.
             return refusal(value, "a scheduled future that may be periodic, and is now cancelled");
         }
@@ -128,8 +128,9 @@ final class LazyResults {
     }
 
     /** Only the futures of a {@code ScheduledThreadPoolExecutor} reveal whether they repeat. */
-    private static boolean mayBePeriodic(ScheduledFuture<?> future) {
-        return !(future instanceof RunnableScheduledFuture<?> task) || task.isPeriodic();
+    private static boolean mayNeverEnd(ScheduledFuture<?> future) {
+        boolean runsOnce = future instanceof RunnableScheduledFuture<?> task && !task.isPeriodic();
+        return !runsOnce && !future.isDone();
     }
 
     private static IllegalArgumentException refusal(Object value, String description) {

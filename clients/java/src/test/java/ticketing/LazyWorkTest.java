@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
 import java.lang.reflect.Proxy;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
@@ -18,6 +19,7 @@ import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.ScheduledFuture;
 import java.util.concurrent.TimeUnit;
+import java.util.function.Supplier;
 import java.util.stream.IntStream;
 import java.util.stream.LongStream;
 import java.util.stream.Stream;
@@ -50,14 +52,20 @@ class LazyWorkTest extends Fixture {
         return pending;
     }
 
-    private void assertRefused(Object value) throws Exception {
-        var scoped = scope(DEFAULTS, returning(value));
+    private void assertRefused(Supplier<?> result) throws Exception {
+        var scoped = scope(DEFAULTS, returning(result.get()));
         confirmRelease();
         String message = failure(IllegalArgumentException.class, scoped).getMessage();
         assertTrue(message.contains("wrap it in an object"), message);
-        var job = job(returning(value));
+        var job = job(returning(result.get()));
         confirmRelease();
         assertEquals(message, failure(IllegalArgumentException.class, job).getMessage());
+    }
+
+    /** Wraps a future as another library would. */
+    private static Object hidingItsPeriod(ScheduledFuture<?> scheduled) {
+        return Proxy.newProxyInstance(null, new Class<?>[] {ScheduledFuture.class},
+                (proxy, method, values) -> method.invoke(scheduled, values));
     }
 
     @Test
@@ -102,18 +110,23 @@ class LazyWorkTest extends Fixture {
     void scheduledFutureIsRefusedAndCancelledUnlessItRunsOnce() throws Exception {
         var timer = Executors.newSingleThreadScheduledExecutor();
         try {
-            var periodic = timer.scheduleAtFixedRate(() -> { }, 1, 1, TimeUnit.HOURS);
+            var started = new ArrayList<ScheduledFuture<?>>();
+            Supplier<ScheduledFuture<?>> periodic = () -> {
+                started.add(timer.scheduleAtFixedRate(() -> { }, 1, 1, TimeUnit.HOURS));
+                return started.get(started.size() - 1);
+            };
             assertRefused(periodic);
-            assertTrue(periodic.isCancelled());
-            // Another library's wrapper does not reveal whether it repeats.
-            var hidden = timer.scheduleAtFixedRate(() -> { }, 1, 1, TimeUnit.HOURS);
-            Object wrapper = Proxy.newProxyInstance(null, new Class<?>[] {ScheduledFuture.class},
-                    (proxy, method, values) -> method.invoke(hidden, values));
-            assertRefused(List.of(publisher, wrapper));
-            assertTrue(hidden.isCancelled());
+            assertRefused(() -> List.of(hidingItsPeriod(periodic.get())));
+            assertTrue(started.stream().allMatch(Future::isCancelled));
+
             var pending = scope(DEFAULTS, ticket -> timer.schedule(() -> "done", 50, TimeUnit.MILLISECONDS));
             confirmRelease();
             assertTrue(pending.get().isDone());
+
+            Object finished = hidingItsPeriod(pending.get());
+            var accepted = scope(DEFAULTS, returning(finished));
+            confirmRelease();
+            assertSame(finished, accepted.get());
         } finally {
             timer.shutdownNow();
         }
@@ -180,7 +193,7 @@ class LazyWorkTest extends Fixture {
 
     @Test
     void publisherIsRefused() throws Exception {
-        assertRefused(publisher);
+        assertRefused(() -> publisher);
     }
 
     @Test
