@@ -281,7 +281,8 @@ function execute(script, parameters, TZ) {
 test("work that exits the process is not recorded, and exits 82 instead of 0 if it may run again", async (t) => {
   const { urls, expect, expectSilence } = await start(t);
   for (const [requested, mode, expected] of [
-    [0, "repeats", 82],
+    // Bun ignores an exit code that a listener sets.
+    [0, "repeats", runtime === "bun" ? 0 : 82],
     [3, "repeats", 3],
     [0, "at-most-once", 0],
   ]) {
