@@ -324,7 +324,7 @@ class Features(unittest.TestCase):
                     ):
                         self.assertIn("list one entry", shim.expect(call, "invalid")["detail"])
                     self.assertIn("token", site.call(HTTP + 1, "/v1/acquire", keys=[name, f"{name}/job"]))
-                    self.assertEqual(site.call(ADMIN + 1, "/api/locks/held")["waiting"], 0)
+                    self.assertEqual(site.call(ADMIN + 1, "/api/locks/held")["waiters"], 0)
             for name, shim in self.shims(site, [HTTP + 1, HTTP + 1], secret=SECRET).items():
                 shim.acquire(key=f"{name}/repeated")
 
