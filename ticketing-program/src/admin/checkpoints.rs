@@ -6,31 +6,26 @@ pub(super) mod jobs;
 
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
-use std::time::Duration;
 
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use ticketing_host::server::ServerAdmin;
 use ticketing_proto::checkpoint::Checkpoint;
 use ticketing_proto::key::KeyRef;
-use ticketing_proto::lock::{CheckpointError, Durability, LockAdmin, Receipt};
+use ticketing_proto::lock::{CheckpointError, LockAdmin, Receipt};
 use ticketing_proto::server::NotReady;
 use ticketing_proto::time::Instant;
-use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 pub use self::entry::{Entry, Failure, timestamp};
 pub(super) use self::import::{Capacity, check_import, import};
 pub use self::import::{Import, Imported};
 use self::jobs::{Job, visit_jobs};
+use super::confirmation::{confirm_change, qualifier, with_locks};
 use super::error::{ApiError, Result, bad_request, unavailable};
 use super::scan::BATCH;
 use super::schema::truncated;
 use crate::escape::EscapedKey;
-
-/// How long a change may take to become durable.
-const DURABILITY_TIMEOUT: Duration = Duration::from_secs(10);
-const DURABILITY_POLL: Duration = Duration::from_millis(5);
 
 /// The parameters of `GET /api/checkpoints`.
 #[derive(Clone, Serialize, Deserialize)]
@@ -72,7 +67,7 @@ pub struct Forget {
     pub reason: Option<String>,
 }
 
-/// Reads a page, which may be shown once its receipts are [confirmed](confirm). Blocks.
+/// Reads a page, which may be shown once its receipts are confirmed. Blocks.
 pub(super) fn list(server: &dyn ServerAdmin, search: &Search) -> Result<(Page, Vec<Receipt>)> {
     let after = search.after.as_ref().map(|after| KeyRef::new(after.as_bytes())).transpose();
     let after = after.map_err(|error| bad_request(&format!("after: {error}")))?;
@@ -116,16 +111,6 @@ fn listed(job: Job, stores_results: bool) -> Entry {
     entry
 }
 
-/// Waits until what a page shows is durable, which also confirms that this node is still the leader (`CP-3`).
-pub(super) async fn confirm(server: &dyn ServerAdmin, receipts: Vec<Receipt>) -> Result<()> {
-    let why = "this node cannot confirm that it is still the leader, so its checkpoints may be wrong; retry, or \
-               check `ticketing cluster status`";
-    for receipt in receipts {
-        durable(server, receipt).await.map_err(|_| unavailable(why))?;
-    }
-    Ok(())
-}
-
 pub(super) async fn forget(server: &dyn ServerAdmin, what: Forget, peer: SocketAddr) -> Result<Entry> {
     change(server, what, peer, "forgotten", |now, locks, key| locks.forget_checkpoint(now, key)).await
 }
@@ -150,32 +135,15 @@ async fn change(
     check_holders_known(server)?;
     let (earlier, receipt) = call(server, |now, locks| act(now, locks, name))?;
     let earlier = earlier.map(|checkpoint| Entry::new((name, checkpoint)));
+    let confirmed = confirm_change(server, &[receipt]).await;
     if let Some(Entry { key, number, .. }) = &earlier {
         let by = truncated(what.by);
         let reason = truncated(what.reason);
-        warn!(%peer, by, reason, key, number, "checkpoint {done} by an operator");
+        warn!(%peer, by, reason, key, number, "checkpoint {}{done} by an operator", qualifier(&confirmed));
     }
-    durable(server, receipt).await?;
+    confirmed?;
     let missing = || ApiError(StatusCode::NOT_FOUND, format!("{} has no checkpoint", EscapedKey(&what.key)));
     earlier.ok_or_else(missing)
-}
-
-/// Waits until a change is synced or committed.
-pub(super) async fn durable(server: &dyn ServerAdmin, receipt: Receipt) -> Result<()> {
-    let settled = timeout(DURABILITY_TIMEOUT, async {
-        loop {
-            match call(server, |_, locks| Ok(locks.durability(receipt))) {
-                Ok(Durability::Pending) => sleep(DURABILITY_POLL).await,
-                settled => break settled,
-            }
-        }
-    });
-    if matches!(settled.await, Ok(Ok(Durability::Durable))) {
-        return Ok(());
-    }
-    let why = "the change may or may not take effect, because a write failed or the leader changed; check the \
-               server's log and repeat it";
-    Err(ApiError(StatusCode::GATEWAY_TIMEOUT, why.to_owned()))
 }
 
 fn check_holders_known(server: &dyn ServerAdmin) -> Result<()> {
@@ -187,14 +155,12 @@ fn check_holders_known(server: &dyn ServerAdmin) -> Result<()> {
     }
 }
 
-/// Calls the lock table under the server's mutex.
+/// Calls the lock table's checkpoints under the server's mutex.
 fn call<T>(
     server: &dyn ServerAdmin,
-    mut act: impl FnMut(Instant, &mut dyn LockAdmin) -> std::result::Result<T, CheckpointError>,
+    act: impl FnMut(Instant, &mut dyn LockAdmin) -> std::result::Result<T, CheckpointError>,
 ) -> Result<T> {
-    let mut result = None;
-    server.with_locks(&mut |now, locks| result = Some(act(now, locks)));
-    result.ok_or_else(|| unavailable(&NotReady::NotServing))?.map_err(refusal)
+    with_locks(server, act)?.map_err(refusal)
 }
 
 fn refusal(error: CheckpointError) -> ApiError {

@@ -31,10 +31,11 @@ impl LockTable {
     pub(super) async fn ask(&self, request: LockRequest) -> Result<String> {
         let last_attempt = Instant::now() + RETRY_PERIOD;
         loop {
-            let may_retry = self.node.is_some() && self.local.why_elsewhere().is_some();
+            let is_elsewhere = || self.node.is_some() && self.local.why_elsewhere().is_some();
+            let was_elsewhere = is_elsewhere();
             match self.ask_once(request.clone()).await {
                 Err(ApiError(StatusCode::SERVICE_UNAVAILABLE, _))
-                    if may_retry && Instant::now() < last_attempt =>
+                    if (was_elsewhere || is_elsewhere()) && Instant::now() < last_attempt =>
                 {
                     sleep(RETRY_INTERVAL).await;
                 }

@@ -93,7 +93,7 @@ pub enum CheckpointError {
     NoMemory,
 }
 
-/// Identifies an operator's change of checkpoints, for [`LockAdmin::durability`].
+/// Identifies what an operator has changed or seen, for [`LockAdmin::durability`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Receipt(pub(super) u64);
 
@@ -183,8 +183,13 @@ pub trait LockAdmin {
     /// Forcibly releases all keys of `token` if it holds `key`, and grants each to its next waiter. Returns
     /// whether it did. The token check protects newer holds.
     ///
-    /// The holder is not notified, and finds out when it renews or releases.
+    /// The holder is not notified, and finds out when it renews or releases. A leader's break can be lost until it is
+    /// [confirmed](Self::confirm_holds).
     fn break_hold(&mut self, now: Instant, key: KeyRef<'_>, token: Token) -> bool;
+
+    /// Returns a receipt that becomes [durable](Self::durability) once the holds are committed as they are now, and
+    /// this node is confirmed as the leader. A standalone table needs no confirmation, and returns `None`.
+    fn confirm_holds(&mut self) -> Option<Receipt>;
 
     /// Returns the checkpoints, including changes that are not durable yet.
     ///

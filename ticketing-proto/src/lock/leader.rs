@@ -80,6 +80,8 @@ pub struct Leader {
     /// Waits, in order, each with the entry that must commit first and the time at which it ended. Until then,
     /// another node may be the leader, and a grant may never take effect.
     unconfirmed_waits: VecDeque<(u64, Instant, Notable)>,
+    /// The entry of each break that has not committed, in order.
+    unconfirmed_breaks: VecDeque<u64>,
 }
 
 impl Leader {
@@ -101,6 +103,7 @@ impl Leader {
             returned: Vec::new(),
             backlog: Backlog::default(),
             unconfirmed_waits: VecDeque::new(),
+            unconfirmed_breaks: VecDeque::new(),
         }
     }
 
@@ -154,6 +157,7 @@ impl Leader {
             wait.outcome = Ending::Interrupted;
             wait.token = None;
         }
+        self.unconfirmed_breaks.clear();
         self.committed = self.entry;
         self.abandoned = self.entry;
         self.entry += 1;
@@ -202,6 +206,10 @@ impl Leader {
             } else {
                 self.ready.push(reply);
             }
+        }
+        while self.unconfirmed_breaks.front().is_some_and(|&entry| entry <= self.committed) {
+            self.unconfirmed_breaks.pop_front();
+            self.table.count_break();
         }
         self.backlog.handle_committed(now, self.committed);
         self.resume_postponed(now);
@@ -561,7 +569,7 @@ impl Backend for Leader {
     }
 }
 
-/// Views and breaks run ahead of the log. A node that is not the leader reports no holds.
+/// Views and breaks run ahead of the log until they are [confirmed](LockAdmin::confirm_holds). A node that is not the leader reports no holds.
 impl LockAdmin for Leader {
     fn remember_holders(&mut self) {
         self.table.remember_holders();
@@ -619,7 +627,16 @@ impl LockAdmin for Leader {
     }
 
     fn break_hold(&mut self, now: Instant, key: KeyRef<'_>, token: Token) -> bool {
-        self.is_leading && self.table.break_hold(now, key, token)
+        let is_broken = self.is_leading && self.table.break_uncounted(now, key, token);
+        if is_broken {
+            self.unconfirmed_breaks.push_back(self.entry);
+        }
+        is_broken
+    }
+
+    fn confirm_holds(&mut self) -> Option<Receipt> {
+        self.is_needed |= self.is_leading;
+        Some(Receipt(if self.is_leading { self.entry } else { self.abandoned }))
     }
 
     fn checkpoints(&self) -> Result<&Checkpoints, CheckpointError> {

@@ -1,13 +1,10 @@
 //! Imports checkpoints (`CP-6`).
 
-use std::net::SocketAddr;
-
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use ticketing_host::server::{ServerAdmin, memory};
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::lock::{CheckpointError, Checkpoints, Receipt, Work};
-use tracing::warn;
 
 use super::{Entry, call, check_holders_known, refusal};
 use crate::admin::error::{ApiError, Result, bad_request};
@@ -120,8 +117,7 @@ pub(in crate::admin) fn check_import(server: &dyn ServerAdmin, keys: &[String]) 
 /// Applies an import or one of its pages, which is not durable yet. Blocks.
 pub(in crate::admin) fn import(
     server: &dyn ServerAdmin,
-    what: Import,
-    peer: SocketAddr,
+    what: &Import,
     is_page: bool,
 ) -> Result<(Imported, Receipt)> {
     let checkpoints = what.validate().map_err(|why| bad_request(&why))?;
@@ -131,15 +127,8 @@ pub(in crate::admin) fn import(
             "the server is short of memory; import fewer checkpoints at a time, or add memory and restart it";
         return Err(ApiError(StatusCode::CONFLICT, why.to_owned()));
     }
-    let (imported, receipt) = call(server, |now, locks| {
+    call(server, |now, locks| {
         let (changed, receipt) = locks.import_checkpoints(now, &checkpoints)?;
         Ok((Imported { changed, stores_results: locks.stores_results() }, receipt))
-    })?;
-    if !is_page {
-        let by = truncated(what.by);
-        let reason = truncated(what.reason);
-        let changed = imported.changed;
-        warn!(%peer, by, reason, given = checkpoints.len(), changed, "checkpoints imported by an operator");
-    }
-    Ok((imported, receipt))
+    })
 }

@@ -291,3 +291,34 @@ fn withheld_replies_include_proposed_entries_but_not_waiters() {
     while node.leader.poll_answer().is_some() {}
     assert_eq!(node.leader.withheld_replies(), 2);
 }
+
+#[test]
+fn a_break_is_confirmed_and_counted_at_its_commit() {
+    let mut node = Node::new();
+    node.hold();
+    assert!(node.leader.break_hold(NOW, key(), Token::new(5).unwrap()));
+    let receipt = node.leader.confirm_holds().unwrap();
+    assert!(node.propose());
+    assert_eq!((node.leader.durability(receipt), node.leader.statistics().broken), (Durability::Pending, 0));
+    node.commit();
+    assert_eq!((node.leader.durability(receipt), node.leader.statistics().broken), (Durability::Durable, 1));
+}
+
+#[test]
+fn a_break_that_a_deposed_leader_lost_is_neither_confirmed_nor_counted() {
+    let mut node = Node::new();
+    node.hold();
+    assert!(node.leader.break_hold(NOW, key(), Token::new(5).unwrap()));
+    let as_leader = node.leader.confirm_holds().unwrap();
+    node.leader.step_down();
+    let as_follower = node.leader.confirm_holds().unwrap();
+    assert_eq!(node.leader.durability(as_follower), Durability::Unknown);
+
+    node.lead(NOW, Duration::ZERO);
+    let again = node.leader.confirm_holds().unwrap();
+    assert!(node.propose(), "a confirmation needs an entry, even without a change");
+    node.commit();
+    let outcomes = [as_leader, as_follower, again].map(|receipt| node.leader.durability(receipt));
+    assert_eq!(outcomes, [Durability::Unknown, Durability::Unknown, Durability::Durable]);
+    assert_eq!(node.leader.statistics().broken, 0);
+}

@@ -80,6 +80,22 @@ impl<J: Journal> Table<J> {
     }
 }
 
+impl<J: Journal> Table<J> {
+    /// Like [`LockAdmin::break_hold`], for a leader, which calls [`count_break`](Self::count_break) at the commit.
+    pub(in crate::lock) fn break_uncounted(&mut self, now: Instant, key: KeyRef<'_>, token: Token) -> bool {
+        let now = self.leases.advance_clock(now);
+        let hold =
+            self.leases.holds.look_up(key).id().and_then(|key| self.live_hold(now, key, token.value()));
+        let Some(hold) = hold else { return false };
+        self.end_hold(now, hold, End::Broken, None);
+        true
+    }
+
+    pub(in crate::lock) const fn count_break(&mut self) {
+        self.statistics.broken += 1;
+    }
+}
+
 impl<J: Journal> LockAdmin for Table<J> {
     fn remember_holders(&mut self) {
         self.connections.get_or_insert_default();
@@ -166,12 +182,13 @@ impl<J: Journal> LockAdmin for Table<J> {
     }
 
     fn break_hold(&mut self, now: Instant, key: KeyRef<'_>, token: Token) -> bool {
-        let now = self.leases.advance_clock(now);
-        let hold =
-            self.leases.holds.look_up(key).id().and_then(|key| self.live_hold(now, key, token.value()));
-        let Some(hold) = hold else { return false };
-        self.end_hold(now, hold, End::Broken, None);
-        true
+        let is_broken = self.break_uncounted(now, key, token);
+        self.statistics.broken += u64::from(is_broken);
+        is_broken
+    }
+
+    fn confirm_holds(&mut self) -> Option<Receipt> {
+        None
     }
 
     fn checkpoints(&self) -> Result<&Checkpoints, CheckpointError> {

@@ -71,7 +71,6 @@ impl<J: Journal> Table<J> {
         }
         self.statistics.holds.record(held);
         self.statistics.expired += u64::from(is_expired);
-        self.statistics.broken += u64::from(matches!(reason, End::Broken));
         if let Some(extension) = self.leases.holds.extension(hold)
             && extension.is_resumed
             && !matches!(reason, End::Revoked)
