@@ -628,7 +628,7 @@ impl<'a> Work<'a> {
                 Some(SignalEvent::Forward(signal)) if self.is_stop_requested => self.forward(signal),
                 // A forwarded signal would end background work unnoticed, so the request only shortens the wait.
                 Some(SignalEvent::Forward(signal)) if signal.is_exit_request() => {
-                    self.wind_down(WindDown::Linger)
+                    self.wind_down(WindDown::Linger);
                 }
                 _ => {}
             }

@@ -12,8 +12,7 @@ use super::shared::Shared;
 use crate::clock::{self, LONGEST_SLEEP};
 
 /// The batch of output that one connection is writing. The driver repeats this cycle:
-/// [`take_offer`](Self::take_offer), [`offered`](Self::offered), a write, [`wrote`](Self::wrote),
-/// [`report`](Self::report).
+/// `take_offer`, [`offered`](Self::offered), a write, [`wrote`](Self::wrote), `report`.
 #[derive(Debug)]
 pub struct Outgoing {
     can_write: bool,

@@ -55,7 +55,7 @@ impl FileReport {
     }
 }
 
-/// Checks a server's files. All methods except [`latest`](Self::latest) block on file I/O.
+/// Checks a server's files. All methods except `latest` block on file I/O.
 pub struct FileHealth {
     credential_files: Box<dyn Fn() -> Vec<PathBuf> + Send + Sync>,
     would_start: Box<dyn Fn() -> Result<(), Failure> + Send + Sync>,
