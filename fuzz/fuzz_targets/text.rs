@@ -2,6 +2,8 @@
 #![no_main]
 
 // The CLI has no library to link.
+#[path = "../../ticketing-cli/src/json.rs"]
+mod json;
 #[path = "../../ticketing-cli/src/receipt/line.rs"]
 mod receipt;
 #[path = "../../ticketing-cli/src/run/schedule.rs"]

@@ -16,6 +16,7 @@ mod display;
 mod dispositions;
 mod exit;
 mod habits;
+mod json;
 mod lock;
 mod operate;
 mod options;

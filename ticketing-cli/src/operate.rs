@@ -8,7 +8,6 @@ mod details;
 mod diagnostics;
 mod endpoint;
 mod history;
-mod json;
 mod keys;
 pub(crate) mod locks;
 mod narrow;

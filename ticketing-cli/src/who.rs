@@ -4,14 +4,16 @@ use std::io;
 use std::time::Duration;
 
 use clap::Args;
-use ticketing_program::{Escaped, EscapedKey, Json, output, try_report, unless_closed};
-use ticketing_proto::key::KeyRef;
+use serde::Serialize;
+use ticketing_program::{Escaped, EscapedKey, output, try_report, unless_closed};
+use ticketing_proto::key::{Key, KeyRef};
 use ticketing_tokio::{Holder, KeyState};
 use tokio::time::sleep;
 
 use crate::destination::Destination;
 use crate::display::{limit_name, span};
 use crate::exit::{self, Failure, say};
+use crate::json::{json, rounded};
 use crate::lock::client::{Client, block_on};
 use crate::options::flags::ClientArgs;
 use crate::streams::is_closed;
@@ -73,7 +75,8 @@ Exit codes:
 pub(crate) fn who(args: &WhoArgs) -> Result<u8, Failure> {
     KeyRef::for_client(&args.key).map_err(Failure::usage)?;
     let (destination, _) = Destination::resolve(&args.client, say)?;
-    let render = |state: &KeyState| if args.json { json(&args.key, state) } else { text(&args.key, state) };
+    let render =
+        |state: &KeyState| if args.json { json_line(&args.key, state) } else { text(&args.key, state) };
     block_on(async {
         let client = Client::new(&destination, false)?;
         if !args.watch {
@@ -126,25 +129,45 @@ fn text(key: &str, state: &KeyState) -> String {
     lines.join("\n") + "\n"
 }
 
-fn json(key: &str, state: &KeyState) -> String {
-    let holders = state.holders.iter().map(|Holder { token, slot, limit, age, renews, label, .. }| {
-        format!(
-            "{{\"token\":{},\"slot\":{slot},\"limit\":{limit},\"label\":{},\"age\":{:.3},\"renews\":{renews}}}",
-            token.value(),
-            Json(label.as_str()),
-            age.as_secs_f64()
-        )
+/// The output of `--json`.
+#[derive(Serialize)]
+struct JsonState<'a> {
+    key: &'a str,
+    holders: Vec<JsonHolder<'a>>,
+    holder_count: u16,
+    truncated: bool,
+    waiting: u32,
+    needs: Vec<&'a str>,
+    version: String,
+}
+
+#[derive(Serialize)]
+struct JsonHolder<'a> {
+    token: u64,
+    slot: u16,
+    limit: u16,
+    label: &'a str,
+    age: f64,
+    renews: bool,
+}
+
+fn json_line(key: &str, state: &KeyState) -> String {
+    let holders = state.holders.iter().map(|holder| JsonHolder {
+        token: holder.token.value(),
+        slot: holder.slot,
+        limit: holder.limit.get(),
+        label: holder.label.as_str(),
+        age: rounded(holder.age.as_secs_f64()),
+        renews: holder.renews,
     });
-    let needs = state.needs.iter().map(|key| Json(key.as_str()).to_string());
-    format!(
-        "{{\"key\":{},\"holders\":[{}],\"holder_count\":{},\"truncated\":{},\"waiting\":{},\"needs\":[{}],\
-         \"version\":\"{}\"}}\n",
-        Json(key),
-        holders.collect::<Vec<_>>().join(","),
-        state.holder_count,
-        state.is_truncated(),
-        state.waiting,
-        needs.collect::<Vec<_>>().join(","),
-        state.version,
-    )
+    let state = JsonState {
+        key,
+        holders: holders.collect(),
+        holder_count: state.holder_count,
+        truncated: state.is_truncated(),
+        waiting: state.waiting,
+        needs: state.needs.iter().map(Key::as_str).collect(),
+        version: state.version.to_string(),
+    };
+    json(&state) + "\n"
 }

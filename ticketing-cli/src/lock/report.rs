@@ -1,6 +1,5 @@
 //! The `--report` file: one line of JSON that describes the outcome of a run.
 
-use std::fmt;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::unix::process::ExitStatusExt as _;
@@ -9,11 +8,11 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use serde::Serialize;
-use serde_json::json;
-use ticketing_program::{Escaped, Json};
+use ticketing_program::Escaped;
 use ticketing_tokio::{Blocker, Checkpoint, Token};
 
 use crate::exit::Failure;
+use crate::json::{json, rounded};
 use crate::streams::create_output;
 
 /// The fields of the report. `None` means unknown or not applicable.
@@ -83,54 +82,79 @@ impl Report {
     }
 }
 
+/// The JSON form of the report. A field with two `Option`s is omitted if the outer one is `None`.
+#[derive(Serialize)]
+#[expect(clippy::option_option, reason = "an omitted field differs from null")]
+struct Line<'a> {
+    key: &'a str,
+    acquired: Option<bool>,
+    waited: Option<f64>,
+    waited_for: Option<WaitedFor<'a>>,
+    token: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    slot: Option<Option<u16>>,
+    lease_left: Option<f64>,
+    lost: Option<bool>,
+    lease_over: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    min_hold_kept: Option<Option<bool>>,
+    #[serde(flatten)]
+    job: Option<Job<'a>>,
+    command_code: Option<i32>,
+    command_signal: Option<i32>,
+    code: u8,
+}
+
+#[derive(Serialize)]
+struct WaitedFor<'a> {
+    key: &'a str,
+    label: Option<&'a str>,
+    token: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct Job<'a> {
+    number: u64,
+    result: Option<JobResult>,
+    checkpoint: Option<Recorded<'a>>,
+}
+
+#[derive(Serialize)]
+struct Recorded<'a> {
+    number: u64,
+    token: u64,
+    label: &'a str,
+    time: u64,
+}
+
 fn line(key: &str, fields: &ReportFields, code: u8) -> String {
-    let seconds = |span: Option<Duration>| span.map(|span| format!("{:.3}", span.as_secs_f64()));
-    let min_hold =
-        fields.has_min_hold.then(|| format!("\"min_hold_kept\":{},", OrNull(fields.min_hold_kept)));
-    let slot = fields.has_limit.then(|| format!("\"slot\":{},", OrNull(fields.slot)));
-    let job = fields.number.map(|number| {
-        let checkpoint = OrNull(fields.checkpoint.as_ref().map(checkpoint));
-        format!("\"number\":{number},\"result\":{},\"checkpoint\":{checkpoint},", json!(fields.result))
+    let seconds = |span: Duration| rounded(span.as_secs_f64());
+    let waited_for = fields.waited_for.as_ref().map(|Blocker { key, holder, .. }| WaitedFor {
+        key: key.as_str(),
+        label: holder.as_ref().map(|holder| holder.label.as_str()),
+        token: holder.as_ref().map(|holder| holder.token.value()),
     });
-    format!(
-        "{{\"key\":{},\"acquired\":{},\"waited\":{},\"waited_for\":{},\"token\":{},{}\"lease_left\":{},\"lost\":{},\
-         \"lease_over\":{},{}{}\"command_code\":{},\"command_signal\":{},\"code\":{code}}}\n",
-        Json(key),
-        OrNull(fields.acquired),
-        OrNull(seconds(fields.waited)),
-        OrNull(fields.waited_for.as_ref().map(blocker)),
-        OrNull(fields.token),
-        slot.unwrap_or_default(),
-        OrNull(seconds(fields.lease_left)),
-        OrNull(fields.lost),
-        OrNull(fields.lease_over),
-        min_hold.unwrap_or_default(),
-        job.unwrap_or_default(),
-        OrNull(fields.status.and_then(|status| status.code())),
-        OrNull(fields.status.and_then(|status| status.signal())),
-    )
-}
-
-fn blocker(Blocker { key, holder, .. }: &Blocker) -> String {
-    let label = OrNull(holder.as_ref().map(|holder| Json(holder.label.as_str())));
-    let token = OrNull(holder.as_ref().map(|holder| holder.token.value()));
-    format!("{{\"key\":{},\"label\":{label},\"token\":{token}}}", Json(key.as_str()))
-}
-
-fn checkpoint(Checkpoint { number, token, time, label, .. }: &Checkpoint) -> String {
-    let token = token.map_or(0, Token::value);
-    let label = Json(label.as_str());
-    format!("{{\"number\":{number},\"token\":{token},\"label\":{label},\"time\":{time}}}")
-}
-
-/// Formats a JSON value, or `null` for `None`.
-struct OrNull<T>(Option<T>);
-
-impl<T: fmt::Display> fmt::Display for OrNull<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.0 {
-            Some(value) => value.fmt(f),
-            None => f.write_str("null"),
-        }
-    }
+    let checkpoint = fields.checkpoint.as_ref().map(|checkpoint| Recorded {
+        number: checkpoint.number,
+        token: checkpoint.token.map_or(0, Token::value),
+        label: checkpoint.label.as_str(),
+        time: checkpoint.time,
+    });
+    let line = Line {
+        key,
+        acquired: fields.acquired,
+        waited: fields.waited.map(seconds),
+        waited_for,
+        token: fields.token,
+        slot: fields.has_limit.then_some(fields.slot),
+        lease_left: fields.lease_left.map(seconds),
+        lost: fields.lost,
+        lease_over: fields.lease_over,
+        min_hold_kept: fields.has_min_hold.then_some(fields.min_hold_kept),
+        job: fields.number.map(|number| Job { number, result: fields.result, checkpoint }),
+        command_code: fields.status.and_then(|status| status.code()),
+        command_signal: fields.status.and_then(|status| status.signal()),
+        code,
+    };
+    json(&line) + "\n"
 }

@@ -14,8 +14,8 @@ use self::args::{CheckpointsArgs, CheckpointsCommand, ClearArgs, ExportArgs, For
 use self::import::import;
 use super::confirm::{is_confirmed, operator};
 use super::endpoint::{AdminClient, encoded};
-use super::json::json;
 use crate::exit::{Failure, NOT_ACQUIRED, STORAGE_FAILED, SYSTEM, UNSUPPORTED, say};
+use crate::json::json;
 
 const NO_RESULTS: &str = "the server records no failures or due times; they need feature level 7, so check \
                           `ticketing cluster status`";
@@ -45,8 +45,8 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
         say(format_args!("no checkpoints{}", if args.prefix.is_empty() { "" } else { " have this prefix" }));
     }
     if args.json {
-        let lines = page.checkpoints.iter().map(|entry| Ok(json(entry)? + "\n"));
-        output(format_args!("{}", lines.collect::<Result<String, Failure>>()?))?;
+        let lines = page.checkpoints.iter().map(|entry| json(entry) + "\n");
+        output(format_args!("{}", lines.collect::<String>()))?;
     } else if args.check || io::stdout().is_terminal() {
         page.checkpoints.sort_by_key(|entry| entry.problem.is_none());
         print_table(&page.checkpoints, table::lines)?;
@@ -144,8 +144,8 @@ fn export(args: &ExportArgs) -> Result<(), Failure> {
         search(&args.prefix, |prefix| fetch_all(&endpoint, prefix))?
     };
     warn_if_failing(&page);
-    let lines = page.checkpoints.into_iter().map(|entry| Ok(format!("\n{}", json(&entry.into_export())?)));
-    let lines = lines.collect::<Result<Vec<_>, Failure>>()?.join(",");
+    let lines = page.checkpoints.into_iter().map(|entry| format!("\n{}", json(&entry.into_export())));
+    let lines = lines.collect::<Vec<_>>().join(",");
     output(format_args!("{{\"checkpoints\":[{lines}\n]}}\n"))
 }
 

@@ -6,10 +6,10 @@ use ticketing_program::{Escaped, EscapedKey, output, try_report, unescape_key, u
 
 use super::args::{HistoryArgs, RecentArgs};
 use super::endpoint::{AdminClient, encoded};
-use super::json::json;
 use super::{narrow, table};
 use crate::align::{cell_width, padded};
 use crate::exit::{Failure, say};
+use crate::json::json;
 
 const HEAD: [&str; 8] = ["START", "END", "DURATION", "EVENT", "KEY", "LABEL", "TOKEN", "DETAILS"];
 
@@ -19,7 +19,7 @@ pub(super) fn history(args: &HistoryArgs) -> Result<(), Failure> {
     events.reverse();
     events.sort_by(|one, other| start(one).cmp(start(other)));
     let lines = match args.json {
-        true => events.iter().map(json).collect::<Result<_, _>>()?,
+        true => events.iter().map(json).collect(),
         false => fit(&events),
     };
     let text: String = lines.into_iter().map(|line| line + "\n").collect();
@@ -41,7 +41,7 @@ pub(super) fn recent(args: &RecentArgs) -> Result<(), Failure> {
     let EndedHolds { ended, known_since, warnings, .. } = endpoint.fetch("/api/recent")?;
     let mut lines = Vec::new();
     if args.json {
-        lines = ended.iter().map(json).collect::<Result<_, _>>()?;
+        lines = ended.iter().map(json).collect();
     } else if !ended.is_empty() {
         lines.push(table::ENDED_HEAD.to_owned());
         lines.extend(ended.iter().map(table::ended_line));

@@ -8,10 +8,10 @@ use ticketing_program::{EscapedKey, output, try_report, unless_closed};
 use super::args::{BreakArgs, ListArgs, LocksArgs, LocksCommand, ShowArgs};
 use super::confirm::{is_confirmed, operator};
 use super::endpoint::{AdminClient, encoded};
-use super::json::json;
 use super::keys::{all_holds, find, resolve_key, resolve_prefix, with_remaining};
 use super::{details, history, narrow, table};
 use crate::exit::{Failure, NOT_ACQUIRED, say};
+use crate::json::json;
 
 /// The admin API's maximum page size.
 const PAGE: u16 = 1000;
@@ -52,7 +52,7 @@ fn list(args: &ListArgs) -> Result<(), Failure> {
         holds.retain(|hold| matches_label(hold, args));
         let mut lines = Vec::new();
         if args.json {
-            lines = holds.iter().map(json).collect::<Result<_, _>>()?;
+            lines = holds.iter().map(json).collect();
         } else if holds.len() + reserved.len() > 0 {
             // On a terminal, the layout can differ from one page to the next.
             if !is_headed || is_terminal {
@@ -105,7 +105,7 @@ fn show(args: &ShowArgs) -> Result<(), Failure> {
     match endpoint.fetch(&format!("/api/locks/{}{scope}", encoded(&key)))? {
         KeyDetails::Held(mut found) if args.json => {
             found.holders = with_remaining(&endpoint, std::mem::take(&mut found.holders))?;
-            output(format_args!("{}\n", json(&found)?))
+            output(format_args!("{}\n", json(&found)))
         }
         KeyDetails::Held(found) => {
             output(format_args!("{}", details::held(&found, &all_holds(&endpoint, &found)?)))

@@ -1,7 +1,9 @@
-//! The formats of a receipt. The fuzz target `text` includes this file, so it must use nothing else of this crate.
+//! The formats of a receipt. The fuzz target `text` includes this file, so it must use only `json` of this crate.
 
-use ticketing_program::Json;
+use serde::Serialize;
 use ticketing_proto::id::{RequestId, Token};
+
+use crate::json::{json, rounded};
 
 /// The values that a script needs to release or renew its lock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -18,28 +20,38 @@ pub(super) enum Format {
     Shell,
 }
 
+#[derive(Serialize)]
+struct JsonReceipt<'a> {
+    key: &'a str,
+    token: u64,
+    lease_left: f64,
+    valid_until: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    request_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    slot: Option<u16>,
+}
+
 impl Receipt {
     /// Describes a lock whose lease ends in `left` seconds, at the Unix time `until`.
     pub(super) fn line(self, format: Format, key: &str, left: f64, until: u64, slot: Option<u16>) -> String {
         let token = self.token.value();
-        let id = |before, after| {
-            self.request_id.map(|id| format!("{before}{}{after}", id.expose_uuid())).unwrap_or_default()
-        };
-        let slot = |before| slot.map(|slot| format!("{before}{slot}")).unwrap_or_default();
+        let request_id = self.request_id.map(|id| id.expose_uuid().to_string());
+        let id = |before| request_id.as_ref().map(|id| format!("{before}{id}")).unwrap_or_default();
         match format {
-            Format::Plain => format!("{token} {left:.3}{}", id(" ", "")),
-            Format::Json => {
-                let key = Json(key);
-                let id = id(",\"request_id\":\"", "\"");
-                let slot = slot(",\"slot\":");
-                format!(
-                    "{{\"key\":{key},\"token\":{token},\"lease_left\":{left:.3},\"valid_until\":{until}{id}{slot}}}"
-                )
-            }
+            Format::Plain => format!("{token} {left:.3}{}", id(" ")),
+            Format::Json => json(&JsonReceipt {
+                key,
+                token,
+                lease_left: rounded(left),
+                valid_until: until,
+                request_id,
+                slot,
+            }),
             Format::Shell => {
                 let key = key.replace('\'', "'\\''");
-                let id = id("; TICKETING_REQUEST_ID=", "");
-                let slot = slot(" TICKETING_SLOT=");
+                let id = id("; TICKETING_REQUEST_ID=");
+                let slot = slot.map(|slot| format!(" TICKETING_SLOT={slot}")).unwrap_or_default();
                 format!(
                     "export TICKETING_KEY='{key}' TICKETING_FENCE={token} TICKETING_VALID_UNTIL={until}{slot}{id}"
                 )

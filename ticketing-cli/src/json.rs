@@ -1,4 +1,4 @@
-//! JSON output for terminals.
+//! JSON output for terminals. The fuzz target `text` includes this file, so it must use nothing else of this crate.
 
 use std::io;
 
@@ -6,13 +6,17 @@ use serde::Serialize;
 use serde_json::ser::{Formatter, Serializer};
 use ticketing_program::Json;
 
-use crate::exit::Failure;
-
 /// Returns one line of JSON that is safe to show on a terminal.
-pub(super) fn json(content: &impl Serialize) -> Result<String, Failure> {
+pub(crate) fn json(content: &impl Serialize) -> String {
     let mut line = Vec::new();
-    content.serialize(&mut Serializer::with_formatter(&mut line, Printable)).map_err(Failure::internal)?;
-    String::from_utf8(line).map_err(Failure::internal)
+    let mut serializer = Serializer::with_formatter(&mut line, Printable);
+    content.serialize(&mut serializer).expect("plain structs serialize to JSON");
+    String::from_utf8(line).expect("JSON is UTF-8")
+}
+
+/// Rounds a number of seconds to whole milliseconds.
+pub(crate) fn rounded(seconds: f64) -> f64 {
+    (seconds * 1000.0).round() / 1000.0
 }
 
 /// Also escapes the non-printable characters that JSON allows in strings, such as direction overrides.
