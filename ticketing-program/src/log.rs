@@ -20,7 +20,7 @@ use tracing::{Event, Level, Metadata, Subscriber, info};
 use crate::escape::{Escaped, classify, unescape_debug};
 use crate::failure::Failure;
 use crate::thread::start_thread;
-use ticketing_host::calendar::Timestamp;
+use ticketing_host::calendar::utc_millis;
 
 /// The maximum number of queued lines.
 const QUEUE_CAPACITY: usize = 1024;
@@ -297,7 +297,7 @@ fn line(format: LogFormat, level: Level, fields: &Fields) -> String {
 
 /// `2026-11-30T19:21:27.123Z INFO the message name=value other="two words"`
 fn text_line(now: SystemTime, level: Level, fields: &Fields) -> String {
-    let mut line = format!("{} {level} {}", Timestamp(now), Escaped(&fields.message));
+    let mut line = format!("{} {level} {}", utc_millis(now), Escaped(&fields.message));
     for (name, value) in &fields.others {
         let (Value::Text(text) | Value::Quoted(text) | Value::Literal(text)) = value;
         let mut is_quoted = matches!(value, Value::Quoted(_)) || text.is_empty();
@@ -321,7 +321,7 @@ fn text_line(now: SystemTime, level: Level, fields: &Fields) -> String {
 fn json_line(now: SystemTime, level: Level, fields: &Fields) -> String {
     let level = level.as_str().to_ascii_lowercase();
     let mut line =
-        format!(r#"{{"time":"{}","level":"{level}","message":{}"#, Timestamp(now), Json(&fields.message));
+        format!(r#"{{"time":"{}","level":"{level}","message":{}"#, utc_millis(now), Json(&fields.message));
     for (name, value) in &fields.others {
         let _ = match value {
             Value::Text(text) | Value::Quoted(text) => write!(line, ",{}:{}", Json(name), Json(text)),

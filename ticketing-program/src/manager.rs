@@ -61,8 +61,10 @@ impl Manager {
         if !self.is_present {
             return Ok(());
         }
+        // A timeout of 0 turns the watchdog off.
+        let timeout = watchdog_enabled().filter(|timeout| !timeout.is_zero());
         // `sd_watchdog_enabled(3)` recommends pinging at half the timeout.
-        let interval = watchdog_enabled().map_or(STATUS_INTERVAL, |timeout| STATUS_INTERVAL.min(timeout / 2));
+        let interval = timeout.map_or(STATUS_INTERVAL, |timeout| STATUS_INTERVAL.min(timeout / 2));
         let watch = move || {
             while let Some(look) = look() {
                 self.send(&[NotifyState::Watchdog, NotifyState::Status(&look.to_string())]);

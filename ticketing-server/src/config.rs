@@ -49,7 +49,7 @@ impl Config {
         http: HttpSettings,
         membership: Option<Membership>,
     ) -> Result<Self, Failure> {
-        http::check(&http, &settings, membership.is_some())?;
+        http::check(&http, &mut settings, membership.is_some())?;
         let file = membership.as_ref().and_then(Membership::file);
         let peer_files = move || file.as_deref().map(ClusterConfig::files).unwrap_or_default();
         let watch = CredentialWatch::new(&settings.credentials, peer_files);

@@ -8,7 +8,7 @@ use std::num::NonZeroU32;
 use rustix::process::{Resource, getrlimit};
 use ticketing_http::{Access, Gateway};
 use ticketing_program::{Failure, HttpSettings, Loaded, SYSTEM, Settings};
-use tracing::info;
+use tracing::{info, warn};
 
 pub(crate) use self::backend::LocalBackend;
 use crate::hooks::Hooks;
@@ -20,7 +20,7 @@ const LISTENER_DESCRIPTORS: u64 = 2;
 const SERVER_DESCRIPTORS: u64 = 512;
 
 /// Validates the settings, for both startup and `--check-config`.
-pub(crate) fn check(http: &HttpSettings, settings: &Settings, is_node: bool) -> Result<(), Failure> {
+pub(crate) fn check(http: &HttpSettings, settings: &mut Settings, is_node: bool) -> Result<(), Failure> {
     let Some(address) = http.listen else { return Ok(()) };
     if settings.is_base_protocol() {
         return Err(Failure::usage("--listen-http needs the extended protocol; remove --base-protocol"));
@@ -30,7 +30,18 @@ pub(crate) fn check(http: &HttpSettings, settings: &Settings, is_node: bool) -> 
         settings.check_distinct(&[&settings.listen[..], &[address]].concat())?;
     }
     settings.check_open(&[address])?;
+    let warning = secret_warning(&settings.loaded);
+    settings.loaded.warnings.extend(warning.map(str::to_owned));
     settings.check_encrypted("--listen-http", address)
+}
+
+/// Returns a warning if no HTTP header can carry the shared secret.
+fn secret_warning(loaded: &Loaded) -> Option<&'static str> {
+    let has_line_break = loaded.secret.expose().trim_ascii().iter().any(|byte| b"\r\n".contains(byte));
+    has_line_break.then_some(
+        "the secret has a line break inside, so no client of the HTTP API can send it; use one line, as from \
+         `openssl rand -base64 32`",
+    )
 }
 
 /// Returns the number of descriptors to reserve, after lowering the connection limit if it does not fit.
@@ -67,7 +78,12 @@ pub(crate) fn start(
     info!(address = %gateway.local_addr(), tls = settings.loaded.tls.is_some(), "HTTP API started");
     let reloaded = gateway.clone();
     let scraped = gateway.clone();
-    hooks.on_credentials(move |loaded, named| reloaded.reload(access(loaded, named)));
+    hooks.on_credentials(move |loaded, named| {
+        if let Some(warning) = secret_warning(loaded) {
+            warn!("{warning}");
+        }
+        reloaded.reload(access(loaded, named));
+    });
     hooks.add_metrics(move |page| scraped.write_metrics(page));
     Ok(Some(hooks.gateway.get_or_init(|| gateway).local_addr()))
 }

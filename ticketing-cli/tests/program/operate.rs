@@ -182,6 +182,16 @@ fn cross_origin_requests_cannot_break_a_lock() {
 }
 
 #[test]
+fn a_json_body_may_have_a_byte_order_mark_and_a_type_in_any_case() {
+    let fixture = AdminServer::start(&[]);
+    let mut holder = fixture.wire();
+    holder.acquire(0, 100, 1, "k");
+    let token = holder.acquired("k").1.expect("it is free");
+    let head = "POST /api/locks/k/break HTTP/1.1\r\nHost: localhost\r\nContent-Type: Application/JSON ; charset=utf-8";
+    assert_eq!(fixture.ask(head, &format!("\u{feff}{{\"token\":{token}}}")).0, 200);
+}
+
+#[test]
 fn break_revokes_only_the_given_token_and_promotes_the_waiter() {
     let fixture = AdminServer::start(&[]);
     let (mut first, mut second) = (fixture.wire(), fixture.wire());

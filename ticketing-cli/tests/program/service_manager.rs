@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::os::unix::net::UnixDatagram;
+use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
@@ -48,6 +49,22 @@ fn the_service_manager_is_notified_of_start_status_reload_and_stop() {
     server.signal(Signal::SIGTERM);
     manager.expect_message("STOPPING=1");
     assert!(server.child.wait().expect("it ends").success());
+}
+
+#[test]
+fn a_watchdog_timeout_of_zero_leaves_the_normal_interval() {
+    let evidence = Evidence::new();
+    let socket = UnixDatagram::bind(evidence.path("notify")).expect("a socket");
+    socket.set_read_timeout(Some(TEST_TIMEOUT)).expect("a socket");
+    let manager = Manager(socket);
+    let mut command = quiet_serve();
+    command.args(["--listen", "127.0.0.1:0"]);
+    command.env("NOTIFY_SOCKET", evidence.path("notify")).env("WATCHDOG_USEC", "0");
+    let start = Instant::now();
+    let _server = Server::spawn(command);
+    manager.expect_message("WATCHDOG=1");
+    manager.expect_message("WATCHDOG=1");
+    assert!(start.elapsed() >= Duration::from_secs(5));
 }
 
 #[test]

@@ -455,3 +455,53 @@ fn ping_names_the_connection_limit_of_a_tls_server() {
     let _open = Wire::silent(&server.address());
     assert_fails(&tls.ping(&server.address(), &[]), 69, "--max-connections");
 }
+
+/// Runs a shell script that calls OpenSSL in the fixture's directory.
+fn generate(tls: &TlsFixture, script: &str) {
+    let generated = output(Command::new("sh").args(["-ec", script]).current_dir(tls.evidence.path("")));
+    assert!(generated.status.success(), "{}", stderr(&generated));
+}
+
+#[test]
+#[ignore = "needs openssl"]
+fn an_unsupported_signature_algorithm_is_named_by_the_server_and_the_client() {
+    // Only the signature of the root does not matter.
+    for (digests, faulty) in [("512 384 512", Some(1)), ("384 512 384", Some(2)), ("512 384 384", None)] {
+        let tls = TlsFixture::new();
+        let script = "new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-384 -nodes'
+            $new -sha$1 -subj /CN=root -keyout ca.key -out ca
+            $new -sha$2 -subj /CN=middle -keyout middle.key -out middle -CA ca -CAkey ca.key
+            $new -sha$3 -subj /CN=locks -keyout key -out leaf -CA middle -CAkey middle.key \\
+                -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1
+            cat leaf middle ca > cert";
+        generate(&tls, &format!("set -- {digests}\n{script}"));
+        let server = tls.serve(&[]);
+        let ping = tls.ping(&server.address(), &[]);
+        eventually("the server logs its start", || tls.evidence.read("log").contains("clients are not authenticated"));
+        let log = tls.evidence.read("log");
+        assert_eq!(log.matches("signature algorithm").count(), usize::from(faulty.is_some()), "{log}");
+        match faulty {
+            Some(number) => {
+                assert!(log.contains(&format!("certificate {number}: ")), "{log}");
+                assert_fails(&ping, 77, "signature algorithm");
+            }
+            None => assert!(ping.status.success(), "{}", stderr(&ping)),
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs openssl"]
+fn the_advice_for_an_ecdsa_key_without_its_public_key_works() {
+    let tls = TlsFixture::new();
+    tls.write(&tls.authority.identity(&["127.0.0.1"]));
+    generate(
+        &tls,
+        "openssl ec -in key -no_public | openssl pkcs8 -topk8 -nocrypt -out key.pem; cp key.pem key",
+    );
+    let check = || output(ticketing("serve").args(["--check-config", "--in-memory"]).args(tls.arguments()));
+    let advice = "openssl ec -in key.pem -out new.pem";
+    assert_fails(&check(), 64, advice);
+    generate(&tls, &format!("{advice}; cp new.pem key"));
+    assert!(check().status.success(), "{}", stderr(&check()));
+}

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use sha2::{Digest as _, Sha256};
-use ticketing_host::calendar::Second;
+use ticketing_host::calendar::utc;
 use ticketing_proto::address::host_of;
 use ticketing_proto::tls::{PemInput, TlsConfigError, pem};
 use tokio_rustls::rustls::client::WebPkiServerVerifier;
@@ -195,8 +195,8 @@ impl PeerTls {
     pub(crate) fn expiry_warning(&self) -> Option<String> {
         let end = self.expiry().filter(|&end| end < UnixTime::now().as_secs())?;
         Some(format!(
-            "this node's certificate expired on {}Z, so new peer connections fail; renew it and reload",
-            Second(end)
+            "this node's certificate expired on {}, so new peer connections fail; renew it and reload",
+            utc(end)
         ))
     }
 
@@ -237,10 +237,10 @@ fn expiry(chain: &[CertificateDer<'_>], verifier: &dyn ClientCertVerifier) -> Op
 pub(super) fn explain_validity(error: &io::Error) -> Option<String> {
     Some(match error.get_ref()?.downcast_ref()? {
         rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. }) => {
-            format!("the peer's certificate expired on {}Z", Second(not_after.as_secs()))
+            format!("the peer's certificate expired on {}", utc(not_after.as_secs()))
         }
         rustls::Error::InvalidCertificate(CertificateError::NotValidYetContext { not_before, .. }) => {
-            format!("the peer's certificate is not valid before {}Z", Second(not_before.as_secs()))
+            format!("the peer's certificate is not valid before {}", utc(not_before.as_secs()))
         }
         rustls::Error::AlertReceived(AlertDescription::CertificateExpired) => {
             "the peer rejected this node's certificate as expired or not yet valid".to_owned()
@@ -268,6 +268,11 @@ fn rejected(error: rustls::Error, name: &ServerName<'_>) -> PeerTlsError {
         }
         E::InvalidPurpose | E::InvalidPurposeContext { .. } => {
             "reissue it with extendedKeyUsage=serverAuth,clientAuth".to_owned()
+        }
+        E::UnsupportedSignatureAlgorithmContext { .. } => {
+            return PeerTlsError::Rejected(
+                "its signature algorithm is unsupported; have it signed with SHA-256 or SHA-384".to_owned(),
+            );
         }
         _ => {
             "use an end-entity certificate issued by the CA in `ca`, and append any intermediates".to_owned()

@@ -9,7 +9,7 @@ mod part;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
-use ticketing_host::calendar::Timestamp;
+use ticketing_host::calendar::utc_millis;
 use ticketing_host::server::history::KEPT_LOST;
 
 pub(super) use self::merge::merge;
@@ -148,7 +148,7 @@ pub(super) fn lost_holds(history: History) -> EndedHolds {
         label: event.label,
         cause: event.outcome,
         // This response has whole seconds.
-        ended_at: format!("{}Z", event.ended_at.split('.').next().unwrap_or_default()),
+        ended_at: format!("{}", event.ended_at.split('.').next().unwrap_or_default()),
         held_seconds: event.seconds,
     });
     EndedHolds { ended: ended.collect(), known_since, warnings }
@@ -161,5 +161,5 @@ pub(super) fn millis(time: SystemTime) -> u64 {
 }
 
 fn timestamp(millis: u64) -> String {
-    Timestamp(UNIX_EPOCH + Duration::from_millis(millis)).to_string()
+    utc_millis(UNIX_EPOCH + Duration::from_millis(millis))
 }

@@ -44,6 +44,7 @@ const MAX_BODY: usize = 4096;
 const MAX_IMPORT: usize = 384 << 20;
 /// The timeout of a request restarts after this many bytes of its body.
 const UPLOAD_STEP: usize = 64 << 10;
+const BOM: &[u8] = "\u{feff}".as_bytes();
 
 /// A response with either a complete body or an event stream.
 pub(super) type ApiResponse = Response<Either<Full<Bytes>, Channel<Bytes>>>;
@@ -249,11 +250,12 @@ async fn read_json<T: DeserializeOwned>(exchange: &Exchange, request: Request<In
         .map_err(|error| bad_request(&error))
 }
 
-/// Reads a JSON request body of at most `limit` bytes.
+/// Reads a JSON request body of at most `limit` bytes, and drops its byte order mark.
 async fn read_body(exchange: &Exchange, request: Request<Incoming>, limit: usize) -> Result<Vec<u8>> {
     // HTML forms cannot send this content type, which prevents cross-site form posts.
     let is_json = request.headers().get(CONTENT_TYPE).is_some_and(|given| {
-        given.as_bytes().split(|&byte| byte == b';').next().is_some_and(|given| given == b"application/json")
+        let media_type = given.as_bytes().split(|&byte| byte == b';').next().unwrap_or_default();
+        media_type.trim_ascii().eq_ignore_ascii_case(b"application/json")
     });
     if !is_json {
         let why = "the Content-Type must be application/json".to_owned();
@@ -268,6 +270,9 @@ async fn read_body(exchange: &Exchange, request: Request<Incoming>, limit: usize
         if bytes.len() / UPLOAD_STEP > steps {
             exchange.extend_deadline();
         }
+    }
+    if bytes.starts_with(BOM) {
+        bytes.drain(..BOM.len());
     }
     Ok(bytes)
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use ticketing_host::calendar::Second;
+use ticketing_host::calendar::utc;
 use ticketing_host::server::{KeyView, Overview, Selection, ServerAdmin, Via};
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::key::{Key, KeyRef};
@@ -178,8 +178,4 @@ pub(super) fn seconds(span: Duration) -> f64 {
 fn timestamp_before(span: Duration) -> String {
     let then = SystemTime::now().checked_sub(span).unwrap_or(UNIX_EPOCH);
     utc(then.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs())
-}
-
-fn utc(second: u64) -> String {
-    format!("{}Z", Second(second))
 }

@@ -8,7 +8,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
-use ticketing_host::calendar::Second;
+use ticketing_host::calendar::utc;
 use ticketing_host::input::read_file;
 use tracing::{error, info};
 
@@ -61,7 +61,7 @@ impl CredentialWatch {
         }
         let end = self.credentials.certificate_end().unwrap_or(0);
         if end != 0 && end != self.logged && end < UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() {
-            error!("the certificate expired on {}Z, so clients reject it; renew it and reload", Second(end));
+            error!("the certificate expired on {}, so clients reject it; renew it and reload", utc(end));
             self.logged = end;
         }
     }

@@ -33,6 +33,11 @@ pub enum TlsError {
         "invalid signature: the server's certificate was not signed by the CA it names, or does not match its key"
     )]
     BadSignature,
+    /// A certificate in the server's chain is signed with an unsupported algorithm, such as ECDSA with SHA-512.
+    #[error(
+        "the signature algorithm of the server's certificate is unsupported; have it signed with SHA-256 or SHA-384"
+    )]
+    UnsupportedSignature,
     /// The certificate is invalid for another reason.
     #[error("the server's certificate is invalid")]
     BadCertificate,
@@ -76,6 +81,7 @@ impl TlsError {
                 | Self::WrongPurpose
                 | Self::AuthorityCertificate
                 | Self::BadSignature
+                | Self::UnsupportedSignature
                 | Self::BadCertificate
         )
     }
@@ -139,8 +145,13 @@ pub enum TlsConfigError {
     /// The key is protected by a password.
     #[error("the key is encrypted with a password; provide an unencrypted key")]
     EncryptedKey,
-    /// The key is not RSA of 2048, 3072 or 4096 bits, ECDSA on P-256 or P-384, or Ed25519.
-    #[error("unsupported key type; use RSA of 2048, 3072 or 4096 bits, ECDSA on P-256 or P-384, or Ed25519")]
+    /// The key is not RSA of 2048, 3072 or 4096 bits, ECDSA on P-256 or P-384, or Ed25519, or is an ECDSA key without
+    /// its public key.
+    #[error(
+        "unsupported key; an ECDSA key from Java's keytool lacks the embedded public key, which \
+         `openssl ec -in key.pem -out new.pem` adds; the supported types are RSA of 2048, 3072 or 4096 bits, ECDSA on \
+         P-256 or P-384, and Ed25519"
+    )]
     UnsupportedKey,
     /// The private key does not match the certificate.
     #[error("the key does not match the first certificate in the chain")]

@@ -291,6 +291,7 @@ fn certificate_reason(error: &CertificateError) -> TlsError {
         // An algorithm that does not match the key type also means that the key did not sign.
         CertificateError::BadSignature
         | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => TlsError::BadSignature,
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. } => TlsError::UnsupportedSignature,
         CertificateError::Other(error)
             if matches!(error.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity)) =>
         {

@@ -6,7 +6,7 @@ use nix::sys::signal::Signal;
 use serde_json::json;
 
 use super::support::{Api, ID, OTHER_ID};
-use crate::support::{Evidence, eventually};
+use crate::support::{Evidence, eventually, stderr, ticketing};
 
 const SHARED: &str = "the-shared-secret-of-all";
 const OLD: &str = "the-old-secret-of-the-team";
@@ -162,4 +162,20 @@ fn idle_credentials_make_way_for_others() {
     for index in 0..70 {
         api.with_secret(&format!("{OLD}{index}")).take(&format!("k{index}"));
     }
+}
+
+#[test]
+fn a_secret_that_no_header_can_carry_is_reported() {
+    let files = Evidence::new();
+    let secret = files.write("secret", format!("{OLD}\n{NEW}\n"));
+    let warning = "the secret has a line break inside";
+    for (http, is_reported) in [(&["--listen-http=127.0.0.1:5280"][..], true), (&[], false)] {
+        let mut check = ticketing("serve");
+        check.args(["--check-config", "--in-memory", "--secret-file", &secret]).args(http);
+        assert_eq!(stderr(&check.output().unwrap()).contains(warning), is_reported);
+    }
+    let (server, _) = Api::start_in(&files, &["--secret-file", &secret]);
+    eventually("the start reports it", || files.read("log").matches(warning).count() == 1);
+    server.signal(Signal::SIGHUP);
+    eventually("the reload reports it", || files.read("log").matches(warning).count() == 2);
 }

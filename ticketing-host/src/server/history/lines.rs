@@ -9,7 +9,7 @@ use ticketing_proto::lock::history::{Ending, Notable};
 use tracing::info;
 
 use super::buffer::Event;
-use crate::calendar::Timestamp;
+use crate::calendar::utc_millis;
 
 /// The most lines per [`WINDOW`] of each class.
 pub(super) const LIMIT: u32 = 100;
@@ -78,7 +78,7 @@ fn log(event: &Event, break_reason: Option<&str>) {
     let Notable { keys, label, token, outcome, duration, is_start_known, blocker, .. } = &event.what;
     // Keys contain no spaces.
     let key = keys.iter().map(Key::as_str).collect::<Vec<_>>().join(" ");
-    let start = if *is_start_known { Timestamp(event.start()).to_string() } else { "unknown".to_owned() };
+    let start = if *is_start_known { utc_millis(event.start()) } else { "unknown".to_owned() };
     let seconds = duration.as_millis() as f64 / 1e3;
     let number = if let Ending::Succeeded(number) = outcome { Some(*number) } else { None };
     let reason = if let Ending::Failed(reason) = outcome { text(reason) } else { break_reason };

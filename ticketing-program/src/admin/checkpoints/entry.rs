@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 
 use serde::{Deserialize, Serialize};
-use ticketing_host::calendar::Second;
+use ticketing_host::calendar::utc;
 use ticketing_proto::checkpoint::{self, Checkpoint, MAX_NUMBER};
 use ticketing_proto::id::Token;
 use ticketing_proto::key::KeyRef;
@@ -149,7 +149,7 @@ impl Failure {
 /// Returns one of an entry's times in RFC 3339, or `unknown`.
 #[must_use]
 pub fn timestamp(seconds: u64) -> String {
-    if seconds == 0 { "unknown".to_owned() } else { format!("{}Z", Second(seconds)) }
+    if seconds == 0 { "unknown".to_owned() } else { utc(seconds) }
 }
 
 fn checked_time(field: &str, time: u64) -> Result<u64, String> {
