@@ -70,7 +70,7 @@ impl Accepted {
     }
 }
 
-/// Nodes send this to each other, so keep it compatible with releases.
+/// Nodes send this to each other, so keep it compatible with the last release.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Profile {
     clients: Vec<Client>,

@@ -33,7 +33,7 @@ fn assert_refused(addresses: &[String], line: &str) {
 
 #[test]
 fn two_standalone_servers_are_refused_and_keep_no_lock() {
-    // Like a released server, one without the extension does not say that it is standalone.
+    // A server without the extension does not say that it is standalone.
     for arguments in [&[][..], &["--base-protocol"]] {
         let servers = [Server::with(arguments), Server::with(arguments)];
         let addresses = servers.each_ref().map(Server::address);

@@ -163,7 +163,7 @@ fn crashes_under_load_preserve_token_order_and_mutual_exclusion() {
 }
 
 #[test]
-fn a_hold_saved_by_the_last_release_keeps_its_label_and_request_id() {
+fn a_hold_saved_by_an_earlier_release_keeps_its_label_and_request_id() {
     let evidence = Evidence::new();
     let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/../ticketing-program/tests/fixtures/0.1.2-clean");
     for name in ["tokens", "holds"] {

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
     use crate::client::{Client, Ticket};
 
-    /// A released program may use clients and tickets inside `catch_unwind`.
+    /// A program may use clients and tickets inside `catch_unwind`.
     const _: () = {
         const fn is_unwind_safe<T: UnwindSafe + RefUnwindSafe>() {}
         is_unwind_safe::<Client>();

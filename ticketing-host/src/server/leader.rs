@@ -164,7 +164,7 @@ impl fmt::Debug for LeaderHandle {
 mod tests {
     use std::panic::{RefUnwindSafe, UnwindSafe};
 
-    /// A released program may use the handle inside `catch_unwind`.
+    /// A program may use the handle inside `catch_unwind`.
     const _: () = {
         const fn is_unwind_safe<T: UnwindSafe + RefUnwindSafe>() {}
         is_unwind_safe::<super::LeaderHandle>();

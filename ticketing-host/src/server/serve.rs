@@ -64,8 +64,8 @@ impl<R: Runtime> Server<R, Leader> {
     /// Binds the server of a cluster node that clients reach at `address`.
     ///
     /// The server rejects or redirects requests until [`LeaderHandle::lead`] is called. The cluster issues the
-    /// fencing tokens, so the range in `config` is ignored. The node keeps a [reserve](ticketing_proto::server::Hub::enable_reserve) of
-    /// connections for holders.
+    /// fencing tokens, so the range in `config` is ignored. The node keeps a
+    /// [reserve](ticketing_proto::server::Hub::enable_reserve) of connections for holders.
     ///
     /// # Errors
     /// Fails like [`bind`](Server::bind).

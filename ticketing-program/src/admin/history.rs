@@ -102,7 +102,7 @@ pub struct Blocker {
     pub token: u64,
 }
 
-/// Selects events. Nodes send it to each other, so keep it compatible with releases.
+/// Selects events. Nodes send it to each other, so keep it compatible with the last release.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Search {
     pub(super) key: Option<String>,

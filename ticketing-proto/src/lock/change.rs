@@ -29,7 +29,7 @@ const FORGET: u8 = b'D';
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Change<'a> {
-    /// A command that every release can decode.
+    /// A command that every [`Format`] has.
     Base(Command<Keys<'a>>),
     /// Grants a renewable hold if all keys are free and the request has no other hold.
     Grant {

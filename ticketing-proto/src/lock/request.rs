@@ -15,7 +15,7 @@ pub(super) struct Request<'a> {
     pub(super) kind: Kind<'a>,
 }
 
-/// The [`Locks`](super::Locks) method that received a request. It determines how retries are recognized and
+/// The table's method that received a request. It determines how retries are recognized and
 /// how the reply is sent.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Kind<'a> {

@@ -4,10 +4,9 @@
 //! holds follow in token order, each with its token (u64), lease in seconds (u16) and keys. The SHA-256 of
 //! all preceding bytes comes last. Deadlines are not stored; the reader computes its own.
 //!
-//! Version 2 is used only while an extended hold exists, so that older releases can read every other state.
-//! It appends a kind (u8) to each hold. Kind 0 is a base hold. Kind 1 is followed by the request id (16
-//! bytes), the number of the latest renewal or 0 (u64), the milliseconds from the grant to the end of the
-//! lease (u48), and the label's length (u8) and bytes.
+//! Version 2 is used only while an extended hold exists. It appends a kind (u8) to each hold. Kind 0 is a
+//! base hold. Kind 1 is followed by the request id (16 bytes), the number of the latest renewal or 0 (u64),
+//! the milliseconds from the grant to the end of the lease (u48), and the label's length (u8) and bytes.
 //!
 //! Version 3 is used only while a finished request id exists. It follows the holds of version 2 with the
 //! number of those ids (u64) and the ids, oldest first.

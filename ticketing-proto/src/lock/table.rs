@@ -112,7 +112,7 @@ pub struct Table<J = ()> {
     is_draining: bool,
     sweep: Sweep,
     bound: LeaseBound,
-    /// The lock events not yet taken, each with its client's label, if the table is watched.
+    /// The lock events not yet taken, if the table is watched.
     events: Option<Vec<Notice>>,
     history: Collector,
     statistics: LockStatistics,

@@ -73,7 +73,7 @@ fn a_client_that_pings_keeps_waiting() {
     }
 }
 
-/// Released clients only ping after 2 s without a reply.
+/// A client may ping only after 2 s without a reply.
 #[test]
 fn a_flow_of_timeouts_is_interrupted_until_the_client_pings() {
     let (mut rig, holder) = start();

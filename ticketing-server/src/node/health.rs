@@ -31,7 +31,7 @@ const MAX_RATE: u64 = 16 << 10;
 const ADD_SECRET: &str = "A node that checks no secret counts all its clients as having none. If they all have the \
     secret, restart the nodes with it one at a time, followers first, whenever no other problem is reported.";
 
-/// Nodes send this to each other, so keep it compatible with releases.
+/// Nodes send this to each other, so keep it compatible with the last release.
 #[derive(Serialize, Deserialize)]
 struct Report {
     files: FileReport,

@@ -20,7 +20,7 @@ const MAX_BYTES: usize = 3 << 20;
 /// A start and an end, in milliseconds since the Unix epoch.
 pub(super) type Period = (u64, u64);
 
-/// Nodes send this to each other, so keep it compatible with releases.
+/// Nodes send this to each other, so keep it compatible with the last release.
 #[derive(Default, Serialize, Deserialize)]
 pub(in crate::admin) struct Part {
     pub(super) events: Vec<Seen>,

@@ -23,7 +23,7 @@ pub(super) struct Postponed {
     pub(super) arrived_at: Instant,
 }
 
-/// The [`Locks`](crate::lock::Locks) method that received an acquire.
+/// The table's method that received an acquire.
 #[derive(Debug)]
 pub(super) enum Kind {
     Single,

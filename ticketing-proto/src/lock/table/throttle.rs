@@ -70,7 +70,7 @@ impl<J: Journal> Table<J> {
         if is_admitted {
             self.charge(caller);
         } else {
-            // Released clients do not repeat the cancel, so a copy that is still on its way must not take the lock.
+            // A client need not repeat the cancel, so a copy that is still on its way must not take the lock.
             self.finished.insert(request);
         }
         is_admitted

@@ -27,7 +27,7 @@ impl Hub {
 }
 
 impl<L: Backend> Hub<L> {
-    /// Creates a hub with a custom lock backend. Configure `locks` from [`ServerConfig::table`].
+    /// Creates a hub with the lock table `locks`. Configure it from [`ServerConfig::table`].
     ///
     /// # Errors
     /// Returns [`ZeroLimit`] if a limit is 0.

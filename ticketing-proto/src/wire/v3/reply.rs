@@ -84,7 +84,7 @@ pub enum Reply {
     },
     /// `L`: an unsolicited notification that the leader has changed.
     LeaderChanged {
-        /// The leader's node index, or `NO_SLOT` if unknown.
+        /// The leader's node index, or 255 if unknown.
         slot: u8,
     },
 }
