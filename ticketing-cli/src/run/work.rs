@@ -119,7 +119,7 @@ pub(crate) struct Work<'a> {
     stopped: Option<BTreeSet<String>>,
     /// When `run` began to wait for the background work of a successful command.
     awaited_since: Option<Instant>,
-    /// One of `run`'s own signals has reached the processes that the command left.
+    /// `run` has signalled the processes that the command left, or got a request to exit that may have reached them.
     has_stopped_leftovers: bool,
     /// No work is left.
     finished: bool,
@@ -418,7 +418,7 @@ impl<'a> Work<'a> {
         self.guard.wind_down(how);
     }
 
-    /// Returns whether a supervisor has signalled the background work of a successful command.
+    /// Returns whether a signal may have cut short the background work of a successful command.
     fn is_incomplete(&self) -> bool {
         self.awaited_since.is_some()
             && (self.has_stopped_leftovers || self.guard.observed.has_stopped_leftovers)
@@ -577,6 +577,7 @@ impl<'a> Work<'a> {
         // The guard's signal can end a process before `run` wakes up, so read the names ahead of each deadline.
         let mut upcoming = None;
         let mut has_warned = false;
+        let mut has_waited = false;
         let mut announce_at = self.awaited_since.map(|since| since + LINGER);
         loop {
             let state = self.observe(signals);
@@ -597,8 +598,15 @@ impl<'a> Work<'a> {
             if is_finished {
                 // The guard reports before it signals, so this finds a signal that has just ended the processes.
                 self.observe(signals);
+                if has_waited && self.awaited_since.is_some() {
+                    // A service manager signals the background work too, which can exit before `run` reads its signal.
+                    yield_now().await;
+                    signals.note_pending().await;
+                    self.has_stopped_leftovers |= signals.has_exit_request;
+                }
                 return Leftovers::None;
             }
+            has_waited = true;
             if announce_at.take_if(|at| now >= *at).is_some()
                 && let Some(names) = &upcoming
             {
@@ -626,7 +634,7 @@ impl<'a> Work<'a> {
             match self.next_signal(signals, now).await {
                 // A clean-up can be long, and a second request may cut it short.
                 Some(SignalEvent::Forward(signal)) if self.is_stop_requested => self.forward(signal),
-                // A forwarded signal would end background work unnoticed, so the request only shortens the wait.
+                // Otherwise the request only shortens the wait.
                 Some(SignalEvent::Forward(signal)) if signal.is_exit_request() => {
                     self.wind_down(WindDown::Linger)
                 }

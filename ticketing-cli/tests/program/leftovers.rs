@@ -3,7 +3,7 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::Command;
 
-use nix::sys::signal::Signal;
+use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::input::assert_exit;
@@ -109,7 +109,7 @@ fn a_forwarded_request_to_exit_is_the_only_signal() {
 fn one_supervisor_alone_sends_no_second_sigterm() {
     let mut stop = Stop::start(&[], SCRIPT);
     let guard = crate::support::guard_of(&stop.run.0);
-    nix::sys::signal::kill(guard, Signal::SIGKILL).expect("the guard exists");
+    kill(guard, Signal::SIGKILL).expect("the guard exists");
     stop.run.signal(Signal::SIGTERM);
     stop.wait_for_the_sweep();
     assert_eq!(stop.finish(), "TERM\nclean\n");
@@ -232,7 +232,7 @@ fn one_supervisor_alone_spares_a_clean_up_that_starts_after_sigterm() {
         let supervisor = if kills_guard { crate::support::guard_of(run) } else { crate::support::pid(run) };
         stop.run.signal(Signal::SIGTERM);
         eventually("the script exits", || !stop.is_alive("script"));
-        nix::sys::signal::kill(supervisor, Signal::SIGKILL).expect("it exists");
+        kill(supervisor, Signal::SIGKILL).expect("it exists");
         stop.evidence.line("swept");
         assert_eq!(stop.finish(), "clean\n");
     }
@@ -345,6 +345,15 @@ fn a_request_to_exit_ends_the_wait_for_background_work() {
     stop.run.signal(Signal::SIGTERM);
     stop.evidence.line("signals");
     assert_eq!(stop.finish(), "TERM\nclean\n");
+    assert_eq!(stop.run.code(), Some(85));
+}
+
+#[test]
+fn background_work_that_a_service_manager_stops_is_incomplete() {
+    let mut stop = Stop::start_waiting(&["--grace", "120"]);
+    let tool = Pid::from_raw(stop.evidence.line("tool.pid").parse().expect("a pid"));
+    stop.run.signal(Signal::SIGTERM);
+    kill(tool, Signal::SIGKILL).expect("the tool is running");
     assert_eq!(stop.run.code(), Some(85));
 }
 
