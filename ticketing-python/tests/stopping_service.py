@@ -17,7 +17,7 @@ celery.conf.broker_transport_options = dict.fromkeys(
 
 
 def work(*_):
-    (FILES / "pid").write_text(str(os.getpid()))
+    (FILES / "started").touch()
     until((FILES / "finish").exists)
 
 
