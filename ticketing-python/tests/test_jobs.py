@@ -15,6 +15,7 @@ from datetime import timedelta
 
 from relay import Relay
 from support import PATIENCE, PROGRAM, until
+from test_exit import LATE
 from test_once import DONE, RAN, TEN, WAIT, OnceTest, after, clock, fail, token
 
 from ticketing_client import AsyncClient, ClockAhead, InvalidJob, LockLost, Unrecorded
@@ -239,16 +240,19 @@ class StoppedWork(JobTest):
         self.assertRaises(Unrecorded, call.result)
         self.assertEqual(self.outcome(), ("failed", 0, 1, "stopped"))
 
-    def test_exit_during_a_job_in_a_daemon_thread_is_a_failure(self) -> None:
+    def test_job_in_a_daemon_thread_may_finish_in_a_later_exit_handler(self) -> None:
         program = """
             import threading
             started = threading.Event()
-            job = client.once("k", 1, wait=PATIENCE)(lambda: started.set() or time.sleep(PATIENCE))
-            threading.Thread(target=job, daemon=True).start()
+            finish = threading.Event()
+            job = client.once("k", 1, wait=PATIENCE)(lambda: started.set() or finish.wait())
+            thread = threading.Thread(target=job, daemon=True)
+            thread.start()
             started.wait()
+            late += [finish.set, thread.join]
         """
-        self.run_program(self.address, program)
-        self.assertEqual(self.job()["failure"]["reason"], "stopped")
+        self.assertIn("exiting with 1 lock(s) held", self.run_program(self.address, program, LATE))
+        self.assertEqual(self.outcome(), ("ok", 1, None, None))
 
 
 class DueTimes(JobTest):

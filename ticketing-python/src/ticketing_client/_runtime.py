@@ -71,7 +71,7 @@ def unwind_greenlets(owners: list[object], timeout: float) -> None:
     gevent = active_gevent()
     if not (gevent and owners):
         return
-    alive = {owner() for owner in owners if isinstance(owner, weakref.ref)} - {gevent.getcurrent()}
+    alive: set[Any] = {owner() for owner in owners if isinstance(owner, weakref.ref)} - {gevent.getcurrent()}
     greenlets = [each for each in alive if getattr(each, "parent", None) is gevent.get_hub()]
     for greenlet in greenlets:
         gevent.kill(greenlet)
