@@ -109,7 +109,7 @@ class LossCallbacks(ServerTest):
             ticket = client.acquire("k", **TERMS)
             ticket.on_lost(lambda loss: (time.sleep(0.2), print("finished with", loss, file=sys.stderr)))
             ticket.on_lost(lambda _: time.sleep(LEASE))
-            client._engine.driver.order(lambda broker, at: broker.revoke(at, [ticket._hold]))  # yields to no greenlet
+            client._engine.driver.order(lambda broker, at: broker.abandon(at, [ticket._hold]))  # yields to no greenlet
         """
         self.assertRegex(self.run_program(self.serve(), program), r"(?s)with Loss.CLOSED.*exiting before .* finished")
         self.assertRegex(self.run_program(self.serve(), program, PATCH), "exiting before .* has started")
