@@ -198,7 +198,8 @@ class BaseLock(Handle, Generic[K]):
 
     def _defer(self, block: Block[K], others: list[Block[K]]) -> None:
         """Releases the ticket of `block` once `others` have exited too, because any of them may still be using it."""
-        lock = weakref.ref(self)
+        # Python 3.15 clears a reference that has no callback only after the finalizers have run.
+        lock = weakref.ref(self, lambda _: None)
         ticket = block.ticket
 
         def drop() -> None:
