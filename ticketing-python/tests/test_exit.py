@@ -31,7 +31,7 @@ class Exit(ServerTest):
             self.assert_held(self.other, key)
 
     def test_ticket_renews_until_a_later_handler_releases_it(self) -> None:
-        for ending in ("ticket.release()", f"({DELAY}, ticket.drop())"):
+        for ending in ("ticket.release()", f"({DELAY}, ticket.drop())", "client.close()"):
             program = f"""
                 ticket = client.acquire("k", auto_renew=True, **{{**TERMS, "lease": 3}})
                 late.append(lambda: print("loss:", ticket.wait_lost(3.5), file=sys.stderr))

@@ -77,7 +77,7 @@ class Runtime(ServerTest):
         self.assertIn("ThreadPoolExecutor", logs.output[0])
         self.assertTrue(self.is_free(self.other, "k"))
 
-    def test_without_a_list_of_threads_closing_ends_no_ticket_of_another_thread(self) -> None:
+    def test_without_a_list_of_threads_closing_releases_no_hold_of_another_thread(self) -> None:
         tickets = []
         with contextlib.ExitStack() as stack:
             logs = stack.enter_context(self.assertLogs("ticketing_client"))
@@ -88,7 +88,7 @@ class Runtime(ServerTest):
             thread.start()
             thread.join()
         self.assertIn("sys._current_frames", logs.output[0])
-        self.assertIsNone(tickets[0].loss)
+        self.assert_held(self.other, "k")
         tickets[0].drop()
 
     def test_without_finalizers_a_worker_leaves_its_locks_to_expire(self) -> None:

@@ -94,14 +94,14 @@ class Tickets(ServerTest):
         self.assertEqual(self.client(address).holders("k").holder_count, 2)
 
     @mock.patch("ticketing_client._broker.CLOSE_TIMEOUT", PATIENCE)
-    def test_close_releases_no_ticket_and_waits_only_for_those_of_other_threads(self) -> None:
+    def test_close_releases_only_the_callers_tickets(self) -> None:
         address = self.serve()
         observer, entered = self.client(address), threading.Event()
 
         def work() -> None:
             with client.acquire("theirs", **TERMS):
                 entered.set()
-                self.assertIs(ticket.wait_lost(PATIENCE), Loss.CLOSED)
+                self.assertTrue(self.is_free(observer, "own"))
                 self.assert_held(observer, "theirs")
 
         with ThreadPoolExecutor() as threads, self.assertLogs("ticketing_client"), self.client(address) as client:
@@ -110,7 +110,6 @@ class Tickets(ServerTest):
             entered.wait(PATIENCE)
         working.result()
         self.assertEqual((ticket.remaining(), ticket.loss), (0, Loss.CLOSED))
-        self.assert_held(observer, "own")
         with self.client(address) as client, client.acquire("theirs", **TERMS):
             client.close()
             self.assert_held(observer, "theirs")
@@ -213,7 +212,7 @@ class Tickets(ServerTest):
 
         with self.assertLogs("ticketing_client"):
             asyncio.run(main())
-        self.assert_held(other, "k")
+        self.assertTrue(self.is_free(other, "k"))
 
     def test_leader_election_example(self) -> None:
         address, example = self.serve(), str(PACKAGE / "examples/leader_election.py")

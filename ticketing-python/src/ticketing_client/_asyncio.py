@@ -368,7 +368,7 @@ class AsyncClient(BaseClient):
     watch.__doc__ = Client.watch.__doc__
 
     async def close(self) -> None:
-        """Stops `with_lock` calls, waits up to 5 s for releases, and closes. Unreleased tickets are left to expire."""
+        """Releases the calling task's tickets, stops `with_lock` calls, waits up to 5 s for releases, and closes."""
         await _ask(self._engine.driver, self._close(_current_owner()))
 
     async def __aenter__(self) -> AsyncClient:

@@ -189,20 +189,16 @@ class BaseClient(Handle):
                 hold.owner = caller
 
     def _close(self, caller: object) -> Question[None]:
-        """Leaves the caller's tickets to expire, because it cannot release them while it waits for the close."""
+        """Releases the caller's tickets, which it cannot release while it waits for the client to close."""
         self._is_closed = True
         own = [hold for hold in self._engine.broker.holds.snapshot() if hold.owner and hold.owner == caller]
         idle = [hold for hold in own if not hold.is_entered]
         count = sum(hold.remaining(now()) > 0 for hold in idle)
         if count:
-            log.warning(
-                "closing the client with %d lock(s) held; they stay held until their leases expire; "
-                "use `with` to release a lock when its work ends",
-                count,
-            )
+            log.warning("closing the client releases %d lock(s) that the caller still holds", count)
 
         def close(broker: Broker, at: float, tell: Tell[None]) -> None:
-            broker.abandon(at, idle)
+            broker.revoke(at, idle)
             if len(idle) == len(own):
                 broker.close(at, tell)
             else:  # the caller has yet to leave its `with` block

@@ -333,7 +333,7 @@ class Client(BaseClient):
         return Watch(self, key, on_stale)
 
     def close(self) -> None:
-        """Stops `with_lock` calls, waits up to 5 s for releases, and closes. Unreleased tickets are left to expire."""
+        """Releases the calling thread's tickets, stops `with_lock` calls, waits up to 5 s for releases, and closes."""
         self._engine.driver.wait(self._close(_current_owner()), None)
 
     def __enter__(self) -> Client:
